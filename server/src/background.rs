@@ -54,17 +54,17 @@ use tokio::task::JoinSet;
 /// for one.
 const PAGES_WRITTEN_MAX: u32 = 8;
 /// The limit while clients are active: one page being written, and one queued.
-const PAGES_BESIDE_MAX: u32 = 2;
+const PAGES_WITH_CLIENTS_MAX: u32 = 2;
 /// The backoff after the write stage was full.
-const FULL: Duration = Duration::from_secs(1);
+const FULL_BACKOFF: Duration = Duration::from_secs(1);
 
 /// A longer forwarding lag is reported as a problem.
 const FORWARDING_LAG_MS: u64 = 10_000;
 
 /// A background task.
-type Part = for<'a> fn(&'a Arc<State>) -> BoxFuture<'a, ()>;
+type BackgroundTask = for<'a> fn(&'a Arc<State>) -> BoxFuture<'a, ()>;
 /// All tasks, with their names in the log.
-const PARTS: &[(&str, Part)] = &[
+const TASKS: &[(&str, BackgroundTask)] = &[
     ("health", |state| Box::pin(health::run(state))),
     ("deliver", |state| Box::pin(hints::replay::run(state))),
     ("forward", |state| Box::pin(hints::forward::run(state))),
@@ -88,12 +88,12 @@ const PARTS: &[(&str, Part)] = &[
 /// The state that the background tasks share with the rest of the server.
 #[derive(Debug)]
 pub(crate) struct Background {
-    courier: Mutex<Replayer>,
-    copier: Mutex<Streamer>,
-    pace: Mutex<RateMeter>,
-    pub(crate) gate: rebalance::throttle::StreamThrottle,
+    replayer: Mutex<Replayer>,
+    streamer: Mutex<Streamer>,
+    rate_meter: Mutex<RateMeter>,
+    pub(crate) throttle: rebalance::throttle::StreamThrottle,
     /// Limits the pages being written, which bounds the work ahead of a client write.
-    written: Written,
+    written: PageWrites,
     /// Held while quarantined hints are read.
     listing: Arc<tokio::sync::Mutex<()>>,
     /// Held during a requested compaction, so that further requests take no thread.
@@ -107,19 +107,19 @@ pub(crate) struct Background {
 
 /// Limits the pages that are written at a time.
 #[derive(Debug)]
-struct Written(Semaphore);
+struct PageWrites(Semaphore);
 
-impl Default for Written {
+impl Default for PageWrites {
     fn default() -> Self {
         Self(Semaphore::new(PAGES_WRITTEN_MAX as usize))
     }
 }
 
-impl Written {
+impl PageWrites {
     /// Waits for a permit to write one page. `None` if the semaphore is closed.
     async fn turn(&self, has_clients: bool) -> Option<SemaphorePermit<'_>> {
         let places = match has_clients {
-            true => PAGES_WRITTEN_MAX / PAGES_BESIDE_MAX,
+            true => PAGES_WRITTEN_MAX / PAGES_WITH_CLIENTS_MAX,
             false => 1,
         };
         self.0.acquire_many(places).await.ok()
@@ -129,11 +129,11 @@ impl Written {
 impl Background {
     pub(crate) fn new(limits: &Limits) -> Self {
         Self {
-            courier: Mutex::default(),
-            copier: Mutex::default(),
-            pace: Mutex::default(),
-            gate: rebalance::throttle::StreamThrottle::new(limits),
-            written: Written::default(),
+            replayer: Mutex::default(),
+            streamer: Mutex::default(),
+            rate_meter: Mutex::default(),
+            throttle: rebalance::throttle::StreamThrottle::new(limits),
+            written: PageWrites::default(),
             listing: Arc::default(),
             compacting: Arc::default(),
             delegate: delegate::Delegate::new(),
@@ -146,31 +146,33 @@ impl Background {
     /// The priority of the pages that a request asks for. A stream asks for one at a time.
     pub(crate) fn priority(&self, operations: &[Operation]) -> Priority {
         match operations {
-            [Operation::CopyArc(asked)] => self.copier().rebuilds.priority(asked.from),
+            [Operation::CopyArc(asked)] => self.streamer().rebuilds.priority(asked.from),
             _ => Priority::Normal,
         }
     }
 
     /// A panic cannot leave it inconsistent, so a poisoned lock is still usable.
-    fn courier(&self) -> MutexGuard<'_, Replayer> {
-        self.courier.lock().unwrap_or_else(PoisonError::into_inner)
+    fn replayer(&self) -> MutexGuard<'_, Replayer> {
+        self.replayer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The streaming progress. Each page is applied atomically, so a poisoned lock is still usable.
-    pub(crate) fn copier(&self) -> MutexGuard<'_, Streamer> {
-        self.copier.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn streamer(&self) -> MutexGuard<'_, Streamer> {
+        self.streamer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The streaming rate. It is only reported, so a poisoned lock is still usable.
-    fn pace(&self) -> MutexGuard<'_, RateMeter> {
-        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
+    fn rate_meter(&self) -> MutexGuard<'_, RateMeter> {
+        self.rate_meter
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl State {
     /// A peer has been heard from, so the hints that wait for it can be sent at once.
     pub(crate) fn heard_of(&self, peer: NodeId) {
-        self.upkeep.courier().handle_sign_of_life(peer);
+        self.background.replayer().handle_sign_of_life(peer);
         self.pipeline.forwarder().handle_sign_of_life(peer);
     }
 }
@@ -180,10 +182,10 @@ impl State {
 pub(crate) async fn run(state: Arc<State>) -> &'static str {
     // Separate tasks, so that a busy one does not starve the others.
     let mut tasks = JoinSet::new();
-    for &(name, part) in PARTS {
+    for &(name, task) in TASKS {
         let state = Arc::clone(&state);
         tasks.spawn(async move {
-            drop(AssertUnwindSafe(part(&state)).catch_unwind().await);
+            drop(AssertUnwindSafe(task(&state)).catch_unwind().await);
             name
         });
     }
@@ -198,7 +200,7 @@ async fn note(state: &State, mutations: Vec<Mutation>) {
         return;
     }
     while let Ok(None) = state.pipeline.note(mutations.clone()).await {
-        tokio::time::sleep(FULL).await;
+        tokio::time::sleep(FULL_BACKOFF).await;
     }
 }
 
@@ -224,14 +226,14 @@ pub(crate) async fn status(state: &Arc<State>) -> Result<StatusReply, StoreError
         let view = state.view();
         let usage = state.pipeline.engine().usage();
         let health = Some(node_health(state));
-        let rate = state.upkeep.pace().rate();
-        let copier = state.upkeep.copier();
-        let damaged = copier.damaged(&view, state.node).into_iter();
+        let rate = state.background.rate_meter().rate();
+        let streamer = state.background.streamer();
+        let damaged = streamer.damaged(&view, state.node).into_iter();
         let report = StatusReport {
             node: state.node,
             epoch: view.epoch,
             stored_bytes: usage.memtables + usage.tables + usage.blobs,
-            copies: copier.states(&view, state.node),
+            copies: streamer.states(&view, state.node),
             copied_bytes_per_second: rate.bytes,
             copied_ppm_per_second: rate.copied_ppm,
             damaged: damaged.take(DAMAGED_MAX).collect(),
@@ -272,7 +274,7 @@ fn node_health(state: &State) -> NodeHealth {
 /// # Errors
 /// If the store cannot be read.
 pub(crate) async fn report(state: &Arc<State>) -> Result<HintsReport, StoreError> {
-    let turn = Arc::clone(&state.upkeep.listing).lock_owned().await;
+    let turn = Arc::clone(&state.background.listing).lock_owned().await;
     let report = in_store(state, move |state| {
         // The lock stays held even if the caller is cancelled.
         let _turn = turn;
@@ -399,7 +401,7 @@ mod tests {
             next: vec![0, 1],
         };
         view.table.open(joint, view.epoch + 1);
-        state.upkeep.pace().follow(&view, NodeId(2));
+        state.background.rate_meter().follow(&view, NodeId(2));
         for (now_ms, copied_ppm, bytes) in [(1_000, 0, 0), (3_000, 500_000, 8_000)] {
             let copy = CopyState {
                 partition: 0,
@@ -407,8 +409,8 @@ mod tests {
                 copied_ppm,
                 over: false,
             };
-            let mut pace = state.upkeep.pace();
-            pace.sample(now_ms, || vec![copy], bytes);
+            let mut rate_meter = state.background.rate_meter();
+            rate_meter.sample(now_ms, || vec![copy], bytes);
         }
         let report = status(state).await.unwrap().report;
         assert_eq!(report.copied_ppm_per_second, 250_000);

@@ -19,7 +19,7 @@ const CACHE_BYTES_EACH: usize = 128 << 10;
 pub(crate) const QUESTIONS_MAX: usize = 1_024;
 
 /// The real limit on macOS, which reports no hard limit.
-const UNSAID: u64 = 10_240;
+const MACOS_FILES_MAX: u64 = 10_240;
 
 /// Raises this process's open file limit to the hard limit. The usual default of about 1,000 is too
 /// low, because each connection takes a descriptor. Call it once at startup. A failure is logged,
@@ -34,7 +34,7 @@ pub fn raise_open_files() {
 
 /// The raised limit, or `None` if it is already at its maximum.
 fn raised(limit: Rlimit) -> Option<Rlimit> {
-    let most = limit.maximum.unwrap_or(UNSAID);
+    let most = limit.maximum.unwrap_or(MACOS_FILES_MAX);
     let is_lower = limit.current.is_some_and(|now| now < most);
     is_lower.then_some(Rlimit {
         current: Some(most),
@@ -138,7 +138,7 @@ mod tests {
     fn a_limit_is_raised_also_where_no_highest_is_said() {
         let limit = |current, maximum| Rlimit { current, maximum };
         let of_macos = limit(Some(256), None);
-        assert_eq!(raised(of_macos), Some(limit(Some(UNSAID), None)));
+        assert_eq!(raised(of_macos), Some(limit(Some(MACOS_FILES_MAX), None)));
         let of_linux = limit(Some(1_024), Some(1 << 20));
         assert_eq!(raised(of_linux), Some(limit(Some(1 << 20), Some(1 << 20))));
         assert_eq!(raised(limit(None, None)), None);

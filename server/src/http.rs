@@ -191,7 +191,7 @@ impl Endpoint {
     }
 
     /// Whether its answer depends on this node's metadata log.
-    fn is_of_chain(self) -> bool {
+    fn uses_metadata_log(self) -> bool {
         match self {
             Self::Chain | Self::Propose | Self::Buckets | Self::Members | Self::Recover => true,
             Self::Ops | Self::View | Self::Hints | Self::Status | Self::Stop => false,
@@ -229,10 +229,10 @@ const ANY_ROLE: &[Role] = &[Role::Client, Role::Scoped, Role::Admin, Role::Peer]
 /// Reports name keys and sizes of all buckets.
 const UNSCOPED_ROLES: &[Role] = &[Role::Client, Role::Admin, Role::Peer];
 /// How long a metadata request waits for a new node's first heartbeats.
-const INTRODUCED: Duration = Duration::from_secs(2);
+const INTRODUCTION_WAIT: Duration = Duration::from_secs(2);
 
 /// The status under which cancelled requests are counted, as in proxies.
-const GIVEN_UP: u16 = 499;
+const CANCELLED: u16 = 499;
 
 /// Counts a request when dropped, so that cancelled requests count too.
 struct Counted<'a> {
@@ -267,7 +267,7 @@ pub(crate) async fn handle(
     let mut counted = Counted {
         metrics: &state.metrics,
         endpoint: endpoint.map_or("unknown", Endpoint::name),
-        status: GIVEN_UP,
+        status: CANCELLED,
     };
     let response = match endpoint {
         None => Err(refusal(
@@ -299,7 +299,12 @@ async fn answer(
         admit(caller, roles)?;
     }
     // After a disk loss, the local log may lack votes and epochs that this member had.
-    if endpoint.is_of_chain() && !state.epochs.introduced(clock::now() + INTRODUCED).await {
+    if endpoint.uses_metadata_log()
+        && !state
+            .metadata
+            .introduced(clock::now() + INTRODUCTION_WAIT)
+            .await
+    {
         let why = "this node has just started without data and is waiting for its peers";
         let (status, kind) = (StatusCode::SERVICE_UNAVAILABLE, FailureKind::Unavailable);
         return Err(refusal(status, kind, why));
@@ -330,7 +335,7 @@ async fn answer(
         Endpoint::Metrics => {
             let (under_way, usage) = (state.pipeline.under_way(), state.pipeline.engine().usage());
             let room = state.pipeline.disk().room().unwrap_or_default();
-            state.metrics.repair.note(&state.upkeep.repair.report());
+            state.metrics.repair.note(&state.background.repair.report());
             state.metrics.about.note(state.links.tls.expiry());
             let text = state.metrics.text(under_way, usage, room);
             Ok(respond::of(
@@ -349,10 +354,12 @@ fn readiness(state: &State) -> Response {
     let (status, text) = match () {
         () if state.stopping.load(Ordering::Acquire) => (not_ready, "stopping\n"),
         () if state.serves_nothing() => (not_ready, "recovering\n"),
-        () if !state.epochs.has_begun() => (not_ready, "starting\n"),
+        () if !state.metadata.has_begun() => (not_ready, "starting\n"),
         () if !state.is_member() => (not_ready, "no member\n"),
         () if state.pipeline.is_stuck() => (not_ready, "disk does not answer\n"),
-        () if state.upkeep.repair.report().recovering_ranges > 0 => (ready, "ready, recovering\n"),
+        () if state.background.repair.report().recovering_ranges > 0 => {
+            (ready, "ready, recovering\n")
+        }
         () => match state.pipeline.disk().state() {
             DiskState::Full => (ready, "ready, disk full\n"),
             DiskState::Filling => (ready, "ready, disk filling\n"),

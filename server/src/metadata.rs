@@ -74,7 +74,7 @@ pub(crate) struct Metadata {
     /// Whether the durable log is still recovering from a torn write-ahead log.
     recovering: AtomicBool,
     /// Serializes the reads of the log for remote callers.
-    told: Mutex<()>,
+    remote_reader: Mutex<()>,
     current: Arc<Current>,
     /// The number of the log's first epoch.
     first: u64,
@@ -105,7 +105,7 @@ impl Metadata {
             recovering: AtomicBool::new(chain.is_recovering()),
             chain: Arc::new(Mutex::new(chain)),
             torn: AtomicBool::new(false),
-            told: Mutex::default(),
+            remote_reader: Mutex::default(),
             current,
             turn: Mutex::default(),
             proposer,
@@ -168,17 +168,17 @@ impl Metadata {
 
     /// Waits for [`Self::has_begun`]. Returns `false` if `deadline` passes first.
     pub(crate) async fn begun(&self, deadline: Instant) -> bool {
-        is_so(&self.begun, deadline).await
+        await_flag(&self.begun, deadline).await
     }
 
     /// Waits until this node may answer for its log. Returns `false` if `deadline` passes first.
     pub(crate) async fn introduced(&self, deadline: Instant) -> bool {
-        is_so(&self.introduced, deadline).await
+        await_flag(&self.introduced, deadline).await
     }
 }
 
 /// Waits until the flag is set. Returns `false` if `deadline` passes first.
-async fn is_so(what: &watch::Sender<bool>, deadline: Instant) -> bool {
+async fn await_flag(what: &watch::Sender<bool>, deadline: Instant) -> bool {
     let mut what = what.subscribe();
     if *what.borrow_and_update() {
         return true;
@@ -189,12 +189,12 @@ async fn is_so(what: &watch::Sender<bool>, deadline: Instant) -> bool {
 }
 
 /// The interval between checks for an unfinished epoch.
-const LOOK: Duration = Duration::from_millis(500);
+const FINISH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Sends the startup heartbeats, fetches missed epochs, and then runs the metadata tasks.
 pub(crate) async fn run(state: Arc<State>) {
     introduce::run(&state).await;
-    state.epochs.introduced.send_replace(true);
+    state.metadata.introduced.send_replace(true);
     // Only now, because peers that start at the same time do not answer for their logs earlier.
     follow::at_start(&state).await;
     if resync::run(&state).await.is_err() {
@@ -203,7 +203,7 @@ pub(crate) async fn run(state: Arc<State>) {
     // The last node to start has heard all others, so a cluster that is ready has its level.
     let gossip = gossip::run(&state);
     features::try_raise(&state).await;
-    state.epochs.begun.send_replace(true);
+    state.metadata.begun.send_replace(true);
     tokio::join!(
         finish(&state),
         gossip,
@@ -226,7 +226,7 @@ async fn finish(state: &Arc<State>) {
         since = propose::finish(state, since).await;
         let unfinished = i64::from(since.is_some());
         state.metrics.epoch_unfinished.set(unfinished);
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(FINISH_INTERVAL).await;
     }
 }
 
@@ -256,7 +256,7 @@ async fn copies(state: &Arc<State>) -> Result<ChainAnswer, Failed> {
     let looked = tokio::task::spawn_blocking(move || {
         // The store may already reflect a later view, so this errs towards reporting pending work.
         let view = state.view();
-        let over = state.upkeep.copier().done(&view, state.node);
+        let over = state.background.streamer().done(&view, state.node);
         let handed = quarantine::may_leave(&Plain(state.pipeline.engine()));
         ChainAnswer::Copied(CopiesOver {
             over,
@@ -275,7 +275,7 @@ async fn apply(
     state: &Arc<State>,
     decide: impl FnOnce(&mut MetadataLog, &Plain<'_>) -> Result<Step, StoreError> + Send + 'static,
 ) -> Result<ChainAnswer, Failed> {
-    let mut chain = state.epochs.chain().await?;
+    let mut chain = state.metadata.chain().await?;
     let within = Arc::clone(state);
     let handled = tokio::task::spawn_blocking(move || {
         let step = decide(&mut chain, &Plain(within.pipeline.engine()));
@@ -305,7 +305,7 @@ async fn apply(
         let installing = state.pipeline.install(batch, served, changed.unready);
         if let Err(failed) = installing.await {
             // Set before the lock is released.
-            state.epochs.torn.store(true, Ordering::Relaxed);
+            state.metadata.torn.store(true, Ordering::Relaxed);
             return Err(failed);
         }
     }
@@ -313,7 +313,10 @@ async fn apply(
         membership::handle_removal(state).await;
     }
     let recovering = chain.is_recovering();
-    state.epochs.recovering.store(recovering, Ordering::Release);
+    state
+        .metadata
+        .recovering
+        .store(recovering, Ordering::Release);
     drop(chain);
     Ok(answer)
 }
@@ -329,12 +332,12 @@ fn unreadable(error: &StoreError) -> ChainAnswer {
 /// If the store cannot be read.
 pub(crate) async fn deltas(state: &Arc<State>, after: EpochId) -> Result<Deltas, StoreError> {
     // Votes and new epochs need the same lock, and wait for one such reader at most.
-    let _turn = state.epochs.told.lock().await;
+    let _turn = state.metadata.remote_reader.lock().await;
     let deltas = in_chain(state, move |chain, state| {
         chain.deltas(&Plain(state.pipeline.engine()), after)
     });
     Ok(Deltas {
-        feature_level: state.epochs.levels.own,
+        feature_level: state.metadata.levels.own,
         ..deltas.await?
     })
 }
@@ -355,7 +358,7 @@ pub(crate) async fn note(state: &Arc<State>, note: Change) -> Result<(), Failed>
     let state = Arc::clone(state);
     let noting = tokio::spawn(async move {
         // Installs are made one at a time.
-        let _turn = state.epochs.chain.lock().await;
+        let _turn = state.metadata.chain.lock().await;
         state.pipeline.install(vec![note], None, Vec::new()).await
     });
     noting.await.unwrap_or(Err(Failed))
@@ -367,7 +370,7 @@ async fn in_chain<T: Send + 'static>(
     read: impl FnOnce(&MetadataLog, &State) -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
     let ended = || StoreError::Failed("the node is shutting down".into());
-    let chain = state.epochs.chain().await.map_err(|Failed| ended())?;
+    let chain = state.metadata.chain().await.map_err(|Failed| ended())?;
     let state = Arc::clone(state);
     let reading = tokio::task::spawn_blocking(move || read(&chain, &state));
     reading.await.unwrap_or_else(|_| Err(ended()))
@@ -379,6 +382,6 @@ fn stop(state: &State, why: String) {
         why,
         "this node's metadata log has diverged from the cluster's; shutting down"
     );
-    let _ = state.epochs.ended.set(Ended::Forked(why.clone()));
+    let _ = state.metadata.ended.set(Ended::Forked(why.clone()));
     state.pipeline.give_up(why);
 }

@@ -200,7 +200,7 @@ impl Metrics {
         }
         metrics.register_traffic();
         metrics.register_cluster();
-        metrics.register_upkeep();
+        metrics.register_background();
         metrics.register_levels();
         metrics.repair.add_to(&mut metrics.registry);
         metrics.about.add_to(&mut metrics.registry);
@@ -245,7 +245,7 @@ impl Metrics {
         errors.inc_by(health.background_errors.saturating_sub(errors.get()));
     }
 
-    fn register_upkeep(&mut self) {
+    fn register_background(&mut self) {
         let Self {
             registry: r, hints, ..
         } = self;

@@ -46,11 +46,11 @@ use tokio::time::timeout;
 const ASKED_MAX: usize = 64;
 const HELLO_PATH: &str = "/v1/peer/hello";
 /// The timeout of one heartbeat.
-const GREETING: Duration = Duration::from_millis(heartbeat::TIMEOUT_MS);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(heartbeat::TIMEOUT_MS);
 /// The number of rounds for which a peer's reply is remembered.
 const ROUNDS_KEPT: u32 = 12;
 /// A peer counts as up for this many rounds after a heartbeat. Then others take over its duties.
-const ROUNDS_THERE: u32 = 3;
+const ROUNDS_ALIVE: u32 = 3;
 /// The shortest time between two warnings about different cluster files.
 const WARN_EVERY: Duration = Duration::from_secs(30);
 
@@ -125,7 +125,7 @@ impl Peers {
     /// Whether a peer has answered a heartbeat recently. Meaningful for peers of every round.
     pub(crate) fn is_heard(&self, node: NodeId) -> bool {
         let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
-        let there = self.every * ROUNDS_THERE;
+        let there = self.every * ROUNDS_ALIVE;
         heard
             .get(&node)
             .is_some_and(|heard| clock::since(heard.at) < there)
@@ -134,7 +134,7 @@ impl Peers {
     /// Records a heartbeat from any member, because it may become a voter before its next one.
     pub(crate) fn note_greeting(&self, member: NodeId) {
         let mut greeted = self.greeted.lock().unwrap_or_else(PoisonError::into_inner);
-        greeted.retain(|_, at| clock::since(*at) < self.every * ROUNDS_THERE);
+        greeted.retain(|_, at| clock::since(*at) < self.every * ROUNDS_ALIVE);
         greeted.insert(member, clock::now());
         self.heartbeats().handle_contact(member);
     }
@@ -144,7 +144,7 @@ impl Peers {
     pub(crate) fn is_in_touch(&self, keeper: NodeId) -> bool {
         let greeted = self.greeted.lock().unwrap_or_else(PoisonError::into_inner);
         let last = greeted.get(&keeper).copied().unwrap_or(self.began);
-        clock::since(last) < self.every * ROUNDS_THERE && self.is_heard(keeper)
+        clock::since(last) < self.every * ROUNDS_ALIVE && self.is_heard(keeper)
     }
 
     /// The ordinal of the last epoch in which a peer had a wrong address for this node, because its
@@ -241,7 +241,7 @@ async fn round(state: &Arc<State>, peers: Vec<Peer>) {
     for peer in peers {
         let state = state.clone();
         greetings.spawn(async move {
-            let greeted = match timeout(GREETING, greet(&state, &peer)).await {
+            let greeted = match timeout(HEARTBEAT_TIMEOUT, greet(&state, &peer)).await {
                 Ok(greeted) => greeted,
                 Err(_) => Err("timed out".into()),
             };
@@ -301,7 +301,7 @@ pub(crate) async fn hellos(state: &State, nodes: Vec<NodeId>) -> Vec<Hello> {
             ..state.hello(clock::now_ms(), node)
         };
         let message = (HELLO_PATH, codec::encode(&ours));
-        let limits = (GREETING, REQUEST_OVERHEAD_BYTES);
+        let limits = (HEARTBEAT_TIMEOUT, REQUEST_OVERHEAD_BYTES);
         let body = state
             .links
             .post(view, node, message, limits, Reuse::Brief)
@@ -335,7 +335,7 @@ async fn say_hello(state: &Arc<State>, peer: &Peer) -> Result<Greeted, String> {
         method: Method::POST,
         path: HELLO_PATH,
         body: &mut hello,
-        limits: (GREETING, REQUEST_OVERHEAD_BYTES),
+        limits: (HEARTBEAT_TIMEOUT, REQUEST_OVERHEAD_BYTES),
         reuse: peer.reuse,
     };
     let cluster = state.view().cluster;
@@ -360,7 +360,7 @@ async fn say_hello(state: &Arc<State>, peer: &Peer) -> Result<Greeted, String> {
     heard.map_err(|Failed| "this node is shutting down")?;
     // In the first epoch, addresses come from the cluster files.
     let view = state.view();
-    if theirs.epoch > state.epochs.first() && seeks_elsewhere(&view, state.node, &theirs) {
+    if theirs.epoch > state.metadata.first() && seeks_elsewhere(&view, state.node, &theirs) {
         let sought = &state.peers.sought_elsewhere;
         sought.store(view.ordinal(), Ordering::Relaxed);
     }

@@ -58,12 +58,12 @@ use bytes::Bytes;
 use changes::Changes;
 use commit::GroupCommit;
 use delay::Delay;
-use lobby::{Lobby, Rest};
+use lobby::{SyncWait, SyncWaiters};
 use queue::{Jobs, Queue};
 use ranges::Ranges;
-use readers::{Asked, Found, Readers, Warmth};
+use readers::{Found, HitRate, ReadBatch, Readers};
 use shards::{Shards, Submitted, Writes};
-use split::{Split, brings_again};
+use split::{Split, is_repair_write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -89,7 +89,7 @@ pub(crate) struct Parts {
 /// The state that all stages share.
 struct Shared {
     parts: Parts,
-    lobby: Lobby,
+    sync_waiters: SyncWaiters,
     write_delay: Delay,
     commits: GroupCommit,
     changes: Changes,
@@ -103,7 +103,7 @@ struct Shared {
     written: AtomicU64,
     synced: watch::Sender<u64>,
     /// When each shard started its current batch, or `None` if it is idle.
-    at_work: Vec<Mutex<Option<Instant>>>,
+    batch_started: Vec<Mutex<Option<Instant>>>,
     /// Storage keys of corrupt records that await repair.
     damaged: Mutex<Vec<Bytes>>,
     /// Clients' confirmations that they replicated `siblings` writes coordinated by this node.
@@ -136,10 +136,10 @@ pub(crate) struct Pipeline {
     pages: Readers,
     in_flight: Arc<Budget>,
     service_us: AtomicU32,
-    warmth: Warmth,
+    hit_rate: HitRate,
     threads: Mutex<Vec<JoinHandle<()>>>,
     /// If one write batch takes longer than this, the disk counts as unresponsive.
-    pub(crate) disk_answers: Duration,
+    pub(crate) unresponsive_after: Duration,
 }
 
 /// Answers, and the memory reserved for their values until they are sent.
@@ -163,7 +163,7 @@ impl Pipeline {
     pub(crate) fn start(parts: Parts, limits: &Limits) -> std::io::Result<Self> {
         let shared = Arc::new(Shared {
             parts,
-            lobby: Lobby::default(),
+            sync_waiters: SyncWaiters::default(),
             write_delay: Delay::default(),
             commits: GroupCommit::default(),
             changes: Changes::new(crate::descriptors::connection_slots(limits)),
@@ -173,7 +173,7 @@ impl Pipeline {
             warnings: Mutex::default(),
             written: AtomicU64::new(0),
             synced: watch::Sender::new(0),
-            at_work: (0..limits.write_shards).map(|_| Mutex::default()).collect(),
+            batch_started: (0..limits.write_shards).map(|_| Mutex::default()).collect(),
             damaged: Mutex::default(),
             confirmed: Mutex::default(),
             forwarder: Mutex::default(),
@@ -209,9 +209,9 @@ impl Pipeline {
             pages,
             in_flight: Budget::new(usize::MAX),
             service_us: AtomicU32::new(0),
-            warmth: Warmth::default(),
+            hit_rate: HitRate::default(),
             threads: Mutex::new(threads),
-            disk_answers: DISK_ANSWERS,
+            unresponsive_after: UNRESPONSIVE_AFTER,
         })
     }
 
@@ -228,7 +228,7 @@ impl Pipeline {
     ) -> Result<Answered, Failed> {
         let _in_flight = self.in_flight.take(operations.len());
         let mut split = Split::of(operations);
-        if split.mutations.iter().any(brings_again) && !self.disk().takes_repairs() {
+        if split.mutations.iter().any(is_repair_write) && !self.disk().takes_repairs() {
             split.refuse_repairs();
         }
         self.shared.confirm(epoch, &split.spreads);
@@ -243,18 +243,18 @@ impl Pipeline {
             deadline,
             is_exclusive: false,
         });
-        let asked = Asked::Reads(std::mem::take(&mut split.reads));
-        let (read, share) = self.read(epoch, asked, deadline).await?;
-        let asked = Asked::Registers(std::mem::take(&mut split.registers));
-        let (registers, register_share) = self.read(epoch, asked, deadline).await?;
-        let asked = Asked::Scans(std::mem::take(&mut split.scans));
-        let (pages, page_share) = self.read_pages(epoch, asked, deadline).await?;
+        let batch = ReadBatch::Reads(std::mem::take(&mut split.reads));
+        let (read, share) = self.read(epoch, batch, deadline).await?;
+        let batch = ReadBatch::Registers(std::mem::take(&mut split.registers));
+        let (registers, register_share) = self.read(epoch, batch, deadline).await?;
+        let batch = ReadBatch::Scans(std::mem::take(&mut split.scans));
+        let (pages, page_share) = self.read_pages(epoch, batch, deadline).await?;
         // Streaming and anti-entropy do not count towards client latency.
         let is_page = !split.copies.is_empty() || !split.repairs.is_empty();
-        let asked = Asked::Copies(std::mem::take(&mut split.copies));
-        let (copies, copy_share) = self.read_pages(epoch, asked, deadline).await?;
-        let asked = Asked::Repairs(std::mem::take(&mut split.repairs));
-        let (repairs, repair_share) = self.read_pages(epoch, asked, deadline).await?;
+        let batch = ReadBatch::Copies(std::mem::take(&mut split.copies));
+        let (copies, copy_share) = self.read_pages(epoch, batch, deadline).await?;
+        let batch = ReadBatch::Repairs(std::mem::take(&mut split.repairs));
+        let (repairs, repair_share) = self.read_pages(epoch, batch, deadline).await?;
         let may_have_written = writing.is_queued();
         let written = writing.answers().await?;
         if self.shared.failed.load(Ordering::Acquire) {
@@ -285,16 +285,16 @@ impl Pipeline {
         arrived: Instant,
         deadline: Instant,
     ) -> Result<Answered, Failed> {
-        let waits = self.may_rest_on_unsynced(&operations);
+        let waits = self.may_depend_on_unsynced(&operations);
         let answered = self.answer(epoch, operations, arrived, deadline).await?;
         if waits {
-            self.settle().await?;
+            self.await_sync().await?;
         }
         Ok(answered)
     }
 
     /// Whether the answers may depend on unsynced writes.
-    fn may_rest_on_unsynced(&self, operations: &[Operation]) -> bool {
+    fn may_depend_on_unsynced(&self, operations: &[Operation]) -> bool {
         let served = self.shared.parts.current.load();
         let mut buckets = operations.iter().filter_map(Operation::bucket);
         buckets.any(|number| {
@@ -306,7 +306,7 @@ impl Pipeline {
 
     /// Waits until all earlier writes are durable. Forcing a sync would delay clients, so this
     /// waits for the next periodic one.
-    async fn settle(&self) -> Result<(), Failed> {
+    async fn await_sync(&self) -> Result<(), Failed> {
         let written = self.shared.written.load(Ordering::SeqCst);
         let mut synced = self.shared.synced.subscribe();
         tokio::select! {
@@ -324,7 +324,8 @@ impl Pipeline {
         &self,
         mutations: Vec<Mutation>,
     ) -> Result<Option<Vec<Answer>>, Failed> {
-        self.note_until(mutations, clock::now() + NOTE_TIME).await
+        self.note_until(mutations, clock::now() + BACKGROUND_WRITE_TIMEOUT)
+            .await
     }
 
     async fn note_until(
@@ -433,9 +434,9 @@ impl Pipeline {
 
     /// Whether a write batch has run for so long that the disk counts as unresponsive.
     pub(crate) fn is_stuck(&self) -> bool {
-        let shards = 0..self.shared.at_work.len();
-        let mut since = shards.filter_map(|shard| *self.shared.at_work(shard));
-        since.any(|since| clock::since(since) >= self.disk_answers)
+        let shards = 0..self.shared.batch_started.len();
+        let mut since = shards.filter_map(|shard| *self.shared.batch_started(shard));
+        since.any(|since| clock::since(since) >= self.unresponsive_after)
     }
 
     /// The latency of syncs, if it is so high that the disk counts as slow.
@@ -509,10 +510,10 @@ impl Pipeline {
     async fn read(
         &self,
         epoch: u64,
-        asked: Asked,
+        batch: ReadBatch,
         deadline: Instant,
     ) -> Result<(Vec<Answer>, Option<Share>), Failed> {
-        let count = asked.count();
+        let count = batch.count();
         if count == 0 {
             return Ok((Vec::new(), None));
         }
@@ -520,35 +521,35 @@ impl Pipeline {
         if clock::now() >= deadline {
             return Ok((refuse_all(count, &too_late()), None));
         }
-        let in_memory = self.warmth.try_memory(&self.shared, epoch, &asked);
+        let in_memory = self.hit_rate.try_memory(&self.shared, epoch, &batch);
         let found = match in_memory {
             Some(read) => Ok(Found { read, share: None }),
             None => {
-                if let Some(keys) = self.cold_reads(&asked) {
+                if let Some(keys) = self.cold_reads(&batch) {
                     Box::pin(self.prefetch(&keys, deadline)).await?;
                 }
-                self.readers.ask(epoch, asked, deadline).await?
+                self.readers.ask(epoch, batch, deadline).await?
             }
         };
-        self.rest(found).await
+        self.await_durable(found).await
     }
 
     /// Reads pages, always on the page pool.
     async fn read_pages(
         &self,
         epoch: u64,
-        asked: Asked,
+        batch: ReadBatch,
         deadline: Instant,
     ) -> Result<(Vec<Answer>, Option<Share>), Failed> {
-        if asked.count() == 0 {
+        if batch.count() == 0 {
             return Ok((Vec::new(), None));
         }
-        let found = self.pages.ask(epoch, asked, deadline).await?;
-        self.rest(found).await
+        let found = self.pages.ask(epoch, batch, deadline).await?;
+        self.await_durable(found).await
     }
 
     /// Waits until the writes that a read has seen are durable.
-    async fn rest(
+    async fn await_durable(
         &self,
         found: Result<Found, Vec<Answer>>,
     ) -> Result<(Vec<Answer>, Option<Share>), Failed> {
@@ -556,10 +557,10 @@ impl Pipeline {
             Ok(found) => found,
             Err(refusals) => return Ok((refusals, None)),
         };
-        match self.shared.lobby.rest(read.touched) {
-            Rest::Open => {}
-            Rest::Until(synced) => synced.await.map_err(|_| Failed)?,
-            Rest::Full => {
+        match self.shared.sync_waiters.wait_for(read.touched) {
+            SyncWait::Open => {}
+            SyncWait::Until(synced) => synced.await.map_err(|_| Failed)?,
+            SyncWait::Full => {
                 let refusal = overloaded("reads", &self.shared.write_delay);
                 let refusals = refuse_all(read.answers.len(), &refusal);
                 return Ok((refusals, None));
@@ -580,9 +581,9 @@ impl Pipeline {
 }
 
 /// The deadline of a background write.
-const NOTE_TIME: Duration = Duration::from_secs(10);
-/// The default of [`Pipeline::disk_answers`].
-const DISK_ANSWERS: Duration = Duration::from_secs(10);
+const BACKGROUND_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The default of [`Pipeline::unresponsive_after`].
+const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(10);
 /// The most corrupt records queued for repair.
 const DAMAGED_MAX: usize = 10_000;
 const RETRY_MS_MIN: u64 = 10;
@@ -629,8 +630,8 @@ impl Shared {
         }
     }
 
-    fn at_work(&self, shard: usize) -> MutexGuard<'_, Option<Instant>> {
-        lock(&self.at_work[shard])
+    fn batch_started(&self, shard: usize) -> MutexGuard<'_, Option<Instant>> {
+        lock(&self.batch_started[shard])
     }
 
     fn stamps(&self) -> MutexGuard<'_, HybridClock> {
@@ -675,7 +676,7 @@ impl Shared {
     /// Stops answering requests, permanently.
     fn fail(&self, why: String) {
         self.failed.store(true, Ordering::Release);
-        self.lobby.close();
+        self.sync_waiters.close();
         tracing::error!(why, "this node has stopped acknowledging requests");
         self.failure.send_if_modified(|failure| {
             let first = failure.is_none();
@@ -696,7 +697,7 @@ fn thread(name: String, run: impl FnOnce() + Send + 'static) -> std::io::Result<
 
 /// Runs a stage's thread until its queue is closed. After a store failure it drops all jobs, so
 /// that their callers fail.
-fn run_lane<J>(shared: &Shared, jobs: &Jobs<J>, work: impl FnOnce() -> Result<(), StoreError>) {
+fn run_stage<J>(shared: &Shared, jobs: &Jobs<J>, work: impl FnOnce() -> Result<(), StoreError>) {
     // A panic must not leave a node that accepts work and never answers.
     let why = match catch_unwind(AssertUnwindSafe(work)) {
         Ok(Ok(())) => return,

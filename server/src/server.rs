@@ -151,13 +151,13 @@ impl Server {
             links: Links::new(Arc::clone(&tls)),
             known: KnownIncarnations::new(node, marks),
             membership,
-            upkeep: Background::new(&config.limits),
+            background: Background::new(&config.limits),
             turns: Default::default(),
             sampler: Default::default(),
             metrics,
             memory,
             stopping: AtomicBool::new(false),
-            epochs: Metadata::new(chain, current, Incarnation(random::bytes()?), level),
+            metadata: Metadata::new(chain, current, Incarnation(random::bytes()?), level),
             limits: config.limits,
             seeds: [config.join, config.peers].concat(),
         };
@@ -220,7 +220,7 @@ impl Server {
         state.pipeline.stop_polls();
         tracing::info!("stopping");
         tasks.stop(failed).await;
-        let (ended, node) = (state.epochs.ended(), state.node);
+        let (ended, node) = (state.metadata.ended(), state.node);
         let finished = close(state).await;
         folder.close(finished.is_none());
         match ended {
@@ -247,7 +247,7 @@ struct Tasks {
     stop: watch::Sender<bool>,
     serving: JoinHandle<()>,
     background: JoinHandle<&'static str>,
-    beside: [(&'static str, JoinHandle<()>); 3],
+    others: [(&'static str, JoinHandle<()>); 3],
 }
 
 impl Tasks {
@@ -271,7 +271,7 @@ impl Tasks {
             stop,
             serving: tokio::spawn(serving),
             background: tokio::spawn(background::run(state.clone())),
-            beside: [
+            others: [
                 ("metadata", tokio::spawn(metadata::run(state.clone()))),
                 ("peers", tokio::spawn(peers::run(state.clone()))),
                 (
@@ -284,19 +284,19 @@ impl Tasks {
 
     /// Waits until a task panics or returns, and gives its name.
     async fn died(&mut self) -> &'static str {
-        let names = self.beside.each_ref().map(|(name, _)| *name);
-        let beside = select_all(self.beside.iter_mut().map(|(_, task)| task));
+        let names = self.others.each_ref().map(|(name, _)| *name);
+        let others = select_all(self.others.iter_mut().map(|(_, task)| task));
         tokio::select! {
             _ = &mut self.serving => "accept",
             name = &mut self.background => name.unwrap_or("background"),
-            (_, ended, _) = beside => names[ended],
+            (_, ended, _) = others => names[ended],
         }
     }
 
     /// Aborts the other tasks, and waits for the requests in flight, only briefly if `failed`.
     async fn stop(self, failed: bool) {
         self.background.abort();
-        self.beside.iter().for_each(|(_, task)| task.abort());
+        self.others.iter().for_each(|(_, task)| task.abort());
         if self.serving.is_finished() {
             return;
         }
@@ -515,7 +515,7 @@ async fn watch_certificates(state: Arc<State>, tls: Arc<Tls>) {
 }
 
 async fn follow_revocations(state: &State, tls: &Tls) {
-    let mut changes = state.epochs.changes();
+    let mut changes = state.metadata.changes();
     loop {
         tls.set_revoked(state.view().revoked());
         if changes.changed().await.is_err() {

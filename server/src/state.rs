@@ -23,7 +23,7 @@ use std::sync::atomic::AtomicBool;
 /// The subsystems and settings of a running node.
 pub(crate) struct State {
     pub(crate) node: NodeId,
-    pub(crate) epochs: Metadata,
+    pub(crate) metadata: Metadata,
     pub(crate) open_data: bool,
     pub(crate) frames: bool,
     pub(crate) limits: Limits,
@@ -34,7 +34,7 @@ pub(crate) struct State {
     pub(crate) membership: Membership,
     /// The addresses in `join` or `peers`.
     pub(crate) seeds: Vec<String>,
-    pub(crate) upkeep: Background,
+    pub(crate) background: Background,
     pub(crate) turns: key_queue::Turns,
     pub(crate) sampler: top::Sampler,
     pub(crate) metrics: Arc<Metrics>,
@@ -46,17 +46,17 @@ pub(crate) struct State {
 impl State {
     /// Whether the node is still recovering from a torn write-ahead log.
     pub(crate) fn serves_nothing(&self) -> bool {
-        self.epochs.is_recovering() || self.pipeline.ranges().marks().loss() == Some(Loss::Synced)
+        self.metadata.is_recovering() || self.pipeline.ranges().marks().loss() == Some(Loss::Synced)
     }
 
     /// This node's heartbeat for a peer.
     pub(crate) fn hello(&self, time_ms: u64, to: NodeId) -> Hello {
         let disk = self.pipeline.disk().state();
-        let first = self.epochs.first();
+        let first = self.metadata.first();
         let known = self.known.of(to);
         let served = self.served();
         let peer = served.view.member(to);
-        let (repair_lag, recovering) = self.upkeep.repair.standing_with(to);
+        let (repair_lag, recovering) = self.background.repair.standing_with(to);
         Hello {
             repair_lag,
             recovering,
@@ -65,14 +65,14 @@ impl State {
             store: self.known.of(self.node),
             known: known.map(|mark| KnownStore { node: to, mark }),
             peer_address: peer.map(|peer| peer.address.clone()),
-            feature_level: self.epochs.levels.own,
+            feature_level: self.metadata.levels.own,
             ..served.hello(self.node, time_ms, disk, first)
         }
     }
 
     /// The view in effect, with its encoding.
     pub(crate) fn served(&self) -> Arc<ServedView> {
-        self.epochs.served()
+        self.metadata.served()
     }
 
     /// Whether this node is a member that has finished joining, and so can be a replica.

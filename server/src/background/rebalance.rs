@@ -26,17 +26,17 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// The backoff before a page is retried while this node's disk is full.
-const FULL_AGAIN: Duration = Duration::from_secs(10);
+const DISK_FULL_BACKOFF: Duration = Duration::from_secs(10);
 /// The polling interval while there is nothing to do.
-const EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The timeout of a page request.
-const PAGE: Duration = Duration::from_secs(30);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout of a comparison.
-const COMPARE: Duration = Duration::from_secs(10);
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size limit of the reply to a comparison.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// The most drain errors that are remembered, so that each is logged once.
-const TOLD_MAX: usize = 10_000;
+const LOGGED_MAX: usize = 10_000;
 
 /// Clears and streams newly assigned ranges until the node stops.
 pub(super) async fn run(state: &Arc<State>) {
@@ -44,45 +44,48 @@ pub(super) async fn run(state: &Arc<State>) {
         Streamer::load(&Plain(state.pipeline.engine()))
     });
     match loaded.await {
-        Some(Ok(copier)) => *state.upkeep.copier() = copier,
+        Some(Ok(streamer)) => *state.background.streamer() = streamer,
         Some(Err(error)) => {
             // Only progress is lost, so streaming starts over.
             tracing::error!(%error, "failed to read streaming progress");
         }
         None => return,
     }
-    let mut emptier = RangeClearer::default();
+    let mut clearer = RangeClearer::default();
     let mut followed = None;
     let mut views = state.pipeline.view_changes();
     let start = clock::now();
     let mut under_way = JoinSet::new();
     loop {
-        emptier = match empty(state, emptier).await {
-            Some(emptier) => emptier,
+        clearer = match clear_ranges(state, clearer).await {
+            Some(clearer) => clearer,
             None => return,
         };
         let view = state.view();
         if followed != Some(view.ordinal()) {
-            let stale = state.upkeep.copier().follow(&view, state.node);
+            let stale = state.background.streamer().follow(&view, state.node);
             note(state, stale.into_iter().map(Mutation::Task).collect()).await;
-            state.upkeep.pace().follow(&view, state.node);
+            state.background.rate_meter().follow(&view, state.node);
             followed = Some(view.ordinal());
         }
-        let states = || state.upkeep.copier().states(&view, state.node);
+        let states = || state.background.streamer().states(&view, state.node);
         let (now_ms, bytes) = (
             clock::since(start).as_millis(),
             state.metrics.copied_bytes.get(),
         );
-        state.upkeep.pace().sample(now_ms as u64, states, bytes);
+        state
+            .background
+            .rate_meter()
+            .sample(now_ms as u64, states, bytes);
         let unready = unready(state);
-        while let Some(errand) = next(state, &unready) {
+        while let Some(request) = next(state, &unready) {
             let state = Arc::clone(state);
-            under_way.spawn(async move { fetch(&state, errand).await });
+            under_way.spawn(async move { fetch(&state, request).await });
         }
         tokio::select! {
             Some(_) = under_way.join_next() => {}
             _ = views.changed() => {}
-            () = tokio::time::sleep(EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         // Requests to a dead node fail at once, so this loop may never have to wait.
         tokio::task::yield_now().await;
@@ -94,9 +97,9 @@ pub(super) async fn run(state: &Arc<State>) {
 pub(super) async fn probe(state: &Arc<State>) {
     loop {
         tokio::time::sleep(Duration::from_millis(PROBE_EVERY_MS)).await;
-        let suspects = state.upkeep.copier().rebuilds.suspects();
+        let suspects = state.background.streamer().rebuilds.suspects();
         let answers = held_by(state, suspects.clone()).await;
-        let rebuilds = &mut state.upkeep.copier().rebuilds;
+        let rebuilds = &mut state.background.streamer().rebuilds;
         for node in suspects {
             let has_answered = answers.contains_key(&node);
             if !has_answered && !rebuilds.is_dead(node) {
@@ -108,24 +111,24 @@ pub(super) async fn probe(state: &Arc<State>) {
 }
 
 /// Clears the newly assigned ranges, if any. `None`: the node is stopping.
-async fn empty(state: &Arc<State>, mut emptier: RangeClearer) -> Option<RangeClearer> {
+async fn clear_ranges(state: &Arc<State>, mut clearer: RangeClearer) -> Option<RangeClearer> {
     loop {
         let served = state.served();
         if served.unready.is_empty() {
-            return Some(emptier);
+            return Some(clearer);
         }
         let stepped = in_store(state, move |state| {
             let store = Plain(state.pipeline.engine());
-            let tasks = emptier.step(&store, &served.view, &served.unready);
-            (emptier, tasks)
+            let tasks = clearer.step(&store, &served.view, &served.unready);
+            (clearer, tasks)
         });
         let tasks;
-        (emptier, tasks) = stepped.await?;
+        (clearer, tasks) = stepped.await?;
         match tasks {
             Ok(tasks) => note(state, tasks.into_iter().map(Mutation::Task).collect()).await,
             Err(error) => {
                 tracing::error!(%error, "failed to clear a newly assigned token range");
-                return Some(emptier);
+                return Some(clearer);
             }
         }
         if state.pipeline.failed().is_some() {
@@ -136,8 +139,8 @@ async fn empty(state: &Arc<State>, mut emptier: RangeClearer) -> Option<RangeCle
 
 /// The next page to request.
 fn next(state: &State, unready: &[OwnershipChange]) -> Option<PageRequest> {
-    let mut copier = state.upkeep.copier();
-    copier.next(state.node, unready, clock::now_ms())
+    let mut streamer = state.background.streamer();
+    streamer.next(state.node, unready, clock::now_ms())
 }
 
 /// The token ranges that must be cleared, or inherit their marks, before they are streamed.
@@ -152,54 +155,57 @@ fn unready(state: &State) -> Vec<OwnershipChange> {
 }
 
 /// A page request in flight. Dropping it schedules a retry.
-struct Asked<'a> {
+struct PendingPage<'a> {
     state: &'a State,
-    errand: Option<PageRequest>,
+    request: Option<PageRequest>,
 }
 
-impl Asked<'_> {
+impl PendingPage<'_> {
     /// Marks the request as handled, so that dropping it schedules no retry.
     fn end(mut self) {
-        self.errand = None;
+        self.request = None;
     }
 }
 
-impl Drop for Asked<'_> {
+impl Drop for PendingPage<'_> {
     fn drop(&mut self) {
-        if let Some(errand) = &self.errand {
+        if let Some(request) = &self.request {
             let now_ms = clock::now_ms();
-            self.state.upkeep.copier().put_off(errand, now_ms);
+            self.state.background.streamer().put_off(request, now_ms);
         }
     }
 }
 
 /// Fetches a page and merges it.
-async fn fetch(state: &Arc<State>, mut errand: PageRequest) {
-    let owner = errand.owner;
-    let asked = Asked {
+async fn fetch(state: &Arc<State>, mut request: PageRequest) {
+    let owner = request.owner;
+    let asked = PendingPage {
         state,
-        errand: Some(errand.clone()),
+        request: Some(request.clone()),
     };
     let (bytes, priority) = {
-        let rebuilds = &state.upkeep.copier().rebuilds;
+        let rebuilds = &state.background.streamer().rebuilds;
         // Retries of a dead source must not make a blocked rebuild slow down other pages.
         let bytes = if rebuilds.is_dead(owner) {
             0
         } else {
             PAGE_BYTES
         };
-        (bytes, rebuilds.priority(errand.asked.from))
+        (bytes, rebuilds.priority(request.asked.from))
     };
-    let gate = &state.upkeep.gate;
-    let Some(passed) = gate.pass_as(bytes, priority, clock::now() + PAGE).await else {
+    let throttle = &state.background.throttle;
+    let Some(passed) = throttle
+        .pass_as(bytes, priority, clock::now() + PAGE_TIMEOUT)
+        .await
+    else {
         return;
     };
     let compared = in_store(state, move |state| {
         let store = Plain(state.pipeline.engine());
-        errand.compare(&store, &state.view()).map(|()| errand)
+        request.compare(&store, &state.view()).map(|()| request)
     });
-    let errand = match compared.await {
-        Some(Ok(errand)) => errand,
+    let request = match compared.await {
+        Some(Ok(request)) => request,
         Some(Err(error)) => {
             tracing::error!(%error, "failed to read local data of a token range that is being \
                                      streamed");
@@ -208,32 +214,32 @@ async fn fetch(state: &Arc<State>, mut errand: PageRequest) {
         None => return,
     };
     let longest = request_bytes_max(state.view().value_bytes_max as usize);
-    let limits = (PAGE, longest + PAGE_BYTES);
-    let question = vec![Operation::CopyArc(errand.asked.clone())];
+    let limits = (PAGE_TIMEOUT, longest + PAGE_BYTES);
+    let question = vec![Operation::CopyArc(request.asked.clone())];
     let answers = ask(state, owner, question, limits).await;
     match answers.map(|mut answers| answers.pop()) {
         Ok(Some(Answer::Copied(page))) => {
             passed.had(page.bytes());
-            take(state, asked, &errand, page).await;
+            take(state, asked, &request, page).await;
         }
         Ok(Some(Answer::Refused(refusal))) if is_busy(refusal.kind) => {}
         Ok(Some(Answer::Refused(refusal))) if refusal.kind == RefusalKind::Damaged => {
             asked.end();
-            handle_damage(state, &errand, &refusal);
+            handle_damage(state, &request, &refusal);
         }
         other => {
             tracing::debug!(%owner, ?other, "a replica did not return a page of a token range");
             asked.end();
-            state.upkeep.copier().handle_failure(&errand);
+            state.background.streamer().handle_failure(&request);
         }
     }
 }
 
 /// Handles a source replica that cannot read the page because of corruption.
-fn handle_damage(state: &State, errand: &PageRequest, refusal: &Refusal) {
-    if state.upkeep.copier().handle_damage(errand) {
+fn handle_damage(state: &State, request: &PageRequest, refusal: &Refusal) {
+    if state.background.streamer().handle_damage(request) {
         tracing::error!(
-            owner = %errand.owner,
+            owner = %request.owner,
             why = refusal.message,
             "a source replica cannot read part of a token range; check its disk. If too few other \
              replicas have the range, the rebalance of this partition is blocked, and `annulet \
@@ -253,29 +259,29 @@ fn is_full(answer: &Answer) -> bool {
 }
 
 /// Merges a page.
-async fn take(state: &State, asked: Asked<'_>, errand: &PageRequest, page: Copied) {
+async fn take(state: &State, asked: PendingPage<'_>, request: &PageRequest, page: Copied) {
     // Catching up on a range that it already holds may use most of the disk reserve, but not all.
     if !page.entries.is_empty() && !state.pipeline.disk().takes_copies() {
-        tokio::time::sleep(FULL_AGAIN).await;
+        tokio::time::sleep(DISK_FULL_BACKOFF).await;
         return;
     }
     let bytes = page.bytes();
-    let tasks = state.upkeep.copier().handle_answer(errand, page);
+    let tasks = state.background.streamer().handle_answer(request, page);
     let mutations = tasks.iter().cloned().map(Mutation::Task).collect();
-    let has_clients = state.upkeep.gate.has_clients();
-    let turn = state.upkeep.written.turn(has_clients).await;
+    let has_clients = state.background.throttle.has_clients();
+    let turn = state.background.written.turn(has_clients).await;
     let noted = state.pipeline.note(mutations).await;
     drop(turn);
     match noted {
         Ok(Some(answers)) if answers.iter().any(is_full) => {
             // The source is not at fault, and fetching more would be useless.
-            tokio::time::sleep(FULL_AGAIN).await;
+            tokio::time::sleep(DISK_FULL_BACKOFF).await;
             drop(asked);
         }
         Ok(Some(answers)) => {
             asked.end();
-            let mut copier = state.upkeep.copier();
-            copier.handle_done(errand, &tasks, &answers);
+            let mut streamer = state.background.streamer();
+            streamer.handle_done(request, &tasks, &answers);
             state.metrics.copied_bytes.inc_by(bytes as u64);
         }
         // The write stage is full or the node is stopping, so the source is not at fault.
@@ -285,23 +291,23 @@ async fn take(state: &State, asked: Asked<'_>, errand: &PageRequest, page: Copie
 
 /// Drains the ranges that this node has lost, until it stops.
 pub(super) async fn hand_over(state: &Arc<State>) {
-    let mut handover = Drain::default();
-    let mut told = HashSet::new();
+    let mut drain_state = Drain::default();
+    let mut logged = HashSet::new();
     loop {
         let looked = in_store(state, move |state| {
             let store = Plain(state.pipeline.engine());
             let view = &state.view();
             // A removed node keeps its data for the operator.
             if view.member(state.node).is_none() {
-                return (handover, Ok(None));
+                return (drain_state, Ok(None));
             }
             let round = RangeOwnership::load(&store).and_then(|noted| {
-                handover.round(&store, view, state.node, &noted, clock::now_ms())
+                drain_state.round(&store, view, state.node, &noted, clock::now_ms())
             });
-            (handover, round)
+            (drain_state, round)
         });
         let round;
-        (handover, round) = match looked.await {
+        (drain_state, round) = match looked.await {
             Some(looked) => looked,
             None => return,
         };
@@ -310,14 +316,14 @@ pub(super) async fn hand_over(state: &Arc<State>) {
                 let Some(ended) = compare(state, round).await else {
                     return;
                 };
-                tell_damage(state, &mut told, &ended);
-                let tasks = handover.handle_end(ended, clock::now_ms());
+                log_corruption(state, &mut logged, &ended);
+                let tasks = drain_state.handle_end(ended, clock::now_ms());
                 note(state, tasks.into_iter().map(Mutation::Task).collect()).await;
             }
-            Ok(None) => tokio::time::sleep(EVERY).await,
+            Ok(None) => tokio::time::sleep(POLL_INTERVAL).await,
             Err(error) => {
                 tracing::error!(%error, "failed to read a token range that is being drained");
-                tokio::time::sleep(EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }
@@ -325,15 +331,15 @@ pub(super) async fn hand_over(state: &Arc<State>) {
 
 /// Logs the data that cannot be drained, once per range and cause. The drain retries every few
 /// seconds while any of it may be readable.
-fn tell_damage(state: &State, told: &mut HashSet<String>, ended: &Ended) {
-    let mut is_news = |what: String| {
-        if told.len() >= TOLD_MAX {
-            told.clear();
+fn log_corruption(state: &State, logged: &mut HashSet<String>, ended: &Ended) {
+    let mut is_new = |what: String| {
+        if logged.len() >= LOGGED_MAX {
+            logged.clear();
         }
-        told.insert(what)
+        logged.insert(what)
     };
     for key in ended.damaged() {
-        if !is_news(format!("{key:?}")) {
+        if !is_new(format!("{key:?}")) {
             continue;
         }
         state.metrics.damaged.inc();
@@ -344,7 +350,7 @@ fn tell_damage(state: &State, told: &mut HashSet<String>, ended: &Ended) {
         );
     }
     if let Some(((from, until), error)) = ended.unreadable()
-        && is_news(format!("{from:?} {error}"))
+        && is_new(format!("{from:?} {error}"))
     {
         state.metrics.damaged.inc();
         tracing::error!(
@@ -366,7 +372,7 @@ pub(super) async fn compare(state: &Arc<State>, mut round: Round) -> Option<Ende
         for (owner, operations) in round.questions() {
             let state = state.clone();
             asked.spawn(async move {
-                let limits = (COMPARE, ANSWER_BYTES_MAX);
+                let limits = (COMPARE_TIMEOUT, ANSWER_BYTES_MAX);
                 let answers = ask(&state, owner, operations, limits).await;
                 (owner, answers)
             });
@@ -471,7 +477,7 @@ mod tests {
             let round = round.unwrap().expect("it is tried again");
             let ended = round.end(&Closed, &state.view()).unwrap_err();
             assert!(ended.unreadable().is_some());
-            tell_damage(state, &mut told, &ended);
+            log_corruption(state, &mut told, &ended);
             handover.handle_end(ended, now_ms);
         }
         assert_eq!(state.metrics.damaged.get(), 1);
@@ -516,7 +522,7 @@ mod tests {
         fetch(&server.state, errand()).await;
         // The first page of all waits until it is known how long clients wait without any. So this
         // one may move at once only if that one was here.
-        let gate = &server.state.upkeep.gate;
+        let gate = &server.state.background.throttle;
         let passed = gate.pass(PAGE_BYTES, clock::now()).await;
         assert!(passed.is_some(), "no page came by");
     }
@@ -527,8 +533,8 @@ mod tests {
         let mut config = alone(folder.path(), &Authority::new());
         config.limits.copy_bytes_per_second_min = 1 << 34;
         let server = Server::bind(config).await.unwrap();
-        let gate = &server.state.upkeep.gate;
-        let _first = gate.pass(64 << 20, clock::now() + PAGE).await;
+        let gate = &server.state.background.throttle;
+        let _first = gate.pass(64 << 20, clock::now() + PAGE_TIMEOUT).await;
         // At the usual rate it takes two seconds to pay for that.
         let soon = clock::now() + Duration::from_secs(1);
         assert!(gate.pass(PAGE_BYTES, soon).await.is_some());
@@ -549,9 +555,9 @@ mod tests {
         // Where nothing is lacking, it is noted how far the copy is.
         for (entries, written) in [(vec![lacking], 0), (Vec::new(), 1)] {
             let before = state.metrics.writes.get();
-            let asked = Asked {
+            let asked = PendingPage {
                 state,
-                errand: None,
+                request: None,
             };
             let page = Copied {
                 entries,

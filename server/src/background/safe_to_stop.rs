@@ -24,7 +24,7 @@ use tokio::sync::Mutex;
 /// A result is reused for this long, so that frequent callers do not multiply requests to peers.
 const FRESH: Duration = Duration::from_millis(500);
 /// A `siblings` write younger than this is assumed to be still being replicated by its client.
-const ON_ITS_WAY_MS: u64 = 2_000;
+const CLIENT_REPLICATION_MS: u64 = 2_000;
 
 /// The most recent result and its time. It stays locked while peers are queried, so that concurrent
 /// callers share one check.
@@ -36,7 +36,7 @@ pub(crate) struct Last(Mutex<Option<(Instant, StopReply)>>);
 /// # Errors
 /// If the store cannot be read.
 pub(crate) async fn ask(state: &Arc<State>) -> Result<StopReply, StoreError> {
-    let mut last = state.upkeep.stop.0.lock().await;
+    let mut last = state.background.stop.0.lock().await;
     if let Some((at, reply)) = &*last
         && clock::since(*at) < FRESH
     {
@@ -62,7 +62,7 @@ async fn look(state: &Arc<State>) -> Result<StopReply, StoreError> {
     let lags = hellos.iter();
     let lags = lags.filter_map(|hello| Some((hello.node, hello.repair_lag?)));
     let lags = lags.collect();
-    let undecided = state.epochs.is_undecided().await;
+    let undecided = state.metadata.is_undecided().await;
     let looked = in_store(state, move |state| {
         let store = Plain(state.pipeline.engine());
         let view = state.view();
@@ -70,14 +70,14 @@ async fn look(state: &Arc<State>) -> Result<StopReply, StoreError> {
             .pipeline
             .clock()
             .now_ms()
-            .saturating_sub(ON_ITS_WAY_MS);
+            .saturating_sub(CLIENT_REPLICATION_MS);
         let covered = |key: &[u8], stamp| state.pipeline.confirmed().covers(key, stamp);
         let known = StopInput {
             view: &view,
             own: state.node,
             peers: &peers,
             hindered: &hindered,
-            has_begun: state.epochs.has_begun(),
+            has_begun: state.metadata.has_begun(),
             hints: &Tally::of(&store)?.waiting,
             unspread: siblings::unspread(&store, before_ms, covered)?,
             handing_over: RangeOwnership::load(&store)?.lost.len(),

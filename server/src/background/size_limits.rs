@@ -75,9 +75,9 @@ struct Sender {
 pub(super) async fn run(state: &Arc<State>) {
     let (mut limiter, mut sender) = (Limiter::default(), Sender::default());
     let (started, mut views) = (clock::now(), state.pipeline.view_changes());
-    let (meters, idle) = (&state.upkeep.meters, Duration::from_millis(IDLE_MS));
+    let (meters, idle) = (&state.background.meters, Duration::from_millis(IDLE_MS));
     // The stored view may have a limit that was raised or removed since.
-    while !state.epochs.begun(clock::now() + idle).await {}
+    while !state.metadata.begun(clock::now() + idle).await {}
     loop {
         let shared = Arc::clone(state);
         let stepped = in_store(state, move |state| {
@@ -148,7 +148,7 @@ impl Limiter {
                 meter.is_expiry_delayed.store(is_delayed, Ordering::Relaxed);
             }
             if is_new_epoch && limited.usage.is_estimate {
-                state.upkeep.repair.index_now();
+                state.background.repair.index_now();
             }
             if evicts {
                 let batch = limited.evict(state, local, &self.silent);
@@ -169,7 +169,7 @@ impl Limiter {
 
     fn follow(&mut self, state: &State, local: &Local<'_, Plain<'_>>) {
         let view = local.moment.view;
-        let meters = state.upkeep.meters.follow(view, &state.metrics.buckets);
+        let meters = state.background.meters.follow(view, &state.metrics.buckets);
         let mut shares = Share::all(local, |bucket| meters.contains_key(&bucket));
         let limited = |(bucket, meter)| {
             let share = shares.remove(&bucket).unwrap_or_default();
@@ -186,7 +186,7 @@ impl Limiter {
     }
 
     fn publish_purge_delays(&self, state: &State) {
-        let delays = state.upkeep.repair.report().purge_delays;
+        let delays = state.background.repair.report().purge_delays;
         for (bucket, limited) in &self.buckets {
             let is_delayed = delays.iter().any(|delay| delay.bucket == *bucket);
             limited.meter.series.purge_delayed.set(is_delayed.into());
@@ -208,7 +208,7 @@ impl Limited {
                 self.reads = None;
             }
         }
-        let recency = state.upkeep.meters.recency();
+        let recency = state.background.meters.recency();
         let mut batch = self.evictor.step(local, recency, self.usage);
         if !batch.questions.is_empty() {
             let questions = std::mem::take(&mut batch.questions);

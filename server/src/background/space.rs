@@ -52,7 +52,7 @@ pub(super) async fn run(state: &Arc<State>) {
 /// A message for the operator.
 pub(crate) async fn compact(state: &Arc<State>) -> Result<CompactReply, String> {
     let compacted = async {
-        let turn = Arc::clone(&state.upkeep.compacting).lock_owned().await;
+        let turn = Arc::clone(&state.background.compacting).lock_owned().await;
         in_store(state, move |state| {
             let _turn = turn;
             let mut reply = CompactReply::default();

@@ -89,7 +89,8 @@ pub(super) async fn run_under_pressure(state: &Arc<State>) {
     loop {
         let stepped = in_store(state, move |state| {
             let (began, disk) = (clock::now(), state.pipeline.disk().state());
-            let is_short = |bucket| disk != DiskState::Ok || state.upkeep.meters.is_short(bucket);
+            let is_short =
+                |bucket| disk != DiskState::Ok || state.background.meters.is_short(bucket);
             let found = with_local(state, clock::since(started).as_millis() as u64, |local| {
                 search.step(local, is_short, state.limits.expired_kept_ms)
             });

@@ -3,7 +3,7 @@
 
 use super::body::{Arriving, Source};
 use super::coalesce::Coalescing;
-use super::room::{Closing, Requests, Room, Seat, UnderWay};
+use super::room::{Closing, Requests, Room, Slot, UnderWay};
 use super::tasks::{Begun, Tasks};
 use super::unread::{Unread, Waiting};
 use super::{frames, handle, handshake};
@@ -41,9 +41,9 @@ const SEND_BUFFER_BYTES: usize = 1 << 20;
 /// The ping interval of a silent connection, and the ping's timeout.
 pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(20);
 /// The backoff after `accept` fails for lack of file descriptors or memory.
-pub(super) const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
+pub(super) const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 /// The concurrent requests of an unauthenticated connection, which can only check health.
-pub(super) const STRANGER_STREAMS: u32 = 16;
+pub(super) const ANONYMOUS_STREAMS: u32 = 16;
 /// The most requests that a client may cancel before the node has read them. More close the
 /// connection. Clients cancel hedged and timed-out reads, which pile up while a node is paused.
 /// Unauthenticated connections keep h2's limit of 20.
@@ -63,7 +63,7 @@ pub(crate) async fn serve(
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
-            () = told(&mut stop) => break,
+            () = await_stop(&mut stop) => break,
             accepted = listener.accept() => accepted,
         };
         while connections.try_join_next().is_some() {}
@@ -71,17 +71,17 @@ pub(crate) async fn serve(
             Ok((stream, _)) => stream,
             Err(error) => {
                 tracing::warn!(%error, "failed to accept a connection");
-                tokio::time::sleep(ACCEPT_AGAIN).await;
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
                 continue;
             }
         };
         // Meanwhile, further connections wait in the listen backlog.
-        let seat = tokio::select! {
-            () = told(&mut stop) => break,
-            seat = room.seat() => seat,
+        let slot = tokio::select! {
+            () = await_stop(&mut stop) => break,
+            slot = room.slot() => slot,
         };
         let (state, tls, stop) = (state.clone(), tls.clone(), stop.clone());
-        let served = connection(stream, state, tls, stop, seat);
+        let served = connection(stream, state, tls, stop, slot);
         connections.spawn(super::IN_REQUEST.scope((), served));
     }
     drop(listener);
@@ -100,36 +100,36 @@ pub(crate) async fn serve(
 }
 
 /// Waits until `stop` is set or its sender is dropped.
-async fn told(stop: &mut watch::Receiver<bool>) {
+async fn await_stop(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
 /// One phase of a connection. Each is boxed and freed separately, to keep idle connections small.
-type Part<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+type Phase<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 async fn connection(
     stream: TcpStream,
     state: Arc<State>,
     tls: Arc<Tls>,
     stop: watch::Receiver<bool>,
-    seat: Seat,
+    slot: Slot,
 ) {
     // The handshake has its own timeout, so the idle timeout does not apply.
     let limit = Duration::from_millis(state.limits.handshake_ms);
-    let handshake: Part<_> = Box::pin(timeout(limit, handshake::perform(stream, tls)));
+    let handshake: Phase<_> = Box::pin(timeout(limit, handshake::perform(stream, tls)));
     let mut stopping = stop.clone();
     let stopped = async {
-        told(&mut stopping).await;
+        await_stop(&mut stopping).await;
         tokio::time::sleep(IDLE_GRACE).await;
     };
-    let shaken = tokio::select! {
-        shaken = handshake => shaken,
-        why = seat.closing(Duration::MAX) => return seat.count(why),
+    let outcome = tokio::select! {
+        outcome = handshake => outcome,
+        why = slot.closing(Duration::MAX) => return slot.count(why),
         // No request has arrived yet.
         () = stopped => return,
     };
-    match shaken {
-        Ok(Ok(stream)) => converse(stream, state, stop, seat).await,
+    match outcome {
+        Ok(Ok(stream)) => serve_requests(stream, state, stop, slot).await,
         Ok(Err(error)) => {
             state.metrics.handshakes_failed.inc();
             tracing::debug!(%error, "TLS handshake failed");
@@ -141,12 +141,12 @@ async fn connection(
     }
 }
 
-fn converse(
+fn serve_requests(
     stream: TlsStream<TcpStream>,
     state: Arc<State>,
     stop: watch::Receiver<bool>,
-    seat: Seat,
-) -> Part<()> {
+    slot: Slot,
+) -> Phase<()> {
     let (_, session) = stream.get_ref();
     let cluster = state.view().cluster;
     let caller = Arc::new(
@@ -157,23 +157,23 @@ fn converse(
     );
     let is_known = matches!(*caller, Caller::Known { .. });
     if is_known {
-        seat.note_known();
+        slot.note_known();
     }
     let h2 = session.alpn_protocol() == Some(ALPN_H2);
     let service = Service {
-        requests: seat.requests(),
+        requests: slot.requests(),
         unread: Arc::default(),
         memory: state.memory.for_one(),
         state,
         caller,
     };
     if !h2 {
-        return serve_http1(stream, service, stop, seat);
+        return serve_http1(stream, service, stop, slot);
     }
     let state = &service.state;
     let streams = match is_known || state.open_data {
         true => state.limits.streams,
-        false => state.limits.streams.min(STRANGER_STREAMS),
+        false => state.limits.streams.min(ANONYMOUS_STREAMS),
     };
     let mut tasks = Tasks::default();
     let io = TokioIo::new(Coalescing::new(stream));
@@ -188,7 +188,7 @@ fn converse(
         let mut connection = std::pin::pin!(connection);
         let ended = tokio::select! {
             ended = tasks.drive(connection.as_mut()) => ended,
-            grace = end(&seat, &service, stop) => {
+            grace = end(&slot, &service, stop) => {
                 connection.as_mut().graceful_shutdown();
                 within(grace, tasks.drive(connection)).await
             }
@@ -202,8 +202,8 @@ fn serve_http1(
     stream: TlsStream<TcpStream>,
     service: Service,
     stop: watch::Receiver<bool>,
-    seat: Seat,
-) -> Part<()> {
+    slot: Slot,
+) -> Phase<()> {
     let is_upgraded = Arc::new(AtomicBool::new(false));
     let (called, upgrades) = (service.clone(), Arc::clone(&is_upgraded));
     let call = service_fn(move |request| {
@@ -216,7 +216,7 @@ fn serve_http1(
     });
     let mut http = http1_settings(&service.state).serve_connection(TokioIo::new(stream), call);
     Box::pin(async move {
-        let mut end = std::pin::pin!(end(&seat, &service, stop));
+        let mut end = std::pin::pin!(end(&slot, &service, stop));
         let (ended, closing) = tokio::select! {
             ended = &mut http => (ended, None),
             grace = &mut end => {
@@ -255,7 +255,7 @@ fn note(ended: Result<(), impl std::fmt::Display>) {
 
 /// Waits until a connection must close, and returns its grace period. `None` means until its
 /// requests are answered.
-async fn end(seat: &Seat, service: &Service, mut stop: watch::Receiver<bool>) -> Option<Duration> {
+async fn end(slot: &Slot, service: &Service, mut stop: watch::Receiver<bool>) -> Option<Duration> {
     let Service {
         state,
         caller,
@@ -265,12 +265,12 @@ async fn end(seat: &Seat, service: &Service, mut stop: watch::Receiver<bool>) ->
     let idle = Duration::from_millis(state.limits.idle_ms);
     let stalled = Duration::from_millis(state.limits.request_ms);
     let why = tokio::select! {
-        () = told(&mut stop) => return None,
-        why = seat.closing(idle) => why,
+        () = await_stop(&mut stop) => return None,
+        why = slot.closing(idle) => why,
         () = unread.stalled(stalled) => Closing::Stalled,
         () = state.links.tls.revocation_of(caller) => Closing::Revoked,
     };
-    seat.count(why);
+    slot.count(why);
     match why {
         Closing::Idle | Closing::Revoked => Some(IDLE_GRACE),
         // Its slot or memory is needed, so the close is announced only if that does not block.

@@ -25,7 +25,7 @@ pub(super) async fn perform(
     let mut first = [0];
     let read = stream.peek(&mut first).await?;
     if read == 1 && first[0] != TLS_HANDSHAKE {
-        tell_plain(&mut stream).await?;
+        refuse_plaintext(&mut stream).await?;
         return Err(io::Error::other("the client did not start a TLS handshake"));
     }
     let accept = TlsAcceptor::from(tls.server())
@@ -43,7 +43,7 @@ pub(super) async fn perform(
 }
 
 /// Answers a plaintext client with an HTTP error.
-async fn tell_plain(stream: &mut TcpStream) -> io::Result<()> {
+async fn refuse_plaintext(stream: &mut TcpStream) -> io::Result<()> {
     const TEXT: &str = "This port speaks HTTPS: use https:// and a certificate of the cluster.\n";
     let response = format!(
         "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain; charset=utf-8\r\n\

@@ -32,9 +32,9 @@ const REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX + 8 * REQUEST_OVERHEAD_BYTES;
 /// capacity counts against the memory budget.
 const REPLY_HEAD_BYTES: usize = 512;
 /// The retry delay for reads that did not fit in a reply.
-const AGAIN_MS: u32 = 50;
+const RETRY_MS: u32 = 50;
 /// Pages wait for the throttle for at most this fraction of their time budget.
-const PAGE_WAITS: u32 = 3;
+const PAGE_WAIT_DIVISOR: u32 = 3;
 
 /// Whether a request streams or compares token ranges.
 fn is_between_nodes(operations: &[Operation]) -> bool {
@@ -114,7 +114,7 @@ fn shorten(answers: &mut [Answer]) -> usize {
         if is_read(answer) && bytes > 0 && bytes + more > REPLY_BYTES_MAX {
             let why = "the requested values do not fit in one reply";
             *answer = Answer::Refused(Refusal {
-                retry_after_ms: Some(AGAIN_MS),
+                retry_after_ms: Some(RETRY_MS),
                 ..Refusal::new(RefusalKind::Overloaded, why)
             });
             refused += answer_bytes(answer);
@@ -182,7 +182,7 @@ pub(super) async fn answer(
     };
     let budget = Duration::from_millis(u64::from(request.budget_ms.min(BUDGET_MS_MAX)));
     // A client gets one refusal per operation, so that a cache can answer with a miss.
-    let is_recovering = !is_peer && state.epochs.is_recovering();
+    let is_recovering = !is_peer && state.metadata.is_recovering();
     if !is_recovering {
         await_epoch(state, &request, arrived + budget).await?;
     }
@@ -255,11 +255,11 @@ async fn await_epoch(
     request: &message::Request,
     deadline: Instant,
 ) -> Result<(), Refused> {
-    if state.epochs.is_recovering() {
+    if state.metadata.is_recovering() {
         let why = "this node is recovering its metadata after a torn write-ahead log";
         return Err(overloaded(why));
     }
-    if !state.epochs.begun(deadline).await {
+    if !state.metadata.begun(deadline).await {
         let why = "this node has just started and is still fetching the newest epoch";
         return Err(overloaded(why));
     }
@@ -315,7 +315,7 @@ async fn work(
     (arrived, budget): (Instant, Duration),
     is_peer: bool,
 ) -> Result<Answered, Failed> {
-    let (gate, meters) = (&state.upkeep.gate, &state.upkeep.meters);
+    let (throttle, meters) = (&state.background.throttle, &state.background.meters);
     let metered = match is_peer {
         true => None,
         false => meters.begin(&state.view(), &request.operations),
@@ -323,10 +323,10 @@ async fn work(
     if let Some(metered) = &metered {
         Box::pin(meters.throttle(metered, budget)).await;
     }
-    let timed = (!is_peer).then(|| gate.times(kind(&request.operations)));
-    let waits_until = arrived + budget / PAGE_WAITS;
-    let priority = state.upkeep.priority(&request.operations);
-    let passed = gate.pass_as(page_bytes(&request.operations), priority, waits_until);
+    let timed = (!is_peer).then(|| throttle.times(kind(&request.operations)));
+    let waits_until = arrived + budget / PAGE_WAIT_DIVISOR;
+    let priority = state.background.priority(&request.operations);
+    let passed = throttle.pass_as(page_bytes(&request.operations), priority, waits_until);
     let passed = passed.await;
     // If the throttle timed out, the pipeline refuses with `TooLate`. The peer then retries, and
     // does not consider this node down.
@@ -334,13 +334,17 @@ async fn work(
         Some(_) => arrived + budget,
         None => arrived,
     };
-    let (lanes, epoch, asked) = (&state.pipeline, request.epoch, request.operations);
+    let (pipeline, epoch, asked) = (&state.pipeline, request.epoch, request.operations);
     let answered = match is_peer {
-        true => lanes.answer_peer(epoch, asked, arrived, deadline).await?,
-        false => lanes.answer(epoch, asked, arrived, deadline).await?,
+        true => {
+            pipeline
+                .answer_peer(epoch, asked, arrived, deadline)
+                .await?
+        }
+        false => pipeline.answer(epoch, asked, arrived, deadline).await?,
     };
     if let Some(metered) = metered {
-        meters.finish(metered, &answered.answers, lanes.clock().now_ms());
+        meters.finish(metered, &answered.answers, pipeline.clock().now_ms());
     }
     let is_refused = |answer: &Answer| matches!(answer, Answer::Refused(_));
     if let Some(timed) = timed.filter(|_| answered.answers.iter().any(is_refused)) {

@@ -12,7 +12,7 @@ pub(super) async fn answer(state: &State, request: Request<Arriving>) -> Result<
     let (body, _share) = body::message(state, request, MESSAGE_BYTES_MAX).await?;
     let question = codec::decode_bytes(&body)?;
     let (recency, now_ms) = (
-        state.upkeep.meters.recency(),
+        state.background.meters.recency(),
         state.pipeline.clock().now_ms(),
     );
     let ages = recency.answer(&question, now_ms).ok_or_else(|| {

@@ -30,7 +30,7 @@ pub(super) async fn start(
         return Err(respond::wrong_cluster(request.cluster, cluster));
     }
     Ok(message(
-        &state.upkeep.repair.start_full_repair(request.bucket),
+        &state.background.repair.start_full_repair(request.bucket),
     ))
 }
 

@@ -14,9 +14,9 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
 /// How long a new connection waits for a slot before it tries another eviction.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const EVICT_RETRY: Duration = Duration::from_millis(20);
 /// The most connections examined per eviction. Busy ones move to the back of their class.
-const LOOKS_MAX: usize = 1024;
+const EXAMINED_MAX: usize = 1024;
 
 /// All connections of a node.
 #[derive(Debug)]
@@ -31,15 +31,15 @@ pub(super) struct Room {
 /// refreshed when it reaches the front, so that requests take no lock.
 #[derive(Debug, Default)]
 struct Listed {
-    order: BTreeMap<Worth, Arc<Place>>,
+    order: BTreeMap<Priority, Arc<Activity>>,
     /// Each connection's key in `order`.
-    worths: HashMap<u64, Worth>,
+    priorities: HashMap<u64, Priority>,
     last: u64,
 }
 
 /// A connection's priority. The lowest is evicted first, and it never decreases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Worth {
+struct Priority {
     known: bool,
     used_ms: u64,
     number: u64,
@@ -47,7 +47,7 @@ struct Worth {
 
 /// The activity of one connection.
 #[derive(Debug)]
-struct Place {
+struct Activity {
     number: u64,
     started: Instant,
     /// Whether the client presented a certificate of the cluster.
@@ -94,29 +94,29 @@ impl Room {
     }
 
     /// Waits for a slot, evicting an idle connection if necessary.
-    pub(super) async fn seat(self: &Arc<Self>) -> Seat {
+    pub(super) async fn slot(self: &Arc<Self>) -> Slot {
         loop {
             if let Ok(free) = self.free.clone().try_acquire_owned() {
-                return self.place(free);
+                return self.admit(free);
             }
             self.make_room();
-            let free = timeout(LOOK_AGAIN, self.free.clone().acquire_owned()).await;
+            let free = timeout(EVICT_RETRY, self.free.clone().acquire_owned()).await;
             if let Ok(Ok(free)) = free {
-                return self.place(free);
+                return self.admit(free);
             }
         }
     }
 
-    fn place(self: &Arc<Self>, free: OwnedSemaphorePermit) -> Seat {
+    fn admit(self: &Arc<Self>, free: OwnedSemaphorePermit) -> Slot {
         let mut listed = self.lock();
         listed.last += 1;
-        let place = Arc::new(Place::new(listed.last, self.started));
-        listed.list(place.clone());
+        let activity = Arc::new(Activity::new(listed.last, self.started));
+        listed.list(activity.clone());
         drop(listed);
         self.metrics.connections.inc();
-        Seat {
+        Slot {
             room: self.clone(),
-            place,
+            activity,
             _free: free,
         }
     }
@@ -127,23 +127,23 @@ impl Room {
         let mut busy = Vec::new();
         let mut told = false;
         // Two visits each, so that an entry can be evicted after its priority is refreshed.
-        for _ in 0..LOOKS_MAX.min(2 * listed.order.len()) {
-            let Some((worth, place)) = listed.order.pop_first() else {
+        for _ in 0..EXAMINED_MAX.min(2 * listed.order.len()) {
+            let Some((priority, activity)) = listed.order.pop_first() else {
                 break;
             };
-            if !place.is_idle() {
-                busy.push(place);
-            } else if place.worth() == worth {
-                listed.worths.remove(&place.number);
-                place.leave.notify_one();
+            if !activity.is_idle() {
+                busy.push(activity);
+            } else if activity.priority() == priority {
+                listed.priorities.remove(&activity.number);
+                activity.leave.notify_one();
                 told = true;
                 break;
             } else {
-                listed.list(place);
+                listed.list(activity);
             }
         }
-        for place in busy {
-            listed.list(place);
+        for activity in busy {
+            listed.list(activity);
         }
         told
     }
@@ -155,22 +155,22 @@ impl Room {
 }
 
 impl Listed {
-    fn list(&mut self, place: Arc<Place>) {
-        let worth = place.worth();
-        self.worths.insert(place.number, worth);
-        self.order.insert(worth, place);
+    fn list(&mut self, activity: Arc<Activity>) {
+        let priority = activity.priority();
+        self.priorities.insert(activity.number, priority);
+        self.order.insert(priority, activity);
     }
 
-    fn remove(&mut self, place: &Place) {
-        if let Some(worth) = self.worths.remove(&place.number) {
-            self.order.remove(&worth);
+    fn remove(&mut self, activity: &Activity) {
+        if let Some(priority) = self.priorities.remove(&activity.number) {
+            self.order.remove(&priority);
         }
     }
 }
 
-impl Place {
+impl Activity {
     fn new(number: u64, started: Instant) -> Self {
-        let place = Self {
+        let activity = Self {
             number,
             started,
             known: AtomicBool::new(false),
@@ -178,8 +178,8 @@ impl Place {
             used_ms: AtomicU64::new(0),
             leave: Notify::new(),
         };
-        place.note_used();
-        place
+        activity.note_used();
+        activity
     }
 
     fn now_ms(&self) -> u64 {
@@ -194,12 +194,12 @@ impl Place {
         self.requests.load(Ordering::Acquire) == 0
     }
 
-    fn worth(&self) -> Worth {
+    fn priority(&self) -> Priority {
         let used_ms = match self.is_idle() {
             true => self.used_ms.load(Ordering::Relaxed),
             false => self.now_ms(),
         };
-        Worth {
+        Priority {
             known: self.known.load(Ordering::Relaxed),
             used_ms,
             number: self.number,
@@ -209,20 +209,20 @@ impl Place {
 
 /// A connection's slot, released when dropped.
 #[derive(Debug)]
-pub(super) struct Seat {
+pub(super) struct Slot {
     room: Arc<Room>,
-    place: Arc<Place>,
+    activity: Arc<Activity>,
     _free: OwnedSemaphorePermit,
 }
 
-impl Seat {
+impl Slot {
     /// Marks the connection as authenticated.
     pub(super) fn note_known(&self) {
-        self.place.known.store(true, Ordering::Relaxed);
+        self.activity.known.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn requests(&self) -> Requests {
-        Requests(self.place.clone())
+        Requests(self.activity.clone())
     }
 
     /// Waits until the connection is evicted or has had no request for `idle`.
@@ -230,23 +230,23 @@ impl Seat {
         loop {
             tokio::select! {
                 () = self.unused(idle) => return Closing::Idle,
-                () = self.place.leave.notified() => {}
+                () = self.activity.leave.notified() => {}
             }
-            if self.place.is_idle() {
+            if self.activity.is_idle() {
                 return Closing::Room;
             }
             // A request has arrived since, so another connection must be evicted.
-            self.room.lock().list(self.place.clone());
+            self.room.lock().list(self.activity.clone());
         }
     }
 
     /// Waits until the connection has had no request for `limit`.
     async fn unused(&self, limit: Duration) {
         loop {
-            let place = &self.place;
-            let left = if place.is_idle() {
-                let used_ms = place.used_ms.load(Ordering::Relaxed);
-                let unused_ms = place.now_ms().saturating_sub(used_ms);
+            let activity = &self.activity;
+            let left = if activity.is_idle() {
+                let used_ms = activity.used_ms.load(Ordering::Relaxed);
+                let unused_ms = activity.now_ms().saturating_sub(used_ms);
                 limit.saturating_sub(Duration::from_millis(unused_ms))
             } else {
                 // The idle time starts only when the requests in flight finish.
@@ -266,16 +266,16 @@ impl Seat {
     }
 }
 
-impl Drop for Seat {
+impl Drop for Slot {
     fn drop(&mut self) {
-        self.room.lock().remove(&self.place);
+        self.room.lock().remove(&self.activity);
         self.room.metrics.connections.dec();
     }
 }
 
 /// Tracks the requests of one connection.
 #[derive(Clone, Debug)]
-pub(super) struct Requests(Arc<Place>);
+pub(super) struct Requests(Arc<Activity>);
 
 impl Requests {
     /// Counts a request as in flight until the guard is dropped.
@@ -287,7 +287,7 @@ impl Requests {
 
 /// The guard of a request in flight. A long reply holds it until it is sent.
 #[derive(Debug)]
-pub(super) struct UnderWay(Arc<Place>);
+pub(super) struct UnderWay(Arc<Activity>);
 
 impl Drop for UnderWay {
     fn drop(&mut self) {

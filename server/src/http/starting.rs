@@ -3,7 +3,7 @@
 //!
 //! It has its own thread, so that health checks pass while the node's threads wait for the disk.
 
-use super::accept::{ACCEPT_AGAIN, HEADER_BYTES_MAX, STRANGER_STREAMS};
+use super::accept::{ACCEPT_BACKOFF, ANONYMOUS_STREAMS, HEADER_BYTES_MAX};
 use super::respond::{self, Refused, Response, plain, refusal};
 use super::{Endpoint, admit, handshake};
 use crate::metadata::founding::{self, Notice};
@@ -88,7 +88,7 @@ async fn accept(listener: &TcpListener, context: &Arc<Context>) {
     let mut open = VecDeque::<JoinHandle<_>>::new();
     loop {
         let Ok((stream, _)) = listener.accept().await else {
-            sleep(ACCEPT_AGAIN).await;
+            sleep(ACCEPT_BACKOFF).await;
             continue;
         };
         open.retain(|connection| !connection.is_finished());
@@ -118,7 +118,7 @@ async fn connection(stream: TcpStream, context: Arc<Context>) -> io::Result<()> 
     let io = TokioIo::new(stream);
     let served = if is_h2 {
         let mut settings = http2::Builder::new(TokioExecutor::new());
-        settings.max_concurrent_streams(STRANGER_STREAMS);
+        settings.max_concurrent_streams(ANONYMOUS_STREAMS);
         settings.max_header_list_size(HEADER_BYTES_MAX);
         settings.serve_connection(io, service).await
     } else {

@@ -113,21 +113,21 @@ impl Drop for Waiting {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::room::{Closing, Room, Seat};
+    use crate::http::room::{Closing, Room, Slot};
     use crate::metrics::Metrics;
     use tokio::time::timeout;
 
-    async fn connection() -> (Seat, Arc<Unread>) {
+    async fn connection() -> (Slot, Arc<Unread>) {
         let room = Room::new(1, Arc::new(Metrics::new()));
-        (room.seat().await, Arc::default())
+        (room.slot().await, Arc::default())
     }
 
-    fn answer((seat, unread): &(Seat, Arc<Unread>), length: usize) -> Waiting {
+    fn answer((slot, unread): &(Slot, Arc<Unread>), length: usize) -> Waiting {
         let bytes = Bytes::from(vec![0; length]);
         Waiting::new(
             bytes,
             Rest::default(),
-            seat.requests().begin(),
+            slot.requests().begin(),
             unread.clone(),
         )
     }
@@ -164,13 +164,13 @@ mod tests {
     async fn only_a_long_answer_keeps_its_connection_in_use() {
         const SHORT: Duration = Duration::from_millis(1);
         let connection = connection().await;
-        let (seat, _) = &connection;
+        let (slot, _) = &connection;
         let _short = answer(&connection, PIECE_BYTES);
-        assert_eq!(seat.closing(SHORT).await, Closing::Idle);
+        assert_eq!(slot.closing(SHORT).await, Closing::Idle);
         let long = answer(&connection, PIECE_BYTES + 1);
-        let closing = timeout(20 * SHORT, seat.closing(SHORT)).await;
+        let closing = timeout(20 * SHORT, slot.closing(SHORT)).await;
         assert!(closing.is_err(), "it is being sent");
         drop(long);
-        assert_eq!(seat.closing(SHORT).await, Closing::Idle);
+        assert_eq!(slot.closing(SHORT).await, Closing::Idle);
     }
 }

@@ -125,7 +125,7 @@ fn report(state: &State, known: &mut Vec<Removal>, is_controller: bool) {
 fn publish(state: &State, held: Vec<(NodeId, Hold)>) {
     let refused = held.iter().filter(|(_, hold)| hold.is_refusal()).count();
     state.metrics.auto_remove_refused.set(refused as i64);
-    let mut known = state.epochs.holds.lock();
+    let mut known = state.metadata.holds.lock();
     let new = held.iter().filter(|one| known.binary_search(one).is_err());
     for group in NodeGroup::all(new.copied()) {
         let nodes: Vec<_> = group.nodes.iter().map(ToString::to_string).collect();

@@ -42,7 +42,7 @@ impl Levels {
 pub(crate) fn heard(state: &State, theirs: &Hello) {
     let view = state.view();
     // While cluster files differ, an epoch would end the nodes that have the other file.
-    let is_same_log = view.epoch > state.epochs.first() || theirs.point() == view.point();
+    let is_same_log = view.epoch > state.metadata.first() || theirs.point() == view.point();
     if is_same_log && is_below_own(state) {
         reports(state, &view).record(&view, theirs.node, theirs.feature_level);
     }
@@ -115,7 +115,7 @@ async fn ask(state: &State) {
     let holdouts = || -> Vec<NodeId> {
         let view = state.view();
         let reports = reports(state, &view);
-        let holdouts = reports.holdouts(&view, state.epochs.levels.own);
+        let holdouts = reports.holdouts(&view, state.metadata.levels.own);
         holdouts.take(ASKED_MAX).map(|holdout| holdout.id).collect()
     };
     let mut asked = holdouts();
@@ -157,12 +157,12 @@ async fn raise(state: &Arc<State>) -> Result<(), NotMade> {
 }
 
 fn is_below_own(state: &State) -> bool {
-    state.view().feature_level() < state.epochs.levels.own
+    state.view().feature_level() < state.metadata.levels.own
 }
 
 /// The reports, with this node's own.
 fn reports<'a>(state: &'a State, view: &View) -> MutexGuard<'a, Reports> {
-    let Levels { own, reports } = &state.epochs.levels;
+    let Levels { own, reports } = &state.metadata.levels;
     // A panic elsewhere cannot leave a report half written.
     let mut reports = reports.lock().unwrap_or_else(PoisonError::into_inner);
     reports.record(view, state.node, *own);

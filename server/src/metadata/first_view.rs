@@ -25,13 +25,13 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// The timeout for fetching the view from one seed.
-const GIVE: Duration = Duration::from_secs(10);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay before the next seed is tried in parallel, because any of them may be down.
 const NEXT_AFTER: Duration = Duration::from_millis(500);
 /// The most rounds over all `join` addresses.
 const ROUNDS: usize = 20;
 /// The pause between two rounds.
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The display name of a cluster that is founded without a cluster file.
 const NAME: &str = "annulet";
 
@@ -199,9 +199,9 @@ async fn join(
     let mut why = Vec::new();
     for round in 0..ROUNDS {
         if round > 0 {
-            sleep(AGAIN).await;
+            sleep(RETRY_DELAY).await;
         }
-        match first_given(cluster, seeds, tls).await {
+        match fetch_from_any(cluster, seeds, tls).await {
             Ok(given) => return Ok(given),
             Err(errors) => why = errors,
         }
@@ -215,7 +215,7 @@ async fn join(
 
 /// Returns the first view that a seed provides, or all seeds' errors. The next seed is tried as
 /// soon as one fails or is slow.
-pub(super) async fn first_given(
+pub(super) async fn fetch_from_any(
     cluster: ClusterId,
     seeds: &[String],
     tls: &Tls,
@@ -240,13 +240,13 @@ pub(super) async fn first_given(
 }
 
 async fn ask(cluster: ClusterId, seed: &str, tls: &Tls) -> Result<(View, Batch), String> {
-    let given = timeout(GIVE, given_by(cluster, seed, tls)).await;
+    let given = timeout(FETCH_TIMEOUT, fetch_view(cluster, seed, tls)).await;
     let given = given.unwrap_or_else(|_| Err("timed out".into()));
     given.map_err(|error| format!("`{seed}`: {error}"))
 }
 
 /// Fetches a seed's view, and the records of the epochs that led to it.
-async fn given_by(cluster: ClusterId, seed: &str, tls: &Tls) -> Result<(View, Batch), String> {
+async fn fetch_view(cluster: ClusterId, seed: &str, tls: &Tls) -> Result<(View, Batch), String> {
     let mut link = Link::open(cluster, tls, seed).await?;
     let body = link.get("/v1/view", VIEW_BYTES_MAX).await?;
     let view = codec::decode_view(&body).map_err(|error| error.to_string())?;

@@ -24,13 +24,13 @@ use tokio::time::timeout;
 
 /// The longest wait for a majority of the voters, after which this node continues with its own
 /// view.
-const MAJORITY: Duration = Duration::from_secs(1);
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout of one lookup.
-const LOOK_UP: Duration = Duration::from_secs(1);
+const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// After a lookup that found nothing new, requests start no other for this long.
-const FRUITLESS: Duration = Duration::from_millis(250);
+const LOOK_UP_COOLDOWN: Duration = Duration::from_millis(250);
 /// The timeout for fetching from a peer that is ahead.
-const FETCH: Duration = Duration::from_secs(10);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Locks that serialize epoch lookups. Each is held by the lookup in progress.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ pub(crate) struct LookUps {
     /// For lookups that requests trigger. Holds the end time of the last one, if it found nothing.
     fruitless: Arc<Mutex<Option<Instant>>>,
     /// For fetches that heartbeats trigger. They can be slow, so lookups do not wait for them.
-    told: Mutex<()>,
+    fetching: Mutex<()>,
 }
 
 /// Fetches the epochs that this node missed while it was down.
@@ -48,7 +48,7 @@ pub(super) async fn at_start(state: &Arc<State>) {
     }
     let asked = ask_all(state, sources(state, &state.view()));
     // Heartbeats make up for a neighbor that does not answer in time.
-    let _ = timeout(MAJORITY, asked.join_all()).await;
+    let _ = timeout(MAJORITY_TIMEOUT, asked.join_all()).await;
 }
 
 /// Asks the voters for newer epochs, until a majority has answered or the time is up. Runs at
@@ -71,7 +71,7 @@ pub(super) async fn ask_majority(state: &Arc<State>) {
         }
         answered
     };
-    match timeout(MAJORITY, asking).await {
+    match timeout(MAJORITY_TIMEOUT, asking).await {
         Ok(answered) if answered >= enough => {}
         Ok(_) | Err(_) => tracing::warn!(
             epoch = state.view().epoch,
@@ -110,10 +110,10 @@ async fn compare(
     let (relation, newest) = compared.await.map_err(|error| error.to_string())?;
     match relation {
         Relation::Ahead => {
-            let Ok(_one_at_a_time) = state.epochs.look_ups.told.try_lock() else {
+            let Ok(_one_at_a_time) = state.metadata.look_ups.fetching.try_lock() else {
                 return Ok(());
             };
-            timeout(FETCH, fetch(state, node))
+            timeout(FETCH_TIMEOUT, fetch(state, node))
                 .await
                 .map_err(|_| "timed out")?
         }
@@ -156,18 +156,18 @@ pub(crate) async fn catch_up(state: &Arc<State>, request: &Request, deadline: In
     let mut views = state.pipeline.view_changes();
     let is_ahead = || request.is_ahead_of(&state.view());
     let left = deadline.saturating_duration_since(clock::now()) / 2;
-    let looked = timeout(left.min(LOOK_UP), async {
+    let looked = timeout(left.min(LOOK_UP_TIMEOUT), async {
         while is_ahead() {
             tokio::select! {
                 _ = views.changed() => {}
-                fruitless = Arc::clone(&state.epochs.look_ups.fruitless).lock_owned() => {
-                    if fruitless.is_some_and(|at| clock::since(at) < FRUITLESS) {
+                fruitless = Arc::clone(&state.metadata.look_ups.fruitless).lock_owned() => {
+                    if fruitless.is_some_and(|at| clock::since(at) < LOOK_UP_COOLDOWN) {
                         if asks_voters(state) {
                             break;
                         }
                         // The neighbors may lack the epoch too, while gossip is still spreading it.
                         drop(fruitless);
-                        let _ = timeout(FRUITLESS, views.changed()).await;
+                        let _ = timeout(LOOK_UP_COOLDOWN, views.changed()).await;
                         continue;
                     }
                     // The lookup that held the lock may have found it.
@@ -195,7 +195,7 @@ async fn look_up(state: Arc<State>, mut fruitless: OwnedMutexGuard<Option<Instan
     let has_news = || state.view().ordinal() > view.ordinal();
     let mut asked = ask_all(&state, sources(&state, &view));
     let asking = async { while !has_news() && asked.join_next().await.is_some() {} };
-    let _ = timeout(LOOK_UP, asking).await;
+    let _ = timeout(LOOK_UP_TIMEOUT, asking).await;
     *fruitless = (!has_news()).then(clock::now);
 }
 
@@ -285,7 +285,7 @@ async fn get(state: &State, node: NodeId, path: &str) -> Result<Bytes, String> {
         method: Method::GET,
         path,
         body: &mut Bytes::new,
-        limits: (FETCH, CHAIN_BYTES_MAX),
+        limits: (FETCH_TIMEOUT, CHAIN_BYTES_MAX),
         reuse: Reuse::Lasting,
     };
     let address = state.links.address(&view, node)?;

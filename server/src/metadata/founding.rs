@@ -4,7 +4,7 @@
 
 pub(crate) mod rules;
 
-use super::first_view::{self, first_given};
+use super::first_view::{self, fetch_from_any};
 use crate::clock;
 use crate::config::Config;
 use crate::error::ServerError;
@@ -84,7 +84,7 @@ pub(super) async fn first_view(
             Decision::Join(running) => {
                 // A node must not count as empty while a view may be on its way to it.
                 notice.set(Standing::Starting);
-                match first_given(cluster, &running, tls).await {
+                match fetch_from_any(cluster, &running, tls).await {
                     Ok(given) => return Ok(given),
                     Err(errors) => format!("cannot get the view from {}", errors.join("; ")),
                 }

@@ -29,7 +29,7 @@ pub(super) fn run(state: &Arc<State>) -> impl Future<Output = Vec<()>> {
 
 /// Forwards epochs to this node's successor in one cycle of the overlay.
 async fn forward(state: &Arc<State>, ring: usize, mut forwarding: Forwarding) {
-    let mut changes = state.epochs.changes();
+    let mut changes = state.metadata.changes();
     loop {
         let view = state.view();
         let (newest, overlay) = (view.epoch, state.peers.overlay(&view));

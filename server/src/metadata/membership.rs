@@ -20,9 +20,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval between checks of the view.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The delay before a failed change is retried.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// How this node becomes a member of the cluster.
 #[derive(Clone, Debug)]
@@ -73,7 +73,7 @@ impl Membership {
 
     /// Whether the node is configured with `peers`.
     pub(crate) fn has_peers(&self) -> bool {
-        matches!(self, Self::Joins(wish) if wish.takes_address)
+        matches!(self, Self::Joins(request) if request.takes_address)
     }
 }
 
@@ -109,7 +109,7 @@ enum Next {
 }
 
 /// The change that sets a member's address.
-fn is_at(id: NodeId, address: &str) -> SetMember {
+fn set_address(id: NodeId, address: &str) -> SetMember {
     SetMember {
         id,
         address: Some(address.to_owned()),
@@ -117,22 +117,22 @@ fn is_at(id: NodeId, address: &str) -> SetMember {
     }
 }
 
-fn next(view: &View, wish: &JoinRequest) -> Next {
-    let Some(member) = view.member(wish.member.id) else {
+fn next(view: &View, request: &JoinRequest) -> Next {
+    let Some(member) = view.member(request.member.id) else {
         // Only the recorded predecessor is remembered after the join, so any other member at this
         // address leaves first. There is one if a replacement lost its disk as well.
         let other = view.members.iter().find(|other| {
-            let is_there = other.address == wish.member.address && !other.state.is_to_go();
-            wish.takes_address && is_there && Some(other.id) != wish.predecessor
+            let is_there = other.address == request.member.address && !other.state.is_to_go();
+            request.takes_address && is_there && Some(other.id) != request.predecessor
         });
         return other.map_or(Next::Join, |other| {
             Next::Replace(LeaveMember { id: other.id })
         });
     };
-    if member.address != wish.member.address {
-        return Next::Move(is_at(member.id, &wish.member.address));
+    if member.address != request.member.address {
+        return Next::Move(set_address(member.id, &request.member.address));
     }
-    let replaced = wish.predecessor.into_iter().chain(wish.replaces);
+    let replaced = request.predecessor.into_iter().chain(request.replaces);
     let mut replaced = replaced.filter_map(|id| view.member(id));
     match (member.state, replaced.find(|old| !old.state.is_to_go())) {
         (MemberState::Joining, _) => Next::Wait,
@@ -144,30 +144,32 @@ fn next(view: &View, wish: &JoinRequest) -> Next {
 /// Makes the cluster's record of this node match its configuration.
 pub(super) async fn run(state: &Arc<State>) {
     match &state.membership {
-        Membership::Listed(address) => stay(state, address).await,
-        Membership::Joins(wish) => become_member(state, wish).await,
+        Membership::Listed(address) => announce_address(state, address).await,
+        Membership::Joins(request) => become_member(state, request).await,
     }
 }
 
 /// Keeps the address of a node from the cluster file up to date, until it is removed. Any change to
 /// a member also sets its address, possibly from an older file. And nodes that joined later have no
 /// file, so they miss a move that only the file records.
-async fn stay(state: &Arc<State>, address: &str) {
+async fn announce_address(state: &Arc<State>, address: &str) {
     if state.view().member(state.node).is_none() {
         return has_left(state);
     }
     // The ordinal of the epoch in which the address was last announced.
-    let mut told = 0;
+    let mut announced = 0;
     loop {
         let is_known = match state.view().member(state.node) {
-            Some(member) => member.address == address && state.peers.sought_elsewhere() <= told,
+            Some(member) => {
+                member.address == address && state.peers.sought_elsewhere() <= announced
+            }
             None => return,
         };
         if !is_known {
-            let set = is_at(state.node, address);
+            let set = set_address(state.node, address);
             match change(state, MemberCommand::Set(set)).await {
                 Ok(()) => {
-                    told = state.view().ordinal();
+                    announced = state.view().ordinal();
                     tracing::info!(address, "announced this node's address to the cluster");
                 }
                 Err(NotMade::Failed) => return,
@@ -179,13 +181,13 @@ async fn stay(state: &Arc<State>, address: &str) {
                 ),
             }
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
 /// Proposes changes until this node's membership matches its configuration.
-async fn become_member(state: &Arc<State>, wish: &JoinRequest) {
-    let mut was_member = wish.was_member;
+async fn become_member(state: &Arc<State>, request: &JoinRequest) {
+    let mut was_member = request.was_member;
     loop {
         let view = state.view();
         let is_member = view.member(state.node).is_some();
@@ -193,17 +195,17 @@ async fn become_member(state: &Arc<State>, wish: &JoinRequest) {
             return has_left(state);
         }
         was_member |= is_member;
-        let next = next(&view, wish);
+        let next = next(&view, request);
         let made = match &next {
             Next::Wait => {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             }
             Next::Nothing => {
-                warn_of_differences(&view, wish);
+                warn_of_differences(&view, request);
                 return;
             }
-            Next::Join => join(state, wish).await,
+            Next::Join => join(state, request).await,
             Next::Move(set) => change(state, MemberCommand::Set(set.clone())).await,
             Next::Replace(leave) => change(state, MemberCommand::Leave(*leave)).await,
         };
@@ -213,16 +215,16 @@ async fn become_member(state: &Arc<State>, wish: &JoinRequest) {
                 if next == Next::Join && state.view().member(state.node).is_none() {
                     // The join was applied earlier and undone since, so retrying at once is
                     // useless.
-                    tokio::time::sleep(AGAIN).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
             }
             Err(NotMade::Failed) => return,
             Err(NotMade::Rejection(objection)) if next == Next::Join => {
-                return refused(state, &objection, &view, wish);
+                return refused(state, &objection, &view, request);
             }
             Err(NotMade::Rejection(objection)) => {
                 tracing::warn!(%objection, ?next, "membership change rejected");
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             Err(NotMade::Unavailable { why, .. }) => {
                 tracing::warn!(
@@ -231,16 +233,22 @@ async fn become_member(state: &Arc<State>, wish: &JoinRequest) {
                     "membership change could not be decided; if a majority of the metadata voters \
                      is permanently lost, run `annulet cluster recover`"
                 );
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
 }
 
-async fn join(state: &Arc<State>, wish: &JoinRequest) -> Result<(), NotMade> {
-    let own =
-        |view: &View| metadata::propose_join(view, wish.change, &wish.member, wish.replaced(view));
-    propose::make(state, wish.change, own).await.map(drop)
+async fn join(state: &Arc<State>, request: &JoinRequest) -> Result<(), NotMade> {
+    let own = |view: &View| {
+        metadata::propose_join(
+            view,
+            request.change,
+            &request.member,
+            request.replaced(view),
+        )
+    };
+    propose::make(state, request.change, own).await.map(drop)
 }
 
 async fn change(state: &Arc<State>, command: MemberCommand) -> Result<(), NotMade> {
@@ -251,19 +259,19 @@ async fn change(state: &Arc<State>, command: MemberCommand) -> Result<(), NotMad
 }
 
 /// Stops a node whose join was rejected.
-fn refused(state: &State, objection: &Rejection, view: &View, wish: &JoinRequest) {
-    let why = format!("{objection}{}", advice(view, wish));
+fn refused(state: &State, objection: &Rejection, view: &View, request: &JoinRequest) {
+    let why = format!("{objection}{}", advice(view, request));
     tracing::error!(why, "this node cannot join");
     end(state, Ended::Refused(why.clone()), why);
 }
 
 /// Advice for the operator about the member that has this node's address.
-fn advice(view: &View, wish: &JoinRequest) -> String {
-    let there = metadata::taken_by(view, &wish.member, wish.replaces);
+fn advice(view: &View, request: &JoinRequest) -> String {
+    let there = metadata::taken_by(view, &request.member, request.replaces);
     let Some(Member { id, address, .. }) = there else {
         return String::new();
     };
-    let replaced = wish.replaces.and_then(|id| view.member(id));
+    let replaced = request.replaces.and_then(|id| view.member(id));
     let to_do = match replaced.is_some_and(|member| member.address == *address) {
         // Two members were lost at this address, and this node replaces only one.
         true => {
@@ -306,16 +314,16 @@ fn has_left(state: &State) {
 
 /// Stops a node whose store is healthy.
 pub(crate) fn end(state: &State, ended: Ended, why: impl Into<String>) {
-    let _ = state.epochs.ended.set(ended);
+    let _ = state.metadata.ended.set(ended);
     state.pipeline.give_up(why.into());
 }
 
 /// Warns if the configuration differs from the member's settings, which it sets only at the join.
-fn warn_of_differences(view: &View, wish: &JoinRequest) {
-    let Some(is) = view.member(wish.member.id) else {
+fn warn_of_differences(view: &View, request: &JoinRequest) {
+    let Some(is) = view.member(request.member.id) else {
         return;
     };
-    let wanted = &wish.member;
+    let wanted = &request.member;
     let place = |member: &Member| (member.capacity, member.zone.clone(), member.region.clone());
     if place(is) != place(wanted) {
         tracing::warn!(

@@ -32,15 +32,15 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 /// How long a change is retried.
-const CHANGE: Duration = Duration::from_secs(4);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a decided change waits for a majority of the voters to apply it.
-const KEEPERS: Duration = Duration::from_secs(1);
+const VOTERS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout of one message to one node.
-pub(super) const QUESTION: Duration = Duration::from_millis(QUESTION_MS);
+pub(super) const QUESTION_TIMEOUT: Duration = Duration::from_millis(QUESTION_MS);
 /// The backoff after being preempted. Jitter of up to the same again separates duelling proposers.
-const AGAIN: Duration = Duration::from_millis(20);
+const PREEMPTED_BACKOFF: Duration = Duration::from_millis(20);
 /// The backoff after too few voters answered.
-const UNREACHABLE_AGAIN: Duration = Duration::from_millis(200);
+const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(200);
 /// How long a proposer has to finish its epoch before others do. Jitter up to doubles it.
 const FINISH_AFTER: Duration = Duration::from_millis(1_500);
 
@@ -78,13 +78,13 @@ pub(crate) async fn change(
     let own = |view: &View| metadata::propose(view, *change, command);
     let (view, record) = make(state, *change, own).await?;
     // The change is decided even if this times out.
-    let _ = timeout(KEEPERS, tell_keepers(state, &view, record.point())).await;
+    let _ = timeout(VOTERS_TIMEOUT, notify_voters(state, &view, record.point())).await;
     reply(&view, request, &record)
 }
 
 /// Tells the voters that an epoch is settled, until a majority has applied it. Voters do not reveal
 /// an epoch before that, and they are the nodes that are asked whether a bucket exists.
-async fn tell_keepers(state: &Arc<State>, view: &View, epoch: EpochId) {
+async fn notify_voters(state: &Arc<State>, view: &View, epoch: EpochId) {
     let keepers = &view.tip.keepers;
     let mut asked = JoinSet::new();
     for &node in keepers {
@@ -184,15 +184,15 @@ pub(super) async fn make(
     change: ChangeId,
     own: impl Fn(&View) -> Result<EpochRecord, Rejection>,
 ) -> Result<(Arc<View>, EpochRecord), NotMade> {
-    let deadline = clock::now() + CHANGE;
+    let deadline = clock::now() + CHANGE_TIMEOUT;
     let (mut exposed, mut is_newest) = (false, false);
     let mut why = "other changes are in progress".to_owned();
     let unavailable = |why, exposed| Err(NotMade::Unavailable { why, exposed });
-    if state.epochs.is_recovering() {
+    if state.metadata.is_recovering() {
         let why = "this node is recovering its metadata after a torn write-ahead log";
         return unavailable(why.into(), exposed);
     }
-    let Ok(mut turn) = timeout(CHANGE, state.epochs.turn.lock()).await else {
+    let Ok(mut turn) = timeout(CHANGE_TIMEOUT, state.metadata.turn.lock()).await else {
         return unavailable(why, exposed);
     };
     loop {
@@ -203,7 +203,7 @@ pub(super) async fn make(
         if clock::now() >= deadline {
             return unavailable(why, exposed);
         }
-        if state.epochs.chain.lock().await.is_sealed() {
+        if state.metadata.chain.lock().await.is_sealed() {
             let why = "a forced reconfiguration is unfinished: run `annulet cluster recover` to \
                        finish it";
             return unavailable(why.into(), exposed);
@@ -226,11 +226,11 @@ pub(super) async fn make(
                     "the change was decided, but too few metadata voters are reachable for it to \
                      take effect"
                         .into();
-                pause(UNREACHABLE_AGAIN).await;
+                pause(UNREACHABLE_BACKOFF).await;
             }
             Outcome::Lost(ballot) => {
                 *turn = (*turn).max(ballot);
-                pause(AGAIN).await;
+                pause(PREEMPTED_BACKOFF).await;
             }
             Outcome::Unreachable { why: said } => {
                 let said = said.map(|said| format!(": {said}")).unwrap_or_default();
@@ -238,7 +238,7 @@ pub(super) async fn make(
                 why = format!(
                     "fewer than a majority of the {keepers} metadata voters are reachable{said}"
                 );
-                pause(UNREACHABLE_AGAIN).await;
+                pause(UNREACHABLE_BACKOFF).await;
             }
         }
     }
@@ -251,11 +251,11 @@ async fn next(
     view: &View,
     own: Bytes,
 ) -> Proposer {
-    let unfinished = state.epochs.chain.lock().await.unfinished();
+    let unfinished = state.metadata.chain.lock().await.unfinished();
     if let Some(Unfinished::Held(record)) = unfinished {
         return Proposer::spreading(view, record);
     }
-    **turn = turn.next(state.epochs.proposer);
+    **turn = turn.next(state.metadata.proposer);
     Proposer::new(view, own, **turn)
 }
 
@@ -328,14 +328,14 @@ async fn pause(least: Duration) {
 /// Completes an unfinished epoch if no other node does so in time. `since` is the time at which to
 /// step in, and the result is its value for the next call.
 pub(super) async fn finish(state: &Arc<State>, since: Option<Instant>) -> Option<Instant> {
-    let unfinished = state.epochs.chain.lock().await.unfinished();
+    let unfinished = state.metadata.chain.lock().await.unfinished();
     let unfinished = unfinished?;
     let Some(due) = since else {
         let more = random::spread() % FINISH_AFTER.as_millis() as u64;
         return Some(clock::now() + FINISH_AFTER + Duration::from_millis(more));
     };
     // A proposal in progress will finish it.
-    let Ok(mut turn) = state.epochs.turn.try_lock() else {
+    let Ok(mut turn) = state.metadata.turn.try_lock() else {
         return Some(due);
     };
     if clock::now() < due {
@@ -408,9 +408,14 @@ pub(super) async fn attempt(
     }
 }
 
-type Said = (Question, Result<ChainAnswer, String>);
+type VoterReply = (Question, Result<ChainAnswer, String>);
 
-fn spawn(asked: &mut JoinSet<Said>, state: &Arc<State>, to: Question, question: ChainQuestion) {
+fn spawn(
+    asked: &mut JoinSet<VoterReply>,
+    state: &Arc<State>,
+    to: Question,
+    question: ChainQuestion,
+) {
     let state = Arc::clone(state);
     asked.spawn(async move { (to, ask(&state, to.node, question).await) });
 }
@@ -441,7 +446,7 @@ pub(super) async fn ask_over(
         question,
     };
     let message = ("/v1/peer/chain", codec::encode(&request));
-    let limits = (QUESTION, CHAIN_BYTES_MAX);
+    let limits = (QUESTION_TIMEOUT, CHAIN_BYTES_MAX);
     let body = state
         .links
         .post(&view, node, message, limits, reuse)

@@ -2,7 +2,7 @@
 //! operator's request. `annulet_ring::metadata::recovery` makes the decisions; this module supplies
 //! timers and connections.
 
-use super::propose::{self, QUESTION, attempt};
+use super::propose::{self, QUESTION_TIMEOUT, attempt};
 use super::{answer, follow, in_chain};
 use crate::descriptors::{self, QUESTIONS_MAX};
 use crate::pipeline::Failed;
@@ -27,19 +27,19 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 /// The longest wait for a proposal in progress.
-const TURN: Duration = Duration::from_secs(5);
+const PROPOSAL_WAIT: Duration = Duration::from_secs(5);
 /// The timeout for fetching from a member that is ahead.
-const FETCH: Duration = Duration::from_secs(5);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The attempts to replicate the record to the new voters, before the background task takes over.
 const SPREADS_MAX: usize = 5;
 /// The pause between those attempts.
-const SPREAD_AGAIN: Duration = Duration::from_millis(200);
+const SPREAD_BACKOFF: Duration = Duration::from_millis(200);
 
 // Clients must still be waiting if half of 20,000 members are unreachable. Members are asked up to
 // three times: before and after fetching newer epochs, and to fence them.
 const _: () = {
-    let silence = 10_000_usize.div_ceil(QUESTIONS_MAX) as u64 * QUESTION.as_secs();
-    let longest = TURN.as_secs() + FETCH.as_secs() + 3 * silence;
+    let silence = 10_000_usize.div_ceil(QUESTIONS_MAX) as u64 * QUESTION_TIMEOUT.as_secs();
+    let longest = PROPOSAL_WAIT.as_secs() + FETCH_TIMEOUT.as_secs() + 3 * silence;
     assert!(longest < RECOVERY_SECONDS_MAX, "clients would give up");
 };
 
@@ -54,7 +54,7 @@ pub(crate) async fn recover(
     let RecoverRequest {
         recovery, proceed, ..
     } = request;
-    let Ok(_turn) = timeout(TURN, state.epochs.turn.lock()).await else {
+    let Ok(_turn) = timeout(PROPOSAL_WAIT, state.metadata.turn.lock()).await else {
         let why = "this node is busy with another metadata change: try again".into();
         return Ok(reply(state, empty(state), RecoverOutcome::Refused(why)));
     };
@@ -67,7 +67,7 @@ pub(crate) async fn recover(
     let mut report = drive(state, recovery, proceed).await?;
     let nothing = Outcome::Refused(String::new());
     let outcome = match std::mem::replace(&mut report.outcome, nothing) {
-        Outcome::Possible(anew) => RecoverOutcome::Possible(anew),
+        Outcome::Possible(reconfiguration) => RecoverOutcome::Possible(reconfiguration),
         Outcome::Refused(why) => RecoverOutcome::Refused(why),
         Outcome::Interrupted(why) => RecoverOutcome::Interrupted(why),
         Outcome::Behind(node) => {
@@ -76,21 +76,21 @@ pub(crate) async fn recover(
             );
             RecoverOutcome::Refused(why)
         }
-        Outcome::Begun(record, anew) => {
-            warn(&report, &anew);
-            settle(state, (record, anew)).await?
+        Outcome::Begun(record, reconfiguration) => {
+            warn(&report, &reconfiguration);
+            settle(state, (record, reconfiguration)).await?
         }
     };
     Ok(reply(state, report, outcome))
 }
 
 /// Logs that epochs known only to the unreachable members are lost.
-fn warn(report: &Report, anew: &ForcedReconfiguration) {
+fn warn(report: &Report, reconfiguration: &ForcedReconfiguration) {
     let silent = report.members.iter().filter(|found| found.newest.is_none());
     let silent: Vec<_> = silent.map(|found| found.id.to_string()).collect();
     let EpochId {
         generation, number, ..
-    } = anew.epoch;
+    } = reconfiguration.epoch;
     tracing::warn!(
         generation,
         epoch = number,
@@ -136,30 +136,30 @@ async fn begun(state: &Arc<State>, recovery: ChangeId) -> Option<(Bytes, ForcedR
         chain.made(&Plain(state.pipeline.engine()), recovery)
     });
     let record = made.await.ok().flatten()?;
-    let anew = ForcedReconfiguration {
+    let reconfiguration = ForcedReconfiguration {
         epoch: record.point(),
         keepers: record.keepers.clone(),
     };
-    (record.change == recovery).then(|| (record.encode(), anew))
+    (record.change == recovery).then(|| (record.encode(), reconfiguration))
 }
 
 /// Replicates the record to a majority of the new voters.
 async fn settle(
     state: &Arc<State>,
-    (record, anew): (Bytes, ForcedReconfiguration),
+    (record, reconfiguration): (Bytes, ForcedReconfiguration),
 ) -> Result<RecoverOutcome, Failed> {
     for _ in 0..SPREADS_MAX {
-        if state.view().ordinal() >= anew.epoch.ordinal() {
-            return Ok(RecoverOutcome::Done(anew));
+        if state.view().ordinal() >= reconfiguration.epoch.ordinal() {
+            return Ok(RecoverOutcome::Done(reconfiguration));
         }
         let proposer = Proposer::spreading(&state.view(), record.clone());
         if let Spread::Settled(record) = attempt(state, proposer, &mut false).await? {
             propose::conclude(state, record).await?;
-            return Ok(RecoverOutcome::Done(anew));
+            return Ok(RecoverOutcome::Done(reconfiguration));
         }
-        tokio::time::sleep(SPREAD_AGAIN).await;
+        tokio::time::sleep(SPREAD_BACKOFF).await;
     }
-    Ok(RecoverOutcome::Unsettled(anew))
+    Ok(RecoverOutcome::Unsettled(reconfiguration))
 }
 
 /// Drives a recovery until its record is stored here. If another member is ahead, its epochs are
@@ -178,7 +178,7 @@ async fn drive(state: &Arc<State>, recovery: ChangeId, proceed: bool) -> Result<
         match report.outcome {
             Outcome::Behind(node) if !fetched => {
                 fetched = true;
-                let fetching = timeout(FETCH, follow::fetch(state, node)).await;
+                let fetching = timeout(FETCH_TIMEOUT, follow::fetch(state, node)).await;
                 if let Ok(Err(why)) = fetching {
                     tracing::warn!(peer = %node, %why, "failed to fetch newer epochs");
                 }
@@ -188,11 +188,11 @@ async fn drive(state: &Arc<State>, recovery: ChangeId, proceed: bool) -> Result<
     }
 }
 
-type Said = (Question, Result<(ChainAnswer, Relation), String>);
+type MemberReply = (Question, Result<(ChainAnswer, Relation), String>);
 
 async fn run(state: &Arc<State>, mut machine: Recovery) -> Result<Report, Failed> {
     let room = Arc::new(Semaphore::new(descriptors::questions()));
-    let mut asked = JoinSet::<Said>::new();
+    let mut asked = JoinSet::<MemberReply>::new();
     let mut effects = VecDeque::from(machine.start());
     loop {
         while let Some(effect) = effects.pop_front() {

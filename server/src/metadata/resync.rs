@@ -1,7 +1,7 @@
 //! Recovers the metadata log after a torn write-ahead log. `annulet_replica::metadata::resync`
 //! makes the decisions.
 
-use super::propose::{QUESTION, ask};
+use super::propose::{QUESTION_TIMEOUT, ask};
 use super::{apply, in_chain};
 use crate::clock;
 use crate::pipeline::Failed;
@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 /// Time until no proposer still waits for replies to the questions that this node answered before
 /// it crashed.
-const PROPOSERS_DONE: Duration = QUESTION.saturating_add(Duration::from_millis(500));
+const PROPOSERS_DONE: Duration = QUESTION_TIMEOUT.saturating_add(Duration::from_millis(500));
 /// Time between two rounds that bring no newer epoch.
 const RETRY: Duration = Duration::from_millis(200);
 /// Time between two warnings that too few voters answer.
@@ -93,7 +93,7 @@ async fn round(state: &Arc<State>, probe: Probe) -> Result<Option<Vec<String>>, 
             chain.handle_reports(store, of, &reports)
         });
         let has_advanced = matches!(merged.await?, ChainAnswer::Holds(newest) if newest != of);
-        if has_advanced || !state.epochs.is_recovering() {
+        if has_advanced || !state.metadata.is_recovering() {
             return Ok(None);
         }
         if asked.is_empty() {

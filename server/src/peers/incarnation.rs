@@ -157,7 +157,7 @@ async fn note(state: &Arc<State>, node: NodeId, mark: StoreMark) -> Result<(), F
 /// [`Failed`]: this node is stopping.
 pub(crate) async fn age(state: &Arc<State>) -> Result<(), Failed> {
     let mut noted = state.known.turn.lock().await;
-    if state.epochs.ended().is_some() {
+    if state.metadata.ended().is_some() {
         // A store that peers rejected must not look newer at the next start.
         return Err(Failed);
     }

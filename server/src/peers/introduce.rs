@@ -1,7 +1,7 @@
 //! The first heartbeats after startup, in which a peer may report that this node's store was lost
 //! or rolled back. [`may_answer`] decides how many peers must reply before this node serves.
 
-use super::{GREETING, Peer, incarnation, peers_at_start, say_hello};
+use super::{HEARTBEAT_TIMEOUT, Peer, incarnation, peers_at_start, say_hello};
 use crate::clock;
 use crate::state::State;
 use annulet_replica::metadata::incarnation::{Greetings, ages_at_start, may_answer};
@@ -11,9 +11,9 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 /// The pause before a heartbeat is retried, and between two checks of the elapsed time.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The longest wait for peers to learn the store's new age.
-const TOLD: Duration = Duration::from_millis(500);
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Returns once this node may serve. Never returns if it must not.
 pub(crate) async fn run(state: &Arc<State>) {
@@ -32,9 +32,9 @@ pub(crate) async fn run(state: &Arc<State>) {
     let failed = ages && incarnation::age(state).await.is_err();
     if ages && !failed {
         // Tell the peers first, because such a snapshot may be restored a moment later.
-        let _ = timeout(TOLD, super::round(state, peers_at_start(state))).await;
+        let _ = timeout(ANNOUNCE_TIMEOUT, super::round(state, peers_at_start(state))).await;
     }
-    if failed || state.epochs.ended().is_some() {
+    if failed || state.metadata.ended().is_some() {
         std::future::pending::<()>().await;
     }
 }
@@ -50,7 +50,7 @@ async fn wait(state: &Arc<State>) {
             );
             told = true;
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
@@ -72,9 +72,9 @@ async fn round(state: &Arc<State>) -> Option<Greetings> {
         let waited_ms = clock::since(began).as_millis() as u64;
         let may = may_answer(is_new, greetings, waited_ms);
         if may || greetings.awaited == 0 {
-            return (may && state.epochs.ended().is_none()).then_some(greetings);
+            return (may && state.metadata.ended().is_none()).then_some(greetings);
         }
-        if let Ok(answer) = timeout(AGAIN, under_way.join_next()).await {
+        if let Ok(answer) = timeout(RETRY_DELAY, under_way.join_next()).await {
             greetings.awaited -= 1;
             greetings.answered += usize::from(matches!(answer, Some(Ok(true))));
         }
@@ -85,11 +85,11 @@ async fn round(state: &Arc<State>) -> Option<Greetings> {
 /// does, because its peers may start later. A node without data starts another round instead.
 async fn answers(state: &Arc<State>, peer: &Peer, is_new: bool) -> bool {
     loop {
-        let greeted = timeout(GREETING, say_hello(state, peer)).await;
+        let greeted = timeout(HEARTBEAT_TIMEOUT, say_hello(state, peer)).await;
         let answered = greeted.is_ok_and(|greeted| greeted.is_ok());
-        if answered || is_new || state.epochs.ended().is_some() {
+        if answered || is_new || state.metadata.ended().is_some() {
             return answered;
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_DELAY).await;
     }
 }

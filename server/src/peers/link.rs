@@ -20,18 +20,18 @@ use std::time::{Duration, Instant};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-const CONNECT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most idle connections of both pools together.
 pub(crate) const IDLE_MAX: usize = BRIEF.count_max + LASTING.count_max;
 /// A machine that has lost its power does not close its connections, so a request over an idle one
 /// waits for seconds before it is sent over a new one. Most connections are therefore kept briefly.
-const BRIEF: Keeping = Keeping {
+const BRIEF: PoolLimits = PoolLimits {
     count_max: 96,
     idle_max: Duration::from_secs(3),
     age_max: Duration::from_secs(20),
 };
 /// A peer closes a connection after `limits.request_ms` without a request, 30 seconds by default.
-const LASTING: Keeping = Keeping {
+const LASTING: PoolLimits = PoolLimits {
     count_max: 32,
     idle_max: Duration::from_secs(25),
     age_max: Duration::from_secs(600),
@@ -60,7 +60,7 @@ pub(crate) struct Links {
 
 /// The limits of a pool.
 #[derive(Clone, Copy, Debug)]
-struct Keeping {
+struct PoolLimits {
     count_max: usize,
     idle_max: Duration,
     /// Certificates are verified only when a connection is opened.
@@ -68,7 +68,7 @@ struct Keeping {
 }
 
 /// Idle connections, the most recently used last.
-struct Pool(Keeping, Mutex<Vec<Link>>);
+struct Pool(PoolLimits, Mutex<Vec<Link>>);
 
 /// A request. Its body is made once the connection is open, and again for a second attempt.
 pub(crate) struct Call<'a> {
@@ -164,7 +164,7 @@ impl Links {
             pool.keep(link);
             return answer;
         }
-        let opened = timeout(CONNECT, Link::open(cluster, &self.tls, address)).await;
+        let opened = timeout(CONNECT_TIMEOUT, Link::open(cluster, &self.tls, address)).await;
         let mut link = opened.map_err(|_| "timed out connecting")??;
         let answer = link.ask(method, path, (call.body)(), most).await?;
         if let Some(pool) = pool {

@@ -5,7 +5,7 @@
 //! probes its seeds, and uses the addresses that it discovers until the metadata log has new ones.
 
 use super::link::{Link, Reuse};
-use super::{GREETING, Peer, greet};
+use super::{HEARTBEAT_TIMEOUT, Peer, greet};
 use crate::state::State;
 use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
@@ -76,7 +76,7 @@ pub(super) async fn seek(state: &Arc<State>) {
     for address in state.seeds.clone() {
         let state = Arc::clone(state);
         looks.spawn(async move {
-            if let Ok(Err(why)) = timeout(GREETING, look(&state, &address)).await {
+            if let Ok(Err(why)) = timeout(HEARTBEAT_TIMEOUT, look(&state, &address)).await {
                 tracing::debug!(%address, %why, "found no cluster member at a `join` address");
             }
         });

@@ -123,7 +123,7 @@ async fn own_reply(state: &Arc<State>, topic: &Topic) -> SurveyReply {
 async fn own_copies(state: &Arc<State>) -> Option<ChainAnswer> {
     // Until the startup heartbeats are done, the store may be a lost or rolled-back one.
     state
-        .epochs
+        .metadata
         .introduced(clock::now() + OWN_ANSWER)
         .await
         .then_some(())?;
@@ -134,7 +134,7 @@ async fn own_copies(state: &Arc<State>) -> Option<ChainAnswer> {
 async fn own_summary(state: &Arc<State>) -> Option<ClusterSummary> {
     let status = background::status(state).await.ok()?;
     let (report, health) = (status.report, status.health.unwrap_or_default());
-    let (view, repair) = (state.view(), state.upkeep.repair.report());
+    let (view, repair) = (state.view(), state.background.repair.report());
     let mut summary = ClusterSummary::default();
     summary.epoch = view.ordinal();
     let Some(member) = view.member(state.node) else {
@@ -149,15 +149,15 @@ async fn own_summary(state: &Arc<State>) -> Option<ClusterSummary> {
     summary.zones = vec![zone];
     summary.silences = state.peers.heartbeats().silences();
     summary.silences.retain(|one| is_removable(&view, one.node));
-    summary.holds = state.epochs.holds.groups();
+    summary.holds = state.metadata.holds.groups();
     summary.repair_lag_ms = repair.lags.iter().map(|lag| lag.lag_ms).max().unwrap_or(0);
     summary.copied_bytes_per_second = report.copied_bytes_per_second;
     let disk = state.pipeline.disk().state();
     let is_stalled = health.writes_delayed || health.writes_stopped;
     let has_errors = health.background_errors > 0 || health.reclaim_suspended;
-    let is_ready = state.epochs.has_begun() && !state.stopping.load(Ordering::Acquire);
+    let is_ready = state.metadata.has_begun() && !state.stopping.load(Ordering::Acquire);
     let is_lagging = repair.lags.iter().any(RepairLag::is_overdue);
-    let delays = state.upkeep.meters.expiry_delays();
+    let delays = state.background.meters.expiry_delays();
     let checks = [
         (Problem::DiskFull, disk == DiskState::Full),
         (Problem::DiskFilling, disk == DiskState::Filling),

@@ -148,7 +148,7 @@ fn write(shared: &Shared, group: Group, unsynced: &mut Option<Instant>) -> Resul
     } = group;
     let (mut point, mut needs_sync) = (SyncPoint::NONE, false);
     for decided in &batches {
-        let (its_point, waits) = shared.lobby.enter(decided);
+        let (its_point, waits) = shared.sync_waiters.enter(decided);
         (point, needs_sync) = (point.max(its_point), needs_sync || waits);
     }
     let changes = batches.iter().map(|decided| &decided.batch);
@@ -172,6 +172,6 @@ fn write(shared: &Shared, group: Group, unsynced: &mut Option<Instant>) -> Resul
         let seconds = took.as_secs_f64();
         shared.parts.metrics.sync_seconds.observe(seconds);
     }
-    shared.lobby.synced(point);
+    shared.sync_waiters.synced(point);
     Ok(())
 }

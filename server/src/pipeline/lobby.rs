@@ -11,18 +11,18 @@ const WAITING_MAX: usize = 65_536;
 
 /// The durability barrier and its waiters. They share a lock, so that no wake-up is lost.
 #[derive(Debug, Default)]
-pub(super) struct Lobby(Mutex<Inner>);
+pub(super) struct SyncWaiters(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    gate: DurabilityBarrier,
+    barrier: DurabilityBarrier,
     waiting: Vec<(SyncPoint, oneshot::Sender<()>)>,
     closed: bool,
 }
 
 /// When an answer may be sent.
 #[derive(Debug)]
-pub(super) enum Rest {
+pub(super) enum SyncWait {
     /// At once.
     Open,
     /// When the receiver fires, or never if its sender is dropped.
@@ -31,22 +31,24 @@ pub(super) enum Rest {
     Full,
 }
 
-impl Lobby {
+impl SyncWaiters {
     /// Registers a batch before it is written. Returns the sync point that its answers wait for,
     /// and whether reaching it takes a sync.
     pub(super) fn enter(&self, decided: &Decided) -> (SyncPoint, bool) {
         let mut inner = self.lock();
-        let point = decided.enter(&mut inner.gate);
-        (point, !inner.gate.is_open(point))
+        let point = decided.enter(&mut inner.barrier);
+        (point, !inner.barrier.is_open(point))
     }
 
     /// Wakes the waiters up to `point`, which is now durable.
     pub(super) fn synced(&self, point: SyncPoint) {
         let mut inner = self.lock();
-        inner.gate.synced(point);
-        let Inner { gate, waiting, .. } = &mut *inner;
+        inner.barrier.synced(point);
+        let Inner {
+            barrier, waiting, ..
+        } = &mut *inner;
         let released: Vec<_> = waiting
-            .extract_if(.., |(point, _)| gate.is_open(*point))
+            .extract_if(.., |(point, _)| barrier.is_open(*point))
             .collect();
         drop(inner);
         for (_, sender) in released {
@@ -56,23 +58,23 @@ impl Lobby {
     }
 
     /// The wait for an answer about these keys. Call it after the read.
-    pub(super) fn rest(&self, touched: Vec<KeyHash>) -> Rest {
+    pub(super) fn wait_for(&self, touched: Vec<KeyHash>) -> SyncWait {
         if touched.is_empty() {
-            return Rest::Open;
+            return SyncWait::Open;
         }
         let mut inner = self.lock();
-        let point = inner.gate.rests_on(touched);
-        if inner.gate.is_open(point) {
-            return Rest::Open;
+        let point = inner.barrier.rests_on(touched);
+        if inner.barrier.is_open(point) {
+            return SyncWait::Open;
         }
         if inner.waiting.len() >= WAITING_MAX {
-            return Rest::Full;
+            return SyncWait::Full;
         }
         let (sender, receiver) = oneshot::channel();
         if !inner.closed {
             inner.waiting.push((point, sender));
         }
-        Rest::Until(receiver)
+        SyncWait::Until(receiver)
     }
 
     /// Fails all present and future waiters, because no further sync will happen.

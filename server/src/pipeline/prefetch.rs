@@ -3,7 +3,7 @@
 //! One thread answers the reads of a request, and one shard decides the writes of a key, for which
 //! it needs the stored record. Either would read from disk one record at a time.
 
-use super::readers::Asked;
+use super::readers::ReadBatch;
 use super::{Failed, Pipeline};
 use annulet_protocol::hash::storage_key;
 use annulet_replica::rules::Mutation;
@@ -29,14 +29,17 @@ impl Pipeline {
     }
 
     /// The storage keys to prefetch for these reads.
-    pub(super) fn cold_reads(&self, asked: &Asked) -> Option<Vec<Bytes>> {
-        if asked.count() < 2 * KEYS_PER_READER_MIN || !self.readers.may_have_spare_threads() {
+    pub(super) fn cold_reads(&self, batch: &ReadBatch) -> Option<Vec<Bytes>> {
+        if batch.count() < 2 * KEYS_PER_READER_MIN || !self.readers.may_have_spare_threads() {
             return None;
         }
-        match asked {
-            Asked::Reads(reads) => self.if_cold(reads.iter().map(|r| (r.bucket, &r.key))),
-            Asked::Registers(reads) => self.if_cold(reads.iter().map(|r| (r.bucket, &r.key))),
-            Asked::Scans(_) | Asked::Copies(_) | Asked::Repairs(_) | Asked::Prefetch(_) => None,
+        match batch {
+            ReadBatch::Reads(reads) => self.if_cold(reads.iter().map(|r| (r.bucket, &r.key))),
+            ReadBatch::Registers(reads) => self.if_cold(reads.iter().map(|r| (r.bucket, &r.key))),
+            ReadBatch::Scans(_)
+            | ReadBatch::Copies(_)
+            | ReadBatch::Repairs(_)
+            | ReadBatch::Prefetch(_) => None,
         }
     }
 
@@ -46,8 +49,8 @@ impl Pipeline {
         let per_reader = keys.len().div_ceil(self.readers.threads);
         let chunks = keys.chunks(per_reader.max(KEYS_PER_READER_MIN));
         let ask = |keys: &[Bytes]| {
-            let asked = Asked::Prefetch(keys.to_vec());
-            self.readers.ask(epoch, asked, deadline)
+            let batch = ReadBatch::Prefetch(keys.to_vec());
+            self.readers.ask(epoch, batch, deadline)
         };
         try_join_all(chunks.map(ask)).await.map(drop)
     }

@@ -2,7 +2,7 @@
 
 use super::delay::Delay;
 use super::{
-    Failed, Jobs, Queue, Shared, Snapshot, overloaded, refuse_all, run_lane, stopping, too_slow,
+    Failed, Jobs, Queue, Shared, Snapshot, overloaded, refuse_all, run_stage, stopping, too_slow,
 };
 use crate::budget::{Budget, Share};
 use crate::clock;
@@ -25,7 +25,7 @@ use tokio::sync::oneshot;
 const IN_MEMORY_MAX: usize = 512;
 
 /// A request's read operations of one kind.
-pub(super) enum Asked {
+pub(super) enum ReadBatch {
     Reads(Vec<Read>),
     Registers(Vec<ReadRegister>),
     Scans(Vec<Scan>),
@@ -35,7 +35,7 @@ pub(super) enum Asked {
     Prefetch(Vec<Bytes>),
 }
 
-impl Asked {
+impl ReadBatch {
     /// The number of operations.
     pub(super) fn count(&self) -> usize {
         match self {
@@ -92,7 +92,7 @@ impl Asked {
             Self::Copies(copies) => replica.copy(store, moment, copies.iter().map(|c| (epoch, c))),
             Self::Prefetch(keys) => {
                 store.read(Family::Records, keys);
-                resting_on_nothing(Vec::new())
+                without_dependencies(Vec::new())
             }
         }
     }
@@ -100,12 +100,12 @@ impl Asked {
 
 struct ReadJob {
     epoch: u64,
-    asked: Asked,
+    batch: ReadBatch,
     queued: Instant,
     deadline: Instant,
     reply: oneshot::Sender<Found>,
     /// Its share of the queue limit, held until it is answered.
-    place: Share,
+    queue_share: Share,
 }
 
 /// The result of a read job, and the memory reserved for it.
@@ -161,27 +161,27 @@ impl Readers {
     pub(super) async fn ask(
         &self,
         epoch: u64,
-        asked: Asked,
+        batch: ReadBatch,
         deadline: Instant,
     ) -> Result<Result<Found, Vec<Answer>>, Failed> {
-        let count = asked.count();
+        let count = batch.count();
         let queued = clock::now();
         let left = deadline.saturating_duration_since(queued);
         if self.queued.used() > 0 && !self.delay.fits(left) {
             let refusal = too_slow("reads", &self.delay, left);
             return Ok(Err(refuse_all(count, &refusal)));
         }
-        let Some(place) = self.queued.take(count) else {
+        let Some(queue_share) = self.queued.take(count) else {
             return Ok(Err(refuse_all(count, &overloaded("reads", &self.delay))));
         };
         let (reply, found) = oneshot::channel();
         let job = ReadJob {
             epoch,
-            asked,
+            batch,
             queued,
             deadline,
             reply,
-            place,
+            queue_share,
         };
         if !self.jobs.send(job) {
             return Ok(Err(refuse_all(count, &stopping())));
@@ -202,12 +202,12 @@ impl Reader {
     /// Runs until the queue is closed. Jobs are not merged: requests are already batches, and a
     /// short one must not wait for the disk reads of a long one.
     pub(super) fn run(&self) {
-        run_lane(&self.shared, &self.jobs, || {
+        run_stage(&self.shared, &self.jobs, || {
             while let Ok(job) = self.jobs.take(None) {
                 let found = self.read(&job);
                 self.delay.note(job.queued);
                 // Released before the reply, so that the caller's next request finds room.
-                drop(job.place);
+                drop(job.queue_share);
                 // The request may have been cancelled.
                 let _ = job.reply.send(found);
             }
@@ -219,9 +219,9 @@ impl Reader {
         let too_late = clock::now() >= job.deadline;
         // A closed channel means that the request was cancelled.
         if too_late || job.reply.is_closed() {
-            let answers = refuse_all(job.asked.count(), &super::too_late());
+            let answers = refuse_all(job.batch.count(), &super::too_late());
             return Found {
-                read: resting_on_nothing(answers),
+                read: without_dependencies(answers),
                 share: None,
             };
         }
@@ -229,8 +229,8 @@ impl Reader {
         // One job must not take the whole memory budget.
         let memory = parts.memory.for_one();
         let mut store = Counted::new(&*parts.engine, &memory);
-        store.fills_cache = !job.asked.is_page();
-        let read = job.asked.answer(&self.shared, job.epoch, &store);
+        store.fills_cache = !job.batch.is_page();
+        let read = job.batch.answer(&self.shared, job.epoch, &store);
         self.shared.note_damaged(&read.damaged);
         Found {
             read,
@@ -239,7 +239,7 @@ impl Reader {
     }
 }
 
-fn resting_on_nothing(answers: Vec<Answer>) -> ReadAnswers {
+fn without_dependencies(answers: Vec<Answer>) -> ReadAnswers {
     ReadAnswers {
         answers,
         touched: Vec::new(),
@@ -250,7 +250,7 @@ fn resting_on_nothing(answers: Vec<Answer>) -> ReadAnswers {
 /// The hit rate of reads from memory. While most miss, trying costs more than it saves, so only a
 /// sample of requests tries.
 #[derive(Debug, Default)]
-pub(super) struct Warmth {
+pub(super) struct HitRate {
     /// The recent miss rate, as a fraction of [`MISS_UNIT`].
     misses: AtomicU32,
     turn: AtomicU32,
@@ -259,19 +259,19 @@ pub(super) struct Warmth {
 const MISS_UNIT: u32 = 1 << 16;
 const TRY_ONE_IN: u32 = 16;
 
-impl Warmth {
+impl HitRate {
     /// Answers reads from memory, or returns `None` if they must go to the pool.
     pub(super) fn try_memory(
         &self,
         shared: &Shared,
         epoch: u64,
-        asked: &Asked,
+        batch: &ReadBatch,
     ) -> Option<ReadAnswers> {
-        if !asked.fits_memory() || !self.worth_it() {
+        if !batch.fits_memory() || !self.worth_it() {
             return None;
         }
         let store = InMemory::new(&*shared.parts.engine);
-        let read = asked.answer(shared, epoch, &store);
+        let read = batch.answer(shared, epoch, &store);
         let missed = store.missed();
         self.note(missed);
         if missed {
@@ -282,7 +282,7 @@ impl Warmth {
             .parts
             .metrics
             .reads_from_memory
-            .inc_by(asked.count() as u64);
+            .inc_by(batch.count() as u64);
         Some(read)
     }
 

@@ -101,7 +101,7 @@ impl Split {
         let mutations = std::mem::take(&mut self.mutations);
         let places = std::mem::take(&mut self.mutation_at);
         for (mutation, at) in mutations.into_iter().zip(places) {
-            if brings_again(&mutation) {
+            if is_repair_write(&mutation) {
                 let why = "this node's disk is full: it rejects repair writes until space is freed";
                 self.answers[at] = Answer::Refused(Refusal::new(RefusalKind::Full, why));
             } else {
@@ -136,7 +136,7 @@ impl Split {
 }
 
 /// Whether a mutation is a repair write that may carry a value.
-pub(super) fn brings_again(mutation: &Mutation) -> bool {
+pub(super) fn is_repair_write(mutation: &Mutation) -> bool {
     match mutation {
         Mutation::Write(write) => {
             write.source != Source::FirstHand && !write.record.value.is_empty()

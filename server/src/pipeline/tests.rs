@@ -348,7 +348,7 @@ async fn a_write_is_acknowledged_after_its_sync_and_so_is_who_reads_it() {
 async fn a_lane_whose_disk_does_not_answer_is_stuck_and_an_idle_one_is_not() {
     let mut bench = Bench::new();
     let pipeline = Arc::get_mut(&mut bench.pipeline).unwrap();
-    pipeline.disk_answers = Duration::ZERO;
+    pipeline.unresponsive_after = Duration::ZERO;
     assert!(!bench.pipeline.is_stuck());
     bench.probe.hold();
     let write = bench.spawn(vec![put(GROUP, "a", 1, "1".into())]);

@@ -2,7 +2,7 @@
 //! next, so each batch sees what the previous one left.
 
 use super::shards::Writes;
-use super::{Jobs, Shared, refuse_all, reply, run_lane, too_late};
+use super::{Jobs, Shared, refuse_all, reply, run_stage, too_late};
 use crate::budget::Share;
 use crate::clock;
 use crate::metadata::served::ServedView;
@@ -86,7 +86,7 @@ impl Writer {
     /// Works until the queue is closed or the store fails.
     pub(super) fn run(&mut self) {
         let (shared, jobs) = (self.shared.clone(), self.jobs.clone());
-        run_lane(&shared, &jobs, || {
+        run_stage(&shared, &jobs, || {
             while !self.stop {
                 self.round()?;
             }
@@ -103,7 +103,7 @@ impl Writer {
         let mut jobs = Vec::new();
         let alone = self.gather(&mut jobs);
         let shared = &*self.shared;
-        *shared.at_work(self.shard) = Some(clock::now());
+        *shared.batch_started(self.shard) = Some(clock::now());
         // The lock guards no data, so poisoning does not matter.
         if alone.is_some() || jobs.iter().any(|job| job.writes.is_exclusive) {
             let _turn = shared.turn.write().unwrap_or_else(PoisonError::into_inner);
@@ -112,7 +112,7 @@ impl Writer {
             let _turn = shared.turn.read().unwrap_or_else(PoisonError::into_inner);
             self.work(jobs, None)?;
         }
-        *shared.at_work(self.shard) = None;
+        *shared.batch_started(self.shard) = None;
         Ok(())
     }
 

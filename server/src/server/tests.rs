@@ -152,7 +152,7 @@ async fn an_epoch_that_could_not_be_stored_is_no_fork() {
         assert_eq!(answer, Err(Failed));
     }
     state.pipeline.failure().await;
-    let ended = state.epochs.ended();
+    let ended = state.metadata.ended();
     assert!(ended.is_none(), "{ended:?}");
 }
 
@@ -211,7 +211,7 @@ async fn a_server_whose_disk_hangs_is_neither_ready_nor_there_for_its_peers() {
     let store = Arc::new(Frail::default());
     let mut server = over(&store, alone(folder.path(), &authority)).await;
     let state = Arc::get_mut(&mut server.state).unwrap();
-    state.pipeline.disk_answers = Duration::from_millis(100);
+    state.pipeline.unresponsive_after = Duration::from_millis(100);
     let server = Running::serve(server);
     let identity = authority.issue(CLUSTER, "peer");
     let client = || authority.client(Some(&identity), b"http/1.1");

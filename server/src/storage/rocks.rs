@@ -36,7 +36,7 @@ const UNUSED: &str = "default";
 
 /// The shortest time between two log lines about unreadable keys. Clients may read such a key
 /// thousands of times a second.
-const TOLD_AGAIN: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The store's limits on memory, open files and threads.
 #[derive(Clone, Copy, Debug)]
@@ -66,7 +66,7 @@ pub struct RocksStore {
     blob_compression: Compression,
     space: engine::Space,
     /// When an unreadable key was last logged.
-    told: Mutex<Option<Instant>>,
+    logged: Mutex<Option<Instant>>,
 }
 
 impl RocksStore {
@@ -133,7 +133,7 @@ impl RocksStore {
             in_memory,
             blob_compression,
             space: engine::Space::default(),
-            told: Mutex::default(),
+            logged: Mutex::default(),
         };
         let notes = Span::prefix(&keys::BUCKET_NOTES, usize::MAX, usize::MAX);
         let notes = store.range(Family::Notes, &notes);
@@ -243,7 +243,7 @@ impl RocksStore {
             Ok(value) => Ok(value.map(|value| Bytes::copy_from_slice(&value))),
             // Only this key fails: others may be intact, and the other replicas have this one.
             Err(error) => {
-                if self.may_tell() {
+                if self.may_log() {
                     tracing::error!(
                         %error,
                         "failed to read a key from disk; reporting it as corrupt"
@@ -255,12 +255,12 @@ impl RocksStore {
     }
 
     /// Rate-limits the log line about unreadable keys.
-    fn may_tell(&self) -> bool {
+    fn may_log(&self) -> bool {
         // The update is atomic, so a poisoned lock is still usable.
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        let may = told.is_none_or(|at| clock::since(at) >= TOLD_AGAIN);
+        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let may = logged.is_none_or(|at| clock::since(at) >= LOG_INTERVAL);
         if may {
-            *told = Some(clock::now());
+            *logged = Some(clock::now());
         }
         may
     }

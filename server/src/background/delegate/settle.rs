@@ -48,7 +48,7 @@ pub(super) async fn run(
     }
     let reader = Reader {
         state,
-        core: &state.upkeep.delegate.core,
+        core: &state.background.delegate.core,
         wall_ms: |state| state.pipeline.clock().now_ms(),
     };
     let left = deadline.saturating_duration_since(clock::now());
@@ -148,7 +148,7 @@ impl Reader<'_> {
             }
             let wake_ms = reads.values().filter_map(Coordinator::next_wake_ms).min();
             let wake = Duration::from_millis(wake_ms.ok_or_else(ended_early)?);
-            let wake = self.state.upkeep.delegate.started + wake;
+            let wake = self.state.background.delegate.started + wake;
             tokio::select! {
                 Some(Ok(responses)) = sent.join_next() => self.with_core(|core, now| {
                     for (at, from, response) in responses {
@@ -204,7 +204,7 @@ impl Reader<'_> {
         };
         core.install(state.view());
         let now = Now::new(
-            clock::since(state.upkeep.delegate.started).as_millis() as u64,
+            clock::since(state.background.delegate.started).as_millis() as u64,
             (self.wall_ms)(state),
         );
         Ok(step(core, now))

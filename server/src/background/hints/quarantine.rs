@@ -15,16 +15,16 @@ use std::time::Duration;
 
 /// The pause grows by this factor after a review that resolved nothing, because a replica may be
 /// down for days.
-const PAUSES: u32 = 50;
+const IDLE_PAUSE_FACTOR: u32 = 50;
 
 /// Reviews quarantined hints until the node stops.
 pub(crate) async fn run(state: &Arc<State>) {
     let every = Duration::from_millis(state.limits.deliver_ms);
-    let mut pause = every * PAUSES;
+    let mut pause = every * IDLE_PAUSE_FACTOR;
     let mut review = QuarantineReview::default();
     loop {
         tokio::time::sleep(pause).await;
-        pause = every * PAUSES;
+        pause = every * IDLE_PAUSE_FACTOR;
         let looked = in_store(state, move |state| {
             let safe_ms = state.pipeline.clock().safe_ms();
             let round = review.round(&Plain(state.pipeline.engine()), &state.view(), safe_ms);
@@ -89,7 +89,7 @@ async fn read<T: Send + 'static>(
     state: &Arc<State>,
     work: impl FnOnce(&Plain<'_>) -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
-    let turn = Arc::clone(&state.upkeep.listing).lock_owned().await;
+    let turn = Arc::clone(&state.background.listing).lock_owned().await;
     let done = in_store(state, move |state| {
         let _turn = turn;
         work(&Plain(state.pipeline.engine()))

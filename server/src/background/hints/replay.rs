@@ -17,9 +17,9 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// The most replicas that hints are delivered to at a time.
-const OWNERS_MAX: usize = 8;
+const REPLICAS_MAX: usize = 8;
 /// The timeout of one batch of hints.
-const PARCEL: Duration = Duration::from_secs(10);
+const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size limit of the reply to a batch.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
@@ -27,20 +27,20 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 pub(crate) async fn run(state: &Arc<State>) {
     let every = Duration::from_millis(state.limits.deliver_ms);
     // Start with no batch in flight.
-    *state.upkeep.courier() = Replayer::default();
-    let mut underway = JoinSet::new();
+    *state.background.replayer() = Replayer::default();
+    let mut in_flight = JoinSet::new();
     loop {
         tokio::time::sleep(every).await;
-        while let Some(ended) = underway.try_join_next() {
+        while let Some(ended) = in_flight.try_join_next() {
             // The batch would stay in flight forever, and block that replica's hints.
             if ended.is_err() {
                 return;
             }
         }
-        let room = OWNERS_MAX.saturating_sub(underway.len());
+        let room = REPLICAS_MAX.saturating_sub(in_flight.len());
         let due = in_store(state, |state| {
             let tally = Tally::of(&Plain(state.pipeline.engine()))?;
-            let due = state.upkeep.courier().due(&tally, clock::mono_ms());
+            let due = state.background.replayer().due(&tally, clock::mono_ms());
             Ok::<_, StoreError>((due, tally))
         });
         let (due, tally) = match due.await {
@@ -53,9 +53,9 @@ pub(crate) async fn run(state: &Arc<State>) {
         };
         state.metrics.note_hints(&tally);
         for owner in due.into_iter().take(room) {
-            if let Some(parcel) = pack(state, owner).await {
+            if let Some(batch) = pack(state, owner).await {
                 let state = state.clone();
-                underway.spawn(async move { deliver(&state, parcel).await });
+                in_flight.spawn(async move { deliver(&state, batch).await });
             }
         }
     }
@@ -63,25 +63,25 @@ pub(crate) async fn run(state: &Arc<State>) {
 
 /// Delivers batches to one replica until none is due. A batch counts as in flight from `pack` to
 /// `settle`.
-async fn deliver(state: &Arc<State>, mut parcel: HintBatch) {
+async fn deliver(state: &Arc<State>, mut batch: HintBatch) {
     loop {
-        let answers = match send(state, &parcel).await {
+        let answers = match send(state, &batch).await {
             Ok(answers) => Some(answers),
             Err(why) => {
-                tracing::debug!(owner = %parcel.owner, %why, "hint delivery failed");
+                tracing::debug!(owner = %batch.owner, %why, "hint delivery failed");
                 None
             }
         };
-        let owner = parcel.owner;
-        settle(state, &parcel, answers.as_deref()).await;
+        let owner = batch.owner;
+        settle(state, &batch, answers.as_deref()).await;
         let more = in_store(state, move |state| {
             let tally = Tally::of(&Plain(state.pipeline.engine())).ok()?;
-            let due = state.upkeep.courier().due(&tally, clock::mono_ms());
+            let due = state.background.replayer().due(&tally, clock::mono_ms());
             due.contains(&owner).then_some(())
         });
         let Some(Some(())) = more.await else { return };
-        parcel = match pack(state, owner).await {
-            Some(parcel) => parcel,
+        batch = match pack(state, owner).await {
+            Some(batch) => batch,
             None => return,
         };
     }
@@ -93,13 +93,13 @@ async fn pack(state: &Arc<State>, owner: NodeId) -> Option<HintBatch> {
         let store = Plain(state.pipeline.engine());
         let view = &state.view();
         // Request handlers also take this lock, so it is not held during disk reads.
-        let mut part = state.upkeep.courier().part(owner)?;
+        let mut part = state.background.replayer().part(owner)?;
         let packed = part.parcel(&store, view, state.node, owner);
-        state.upkeep.courier().join(part);
+        state.background.replayer().join(part);
         Some(packed)
     });
     match packed.await?? {
-        Ok(parcel) => Some(parcel),
+        Ok(batch) => Some(batch),
         Err(error) => {
             tracing::error!(%owner, %error, "failed to read the hints for a replica");
             None
@@ -108,32 +108,27 @@ async fn pack(state: &Arc<State>, owner: NodeId) -> Option<HintBatch> {
 }
 
 /// Sends a batch, and returns one answer per hint.
-async fn send(state: &State, parcel: &HintBatch) -> Result<Vec<Answer>, String> {
-    let items = parcel.items.iter();
+async fn send(state: &State, batch: &HintBatch) -> Result<Vec<Answer>, String> {
+    let items = batch.items.iter();
     let operations = items.map(|item| item.operation.clone()).collect();
-    let limits = (PARCEL, ANSWER_BYTES_MAX);
-    ask(state, parcel.owner, operations, limits).await
+    let limits = (BATCH_TIMEOUT, ANSWER_BYTES_MAX);
+    ask(state, batch.owner, operations, limits).await
 }
 
 /// Stores the outcome of a batch, and the changes that were found necessary while packing it.
-async fn settle(state: &State, parcel: &HintBatch, answers: Option<&[Answer]>) {
+async fn settle(state: &State, batch: &HintBatch, answers: Option<&[Answer]>) {
     let metrics = &state.metrics;
-    metrics.hints_damaged.inc_by(parcel.damaged as u64);
+    metrics.hints_damaged.inc_by(batch.damaged as u64);
     let taken = answers.unwrap_or_default().iter();
     let taken = taken
         .filter(|answer| matches!(answer, Answer::Written(_)))
         .count();
     metrics.hints_delivered.inc_by(taken as u64);
     let tasks = {
-        let mut courier = state.upkeep.courier();
-        courier.handle_answers(parcel, answers, clock::mono_ms(), random::spread())
+        let mut replayer = state.background.replayer();
+        replayer.handle_answers(batch, answers, clock::mono_ms(), random::spread())
     };
-    let own = parcel.own.iter().cloned();
-    let tasks = parcel
-        .tasks
-        .iter()
-        .cloned()
-        .chain(tasks)
-        .map(Mutation::Task);
+    let own = batch.own.iter().cloned();
+    let tasks = batch.tasks.iter().cloned().chain(tasks).map(Mutation::Task);
     note(state, own.chain(tasks).collect()).await;
 }

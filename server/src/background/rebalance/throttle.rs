@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use tokio::time::{timeout, timeout_at};
 
 /// Clients count as active for this long after their last request.
-const BETWEEN_US: u64 = 1_000_000;
+const CLIENTS_ACTIVE_US: u64 = 1_000_000;
 
 /// The throttle shared by all pages that this node sends or receives.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub(crate) struct StreamThrottle {
 /// Times a client request until it finishes.
 #[derive(Debug)]
 pub(crate) struct Timed<'a> {
-    gate: &'a StreamThrottle,
+    throttle: &'a StreamThrottle,
     kind: Option<Kind>,
     began: Instant,
 }
@@ -42,7 +42,7 @@ pub(crate) struct Timed<'a> {
 /// count as empty.
 #[derive(Debug)]
 pub(crate) struct Passed<'a> {
-    gate: &'a StreamThrottle,
+    throttle: &'a StreamThrottle,
     most: usize,
     priority: Priority,
     bytes: usize,
@@ -69,7 +69,7 @@ impl StreamThrottle {
     pub(crate) fn times(&self, kind: Kind) -> Timed<'_> {
         self.under_way.fetch_add(1, Ordering::Relaxed);
         Timed {
-            gate: self,
+            throttle: self,
             kind: Some(kind),
             began: clock::now(),
         }
@@ -78,7 +78,7 @@ impl StreamThrottle {
     /// Whether a client request is in flight or has finished recently.
     pub(crate) fn has_clients(&self) -> bool {
         let ended_us = self.ended_us.load(Ordering::Relaxed);
-        self.under_way.load(Ordering::Relaxed) > 0 || self.now_us() < ended_us + BETWEEN_US
+        self.under_way.load(Ordering::Relaxed) > 0 || self.now_us() < ended_us + CLIENTS_ACTIVE_US
     }
 
     /// Waits until `most` bytes of pages may be transferred, which for 0 is at once. Returns `None`
@@ -98,7 +98,7 @@ impl StreamThrottle {
             self.wait(most, priority, deadline).await?;
         }
         Some(Passed {
-            gate: self,
+            throttle: self,
             most,
             priority,
             bytes: 0,
@@ -123,7 +123,7 @@ impl StreamThrottle {
 
     fn turn(&self, most: usize, priority: Priority) -> Permit {
         let waiting = self.under_way.load(Ordering::Relaxed) > 0;
-        let mut throttle = self.throttle();
+        let mut throttle = self.lock();
         let turn = throttle.turn(most, priority, waiting, self.now_us());
         let until_us = throttle.active_until_us();
         self.active_until_us.store(until_us, Ordering::Relaxed);
@@ -135,7 +135,7 @@ impl StreamThrottle {
     }
 
     /// It affects only the rate, so a poisoned lock is still usable.
-    fn throttle(&self) -> MutexGuard<'_, Throttle> {
+    fn lock(&self) -> MutexGuard<'_, Throttle> {
         self.throttle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -150,13 +150,13 @@ impl Timed<'_> {
 impl Drop for Timed<'_> {
     /// A cancelled request records a lower bound of its latency.
     fn drop(&mut self) {
-        self.gate.under_way.fetch_sub(1, Ordering::Relaxed);
-        let now_us = self.gate.now_us();
-        self.gate.ended_us.store(now_us, Ordering::Relaxed);
+        self.throttle.under_way.fetch_sub(1, Ordering::Relaxed);
+        let now_us = self.throttle.now_us();
+        self.throttle.ended_us.store(now_us, Ordering::Relaxed);
         let Some(kind) = self.kind else { return };
-        if now_us < self.gate.active_until_us.load(Ordering::Relaxed) {
+        if now_us < self.throttle.active_until_us.load(Ordering::Relaxed) {
             let took_us = clock::since(self.began).as_micros() as u64;
-            self.gate.throttle().observe(kind, took_us, now_us);
+            self.throttle.lock().observe(kind, took_us, now_us);
         }
     }
 }
@@ -171,10 +171,10 @@ impl Passed<'_> {
 impl Drop for Passed<'_> {
     fn drop(&mut self) {
         if self.most > 0 {
-            let now_us = self.gate.now_us();
-            let mut throttle = self.gate.throttle();
+            let now_us = self.throttle.now_us();
+            let mut throttle = self.throttle.lock();
             throttle.moved(self.priority, self.most, self.bytes, now_us);
-            self.gate.refunded.notify_waiters();
+            self.throttle.refunded.notify_waiters();
         }
     }
 }

@@ -139,17 +139,17 @@ pub(in crate::background) fn with_local<T>(
 /// The whole repair status. `None`: the node is shutting down.
 pub(crate) async fn report(state: &Arc<State>) -> Option<RepairReport> {
     in_store(state, |state| {
-        let mut report = state.upkeep.repair.report();
+        let mut report = state.background.repair.report();
         report.node = state.node;
         with_local(state, 0, |local| {
             report.buckets = local.bucket_shares();
             report.recovering_ranges = local.recovering_ranges();
         });
         for share in &mut report.buckets {
-            state.upkeep.meters.report(share);
+            state.background.meters.report(share);
         }
         let delays = &mut report.purge_delays;
-        delays.splice(..0, state.upkeep.meters.expiry_delays());
+        delays.splice(..0, state.background.meters.expiry_delays());
         delays.truncate(LISTED_MAX);
         report
     })
@@ -179,7 +179,7 @@ pub(crate) async fn run(state: &Arc<State>) {
         recovering: 0,
     });
     // Marks must not change, and a recovery must not end, under a view that is out of date.
-    while !state.epochs.begun(clock::now() + QUICK_ANSWER).await {}
+    while !state.metadata.begun(clock::now() + QUICK_ANSWER).await {}
     while let Some(next) = runner {
         runner = next.step(state).await;
     }
@@ -206,8 +206,8 @@ impl Runner {
             Action::Ask(requests) => return runner.ask(state, requests).await,
             Action::Merge(tasks) => {
                 let mutations = tasks.into_iter().map(Mutation::Task).collect();
-                let has_clients = state.upkeep.gate.has_clients();
-                let _turn = state.upkeep.written.turn(has_clients).await;
+                let has_clients = state.background.throttle.has_clients();
+                let _turn = state.background.written.turn(has_clients).await;
                 let answers = state.pipeline.note(mutations).await.ok()?;
                 let before = runner.logic.repaired();
                 runner.logic.handle_merged(answers.as_deref());
@@ -220,7 +220,7 @@ impl Runner {
                 runner.logic.handle_progress(progress);
             }
             Action::Sleep(ms) => {
-                let woken = state.upkeep.repair.wake.notified();
+                let woken = state.background.repair.wake.notified();
                 drop(tokio::time::timeout(Duration::from_millis(ms), woken).await);
             }
         }
@@ -228,11 +228,11 @@ impl Runner {
     }
 
     fn next(&mut self, state: &State, local: &Local<'_, Plain<'_>>) -> Action {
-        let requests = std::mem::take(&mut state.upkeep.repair.lock().requests);
+        let requests = std::mem::take(&mut state.background.repair.lock().requests);
         for bucket in requests {
             self.logic.start_full_repair(bucket);
         }
-        if std::mem::take(&mut state.upkeep.repair.lock().wants_index) {
+        if std::mem::take(&mut state.background.repair.lock().wants_index) {
             self.logic.index_now(local);
         }
         let action = self.logic.next(local);
@@ -262,7 +262,7 @@ impl Runner {
         }
         self.recovering = report.recovering_ranges;
         self.published = Some(clock::now());
-        state.upkeep.repair.lock().report = Some((clock::now(), report));
+        state.background.repair.lock().report = Some((clock::now(), report));
     }
 
     fn log_unreadable(&mut self, progress: &Progress) {
@@ -315,7 +315,11 @@ pub(in crate::background) async fn ask_peer(
     });
     let cost: usize = cost.sum();
     let time = if cost == 0 { QUICK_ANSWER } else { SLOW_ANSWER };
-    let passed = state.upkeep.gate.pass(cost, clock::now() + time).await;
+    let passed = state
+        .background
+        .throttle
+        .pass(cost, clock::now() + time)
+        .await;
     // A list of the longest keys is a page long, and a fetch ends with one record of any size.
     let record_bytes_max = request_bytes_max(state.view().value_bytes_max as usize);
     let bytes_max = record_bytes_max + 2 * operations.len().min(32) * PAGE_BYTES_MAX as usize;
@@ -337,7 +341,7 @@ pub(in crate::background) async fn maintain(state: &State, work: Maintenance) ->
     let mut passed = None;
     if work.is_throttled(&state.view(), &state.pipeline.ranges().fingerprints) {
         let deadline = clock::now() + SLOW_ANSWER;
-        passed = state.upkeep.gate.pass(STEP_BYTES, deadline).await;
+        passed = state.background.throttle.pass(STEP_BYTES, deadline).await;
     }
     let progress = state.pipeline.maintain(work).await.ok()?;
     if let Some(passed) = passed {

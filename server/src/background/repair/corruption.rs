@@ -14,26 +14,26 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// The interval between checks for corrupt records.
-const EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval between rereads of records that stay corrupt. It is long, because failed reads are
 /// logged.
-const LOOK_AGAIN: Duration = Duration::from_secs(60);
+const REREAD_INTERVAL: Duration = Duration::from_secs(60);
 /// The timeout of a read from another replica.
-const ANSWER: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Repairs corrupt records until the node stops.
 pub(crate) async fn run(state: &Arc<State>) {
-    let mut restorer = CorruptionRepair::new(state.limits.damage_wait_ms);
+    let mut repair = CorruptionRepair::new(state.limits.damage_wait_ms);
     let start = clock::now();
     let now_ms = || clock::since(start).as_millis() as u64;
     let mut looked = start;
     loop {
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         for key in state.pipeline.take_damaged() {
-            if restorer.note(key.clone(), now_ms()) {
+            if repair.note(key.clone(), now_ms()) {
                 state.pipeline.ranges().fingerprints.note_corrupt(&key);
                 state.metrics.damaged.inc();
-                let wait_ms = restorer.wait_ms;
+                let wait_ms = repair.wait_ms;
                 tracing::error!(
                     ?key,
                     wait_ms,
@@ -45,9 +45,9 @@ pub(crate) async fn run(state: &Arc<State>) {
         let view = &state.view();
         // Retries that become due during this loop wait for the next pass and its view.
         let began_ms = now_ms();
-        while let Some(inquiry) = restorer.due(view, state.node, began_ms) {
+        while let Some(inquiry) = repair.due(view, state.node, began_ms) {
             let answers = ask(state, &inquiry).await;
-            match restorer.handle_answers(view, state.node, &inquiry, answers) {
+            match repair.handle_answers(view, state.node, &inquiry, answers) {
                 Some(task) => {
                     note(state, vec![Mutation::Task(task)]).await;
                     state.metrics.restored.inc();
@@ -59,18 +59,18 @@ pub(crate) async fn run(state: &Arc<State>) {
                 ),
             }
         }
-        if clock::since(looked) >= LOOK_AGAIN {
+        if clock::since(looked) >= REREAD_INTERVAL {
             looked = clock::now();
             let looking = in_store(state, move |state| {
-                restorer.look_again(&Plain(state.pipeline.engine()));
-                restorer
+                repair.look_again(&Plain(state.pipeline.engine()));
+                repair
             });
-            restorer = match looking.await {
-                Some(restorer) => restorer,
+            repair = match looking.await {
+                Some(repair) => repair,
                 None => return,
             };
         }
-        state.metrics.damaged_waiting.set(restorer.count() as i64);
+        state.metrics.damaged_waiting.set(repair.count() as i64);
     }
 }
 
@@ -97,6 +97,6 @@ async fn ask_one(state: &State, owner: NodeId, read: Read) -> Result<Answer, Str
     let most = request_bytes_max(state.view().value_bytes_max as usize);
     let operations = vec![Operation::Read(read)];
     let mut answers =
-        crate::background::request::ask(state, owner, operations, (ANSWER, most)).await?;
+        crate::background::request::ask(state, owner, operations, (READ_TIMEOUT, most)).await?;
     answers.pop().ok_or_else(|| "the reply is empty".into())
 }

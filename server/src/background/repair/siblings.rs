@@ -13,42 +13,42 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// The pause between two rounds, unless the last one left more work.
-const EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout of a request to a replica.
-const ANSWER: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size limit of a reply, which has one short answer per record.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
 /// Replicates pending writes until the node stops.
 pub(crate) async fn run(state: &Arc<State>) {
-    let mut spreader = SiblingRepair::new(state.limits.spread_after_ms);
+    let mut repair = SiblingRepair::new(state.limits.spread_after_ms);
     let mut more = false;
     loop {
         if !std::mem::take(&mut more) {
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         let looked = in_store(state, move |state| {
             let store = Plain(state.pipeline.engine());
             let view = &state.view();
             let confirmed = |note: &mut _| state.pipeline.confirmed().take_from(note);
-            let round = spreader.round(
+            let round = repair.round(
                 &store,
                 view,
                 state.node,
                 state.pipeline.clock().now_ms(),
                 confirmed,
             );
-            (spreader, round)
+            (repair, round)
         });
         let round;
-        (spreader, round) = match looked.await {
+        (repair, round) = match looked.await {
             Some(looked) => looked,
             None => return,
         };
         match round {
             Ok((round, tasks)) => {
                 settle(state, tasks).await;
-                more = work(state, &mut spreader, round).await;
+                more = work(state, &mut repair, round).await;
             }
             Err(error) => {
                 tracing::error!(%error, "failed to read the records that await background \
@@ -60,12 +60,12 @@ pub(crate) async fn run(state: &Arc<State>) {
 
 /// Compares records with their replicas, and sends those that are missing. Returns whether to start
 /// the next round at once.
-async fn work(state: &Arc<State>, spreader: &mut SiblingRepair, mut round: Round) -> bool {
+async fn work(state: &Arc<State>, repair: &mut SiblingRepair, mut round: Round) -> bool {
     while !round.is_empty() {
         for (owner, answers) in ask_all(state, &round).await {
             round.take(owner, &answers);
         }
-        spreader.handle_answers(&round, state.pipeline.clock().now_ms());
+        repair.handle_answers(&round, state.pipeline.clock().now_ms());
         let (tasks, next) = round.end();
         settle(state, tasks).await;
         round = next;
@@ -81,7 +81,7 @@ async fn ask_all(state: &Arc<State>, round: &Round) -> Vec<(NodeId, Vec<Answer>)
         let count = operations.len() as u64;
         let state = state.clone();
         asked.spawn(async move {
-            let limits = (ANSWER, ANSWER_BYTES_MAX);
+            let limits = (REQUEST_TIMEOUT, ANSWER_BYTES_MAX);
             match ask(&state, owner, operations, limits).await {
                 Ok(answers) => {
                     state.metrics.spread.inc_by(if sent { count } else { 0 });

@@ -41,7 +41,7 @@ pub(super) fn ask(
         let reads = join_all(questions.into_iter().map(each)).await;
         // The receiver is gone if the epoch has changed.
         drop(sender.send(reads.into_iter().flatten().flatten().collect()));
-        state.upkeep.meters.answered.notify_one();
+        state.background.meters.answered.notify_one();
     });
     receiver
 }
