@@ -1,4 +1,4 @@
-//! Node's symbols are there when the module is loaded, not when it is linked.
+//! Lets the module link without Node's symbols, which are resolved when it is loaded.
 
 fn main() {
     napi_build::setup();

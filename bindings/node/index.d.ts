@@ -13,15 +13,15 @@
  */
 
 /**
- * A key: a string, which stands for its UTF-8, or bytes; 1 to 4,096 of them. A string with half of
- * a surrogate pair has no UTF-8, and is a `TypeError`.
+ * A key of 1 to 4,096 bytes. A string is encoded as UTF-8, and is a `TypeError` if it contains an
+ * unpaired surrogate.
  */
 export type Key = string | Uint8Array
 
-/** A value to store: bytes, or a string, which is stored as UTF-8. */
+/** A value of at most 16 MiB by default. A string is stored as UTF-8. */
 export type Value = string | Uint8Array
 
-/** How many replicas must answer: a name, or explicit as `r=2,w=2`. */
+/** A consistency level: how many replicas must answer. `r=2,w=2` gives explicit counts. */
 export type Level =
   | 'one'
   | 'quorum'
@@ -31,14 +31,17 @@ export type Level =
   | 'available'
   | `r=${number},w=${number}`
 
-/** What becomes of concurrent writes. */
+/**
+ * How a bucket handles concurrent writes: the last write wins (`lww`), all are kept (`siblings`),
+ * or they are linearizable (`strong`).
+ */
 export type Mode = 'lww' | 'siblings' | 'strong'
-/** When a write is acknowledged. */
+/** When a write is acknowledged: after its fsync (`group`), or up to 10 ms before it (`async`). */
 export type Durability = 'group' | 'async'
-/** What readers make of concurrent values by themselves. */
+/** The built-in merge that reads apply to siblings. */
 export type Merge = 'union' | 'max' | 'counter' | 'lww'
 
-/** What a caller can do about an error; see `AnnuletError`. */
+/** The kind of an error; see `AnnuletError`. */
 export type ErrorCode =
   | 'InvalidInput'
   | 'Conflict'
@@ -50,65 +53,72 @@ export type ErrorCode =
   | 'Internal'
 
 /**
- * An operation that failed.
+ * The error of a failed call. Match on `code`, not on the message.
  *
- * | code | what to do |
- * |---|---|
- * | `InvalidInput` | change the request |
- * | `Conflict` | read again, then decide anew |
- * | `Unavailable` | try again later, or at a lower level, of which strong buckets have none |
- * | `Timeout` | if `retryable`, try again, or give it more time |
- * | `Overloaded` | try again later and slower |
- * | `Unauthorized` | change the profile |
- * | `Closed` | connect a new client |
- * | `Internal` | report it |
+ * | code | cause | what to do |
+ * |---|---|---|
+ * | `InvalidInput` | An invalid argument, or a missing bucket | Fix the request. |
+ * | `Conflict` | A condition failed, or a lock is taken or lost | Read again before retrying. |
+ * | `Unavailable` | Too few replicas are reachable | Retry later, or at a lower level. |
+ * | `Timeout` | The deadline passed | If `retryable`, retry or allow more time. |
+ * | `Overloaded` | A queue, quota or disk is full | Retry with backoff, or free space. |
+ * | `Unauthorized` | The certificate was refused, or lacks permission | Check the certificate. |
+ * | `Closed` | The client was closed | Connect a new client. |
+ * | `Internal` | A bug | Report it. |
  *
- * A wrong type is a `TypeError`.
+ * An argument of the wrong type is a `TypeError` instead.
  */
 export declare class AnnuletError extends Error {
   private constructor()
   readonly name: 'AnnuletError'
   readonly code: ErrorCode
-  /** What became of a write: never applied, or perhaps; `null` of anything but writes. */
+  /**
+   * For a write, `not_applied` if it never will take effect, or `unknown` if it may have. `null`
+   * for other calls.
+   */
   readonly outcome: 'not_applied' | 'unknown' | null
   /**
-   * Whether the same call may succeed later. Not so of a write of unknown outcome in a strong
-   * bucket: ask `Bucket.resolve` first what became of it.
+   * Whether the same call may succeed later. It is false for a write with an unknown outcome in a
+   * strong bucket: call `Bucket.resolve` first.
    */
   readonly retryable: boolean
-  /** The name of a write of unknown outcome, for `Bucket.resolve`. */
+  /** The id of a write with an unknown outcome in a strong bucket, for `Bucket.resolve`. */
   readonly opId: string | null
 }
 
-/** A value that was found. */
+/** The value of a key, with its version and expiry time. */
 export declare class Entry {
   private constructor()
   /**
-   * The value. Of concurrent values that stand unmerged, the one written last.
+   * The value. If there are unmerged siblings, this is only the one written last.
    *
-   * Short ones share their memory, as Node's own `Buffer`s do: copy one by `new Uint8Array(value)`
-   * before you transfer it, or give it to a `ReadableStream` of type `bytes`, which does that.
+   * Short values share memory, as Node's pooled `Buffer`s do. Copy one with `new Uint8Array(value)`
+   * before you transfer it, or pass it to a `ReadableStream` of type `bytes`, which transfers it.
    */
   readonly value: Buffer
-  /** All concurrent values. */
+  /** All concurrent values, in the same order for every reader. Without a conflict there is one. */
   readonly siblings: Buffer[]
-  /** Whether `value` is all there is. */
+  /** Whether `value` is complete: the key has one value, or its siblings were merged. */
   readonly isMerged: boolean
-  /** What was seen, to be handed back with the next write, in a bucket of mode `siblings`. */
+  /**
+   * In a `siblings` bucket, pass this to the next write of the key to replace the values that were
+   * read. Empty in other buckets.
+   */
   readonly context: Buffer
+  /** An opaque version, for `putIfVersion` and `deleteIfVersion`. */
   readonly version: string
-  /** When it expires, in milliseconds since 1970; `null`: never. */
+  /** The expiry time in Unix milliseconds, or `null` if the value never expires. */
   readonly expiresAtMs: number | null
-  /** The value as text. Throws a `TypeError` if it is not UTF-8. */
+  /** Decodes the value as UTF-8. Throws a `TypeError` if it is not valid UTF-8. */
   text(): string
-  /** The value parsed as JSON. Throws as `text` and `JSON.parse` do. `T` is not checked. */
+  /** Parses the value as JSON. Throws as `text` and `JSON.parse` do. `T` is not checked. */
   json<T = unknown>(): T
 }
 
 /** A counter after an increment. */
 export interface Count {
   readonly value: bigint
-  /** When it expires, in milliseconds since 1970; `null`: never. */
+  /** The expiry time in Unix milliseconds, or `null` if the counter never expires. */
   readonly expiresAtMs: number | null
 }
 
@@ -126,54 +136,64 @@ export declare class Lock implements AsyncDisposable {
   /** Whether the lock is neither released nor known to be lost. It contacts no server. */
   readonly isHeld: boolean
   /**
-   * Frees the lock, or rejects with `Conflict` if it was lost. After a failure in an outage, the
+   * Releases the lock, or rejects with `Conflict` if it was lost. After a failure in an outage, the
    * client keeps trying, and another call succeeds once the lock has been released.
    */
   release(): Promise<void>
   [Symbol.asyncDispose](): Promise<void>
 }
 
-/** A write that was done. */
+/** The result of a successful write. */
 export declare class Written {
   private constructor()
+  /** The opaque version that was written. Empty for a delete in a `siblings` bucket. */
   readonly version: string
-  /** Whether a newer version was there already, so that readers see that one. */
+  /** Whether a newer version already existed, which readers see instead. */
   readonly superseded: boolean
-  /** What to hand back with the next write; `null` where other values stand beside this one. */
+  /**
+   * In a `siblings` bucket, the context for the next write of the key. `null` if the key has other
+   * siblings: read it first.
+   */
   readonly context: Buffer | null
-  /** How many concurrent values there are now, in a bucket of mode `siblings`. */
+  /** In a `siblings` bucket, the number of siblings after the write. */
   readonly siblings: number
 }
 
-/** A key that a scan found. */
+/** A key and its value, from `Bucket.scanEntries`. */
 export declare class ScanEntry {
   private constructor()
   readonly key: Buffer
-  /** Its value, as `Entry` has it; `null` in a scan of keys. */
+  /** The value, as in `Entry`. `null` in a scan of keys only. */
   readonly value: Buffer | null
-  /** All concurrent values, as `Entry` has them; empty in a scan of keys. */
+  /** All concurrent values, as in `Entry`. Empty in a scan of keys only. */
   readonly siblings: readonly Buffer[]
-  /** Whether `value` is all there is; `false` in a scan of keys. */
+  /** Whether `value` is complete, as in `Entry`. `false` in a scan of keys only. */
   readonly isMerged: boolean
+  /** The opaque version of the value. */
   readonly version: string
+  /** The expiry time in Unix milliseconds, or `null` if the value never expires. */
   readonly expiresAtMs: number | null
-  /** As `Entry.text`. */
+  /** Decodes the value as UTF-8, like `Entry.text`. */
   text(): string
-  /** As `Entry.json`. */
+  /** Parses the value as JSON, like `Entry.json`. */
   json<T = unknown>(): T
 }
 
-/** A bucket of a cluster. */
+/** The settings of a bucket. */
 export declare class BucketPolicy {
   private constructor()
   readonly name: string
   readonly mode: Mode
+  /** The replication factor in each region. */
   readonly replicas: number
   readonly durability: Durability
+  /** The default consistency level of reads. */
   readonly readLevel: Level
+  /** The default consistency level of writes. */
   readonly writeLevel: Level
-  /** How long a value lives if its writer does not say; `null`: for good. */
+  /** The default TTL, or `null` if values do not expire by default. */
   readonly ttlMs: number | null
+  /** The merge that reads apply to siblings, or `null` if the application merges them. */
   readonly merge: Merge | null
   /** How long tombstones and expired records are kept before they are purged. */
   readonly graceMs: number
@@ -186,40 +206,48 @@ export declare class BucketPolicy {
 }
 
 export interface CallOptions {
-  /** Gives the call up when it is aborted; a write may have been applied all the same. */
+  /** Cancels the call when aborted. A write that has started may still be applied. */
   signal?: AbortSignal | undefined
 }
 
 export interface TimedOptions extends CallOptions {
   /**
-   * How long the call may take, with all its keys, 1 to 600,000; in a scan each request for a part
-   * of a page.
+   * The deadline of the whole call, 1 to 600,000. Without it, a call in a burst can queue before
+   * the client's timeout starts. In a scan it applies to each request for part of a page.
    */
   timeoutMs?: number | undefined
 }
 
 export interface LevelOptions extends TimedOptions {
+  /** The default is the client's level, or else the bucket's. Strong buckets refuse this option. */
   level?: Level | undefined
 }
 
 export interface ReadOptions extends LevelOptions {
-  /** In a strong bucket: what any one owner has, which is quick and may be old. */
+  /** In a strong bucket, read any one replica, which is fast but may return old data. */
   stale?: boolean | undefined
 }
 
 export interface ExpiryOptions {
-  /** How long the value lives; `Infinity`: until it is overwritten or deleted. */
+  /** The time to live. The default is the bucket's TTL, and `Infinity` never expires. */
   ttlMs?: number | undefined
-  /** When it expires, in milliseconds since 1970. Not together with `ttlMs`. */
+  /** The expiry time in Unix milliseconds. It cannot be combined with `ttlMs`. */
   expiresAtMs?: number | Date | undefined
 }
 
 export interface WriteOptions extends LevelOptions, ExpiryOptions {
-  /** What a read or a write of this key gave, in a bucket of mode `siblings`. */
+  /**
+   * In a `siblings` bucket, the context of an earlier read or write, whose values this put
+   * replaces. Without one, the put adds a sibling.
+   */
   context?: Uint8Array | null | undefined
 }
 
 export interface DeleteOptions extends LevelOptions {
+  /**
+   * In a `siblings` bucket, delete only the values that this context covers. Without one, the call
+   * reads the key first and deletes the values that it finds.
+   */
   context?: Uint8Array | null | undefined
 }
 
@@ -238,21 +266,28 @@ export interface LockOptions extends CallOptions {
 }
 
 export interface ScanOptions extends LevelOptions {
-  /** Only keys that start with this, of at most 4,096 bytes. The servers still read all keys. */
+  /** Return only keys that start with this, of at most 4,096 bytes. Nodes still read all keys. */
   prefix?: Key | undefined
-  /** Entries that are fetched at a time, at most 1,024. */
+  /** How many entries to fetch at a time, at most 1,024. */
   pageEntries?: number | undefined
-  /** Where to begin: the cursor of an earlier scan. */
+  /** Resume from the `cursor` of an earlier scan. */
   cursor?: string | null | undefined
 }
 
 export interface CreateBucketOptions extends CallOptions {
+  /** The default is `lww`. It cannot be changed later. */
   mode?: Mode | undefined
+  /** The replication factor in each region, 1 to 7; by default 3. It cannot be changed later. */
   replicas?: number | undefined
+  /** The default is `group`. It cannot be changed later. */
   durability?: Durability | undefined
+  /** The default consistency level of reads, otherwise `quorum`. */
   readLevel?: Level | undefined
+  /** The default consistency level of writes, otherwise `quorum`. */
   writeLevel?: Level | undefined
+  /** The default TTL. Without it, values do not expire by default. */
   ttlMs?: number | undefined
+  /** Only for mode `siblings`. It cannot be changed later. */
   merge?: Merge | undefined
   /** How long tombstones and expired records are kept: 10 seconds to 365 days. */
   graceMs?: number | undefined
@@ -267,8 +302,11 @@ export interface CreateBucketOptions extends CallOptions {
 }
 
 export interface SetBucketOptions extends CallOptions {
+  /** The default consistency level of reads. */
   readLevel?: Level | undefined
+  /** The default consistency level of writes. */
   writeLevel?: Level | undefined
+  /** The default TTL. `Infinity` removes it. */
   ttlMs?: number | undefined
   /** How long tombstones and expired records are kept: 10 seconds to 365 days. */
   graceMs?: number | undefined
@@ -282,13 +320,13 @@ export interface SetBucketOptions extends CallOptions {
 
 export interface ConnectOptions extends CallOptions {
   /**
-   * The profile's file; else `$ANNULET_PROFILE`, else `.annulet/profile.toml` here or above. A
-   * worker without this variable, also one that removes it, goes by that of the process.
+   * The path of a profile. The default is `$ANNULET_PROFILE`, or else `.annulet/profile.toml` in
+   * the working directory or a parent. A worker in which the variable is unset uses the process's.
    */
   profile?: string | undefined
   /** `annulet://HOST:PORT,HOST:PORT/BUCKET?ca=..&cert=..&key=..`; else `$ANNULET_URL`. */
   url?: string | undefined
-  /** Some nodes of the cluster, each `host:port`: 1 to 16,384. */
+  /** The addresses of 1 to 16,384 nodes, each `host:port`. */
   seeds?: readonly string[] | undefined
   /** The cluster's CA certificate: a path, or PEM text of at most 1 MiB. */
   ca?: string | undefined
@@ -302,36 +340,49 @@ export interface ConnectOptions extends CallOptions {
   lazy?: boolean | undefined
   /** Retry connecting for this long, 1 to 600,000. Without it there is one attempt. */
   connectTimeoutMs?: number | undefined
-  /** How long an operation may take that names no timeout, 1 to 600,000. */
+  /** The default timeout of calls, 1 to 600,000; otherwise 2,000. */
   timeoutMs?: number | undefined
-  /** The level of operations that name none. */
+  /** The default consistency level of calls; otherwise the bucket's. */
   level?: Level | undefined
+  /** The client's zone. Replicas there are asked first. */
   zone?: string | undefined
+  /** The client's region. Replicas there are asked before those in other regions. */
   region?: string | undefined
+  /** The maximum number of open connections. */
   connectionsMax?: number | undefined
+  /** How long an unused connection stays open, at least 1,000; by default 60,000. */
   idleAfterMs?: number | undefined
-  /** One read at level `one` in so many looks whether the other owners agree; 0: none. */
+  /** One read at level `one` in this many triggers read repair; by default 10. 0 disables that. */
   checkOneIn?: number | undefined
   /** Fail calls at once after their replicas have been unreachable for `timeoutMs`. */
   circuitBreaker?: boolean | undefined
 }
 
 /**
- * Connects to the cluster that the options, the environment or a profile name. Connect once in a
- * program and keep the client. It is rejected as `Timeout` if the files cannot be read within five
- * seconds, and as `Unavailable` if no server answers within five more or `connectTimeoutMs`.
+ * Connects to a cluster. Connect once per process and share the client.
+ *
+ * Settings come from the options, a URL, a profile or `ANNULET_*` environment variables. Rejects
+ * with `Timeout` if the files cannot be read within five seconds, and with `Unavailable` if no node
+ * answers within five more or within `connectTimeoutMs`.
  */
 export declare function connect(options?: ConnectOptions): Promise<Client>
 
 /**
- * What a value of a bucket with merge `counter` comes to: 0 where there is none. Beyond 2^53 it is
- * the nearest number that JavaScript has.
+ * Returns the total of a value from a bucket with merge `counter`, or 0 if there is no value. A
+ * total beyond 2^53 is rounded. Throws `InvalidInput` if the value is not such a counter.
  */
 export declare function counterTotal(value: Uint8Array | null | undefined): number
 
 /**
- * The value with an amount added, which may be negative. Any number of callers and processes may
- * add to one value at the same time: all counts.
+ * Adds an amount, which may be negative, to a value from a bucket with merge `counter`. Put the
+ * result with the context of the entry that was read. Concurrent additions are all counted.
+ *
+ * A counter supports 256 writers over its lifetime, and slots are never reclaimed. Each process
+ * uses one slot, and another whenever its read lacks its own last addition: after concurrent calls,
+ * a failed write or a stale read. If processes restart often, use `Bucket.increment` in a strong
+ * bucket instead.
+ *
+ * Throws `InvalidInput` for the 257th writer, or if the value is not such a counter.
  *
  * ```js
  * const entry = await likes.get('post:1')
@@ -341,11 +392,15 @@ export declare function counterTotal(value: Uint8Array | null | undefined): numb
  */
 export declare function counterAdd(value: Uint8Array | null | undefined, amount: number): Buffer
 
-/** The elements of a value of a bucket with merge `union`, each once: none where there is none. */
+/**
+ * Returns the elements of a value from a bucket with merge `union`, or none if there is no value.
+ * Throws `InvalidInput` if the value is not such a set.
+ */
 export declare function setElements(value: Uint8Array | null | undefined): Buffer[]
 
 /**
- * The value that holds these elements, up to 65,536; one that comes twice is there once.
+ * Encodes elements as a value for a bucket with merge `union`, without duplicates. Throws
+ * `InvalidInput` for more than 65,536 distinct elements.
  *
  * ```js
  * const entry = await tags.get('post:1')
@@ -358,63 +413,80 @@ export declare function setOf(elements: Iterable<Key>): Buffer
 /** A client of one cluster. */
 export declare class Client implements AsyncDisposable {
   private constructor()
-  /** A bucket. Asks no server: one that does not exist is found out by the first call. */
+  /**
+   * Returns a handle of a bucket, without contacting a node. If the bucket does not exist, calls on
+   * the handle reject with `InvalidInput`.
+   */
   bucket(name: string): Bucket
-  /** The name of the bucket in the URL or profile, else `default`. */
+  /** Returns the name of the bucket in the URL or profile, or else `default`. */
   defaultBucket(): string
-  /** Somebody who is never shown anything older than what they have written or seen. */
+  /** Starts a session, which provides read-your-writes and monotonic reads. */
   session(): Session
-  /** A session that goes on from `toBytes` of another one. */
+  /** Resumes a session from `Session.toBytes`. Throws `InvalidInput` for an invalid token. */
   sessionFrom(token: Uint8Array): Session
-  /** Makes a bucket. Needs the role `admin`. */
+  /**
+   * Creates a bucket, and returns its policy. Requires the role `admin`. Rejects with `Conflict` if
+   * the bucket exists, and with `InvalidInput` if the policy is invalid.
+   */
   createBucket(name: string, options?: CreateBucketOptions): Promise<BucketPolicy>
-  /** Changes a bucket's policy. Needs the role `admin`. */
+  /** Changes the given settings of a bucket, and returns its policy. Requires the role `admin`. */
   setBucket(name: string, options?: SetBucketOptions): Promise<BucketPolicy>
-  /** Deletes a bucket with all that is in it, for good. Needs the role `admin`. */
+  /** Permanently deletes a bucket and its data. Requires the role `admin`. */
   deleteBucket(name: string, options?: CallOptions): Promise<void>
-  /** The buckets of the cluster. */
+  /** Returns the policy of every bucket in the cluster. */
   buckets(options?: CallOptions): Promise<BucketPolicy[]>
-  /** What this client has done so far, by names. */
+  /** Returns this client's counters by name, such as `reads`, `writes` and `errors`. */
   statistics(): Record<string, number>
   /**
-   * Ends the client: later calls are rejected as `Closed`, calls under way go on to their end. What
-   * an `update` or a multi-call of many keys has not begun by then fails as well.
+   * Closes the client. Later calls reject with `Closed`. Calls in flight run to completion, but the
+   * unstarted steps of an `update` or a large multi-key call fail.
    */
   close(): Promise<void>
   [Symbol.asyncDispose](): Promise<void>
 }
 
-/** A session of a client. */
+/**
+ * Provides read-your-writes and monotonic reads at every consistency level. If no reachable replica
+ * is recent enough, a read rejects with `Unavailable` instead of returning older data.
+ */
 export declare class Session {
   private constructor()
-  /** A bucket in which this session reads and writes. */
+  /** Returns a bucket handle whose reads and writes belong to this session. */
   bucket(name: string): Bucket
-  /** What another process needs to go on, at most 64 KiB. */
+  /**
+   * Exports the session as a token of at most 64 KiB, for `Client.sessionFrom`. The token is not
+   * signed, and a forged one can hide values.
+   */
   toBytes(options?: CallOptions): Promise<Buffer>
 }
 
-/** A bucket of a cluster. */
+/** Reads and writes the keys of one bucket. A call that fails rejects with an `AnnuletError`. */
 export declare class Bucket {
   private constructor()
   readonly name: string
-  /** The entry under a key; `null` if there is none or it has expired. */
+  /** Returns the entry of a key, or `null` if the key is absent or has expired. */
   get(key: Key, options?: ReadOptions): Promise<Entry | null>
   /**
-   * As `get` in a bucket of mode `siblings`; where concurrent values stand unmerged, `resolve` is
-   * called with all of them and gives the entry's value.
+   * Reads a key of a `siblings` bucket, and merges its siblings with `resolve`.
+   *
+   * If there are unmerged siblings, `resolve` receives all of them and returns the entry's value.
+   * That value is not stored: put it with the entry's context to replace the siblings. Rejects with
+   * `InvalidInput` in a bucket of another mode.
    */
   getMerged(
     key: Key,
     resolve: (values: Buffer[]) => Value | Promise<Value>,
     options?: LevelOptions,
   ): Promise<Entry | null>
-  /** Whether a key has a value that has not expired. The value is not sent. */
+  /** Returns whether a key has an unexpired value, without transferring the value. */
   exists(key: Key, options?: ReadOptions): Promise<boolean>
-  /** Stores a value under a key, in place of what was there. */
+  /**
+   * Stores a value under a key. In a `siblings` bucket it replaces only the values of `context`.
+   */
   put(key: Key, value: Value, options?: WriteOptions): Promise<Written>
-  /** As `put`, with the value serialized by `JSON.stringify`. */
+  /** Stores a value like `put`, serialized by `JSON.stringify`. */
   putJson(key: Key, value: unknown, options?: WriteOptions): Promise<Written>
-  /** Removes what is under a key. Removing what is not there is no error. */
+  /** Deletes a key. Deleting an absent key is not an error. */
   delete(key: Key, options?: DeleteOptions): Promise<Written>
   /**
    * Deletes a key, and returns whether it had a value. The answer is exact in a strong bucket.
@@ -426,69 +498,95 @@ export declare class Bucket {
    * atomic: keys written meanwhile may survive. The timeout applies to each page.
    */
   deletePrefix(prefix: Key, options?: LevelOptions): Promise<number>
-  /** As `deletePrefix`, for every key of the bucket. The role `client` is enough. */
+  /** Deletes every key of the bucket, like `deletePrefix`. The role `client` is enough. */
   clear(options?: LevelOptions): Promise<number>
   /**
-   * Adds to a signed 64-bit counter in a strong bucket, and returns its new value. The counter is
-   * stored as decimal text and keeps its expiry. Overflow or another value is `InvalidInput`.
+   * Atomically adds to a counter in a strong bucket, and returns the new value.
+   *
+   * A counter is a signed 64-bit integer in decimal text, and keeps its expiry time. Rejects with
+   * `InvalidInput` if the value is not such an integer or the result would overflow.
    */
   increment(key: Key, by: number | bigint, options?: IncrementOptions): Promise<bigint>
-  /** As `increment`, and also returns when the counter expires. */
+  /** Increments like `increment`, and returns the new value with its expiry time. */
   incrementDetailed(key: Key, by: number | bigint, options?: IncrementOptions): Promise<Count>
   /**
    * Acquires the lock `name` in a strong bucket, or rejects with `Conflict` if it is still held
    * after the timeout. If its holder dies, it is free again after `ttlMs`: 100 ms to 24 hours.
+   * Locks are not reentrant.
    */
   lock(name: Key, ttlMs: number, options?: LockOptions): Promise<Lock>
   /**
-   * Gives a value a new time to live without sending it; `null` if there is no value. Without a
-   * time it is that of the bucket, and `InvalidInput` if the bucket has none.
+   * Changes a value's expiry time. Returns `null` if the key is absent.
+   *
+   * Without `ttlMs` or `expiresAtMs`, this applies the bucket's default TTL, and rejects with
+   * `InvalidInput` if there is none. In a `siblings` bucket it rewrites the values, which outdates
+   * earlier contexts.
    */
   touch(key: Key, options?: TouchOptions): Promise<Written | null>
-  /** Stores a value in place of one of this version, in a strong bucket. */
+  /**
+   * Stores a value in a strong bucket only if the key has this version (compare-and-set). Rejects
+   * with `Conflict`, and changes nothing, if the key has another version or is absent.
+   */
   putIfVersion(
     key: Key,
     value: Value,
     version: string,
     options?: ConditionOptions,
   ): Promise<Written>
-  /** Stores a value under a key that has none, in a strong bucket. */
+  /**
+   * Stores a value in a strong bucket only if the key is absent or has expired. Rejects with
+   * `Conflict`, and changes nothing, if the key has a value.
+   */
   putIfAbsent(key: Key, value: Value, options?: ConditionOptions): Promise<Written>
-  /** Removes a value of this version, in a strong bucket. */
+  /**
+   * Deletes a key of a strong bucket only if it has this version. Rejects with `Conflict`, and
+   * changes nothing, if the key has another version or is absent.
+   */
   deleteIfVersion(key: Key, version: string, options?: TimedOptions): Promise<Written>
   /**
-   * Changes a value by a function of it, in a strong bucket: `change` is called anew with the
-   * newest value until nobody else changed it meanwhile. `null` stands for no value, before and
-   * after. The timeout is for all tries together.
+   * Atomically replaces a value in a strong bucket with the result of `change`.
+   *
+   * `change` receives the current value, or `null` if the key is absent. It returns the new value,
+   * or `null` to delete the key. It is called again whenever another write intervenes, so it must
+   * have no side effects. The timeout covers all attempts.
+   *
+   * Returns `null` if the key was absent and `change` returned `null`.
    */
   update(
     key: Key,
     change: (value: Buffer | null) => Value | null | Promise<Value | null>,
     options?: ConditionOptions,
   ): Promise<Written | null>
-  /** What became of a write of unknown outcome in a strong bucket. */
+  /**
+   * Determines whether a write with an unknown outcome was applied in a strong bucket.
+   *
+   * `opId` comes from the write's error. A write that is `not_applied` never will be applied. The
+   * answer can be `forgotten` after more than 32 other writes, or after the bucket's grace period.
+   */
   resolve(
     key: Key,
     opId: string,
     options?: CallOptions,
   ): Promise<{ outcome: 'applied' | 'not_applied' | 'forgotten'; version: string | null }>
-  /** Gets many keys: an entry, `null` or an error for each, in order. */
+  /** Reads many keys, and returns an entry, `null` or an error for each, in order. */
   multiGet(keys: Iterable<Key>, options?: ReadOptions): Promise<(Entry | AnnuletError | null)[]>
-  /** Puts many values: what was written or an error for each, in order. */
+  /** Stores many values, and returns a result or an error for each, in order. It is not atomic. */
   multiPut(
     entries: Iterable<readonly [Key, Value]>,
     options?: TouchOptions,
   ): Promise<(Written | AnnuletError)[]>
-  /** Deletes many keys: what was written or an error for each, in order. */
+  /** Deletes many keys, and returns a result or an error for each, in order. It is not atomic. */
   multiDelete(keys: Iterable<Key>, options?: LevelOptions): Promise<(Written | AnnuletError)[]>
-  /** Goes through all keys of the bucket. */
+  /** Iterates over the bucket's keys, which are not sorted. See `Scan` for the guarantees. */
   scan(options?: ScanOptions): Scan<Buffer>
-  /** Goes through all keys of the bucket with their values. */
+  /** Iterates over the bucket's keys and values, like `scan`. */
   scanEntries(options?: ScanOptions): Scan<ScanEntry>
   /**
-   * A handle of this bucket with a new near cache of at most `maxBytes` (at least 1,024). Its `get`
-   * and `multiGet` may return the result of a read that started up to `maxStaleMs` ago (1 ms to 24
-   * hours), but always reflect this client's completed writes. Create the handle once and keep it.
+   * Returns a handle of this bucket with a new near cache. Create it once and keep it.
+   *
+   * Its `get` and `multiGet` may return the result of a read that started up to `maxStaleMs` ago,
+   * but always reflect this client's completed writes. Throws `InvalidInput` unless `maxStaleMs` is
+   * 1 ms to 24 hours and `maxBytes`, the cache's size, is at least 1,024.
    */
   cached(maxStaleMs: number, maxBytes: number): Bucket
   /**
@@ -526,18 +624,20 @@ export declare class Watch implements AsyncIterableIterator<WatchEvent>, AsyncDi
 }
 
 /**
- * A scan. It is no snapshot: a key that is there throughout comes exactly once, one that is written
- * or deleted meanwhile may come or not.
+ * An iteration over a bucket.
+ *
+ * A scan is not a snapshot. At `quorum` or above, it returns exactly once each key that was written
+ * at that level before it began and has not changed since. Keys that are written or deleted
+ * meanwhile may or may not appear. At level `one` it can miss keys.
  */
 export declare class Scan<T> implements AsyncIterableIterator<T> {
   private constructor()
   /**
-   * Where a later scan of this bucket goes on: at the page that this one is in the middle of, of
-   * which all comes again, what was given of it too. `null`: at the beginning, or everything was
-   * given: see `isOver`.
+   * The position from which a later scan can resume, in any client. That scan repeats the current
+   * page from its start. The cursor is `null` both at the start and at the end: see `isOver`.
    */
   readonly cursor: string | null
-  /** Whether everything was given. */
+  /** Whether the scan has returned all of its entries. */
   readonly isOver: boolean
   next(): Promise<IteratorResult<T, undefined>>
   return(): Promise<IteratorResult<T, undefined>>

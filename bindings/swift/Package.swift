@@ -22,7 +22,7 @@ let package = Package(
     products: [.library(name: "Annulet", targets: ["Annulet"])],
     targets: [
         native,
-        // Made of the native library, by UniFFI.
+        // Generated from the native library by UniFFI.
         .target(name: "AnnuletCore", dependencies: ["annuletFFI"]),
         .target(name: "Annulet", dependencies: ["AnnuletCore"]),
         .testTarget(name: "AnnuletTests", dependencies: ["Annulet"]),

@@ -1,4 +1,4 @@
-//! A bucket, and its operations in steps.
+//! The bucket handle and its multi-step operations.
 
 use crate::parcel::Parcel;
 use crate::port::Port;
@@ -10,26 +10,25 @@ use bytes::Bytes;
 use napi::bindgen_prelude::*;
 use napi_derive::napi;
 
-/// A bucket.
 #[napi]
 pub struct Bucket {
     bucket: facade::Bucket,
     port: Port,
 }
 
-/// Everything in a bucket, a page at a time.
+/// A paged scan of a bucket.
 #[napi]
 pub struct Scan {
     scan: facade::Scan,
 }
 
-/// An update in steps.
+/// The state of an `update` between its reads and commits.
 #[napi]
 pub struct Update {
     update: facade::Update,
 }
 
-/// Concurrent values that are to be merged.
+/// The siblings that `getMerged` has read.
 #[napi]
 pub struct Merging {
     merging: facade::Merging,
@@ -48,8 +47,7 @@ impl Bucket {
     }
 }
 
-/// A key as JavaScript gives it: making a buffer of a string there would cost more than reading it
-/// here.
+/// A key argument. Reading a string here is cheaper than converting it to a buffer in JavaScript.
 type Key<'a> = Either<String, &'a [u8]>;
 
 fn bytes_of(key: Key<'_>) -> Bytes {
@@ -63,7 +61,7 @@ fn copied(bytes: &[u8]) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
-/// The pieces that `given.cjs` packs, each behind its length.
+/// Splits the length-prefixed items that `given.cjs` packs.
 fn pieces(mut packed: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (length, rest) = packed.split_first_chunk()?;
@@ -74,12 +72,13 @@ fn pieces(mut packed: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Each of them in memory of its own.
+/// Copies each packed item into its own allocation.
 pub(crate) fn unpacked(packed: &[u8]) -> Vec<Bytes> {
     pieces(packed).map(copied).collect()
 }
 
-/// The same of keys to be read. Whoever remembers one copies it, so a few KiB of them share theirs.
+/// Unpacks the keys of reads. A small batch shares one allocation, which pins no memory because
+/// code that retains a key copies it.
 fn unpacked_keys(packed: &[u8]) -> Vec<Bytes> {
     const SHARED_MAX: usize = 16 << 10;
     if packed.len() > SHARED_MAX {
@@ -128,7 +127,7 @@ impl Bucket {
         self.begin_get(id, bytes_of(key), options);
     }
 
-    /// A get of each key, under the number in its place.
+    /// Starts a get for each packed key, with the id at the same index.
     #[napi]
     pub fn get_each(
         &self,
@@ -367,7 +366,7 @@ impl Bucket {
         self.port.begin(id, get);
     }
 
-    /// Keys and values in turn.
+    /// The packed items alternate between keys and values.
     #[napi]
     pub fn multi_put(
         &self,
@@ -512,13 +511,13 @@ impl Update {
 
 #[napi]
 impl Merging {
-    /// The values to be merged; `null`: there are none.
+    /// The siblings to merge, or `null` if no merge is needed.
     #[napi]
     pub fn unmerged<'env>(&self, env: &'env Env) -> Result<Vec<Unknown<'env>>> {
         shown(env, self.merging.unmerged())
     }
 
-    /// The entry, with what was made of them.
+    /// Returns the entry, with `merged` as its value if a merge was needed.
     #[napi]
     pub fn finish<'env>(
         &self,

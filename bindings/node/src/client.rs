@@ -42,7 +42,7 @@ pub(crate) struct Settings {
     pub circuit_breaker: bool,
 }
 
-/// Connects; gives a client.
+/// Starts an operation that connects a client.
 #[napi]
 pub(crate) fn connect(port: &Port, id: u32, settings: Settings, variables: Vec<(String, String)>) {
     let options = ConnectOptions {

@@ -1,16 +1,16 @@
-//! The native module of the Node package: translates between JavaScript and the façade of the
-//! client core, and decides nothing.
+//! The native module of the Node package. It translates between JavaScript and the client's facade,
+//! and contains no client logic.
 //!
-//! Results cross over as bytes, many at a time, since each object and each property that is made
-//! from here costs: the package around this module makes objects of them.
+//! Results cross to JavaScript as batches of bytes, which the package decodes, because creating
+//! objects and properties from native code is slow.
 //!
 //! # Layout
-//! - [`client`], [`bucket`], [`lock`], [`watch`]: handles, whose calls begin operations
-//! - [`merges`]: what is in buckets that merge by themselves
-//! - [`port`]: operations that run, and how results reach an event loop, many with one wake-up
-//! - [`values`]: what JavaScript gets, written to a [`parcel`]
+//! - [`client`], [`bucket`], [`lock`], [`watch`]: handles, whose methods start operations
+//! - [`merges`]: counters and sets for the built-in merges
+//! - [`port`]: tracks running operations, and delivers their results to the event loop in batches
+//! - [`values`]: encodes results into a [`parcel`]
 
-/// Of Rust's part only: what the engine owns is its own business.
+/// For Rust's allocations only; the JavaScript engine keeps its own allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,34 +1,34 @@
-//! Results on their way to JavaScript: bytes that `parcel.cjs` reads in the order in which they are
-//! written here. Each object that the native side makes there costs more than reading a whole
-//! result, so there are a few buffers for many results.
+//! Encodes a batch of results as bytes, which `parcel.cjs` reads in the order of writing. Creating
+//! one JavaScript object from native code costs more than decoding a whole result, so many results
+//! share a few buffers.
 
 use bytes::Bytes;
 use napi::bindgen_prelude::*;
 use napi_derive::napi;
 
-/// Bytes of a buffer that many values share. Whoever keeps one of them keeps all, so there are as
-/// many as in the buffers that Node's own small ones share.
+/// The target size of a shared buffer. Retaining one value retains its whole buffer, so this
+/// matches the size of Node's own `Buffer` pool.
 const SHARED: usize = 8 << 10;
-/// Values from this length on have a buffer of their own.
+/// Values of at least this length get their own buffer.
 const LONG: usize = 4 << 10;
-/// Where shorter ones may begin, so that JavaScript can look at them as numbers of any kind.
+/// The alignment of shorter values, so that JavaScript can view them as any typed array.
 const ALIGNMENT: usize = 8;
 
-/// Something of this module's, made an object of JavaScript when it is handed over.
+/// A native handle, which becomes a JavaScript object when the parcel is delivered.
 type Handle = Box<dyn for<'env> FnOnce(&'env Env) -> Result<Unknown<'env>> + Send>;
 
-/// What reads results, as it was when this was built: `native.cjs` takes no module that was built
-/// with anything else.
+/// The source of the decoders at build time. `native.cjs` refuses a module that was built with
+/// different ones.
 #[napi]
 pub(crate) fn readers() -> String {
     [include_str!("../parcel.cjs"), include_str!("../values.cjs")].concat()
 }
 
-/// See the module.
+/// A batch of encoded results.
 #[derive(Default)]
 pub(crate) struct Parcel {
     parts: Vec<Part>,
-    /// What comes next; no item lies in two parts.
+    /// The part being written. No item spans two parts.
     open: Vec<u8>,
 }
 
@@ -45,7 +45,7 @@ impl Parcel {
         &mut self.open
     }
 
-    /// Where there is so much there is more: growing would copy it again and again.
+    /// Starts the next part at full capacity, because a large batch is likely to fill it too.
     #[cold]
     fn begin_next(&mut self) {
         self.close();
@@ -63,7 +63,7 @@ impl Parcel {
         self.item().push(flag.into());
     }
 
-    /// A number of things: nobody holds four thousand million of any.
+    /// A length or count, which always fits in 32 bits.
     pub(crate) fn count(&mut self, count: usize) {
         self.item().extend_from_slice(&(count as u32).to_le_bytes());
     }
@@ -93,7 +93,7 @@ impl Parcel {
         self.ascii(text.as_bytes());
     }
 
-    /// A text that is given as its bytes.
+    /// Text that is already encoded as bytes.
     pub(crate) fn ascii(&mut self, text: &[u8]) {
         self.count(text.len());
         self.open.extend_from_slice(text);
@@ -121,7 +121,7 @@ impl Parcel {
         self.parts.push(Part::Handle(made));
     }
 
-    /// Its parts, as JavaScript gets them.
+    /// Converts the parts to JavaScript values.
     pub(crate) fn hand_over(mut self, env: &Env) -> Result<Vec<Unknown<'_>>> {
         self.close();
         let parts = self.parts.into_iter().map(|part| match part {

@@ -1,5 +1,5 @@
-//! Operations that run, and how their results reach the event loop of one thread: threads of the
-//! core add them to a parcel and wake the loop, which takes all that are there at once.
+//! Tracks running operations and delivers their results to one thread's event loop. Client threads
+//! append results to a parcel and wake the loop, which takes them in one batch.
 
 use crate::parcel::Parcel;
 use crate::values::Show;
@@ -9,12 +9,12 @@ use napi::threadsafe_function::ThreadsafeFunctionCallMode;
 use napi_derive::napi;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Where the results for one thread arrive.
+/// The completion queue of one JavaScript thread.
 #[napi]
 #[derive(Clone)]
 pub struct Port {
-    /// Operations by their numbers, to be given up. JavaScript gives the numbers, and the one of an
-    /// operation that is over to another one, so there are as many as ever ran at once.
+    /// Operations by id, for cancellation. JavaScript assigns the ids and reuses those of finished
+    /// operations, so the table grows only to the peak concurrency.
     running: Arc<Running>,
     completions: Arc<Completions<Parcel>>,
     listener: Arc<Listener>,
@@ -38,12 +38,12 @@ impl Listener {
 struct Running(Mutex<Vec<Option<Call>>>);
 
 impl Running {
-    /// Nothing panics while it is held, and nothing tears the list.
+    /// No panic can leave the table inconsistent, so poisoning needs no handling.
     fn lock(&self) -> MutexGuard<'_, Vec<Option<Call>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes the operation that has this number now; `None`: it could not be begun.
+    /// Records the operation that now has this id, or `None` if it failed to start.
     fn note(&self, id: u32, call: Option<Call>) {
         let mut running = self.lock();
         let place = id as usize;
@@ -55,7 +55,7 @@ impl Running {
 }
 
 impl Drop for Running {
-    /// The thread has ended: nobody waits for any of them.
+    /// Cancels all operations, because their JavaScript thread has exited.
     fn drop(&mut self) {
         self.lock().iter().flatten().for_each(Call::cancel);
     }
@@ -77,8 +77,8 @@ impl Port {
         }
     }
 
-    /// From now on the event loop calls `deliver` whenever there are results to be taken. It does
-    /// not keep the loop alive. It must be called before an operation begins.
+    /// Makes the event loop call `deliver` whenever results are ready, without keeping the loop
+    /// alive. It must be called before an operation starts.
     #[napi]
     pub fn listen(&self, deliver: Function<(), ()>) -> Result<()> {
         let deliver = deliver
@@ -87,25 +87,25 @@ impl Port {
             .weak::<true>()
             .build()?;
         *self.listener.lock() = Some(Box::new(move || {
-            // If the loop has ended nobody waits.
+            // This fails only if the loop has exited, and then there are no waiters.
             deliver.call((), ThreadsafeFunctionCallMode::NonBlocking);
         }));
         Ok(())
     }
 
-    /// Undoes `listen`. No operation may be in flight, since its result would wake nobody.
+    /// Undoes `listen`. No operation may be in flight, because its result would not wake the loop.
     #[napi]
     pub fn unlisten(&self) {
         *self.listener.lock() = None;
     }
 
-    /// Lets everything run that was begun.
+    /// Runs all operations that were started since the last call.
     #[napi]
     pub fn go(&self) {
         facade::go();
     }
 
-    /// Gives an operation up, unless it is over.
+    /// Cancels an operation, unless it has finished.
     #[napi]
     pub fn cancel(&self, id: u32) {
         let running = self.running.lock();
@@ -114,8 +114,7 @@ impl Port {
         }
     }
 
-    /// All results that are there: of each the operation's number, whether it went well, and what
-    /// it gave or what is wrong.
+    /// Takes all ready results. Each is an operation's id, a success flag, and the value or error.
     #[napi]
     pub fn take<'env>(&self, env: &'env Env) -> Result<Vec<Unknown<'env>>> {
         self.completions.take(Parcel::default()).hand_over(env)
@@ -123,7 +122,7 @@ impl Port {
 }
 
 impl Port {
-    /// Begins an operation, under this number.
+    /// Starts an operation with this id.
     pub(crate) fn begin<T: Show>(
         &self,
         id: u32,
@@ -134,7 +133,7 @@ impl Port {
         });
     }
 
-    /// The same of one that `begin` begins, and whose result it tells.
+    /// Starts an operation through `begin`, which must report the result to the `Caller`.
     pub(crate) fn begin_by(&self, id: u32, begin: impl FnOnce(Caller) -> annulet::Result<Call>) {
         let caller = || Caller {
             completions: Arc::clone(&self.completions),
@@ -145,7 +144,7 @@ impl Port {
     }
 }
 
-/// Who waits for the result of an operation.
+/// The destination of one operation's result.
 pub(crate) struct Caller {
     completions: Arc<Completions<Parcel>>,
     id: u32,

@@ -1,16 +1,16 @@
-//! What JavaScript gets, as `values.cjs` reads it.
+//! Encodes results in the format that `values.cjs` decodes.
 
 use crate::parcel::Parcel;
 use annulet::facade;
 use bytes::Bytes;
 use napi::bindgen_prelude::*;
 
-/// A result that JavaScript can be shown.
+/// A result that can be encoded for JavaScript.
 pub(crate) trait Show: Send + 'static {
     fn show(self, parcel: &mut Parcel);
 }
 
-/// What is not awaited, as a parcel of its own.
+/// Encodes the result of a synchronous call as its own parcel.
 pub(crate) fn shown<T: Show>(env: &Env, shown: T) -> Result<Vec<Unknown<'_>>> {
     let mut parcel = Parcel::default();
     shown.show(&mut parcel);
@@ -31,7 +31,7 @@ impl Show for annulet::Error {
     }
 }
 
-/// Whether it went well, and what it gave or what is wrong.
+/// A success flag, then the value or the error.
 impl<T: Show> Show for annulet::Result<T> {
     fn show(self, parcel: &mut Parcel) {
         parcel.flag(self.is_ok());
@@ -48,7 +48,7 @@ impl Show for annulet::Entry {
         parcel.text(&self.version);
         parcel.maybe(self.expires_at_ms, milliseconds);
         parcel.flag(self.is_merged);
-        // Nearly always there is one, and it is the value.
+        // Usually the only sibling is the value, which is encoded as an empty list.
         let one = self.siblings.len() == 1 && self.siblings.first() == Some(&self.value);
         let siblings = if one { &[][..] } else { &self.siblings };
         parcel.list(siblings.iter(), Parcel::bytes);
@@ -57,7 +57,7 @@ impl Show for annulet::Entry {
 }
 
 impl Show for facade::RawEntry {
-    /// As its entry.
+    /// Uses the same encoding as `Entry`.
     fn show(self, parcel: &mut Parcel) {
         match self {
             Self::Plain {
@@ -105,9 +105,9 @@ impl Show for annulet::ScanEntry {
 }
 
 impl Show for facade::NumberedPage {
-    /// Its number, its entries if it is one, and where the next one begins.
+    /// The page number and, unless the scan has finished, the entries and the next cursor.
     fn show(self, parcel: &mut Parcel) {
-        // Scans of four thousand million pages are not heard of.
+        // No scan has 2^32 pages, so the number fits.
         parcel.count(self.number as usize);
         parcel.maybe(self.page, |parcel, page| {
             page.entries.show(parcel);
@@ -134,7 +134,7 @@ impl Show for facade::BucketPolicy {
 }
 
 impl Show for facade::Committed {
-    /// What was written, if it is done.
+    /// The result of the write, if the update has finished.
     fn show(self, parcel: &mut Parcel) {
         let done = match self {
             Self::Done(written) => Some(written),
@@ -145,7 +145,7 @@ impl Show for facade::Committed {
 }
 
 impl Show for annulet::Resolved {
-    /// What became of it, and the version if it was applied.
+    /// The outcome, and the version if the write was applied.
     fn show(self, parcel: &mut Parcel) {
         let (outcome, version) = match self {
             Self::Applied { version } => ("applied", Some(version)),
@@ -174,7 +174,7 @@ impl Show for Bytes {
 }
 
 impl Show for i64 {
-    /// Up to 2^53 it is the very number.
+    /// Exact up to 2^53.
     fn show(self, parcel: &mut Parcel) {
         parcel.number(self as f64);
     }

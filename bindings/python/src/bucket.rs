@@ -1,4 +1,4 @@
-//! A bucket, and its operations in steps.
+//! The bucket handle and its multi-step operations.
 
 use crate::convert::{Binary, Key, Milliseconds, Moment, Value, Whole};
 use crate::errors::raised;
@@ -13,25 +13,24 @@ use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::PyList;
 
-/// A bucket.
 #[pyclass(frozen, module = "annulet._annulet")]
 pub(crate) struct Bucket {
     bucket: facade::Bucket,
 }
 
-/// Everything in a bucket, a page at a time.
+/// A paged scan of a bucket.
 #[pyclass(frozen, module = "annulet._annulet")]
 pub(crate) struct Scan {
     scan: facade::Scan,
 }
 
-/// An update in steps.
+/// The state of an `update` between its reads and commits.
 #[pyclass(frozen, module = "annulet._annulet")]
 pub(crate) struct Update {
     update: facade::Update,
 }
 
-/// Concurrent values that are to be merged.
+/// The siblings that `get_merged` has read.
 #[pyclass(frozen, module = "annulet._annulet")]
 pub(crate) struct Merging {
     merging: facade::Merging,
@@ -379,14 +378,14 @@ impl Show for facade::Update {
 
 #[pymethods]
 impl Merging {
-    /// The values to be merged; `None`: there are none.
+    /// The siblings to merge, or `None` if no merge is needed.
     fn unmerged<'py>(&self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyList>>> {
         let values = self.merging.unmerged();
         let list = |values: Vec<Bytes>| PyList::new(py, all_bytes(py, &values)?);
         values.map(list).transpose()
     }
 
-    /// The entry, with what was made of them.
+    /// Returns the entry, with `merged` as its value if a merge was needed.
     fn finish<'py>(&self, py: Python<'py>, merged: Option<Value>) -> PyResult<Bound<'py, PyAny>> {
         let finished = self.merging.finish(merged.map(|value| value.0));
         finished.map_err(|error| raised(py, &error))?.show(py)

@@ -23,7 +23,7 @@ pub(crate) struct Session {
     session: facade::Session,
 }
 
-/// Connects; gives a client.
+/// Returns an operation that connects a client.
 #[pyfunction]
 #[expect(
     clippy::too_many_arguments,

@@ -1,4 +1,4 @@
-//! What Python gives: keys, values, durations, moments.
+//! Converts Python arguments: keys, values, durations and times.
 
 use annulet::facade::VALUE_BYTES_MAX;
 use bytes::Bytes;
@@ -8,23 +8,23 @@ use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::{PyBytes, PyMemoryView, PyString};
 
-/// A key: `str`, which stands for its UTF-8, or anything like `bytes`.
+/// A key: a `str`, encoded as UTF-8, or a bytes-like object.
 pub(crate) struct Key(pub(crate) Bytes);
 
-/// A value: `str`, which is stored as UTF-8, or anything like `bytes`.
+/// A value: a `str`, encoded as UTF-8, or a bytes-like object.
 pub(crate) struct Value(pub(crate) Bytes);
 
-/// Data that is never text, such as a context or a session token: anything like `bytes`.
+/// A bytes-like object that is never text, such as a context or a session token.
 pub(crate) struct Binary(pub(crate) Bytes);
 
 /// A certificate or a private key: PEM text, or a path as `str` or `os.PathLike`.
 pub(crate) struct Credential(pub(crate) String);
 
-/// A duration, in milliseconds; Python gives seconds, or a `timedelta`.
+/// A duration in milliseconds, converted from seconds or a `timedelta`.
 #[derive(Clone, Copy)]
 pub(crate) struct Milliseconds(pub(crate) f64);
 
-/// A moment, in milliseconds since the Unix epoch; Python gives seconds, or a `datetime`.
+/// Milliseconds since the Unix epoch, converted from seconds or a `datetime`.
 #[derive(Clone, Copy)]
 pub(crate) struct Moment(pub(crate) f64);
 
@@ -76,18 +76,18 @@ impl<'py> FromPyObject<'_, 'py> for Binary {
     }
 }
 
-/// A copy also where it is long: threads of the core would hold what is Python's, and a process
-/// that is forked meanwhile could not let go of it.
+/// Copies even large values. Otherwise client threads would hold Python objects, which a forked
+/// child could never release.
 fn copied(bytes: &Bound<'_, PyBytes>) -> Bytes {
     match bytes.as_bytes().len() > VALUE_BYTES_MAX {
-        // The core refuses it at once, since no cluster takes it. Without memory for a copy the
-        // process would end before.
+        // The client rejects an oversized value at once. Copying it first could exhaust memory and
+        // abort the process.
         true => Bytes::from_owner(PyBackedBytes::from(bytes.clone())),
         false => Bytes::copy_from_slice(bytes.as_bytes()),
     }
 }
 
-/// A copy of what something like `bytes` holds now.
+/// Copies the current contents of a bytes-like object.
 fn viewed(given: &Bound<'_, PyAny>, expected: &str) -> PyResult<Bytes> {
     let py = given.py();
     let wrong = || {
@@ -98,7 +98,7 @@ fn viewed(given: &Bound<'_, PyAny>, expected: &str) -> PyResult<Bytes> {
     let view = match PyMemoryView::from(given) {
         Ok(view) => view,
         Err(error) if error.is_instance_of::<PyTypeError>(py) => return Err(wrong()),
-        // It is like bytes, but of no use: a view that was released, for one.
+        // Bytes-like but unusable, such as a released `memoryview`.
         Err(error) => return Err(error),
     };
     let copy = view.call_method0(intern!(py, "tobytes"))?;
@@ -123,13 +123,13 @@ impl<'py> FromPyObject<'_, 'py> for Moment {
     }
 }
 
-/// Seconds as a number, or as what the method gives, in milliseconds.
+/// Converts a number of seconds, or an object whose `method` returns one, to milliseconds.
 fn seconds(given: &Bound<'_, PyAny>, method: &Bound<'_, PyString>, what: &str) -> PyResult<f64> {
     let py = given.py();
     match given.extract::<f64>() {
         Ok(seconds) => return Ok(seconds * 1e3),
         Err(error) if error.is_instance_of::<PyTypeError>(py) => {}
-        // A number, but of no use.
+        // A number that cannot be converted, such as an integer too large for a float.
         Err(error) => return Err(error),
     }
     let Some(method) = given.getattr_opt(method)? else {
@@ -139,7 +139,7 @@ fn seconds(given: &Bound<'_, PyAny>, method: &Bound<'_, PyString>, what: &str) -
     Ok(method.call0()?.extract::<f64>()? * 1e3)
 }
 
-/// A whole number; one that no computer counts to is as large as there is.
+/// An integer that saturates at the bounds of `i64`.
 #[derive(Clone, Copy)]
 pub(crate) struct Whole(pub(crate) i64);
 

@@ -1,4 +1,4 @@
-//! Notices forks, also those of programs in C around the interpreter, which do not all tell it.
+//! Detects forks, including those of a C host program that does not notify the interpreter.
 
 use pyo3::pyfunction;
 use std::ffi::c_int;
@@ -7,28 +7,28 @@ use std::io;
 type Handler = Option<extern "C" fn()>;
 
 unsafe extern "C" {
-    /// Of POSIX; what is called before a fork, after it in the parent, and in the child.
+    /// Registers POSIX fork handlers: before the fork, then in the parent and in the child.
     fn pthread_atfork(prepare: Handler, parent: Handler, child: Handler) -> c_int;
 }
 
-/// Called in a forked process before anything else.
+/// Runs in the child before `fork` returns.
 extern "C" fn in_child() {
     annulet::facade::forked();
 }
 
-/// A number that is different in a forked process.
+/// Identifies this process. The number changes in a forked child.
 #[pyfunction]
 pub(crate) fn process() -> u32 {
     annulet::facade::process()
 }
 
-/// Notices every fork from here on.
+/// Registers the fork handler.
 ///
 /// # Errors
-/// If the system has no memory for it.
+/// If the system is out of memory.
 pub(crate) fn notice() -> io::Result<()> {
-    // SAFETY: all that the function does is to add to an atomic number, which is allowed in a child
-    // of a process of many threads; and it stays loaded, as all modules of Python's do.
+    // SAFETY: the handler only increments an atomic, which is safe in the child of a multithreaded
+    // process. It stays loaded, because Python never unloads extension modules.
     match unsafe { pthread_atfork(None, None, Some(in_child)) } {
         0 => {
             annulet::facade::count_forks();

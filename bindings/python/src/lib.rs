@@ -1,16 +1,15 @@
-//! The native module of the Python package: translates between Python and the façade of the client
-//! core, and decides nothing.
+//! The native module of the Python package. It translates between Python and the client's facade,
+//! and contains no client logic.
 //!
 //! # Layout
-//! - [`client`], [`bucket`], [`lock`], [`watch`]: handles, whose calls give operations
-//! - [`merges`]: what is in buckets that merge by themselves
-//! - [`operation`]: a call that was made, and two ways to let it run: for a caller that blocks, and
-//!   for an event loop
-//! - [`port`]: how results reach an event loop, many with one wake-up
-//! - [`forks`]: how a forked process notices that it is one
-//! - [`convert`]: what Python gives; [`values`]: what it gets; [`errors`]: and what is raised
+//! - [`client`], [`bucket`], [`lock`], [`watch`]: handles, whose methods return operations
+//! - [`merges`]: counters and sets for the built-in merges
+//! - [`operation`]: a pending call, which runs either blocking or on an event loop
+//! - [`port`]: delivers results to an event loop in batches
+//! - [`forks`]: fork detection
+//! - [`convert`], [`values`], [`errors`]: conversion of arguments, results and errors
 
-/// Of Rust's part only: what the interpreter owns is its own business.
+/// For Rust's allocations only; the interpreter keeps its own allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -26,7 +25,7 @@ mod port;
 mod values;
 mod watch;
 
-/// The module; the package around it is what users import.
+/// The native module. Import the `annulet` package instead.
 // No test runs on a free-threaded interpreter, so importing the module turns the GIL on.
 #[pyo3::pymodule(gil_used = true)]
 mod _annulet {

@@ -1,4 +1,5 @@
-//! Values of buckets that merge by themselves, from plain types and to plain types.
+//! Functions that encode and decode the values of buckets with a built-in merge. Their doc comments
+//! are the Python docstrings, which `tools/sync_stub.py` copies into the stubs.
 
 use crate::convert::{Binary, Key};
 use crate::errors::raised;
@@ -18,14 +19,25 @@ fn bytes<'py>(py: Python<'py>, value: annulet::Result<Bytes>) -> PyResult<Bound<
     Ok(values::bytes(py, &value)?.into_bound(py))
 }
 
-/// What a value of a bucket with merge `counter` comes to; `None` comes to 0.
+/// Returns the total of a value from a bucket with merge `counter`, or 0 for `None`.
+///
+/// Raises `InvalidInput` if the value is not such a counter.
 #[pyfunction]
 pub(crate) fn counter_total(py: Python<'_>, value: Option<Binary>) -> PyResult<i64> {
     facade::counter_total(stored(value.as_ref())).map_err(|error| raised(py, &error))
 }
 
-/// The value with an amount added, to be put with the context of the entry that it was read from.
-/// Any number of tasks and processes may add to one value at the same time.
+/// Adds an amount, which may be negative, to a value from a bucket with merge `counter`.
+///
+/// Put the result with the context of the entry that was read. `None` counts as 0. Concurrent
+/// additions are all counted.
+///
+/// A counter supports 256 writers over its lifetime, and slots are never reclaimed. Each process
+/// uses one slot, and another whenever its read lacks its own last addition: after concurrent
+/// calls, a failed write or a stale read. If processes restart often, use `Bucket.increment` in a
+/// strong bucket instead.
+///
+/// Raises `InvalidInput` for the 257th writer, or if the value is not such a counter.
 #[pyfunction]
 pub(crate) fn counter_add<'py>(
     py: Python<'py>,
@@ -35,7 +47,9 @@ pub(crate) fn counter_add<'py>(
     bytes(py, facade::counter_add(stored(value.as_ref()), amount))
 }
 
-/// The elements of a value of a bucket with merge `union`; `None` has none.
+/// Returns the elements of a value from a bucket with merge `union`, or none for `None`.
+///
+/// Raises `InvalidInput` if the value is not such a set.
 #[pyfunction]
 pub(crate) fn set_elements<'py>(
     py: Python<'py>,
@@ -46,8 +60,10 @@ pub(crate) fn set_elements<'py>(
     PySet::new(py, values::all_bytes(py, &elements)?)
 }
 
-/// The value that holds these elements, each `str` or bytes-like, to be put with the context of
-/// the entry that was read.
+/// Encodes `str` or bytes-like elements as a value for a bucket with merge `union`.
+///
+/// Put the result with the context of the entry that was read. Raises `InvalidInput` for more than
+/// 65,536 distinct elements.
 #[pyfunction]
 pub(crate) fn set_of<'py>(
     py: Python<'py>,

@@ -1,4 +1,4 @@
-//! A call that was made, and how it is let run.
+//! A pending call, which runs either blocking or on an event loop.
 
 use crate::errors::raised;
 use crate::port::{Port, running_loop};
@@ -10,7 +10,7 @@ use pyo3::prelude::*;
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// What came of an operation, still to be made a value of Python.
+/// An operation's result, which is converted to a Python object once the GIL is held.
 pub(crate) type Answer =
     Box<dyn for<'py> FnOnce(Python<'py>) -> PyResult<Bound<'py, PyAny>> + Send>;
 
@@ -60,7 +60,7 @@ fn answer<T: Show>(done: T) -> Answer {
     Box::new(move |py| done.show(py))
 }
 
-/// A call that was made. Nothing of it is done before it is let run.
+/// A pending call. It does nothing until it is started.
 #[pyclass(frozen, module = "annulet._annulet")]
 pub(crate) struct Operation {
     state: Mutex<State>,
@@ -93,8 +93,8 @@ impl Operation {
         self
     }
 
-    /// It is held for a moment, in which nothing of Python runs, so nobody waits for it who has
-    /// the interpreter's lock.
+    /// No Python code may run under this lock. It could release the GIL to a thread that then
+    /// blocks on the lock.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -113,7 +113,7 @@ impl Operation {
 
 #[pymethods]
 impl Operation {
-    /// Lets it run and gives the future of the running event loop that gets its result.
+    /// Starts the operation, and returns a future of the running event loop for its result.
     fn begin<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         self.begin_on(&running_loop(py)?)
     }
@@ -143,7 +143,7 @@ impl Operation {
         }
     }
 
-    /// Lets it run and waits for its result. Signals are heeded meanwhile, and raise as usual.
+    /// Runs the operation and blocks until it finishes. Signal handlers still run, and may raise.
     fn wait<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let work = self.take()?;
         if let Some(entry) = work.hit(py) {
@@ -158,7 +158,7 @@ impl Operation {
                     false
                 }
             });
-            // An interpreter that has ended heeds nothing, and the process may go on for a while.
+            // A finalised interpreter handles no signals, but the process may still be running.
             heeded.unwrap_or(true)
         };
         let result = py.detach(|| work.wait(heed));

@@ -1,6 +1,6 @@
-//! How results reach an event loop. Threads of the core push them to a list and wake the loop
-//! through a socket that it watches, which needs no lock of the interpreter; the loop takes all
-//! that are there at once.
+//! Delivers results to an event loop. Client threads push them onto a queue and wake the loop
+//! through a socket that it watches, so they never take the GIL. The loop drains the queue in one
+//! batch.
 
 use crate::errors::raised;
 use crate::operation::{Answer, Work};
@@ -19,34 +19,34 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Weak references to ports by their event loops, which keep them: a loop that goes takes its own
-/// along.
+/// Maps each event loop to its port. Both references are weak: the loop owns the port, so they are
+/// freed together.
 static PORTS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-/// The one of them that was used last: nearly always there is only one.
+/// The most recently used port. Most programs have only one.
 static LAST: Mutex<Option<Py<PyWeakrefReference>>> = Mutex::new(None);
 /// `asyncio.get_running_loop`.
 static GET_RUNNING_LOOP: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 /// `contextvars.Context`.
 static CONTEXT: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 
-/// Where the results for one event loop arrive.
+/// The completion queue of one event loop.
 #[pyclass(frozen, weakref, module = "annulet._annulet")]
 pub(crate) struct Port {
-    /// The process that it belongs to.
+    /// The process that created the port.
     process: u32,
-    /// The event loop, weakly.
     event_loop: Py<PyWeakrefReference>,
-    /// Futures of operations that run, so that no thread of the core holds anything of Python's.
+    /// The futures of running operations. They stay here so that client threads hold no Python
+    /// objects.
     waiting: Mutex<Slab<Py<PyAny>>>,
     completions: Arc<Completions<Vec<Completed>>>,
-    /// The end that the loop watches.
+    /// The end of the wake-up socket that the loop watches.
     woken: UnixStream,
-    /// The loop was asked to call `go`.
+    /// Whether a call of `go` is scheduled on the loop.
     is_going: AtomicBool,
 }
 
 struct Completed {
-    /// The future's place.
+    /// The future's key in `Port::waiting`.
     place: usize,
     result: annulet::Result<Answer>,
 }
@@ -84,8 +84,8 @@ impl Port {
         Ok(port)
     }
 
-    /// The port that was used last, if it is this loop's. Looking into the dictionary takes ten
-    /// times as long.
+    /// The most recently used port, if it belongs to this loop. This is ten times faster than the
+    /// dictionary lookup.
     fn last<'py>(py: Python<'py>, running: &Bound<'py, PyAny>) -> Option<Bound<'py, Self>> {
         let last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
         let last = last.as_ref()?.bind(py).upgrade_as::<Self>().ok()??;
@@ -99,11 +99,11 @@ impl Port {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .replace(known);
-        // The lock is free again.
+        // Dropped only after the lock is released.
         drop(before);
     }
 
-    /// A loop that goes on in a forked process shares what it watches with its parent's.
+    /// Refuses a loop inherited through a fork, because it shares its sockets with the parent.
     fn check_process(&self, py: Python<'_>) -> PyResult<()> {
         if self.process == facade::process() {
             return Ok(());
@@ -121,7 +121,7 @@ impl Port {
         woken.set_nonblocking(true)?;
         waker.set_nonblocking(true)?;
         let wake = move || {
-            // If the loop is closed nobody waits; a full socket wakes it as well.
+            // Errors are harmless: a closed loop has no waiters, and a full socket is readable.
             let _ = (&waker).write(&[1]);
         };
         let port = Self {
@@ -134,7 +134,7 @@ impl Port {
         };
         let port = Bound::new(py, port)?;
         let descriptor = port.get().woken.as_raw_fd();
-        // In a context of its own, or the loop would keep that of the first caller.
+        // Use a new context, or the loop would keep the first caller's context alive.
         let context = CONTEXT.import(py, "contextvars", "Context")?.call0()?;
         let add_reader = event_loop.getattr(intern!(py, "add_reader"))?;
         let deliver = port.getattr(intern!(py, "deliver"))?;
@@ -142,8 +142,8 @@ impl Port {
         Ok(port)
     }
 
-    /// Lets an operation run whose result goes to the future. While others run the loop says when:
-    /// all that its tasks begin in one turn go together, in few messages.
+    /// Starts an operation, and returns the future for its result. If others are in flight, sending
+    /// is deferred, so that the operations of one loop iteration are batched.
     pub(crate) fn begin<'py>(
         this: &Bound<'py, Self>,
         event_loop: &Bound<'py, PyAny>,
@@ -161,7 +161,7 @@ impl Port {
         let call = match work.begin(tell) {
             Ok(call) => call,
             Err(error) => {
-                // Not in one expression: the future goes when the lock is free again.
+                // Two statements, so that the future is dropped after the lock is released.
                 let waiting = port.waiting().try_remove(place);
                 drop(waiting);
                 return Err(raised(py, &error));
@@ -176,13 +176,13 @@ impl Port {
         Ok((future, call))
     }
 
-    /// It is held for a moment, in which nothing of Python runs, so nobody waits for it who has
-    /// the interpreter's lock.
+    /// No Python code may run under this lock. It could release the GIL to a thread that then
+    /// blocks on the lock.
     fn waiting(&self) -> MutexGuard<'_, Slab<Py<PyAny>>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Gives a future its result, unless nobody wants it any more.
+    /// Completes a future with its result, unless it was cancelled.
     fn settle(&self, py: Python<'_>, completed: Completed) -> PyResult<()> {
         let waiting = self.waiting().try_remove(completed.place);
         let Some(future) = waiting else {
@@ -192,7 +192,7 @@ impl Port {
         if future.call_method0(intern!(py, "done"))?.is_truthy()? {
             return Ok(());
         }
-        // PyO3 panics where it has no memory for something short: that is no other call's business.
+        // PyO3 panics if a small allocation fails, which must not affect the other calls.
         let shown = catch_unwind(AssertUnwindSafe(|| match completed.result {
             Ok(answer) => answer(py),
             Err(error) => Err(raised(py, &error)),
@@ -209,7 +209,7 @@ impl Port {
         Ok(())
     }
 
-    /// Ends what waits in a forked process, whose parent alone gets the results.
+    /// Fails the pending futures in a forked child, because only the parent receives their results.
     fn end(&self, py: Python<'_>) {
         let why = "this call was started before the process was forked: only the parent receives \
                    its result";
@@ -218,16 +218,16 @@ impl Port {
         for (_, future) in waiting {
             let future = future.bind(py);
             let error = raised(py, &error).into_value(py);
-            // A call that was given up takes nothing, and neither does a loop that is closed.
+            // This fails harmlessly if the future was cancelled or the loop is closed.
             let _ = future.call_method1(intern!(py, "set_exception"), (error,));
-            // Looked at, or Python complains of it where nobody goes on with the loop.
+            // Mark the exception as retrieved, or Python logs it if the loop is never resumed.
             let _ = future.call_method0(intern!(py, "exception"));
         }
     }
 }
 
-/// Called by the interpreter in a forked process, in which no thread is left that would settle what
-/// the parent's event loops wait for.
+/// Fails the pending futures of all inherited event loops. The interpreter calls this in a forked
+/// child, which has no client threads to complete them.
 #[pyfunction]
 pub(crate) fn forked(py: Python<'_>) -> PyResult<()> {
     let Some(ports) = PORTS.get(py) else {
@@ -247,9 +247,9 @@ pub(crate) fn forked(py: Python<'_>) -> PyResult<()> {
 
 #[pymethods]
 impl Port {
-    /// For the garbage collector: futures know their loop, which knows this.
+    /// Lets the garbage collector see the cycle from future to loop to port.
     fn __traverse__(&self, visit: PyVisit<'_>) -> Result<(), PyTraverseError> {
-        // Nobody holds it while the collector runs.
+        // The lock is never held while the collector runs.
         let Ok(waiting) = self.waiting.try_lock() else {
             return Ok(());
         };
@@ -263,7 +263,7 @@ impl Port {
         drop(waiting);
     }
 
-    /// Lets everything run that was begun.
+    /// Runs all operations that were started since the last call.
     fn go(&self) {
         self.is_going.store(false, Ordering::Relaxed);
         facade::go();
@@ -271,11 +271,11 @@ impl Port {
 
     /// Called by the event loop when there are results.
     fn deliver(&self, py: Python<'_>) -> PyResult<()> {
-        // What a forked process would read here is its parent's.
+        // In a forked child, reading the socket would consume the parent's wake-up.
         if self.process != facade::process() {
             return Ok(());
         }
-        // What is pushed from here on wakes the loop again.
+        // Read the socket before draining the queue, so that any later result wakes the loop again.
         let mut woken = [0; 16];
         match (&self.woken).read(&mut woken) {
             Ok(_) => {}
@@ -285,7 +285,7 @@ impl Port {
         let completed = self.completions.take(Vec::new());
         let mut result = Ok(());
         for one in completed {
-            // One future that takes no result must not keep the others from theirs.
+            // A failure to complete one future must not block the others.
             result = result.and(self.settle(py, one));
         }
         result

@@ -1,5 +1,8 @@
-//! What Python gets: entries, and what became of writes. Each class is pickled as a call of its
-//! constructor, so a new field needs a default there for older pickles to load.
+//! Converts results to Python objects. Each class is pickled as a call of its constructor, so a new
+//! field needs a default there for older pickles to load.
+//!
+//! The classes' doc comments are the Python docstrings, which `tools/sync_stub.py` copies into the
+//! stubs.
 
 use crate::errors::exception;
 use annulet::facade;
@@ -10,77 +13,111 @@ use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBytes, PyList};
 
-/// A result that Python can be shown.
+/// A result that can be converted to a Python object.
 pub(crate) trait Show: Send + 'static {
-    /// As a value of Python.
     fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>>;
 }
 
-/// A value that was found.
+/// The value of a key, with its version and expiry time.
 #[pyclass(frozen, get_all, module = "annulet")]
 pub(crate) struct Entry {
+    /// The value. If there are unmerged siblings, this is only the one written last, so
+    /// check `is_merged`.
     value: Py<PyBytes>,
+    /// All concurrent values, in the same order for every reader. Without a conflict there
+    /// is one.
     siblings: Py<PyList>,
+    /// Whether `value` is complete: the key has one value, or its siblings were merged.
     is_merged: bool,
+    /// In a `siblings` bucket, pass this to the next write of the key to replace the values
+    /// that were read. Empty in other buckets.
     context: Py<PyBytes>,
+    /// An opaque version, for `put_if_version` and `delete_if_version`. Two reads with the
+    /// same version return the same value.
     version: String,
-    /// In seconds since the Unix epoch.
+    /// The expiry time in Unix seconds, or `None` if the value never expires.
     expires_at: Option<f64>,
 }
 
-/// A write that was done.
+/// The result of a successful write.
 #[pyclass(frozen, get_all, module = "annulet")]
 pub(crate) struct Written {
+    /// The opaque version that was written. Empty for a delete in a `siblings` bucket.
     version: String,
+    /// Whether a newer version already existed, which readers see instead. This happens when
+    /// two clients write a key concurrently, or their clocks differ.
     superseded: bool,
+    /// In a `siblings` bucket, the context for the next write of the key. `None` if the key
+    /// has other siblings: read it first.
     context: Option<Py<PyBytes>>,
+    /// In a `siblings` bucket, the number of siblings after the write.
     siblings: usize,
 }
 
-/// A key that a scan found.
+/// A key and its value, from `Bucket.scan_entries`.
 #[pyclass(frozen, get_all, module = "annulet")]
 pub(crate) struct ScanEntry {
+    /// The key.
     key: Py<PyBytes>,
+    /// The value, as in `Entry`. `None` in a scan of keys only.
     value: Option<Py<PyBytes>>,
+    /// All concurrent values, as in `Entry`. Empty in a scan of keys only.
     siblings: Vec<Py<PyBytes>>,
+    /// Whether `value` is complete, as in `Entry`. `False` in a scan of keys only.
     is_merged: bool,
+    /// The opaque version of the value.
     version: String,
+    /// The expiry time in Unix seconds, or `None` if the value never expires.
     expires_at: Option<f64>,
 }
 
 /// A counter after an increment.
 #[pyclass(frozen, get_all, module = "annulet")]
 pub(crate) struct Count {
+    /// The new value.
     value: i64,
-    /// In seconds since the Unix epoch.
+    /// The expiry time in Unix seconds, or `None` if the counter never expires.
     expires_at: Option<f64>,
 }
 
-/// A bucket of a cluster.
+/// The settings of a bucket.
 #[pyclass(frozen, get_all, module = "annulet")]
 pub(crate) struct BucketPolicy {
+    /// The bucket's name.
     name: String,
+    /// How concurrent writes are handled: `lww`, `siblings` or `strong`.
     mode: String,
+    /// The replication factor in each region.
     replicas: u8,
+    /// When a write is acknowledged: after its fsync (`group`), or up to 10 ms before it
+    /// (`async`).
     durability: String,
+    /// The default consistency level of reads.
     read_level: String,
+    /// The default consistency level of writes.
     write_level: String,
-    /// In seconds.
+    /// The default TTL in seconds, or `None` if values do not expire by default.
     ttl: Option<f64>,
+    /// The built-in merge that reads apply to siblings: `union`, `max`, `counter` or `lww`.
+    /// `None` if the application merges them.
     merge: Option<String>,
-    /// In seconds.
+    /// How many seconds tombstones and expired records are kept before they are purged.
     grace: f64,
+    /// The limit on the keys and values in one copy of the bucket, if there is one.
     max_bytes: Option<u64>,
+    /// Whether the bucket evicts values at `max_bytes`. Otherwise the limit is a quota.
     evict: bool,
+    /// The home regions. Empty if the bucket is stored in every region.
     regions: Vec<String>,
 }
 
-/// For fewer bytes there is memory, or there is none for anything.
+/// The size from which a failed allocation must raise `MemoryError`. If a smaller one fails, the
+/// process has no memory left for anything.
 const LONG: usize = 4 << 10;
 
-/// As `bytes` of Python.
+/// Copies into a Python `bytes` object.
 pub(crate) fn bytes(py: Python<'_>, bytes: &[u8]) -> PyResult<Py<PyBytes>> {
-    // PyO3 panics here where there is no memory. The other way raises, and writes everything twice.
+    // `PyBytes::new` panics when out of memory. `new_with` raises, but zeroes the buffer first.
     if bytes.len() < LONG {
         return Ok(PyBytes::new(py, bytes).unbind());
     }
@@ -91,7 +128,6 @@ pub(crate) fn bytes(py: Python<'_>, bytes: &[u8]) -> PyResult<Py<PyBytes>> {
     Ok(made.unbind())
 }
 
-/// The same of several.
 pub(crate) fn all_bytes(py: Python<'_>, all: &[Bytes]) -> PyResult<Vec<Py<PyBytes>>> {
     all.iter().map(|one| bytes(py, one)).collect()
 }
@@ -107,7 +143,7 @@ fn seconds(ms: Option<u64>) -> Option<f64> {
     ms.map(|ms| ms as f64 / 1e3)
 }
 
-/// As Python writes bytes, but not megabytes of them.
+/// The `repr` of bytes, truncated if they are long.
 fn shortened(py: Python<'_>, bytes: &Py<PyBytes>) -> PyResult<String> {
     const SHOWN: usize = 64;
     let bytes = bytes.bind(py).as_bytes();
@@ -154,10 +190,12 @@ impl Entry {
         (object.get_type(), fields).into_bound_py_any(object.py())
     }
 
+    /// Decodes the value as UTF-8. Raises `InvalidInput` if it is not valid UTF-8.
     fn text<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         codec(py)?.call_method1(intern!(py, "decode_text"), (&self.value,))
     }
 
+    /// Parses the value as JSON. Raises `InvalidInput` if it is not valid JSON.
     fn json<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         codec(py)?.call_method1(intern!(py, "decode_json"), (&self.value,))
     }
@@ -238,10 +276,12 @@ impl ScanEntry {
         (object.get_type(), fields).into_bound_py_any(object.py())
     }
 
+    /// Decodes the value as UTF-8. Raises `InvalidInput` if it is not valid UTF-8.
     fn text<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         codec(py)?.call_method1(intern!(py, "decode_text"), (&self.value,))
     }
 
+    /// Parses the value as JSON. Raises `InvalidInput` if it is not valid JSON.
     fn json<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         codec(py)?.call_method1(intern!(py, "decode_json"), (&self.value,))
     }
@@ -343,7 +383,7 @@ impl BucketPolicy {
 impl Show for annulet::Entry {
     fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let value = bytes(py, &self.value)?;
-        // Nearly always there is one, and it is the value.
+        // Usually the only sibling is the value, so both share one object.
         let one = self.siblings.len() == 1 && self.siblings.first() == Some(&self.value);
         let siblings = match one {
             true => PyList::new(py, [&value])?,
@@ -375,7 +415,7 @@ impl Show for annulet::Written {
 }
 
 impl Show for facade::NumberedPage {
-    /// Its number, its entries or `None`, and where the next one begins.
+    /// The page number, its entries or `None`, and the next page's cursor.
     fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let entry = |entry: annulet::ScanEntry| -> PyResult<ScanEntry> {
             let value = entry.value.map(|value| bytes(py, &value));
@@ -424,7 +464,7 @@ impl Show for facade::Count {
 }
 
 impl Show for facade::Committed {
-    /// Whether it is done, and what was written.
+    /// Whether the update has finished, and the result of its write.
     fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         match self {
             Self::Done(written) => (true, written.show(py)?).into_bound_py_any(py),
@@ -434,7 +474,7 @@ impl Show for facade::Committed {
 }
 
 impl Show for annulet::Resolved {
-    /// What became of it, and the version if it was applied.
+    /// The outcome, and the version if the write was applied.
     fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let shown = match self {
             Self::Applied { version } => ("applied", Some(version)),
@@ -494,7 +534,7 @@ impl<T: Show> Show for Vec<T> {
     }
 }
 
-/// One of several results: its error stands in its place, and is not raised.
+/// One result of a multi-key call. An error is returned as a value, not raised.
 impl<T: Show> Show for annulet::Result<T> {
     fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         match self {

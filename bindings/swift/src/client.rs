@@ -28,7 +28,7 @@ async fn connect(token: Arc<Token>, options: ConnectOptions) -> Result<Arc<Clien
 
 #[uniffi::export]
 impl Client {
-    /// What is wrong is told by the operations: a bucket costs nothing to have.
+    /// Never fails: the bucket's operations report any error.
     fn bucket(&self, name: &str) -> Arc<Bucket> {
         Bucket::new(self.client.bucket(name))
     }
@@ -82,7 +82,7 @@ impl Client {
         Ok(counts.map(|(name, count)| (name.into(), count)).collect())
     }
 
-    /// `close` is what UniFFI calls the end of a handle.
+    /// Closes the client. UniFFI reserves the name `close` for releasing a handle.
     async fn shutdown(&self, token: Arc<Token>) -> Result<(), Failure> {
         token.run(self.client.close()).await
     }

@@ -1,4 +1,4 @@
-//! Options as Swift gives them: names as text, durations and moments as milliseconds.
+//! Options from Swift, with names as strings, and durations and times in milliseconds.
 
 use annulet::facade;
 use bytes::Bytes;
@@ -104,7 +104,7 @@ pub(crate) struct BucketChanges {
     regions: Option<Vec<String>>,
 }
 
-/// A value that is to be put.
+/// A key and value of a multi-put.
 #[derive(uniffi::Record)]
 pub(crate) struct Pair {
     pub(crate) key: Vec<u8>,

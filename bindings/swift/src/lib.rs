@@ -1,20 +1,20 @@
-//! The native library of the Swift package: translates between Swift and the façade of the client
-//! core, and decides nothing.
+//! The native library of the Swift package. It translates between Swift and the client's facade,
+//! and contains no client logic.
 //!
-//! UniFFI makes Swift code of what is exported here, the module `AnnuletCore`; what users see is
-//! written by hand around it, in `Sources/Annulet`. UniFFI does not tell Rust when a task of Swift
-//! is cancelled, so each operation is given a [`token::Token`] that does.
+//! UniFFI generates the Swift module `AnnuletCore` from these exports, and `Sources/Annulet` wraps
+//! it in the public API. UniFFI does not propagate the cancellation of a Swift task, so each
+//! operation takes a [`token::Token`] for that.
 //!
 //! # Layout
-//! - [`client`], [`bucket`], [`lock`], [`watch`]: handles, whose calls begin operations
-//! - [`merges`]: what is in buckets that merge by themselves
-//! - [`steps`]: operations in steps
-//! - [`token`]: an operation that runs, and how it is given up
-//! - [`given`]: options as Swift gives them; [`values`]: what Swift gets
+//! - [`client`], [`bucket`], [`lock`], [`watch`]: handles, whose methods start operations
+//! - [`merges`]: counters and sets for the built-in merges
+//! - [`steps`]: multi-step operations
+//! - [`token`]: cancellation
+//! - [`given`], [`values`]: conversion of options and results
 
 uniffi::setup_scaffolding!("annulet");
 
-/// Of Rust's part only: what the program around it owns is its own business.
+/// For Rust's allocations only; the host program keeps its own allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,4 +1,4 @@
-//! Values of buckets that merge by themselves, from plain types and to plain types.
+//! Functions that encode and decode the values of buckets with a built-in merge.
 
 use crate::values::Failure;
 use annulet::facade;

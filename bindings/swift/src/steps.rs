@@ -1,4 +1,4 @@
-//! Operations in steps.
+//! Multi-step operations: scans, updates and merges.
 
 use crate::token::Token;
 use crate::values::{Committed, Entry, Failure, Page};
@@ -6,19 +6,19 @@ use annulet::facade;
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// Everything in a bucket, a page at a time.
+/// A paged scan of a bucket.
 #[derive(uniffi::Object)]
 pub(crate) struct Scan {
     scan: facade::Scan,
 }
 
-/// An update in steps.
+/// The state of an `update` between its reads and commits.
 #[derive(uniffi::Object)]
 pub(crate) struct Update {
     update: facade::Update,
 }
 
-/// Concurrent values that are to be merged.
+/// The siblings that `getMerged` has read.
 #[derive(uniffi::Object)]
 pub(crate) struct Merging {
     merging: facade::Merging,
@@ -71,13 +71,13 @@ impl Update {
 
 #[uniffi::export]
 impl Merging {
-    /// The values to be merged; `None`: there are none.
+    /// The siblings to merge, or `None` if no merge is needed.
     fn unmerged(&self) -> Option<Vec<Vec<u8>>> {
         let values = self.merging.unmerged()?;
         Some(values.into_iter().map(Into::into).collect())
     }
 
-    /// The entry, with what was made of them.
+    /// Returns the entry, with `merged` as its value if a merge was needed.
     fn finish(&self, merged: Option<Vec<u8>>) -> Result<Option<Entry>, Failure> {
         let entry = self.merging.finish(merged.map(Bytes::from))?;
         Ok(entry.map(Into::into))

@@ -1,11 +1,11 @@
-//! An operation that runs, and how it is given up.
+//! Cancellation of operations.
 
 use crate::values::Failure;
 use annulet::facade::{self, Call};
 use annulet::{Error, ErrorKind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Gives up the operation that it is handed to, now or whenever that is begun. One operation each.
+/// Cancels one operation, whether or not it has started.
 #[derive(Default, uniffi::Object)]
 pub(crate) struct Token {
     state: Mutex<State>,
@@ -35,7 +35,7 @@ impl Token {
 }
 
 impl Token {
-    /// Lets an operation run on the runtime that all clients of the process share.
+    /// Runs an operation on the runtime that all clients of the process share.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         operation: impl Future<Output = annulet::Result<T>> + Send + 'static,
@@ -62,7 +62,7 @@ impl Token {
         Ok(future)
     }
 
-    /// Nothing panics while it is held, and nothing tears it.
+    /// No panic can leave the state inconsistent, so poisoning needs no handling.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,10 +1,10 @@
-//! What Swift gets.
+//! The result and error types that Swift receives.
 
 use annulet::facade;
 use bytes::Bytes;
 use std::fmt;
 
-/// What is wrong, in parts.
+/// The fields of an error.
 #[derive(Clone, Debug, uniffi::Record)]
 pub(crate) struct Problem {
     kind: String,
@@ -14,7 +14,7 @@ pub(crate) struct Problem {
     op_id: Option<String>,
 }
 
-/// An operation that failed.
+/// The error that a failed operation throws.
 #[derive(Clone, Debug, uniffi::Error)]
 pub(crate) enum Failure {
     Failed { problem: Problem },
@@ -54,7 +54,7 @@ impl std::error::Error for Failure {}
 pub(crate) struct Entry {
     value: Vec<u8>,
     is_merged: bool,
-    /// `None`: the value alone, which need not be sent twice.
+    /// `None` if the value is the only sibling, which avoids copying it twice.
     siblings: Option<Vec<Vec<u8>>>,
     context: Vec<u8>,
     version: String,
@@ -70,14 +70,14 @@ pub(crate) struct Written {
     siblings: u64,
 }
 
-/// One of several reads.
+/// The result of reading one key.
 #[derive(uniffi::Enum)]
 pub(crate) enum Read {
     Done { entry: Option<Entry> },
     Failed { problem: Problem },
 }
 
-/// One of several writes.
+/// The result of writing one key.
 #[derive(uniffi::Enum)]
 pub(crate) enum Write {
     Done { written: Written },
@@ -99,7 +99,7 @@ pub(crate) struct ScanEntry {
 #[derive(uniffi::Record)]
 pub(crate) struct Page {
     number: u64,
-    /// `None`: the scan is over.
+    /// `None` if the scan has finished.
     entries: Option<Vec<ScanEntry>>,
     cursor: Option<String>,
 }
@@ -165,7 +165,7 @@ impl From<annulet::Entry> for Entry {
 
 impl From<annulet::Written> for Written {
     fn from(written: annulet::Written) -> Self {
-        // By name, as whatever can be: what is new there is missed here.
+        // Destructured, so that a new field causes a compile error here.
         let annulet::Written {
             version,
             superseded,

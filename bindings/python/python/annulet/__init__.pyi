@@ -1,3 +1,4 @@
+# The signatures are maintained here. tools/sync_stub.py copies the docstrings from the sources.
 from collections.abc import (
     AsyncIterator,
     Awaitable,
@@ -80,11 +81,20 @@ _Moment: TypeAlias = float | datetime
 _Maybe: TypeAlias = _T | Awaitable[_T]
 
 class Client:
+    """A client of one cluster. It is thread-safe; after a fork, connect again in the child."""
+
     def __init__(self, native: Any) -> None: ...
-    def bucket(self, name: str) -> Bucket: ...
-    def default_bucket(self) -> str: ...
-    def session(self) -> Session: ...
-    def session_from(self, token: Buffer) -> Session: ...
+    def bucket(self, name: str) -> Bucket:
+        """Returns a handle of a bucket, without contacting a node.
+
+        If the bucket does not exist, calls on the handle raise `InvalidInput`.
+        """
+    def default_bucket(self) -> str:
+        """Returns the name of the bucket in the URL or profile, or else `default`."""
+    def session(self) -> Session:
+        """Starts a session, which provides read-your-writes and monotonic reads."""
+    def session_from(self, token: Buffer) -> Session:
+        """Resumes a session from `Session.to_bytes`. Raises `InvalidInput` for an invalid token."""
     def create_bucket(
         self,
         name: str,
@@ -101,7 +111,23 @@ class Client:
         evict: bool | None = None,
         cache: int | None = None,
         regions: Iterable[str] | None = None,
-    ) -> _Call[BucketPolicy]: ...
+    ) -> _Call[BucketPolicy]:
+        """Creates a bucket, and returns its policy. Requires the role `admin`.
+
+        - `mode`: how concurrent writes are handled, by default `lww`.
+        - `replicas`: the replication factor in each region, 1 to 7; by default 3.
+        - `durability`: acknowledge writes after the fsync (`group`, the default) or before it.
+        - `read_level`, `write_level`, `ttl`: the defaults for calls.
+        - `merge`: the built-in merge that reads apply to siblings.
+        - `grace`: how long tombstones and expired records are kept, 10 seconds to 365 days.
+        - `max_bytes`: the limit on one copy of the keys and values, at least 1,024.
+        - `evict`: evict values at `max_bytes` instead of refusing writes. Only for mode `lww`.
+        - `cache`: a size in bytes. It sets `max_bytes`, `evict` and the other defaults of a cache.
+        - `regions`: store the bucket only in these regions.
+
+        `mode`, `replicas`, `durability` and `merge` cannot be changed later. Raises `Conflict` if
+        the bucket exists, and `InvalidInput` if the policy is invalid.
+        """
     def set_bucket(
         self,
         name: str,
@@ -113,11 +139,25 @@ class Client:
         max_bytes: float | None = None,
         evict: bool | None = None,
         regions: Iterable[str] | None = None,
-    ) -> _Call[BucketPolicy]: ...
-    def delete_bucket(self, name: str) -> _Call[None]: ...
-    def buckets(self) -> _Call[list[BucketPolicy]]: ...
-    def statistics(self) -> dict[str, int]: ...
-    def close(self) -> _Call[None]: ...
+    ) -> _Call[BucketPolicy]:
+        """Changes the given settings, and returns the bucket's policy. Requires the role `admin`.
+
+        `ttl=math.inf` removes the default TTL. `max_bytes=math.inf` removes the size limit, and
+        `evict=False` turns it into a quota. `regions=["current"]` keeps the bucket out of regions
+        that are added later. Raises `InvalidInput` if the bucket does not exist.
+        """
+    def delete_bucket(self, name: str) -> _Call[None]:
+        """Permanently deletes a bucket and its data. Requires the role `admin`."""
+    def buckets(self) -> _Call[list[BucketPolicy]]:
+        """Returns the policy of every bucket in the cluster."""
+    def statistics(self) -> dict[str, int]:
+        """Returns this client's counters by name, such as `reads`, `writes` and `errors`."""
+    def close(self) -> _Call[None]:
+        """Closes the client. Later calls raise `Closed`.
+
+        Calls in flight run to completion, but the unstarted steps of an `update` or a large
+        multi-key call fail. Held locks are no longer renewed, and expire after their TTL.
+        """
     async def __aenter__(self) -> Client: ...
     async def __aexit__(
         self,
@@ -127,6 +167,8 @@ class Client:
     ) -> None: ...
 
 class Connecting(Coroutine[Any, Any, Client]):
+    """A client that is being connected: await it, or use it in `async with`."""
+
     def __init__(self, operation: Any) -> None: ...
     def send(self, value: Any) -> Any: ...
     def throw(self, *raised: Any) -> Any: ...
@@ -141,12 +183,25 @@ class Connecting(Coroutine[Any, Any, Client]):
     ) -> None: ...
 
 class Lock:
+    """A held lock. The client renews it until it is released or garbage collected.
+
+    A holder that is paused or cut off for longer than the TTL loses the lock, and may not notice in
+    time. Pass `token` to the protected resource, so that it can reject a former holder.
+    """
+
     def __init__(self, native: Any) -> None: ...
     @property
-    def token(self) -> int: ...
+    def token(self) -> int:
+        """The fencing token. Every later holder of this lock gets a higher one."""
     @property
-    def is_held(self) -> bool: ...
-    def release(self) -> _Call[None]: ...
+    def is_held(self) -> bool:
+        """Whether the lock is neither released nor known to be lost. It contacts no server."""
+    def release(self) -> _Call[None]:
+        """Releases the lock. Raises `Conflict` if it was lost.
+
+        After a failure in an outage, the client keeps trying in the background, and another call
+        succeeds once the lock has been released.
+        """
     async def __aenter__(self) -> Lock: ...
     async def __aexit__(
         self,
@@ -156,6 +211,8 @@ class Lock:
     ) -> None: ...
 
 class Locking(Coroutine[Any, Any, Lock]):
+    """A lock that is being acquired: await it, or use it in `async with`."""
+
     def __init__(self, operation: Any) -> None: ...
     def send(self, value: Any) -> Any: ...
     def throw(self, *raised: Any) -> Any: ...
@@ -170,14 +227,46 @@ class Locking(Coroutine[Any, Any, Lock]):
     ) -> None: ...
 
 class Session:
+    """Provides read-your-writes and monotonic reads at every consistency level.
+
+    If no reachable replica is recent enough, a read raises `Unavailable` instead of returning older
+    data.
+    """
+
     def __init__(self, native: Any) -> None: ...
-    def bucket(self, name: str) -> Bucket: ...
-    def to_bytes(self) -> _Call[bytes]: ...
+    def bucket(self, name: str) -> Bucket:
+        """Returns a bucket handle whose reads and writes belong to this session."""
+    def to_bytes(self) -> _Call[bytes]:
+        """Exports the session as a token of at most 64 KiB, for `Client.session_from`.
+
+        The token is not signed, and a forged one can hide values.
+        """
 
 class Bucket:
+    """Reads and writes the keys of one bucket.
+
+    Keys and values are `str`, which is stored as UTF-8, or bytes-like. A key has 1 to 4,096 bytes,
+    and a value at most 16 MiB by default. Durations are seconds or a `timedelta`.
+
+    The calls share these options:
+
+    - `level`: how many replicas must answer: `one`, `quorum`, `all`, `local_quorum`, `each_quorum`,
+      `available`, or counts such as `r=2,w=2`. The default is the client's level, or else the
+      bucket's. Strong buckets refuse this option.
+    - `timeout`: the deadline of the whole call, 1 ms to 10 minutes. Without it, a call in a burst
+      can queue before the client's timeout starts.
+    - `ttl`, `expires_at`: when the value expires, as a duration or as Unix seconds or a `datetime`.
+      Give at most one. The default is the bucket's TTL, and `ttl=math.inf` means never.
+    - `stale`: in a strong bucket, read any one replica, which is fast but may return old data.
+
+    A call that fails raises a subclass of `Error`. A write that fails or is cancelled may still be
+    applied: see `Error.outcome`.
+    """
+
     def __init__(self, native: Any, name: str) -> None: ...
     @property
-    def name(self) -> str: ...
+    def name(self) -> str:
+        """The bucket's name."""
     def get(
         self,
         key: _Key,
@@ -185,7 +274,8 @@ class Bucket:
         level: str | None = None,
         timeout: _Duration | None = None,
         stale: bool = False,
-    ) -> _Call[Entry | None]: ...
+    ) -> _Call[Entry | None]:
+        """Returns the entry of a key, or `None` if the key is absent or has expired."""
     def get_merged(
         self,
         key: _Key,
@@ -193,7 +283,13 @@ class Bucket:
         *,
         level: str | None = None,
         timeout: _Duration | None = None,
-    ) -> _Call[Entry | None]: ...
+    ) -> _Call[Entry | None]:
+        """Reads a key of a `siblings` bucket, and merges its siblings with `resolve`.
+
+        If there are unmerged siblings, `resolve` receives the list of them and returns the entry's
+        value. That value is not stored: put it with the entry's context to replace the siblings.
+        Raises `InvalidInput` in a bucket of another mode.
+        """
     def exists(
         self,
         key: _Key,
@@ -201,7 +297,8 @@ class Bucket:
         level: str | None = None,
         timeout: _Duration | None = None,
         stale: bool = False,
-    ) -> _Call[bool]: ...
+    ) -> _Call[bool]:
+        """Returns whether a key has an unexpired value, without transferring the value."""
     def put(
         self,
         key: _Key,
@@ -212,7 +309,12 @@ class Bucket:
         context: Buffer | None = None,
         level: str | None = None,
         timeout: _Duration | None = None,
-    ) -> _Call[Written]: ...
+    ) -> _Call[Written]:
+        """Stores a value under a key.
+
+        In a `siblings` bucket, pass the `context` of an earlier read to replace the values that it
+        returned. Without a context, the put adds a sibling.
+        """
     def put_json(
         self,
         key: _Key,
@@ -223,7 +325,8 @@ class Bucket:
         context: Buffer | None = None,
         level: str | None = None,
         timeout: _Duration | None = None,
-    ) -> _Call[Written]: ...
+    ) -> _Call[Written]:
+        """Stores a value as JSON, with the options of `put`. `Entry.json` decodes it."""
     def delete(
         self,
         key: _Key,
@@ -231,27 +334,44 @@ class Bucket:
         context: Buffer | None = None,
         level: str | None = None,
         timeout: _Duration | None = None,
-    ) -> _Call[Written]: ...
+    ) -> _Call[Written]:
+        """Deletes a key. Deleting an absent key is not an error.
+
+        In a `siblings` bucket, this deletes only the values that `context` covers. Without a
+        context, it reads the key first and deletes the values that it finds.
+        """
     def remove(
         self,
         key: _Key,
         *,
         level: str | None = None,
         timeout: _Duration | None = None,
-    ) -> _Call[bool]: ...
+    ) -> _Call[bool]:
+        """Deletes a key, and returns whether it had a value.
+
+        The answer is exact in a strong bucket. Elsewhere it comes from a read before the delete.
+        """
     def delete_prefix(
         self,
         prefix: _Key,
         *,
         level: str | None = None,
         timeout: _Duration | None = None,
-    ) -> _Call[int]: ...
+    ) -> _Call[int]:
+        """Deletes every key that starts with a non-empty prefix, and returns how many it found.
+
+        This is not atomic: keys written meanwhile may survive. The timeout applies to each page.
+        """
     def clear(
         self,
         *,
         level: str | None = None,
         timeout: _Duration | None = None,
-    ) -> _Call[int]: ...
+    ) -> _Call[int]:
+        """Deletes every key of the bucket, and returns how many it found.
+
+        This is not atomic: keys written meanwhile may survive. The timeout applies to each page.
+        """
     def increment(
         self,
         key: _Key,
@@ -261,7 +381,13 @@ class Bucket:
         expires_at: _Moment | None = None,
         must_exist: bool = False,
         timeout: _Duration | None = None,
-    ) -> _Call[int]: ...
+    ) -> _Call[int]:
+        """Atomically adds to a counter in a strong bucket, and returns the new value.
+
+        A counter is a signed 64-bit integer in decimal text. An absent key counts as 0, or raises
+        `Conflict` with `must_exist`. `ttl` and `expires_at` apply only to a new key. Raises
+        `InvalidInput` if the value is not such an integer or the result would overflow.
+        """
     def increment_detailed(
         self,
         key: _Key,
@@ -271,14 +397,23 @@ class Bucket:
         expires_at: _Moment | None = None,
         must_exist: bool = False,
         timeout: _Duration | None = None,
-    ) -> _Call[Count]: ...
+    ) -> _Call[Count]:
+        """Increments like `increment`, and returns the new value with its expiry time."""
     def lock(
         self,
         name: _Key,
         ttl: _Duration,
         *,
         timeout: _Duration | None = None,
-    ) -> Locking: ...
+    ) -> Locking:
+        """Acquires the lock `name` in a strong bucket. Use the result as a context manager.
+
+        The client renews the lock until it is released. If its holder dies, the lock is free again
+        after `ttl`, which is 100 ms to 24 hours. Locks are not reentrant.
+
+        Raises `Conflict` if the lock is still taken after `timeout`. A timeout of 0 makes one
+        attempt, and `math.inf` waits without limit.
+        """
     def touch(
         self,
         key: _Key,
@@ -287,7 +422,13 @@ class Bucket:
         expires_at: _Moment | None = None,
         level: str | None = None,
         timeout: _Duration | None = None,
-    ) -> _Call[Written | None]: ...
+    ) -> _Call[Written | None]:
+        """Changes a value's expiry time. Returns `None` if the key is absent.
+
+        Without `ttl` or `expires_at`, this applies the bucket's default TTL, and raises
+        `InvalidInput` if there is none. In a `siblings` bucket it rewrites the values, which
+        outdates earlier contexts.
+        """
     def put_if_version(
         self,
         key: _Key,
@@ -297,7 +438,11 @@ class Bucket:
         ttl: _Duration | None = None,
         expires_at: _Moment | None = None,
         timeout: _Duration | None = None,
-    ) -> _Call[Written]: ...
+    ) -> _Call[Written]:
+        """Stores a value in a strong bucket only if the key has this version (compare-and-set).
+
+        Raises `Conflict`, and changes nothing, if the key has another version or is absent.
+        """
     def put_if_absent(
         self,
         key: _Key,
@@ -306,14 +451,22 @@ class Bucket:
         ttl: _Duration | None = None,
         expires_at: _Moment | None = None,
         timeout: _Duration | None = None,
-    ) -> _Call[Written]: ...
+    ) -> _Call[Written]:
+        """Stores a value in a strong bucket only if the key is absent or has expired.
+
+        Raises `Conflict`, and changes nothing, if the key has a value.
+        """
     def delete_if_version(
         self,
         key: _Key,
         version: str,
         *,
         timeout: _Duration | None = None,
-    ) -> _Call[Written]: ...
+    ) -> _Call[Written]:
+        """Deletes a key of a strong bucket only if it has this version.
+
+        Raises `Conflict`, and changes nothing, if the key has another version or is absent.
+        """
     def update(
         self,
         key: _Key,
@@ -322,10 +475,26 @@ class Bucket:
         ttl: _Duration | None = None,
         expires_at: _Moment | None = None,
         timeout: _Duration | None = None,
-    ) -> _Call[Written | None]: ...
+    ) -> _Call[Written | None]:
+        """Atomically replaces a value in a strong bucket with the result of `change`.
+
+        `change` receives the current value, or `None` if the key is absent. It returns the new
+        value, or `DELETE` to delete the key. It is called again whenever another write intervenes,
+        so it must have no side effects. The timeout covers all attempts.
+
+        Returns `None` if the key was absent and `change` returned `DELETE`.
+        """
     def resolve(
         self, key: _Key, op_id: str
-    ) -> _Call[tuple[Literal["applied", "not_applied", "forgotten"], str | None]]: ...
+    ) -> _Call[tuple[Literal["applied", "not_applied", "forgotten"], str | None]]:
+        """Determines whether a write with an unknown outcome was applied in a strong bucket.
+
+        `op_id` comes from the write's error. The result is one of:
+
+        - `("applied", version)`
+        - `("not_applied", None)`: the write never will be applied.
+        - `("forgotten", None)`: over 32 other writes, or the bucket's grace period, have passed.
+        """
     def multi_get(
         self,
         keys: Iterable[_Key],
@@ -333,7 +502,11 @@ class Bucket:
         level: str | None = None,
         timeout: _Duration | None = None,
         stale: bool = False,
-    ) -> _Call[list[Entry | Error | None]]: ...
+    ) -> _Call[list[Entry | Error | None]]:
+        """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
+
+        The error of a single key is returned, not raised.
+        """
     def multi_put(
         self,
         entries: Mapping[Any, _Value] | Iterable[tuple[_Key, _Value]],
@@ -342,14 +515,22 @@ class Bucket:
         expires_at: _Moment | None = None,
         level: str | None = None,
         timeout: _Duration | None = None,
-    ) -> _Call[list[Written | Error]]: ...
+    ) -> _Call[list[Written | Error]]:
+        """Stores a mapping or pairs, and returns a `Written` or an `Error` for each, in order.
+
+        This is not atomic. The error of a single key is returned, not raised.
+        """
     def multi_delete(
         self,
         keys: Iterable[_Key],
         *,
         level: str | None = None,
         timeout: _Duration | None = None,
-    ) -> _Call[list[Written | Error]]: ...
+    ) -> _Call[list[Written | Error]]:
+        """Deletes many keys, and returns a `Written` or an `Error` for each, in order.
+
+        This is not atomic. The error of a single key is returned, not raised.
+        """
     def scan(
         self,
         *,
@@ -358,7 +539,14 @@ class Bucket:
         cursor: str | None = None,
         level: str | None = None,
         timeout: _Duration | None = None,
-    ) -> Scan[bytes]: ...
+    ) -> Scan[bytes]:
+        """Iterates over the bucket's keys, which are not sorted. See `Scan` for the guarantees.
+
+        - `prefix`: return only keys that start with this. The nodes still read all keys.
+        - `page_entries`: how many entries to fetch at a time, at most 1,024.
+        - `cursor`: resume from the `Scan.cursor` of an earlier scan.
+        - `timeout`: applies to each request for part of a page.
+        """
     def scan_entries(
         self,
         *,
@@ -367,15 +555,29 @@ class Bucket:
         cursor: str | None = None,
         level: str | None = None,
         timeout: _Duration | None = None,
-    ) -> Scan[ScanEntry]: ...
-    def cached(self, max_stale: _Duration, max_bytes: int) -> Bucket: ...
-    def watch(self, key: _Key) -> Watch: ...
+    ) -> Scan[ScanEntry]:
+        """Iterates over the bucket's keys and values, with the options of `scan`."""
+    def cached(self, max_stale: _Duration, max_bytes: int) -> Bucket:
+        """Returns a handle of this bucket with a new near cache. Create it once and keep it.
+
+        Its `get` and `multi_get` may return the result of a read that started up to `max_stale`
+        ago, but always reflect this client's completed writes. Raises `InvalidInput` unless
+        `max_stale` is 1 ms to 24 hours and `max_bytes`, the cache's size, is at least 1,024.
+        """
+    def watch(self, key: _Key) -> Watch:
+        """Iterates over the current state of a key and then later ones, as `WatchEvent`s.
+
+        A watch may skip states, but never returns to an older one.
+        """
 
 class Watch:
+    """A watch of one key. It closes if it is garbage collected."""
+
     def __init__(self, native: Any) -> None: ...
     def __aiter__(self) -> Watch: ...
     async def __anext__(self) -> WatchEvent: ...
-    async def aclose(self) -> None: ...
+    async def aclose(self) -> None:
+        """Stops the watch, and ends every loop over it."""
     async def __aenter__(self) -> Watch: ...
     async def __aexit__(
         self,
@@ -385,14 +587,28 @@ class Watch:
     ) -> None: ...
 
 class Scan(Generic[_T_co]):
+    """An iteration over a bucket. A new loop resumes where the previous one stopped.
+
+    A scan is not a snapshot. At `quorum` or above, it returns exactly once each key that was
+    written at that level before it began and has not changed since. Keys that are written or
+    deleted meanwhile may or may not appear. At level `one` it can miss keys.
+    """
+
     def __init__(self, native: Any, cursor: str | None, show: Any) -> None: ...
     @property
-    def cursor(self) -> str | None: ...
+    def cursor(self) -> str | None:
+        """The position from which a later scan can resume, in any client.
+
+        That scan repeats the current page from its start. The cursor is `None` both at the start
+        and at the end: see `is_over`.
+        """
     @property
-    def is_over(self) -> bool: ...
+    def is_over(self) -> bool:
+        """Whether the scan has returned all of its entries."""
     def __aiter__(self) -> AsyncIterator[_T_co]: ...
     async def __anext__(self) -> _T_co: ...
-    async def aclose(self) -> None: ...
+    async def aclose(self) -> None:
+        """Releases the prefetched pages. The scan can still be resumed."""
 
 def connect(
     url: str | None = None,
@@ -413,4 +629,24 @@ def connect(
     idle_after: _Duration | None = None,
     check_one_in: int | None = None,
     circuit_breaker: bool = False,
-) -> Connecting: ...
+) -> Connecting:
+    """Connects to a cluster. Connect once per process and share the client.
+
+    Settings come from the arguments, an `annulet://` URL, a profile or `ANNULET_*` environment
+    variables.
+
+    - `seeds`: the addresses of some nodes, each `host:port`.
+    - `ca`, `cert`, `key`: the credentials, each a path or PEM text.
+    - `address_map`: maps advertised addresses to the addresses to dial.
+    - `lazy`: contact no node until the first call.
+    - `connect_timeout`: how long to retry. By default there is one attempt of five seconds.
+    - `timeout`, `level`: the defaults of later calls, otherwise 2 seconds and the bucket's level.
+    - `zone`, `region`: the client's location. Replicas there are asked first.
+    - `connections_max`: the maximum number of open connections.
+    - `idle_after`: how long an unused connection stays open, by default a minute.
+    - `check_one_in`: one read at level `one` in this many triggers read repair; 0 disables that.
+    - `circuit_breaker`: fail calls at once after their replicas have been down for `timeout`.
+
+    Raises `InvalidInput` if a setting is invalid, `Unavailable` if no node answers in time, and
+    `Unauthorized` if the certificate is refused.
+    """

@@ -1,4 +1,4 @@
-"""What users see of the native module; the rest is the package's own business."""
+"""The public part of the native module. tools/sync_stub.py copies its docstrings from src/."""
 
 from collections.abc import Iterable
 from typing import Any, final
@@ -7,7 +7,7 @@ from typing_extensions import Buffer
 
 @final
 class Entry:
-    """A value that was found."""
+    """The value of a key, with its version and expiry time."""
 
     def __new__(
         cls,
@@ -20,57 +20,62 @@ class Entry:
     ) -> Entry: ...
     @property
     def value(self) -> bytes:
-        """The value. Of concurrent values that stand unmerged, the one written last: look at
-        `is_merged` before it is taken for all there is."""
+        """The value. If there are unmerged siblings, this is only the one written last, so
+        check `is_merged`.
+        """
     @property
     def siblings(self) -> list[bytes]:
-        """All concurrent values, in an order that is the same for every reader; one where there is
-        no conflict."""
+        """All concurrent values, in the same order for every reader. Without a conflict there
+        is one.
+        """
     @property
     def is_merged(self) -> bool:
-        """Whether `value` is all there is: there is one value, or they were merged."""
+        """Whether `value` is complete: the key has one value, or its siblings were merged."""
     @property
     def context(self) -> bytes:
-        """What was seen, in a bucket of mode `siblings`: hand it back with the next write of this
-        key, which then replaces just that. Empty in other buckets."""
+        """In a `siblings` bucket, pass this to the next write of the key to replace the values
+        that were read. Empty in other buckets.
+        """
     @property
     def version(self) -> str:
-        """Its version, opaque: two reads of one version give one value. `put_if_version` and
-        `delete_if_version` take it."""
+        """An opaque version, for `put_if_version` and `delete_if_version`. Two reads with the
+        same version return the same value.
+        """
     @property
     def expires_at(self) -> float | None:
-        """When it expires, in seconds since 1970; `None`: never."""
+        """The expiry time in Unix seconds, or `None` if the value never expires."""
     def text(self) -> str:
-        """The value as UTF-8 text. Raises `InvalidInput` if it is not."""
+        """Decodes the value as UTF-8. Raises `InvalidInput` if it is not valid UTF-8."""
     def json(self) -> Any:
-        """The value parsed as JSON. Raises `InvalidInput` if it is not JSON."""
+        """Parses the value as JSON. Raises `InvalidInput` if it is not valid JSON."""
 
 @final
 class Written:
-    """A write that was done."""
+    """The result of a successful write."""
 
     def __new__(
         cls, version: str, superseded: bool, context: bytes | None, siblings: int
     ) -> Written: ...
     @property
     def version(self) -> str:
-        """The version written, opaque; empty for a delete of concurrent values, which leaves
-        none."""
+        """The opaque version that was written. Empty for a delete in a `siblings` bucket."""
     @property
     def superseded(self) -> bool:
-        """Whether a newer version was there already, so that readers see that one. It happens when
-        two clients write one key at the same time, or their clocks differ."""
+        """Whether a newer version already existed, which readers see instead. This happens when
+        two clients write a key concurrently, or their clocks differ.
+        """
     @property
     def context(self) -> bytes | None:
-        """What to hand back with the next write of this key, in a bucket of mode `siblings`. `None`
-        where other values stand beside this one: read the key first."""
+        """In a `siblings` bucket, the context for the next write of the key. `None` if the key
+        has other siblings: read it first.
+        """
     @property
     def siblings(self) -> int:
-        """How many concurrent values there are now, in a bucket of mode `siblings`."""
+        """In a `siblings` bucket, the number of siblings after the write."""
 
 @final
 class ScanEntry:
-    """A key that a scan found."""
+    """A key and its value, from `Bucket.scan_entries`."""
 
     def __new__(
         cls,
@@ -82,26 +87,27 @@ class ScanEntry:
         expires_at: float | None,
     ) -> ScanEntry: ...
     @property
-    def key(self) -> bytes: ...
+    def key(self) -> bytes:
+        """The key."""
     @property
     def value(self) -> bytes | None:
-        """Its value, as `Entry` has it; `None` in a scan of keys."""
+        """The value, as in `Entry`. `None` in a scan of keys only."""
     @property
     def siblings(self) -> list[bytes]:
-        """All concurrent values of a bucket of mode `siblings`; none in a scan of keys."""
+        """All concurrent values, as in `Entry`. Empty in a scan of keys only."""
     @property
     def is_merged(self) -> bool:
-        """Whether `value` is all there is, as `Entry` has it; `False` in a scan of keys."""
+        """Whether `value` is complete, as in `Entry`. `False` in a scan of keys only."""
     @property
     def version(self) -> str:
-        """The version of the value, opaque."""
+        """The opaque version of the value."""
     @property
     def expires_at(self) -> float | None:
-        """When it expires, in seconds since 1970; `None`: never."""
+        """The expiry time in Unix seconds, or `None` if the value never expires."""
     def text(self) -> str:
-        """The value as UTF-8 text. Raises `InvalidInput` if it is not."""
+        """Decodes the value as UTF-8. Raises `InvalidInput` if it is not valid UTF-8."""
     def json(self) -> Any:
-        """The value parsed as JSON. Raises `InvalidInput` if it is not JSON."""
+        """Parses the value as JSON. Raises `InvalidInput` if it is not valid JSON."""
 
 @final
 class Count:
@@ -109,14 +115,15 @@ class Count:
 
     def __new__(cls, value: int, expires_at: float | None) -> Count: ...
     @property
-    def value(self) -> int: ...
+    def value(self) -> int:
+        """The new value."""
     @property
     def expires_at(self) -> float | None:
-        """When it expires, in seconds since 1970; `None`: never."""
+        """The expiry time in Unix seconds, or `None` if the counter never expires."""
 
 @final
 class BucketPolicy:
-    """A bucket of a cluster."""
+    """The settings of a bucket."""
 
     def __new__(
         cls,
@@ -134,30 +141,33 @@ class BucketPolicy:
         regions: list[str] | None = None,
     ) -> BucketPolicy: ...
     @property
-    def name(self) -> str: ...
+    def name(self) -> str:
+        """The bucket's name."""
     @property
     def mode(self) -> str:
-        """What becomes of concurrent writes: `lww`, `siblings` or `strong`."""
+        """How concurrent writes are handled: `lww`, `siblings` or `strong`."""
     @property
     def replicas(self) -> int:
-        """Owners of each key in each region."""
+        """The replication factor in each region."""
     @property
     def durability(self) -> str:
-        """When a write is acknowledged: `group`, once it is on disk, or `async`, up to 10 ms before
-        that."""
+        """When a write is acknowledged: after its fsync (`group`), or up to 10 ms before it
+        (`async`).
+        """
     @property
     def read_level(self) -> str:
-        """Level of reads that name none."""
+        """The default consistency level of reads."""
     @property
     def write_level(self) -> str:
-        """Level of writes that name none."""
+        """The default consistency level of writes."""
     @property
     def ttl(self) -> float | None:
-        """How many seconds a value lives if its writer does not say; `None`: for good."""
+        """The default TTL in seconds, or `None` if values do not expire by default."""
     @property
     def merge(self) -> str | None:
-        """What reads make of concurrent values: `union`, `max`, `counter` or `lww`; `None`: they
-        stand until the application merges them."""
+        """The built-in merge that reads apply to siblings: `union`, `max`, `counter` or `lww`.
+        `None` if the application merges them.
+        """
     @property
     def grace(self) -> float:
         """How many seconds tombstones and expired records are kept before they are purged."""
@@ -171,8 +181,37 @@ class BucketPolicy:
     def regions(self) -> list[str]:
         """The home regions. Empty if the bucket is stored in every region."""
 
-def counter_total(value: Buffer | None) -> int: ...
-def counter_add(value: Buffer | None, amount: int) -> bytes: ...
-def set_elements(value: Buffer | None) -> set[bytes]: ...
-def set_of(elements: Iterable[str | Buffer]) -> bytes: ...
+def counter_total(value: Buffer | None) -> int:
+    """Returns the total of a value from a bucket with merge `counter`, or 0 for `None`.
+
+    Raises `InvalidInput` if the value is not such a counter.
+    """
+
+def counter_add(value: Buffer | None, amount: int) -> bytes:
+    """Adds an amount, which may be negative, to a value from a bucket with merge `counter`.
+
+    Put the result with the context of the entry that was read. `None` counts as 0. Concurrent
+    additions are all counted.
+
+    A counter supports 256 writers over its lifetime, and slots are never reclaimed. Each process
+    uses one slot, and another whenever its read lacks its own last addition: after concurrent
+    calls, a failed write or a stale read. If processes restart often, use `Bucket.increment` in a
+    strong bucket instead.
+
+    Raises `InvalidInput` for the 257th writer, or if the value is not such a counter.
+    """
+
+def set_elements(value: Buffer | None) -> set[bytes]:
+    """Returns the elements of a value from a bucket with merge `union`, or none for `None`.
+
+    Raises `InvalidInput` if the value is not such a set.
+    """
+
+def set_of(elements: Iterable[str | Buffer]) -> bytes:
+    """Encodes `str` or bytes-like elements as a value for a bucket with merge `union`.
+
+    Put the result with the context of the entry that was read. Raises `InvalidInput` for more than
+    65,536 distinct elements.
+    """
+
 def __getattr__(name: str) -> Any: ...

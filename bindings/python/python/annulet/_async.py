@@ -14,7 +14,7 @@ from ._errors import Error
 from ._watch import WatchCalls, WatchEvent
 
 _Operation = _annulet.Operation
-# What event loops of the parent wait for would never come in a forked process.
+# A forked child never receives the results that the parent's event loops wait for.
 register_at_fork(after_in_child=_annulet.forked)
 
 
@@ -23,14 +23,13 @@ async def _run(operation):
     try:
         return await future
     except BaseException:
-        # Of a task that was cancelled, or a coroutine that was closed, whose future nobody looks
-        # at any more. An operation that is over does not mind; the future of a loop that is closed
-        # does, so it comes last.
+        # The task was cancelled or the coroutine was closed. Cancelling a finished operation is
+        # harmless. Cancelling the future raises if its loop is closed, so that comes last.
         operation.cancel()
         future.cancel()
         raise
     finally:
-        # An error knows this frame by its trace: they would keep each other.
+        # An error refers to this frame through its traceback, which would be a cycle.
         del future
 
 
@@ -54,11 +53,11 @@ class _Iterator(ScanIterator):
         return self
 
     async def __anext__(self):
-        # The page comes first, also where nobody else holds this: `await anext(aiter(scan))`.
+        # This frame keeps a temporary iterator alive during the fetch: `await anext(aiter(scan))`.
         try:
             return await self._scan.__anext__()
         finally:
-            # An error knows this frame by its trace, and may be kept for long.
+            # A retained error would otherwise keep the iterator alive through its traceback.
             del self
 
 
@@ -73,13 +72,13 @@ class Scan(ScanCalls):
             try:
                 return self._next()
             except IndexError:
-                # Nothing is here, or another thread has just taken the last of it.
+                # The buffer is empty, or another thread has just taken its last entry.
                 if self._is_over:
                     raise StopAsyncIteration from None
             self._take(*await _run(self._native.next_page(self._seen)))
 
     async def aclose(self):
-        """Lets go of what was fetched ahead. The scan can be gone on with all the same."""
+        """Releases the prefetched pages. The scan can still be resumed."""
         self._native.leave()
 
 

@@ -1,8 +1,9 @@
-"""The calls that both clients have, the one for `asyncio` and the one that blocks.
+"""The methods that the `asyncio` client and the blocking client share.
 
-A call here makes an operation of the native module, and a client's `_run` lets it run: by awaiting
-it or by blocking. Calls in several steps are generators that yield operations and get their
-results; `_drive` runs those.
+Each method creates an operation of the native module, which the client's `_run` awaits or blocks
+on. A call with several steps is a generator that yields operations, and `_drive` runs it.
+
+After changing a public docstring, run tools/sync_stub.py --write to copy it into the stubs.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from ._codec import encode_json
 
 
 class Change(Enum):
-    """What a function given to `update` may give besides a new value."""
+    """A result of the function passed to `update`, other than a new value."""
 
     DELETE = "delete"
 
@@ -46,14 +47,25 @@ def connect(
     check_one_in: Any = None,
     circuit_breaker: bool = False,
 ) -> Any:
-    """Connects to a cluster.
+    """Connects to a cluster. Connect once per process and share the client.
 
     Settings come from the arguments, an `annulet://` URL, a profile or `ANNULET_*` environment
-    variables. `ca`, `cert` and `key` are each a path or PEM text. `address_map` maps advertised
-    addresses to the addresses to dial. With `lazy`, no server is contacted before the first call.
-    Otherwise this raises `Unavailable` if no server answers within `connect_timeout`, or in one
-    attempt of five seconds without it. `timeout` and `level` are the defaults of later calls.
-    With `circuit_breaker`, calls fail at once after their replicas have been down for `timeout`.
+    variables.
+
+    - `seeds`: the addresses of some nodes, each `host:port`.
+    - `ca`, `cert`, `key`: the credentials, each a path or PEM text.
+    - `address_map`: maps advertised addresses to the addresses to dial.
+    - `lazy`: contact no node until the first call.
+    - `connect_timeout`: how long to retry. By default there is one attempt of five seconds.
+    - `timeout`, `level`: the defaults of later calls, otherwise 2 seconds and the bucket's level.
+    - `zone`, `region`: the client's location. Replicas there are asked first.
+    - `connections_max`: the maximum number of open connections.
+    - `idle_after`: how long an unused connection stays open, by default a minute.
+    - `check_one_in`: one read at level `one` in this many triggers read repair; 0 disables that.
+    - `circuit_breaker`: fail calls at once after their replicas have been down for `timeout`.
+
+    Raises `InvalidInput` if a setting is invalid, `Unavailable` if no node answers in time, and
+    `Unauthorized` if the certificate is refused.
     """
     return _annulet.connect(
         url,
@@ -77,7 +89,25 @@ def connect(
 
 
 class BucketCalls:
-    """Keys and values are `str` or bytes-like; durations are seconds or `timedelta`s."""
+    """Reads and writes the keys of one bucket.
+
+    Keys and values are `str`, which is stored as UTF-8, or bytes-like. A key has 1 to 4,096 bytes,
+    and a value at most 16 MiB by default. Durations are seconds or a `timedelta`.
+
+    The calls share these options:
+
+    - `level`: how many replicas must answer: `one`, `quorum`, `all`, `local_quorum`, `each_quorum`,
+      `available`, or counts such as `r=2,w=2`. The default is the client's level, or else the
+      bucket's. Strong buckets refuse this option.
+    - `timeout`: the deadline of the whole call, 1 ms to 10 minutes. Without it, a call in a burst
+      can queue before the client's timeout starts.
+    - `ttl`, `expires_at`: when the value expires, as a duration or as Unix seconds or a `datetime`.
+      Give at most one. The default is the bucket's TTL, and `ttl=math.inf` means never.
+    - `stale`: in a strong bucket, read any one replica, which is fast but may return old data.
+
+    A call that fails raises a subclass of `Error`. A write that fails or is cancelled may still be
+    applied: see `Error.outcome`.
+    """
 
     __slots__ = ("_name", "_native")
 
@@ -100,134 +130,208 @@ class BucketCalls:
         return f"<annulet bucket {self._name!r}>"
 
     def get(self, key, *, level=None, timeout=None, stale=False):
-        """The entry under a key; `None` if there is none or it has expired."""
+        """Returns the entry of a key, or `None` if the key is absent or has expired."""
         return self._run(self._native.get(key, level, timeout, stale))
 
     def get_merged(self, key, resolve, *, level=None, timeout=None):
-        """As `get` in a bucket of mode `siblings`; where concurrent values stand unmerged,
-        `resolve` is called with the list of them and gives the entry's value."""
+        """Reads a key of a `siblings` bucket, and merges its siblings with `resolve`.
+
+        If there are unmerged siblings, `resolve` receives the list of them and returns the entry's
+        value. That value is not stored: put it with the entry's context to replace the siblings.
+        Raises `InvalidInput` in a bucket of another mode.
+        """
         return self._drive(_get_merged(self._native, key, resolve, level, timeout))
 
     def exists(self, key, *, level=None, timeout=None, stale=False):
-        """Whether a key has a value that has not expired. The value is not sent."""
+        """Returns whether a key has an unexpired value, without transferring the value."""
         return self._run(self._native.exists(key, level, timeout, stale))
 
     def put(self, key, value, *, ttl=None, expires_at=None, context=None, level=None, timeout=None):
-        """Stores a value under a key, in place of what was there."""
+        """Stores a value under a key.
+
+        In a `siblings` bucket, pass the `context` of an earlier read to replace the values that it
+        returned. Without a context, the put adds a sibling.
+        """
         return self._run(self._native.put(key, value, ttl, expires_at, context, level, timeout))
 
     def put_json(
         self, key, value, *, ttl=None, expires_at=None, context=None, level=None, timeout=None
     ):
-        """Stores a value as JSON, which `Entry.json` reads."""
+        """Stores a value as JSON, with the options of `put`. `Entry.json` decodes it."""
         text = encode_json(value)
         return self._run(self._native.put(key, text, ttl, expires_at, context, level, timeout))
 
     def delete(self, key, *, context=None, level=None, timeout=None):
-        """Removes what is under a key. Removing what is not there is no error."""
+        """Deletes a key. Deleting an absent key is not an error.
+
+        In a `siblings` bucket, this deletes only the values that `context` covers. Without a
+        context, it reads the key first and deletes the values that it finds.
+        """
         return self._run(self._native.delete(key, context, level, timeout))
 
     def remove(self, key, *, level=None, timeout=None):
-        """Deletes a key, and returns whether it had a value. Only in a strong bucket is the answer
-        exact; elsewhere it comes from a read before the delete."""
+        """Deletes a key, and returns whether it had a value.
+
+        The answer is exact in a strong bucket. Elsewhere it comes from a read before the delete.
+        """
         return self._run(self._native.remove(key, level, timeout))
 
     def delete_prefix(self, prefix, *, level=None, timeout=None):
         """Deletes every key that starts with a non-empty prefix, and returns how many it found.
-        It is not atomic: keys written meanwhile may survive. The timeout is for each page."""
+
+        This is not atomic: keys written meanwhile may survive. The timeout applies to each page.
+        """
         return self._run(self._native.delete_prefix(prefix, level, timeout))
 
     def clear(self, *, level=None, timeout=None):
-        """As `delete_prefix`, for every key of the bucket."""
+        """Deletes every key of the bucket, and returns how many it found.
+
+        This is not atomic: keys written meanwhile may survive. The timeout applies to each page.
+        """
         return self._run(self._native.clear(level, timeout))
 
     def increment(self, key, by, *, ttl=None, expires_at=None, must_exist=False, timeout=None):
-        """Adds to a counter in a strong bucket, atomically, and returns the new value. A counter is
-        a 64-bit integer in decimal text. A missing key counts as 0, or raises `Conflict` with
-        `must_exist`. `ttl` and `expires_at` apply only to a new key."""
+        """Atomically adds to a counter in a strong bucket, and returns the new value.
+
+        A counter is a signed 64-bit integer in decimal text. An absent key counts as 0, or raises
+        `Conflict` with `must_exist`. `ttl` and `expires_at` apply only to a new key. Raises
+        `InvalidInput` if the value is not such an integer or the result would overflow.
+        """
         return self._run(self._native.increment(key, by, ttl, expires_at, must_exist, timeout))
 
     def increment_detailed(
         self, key, by, *, ttl=None, expires_at=None, must_exist=False, timeout=None
     ):
-        """As `increment`, but returns a `Count`, which also has the counter's expiry time."""
+        """Increments like `increment`, and returns the new value with its expiry time."""
         return self._run(
             self._native.increment_detailed(key, by, ttl, expires_at, must_exist, timeout)
         )
 
     def lock(self, name, ttl, *, timeout=None):
-        """Acquires the lock `name` in a strong bucket; use it as a context manager. It is renewed
-        until it is released, and is free `ttl` after its holder dies. Raises `Conflict` if another
-        holder still has it after `timeout`; 0 makes one attempt."""
+        """Acquires the lock `name` in a strong bucket. Use the result as a context manager.
+
+        The client renews the lock until it is released. If its holder dies, the lock is free again
+        after `ttl`, which is 100 ms to 24 hours. Locks are not reentrant.
+
+        Raises `Conflict` if the lock is still taken after `timeout`. A timeout of 0 makes one
+        attempt, and `math.inf` waits without limit.
+        """
         return self._lock(self._native.lock(name, ttl, timeout))
 
     def touch(self, key, *, ttl=None, expires_at=None, level=None, timeout=None):
-        """Gives a value a new time to live without sending it; `None` if there is no value.
-        Without a time it is that of the bucket, and `InvalidInput` if the bucket has none."""
+        """Changes a value's expiry time. Returns `None` if the key is absent.
+
+        Without `ttl` or `expires_at`, this applies the bucket's default TTL, and raises
+        `InvalidInput` if there is none. In a `siblings` bucket it rewrites the values, which
+        outdates earlier contexts.
+        """
         return self._run(self._native.touch(key, ttl, expires_at, level, timeout))
 
     def put_if_version(self, key, value, version, *, ttl=None, expires_at=None, timeout=None):
-        """Stores a value in place of one of this version, in a strong bucket."""
+        """Stores a value in a strong bucket only if the key has this version (compare-and-set).
+
+        Raises `Conflict`, and changes nothing, if the key has another version or is absent.
+        """
         return self._run(self._native.put_if_version(key, value, version, ttl, expires_at, timeout))
 
     def put_if_absent(self, key, value, *, ttl=None, expires_at=None, timeout=None):
-        """Stores a value under a key that has none, in a strong bucket."""
+        """Stores a value in a strong bucket only if the key is absent or has expired.
+
+        Raises `Conflict`, and changes nothing, if the key has a value.
+        """
         return self._run(self._native.put_if_absent(key, value, ttl, expires_at, timeout))
 
     def delete_if_version(self, key, version, *, timeout=None):
-        """Removes a value of this version, in a strong bucket."""
+        """Deletes a key of a strong bucket only if it has this version.
+
+        Raises `Conflict`, and changes nothing, if the key has another version or is absent.
+        """
         return self._run(self._native.delete_if_version(key, version, timeout))
 
     def update(self, key, change, *, ttl=None, expires_at=None, timeout=None):
-        """Changes a value by a function of it, in a strong bucket: `change` is called anew with
-        the newest value, or `None` if there is none, until nobody else changed it meanwhile. It
-        gives the new value, or `DELETE` for none. The timeout is for all tries together."""
+        """Atomically replaces a value in a strong bucket with the result of `change`.
+
+        `change` receives the current value, or `None` if the key is absent. It returns the new
+        value, or `DELETE` to delete the key. It is called again whenever another write intervenes,
+        so it must have no side effects. The timeout covers all attempts.
+
+        Returns `None` if the key was absent and `change` returned `DELETE`.
+        """
         return self._drive(_update(self._native, key, change, ttl, expires_at, timeout))
 
     def resolve(self, key, op_id):
-        """What became of a write of unknown outcome in a strong bucket: `applied` and its version,
-        `not_applied`, which it never will be then, or `forgotten`, which nobody can tell."""
+        """Determines whether a write with an unknown outcome was applied in a strong bucket.
+
+        `op_id` comes from the write's error. The result is one of:
+
+        - `("applied", version)`
+        - `("not_applied", None)`: the write never will be applied.
+        - `("forgotten", None)`: over 32 other writes, or the bucket's grace period, have passed.
+        """
         return self._run(self._native.resolve(key, op_id))
 
     def multi_get(self, keys, *, level=None, timeout=None, stale=False):
-        """Gets many keys: a list with an entry, `None` or an `Error` for each, in order."""
+        """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
+
+        The error of a single key is returned, not raised.
+        """
         return self._run(self._native.multi_get(_many(keys), level, timeout, stale))
 
     def multi_put(self, entries, *, ttl=None, expires_at=None, level=None, timeout=None):
-        """Puts many values, a mapping or pairs: a list with what was written or an `Error` for
-        each, in order."""
+        """Stores a mapping or pairs, and returns a `Written` or an `Error` for each, in order.
+
+        This is not atomic. The error of a single key is returned, not raised.
+        """
         return self._run(self._native.multi_put(_pairs(entries), ttl, expires_at, level, timeout))
 
     def multi_delete(self, keys, *, level=None, timeout=None):
-        """Deletes many keys: a list with what was written or an `Error` for each, in order."""
+        """Deletes many keys, and returns a `Written` or an `Error` for each, in order.
+
+        This is not atomic. The error of a single key is returned, not raised.
+        """
         return self._run(self._native.multi_delete(_many(keys), level, timeout))
 
     def scan(self, *, prefix=None, page_entries=None, cursor=None, level=None, timeout=None):
-        """Iterates over the bucket's keys, or over those that start with `prefix`."""
+        """Iterates over the bucket's keys, which are not sorted. See `Scan` for the guarantees.
+
+        - `prefix`: return only keys that start with this. The nodes still read all keys.
+        - `page_entries`: how many entries to fetch at a time, at most 1,024.
+        - `cursor`: resume from the `Scan.cursor` of an earlier scan.
+        - `timeout`: applies to each request for part of a page.
+        """
         native = self._native.scan(True, prefix, page_entries, cursor, level, timeout)
         return self._scan(native, cursor, _key)
 
     def scan_entries(
         self, *, prefix=None, page_entries=None, cursor=None, level=None, timeout=None
     ):
-        """As `scan`, but with the values."""
+        """Iterates over the bucket's keys and values, with the options of `scan`."""
         native = self._native.scan(False, prefix, page_entries, cursor, level, timeout)
         return self._scan(native, cursor, _whole)
 
     def cached(self, max_stale: Any, max_bytes: int) -> Any:
-        """A handle of this bucket with a new near cache of at most `max_bytes`. Its `get` and
-        `multi_get` may return the result of a read that started up to `max_stale` ago, but always
-        reflect this client's own writes. Create the handle once and keep it."""
+        """Returns a handle of this bucket with a new near cache. Create it once and keep it.
+
+        Its `get` and `multi_get` may return the result of a read that started up to `max_stale`
+        ago, but always reflect this client's completed writes. Raises `InvalidInput` unless
+        `max_stale` is 1 ms to 24 hours and `max_bytes`, the cache's size, is at least 1,024.
+        """
         return type(self)(self._native.cached(max_stale, max_bytes), self._name)
 
     def watch(self, key: Any) -> Any:
-        """Iterates over the current state of a key and then later ones, as `WatchEvent`s. It may
-        skip states, but never returns to an older one."""
+        """Iterates over the current state of a key and then later ones, as `WatchEvent`s.
+
+        A watch may skip states, but never returns to an older one.
+        """
         return self._watch(self._native.watch(key))
 
 
 class LockCalls:
-    """A held lock. It is released in the background if it is garbage collected."""
+    """A held lock. The client renews it until it is released or garbage collected.
+
+    A holder that is paused or cut off for longer than the TTL loses the lock, and may not notice in
+    time. Pass `token` to the protected resource, so that it can reject a former holder.
+    """
 
     __slots__ = ("_native",)
 
@@ -247,13 +351,20 @@ class LockCalls:
         return self._native.is_held()
 
     def release(self):
-        """Frees the lock. Raises `Conflict` if it was lost. After a failure in an outage, the
-        client keeps trying, and another call succeeds once the lock has been released."""
+        """Releases the lock. Raises `Conflict` if it was lost.
+
+        After a failure in an outage, the client keeps trying in the background, and another call
+        succeeds once the lock has been released.
+        """
         return self._run(self._native.release())
 
 
 class SessionCalls:
-    """Somebody who is never shown anything older than what they have written or seen."""
+    """Provides read-your-writes and monotonic reads at every consistency level.
+
+    If no reachable replica is recent enough, a read raises `Unavailable` instead of returning older
+    data.
+    """
 
     __slots__ = ("_native",)
 
@@ -264,16 +375,19 @@ class SessionCalls:
         self._native = native
 
     def bucket(self, name):
-        """A bucket in which this session reads and writes."""
+        """Returns a bucket handle whose reads and writes belong to this session."""
         return self._bucket(self._native.bucket(name), name)
 
     def to_bytes(self):
-        """What another process needs to go on, at most 64 KiB."""
+        """Exports the session as a token of at most 64 KiB, for `Client.session_from`.
+
+        The token is not signed, and a forged one can hide values.
+        """
         return self._run(self._native.to_bytes())
 
 
 class ClientCalls:
-    """A client of one cluster: connect once in a program and keep it."""
+    """A client of one cluster. It is thread-safe; after a fork, connect again in the child."""
 
     __slots__ = ("_native",)
 
@@ -285,19 +399,22 @@ class ClientCalls:
         self._native = native
 
     def bucket(self, name):
-        """A bucket. Asks no server: one that does not exist is found out by the first call."""
+        """Returns a handle of a bucket, without contacting a node.
+
+        If the bucket does not exist, calls on the handle raise `InvalidInput`.
+        """
         return self._bucket(self._native.bucket(name), name)
 
     def default_bucket(self):
-        """The name of the bucket that the URL or the profile names, or else `default`."""
+        """Returns the name of the bucket in the URL or profile, or else `default`."""
         return self._native.default_bucket()
 
     def session(self):
-        """A new session."""
+        """Starts a session, which provides read-your-writes and monotonic reads."""
         return self._session(self._native.session())
 
     def session_from(self, token):
-        """A session that goes on from what `to_bytes` of another one gave."""
+        """Resumes a session from `Session.to_bytes`. Raises `InvalidInput` for an invalid token."""
         return self._session(self._native.session_from(token))
 
     def create_bucket(
@@ -317,9 +434,22 @@ class ClientCalls:
         cache=None,
         regions=None,
     ):
-        """Creates a bucket. Needs the role `admin`. `max_bytes` is a quota, unless `evict` makes
-        the bucket evict values at that size. `cache` is a size in bytes: it sets both, and the
-        other defaults that suit a cache. With `regions`, the bucket is stored only there."""
+        """Creates a bucket, and returns its policy. Requires the role `admin`.
+
+        - `mode`: how concurrent writes are handled, by default `lww`.
+        - `replicas`: the replication factor in each region, 1 to 7; by default 3.
+        - `durability`: acknowledge writes after the fsync (`group`, the default) or before it.
+        - `read_level`, `write_level`, `ttl`: the defaults for calls.
+        - `merge`: the built-in merge that reads apply to siblings.
+        - `grace`: how long tombstones and expired records are kept, 10 seconds to 365 days.
+        - `max_bytes`: the limit on one copy of the keys and values, at least 1,024.
+        - `evict`: evict values at `max_bytes` instead of refusing writes. Only for mode `lww`.
+        - `cache`: a size in bytes. It sets `max_bytes`, `evict` and the other defaults of a cache.
+        - `regions`: store the bucket only in these regions.
+
+        `mode`, `replicas`, `durability` and `merge` cannot be changed later. Raises `Conflict` if
+        the bucket exists, and `InvalidInput` if the policy is invalid.
+        """
         policy = (mode, replicas, durability, read_level, write_level, ttl, merge, grace)
         homes = None if regions is None else _many(regions, "region")
         return self._run(self._native.create_bucket(name, *policy, max_bytes, evict, cache, homes))
@@ -336,34 +466,44 @@ class ClientCalls:
         evict=None,
         regions=None,
     ):
-        """Changes a bucket's policy. Needs the role `admin`. `max_bytes=math.inf` removes the size
-        limit, and `evict=False` turns it into a quota. `regions=["current"]` keeps the bucket out
-        of regions that are added later."""
+        """Changes the given settings, and returns the bucket's policy. Requires the role `admin`.
+
+        `ttl=math.inf` removes the default TTL. `max_bytes=math.inf` removes the size limit, and
+        `evict=False` turns it into a quota. `regions=["current"]` keeps the bucket out of regions
+        that are added later. Raises `InvalidInput` if the bucket does not exist.
+        """
         changes = (read_level, write_level, ttl, grace, max_bytes, evict)
         homes = None if regions is None else _many(regions, "region")
         return self._run(self._native.set_bucket(name, *changes, homes))
 
     def delete_bucket(self, name):
-        """Deletes a bucket with all that is in it, for good. Needs the role `admin`."""
+        """Permanently deletes a bucket and its data. Requires the role `admin`."""
         return self._run(self._native.delete_bucket(name))
 
     def buckets(self):
-        """The buckets of the cluster."""
+        """Returns the policy of every bucket in the cluster."""
         return self._run(self._native.buckets())
 
     def statistics(self):
-        """What this client has done so far, by names."""
+        """Returns this client's counters by name, such as `reads`, `writes` and `errors`."""
         return self._native.statistics()
 
     def close(self):
-        """Ends the client: later calls raise `Closed`, calls under way go on to their end. What an
-        `update` or a multi-call of many keys has not begun by then fails as well."""
+        """Closes the client. Later calls raise `Closed`.
+
+        Calls in flight run to completion, but the unstarted steps of an `update` or a large
+        multi-key call fail. Held locks are no longer renewed, and expire after their TTL.
+        """
         return self._run(self._native.close())
 
 
 class ScanCalls:
-    """A scan. It is no snapshot: a key that is there throughout comes exactly once, one that is
-    written or deleted meanwhile may come or not."""
+    """An iteration over a bucket. A new loop resumes where the previous one stopped.
+
+    A scan is not a snapshot. At `quorum` or above, it returns exactly once each key that was
+    written at that level before it began and has not changed since. Keys that are written or
+    deleted meanwhile may or may not appear. At level `one` it can miss keys.
+    """
 
     __slots__ = ("_after", "_is_over", "_native", "_ready", "_seen", "_show", "_taking")
 
@@ -372,34 +512,37 @@ class ScanCalls:
     def __init__(self, native: Any, cursor: str | None, show: Any) -> None:
         self._native = native
         self._show = show
-        # Entries of pages that are here, each with where its page began.
+        # Fetched entries, each with the cursor at which its page starts.
         self._ready: deque[tuple[str | None, Any]] = deque()
         self._after = cursor
         self._seen = 0
         self._is_over = False
-        # A signal's handler may go on with the scan that it interrupted.
+        # Reentrant, because a signal handler may continue the scan that it interrupted.
         self._taking = RLock()
 
     @property
     def cursor(self):
-        """Where a later scan of this bucket goes on; what this one has not given of its present
-        page comes again there. `None`: at the beginning, or everything was given: see `is_over`."""
+        """The position from which a later scan can resume, in any client.
+
+        That scan repeats the current page from its start. The cursor is `None` both at the start
+        and at the end: see `is_over`.
+        """
         try:
             return self._ready[0][0]
         except IndexError:
-            # Nothing is here, or another thread has just taken the last of it.
+            # The buffer is empty, or another thread has just taken its last entry.
             return self._after
 
     @property
     def is_over(self):
-        """Whether everything was given."""
+        """Whether the scan has returned all of its entries."""
         return self._is_over and not self._ready
 
     def _next(self):
         return self._show(self._ready.popleft()[1])
 
     def _take(self, number: int, entries: Any, cursor: str | None) -> None:
-        """Takes a page, unless another caller who asked for it has taken it before."""
+        """Buffers a page, unless a concurrent caller has already done so."""
         with self._taking:
             if number != self._seen + 1:
                 return
@@ -413,8 +556,10 @@ class ScanCalls:
 
 
 class ScanIterator:
-    """Goes through a scan, for a loop. Python says of a loop that was left only that it drops this:
-    what was fetched ahead goes with it, since the scan itself may be kept for long."""
+    """The iterator of one loop, which releases the scan's prefetched pages when it is dropped.
+
+    That is Python's only sign that a loop was left, and the scan itself may live much longer.
+    """
 
     __slots__ = ("_scan",)
 
@@ -426,7 +571,7 @@ class ScanIterator:
 
 
 def _many(keys, noun="key"):
-    """A list of keys, which a single key is not, although Python can go through it."""
+    """Collects an iterable into a list, but rejects a single `str` or bytes-like object."""
     if isinstance(keys, (str, bytes, bytearray, memoryview)):
         kind = type(keys).__name__
         raise TypeError(f"{noun}s must be a list of {noun}s, not {kind}: use [{noun}]")

@@ -1,4 +1,4 @@
-"""What is raised: one class a kind, all of them an `Error`."""
+"""The exceptions: one subclass of `Error` for each kind of error."""
 
 from __future__ import annotations
 
@@ -6,7 +6,14 @@ from typing import Literal
 
 
 class Error(Exception):
-    """An operation that failed. The class says what to do; the message is for people."""
+    """The base class of the client's errors. Match on the subclass, not on the message.
+
+    - `outcome`: for a write, `"not_applied"` if it never will take effect, or `"unknown"` if it may
+      have. `None` for other calls.
+    - `retryable`: whether the same call may succeed later. It is false for a write with an unknown
+      outcome in a strong bucket: call `Bucket.resolve` first.
+    - `op_id`: the id of such a write, for `Bucket.resolve`.
+    """
 
     def __init__(
         self,
@@ -24,7 +31,7 @@ class Error(Exception):
 
     @property
     def kind(self) -> str:
-        """The kind's name, the same in every language."""
+        """The name of the error's kind, which is the same in every language."""
         for base in type(self).__mro__:
             if Error in base.__bases__:
                 return base.__name__
@@ -48,40 +55,41 @@ def _again(
     retryable: bool,
     op_id: str | None,
 ) -> Error:
-    """An error that went to another process."""
+    """Rebuilds a pickled error. Existing pickles refer to this function by name."""
     return kind(message, outcome=outcome, retryable=retryable, op_id=op_id)
 
 
 class InvalidInput(Error, ValueError):
-    """The request cannot be: change it."""
+    """An argument is invalid, or the bucket does not exist. Fix the request."""
 
 
 class Conflict(Error):
-    """The condition of a conditional write did not hold: read again, then decide anew."""
+    """A condition failed, or a lock is taken or lost. Read again, then decide whether to retry."""
 
 
 class Unavailable(Error):
-    """Too few replicas could be reached: try again later, or at a lower level, of which
-    strong buckets have none."""
+    """Too few replicas are reachable. Retry later or, except in a strong bucket, at a lower
+    level."""
 
 
 class Timeout(Error, TimeoutError):
-    """The deadline passed: if `retryable`, try again, or give it more time. A write may have been
-    applied."""
+    """The deadline passed. If `retryable`, retry or allow more time.
+
+    A write may have been applied: see `outcome`.
+    """
 
 
 class Overloaded(Error):
-    """The servers have too much to do: try again later and slower."""
+    """A queue, quota or disk is full. Retry with backoff, or free space."""
 
 
 class Unauthorized(Error):
-    """The servers do not accept this client's certificate or role: change the profile."""
+    """The client's certificate was refused, or lacks permission for the call."""
 
 
 class Closed(Error):
-    """The client was closed, or belongs to the process that this one was forked from: connect a
-    new one."""
+    """The client was closed, or inherited through a fork. Connect a new client."""
 
 
 class Internal(Error):
-    """A fault of Annulet's own: report it."""
+    """A bug in Annulet. Please report it."""

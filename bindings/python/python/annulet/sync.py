@@ -1,4 +1,4 @@
-"""The client that blocks: the same calls, each of which returns when it is done."""
+"""The blocking client. It has the same calls as `annulet`, without `await`."""
 
 from __future__ import annotations
 
@@ -106,13 +106,13 @@ class Scan(ScanCalls):
             try:
                 return self._next()
             except IndexError:
-                # Nothing is here, or another thread has just taken the last of it.
+                # The buffer is empty, or another thread has just taken its last entry.
                 if self._is_over:
                     raise StopIteration from None
             self._take(*_run(self._native.next_page(self._seen)))
 
     def close(self):
-        """Lets go of what was fetched ahead. The scan can be gone on with all the same."""
+        """Releases the prefetched pages. The scan can still be resumed."""
         self._native.leave()
 
 

@@ -1,44 +1,45 @@
 internal import AnnuletCore
 import Foundation
 
-/// An operation that failed.
+/// The error of a failed call.
 ///
-/// ``kind`` says what to do about it; ``message`` is for people, and may change.
+/// Match on ``kind``. The ``message`` may change between releases.
 ///
 /// ```swift
 /// do {
 ///     try await flags.putIfVersion("dark", Data("on".utf8), version)
 /// } catch let error as AnnuletError where error.kind == .conflict {
-///     // Somebody else was faster: read it again.
+///     // Another client changed the key: read it again.
 /// }
 /// ```
 ///
-/// Operations of a task that was cancelled throw a `CancellationError` in its place.
+/// A cancelled task's call throws `CancellationError` instead.
 public struct AnnuletError: Error, Hashable, Sendable {
-    /// What a caller can do about an error.
+    /// The kind of an error, which determines how to handle it.
     public enum Kind: String, CaseIterable, Sendable {
-        /// The request itself cannot be: a key or value over a limit, an unknown bucket, a level
-        /// that needs more replicas than there are. Change the request.
+        /// The request is invalid, for example an oversized key or value, an unknown bucket, or a
+        /// level that needs more replicas than the key has. Fix the request.
         case invalidInput = "InvalidInput"
-        /// The condition of a conditional write did not hold. Read again, then decide anew.
+        /// A condition failed, or a lock is taken or lost. Read again, then decide whether to
+        /// retry.
         case conflict = "Conflict"
-        /// Too few replicas could be reached, or they refused. Try again later, or at a lower
-        /// level, of which strong buckets have none.
+        /// Too few replicas are reachable or accept the request. Retry later or, except in a strong
+        /// bucket, at a lower level.
         case unavailable = "Unavailable"
-        /// The deadline passed. If it is retryable, try again, or give it more time; a write may
+        /// The deadline passed. If the error is retryable, retry or allow more time. A write may
         /// have been applied.
         case timeout = "Timeout"
-        /// The servers have too much to do. Try again later and slower.
+        /// A queue, quota or disk is full. Retry with backoff, or free space.
         case overloaded = "Overloaded"
-        /// The servers do not accept this client's certificate or role. Change the profile.
+        /// The client's certificate was refused, or lacks permission for the call.
         case unauthorized = "Unauthorized"
         /// The client was shut down. Connect a new one.
         case closed = "Closed"
-        /// A fault of Annulet's own. Report it.
+        /// A bug in Annulet. Please report it.
         case `internal` = "Internal"
     }
 
-    /// What became of a write that failed.
+    /// Whether a failed write took effect.
     public enum Outcome: String, Sendable {
         /// It was not applied anywhere and never will be.
         case notApplied = "not_applied"
@@ -46,20 +47,20 @@ public struct AnnuletError: Error, Hashable, Sendable {
         case unknown
     }
 
-    /// What to do about it.
+    /// The kind of error.
     public let kind: Kind
-    /// What happened, for people.
+    /// A human-readable description.
     public let message: String
-    /// What became of the write; `nil` of anything but writes.
+    /// Whether the write took effect, or `nil` if the call was not a write.
     public let outcome: Outcome?
-    /// Whether the same call may succeed later. Not so of a write of unknown outcome in a strong
-    /// bucket: ask first what became of it.
+    /// Whether the same call may succeed later. It is false for a write with an unknown outcome in
+    /// a strong bucket: call ``Bucket/resolve(_:operationID:)`` first.
     public let isRetryable: Bool
-    /// The name of a write of unknown outcome in a strong bucket: ``Bucket/resolve(_:operationID:)``
-    /// tells what became of it.
+    /// The id of a write with an unknown outcome in a strong bucket, for
+    /// ``Bucket/resolve(_:operationID:)``.
     public let operationID: String?
 
-    /// An error, for tests of what handles it.
+    /// Creates an error, for use in tests.
     public init(
         _ kind: Kind, _ message: String, outcome: Outcome? = nil, isRetryable: Bool = false,
         operationID: String? = nil
@@ -73,13 +74,13 @@ public struct AnnuletError: Error, Hashable, Sendable {
 }
 
 extension AnnuletError: CustomStringConvertible, LocalizedError {
-    /// Kind, message and what became of the write, for logs.
+    /// The kind, message and outcome, for logs.
     public var description: String {
         let of = outcome.map { " (outcome \($0.rawValue))" } ?? ""
         return "\(kind.rawValue): \(message)\(of)"
     }
 
-    /// The same, which is what `localizedDescription` gives.
+    /// The same as ``description``. `localizedDescription` returns it.
     public var errorDescription: String? { description }
 }
 
@@ -91,7 +92,7 @@ extension AnnuletError {
             operationID: problem.opId)
     }
 
-    /// What the native library threw.
+    /// Converts an error that the native library threw.
     static func told(by error: any Error) -> AnnuletError {
         switch error {
         case let error as AnnuletError: error

@@ -1,14 +1,16 @@
 internal import AnnuletCore
 import Foundation
 
-/// A bucket of a cluster, for any number of tasks at a time.
+/// Reads and writes the keys of one bucket. Any number of tasks can share it.
 ///
-/// Every operation throws an ``AnnuletError``, or a `CancellationError` when its task is cancelled:
-/// nothing more is sent for it then, but a write that is under way may be applied all the same.
-/// A `timeout` is for the call as a whole, its tries and keys included: 1 ms to 10 minutes. In a
-/// scan it is for each request for a part of a page.
+/// A call that fails throws an ``AnnuletError``. A cancelled call throws `CancellationError` and
+/// sends nothing more, but a write that has started may still be applied.
+///
+/// A `timeout` is the deadline of the whole call, 1 ms to 10 minutes. Without it, a call in a burst
+/// can queue before the client's timeout starts. The default `level` is the client's, or else the
+/// bucket's. Strong buckets refuse a level.
 public final class Bucket: Sendable {
-    /// Its name.
+    /// The bucket's name.
     public let name: String
     private let native: AnnuletCore.Bucket
     private let isCached: Bool
@@ -19,13 +21,13 @@ public final class Bucket: Sendable {
         self.isCached = isCached
     }
 
-    /// The entry under a key; `nil` if there is none or it has expired.
+    /// Returns the entry of a key, or `nil` if the key is absent or has expired.
     ///
     /// - Parameters:
     ///   - key: The key.
-    ///   - level: How many replicas must answer; else the client's or the bucket's.
-    ///   - timeout: How long the call may take.
-    ///   - stale: In a strong bucket: what any one owner has, which is quick and may be old.
+    ///   - level: How many replicas must answer.
+    ///   - timeout: The deadline of the call.
+    ///   - stale: In a strong bucket, read any one replica, which is fast but may return old data.
     public func get(
         _ key: some Key, level: Level? = nil, timeout: Duration? = nil, stale: Bool = false
     ) async throws -> Entry? {
@@ -42,8 +44,10 @@ public final class Bucket: Sendable {
         return found.map(Entry.init)
     }
 
-    /// As ``get(_:level:timeout:stale:)`` in a bucket of mode `siblings`; where concurrent values
-    /// stand unmerged, `resolve` is called with all of them and gives the entry's value.
+    /// Reads a key of a `siblings` bucket, and merges its siblings with `resolve`.
+    ///
+    /// If there are unmerged siblings, `resolve` receives all of them and returns the entry's
+    /// value. That value is not stored: put it with the entry's context to replace the siblings.
     ///
     /// ```swift
     /// let cart = try await carts.getMerged("user:1") { $0.max { $0.count < $1.count }! }
@@ -68,7 +72,7 @@ public final class Bucket: Sendable {
         return try given { try merging.finish(merged: merged) }.map(Entry.init)
     }
 
-    /// Whether a key has a value that has not expired. The value is not sent.
+    /// Returns whether a key has an unexpired value, without transferring the value.
     public func exists(
         _ key: some Key, level: Level? = nil, timeout: Duration? = nil, stale: Bool = false
     ) async throws -> Bool {
@@ -79,16 +83,17 @@ public final class Bucket: Sendable {
         }
     }
 
-    /// Stores a value under a key, in place of what was there.
+    /// Stores a value under a key.
     ///
     /// - Parameters:
     ///   - key: The key.
-    ///   - value: The value, up to 16 MiB unless the cluster is set up for more.
-    ///   - ttl: How long the value lives, or `.forever`; else as the bucket says.
-    ///   - expiresAt: When it expires. Not together with `ttl`.
-    ///   - context: What a read or a write of this key gave, in a bucket of mode `siblings`.
-    ///   - level: How many replicas must answer; else the client's or the bucket's.
-    ///   - timeout: How long the call may take.
+    ///   - value: The value, of at most 16 MiB by default.
+    ///   - ttl: The time to live, or `.forever`. The default is the bucket's TTL.
+    ///   - expiresAt: The expiry time. It cannot be combined with `ttl`.
+    ///   - context: In a `siblings` bucket, the context of an earlier read or write, whose values
+    ///     this put replaces. Without one, the put adds a sibling.
+    ///   - level: How many replicas must answer.
+    ///   - timeout: The deadline of the call.
     @discardableResult
     public func put(
         _ key: some Key, _ value: Data, ttl: Duration? = nil, expiresAt: Date? = nil,
@@ -103,7 +108,10 @@ public final class Bucket: Sendable {
         return Written(written)
     }
 
-    /// Removes what is under a key. Removing what is not there is no error.
+    /// Deletes a key. Deleting an absent key is not an error.
+    ///
+    /// In a `siblings` bucket, this deletes only the values that `context` covers. Without a
+    /// context, it reads the key first and deletes the values that it finds.
     @discardableResult
     public func delete(
         _ key: some Key, context: Data? = nil, level: Level? = nil, timeout: Duration? = nil
@@ -158,11 +166,11 @@ public final class Bucket: Sendable {
     /// Adds to a counter in a strong bucket, atomically, and returns the new value.
     ///
     /// - Parameters:
-    ///   - key: The key. Its value is a signed 64-bit integer in decimal text; none counts as 0.
+    ///   - key: The key. Its value is a signed 64-bit integer in decimal text, or 0 if absent.
     ///   - amount: The amount to add.
-    ///   - ttl: How long a new counter lives. An existing counter keeps its expiry time.
-    ///   - expiresAt: When a new counter expires. Not together with `ttl`.
-    ///   - timeout: How long the call may take.
+    ///   - ttl: The time to live of a new counter. An existing counter keeps its expiry time.
+    ///   - expiresAt: The expiry time of a new counter. It cannot be combined with `ttl`.
+    ///   - timeout: The deadline of the call.
     ///   - mustExist: Throw `conflict` if the key has no value.
     /// - Throws: ``AnnuletError`` of kind `invalidInput` if the value is not such an integer or the
     ///   result would overflow.
@@ -176,7 +184,8 @@ public final class Bucket: Sendable {
         ).value
     }
 
-    /// As ``increment(_:by:ttl:expiresAt:timeout:mustExist:)``, and also returns the expiry time.
+    /// Increments like ``increment(_:by:ttl:expiresAt:timeout:mustExist:)``, and returns the new
+    /// value with its expiry time.
     public func incrementDetailed(
         _ key: some Key, by amount: Int64, ttl: Duration? = nil, expiresAt: Date? = nil,
         timeout: Duration? = nil, mustExist: Bool = false
@@ -198,7 +207,7 @@ public final class Bucket: Sendable {
     ///   - name: The lock's key.
     ///   - ttl: How long the lock outlives a dead holder, 100 ms to 24 hours.
     ///   - timeout: How long to keep trying; `.zero` makes one attempt, `.forever` has no limit.
-    /// - Throws: ``AnnuletError`` of kind `conflict` if another holder still has it by then.
+    /// - Throws: ``AnnuletError`` of kind `conflict` if the lock is still taken after `timeout`.
     public func lock(
         _ name: some Key, ttl: Duration, timeout: Duration? = nil
     ) async throws -> Lock {
@@ -213,7 +222,8 @@ public final class Bucket: Sendable {
 
     /// Runs `body` while holding a lock, and releases the lock however `body` ends.
     ///
-    /// - Throws: The error of `body`, else those of ``lock(_:ttl:timeout:)`` and ``Lock/release()``.
+    /// - Throws: The error of `body`, or else that of
+    ///   ``lock(_:ttl:timeout:)`` or ``Lock/release()``.
     public func lock<Value: Sendable>(
         _ name: some Key, ttl: Duration, timeout: Duration? = nil,
         isolation: isolated (any Actor)? = #isolation,
@@ -231,10 +241,13 @@ public final class Bucket: Sendable {
         return value
     }
 
-    /// Gives a value a new time to live without sending it; `nil` if there is no value.
+    /// Changes a value's expiry time. Returns `nil` if the key is absent.
+    ///
+    /// Without `ttl` or `expiresAt`, this applies the bucket's default TTL. In a `siblings` bucket
+    /// it rewrites the values, which outdates earlier contexts.
     ///
     /// - Throws: ``AnnuletError`` of kind `invalidInput` if neither the call nor the bucket has a
-    ///   time to live.
+    ///   TTL.
     @discardableResult
     public func touch(
         _ key: some Key, ttl: Duration? = nil, expiresAt: Date? = nil, level: Level? = nil,
@@ -248,9 +261,9 @@ public final class Bucket: Sendable {
         return written.map(Written.init)
     }
 
-    /// Stores a value in place of one of this version, in a strong bucket.
+    /// Stores a value in a strong bucket only if the key has this version (compare-and-set).
     ///
-    /// - Throws: ``AnnuletError`` of kind `conflict` if another version is there.
+    /// - Throws: ``AnnuletError`` of kind `conflict` if the key has another version or is absent.
     @discardableResult
     public func putIfVersion(
         _ key: some Key, _ value: Data, _ version: String, ttl: Duration? = nil,
@@ -265,9 +278,9 @@ public final class Bucket: Sendable {
         return Written(written)
     }
 
-    /// Stores a value under a key that has none, in a strong bucket.
+    /// Stores a value in a strong bucket only if the key is absent or has expired.
     ///
-    /// - Throws: ``AnnuletError`` of kind `conflict` if there is a value.
+    /// - Throws: ``AnnuletError`` of kind `conflict` if the key has a value.
     @discardableResult
     public func putIfAbsent(
         _ key: some Key, _ value: Data, ttl: Duration? = nil, expiresAt: Date? = nil,
@@ -282,9 +295,9 @@ public final class Bucket: Sendable {
         return Written(written)
     }
 
-    /// Removes a value of this version, in a strong bucket.
+    /// Deletes a key of a strong bucket only if it has this version.
     ///
-    /// - Throws: ``AnnuletError`` of kind `conflict` if another version is there.
+    /// - Throws: ``AnnuletError`` of kind `conflict` if the key has another version or is absent.
     @discardableResult
     public func deleteIfVersion(
         _ key: some Key, _ version: String, timeout: Duration? = nil
@@ -298,10 +311,11 @@ public final class Bucket: Sendable {
         return Written(written)
     }
 
-    /// Changes a value by a function of it, in a strong bucket.
+    /// Atomically replaces a value in a strong bucket with the result of `change`.
     ///
-    /// `change` is called anew with the newest value until nobody else changed it meanwhile. `nil`
-    /// stands for no value, before and after. The timeout is for all tries together.
+    /// `change` receives the current value, or `nil` if the key is absent. It returns the new
+    /// value, or `nil` to delete the key. It is called again whenever another write intervenes, so
+    /// it must have no side effects. The timeout covers all attempts.
     ///
     /// ```swift
     /// try await counts.update("visits") { old in
@@ -310,7 +324,7 @@ public final class Bucket: Sendable {
     /// }
     /// ```
     ///
-    /// - Returns: What was written; `nil` if there was no value and there is to be none.
+    /// - Returns: The result of the write, or `nil` if the key was absent and stays absent.
     @discardableResult
     public func update(
         _ key: some Key, ttl: Duration? = nil, expiresAt: Date? = nil, timeout: Duration? = nil,
@@ -334,11 +348,11 @@ public final class Bucket: Sendable {
         }
     }
 
-    /// What became of a write of unknown outcome in a strong bucket.
+    /// Determines whether a write with an unknown outcome was applied in a strong bucket.
     ///
     /// - Parameters:
     ///   - key: The key.
-    ///   - operationID: What the error of the write said, see ``AnnuletError/operationID``.
+    ///   - operationID: The ``AnnuletError/operationID`` of the write's error.
     public func resolve(_ key: some Key, operationID: String) async throws -> Resolution {
         let key = key.keyBytes
         try checkFits([key.count])
@@ -348,10 +362,9 @@ public final class Bucket: Sendable {
         return Resolution(resolved)
     }
 
-    /// Gets many keys: an entry, `nil` or an error for each, in order.
+    /// Reads many keys, and returns an entry, `nil` or an error for each, in order.
     ///
-    /// - Throws: What concerns the call as a whole, as an option that cannot be; what concerns a key
-    ///   stands in its result.
+    /// - Throws: Only errors of the whole call, such as an invalid option.
     public func multiGet(
         _ keys: some Sequence<some Key>, level: Level? = nil, timeout: Duration? = nil,
         stale: Bool = false
@@ -369,11 +382,12 @@ public final class Bucket: Sendable {
         }
     }
 
-    /// Puts many values: what was written or an error for each, in order. Two values for one key
-    /// end as the later of the two.
+    /// Stores many values, and returns a result or an error for each, in order.
     ///
-    /// - Throws: What concerns the call as a whole, as an option that cannot be; what concerns a key
-    ///   stands in its result. Of a call that was cancelled any value may have been stored.
+    /// This is not atomic, and a cancelled call may have stored any of the values. If a key appears
+    /// twice, the later value wins.
+    ///
+    /// - Throws: Only errors of the whole call, such as an invalid option.
     @discardableResult
     public func multiPut(
         _ entries: some Sequence<(some Key, Data)>, ttl: Duration? = nil, expiresAt: Date? = nil,
@@ -388,8 +402,8 @@ public final class Bucket: Sendable {
             })
     }
 
-    /// Puts the values of a dictionary, see ``multiPut(_:ttl:expiresAt:level:timeout:)``: what was
-    /// written or an error for each, in the dictionary's order.
+    /// Stores the entries of a dictionary, like ``multiPut(_:ttl:expiresAt:level:timeout:)``. The
+    /// results are in the dictionary's order.
     @discardableResult
     public func multiPut<K: Key>(
         _ entries: some Sequence<(key: K, value: Data)>, ttl: Duration? = nil,
@@ -400,10 +414,9 @@ public final class Bucket: Sendable {
             timeout: timeout)
     }
 
-    /// Deletes many keys: what was written or an error for each, in order.
+    /// Deletes many keys, and returns a result or an error for each, in order. It is not atomic.
     ///
-    /// - Throws: What concerns the call as a whole, as an option that cannot be; what concerns a key
-    ///   stands in its result.
+    /// - Throws: Only errors of the whole call, such as an invalid option.
     @discardableResult
     public func multiDelete(
         _ keys: some Sequence<some Key>, level: Level? = nil, timeout: Duration? = nil
@@ -416,14 +429,14 @@ public final class Bucket: Sendable {
             })
     }
 
-    /// Goes through all keys of the bucket.
+    /// Iterates over the bucket's keys, which are not sorted. See ``Scan`` for the guarantees.
     ///
     /// - Parameters:
-    ///   - prefix: Only keys that start with this.
-    ///   - pageEntries: How many are fetched at a time, at most 1,024.
-    ///   - cursor: Where to begin, see ``Scan/cursor``.
-    ///   - level: How many replicas must answer; else the client's or the bucket's.
-    ///   - timeout: How long each request for a part of a page may take.
+    ///   - prefix: Return only keys that start with this. The nodes still read all keys.
+    ///   - pageEntries: How many entries to fetch at a time, at most 1,024.
+    ///   - cursor: Resume from the ``Scan/cursor`` of an earlier scan.
+    ///   - level: How many replicas must answer.
+    ///   - timeout: The deadline of each request for part of a page.
     public func scan(
         prefix: (any Key)? = nil, pageEntries: Int? = nil, cursor: String? = nil,
         level: Level? = nil, timeout: Duration? = nil
@@ -432,7 +445,7 @@ public final class Bucket: Sendable {
         return Scan(native, options) { $0.key }
     }
 
-    /// Goes through all keys of the bucket with their values, see
+    /// Iterates over the bucket's keys and values, like
     /// ``scan(prefix:pageEntries:cursor:level:timeout:)``.
     public func scanEntries(
         prefix: (any Key)? = nil, pageEntries: Int? = nil, cursor: String? = nil,
@@ -442,8 +455,9 @@ public final class Bucket: Sendable {
         return Scan(native, options) { ScanEntry($0) }
     }
 
-    /// A handle of this bucket with a new near cache, which its `get` and `multiGet` use. They
-    /// always reflect this client's own writes. Create the handle once and keep it.
+    /// Returns a handle of this bucket with a new near cache. Create it once and keep it.
+    ///
+    /// Its `get` and `multiGet` use the cache, and always reflect this client's completed writes.
     ///
     /// - Parameters:
     ///   - maxStale: How long the result of a read is reused after that read started: 1 ms to 24
@@ -483,7 +497,7 @@ private func scanning(
     ScanOptions(
         keysOnly: keysOnly, pageEntries: pageEntries.map(Int64.init), cursor: cursor,
         level: level?.rawValue, timeoutMs: timeout?.milliseconds,
-        // Too long for a key either way, and short enough to cross into the native library.
+        // A truncated prefix is still refused as too long, but fits through the FFI.
         prefix: prefix?.keyBytes.prefix(1 << 30))
 }
 

@@ -1,7 +1,7 @@
 internal import AnnuletCore
 
-/// Lets an operation run. When the task that waits for it is cancelled the operation is given up,
-/// and this throws a `CancellationError`.
+/// Runs a native operation. If the task is cancelled, this cancels the operation and throws
+/// `CancellationError`.
 func run<Value: Sendable>(
     _ operation: @Sendable (Token) async throws -> Value
 ) async throws -> Value {
@@ -14,7 +14,7 @@ func run<Value: Sendable>(
         }
     } catch {
         let told = AnnuletError.told(by: error)
-        // What was given up says that it was closed.
+        // The native library reports a cancelled operation as `closed`.
         if Task.isCancelled && told.kind == .closed {
             throw CancellationError()
         }
@@ -22,7 +22,7 @@ func run<Value: Sendable>(
     }
 }
 
-/// What a call gives that is not waited for.
+/// Makes a synchronous native call, and converts its error.
 func given<Value>(_ call: () throws -> Value) throws -> Value {
     do {
         return try call()
@@ -31,8 +31,8 @@ func given<Value>(_ call: () throws -> Value) throws -> Value {
     }
 }
 
-/// Refuses what has too many bytes for one call: the native library counts in 32 bits what crosses
-/// over to it, and more would end the program. A write says that it was not applied.
+/// Rejects arguments that are too large for the FFI, whose 32-bit lengths would overflow and crash
+/// the process. Writes pass `.notApplied` as `outcome`.
 func checkFits(_ counts: some Sequence<Int>, outcome: AnnuletError.Outcome? = nil) throws {
     let most = 1 << 30
     let bytes = counts.reduce(0, +)

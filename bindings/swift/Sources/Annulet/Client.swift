@@ -1,7 +1,9 @@
 internal import AnnuletCore
 import Foundation
 
-/// Connects to the cluster of a profile. Connect once in a program and keep the client.
+/// Connects to a cluster. Connect once per process and share the client.
+///
+/// Settings come from the arguments, a URL, a profile or `ANNULET_*` environment variables.
 ///
 /// ```swift
 /// let client = try await Annulet.connect()
@@ -11,28 +13,28 @@ import Foundation
 /// ```
 ///
 /// - Parameters:
-///   - profile: The profile's file; else the one that `ANNULET_PROFILE` names, else
-///     `.annulet/profile.toml` here or above.
-///   - timeout: How long an operation may take that names no timeout, at most 10 minutes.
-///   - level: The level of operations that name none; else the bucket's.
-///   - zone: The client's zone, in place of the profile's.
-///   - region: The client's region, in place of the profile's.
-///   - connectionsMax: The most connections that are open at a time.
-///   - idleAfter: How long a connection stays open that nobody uses, at least a second.
-///   - checkOneIn: One read at level ``Level/one`` in so many looks whether the other owners agree;
-///     0: none.
+///   - profile: The path of a profile. The default is `ANNULET_PROFILE`, or else
+///     `.annulet/profile.toml` in the working directory or a parent.
+///   - timeout: The default timeout of calls, at most 10 minutes; otherwise 2 seconds.
+///   - level: The default consistency level of calls; otherwise the bucket's.
+///   - zone: The client's zone. Replicas there are asked first.
+///   - region: The client's region. Replicas there are asked before those in other regions.
+///   - connectionsMax: The maximum number of open connections.
+///   - idleAfter: How long an unused connection stays open, at least a second.
+///   - checkOneIn: One read at level ``Level/one`` in this many triggers read repair; 0 disables
+///     that.
 ///   - url: An `annulet://` URL with seeds, a bucket and settings.
-///   - seeds: Some nodes, each `host:port`.
+///   - seeds: The addresses of some nodes, each `host:port`.
 ///   - ca: The cluster's CA certificate: a path or PEM text.
 ///   - cert: The client's certificate: a path or PEM text.
 ///   - key: The client's private key: a path or PEM text.
 ///   - addressMap: For each advertised address, the address to dial.
 ///   - lazy: Contact no node until the first call.
-///   - connectTimeout: Retry for this long, at most 10 minutes; else make one attempt.
+///   - connectTimeout: How long to retry, at most 10 minutes. By default there is one attempt.
 ///   - circuitBreaker: Fail calls at once after their replicas have been unreachable for `timeout`.
-/// - Throws: ``AnnuletError`` of kind `invalidInput` if an option or the profile cannot be used,
-///   `timeout` if its files cannot be read within 5 seconds, `unavailable` if no server answers
-///   within 5 more, `unauthorized` if they do not accept the profile.
+/// - Throws: ``AnnuletError`` of kind `invalidInput` if a setting is invalid, `timeout` if the
+///   files cannot be read within 5 seconds, `unavailable` if no node answers within 5 more or
+///   within `connectTimeout`, and `unauthorized` if the certificate is refused.
 public func connect(
     profile: String? = nil, timeout: Duration? = nil, level: Level? = nil, zone: String? = nil,
     region: String? = nil, connectionsMax: Int? = nil, idleAfter: Duration? = nil,
@@ -49,7 +51,7 @@ public func connect(
     return Client(try await run { try await AnnuletCore.connect(token: $0, options: options) })
 }
 
-/// A client of one cluster, for any number of tasks at a time.
+/// A client of one cluster. Any number of tasks can share it.
 public final class Client: Sendable {
     private let native: AnnuletCore.Client
 
@@ -57,47 +59,52 @@ public final class Client: Sendable {
         self.native = native
     }
 
-    /// A bucket. Asks no server: one that does not exist is found out by the first call.
+    /// Returns a handle of a bucket, without contacting a node. If the bucket does not exist, calls
+    /// on the handle throw `invalidInput`.
     public func bucket(_ name: String) -> Bucket {
         Bucket(native.bucket(name: name), name: name)
     }
 
-    /// The name of the bucket that the URL or profile names, else `default`.
+    /// Returns the name of the bucket in the URL or profile, or else `default`.
     public func defaultBucket() -> String {
         native.defaultBucket()
     }
 
-    /// Somebody who is never shown anything older than what they have written or seen.
+    /// Starts a session, which provides read-your-writes and monotonic reads.
     public func session() -> Session {
         Session(native.session())
     }
 
-    /// A session that goes on from ``Session/toBytes()`` of another one.
+    /// Resumes a session from the result of ``Session/toBytes()``.
     ///
-    /// - Throws: ``AnnuletError`` of kind `invalidInput` if the token is none.
+    /// - Throws: ``AnnuletError`` of kind `invalidInput` if the token is invalid.
     public func session(from token: Data) throws -> Session {
         try checkFits([token.count])
         return Session(try given { try native.sessionFrom(token: token) })
     }
 
-    /// Makes a bucket. Needs the role `admin`.
+    /// Creates a bucket. Requires the role `admin`.
+    ///
+    /// `mode`, `replicas`, `durability` and `merge` cannot be changed later.
     ///
     /// - Parameters:
-    ///   - name: Its name, 1 to 64 characters.
-    ///   - mode: What becomes of concurrent writes; else ``Mode/lww``.
-    ///   - replicas: Owners of each key in each region, 1 to 7; else 3.
-    ///   - durability: When a write is acknowledged; else ``Durability/group``.
-    ///   - readLevel: Level of reads that name none; else ``Level/quorum``.
-    ///   - writeLevel: Level of writes that name none; else ``Level/quorum``.
-    ///   - ttl: How long a value lives if its writer does not say; else for good.
-    ///   - merge: What readers make of concurrent values by themselves.
+    ///   - name: The bucket's name, of 1 to 64 characters.
+    ///   - mode: How concurrent writes are handled, by default ``Mode/lww``.
+    ///   - replicas: The replication factor in each region, 1 to 7; by default 3.
+    ///   - durability: When a write is acknowledged, by default ``Durability/group``.
+    ///   - readLevel: The default consistency level of reads; otherwise ``Level/quorum``.
+    ///   - writeLevel: The default consistency level of writes; otherwise ``Level/quorum``.
+    ///   - ttl: The default TTL. Without it, values do not expire by default.
+    ///   - merge: The built-in merge that reads apply to siblings.
     ///   - grace: How long tombstones and expired records are kept, 10 seconds to 365 days. The
     ///     default is 7 days, or a shorter `ttl` but at least 1 hour.
     ///   - maxBytes: The limit on the keys and values in one copy of the bucket, at least 1,024.
     ///   - evict: Evict values at `maxBytes` instead of refusing writes. Only for ``Mode/lww``.
     ///   - cache: A size in bytes. It sets `maxBytes`, `evict` and the other defaults of a cache.
     ///   - regions: The home regions: the bucket is stored only there. The default is all regions.
-    /// - Returns: The bucket as it is.
+    /// - Returns: The new bucket's policy.
+    /// - Throws: ``AnnuletError`` of kind `conflict` if the bucket exists, and `invalidInput` if
+    ///   the policy is invalid.
     @discardableResult
     public func createBucket(
         _ name: String, mode: Mode? = nil, replicas: Int? = nil, durability: Durability? = nil,
@@ -117,12 +124,13 @@ public final class Client: Sendable {
         return BucketPolicy(made)
     }
 
-    /// Changes a bucket's policy; what is not given stays, and a `ttl` of `.forever` takes it away.
-    /// A `maxBytes` of `.max` removes the size limit, and `evict: false` turns it into a quota.
-    /// `regions: ["current"]` keeps the bucket out of regions that are added later.
-    /// Needs the role `admin`.
+    /// Changes the given settings of a bucket. Requires the role `admin`.
     ///
-    /// - Returns: The bucket as it is now.
+    /// `ttl: .forever` removes the default TTL. `maxBytes: .max` removes the size limit, and
+    /// `evict: false` turns it into a quota. `regions: ["current"]` keeps the bucket out of regions
+    /// that are added later.
+    ///
+    /// - Returns: The bucket's new policy.
     @discardableResult
     public func setBucket(
         _ name: String, readLevel: Level? = nil, writeLevel: Level? = nil, ttl: Duration? = nil,
@@ -139,31 +147,33 @@ public final class Client: Sendable {
         return BucketPolicy(set)
     }
 
-    /// Deletes a bucket with all that is in it, for good. Needs the role `admin`.
+    /// Permanently deletes a bucket and its data. Requires the role `admin`.
     public func deleteBucket(_ name: String) async throws {
         try await run { try await self.native.deleteBucket(token: $0, name: name) }
     }
 
-    /// The buckets of the cluster.
+    /// Returns the policy of every bucket in the cluster.
     public func buckets() async throws -> [BucketPolicy] {
         try await run { try await self.native.buckets(token: $0) }.map(BucketPolicy.init)
     }
 
-    /// What this client has done so far, by names.
+    /// Returns this client's counters by name, such as `reads`, `writes` and `errors`.
     public func statistics() throws -> [String: UInt64] {
         try given { try native.statistics() }
     }
 
-    /// Ends the client: later calls throw an error of kind `closed`, calls under way go on to their
-    /// end. What an `update` or a multi-call of many keys has not begun by then fails as well. A
-    /// second call does nothing.
+    /// Closes the client. Later calls throw an error of kind `closed`.
+    ///
+    /// Calls in flight run to completion, but the unstarted steps of an `update` or a large
+    /// multi-key call fail. Calling this again does nothing.
     public func shutdown() async {
-        // Nothing can be done about what fails here, and nothing needs to be.
+        // The caller could do nothing about a failure here.
         _ = try? await native.shutdown(token: Token())
     }
 }
 
-// The signatures of earlier versions, for protocol conformances and references that name them in full.
+// The signatures of earlier versions, for protocol conformances and references that name them in
+// full.
 extension Client {
     /// Creates a bucket without a size limit.
     @discardableResult
@@ -211,7 +221,10 @@ extension Client {
     }
 }
 
-/// A session of a client.
+/// Provides read-your-writes and monotonic reads at every consistency level.
+///
+/// If no reachable replica is recent enough, a read throws `unavailable` instead of returning older
+/// data.
 public final class Session: Sendable {
     private let native: AnnuletCore.Session
 
@@ -219,12 +232,13 @@ public final class Session: Sendable {
         self.native = native
     }
 
-    /// A bucket in which this session reads and writes.
+    /// Returns a bucket handle whose reads and writes belong to this session.
     public func bucket(_ name: String) -> Bucket {
         Bucket(native.bucket(name: name), name: name)
     }
 
-    /// What another process needs to go on, at most 64 KiB, for ``Client/session(from:)``.
+    /// Exports the session as a token of at most 64 KiB, for ``Client/session(from:)``. The token
+    /// is not signed, and a forged one can hide values.
     public func toBytes() async throws -> Data {
         try await run { try await self.native.toBytes(token: $0) }
     }

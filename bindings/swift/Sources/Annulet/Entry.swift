@@ -1,23 +1,24 @@
 internal import AnnuletCore
 import Foundation
 
-/// A value that was found.
+/// The value of a key, with its version and expiry time.
 public struct Entry: Hashable, Sendable {
-    /// The value. Of concurrent values that stand unmerged, the one written last: look at
-    /// ``siblings`` before it is taken for all there is.
+    /// The value. If there are unmerged siblings, this is only the one written last, so check
+    /// ``isMerged``.
     public let value: Data
-    /// All concurrent values; one where there is no conflict.
+    /// All concurrent values, in the same order for every reader. Without a conflict there is one.
     public let siblings: [Data]
-    /// Whether ``value`` is all there is: there is one value, or they were merged.
+    /// Whether ``value`` is complete: the key has one value, or its siblings were merged.
     public let isMerged: Bool
-    /// What was seen, to be handed back with the next write; empty outside of mode `siblings`.
+    /// In a `siblings` bucket, pass this to the next write of the key to replace the values that
+    /// were read. Empty in other buckets.
     public let context: Data
-    /// Its version, opaque: two reads of one version give one value.
+    /// An opaque version. Two reads with the same version return the same value.
     public let version: String
-    /// When it expires; `nil`: never.
+    /// The expiry time, or `nil` if the value never expires.
     public let expiresAt: Date?
 
-    /// An entry, for tests of what handles it.
+    /// Creates an entry, for use in tests.
     public init(
         value: Data, siblings: [Data]? = nil, isMerged: Bool = true, context: Data = Data(),
         version: String = "", expiresAt: Date? = nil
@@ -31,20 +32,20 @@ public struct Entry: Hashable, Sendable {
     }
 }
 
-/// A write that was done.
+/// The result of a successful write.
 public struct Written: Hashable, Sendable {
-    /// The version written, opaque; empty for a delete of concurrent values, which leaves none.
+    /// The opaque version that was written. Empty for a delete in a `siblings` bucket.
     public let version: String
-    /// Whether a newer version was there already, so that readers see that one. It happens when
-    /// two clients write one key at the same time, or their clocks differ.
+    /// Whether a newer version already existed, which readers see instead. This happens when two
+    /// clients write a key concurrently, or their clocks differ.
     public let isSuperseded: Bool
-    /// In a bucket of mode `siblings`: what to hand back with the next write. `nil` where other
-    /// values stand beside this one: read the key first.
+    /// In a `siblings` bucket, the context for the next write of the key. `nil` if the key has
+    /// other siblings: read it first.
     public let context: Data?
-    /// In a bucket of mode `siblings`: how many concurrent values there are now.
+    /// In a `siblings` bucket, the number of siblings after the write.
     public let siblings: Int
 
-    /// A write, for tests of what handles it.
+    /// Creates a result, for use in tests.
     public init(
         version: String, isSuperseded: Bool = false, context: Data? = nil, siblings: Int = 0
     ) {
@@ -55,22 +56,22 @@ public struct Written: Hashable, Sendable {
     }
 }
 
-/// A key that a scan found.
+/// A key and its value, from a scan.
 public struct ScanEntry: Hashable, Sendable {
     /// The key.
     public let key: Data
-    /// Its value. Of concurrent values that stand unmerged, the one written last.
+    /// The value. If there are unmerged siblings, this is only the one written last.
     public let value: Data
-    /// All concurrent values, in a bucket of mode `siblings`; else the one value.
+    /// All concurrent values. Without a conflict there is one.
     public let siblings: [Data]
-    /// Whether ``value`` is all there is: there is one value, or they were merged.
+    /// Whether ``value`` is complete: the key has one value, or its siblings were merged.
     public let isMerged: Bool
-    /// The version of the value, opaque.
+    /// The opaque version of the value.
     public let version: String
-    /// When it expires; `nil`: never.
+    /// The expiry time, or `nil` if the value never expires.
     public let expiresAt: Date?
 
-    /// An entry, for tests of what handles it. Without `siblings` its value is the only one.
+    /// Creates an entry, for use in tests. `siblings` defaults to the value alone.
     public init(
         key: Data, value: Data, siblings: [Data] = [], isMerged: Bool = true, version: String = "",
         expiresAt: Date? = nil
@@ -88,17 +89,18 @@ public struct ScanEntry: Hashable, Sendable {
 public struct Count: Hashable, Sendable {
     /// The new value.
     public let value: Int64
-    /// When the counter expires; `nil`: never.
+    /// The expiry time, or `nil` if the counter never expires.
     public let expiresAt: Date?
 }
 
-/// What became of a write of unknown outcome.
+/// Whether a write with an unknown outcome was applied.
 public enum Resolution: Hashable, Sendable {
     /// It was applied, as this version.
     case applied(version: String)
     /// It was not applied and never will be.
     case notApplied
-    /// Nobody remembers: it is too long ago.
+    /// The outcome is no longer known, after more than 32 other writes of the key or after the
+    /// bucket's grace period.
     case forgotten
 }
 

@@ -1,27 +1,27 @@
 import Foundation
 
-/// A key: a `String`, which stands for its UTF-8, or bytes; 1 to 4,096 of them.
+/// A key of 1 to 4,096 bytes. A string is encoded as UTF-8.
 public protocol Key: Sendable {
-    /// What is stored under.
+    /// The bytes that identify the key.
     var keyBytes: Data { get }
 }
 
 extension String: Key {
-    /// Its UTF-8.
+    /// The string's UTF-8 encoding.
     public var keyBytes: Data { Data(utf8) }
 }
 
 extension Substring: Key {
-    /// Its UTF-8.
+    /// The substring's UTF-8 encoding.
     public var keyBytes: Data { Data(utf8) }
 }
 
 extension Data: Key {
-    /// Itself.
+    /// The data itself.
     public var keyBytes: Data { self }
 }
 
 extension [UInt8]: Key {
-    /// The same bytes.
+    /// The array's bytes.
     public var keyBytes: Data { Data(self) }
 }

@@ -1,8 +1,8 @@
 import Foundation
 
-/// A value that one thread at a time may touch.
+/// A value protected by a mutex.
 final class Locked<Value>: @unchecked Sendable {
-    // The lock is what makes it safe to share.
+    // The lock justifies `@unchecked Sendable`.
     private let lock = NSLock()
     private var value: Value
 

@@ -1,16 +1,24 @@
 internal import AnnuletCore
 import Foundation
 
-/// What a value of a bucket with merge ``Merge/counter`` comes to: 0 where there is none.
+/// Returns the total of a value from a bucket with merge ``Merge/counter``.
 ///
-/// - Parameter value: What an entry holds.
+/// - Parameter value: An entry's value. `nil` counts as 0.
+/// - Throws: ``AnnuletError`` of kind `invalidInput` if the value is not such a counter.
 public func counterTotal(_ value: Data?) throws -> Int {
     try checkFits([value?.count ?? 0])
     return try given { Int(try AnnuletCore.counterTotal(value: value)) }
 }
 
-/// The value with an amount added. Any number of tasks and processes may add to one value at the
-/// same time: all counts.
+/// Adds an amount to a value from a bucket with merge ``Merge/counter``.
+///
+/// Put the result with the context of the entry that was read. Concurrent additions are all
+/// counted.
+///
+/// A counter supports 256 writers over its lifetime, and slots are never reclaimed. Each process
+/// uses one slot, and another whenever its read lacks its own last addition: after concurrent
+/// calls, a failed write or a stale read. If processes restart often, use `increment` in a strong
+/// bucket instead.
 ///
 /// ```swift
 /// let entry = try await likes.get("post:1")
@@ -19,22 +27,25 @@ public func counterTotal(_ value: Data?) throws -> Int {
 /// ```
 ///
 /// - Parameters:
-///   - value: What an entry holds.
-///   - amount: What is added, which may be negative.
+///   - value: An entry's value. `nil` counts as 0.
+///   - amount: The amount to add, which may be negative.
+/// - Throws: ``AnnuletError`` of kind `invalidInput` for the 257th writer, or if the value is not
+///   such a counter.
 public func counterAdd(_ value: Data?, _ amount: Int) throws -> Data {
     try checkFits([value?.count ?? 0])
     return try given { try AnnuletCore.counterAdd(value: value, amount: Int64(amount)) }
 }
 
-/// The elements of a value of a bucket with merge ``Merge/union``: none where there is none.
+/// Returns the elements of a value from a bucket with merge ``Merge/union``.
 ///
-/// - Parameter value: What an entry holds.
+/// - Parameter value: An entry's value. `nil` is the empty set.
+/// - Throws: ``AnnuletError`` of kind `invalidInput` if the value is not such a set.
 public func setElements(_ value: Data?) throws -> Set<Data> {
     try checkFits([value?.count ?? 0])
     return try given { Set(try AnnuletCore.setElements(value: value)) }
 }
 
-/// The value that holds these elements, up to 65,536.
+/// Encodes a set as a value for a bucket with merge ``Merge/union``.
 ///
 /// ```swift
 /// let entry = try await tags.get("post:1")
@@ -42,7 +53,8 @@ public func setElements(_ value: Data?) throws -> Set<Data> {
 /// try await tags.put("post:1", setOf(elements), context: entry?.context)
 /// ```
 ///
-/// - Parameter elements: What is to be in it.
+/// - Parameter elements: The elements of the set.
+/// - Throws: ``AnnuletError`` of kind `invalidInput` for more than 65,536 elements.
 public func setOf(_ elements: Set<Data>) throws -> Data {
     try checkFits(elements.lazy.map { $0.count })
     return try given { try AnnuletCore.setOf(elements: Array(elements)) }

@@ -1,117 +1,117 @@
 internal import AnnuletCore
 
-/// How many replicas must answer before an operation is done.
+/// A consistency level: how many replicas must answer a request.
 public struct Level: RawRepresentable, Hashable, Sendable, CustomStringConvertible {
-    /// Its name, the same in every language.
+    /// The level's name, which is the same in every language.
     public let rawValue: String
 
-    /// A level by its name. What names none is told by the operation that is given it.
+    /// Creates a level from its name. An invalid name fails the call that uses it.
     public init(rawValue: String) {
         self.rawValue = rawValue
     }
 
-    /// One replica: quickest, and promises nothing of how old a value may be that is read.
+    /// One replica. This is the fastest level, but the staleness of its reads has no bound.
     public static let one = Level(rawValue: "one")
-    /// A majority of all owners.
+    /// A majority of all replicas.
     public static let quorum = Level(rawValue: "quorum")
-    /// All owners.
+    /// Every replica.
     public static let all = Level(rawValue: "all")
     /// A majority in the client's region.
     public static let localQuorum = Level(rawValue: "local_quorum")
     /// A majority in every region.
     public static let eachQuorum = Level(rawValue: "each_quorum")
-    /// Whoever can be reached: a write succeeds also where no owner can be.
+    /// One replica or, if none is reachable, a fallback node that stores a hint (sloppy quorum).
     public static let available = Level(rawValue: "available")
 
-    /// So many replicas of a read, so many of a write.
+    /// Creates a level with explicit replica counts for reads and writes.
     public static func explicit(read: Int, write: Int) -> Level {
         Level(rawValue: "r=\(read),w=\(write)")
     }
 
-    /// Its name.
+    /// The level's name.
     public var description: String { rawValue }
 }
 
-/// What becomes of concurrent writes of one key.
+/// How a bucket handles concurrent writes to one key.
 public struct Mode: RawRepresentable, Hashable, Sendable, CustomStringConvertible {
-    /// Its name, the same in every language.
+    /// The mode's name, which is the same in every language.
     public let rawValue: String
 
-    /// A mode by its name.
+    /// Creates a mode from its name.
     public init(rawValue: String) {
         self.rawValue = rawValue
     }
 
     /// The last write wins.
     public static let lww = Mode(rawValue: "lww")
-    /// They stand beside each other until they are merged.
+    /// Concurrent values are all kept, until a client that has read them overwrites them.
     public static let siblings = Mode(rawValue: "siblings")
-    /// One comes after the other: the bucket is linearizable.
+    /// Operations on each key are linearizable, and writes can be conditional.
     public static let strong = Mode(rawValue: "strong")
 
-    /// Its name.
+    /// The mode's name.
     public var description: String { rawValue }
 }
 
 /// When a write is acknowledged.
 public struct Durability: RawRepresentable, Hashable, Sendable, CustomStringConvertible {
-    /// Its name, the same in every language.
+    /// The durability's name, which is the same in every language.
     public let rawValue: String
 
-    /// A durability by its name.
+    /// Creates a durability from its name.
     public init(rawValue: String) {
         self.rawValue = rawValue
     }
 
-    /// Once it is on the disks, of many writes together.
+    /// After an fsync, which many writes share.
     public static let group = Durability(rawValue: "group")
-    /// Once the servers have it.
+    /// Up to 10 ms before the fsync. Strong buckets do not offer this.
     public static let async = Durability(rawValue: "async")
 
-    /// Its name.
+    /// The durability's name.
     public var description: String { rawValue }
 }
 
-/// What readers make of concurrent values by themselves.
+/// The built-in merge that reads apply to siblings.
 public struct Merge: RawRepresentable, Hashable, Sendable, CustomStringConvertible {
-    /// Its name, the same in every language.
+    /// The merge's name, which is the same in every language.
     public let rawValue: String
 
-    /// A merge by its name.
+    /// Creates a merge from its name.
     public init(rawValue: String) {
         self.rawValue = rawValue
     }
 
-    /// All elements of all sets.
+    /// The union of sets; see ``setOf(_:)``.
     public static let union = Merge(rawValue: "union")
-    /// The largest.
+    /// The greatest value, compared byte by byte.
     public static let max = Merge(rawValue: "max")
-    /// The sum of what was counted.
+    /// The sum of all additions, from at most 256 writers; see ``counterAdd(_:_:)``.
     public static let counter = Merge(rawValue: "counter")
-    /// The one written last.
+    /// The value written last.
     public static let lww = Merge(rawValue: "lww")
 
-    /// Its name.
+    /// The merge's name.
     public var description: String { rawValue }
 }
 
-/// A bucket of a cluster.
+/// The settings of a bucket.
 public struct BucketPolicy: Hashable, Sendable {
-    /// Its name.
+    /// The bucket's name.
     public let name: String
-    /// What becomes of concurrent writes.
+    /// How concurrent writes are handled.
     public let mode: Mode
-    /// Owners of each key in each region.
+    /// The replication factor in each region.
     public let replicas: Int
     /// When a write is acknowledged.
     public let durability: Durability
-    /// Level of reads that name none.
+    /// The default consistency level of reads.
     public let readLevel: Level
-    /// Level of writes that name none.
+    /// The default consistency level of writes.
     public let writeLevel: Level
-    /// How long a value lives if its writer does not say; `nil`: for good.
+    /// The default TTL, or `nil` if values do not expire by default.
     public let ttl: Duration?
-    /// What readers make of concurrent values; `nil`: they stand until the application merges them.
+    /// The merge that reads apply to siblings, or `nil` if the application merges them.
     public let merge: Merge?
     /// How long tombstones and expired records are kept before they are purged.
     public let grace: Duration

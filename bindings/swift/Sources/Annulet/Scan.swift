@@ -1,11 +1,12 @@
 internal import AnnuletCore
 import Foundation
 
-/// Everything in a bucket, given once: iterators of one scan share it, and a loop that is left is
-/// gone on with by the next one.
+/// An iteration over a bucket. Its iterators share one position, so a new loop resumes where the
+/// previous one stopped.
 ///
-/// It is no snapshot: a key that is there throughout comes exactly once, one that is written or
-/// deleted meanwhile may come or not.
+/// A scan is not a snapshot. At `quorum` or above, it returns exactly once each key that was
+/// written at that level before it began and has not changed since. Keys that are written or
+/// deleted meanwhile may or may not appear. At level `one` it can miss keys.
 ///
 /// ```swift
 /// for try await key in users.scan() {
@@ -14,10 +15,10 @@ import Foundation
 /// ```
 public final class Scan<Element: Sendable>: AsyncSequence, Sendable {
     private struct Pages {
-        /// Entries of pages that are here, each with where its page began.
+        /// Fetched entries, each with the cursor at which its page starts.
         var ready: [(entry: Element, cursor: String?)] = []
         var at = 0
-        /// How many pages came so far.
+        /// The number of pages received.
         var seen: UInt64 = 0
         var after: String?
         var isOver = false
@@ -31,30 +32,30 @@ public final class Scan<Element: Sendable>: AsyncSequence, Sendable {
         _ bucket: AnnuletCore.Bucket, _ options: ScanOptions,
         show: @escaping @Sendable (AnnuletCore.ScanEntry) -> Element
     ) {
-        // What is wrong with the options is told where the scan is waited for.
+        // Invalid options are reported by the first `next`.
         native = Result { try given { try bucket.scan(options: options) } }
         pages = Locked(Pages(after: options.cursor))
         self.show = show
     }
 
-    /// Where a later scan of this bucket goes on, also in another process: at the page that this one
-    /// is in the middle of, of which all comes again, what was given of it too. `nil`: at the
-    /// beginning, or everything was given: see ``isOver``.
+    /// The position from which a later scan can resume, in any client. That scan repeats the
+    /// current page from its start. The cursor is `nil` both at the start and at the end: see
+    /// ``isOver``.
     public var cursor: String? {
         pages.with { $0.at < $0.ready.count ? $0.ready[$0.at].cursor : $0.after }
     }
 
-    /// Whether everything was given.
+    /// Whether the scan has returned all of its elements.
     public var isOver: Bool {
         pages.with { $0.isOver && $0.at == $0.ready.count }
     }
 
-    /// One more that shares what this scan gives.
+    /// Returns an iterator that shares the scan's position.
     public func makeAsyncIterator() -> Iterator {
         Iterator(scan: self)
     }
 
-    /// Goes on with a scan.
+    /// Iterates over a scan.
     public struct Iterator: AsyncIteratorProtocol {
         private let scan: Scan
         private let leaving: Leaving
@@ -64,13 +65,13 @@ public final class Scan<Element: Sendable>: AsyncSequence, Sendable {
             leaving = Leaving(scan)
         }
 
-        /// The next element; `nil` once everything was given.
+        /// Returns the next element, or `nil` at the end of the scan.
         public mutating func next() async throws -> Element? {
             try await scan.next()
         }
     }
 
-    /// When the last copy of an iterator goes, what was fetched ahead goes, too.
+    /// Releases the prefetched pages when the last copy of an iterator is deallocated.
     private final class Leaving: Sendable {
         private let scan: Scan
 
@@ -113,7 +114,7 @@ public final class Scan<Element: Sendable>: AsyncSequence, Sendable {
         }
     }
 
-    /// Takes a page, unless another caller who asked for it has taken it before.
+    /// Buffers a page, unless a concurrent caller has already done so.
     private func take(_ page: Page) {
         pages.with { pages in
             guard page.number == pages.seen + 1 else { return }

@@ -29,20 +29,20 @@ extension Bucket {
 }
 
 extension Entry {
-    /// The value as text. Throws ``AnnuletError`` of kind `invalidInput` if it is not UTF-8.
+    /// Decodes the value as UTF-8, or throws ``AnnuletError`` of kind `invalidInput`.
     public func text() throws -> String { try decodeText(value) }
 
-    /// The value, decoded from JSON. Throws `DecodingError` if it is not JSON of this type.
+    /// Decodes the value from JSON. Throws `DecodingError` if it is not JSON of this type.
     public func json<Value: Decodable>(as type: Value.Type = Value.self) throws -> Value {
         try JSONDecoder().decode(type, from: value)
     }
 }
 
 extension ScanEntry {
-    /// The value as text. Throws ``AnnuletError`` of kind `invalidInput` if it is not UTF-8.
+    /// Decodes the value as UTF-8, or throws ``AnnuletError`` of kind `invalidInput`.
     public func text() throws -> String { try decodeText(value) }
 
-    /// The value, decoded from JSON. Throws `DecodingError` if it is not JSON of this type.
+    /// Decodes the value from JSON. Throws `DecodingError` if it is not JSON of this type.
     public func json<Value: Decodable>(as type: Value.Type = Value.self) throws -> Value {
         try JSONDecoder().decode(type, from: value)
     }

@@ -1,8 +1,8 @@
 import Foundation
 
 extension Duration {
-    /// The time to live of a value that lives until it is overwritten or deleted, also in a bucket
-    /// that says otherwise. It is no timeout.
+    /// An unlimited duration. As a TTL it means that the value never expires, even if the bucket
+    /// has a default TTL. As a timeout it is valid only for acquiring a lock.
     public static var forever: Duration {
         Duration(secondsComponent: .max, attosecondsComponent: 0)
     }

@@ -1,6 +1,6 @@
-//! Writes the Swift code that calls the native library, from the library itself:
-//! `annulet-swift-generator LIBRARY FOLDER --swift-sources`. A crate of its own, so that the
-//! library has nothing of what only writing code needs.
+//! Generates the Swift glue code from the native library: `annulet-swift-generator LIBRARY FOLDER
+//! --swift-sources`. This is a separate crate so that the library does not depend on the code
+//! generator.
 
 fn main() {
     uniffi::uniffi_bindgen_swift();
