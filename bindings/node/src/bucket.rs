@@ -2,7 +2,7 @@
 
 use crate::parcel::Parcel;
 use crate::port::Port;
-use crate::values::{Show, shown};
+use crate::values::{Encode, encoded};
 use annulet::facade::{
     self, Get, IncrementOptions, LockOptions, Put, RawEntry, ReadOptions, ScanOptions, WriteOptions,
 };
@@ -43,7 +43,7 @@ impl Bucket {
     fn begin_get(&self, id: u32, key: Bytes, options: ReadOptions<'_>) {
         let get = Get::new(&self.bucket, key, options);
         self.port
-            .begin_by(id, |caller| get.begin(|got| caller.tell(got)));
+            .begin_with(id, |caller| get.begin(|got| caller.complete(got)));
     }
 }
 
@@ -187,7 +187,7 @@ impl Bucket {
         };
         let put = Put::new(&self.bucket, bytes_of(key), copied(value), options);
         self.port
-            .begin_by(id, |caller| put.begin(|done| caller.tell(done)));
+            .begin_with(id, |caller| put.begin(|done| caller.complete(done)));
     }
 
     #[napi]
@@ -417,7 +417,7 @@ impl Bucket {
             timeout_ms,
             prefix: prefix.map(bytes_of),
         };
-        shown(env, self.bucket.scan(options))
+        encoded(env, self.bucket.scan(options))
     }
 
     #[napi]
@@ -428,7 +428,7 @@ impl Bucket {
         max_bytes: f64,
     ) -> Result<Vec<Unknown<'env>>> {
         let cached = self.bucket.cached(max_stale_ms, max_bytes);
-        shown(env, cached.map(|bucket| Self::new(bucket, &self.port)))
+        encoded(env, cached.map(|bucket| Self::new(bucket, &self.port)))
     }
 
     /// The result of a get if the near cache has it, else `null`.
@@ -443,7 +443,7 @@ impl Bucket {
     ) -> Result<Option<Vec<Unknown<'env>>>> {
         let options = reading(level.as_ref(), timeout_ms, stale);
         let hit = Get::new(&self.bucket, bytes_of(key), options).hit();
-        hit.map(|entry| shown(env, entry)).transpose()
+        hit.map(|entry| encoded(env, entry)).transpose()
     }
 
     /// The cluster's name, and the host and port of the first seed.
@@ -455,30 +455,30 @@ impl Bucket {
 
     #[napi]
     pub fn watch<'env>(&self, env: &'env Env, key: Key<'_>) -> Result<Vec<Unknown<'env>>> {
-        shown(env, self.bucket.watch(&bytes_of(key)))
+        encoded(env, self.bucket.watch(&bytes_of(key)))
     }
 }
 
-impl Show for Bucket {
-    fn show(self, parcel: &mut Parcel) {
+impl Encode for Bucket {
+    fn encode_into(self, parcel: &mut Parcel) {
         parcel.handle(self);
     }
 }
 
-impl Show for facade::Scan {
-    fn show(self, parcel: &mut Parcel) {
+impl Encode for facade::Scan {
+    fn encode_into(self, parcel: &mut Parcel) {
         parcel.handle(Scan { scan: self });
     }
 }
 
-impl Show for facade::Update {
-    fn show(self, parcel: &mut Parcel) {
+impl Encode for facade::Update {
+    fn encode_into(self, parcel: &mut Parcel) {
         parcel.handle(Update { update: self });
     }
 }
 
-impl Show for facade::Merging {
-    fn show(self, parcel: &mut Parcel) {
+impl Encode for facade::Merging {
+    fn encode_into(self, parcel: &mut Parcel) {
         parcel.handle(Merging { merging: self });
     }
 }
@@ -514,7 +514,7 @@ impl Merging {
     /// The siblings to merge, or `null` if no merge is needed.
     #[napi]
     pub fn unmerged<'env>(&self, env: &'env Env) -> Result<Vec<Unknown<'env>>> {
-        shown(env, self.merging.unmerged())
+        encoded(env, self.merging.unmerged())
     }
 
     /// Returns the entry, with `merged` as its value if a merge was needed.
@@ -524,6 +524,6 @@ impl Merging {
         env: &'env Env,
         merged: Option<&[u8]>,
     ) -> Result<Vec<Unknown<'env>>> {
-        shown(env, self.merging.finish(merged.map(copied)))
+        encoded(env, self.merging.finish(merged.map(copied)))
     }
 }

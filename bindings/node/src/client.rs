@@ -3,7 +3,7 @@
 use crate::bucket::Bucket;
 use crate::parcel::Parcel;
 use crate::port::Port;
-use crate::values::{Show, shown};
+use crate::values::{Encode, encoded};
 use annulet::facade::{self, BucketChanges, BucketOptions, ConnectOptions};
 use napi::bindgen_prelude::*;
 use napi_derive::napi;
@@ -67,14 +67,14 @@ pub(crate) fn connect(port: &Port, id: u32, settings: Settings, variables: Vec<(
     port.begin(id, facade::connect_with(options, variables));
 }
 
-impl Show for facade::Client {
-    fn show(self, parcel: &mut Parcel) {
+impl Encode for facade::Client {
+    fn encode_into(self, parcel: &mut Parcel) {
         parcel.handle(Client { client: self });
     }
 }
 
-impl Show for facade::Session {
-    fn show(self, parcel: &mut Parcel) {
+impl Encode for facade::Session {
+    fn encode_into(self, parcel: &mut Parcel) {
         parcel.handle(Session { session: self });
     }
 }
@@ -89,7 +89,7 @@ impl Client {
         name: String,
     ) -> Result<Vec<Unknown<'env>>> {
         let bucket = self.client.bucket(&name);
-        shown(env, bucket.map(|bucket| Bucket::new(bucket, port)))
+        encoded(env, bucket.map(|bucket| Bucket::new(bucket, port)))
     }
 
     /// The cluster's name, and the host and port of the first seed.
@@ -106,12 +106,12 @@ impl Client {
 
     #[napi]
     pub fn session<'env>(&self, env: &'env Env) -> Result<Vec<Unknown<'env>>> {
-        shown(env, self.client.session())
+        encoded(env, self.client.session())
     }
 
     #[napi]
     pub fn session_from<'env>(&self, env: &'env Env, token: &[u8]) -> Result<Vec<Unknown<'env>>> {
-        shown(env, self.client.session_from(token))
+        encoded(env, self.client.session_from(token))
     }
 
     #[napi]
@@ -191,7 +191,7 @@ impl Client {
     /// Pairs of names and counts.
     #[napi]
     pub fn statistics<'env>(&self, env: &'env Env) -> Result<Vec<Unknown<'env>>> {
-        shown(env, self.client.statistics())
+        encoded(env, self.client.statistics())
     }
 
     #[napi]
@@ -210,7 +210,7 @@ impl Session {
         name: String,
     ) -> Result<Vec<Unknown<'env>>> {
         let bucket = self.session.bucket(&name);
-        shown(env, bucket.map(|bucket| Bucket::new(bucket, port)))
+        encoded(env, bucket.map(|bucket| Bucket::new(bucket, port)))
     }
 
     #[napi]

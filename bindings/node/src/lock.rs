@@ -2,7 +2,7 @@
 
 use crate::parcel::Parcel;
 use crate::port::Port;
-use crate::values::Show;
+use crate::values::Encode;
 use annulet::facade;
 use napi_derive::napi;
 
@@ -12,8 +12,8 @@ pub struct Lock {
     lock: facade::Lock,
 }
 
-impl Show for facade::Lock {
-    fn show(self, parcel: &mut Parcel) {
+impl Encode for facade::Lock {
+    fn encode_into(self, parcel: &mut Parcel) {
         parcel.handle(Lock { lock: self });
     }
 }

@@ -1,7 +1,7 @@
 //! Functions that encode and decode the values of buckets with a built-in merge.
 
 use crate::bucket::unpacked;
-use crate::values::shown;
+use crate::values::encoded;
 use annulet::facade;
 use napi::bindgen_prelude::*;
 use napi_derive::napi;
@@ -11,7 +11,7 @@ pub(crate) fn counter_total<'env>(
     env: &'env Env,
     value: Option<&[u8]>,
 ) -> Result<Vec<Unknown<'env>>> {
-    shown(env, facade::counter_total(value))
+    encoded(env, facade::counter_total(value))
 }
 
 #[napi]
@@ -20,7 +20,7 @@ pub(crate) fn counter_add<'env>(
     value: Option<&[u8]>,
     amount: i64,
 ) -> Result<Vec<Unknown<'env>>> {
-    shown(env, facade::counter_add(value, amount))
+    encoded(env, facade::counter_add(value, amount))
 }
 
 #[napi]
@@ -28,10 +28,10 @@ pub(crate) fn set_elements<'env>(
     env: &'env Env,
     value: Option<&[u8]>,
 ) -> Result<Vec<Unknown<'env>>> {
-    shown(env, facade::set_elements(value))
+    encoded(env, facade::set_elements(value))
 }
 
 #[napi]
 pub(crate) fn set_of<'env>(env: &'env Env, elements: &[u8]) -> Result<Vec<Unknown<'env>>> {
-    shown(env, facade::set_of(unpacked(elements)))
+    encoded(env, facade::set_of(unpacked(elements)))
 }

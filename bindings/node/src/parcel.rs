@@ -8,9 +8,9 @@ use napi_derive::napi;
 
 /// The target size of a shared buffer. Retaining one value retains its whole buffer, so this
 /// matches the size of Node's own `Buffer` pool.
-const SHARED: usize = 8 << 10;
+const SHARED_BYTES: usize = 8 << 10;
 /// Values of at least this length get their own buffer.
-const LONG: usize = 4 << 10;
+const OWN_BUFFER_BYTES_MIN: usize = 4 << 10;
 /// The alignment of shorter values, so that JavaScript can view them as any typed array.
 const ALIGNMENT: usize = 8;
 
@@ -39,7 +39,7 @@ enum Part {
 
 impl Parcel {
     fn item(&mut self) -> &mut Vec<u8> {
-        if self.open.len() >= SHARED {
+        if self.open.len() >= SHARED_BYTES {
             self.begin_next();
         }
         &mut self.open
@@ -49,7 +49,7 @@ impl Parcel {
     #[cold]
     fn begin_next(&mut self) {
         self.close();
-        self.open.reserve(SHARED + LONG);
+        self.open.reserve(SHARED_BYTES + OWN_BUFFER_BYTES_MIN);
     }
 
     fn close(&mut self) {
@@ -79,7 +79,7 @@ impl Parcel {
 
     pub(crate) fn bytes(&mut self, bytes: &Bytes) {
         self.count(bytes.len());
-        if bytes.len() >= LONG {
+        if bytes.len() >= OWN_BUFFER_BYTES_MIN {
             self.close();
             self.parts.push(Part::Bytes(bytes.clone()));
         } else if !bytes.is_empty() {
@@ -99,10 +99,10 @@ impl Parcel {
         self.open.extend_from_slice(text);
     }
 
-    pub(crate) fn maybe<T>(&mut self, given: Option<T>, write: impl FnOnce(&mut Self, T)) {
-        self.flag(given.is_some());
-        if let Some(given) = given {
-            write(self, given);
+    pub(crate) fn maybe<T>(&mut self, option: Option<T>, write: impl FnOnce(&mut Self, T)) {
+        self.flag(option.is_some());
+        if let Some(value) = option {
+            write(self, value);
         }
     }
 
@@ -122,7 +122,7 @@ impl Parcel {
     }
 
     /// Converts the parts to JavaScript values.
-    pub(crate) fn hand_over(mut self, env: &Env) -> Result<Vec<Unknown<'_>>> {
+    pub(crate) fn into_js(mut self, env: &Env) -> Result<Vec<Unknown<'_>>> {
         self.close();
         let parts = self.parts.into_iter().map(|part| match part {
             Part::Bytes(bytes) => BufferSlice::copy_from(env, bytes)?.into_unknown(env),

@@ -2,7 +2,7 @@
 //! append results to a parcel and wake the loop, which takes them in one batch.
 
 use crate::parcel::Parcel;
-use crate::values::Show;
+use crate::values::Encode;
 use annulet::facade::{self, Call, Completions};
 use napi::bindgen_prelude::*;
 use napi::threadsafe_function::ThreadsafeFunctionCallMode;
@@ -44,13 +44,13 @@ impl Running {
     }
 
     /// Records the operation that now has this id, or `None` if it failed to start.
-    fn note(&self, id: u32, call: Option<Call>) {
+    fn set(&self, id: u32, call: Option<Call>) {
         let mut running = self.lock();
-        let place = id as usize;
-        if running.len() <= place {
-            running.resize_with(place + 1, || None);
+        let index = id as usize;
+        if running.len() <= index {
+            running.resize_with(index + 1, || None);
         }
-        running[place] = call;
+        running[index] = call;
     }
 }
 
@@ -117,30 +117,30 @@ impl Port {
     /// Takes all ready results. Each is an operation's id, a success flag, and the value or error.
     #[napi]
     pub fn take<'env>(&self, env: &'env Env) -> Result<Vec<Unknown<'env>>> {
-        self.completions.take(Parcel::default()).hand_over(env)
+        self.completions.take(Parcel::default()).into_js(env)
     }
 }
 
 impl Port {
     /// Starts an operation with this id.
-    pub(crate) fn begin<T: Show>(
+    pub(crate) fn begin<T: Encode>(
         &self,
         id: u32,
         work: impl Future<Output = annulet::Result<T>> + Send + 'static,
     ) {
-        self.begin_by(id, |caller| {
-            facade::begin(work, |result| caller.tell(result))
+        self.begin_with(id, |caller| {
+            facade::begin(work, |result| caller.complete(result))
         });
     }
 
     /// Starts an operation through `begin`, which must report the result to the `Caller`.
-    pub(crate) fn begin_by(&self, id: u32, begin: impl FnOnce(Caller) -> annulet::Result<Call>) {
+    pub(crate) fn begin_with(&self, id: u32, begin: impl FnOnce(Caller) -> annulet::Result<Call>) {
         let caller = || Caller {
             completions: Arc::clone(&self.completions),
             id,
         };
-        let call = begin(caller()).map_err(|error| caller().tell::<()>(Err(error)));
-        self.running.note(id, call.ok());
+        let call = begin(caller()).map_err(|error| caller().complete::<()>(Err(error)));
+        self.running.set(id, call.ok());
     }
 }
 
@@ -151,10 +151,10 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    pub(crate) fn tell<T: Show>(self, result: annulet::Result<T>) {
+    pub(crate) fn complete<T: Encode>(self, result: annulet::Result<T>) {
         self.completions.add(|parcel| {
             parcel.count(self.id as usize);
-            result.show(parcel);
+            result.encode_into(parcel);
         });
     }
 }

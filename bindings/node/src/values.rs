@@ -6,19 +6,19 @@ use bytes::Bytes;
 use napi::bindgen_prelude::*;
 
 /// A result that can be encoded for JavaScript.
-pub(crate) trait Show: Send + 'static {
-    fn show(self, parcel: &mut Parcel);
+pub(crate) trait Encode: Send + 'static {
+    fn encode_into(self, parcel: &mut Parcel);
 }
 
 /// Encodes the result of a synchronous call as its own parcel.
-pub(crate) fn shown<T: Show>(env: &Env, shown: T) -> Result<Vec<Unknown<'_>>> {
+pub(crate) fn encoded<T: Encode>(env: &Env, value: T) -> Result<Vec<Unknown<'_>>> {
     let mut parcel = Parcel::default();
-    shown.show(&mut parcel);
-    parcel.hand_over(env)
+    value.encode_into(&mut parcel);
+    parcel.into_js(env)
 }
 
-impl Show for annulet::Error {
-    fn show(self, parcel: &mut Parcel) {
+impl Encode for annulet::Error {
+    fn encode_into(self, parcel: &mut Parcel) {
         parcel.text(self.kind().as_str());
         parcel.text(self.message());
         parcel.maybe(self.outcome(), |parcel, outcome| {
@@ -32,18 +32,18 @@ impl Show for annulet::Error {
 }
 
 /// A success flag, then the value or the error.
-impl<T: Show> Show for annulet::Result<T> {
-    fn show(self, parcel: &mut Parcel) {
+impl<T: Encode> Encode for annulet::Result<T> {
+    fn encode_into(self, parcel: &mut Parcel) {
         parcel.flag(self.is_ok());
         match self {
-            Ok(shown) => shown.show(parcel),
-            Err(error) => error.show(parcel),
+            Ok(value) => value.encode_into(parcel),
+            Err(error) => error.encode_into(parcel),
         }
     }
 }
 
-impl Show for annulet::Entry {
-    fn show(self, parcel: &mut Parcel) {
+impl Encode for annulet::Entry {
+    fn encode_into(self, parcel: &mut Parcel) {
         parcel.bytes(&self.value);
         parcel.text(&self.version);
         parcel.maybe(self.expires_at_ms, milliseconds);
@@ -56,9 +56,9 @@ impl Show for annulet::Entry {
     }
 }
 
-impl Show for facade::RawEntry {
+impl Encode for facade::RawEntry {
     /// Uses the same encoding as `Entry`.
-    fn show(self, parcel: &mut Parcel) {
+    fn encode_into(self, parcel: &mut Parcel) {
         match self {
             Self::Plain {
                 value,
@@ -73,7 +73,7 @@ impl Show for facade::RawEntry {
                 parcel.count(0);
                 parcel.count(0);
             }
-            Self::Whole(entry) => entry.show(parcel),
+            Self::Whole(entry) => entry.encode_into(parcel),
         }
     }
 }
@@ -82,8 +82,8 @@ fn milliseconds(parcel: &mut Parcel, ms: u64) {
     parcel.number(ms as f64);
 }
 
-impl Show for annulet::Written {
-    fn show(self, parcel: &mut Parcel) {
+impl Encode for annulet::Written {
+    fn encode_into(self, parcel: &mut Parcel) {
         parcel.text(&self.version);
         parcel.flag(self.superseded);
         parcel.maybe(self.context, |parcel, context| {
@@ -93,8 +93,8 @@ impl Show for annulet::Written {
     }
 }
 
-impl Show for annulet::ScanEntry {
-    fn show(self, parcel: &mut Parcel) {
+impl Encode for annulet::ScanEntry {
+    fn encode_into(self, parcel: &mut Parcel) {
         parcel.bytes(&self.key);
         parcel.maybe(self.value.as_ref(), Parcel::bytes);
         parcel.list(self.siblings.iter(), Parcel::bytes);
@@ -104,20 +104,20 @@ impl Show for annulet::ScanEntry {
     }
 }
 
-impl Show for facade::NumberedPage {
+impl Encode for facade::NumberedPage {
     /// The page number and, unless the scan has finished, the entries and the next cursor.
-    fn show(self, parcel: &mut Parcel) {
+    fn encode_into(self, parcel: &mut Parcel) {
         // No scan has 2^32 pages, so the number fits.
         parcel.count(self.number as usize);
         parcel.maybe(self.page, |parcel, page| {
-            page.entries.show(parcel);
+            page.entries.encode_into(parcel);
             parcel.maybe(page.cursor.as_deref(), Parcel::text);
         });
     }
 }
 
-impl Show for facade::BucketPolicy {
-    fn show(self, parcel: &mut Parcel) {
+impl Encode for facade::BucketPolicy {
+    fn encode_into(self, parcel: &mut Parcel) {
         parcel.text(&self.name);
         parcel.text(&self.mode);
         parcel.count(self.replicas.into());
@@ -127,26 +127,26 @@ impl Show for facade::BucketPolicy {
         parcel.maybe(self.ttl_ms, milliseconds);
         parcel.maybe(self.merge.as_deref(), Parcel::text);
         milliseconds(parcel, self.grace_ms);
-        self.max_bytes.show(parcel);
+        self.max_bytes.encode_into(parcel);
         parcel.flag(self.evict);
         parcel.list(self.regions.iter().map(String::as_str), Parcel::text);
     }
 }
 
-impl Show for facade::Committed {
+impl Encode for facade::Committed {
     /// The result of the write, if the update has finished.
-    fn show(self, parcel: &mut Parcel) {
+    fn encode_into(self, parcel: &mut Parcel) {
         let done = match self {
             Self::Done(written) => Some(written),
             Self::Again => None,
         };
-        done.show(parcel);
+        done.encode_into(parcel);
     }
 }
 
-impl Show for annulet::Resolved {
+impl Encode for annulet::Resolved {
     /// The outcome, and the version if the write was applied.
-    fn show(self, parcel: &mut Parcel) {
+    fn encode_into(self, parcel: &mut Parcel) {
         let (outcome, version) = match self {
             Self::Applied { version } => ("applied", Some(version)),
             Self::NotApplied => ("not_applied", None),
@@ -157,9 +157,9 @@ impl Show for annulet::Resolved {
     }
 }
 
-impl Show for annulet::Statistics {
+impl Encode for annulet::Statistics {
     /// Names and counts.
-    fn show(self, parcel: &mut Parcel) {
+    fn encode_into(self, parcel: &mut Parcel) {
         parcel.list(self.by_name().into_iter(), |parcel, (name, count)| {
             parcel.text(name);
             parcel.number(count as f64);
@@ -167,51 +167,51 @@ impl Show for annulet::Statistics {
     }
 }
 
-impl Show for Bytes {
-    fn show(self, parcel: &mut Parcel) {
+impl Encode for Bytes {
+    fn encode_into(self, parcel: &mut Parcel) {
         parcel.bytes(&self);
     }
 }
 
-impl Show for i64 {
+impl Encode for i64 {
     /// Exact up to 2^53.
-    fn show(self, parcel: &mut Parcel) {
+    fn encode_into(self, parcel: &mut Parcel) {
         parcel.number(self as f64);
     }
 }
 
-impl Show for u64 {
+impl Encode for u64 {
     /// A number of keys or bytes, which stays below 2^53.
-    fn show(self, parcel: &mut Parcel) {
+    fn encode_into(self, parcel: &mut Parcel) {
         parcel.number(self as f64);
     }
 }
 
-impl Show for facade::Count {
-    fn show(self, parcel: &mut Parcel) {
+impl Encode for facade::Count {
+    fn encode_into(self, parcel: &mut Parcel) {
         parcel.integer(self.value);
         parcel.maybe(self.expires_at_ms, milliseconds);
     }
 }
 
-impl Show for bool {
-    fn show(self, parcel: &mut Parcel) {
+impl Encode for bool {
+    fn encode_into(self, parcel: &mut Parcel) {
         parcel.flag(self);
     }
 }
 
-impl Show for () {
-    fn show(self, _: &mut Parcel) {}
+impl Encode for () {
+    fn encode_into(self, _: &mut Parcel) {}
 }
 
-impl<T: Show> Show for Option<T> {
-    fn show(self, parcel: &mut Parcel) {
-        parcel.maybe(self, |parcel, shown| shown.show(parcel));
+impl<T: Encode> Encode for Option<T> {
+    fn encode_into(self, parcel: &mut Parcel) {
+        parcel.maybe(self, |parcel, value| value.encode_into(parcel));
     }
 }
 
-impl<T: Show> Show for Vec<T> {
-    fn show(self, parcel: &mut Parcel) {
-        parcel.list(self.into_iter(), |parcel, shown| shown.show(parcel));
+impl<T: Encode> Encode for Vec<T> {
+    fn encode_into(self, parcel: &mut Parcel) {
+        parcel.list(self.into_iter(), |parcel, value| value.encode_into(parcel));
     }
 }

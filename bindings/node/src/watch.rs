@@ -2,7 +2,7 @@
 
 use crate::parcel::Parcel;
 use crate::port::Port;
-use crate::values::Show;
+use crate::values::Encode;
 use annulet::facade::{self, WatchEvent};
 use napi_derive::napi;
 
@@ -25,22 +25,22 @@ impl Watch {
     }
 }
 
-impl Show for facade::Watch {
-    fn show(self, parcel: &mut Parcel) {
+impl Encode for facade::Watch {
+    fn encode_into(self, parcel: &mut Parcel) {
         parcel.handle(Watch { watch: self });
     }
 }
 
-impl Show for facade::NumberedEvent {
+impl Encode for facade::NumberedEvent {
     /// `watch.cjs` makes one call at a time and counts the events, so it needs no number.
-    fn show(self, parcel: &mut Parcel) {
+    fn encode_into(self, parcel: &mut Parcel) {
         let (state, entry, error) = match self.event {
             WatchEvent::Value(entry) => ("value", Some(entry), None),
             WatchEvent::Absent => ("absent", None, None),
             WatchEvent::Unavailable(error) => ("unavailable", None, Some(error)),
         };
         parcel.text(state);
-        entry.show(parcel);
-        error.show(parcel);
+        entry.encode_into(parcel);
+        error.encode_into(parcel);
     }
 }

@@ -1,9 +1,9 @@
 //! The bucket handle and its multi-step operations.
 
-use crate::convert::{Binary, Key, Milliseconds, Moment, Value, Whole};
-use crate::errors::raised;
+use crate::convert::{Binary, Key, Milliseconds, SaturatingInt, UnixMs, Value};
+use crate::errors::py_error;
 use crate::operation::{Operation, Work};
-use crate::values::{Show, all_bytes};
+use crate::values::{IntoPython, all_bytes};
 use crate::watch::Watch;
 use annulet::facade::{
     self, Get, IncrementOptions, LockOptions, Put, ReadOptions, ScanOptions, WriteOptions,
@@ -54,7 +54,7 @@ fn writing<'a>(
     level: Option<&'a str>,
     timeout: Option<Milliseconds>,
     ttl: Option<Milliseconds>,
-    expires_at: Option<Moment>,
+    expires_at: Option<UnixMs>,
 ) -> WriteOptions<'a> {
     WriteOptions {
         level,
@@ -67,7 +67,7 @@ fn writing<'a>(
 
 fn counting(
     ttl: Option<Milliseconds>,
-    expires_at: Option<Moment>,
+    expires_at: Option<UnixMs>,
     must_exist: bool,
     timeout: Option<Milliseconds>,
 ) -> IncrementOptions {
@@ -131,7 +131,7 @@ impl Bucket {
         key: Key,
         value: Value,
         ttl: Option<Milliseconds>,
-        expires_at: Option<Moment>,
+        expires_at: Option<UnixMs>,
         context: Option<Binary>,
         level: Option<&str>,
         timeout: Option<Milliseconds>,
@@ -181,7 +181,7 @@ impl Bucket {
         key: Key,
         by: i64,
         ttl: Option<Milliseconds>,
-        expires_at: Option<Moment>,
+        expires_at: Option<UnixMs>,
         must_exist: bool,
         timeout: Option<Milliseconds>,
     ) -> Operation {
@@ -194,7 +194,7 @@ impl Bucket {
         key: Key,
         by: i64,
         ttl: Option<Milliseconds>,
-        expires_at: Option<Moment>,
+        expires_at: Option<UnixMs>,
         must_exist: bool,
         timeout: Option<Milliseconds>,
     ) -> Operation {
@@ -211,7 +211,7 @@ impl Bucket {
         &self,
         key: Key,
         ttl: Option<Milliseconds>,
-        expires_at: Option<Moment>,
+        expires_at: Option<UnixMs>,
         level: Option<&str>,
         timeout: Option<Milliseconds>,
     ) -> Operation {
@@ -225,7 +225,7 @@ impl Bucket {
         value: Value,
         version: String,
         ttl: Option<Milliseconds>,
-        expires_at: Option<Moment>,
+        expires_at: Option<UnixMs>,
         timeout: Option<Milliseconds>,
     ) -> Operation {
         let options = writing(None, timeout, ttl, expires_at);
@@ -238,7 +238,7 @@ impl Bucket {
         key: Key,
         value: Value,
         ttl: Option<Milliseconds>,
-        expires_at: Option<Moment>,
+        expires_at: Option<UnixMs>,
         timeout: Option<Milliseconds>,
     ) -> Operation {
         let options = writing(None, timeout, ttl, expires_at);
@@ -259,7 +259,7 @@ impl Bucket {
         &self,
         key: Key,
         ttl: Option<Milliseconds>,
-        expires_at: Option<Moment>,
+        expires_at: Option<UnixMs>,
         timeout: Option<Milliseconds>,
     ) -> Operation {
         let options = writing(None, timeout, ttl, expires_at);
@@ -288,7 +288,7 @@ impl Bucket {
         &self,
         entries: Vec<(Key, Value)>,
         ttl: Option<Milliseconds>,
-        expires_at: Option<Moment>,
+        expires_at: Option<UnixMs>,
         level: Option<&str>,
         timeout: Option<Milliseconds>,
     ) -> Operation {
@@ -312,7 +312,7 @@ impl Bucket {
         py: Python<'_>,
         keys_only: bool,
         prefix: Option<Key>,
-        page_entries: Option<Whole>,
+        page_entries: Option<SaturatingInt>,
         cursor: Option<String>,
         level: Option<&str>,
         timeout: Option<Milliseconds>,
@@ -328,13 +328,13 @@ impl Bucket {
         let scan = self
             .bucket
             .scan(options)
-            .map_err(|error| raised(py, &error))?;
+            .map_err(|error| py_error(py, &error))?;
         Ok(Scan { scan })
     }
 
     fn cached(&self, py: Python<'_>, max_stale: Milliseconds, max_bytes: f64) -> PyResult<Self> {
         let cached = self.bucket.cached(max_stale.0, max_bytes);
-        cached.map(Self::new).map_err(|error| raised(py, &error))
+        cached.map(Self::new).map_err(|error| py_error(py, &error))
     }
 
     fn origin(&self) -> Option<(String, String, u16)> {
@@ -344,7 +344,7 @@ impl Bucket {
 
     fn watch(&self, py: Python<'_>, key: Key) -> PyResult<Watch> {
         let watch = self.bucket.watch(&key.0);
-        watch.map(Watch).map_err(|error| raised(py, &error))
+        watch.map(Watch).map_err(|error| py_error(py, &error))
     }
 }
 
@@ -370,8 +370,8 @@ impl Update {
     }
 }
 
-impl Show for facade::Update {
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+impl IntoPython for facade::Update {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         Update { update: self }.into_bound_py_any(py)
     }
 }
@@ -388,12 +388,14 @@ impl Merging {
     /// Returns the entry, with `merged` as its value if a merge was needed.
     fn finish<'py>(&self, py: Python<'py>, merged: Option<Value>) -> PyResult<Bound<'py, PyAny>> {
         let finished = self.merging.finish(merged.map(|value| value.0));
-        finished.map_err(|error| raised(py, &error))?.show(py)
+        finished
+            .map_err(|error| py_error(py, &error))?
+            .into_python(py)
     }
 }
 
-impl Show for facade::Merging {
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+impl IntoPython for facade::Merging {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         Merging { merging: self }.into_bound_py_any(py)
     }
 }

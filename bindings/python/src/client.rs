@@ -1,10 +1,10 @@
 //! A client and its sessions.
 
 use crate::bucket::Bucket;
-use crate::convert::{Binary, Credential, Milliseconds, Whole};
-use crate::errors::raised;
+use crate::convert::{Binary, Credential, Milliseconds, SaturatingInt};
+use crate::errors::py_error;
 use crate::operation::Operation;
-use crate::values::Show;
+use crate::values::IntoPython;
 use annulet::facade::{self, BucketChanges, BucketOptions, ConnectOptions};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
@@ -43,9 +43,9 @@ pub(crate) fn connect(
     level: Option<String>,
     zone: Option<String>,
     region: Option<String>,
-    connections_max: Option<Whole>,
+    connections_max: Option<SaturatingInt>,
     idle_after: Option<Milliseconds>,
-    check_one_in: Option<Whole>,
+    check_one_in: Option<SaturatingInt>,
     circuit_breaker: bool,
 ) -> Operation {
     Operation::new(facade::Client::connect(ConnectOptions {
@@ -69,8 +69,8 @@ pub(crate) fn connect(
     }))
 }
 
-impl Show for facade::Client {
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+impl IntoPython for facade::Client {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         Client { client: self }.into_bound_py_any(py)
     }
 }
@@ -90,18 +90,21 @@ impl Client {
         let bucket = self
             .client
             .bucket(name)
-            .map_err(|error| raised(py, &error))?;
+            .map_err(|error| py_error(py, &error))?;
         Ok(Bucket::new(bucket))
     }
 
     fn session(&self, py: Python<'_>) -> PyResult<Session> {
-        let session = self.client.session().map_err(|error| raised(py, &error))?;
+        let session = self
+            .client
+            .session()
+            .map_err(|error| py_error(py, &error))?;
         Ok(Session { session })
     }
 
     fn session_from(&self, py: Python<'_>, token: Binary) -> PyResult<Session> {
         let session = self.client.session_from(&token.0);
-        let session = session.map_err(|error| raised(py, &error))?;
+        let session = session.map_err(|error| py_error(py, &error))?;
         Ok(Session { session })
     }
 
@@ -113,7 +116,7 @@ impl Client {
         &self,
         name: String,
         mode: Option<String>,
-        replicas: Option<Whole>,
+        replicas: Option<SaturatingInt>,
         durability: Option<String>,
         read_level: Option<String>,
         write_level: Option<String>,
@@ -181,7 +184,7 @@ impl Client {
         let statistics = self
             .client
             .statistics()
-            .map_err(|error| raised(py, &error))?;
+            .map_err(|error| py_error(py, &error))?;
         let counts = PyDict::new(py);
         for (name, count) in statistics.by_name() {
             counts.set_item(name, count)?;
@@ -200,7 +203,7 @@ impl Session {
         let bucket = self
             .session
             .bucket(name)
-            .map_err(|error| raised(py, &error))?;
+            .map_err(|error| py_error(py, &error))?;
         Ok(Bucket::new(bucket))
     }
 

@@ -26,18 +26,21 @@ pub(crate) struct Milliseconds(pub(crate) f64);
 
 /// Milliseconds since the Unix epoch, converted from seconds or a `datetime`.
 #[derive(Clone, Copy)]
-pub(crate) struct Moment(pub(crate) f64);
+pub(crate) struct UnixMs(pub(crate) f64);
 
 impl<'py> FromPyObject<'_, 'py> for Key {
     type Error = PyErr;
 
-    fn extract(given: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
-        if let Ok(text) = given.cast::<PyString>() {
+    fn extract(object: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
+        if let Ok(text) = object.cast::<PyString>() {
             return Ok(Self(Bytes::copy_from_slice(text.to_str()?.as_bytes())));
         }
-        match given.cast::<PyBytes>() {
+        match object.cast::<PyBytes>() {
             Ok(bytes) => Ok(Self(Bytes::copy_from_slice(bytes.as_bytes()))),
-            Err(_) => Ok(Self(viewed(&given, "a key must be str or bytes-like")?)),
+            Err(_) => Ok(Self(copy_buffer(
+                &object,
+                "a key must be str or bytes-like",
+            )?)),
         }
     }
 }
@@ -45,13 +48,16 @@ impl<'py> FromPyObject<'_, 'py> for Key {
 impl<'py> FromPyObject<'_, 'py> for Value {
     type Error = PyErr;
 
-    fn extract(given: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
-        if let Ok(bytes) = given.cast::<PyBytes>() {
+    fn extract(object: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
+        if let Ok(bytes) = object.cast::<PyBytes>() {
             return Ok(Self(copied(&bytes)));
         }
-        match given.cast::<PyString>() {
+        match object.cast::<PyString>() {
             Ok(text) => Ok(Self(copied(&text.encode_utf8()?))),
-            Err(_) => Ok(Self(viewed(&given, "a value must be str or bytes-like")?)),
+            Err(_) => Ok(Self(copy_buffer(
+                &object,
+                "a value must be str or bytes-like",
+            )?)),
         }
     }
 }
@@ -59,8 +65,11 @@ impl<'py> FromPyObject<'_, 'py> for Value {
 impl<'py> FromPyObject<'_, 'py> for Credential {
     type Error = PyErr;
 
-    fn extract(given: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
-        let path = given.py().import("os")?.call_method1("fspath", (given,))?;
+    fn extract(object: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
+        let path = object
+            .py()
+            .import("os")?
+            .call_method1("fspath", (object,))?;
         path.extract().map(Self)
     }
 }
@@ -68,10 +77,10 @@ impl<'py> FromPyObject<'_, 'py> for Credential {
 impl<'py> FromPyObject<'_, 'py> for Binary {
     type Error = PyErr;
 
-    fn extract(given: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
-        match given.cast::<PyBytes>() {
+    fn extract(object: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
+        match object.cast::<PyBytes>() {
             Ok(bytes) => Ok(Self(copied(&bytes))),
-            Err(_) => Ok(Self(viewed(&given, "a value must be bytes-like")?)),
+            Err(_) => Ok(Self(copy_buffer(&object, "a value must be bytes-like")?)),
         }
     }
 }
@@ -88,14 +97,14 @@ fn copied(bytes: &Bound<'_, PyBytes>) -> Bytes {
 }
 
 /// Copies the current contents of a bytes-like object.
-fn viewed(given: &Bound<'_, PyAny>, expected: &str) -> PyResult<Bytes> {
-    let py = given.py();
+fn copy_buffer(object: &Bound<'_, PyAny>, expected: &str) -> PyResult<Bytes> {
+    let py = object.py();
     let wrong = || {
-        let name = given.get_type().name().map(|name| name.to_string());
+        let name = object.get_type().name().map(|name| name.to_string());
         let name = name.unwrap_or_else(|_| "an unknown type".into());
         PyTypeError::new_err(format!("{expected}, not {name}"))
     };
-    let view = match PyMemoryView::from(given) {
+    let view = match PyMemoryView::from(object) {
         Ok(view) => view,
         Err(error) if error.is_instance_of::<PyTypeError>(py) => return Err(wrong()),
         // Bytes-like but unusable, such as a released `memoryview`.
@@ -108,32 +117,32 @@ fn viewed(given: &Bound<'_, PyAny>, expected: &str) -> PyResult<Bytes> {
 impl<'py> FromPyObject<'_, 'py> for Milliseconds {
     type Error = PyErr;
 
-    fn extract(given: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
+    fn extract(object: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
         let what = "a duration must be a number of seconds or a timedelta";
-        seconds(&given, intern!(given.py(), "total_seconds"), what).map(Self)
+        seconds(&object, intern!(object.py(), "total_seconds"), what).map(Self)
     }
 }
 
-impl<'py> FromPyObject<'_, 'py> for Moment {
+impl<'py> FromPyObject<'_, 'py> for UnixMs {
     type Error = PyErr;
 
-    fn extract(given: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
+    fn extract(object: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
         let what = "an expiry time must be a number of seconds since 1970 or a datetime";
-        seconds(&given, intern!(given.py(), "timestamp"), what).map(Self)
+        seconds(&object, intern!(object.py(), "timestamp"), what).map(Self)
     }
 }
 
 /// Converts a number of seconds, or an object whose `method` returns one, to milliseconds.
-fn seconds(given: &Bound<'_, PyAny>, method: &Bound<'_, PyString>, what: &str) -> PyResult<f64> {
-    let py = given.py();
-    match given.extract::<f64>() {
+fn seconds(object: &Bound<'_, PyAny>, method: &Bound<'_, PyString>, what: &str) -> PyResult<f64> {
+    let py = object.py();
+    match object.extract::<f64>() {
         Ok(seconds) => return Ok(seconds * 1e3),
         Err(error) if error.is_instance_of::<PyTypeError>(py) => {}
         // A number that cannot be converted, such as an integer too large for a float.
         Err(error) => return Err(error),
     }
-    let Some(method) = given.getattr_opt(method)? else {
-        let name = given.get_type().name()?;
+    let Some(method) = object.getattr_opt(method)? else {
+        let name = object.get_type().name()?;
         return Err(PyTypeError::new_err(format!("{what}, not {name}")));
     };
     Ok(method.call0()?.extract::<f64>()? * 1e3)
@@ -141,16 +150,16 @@ fn seconds(given: &Bound<'_, PyAny>, method: &Bound<'_, PyString>, what: &str) -
 
 /// An integer that saturates at the bounds of `i64`.
 #[derive(Clone, Copy)]
-pub(crate) struct Whole(pub(crate) i64);
+pub(crate) struct SaturatingInt(pub(crate) i64);
 
-impl<'py> FromPyObject<'_, 'py> for Whole {
+impl<'py> FromPyObject<'_, 'py> for SaturatingInt {
     type Error = PyErr;
 
-    fn extract(given: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
-        match given.extract::<i64>() {
+    fn extract(object: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
+        match object.extract::<i64>() {
             Ok(number) => Ok(Self(number)),
-            Err(error) if error.is_instance_of::<PyOverflowError>(given.py()) => {
-                let negative = given.lt(0)?;
+            Err(error) if error.is_instance_of::<PyOverflowError>(object.py()) => {
+                let negative = object.lt(0)?;
                 Ok(Self(if negative { i64::MIN } else { i64::MAX }))
             }
             Err(error) => Err(error),

@@ -26,7 +26,7 @@ pub(crate) fn process() -> u32 {
 ///
 /// # Errors
 /// If the system is out of memory.
-pub(crate) fn notice() -> io::Result<()> {
+pub(crate) fn register_handler() -> io::Result<()> {
     // SAFETY: the handler only increments an atomic, which is safe in the child of a multithreaded
     // process. It stays loaded, because Python never unloads extension modules.
     match unsafe { pthread_atfork(None, None, Some(in_child)) } {

@@ -52,6 +52,6 @@ mod _annulet {
 
     #[pymodule_init]
     fn init(_module: &Bound<'_, PyModule>) -> PyResult<()> {
-        Ok(crate::forks::notice()?)
+        Ok(crate::forks::register_handler()?)
     }
 }

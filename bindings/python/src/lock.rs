@@ -1,7 +1,7 @@
 //! A held lock.
 
 use crate::operation::Operation;
-use crate::values::Show;
+use crate::values::IntoPython;
 use annulet::facade;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
@@ -49,8 +49,8 @@ impl Lock {
     }
 }
 
-impl Show for facade::Lock {
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+impl IntoPython for facade::Lock {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         Lock { lock: self }.into_bound_py_any(py)
     }
 }

@@ -2,7 +2,7 @@
 //! are the Python docstrings, which `tools/sync_stub.py` copies into the stubs.
 
 use crate::convert::{Binary, Key};
-use crate::errors::raised;
+use crate::errors::py_error;
 use crate::values;
 use annulet::facade;
 use bytes::Bytes;
@@ -15,7 +15,7 @@ fn stored(value: Option<&Binary>) -> Option<&[u8]> {
 }
 
 fn bytes<'py>(py: Python<'py>, value: annulet::Result<Bytes>) -> PyResult<Bound<'py, PyBytes>> {
-    let value = value.map_err(|error| raised(py, &error))?;
+    let value = value.map_err(|error| py_error(py, &error))?;
     Ok(values::bytes(py, &value)?.into_bound(py))
 }
 
@@ -24,7 +24,7 @@ fn bytes<'py>(py: Python<'py>, value: annulet::Result<Bytes>) -> PyResult<Bound<
 /// Raises `InvalidInput` if the value is not such a counter.
 #[pyfunction]
 pub(crate) fn counter_total(py: Python<'_>, value: Option<Binary>) -> PyResult<i64> {
-    facade::counter_total(stored(value.as_ref())).map_err(|error| raised(py, &error))
+    facade::counter_total(stored(value.as_ref())).map_err(|error| py_error(py, &error))
 }
 
 /// Adds an amount, which may be negative, to a value from a bucket with merge `counter`.
@@ -56,7 +56,7 @@ pub(crate) fn set_elements<'py>(
     value: Option<Binary>,
 ) -> PyResult<Bound<'py, PySet>> {
     let elements = facade::set_elements(stored(value.as_ref()));
-    let elements = elements.map_err(|error| raised(py, &error))?;
+    let elements = elements.map_err(|error| py_error(py, &error))?;
     PySet::new(py, values::all_bytes(py, &elements)?)
 }
 

@@ -1,8 +1,8 @@
 //! A pending call, which runs either blocking or on an event loop.
 
-use crate::errors::raised;
+use crate::errors::py_error;
 use crate::port::{Port, running_loop};
-use crate::values::Show;
+use crate::values::IntoPython;
 use annulet::facade::{self, Call, Get, Next, Put};
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::intern;
@@ -26,13 +26,13 @@ impl Work {
     /// See [`facade::begin`].
     pub(crate) fn begin(
         self,
-        tell: impl FnOnce(annulet::Result<Answer>) + Send + 'static,
+        on_result: impl FnOnce(annulet::Result<Answer>) + Send + 'static,
     ) -> annulet::Result<Call> {
         match self {
-            Self::Get(get) => get.begin(|got| tell(got.map(answer))),
-            Self::Put(put) => put.begin(|done| tell(done.map(answer))),
-            Self::Watch(next) => facade::begin(next, |event| tell(event.map(answer))),
-            Self::Other(work) => facade::begin(work, tell),
+            Self::Get(get) => get.begin(|got| on_result(got.map(answer))),
+            Self::Put(put) => put.begin(|done| on_result(done.map(answer))),
+            Self::Watch(next) => facade::begin(next, |event| on_result(event.map(answer))),
+            Self::Other(work) => facade::begin(work, on_result),
         }
     }
 
@@ -50,14 +50,14 @@ impl Work {
     /// awaited long after it was created.
     fn hit<'py>(&self, py: Python<'py>) -> Option<PyResult<Bound<'py, PyAny>>> {
         match self {
-            Self::Get(get) => get.hit().map(|entry| entry.show(py)),
+            Self::Get(get) => get.hit().map(|entry| entry.into_python(py)),
             Self::Put(_) | Self::Watch(_) | Self::Other(_) => None,
         }
     }
 }
 
-fn answer<T: Show>(done: T) -> Answer {
-    Box::new(move |py| done.show(py))
+fn answer<T: IntoPython>(done: T) -> Answer {
+    Box::new(move |py| done.into_python(py))
 }
 
 /// A pending call. It does nothing until it is started.
@@ -74,7 +74,7 @@ enum State {
 }
 
 impl Operation {
-    pub(crate) fn new<T: Show>(
+    pub(crate) fn new<T: IntoPython>(
         work: impl Future<Output = annulet::Result<T>> + Send + 'static,
     ) -> Self {
         Self::of(Work::Other(Box::pin(async move { work.await.map(answer) })))
@@ -150,21 +150,21 @@ impl Operation {
             return entry;
         }
         let mut interrupted = None;
-        let heed = || {
-            let heeded = Python::try_attach(|py| match py.check_signals() {
+        let keep_waiting = || {
+            let checked = Python::try_attach(|py| match py.check_signals() {
                 Ok(()) => true,
-                Err(raised) => {
-                    interrupted = Some(raised);
+                Err(error) => {
+                    interrupted = Some(error);
                     false
                 }
             });
             // A finalised interpreter handles no signals, but the process may still be running.
-            heeded.unwrap_or(true)
+            checked.unwrap_or(true)
         };
-        let result = py.detach(|| work.wait(heed));
+        let result = py.detach(|| work.wait(keep_waiting));
         match (result, interrupted) {
             (Some(Ok(answer)), _) => answer(py),
-            (Some(Err(error)), _) => Err(raised(py, &error)),
+            (Some(Err(error)), _) => Err(py_error(py, &error)),
             (None, Some(interrupted)) => Err(interrupted),
             (None, None) => Err(PyRuntimeError::new_err("the operation was cancelled")),
         }

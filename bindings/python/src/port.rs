@@ -2,7 +2,7 @@
 //! through a socket that it watches, so they never take the GIL. The loop drains the queue in one
 //! batch.
 
-use crate::errors::raised;
+use crate::errors::py_error;
 use crate::operation::{Answer, Work};
 use annulet::facade::{self, Call, Completions};
 use pyo3::exceptions::PyMemoryError;
@@ -40,14 +40,14 @@ pub(crate) struct Port {
     waiting: Mutex<Slab<Py<PyAny>>>,
     completions: Arc<Completions<Vec<Completed>>>,
     /// The end of the wake-up socket that the loop watches.
-    woken: UnixStream,
+    wake_reader: UnixStream,
     /// Whether a call of `go` is scheduled on the loop.
-    is_going: AtomicBool,
+    is_go_scheduled: AtomicBool,
 }
 
 struct Completed {
     /// The future's key in `Port::waiting`.
-    place: usize,
+    slot: usize,
     result: annulet::Result<Answer>,
 }
 
@@ -76,7 +76,7 @@ impl Port {
             && let Some(port) = known.upgrade_as::<Self>()?
         {
             port.get().check_process(py)?;
-            Self::note_last(known);
+            Self::set_last(known);
             return Ok(port);
         }
         let port = Self::open(py, running)?;
@@ -93,7 +93,7 @@ impl Port {
         event_loop.is(running).then_some(last)
     }
 
-    fn note_last(known: &Bound<'_, PyWeakrefReference>) {
+    fn set_last(known: &Bound<'_, PyWeakrefReference>) {
         let known = known.clone().unbind();
         let before = LAST
             .lock()
@@ -110,30 +110,30 @@ impl Port {
         }
         let why = "this event loop ran before the process was forked: create a new one in the \
                    child, for example with `asyncio.run`, and connect there";
-        Err(raised(
+        Err(py_error(
             py,
             &annulet::Error::new(annulet::ErrorKind::Closed, why),
         ))
     }
 
     fn open<'py>(py: Python<'py>, event_loop: &Bound<'py, PyAny>) -> PyResult<Bound<'py, Self>> {
-        let (woken, waker) = UnixStream::pair()?;
-        woken.set_nonblocking(true)?;
-        waker.set_nonblocking(true)?;
+        let (wake_reader, wake_writer) = UnixStream::pair()?;
+        wake_reader.set_nonblocking(true)?;
+        wake_writer.set_nonblocking(true)?;
         let wake = move || {
             // Errors are harmless: a closed loop has no waiters, and a full socket is readable.
-            let _ = (&waker).write(&[1]);
+            let _ = (&wake_writer).write(&[1]);
         };
         let port = Self {
             process: facade::process(),
             event_loop: PyWeakrefReference::new(event_loop)?.unbind(),
             waiting: Mutex::default(),
             completions: Arc::new(Completions::new(wake)),
-            woken,
-            is_going: AtomicBool::new(false),
+            wake_reader,
+            is_go_scheduled: AtomicBool::new(false),
         };
         let port = Bound::new(py, port)?;
-        let descriptor = port.get().woken.as_raw_fd();
+        let descriptor = port.get().wake_reader.as_raw_fd();
         // Use a new context, or the loop would keep the first caller's context alive.
         let context = CONTEXT.import(py, "contextvars", "Context")?.call0()?;
         let add_reader = event_loop.getattr(intern!(py, "add_reader"))?;
@@ -151,25 +151,26 @@ impl Port {
     ) -> PyResult<(Bound<'py, PyAny>, Call)> {
         let (py, port) = (event_loop.py(), this.get());
         let future = event_loop.call_method0(intern!(py, "create_future"))?;
-        let kept = future.clone().unbind();
-        let (place, is_alone) = {
+        let pending = future.clone().unbind();
+        let (slot, is_alone) = {
             let mut waiting = port.waiting();
-            (waiting.insert(kept), waiting.len() == 1)
+            (waiting.insert(pending), waiting.len() == 1)
         };
         let completions = Arc::clone(&port.completions);
-        let tell = move |result| completions.add(|ready| ready.push(Completed { place, result }));
-        let call = match work.begin(tell) {
+        let on_result =
+            move |result| completions.add(|ready| ready.push(Completed { slot, result }));
+        let call = match work.begin(on_result) {
             Ok(call) => call,
             Err(error) => {
                 // Two statements, so that the future is dropped after the lock is released.
-                let waiting = port.waiting().try_remove(place);
+                let waiting = port.waiting().try_remove(slot);
                 drop(waiting);
-                return Err(raised(py, &error));
+                return Err(py_error(py, &error));
             }
         };
         if is_alone {
             facade::go();
-        } else if !port.is_going.swap(true, Ordering::Relaxed) {
+        } else if !port.is_go_scheduled.swap(true, Ordering::Relaxed) {
             let go = this.getattr(intern!(py, "go"))?;
             event_loop.call_method1(intern!(py, "call_soon"), (go,))?;
         }
@@ -183,8 +184,8 @@ impl Port {
     }
 
     /// Completes a future with its result, unless it was cancelled.
-    fn settle(&self, py: Python<'_>, completed: Completed) -> PyResult<()> {
-        let waiting = self.waiting().try_remove(completed.place);
+    fn complete(&self, py: Python<'_>, completed: Completed) -> PyResult<()> {
+        let waiting = self.waiting().try_remove(completed.slot);
         let Some(future) = waiting else {
             return Ok(());
         };
@@ -193,13 +194,13 @@ impl Port {
             return Ok(());
         }
         // PyO3 panics if a small allocation fails, which must not affect the other calls.
-        let shown = catch_unwind(AssertUnwindSafe(|| match completed.result {
+        let converted = catch_unwind(AssertUnwindSafe(|| match completed.result {
             Ok(answer) => answer(py),
-            Err(error) => Err(raised(py, &error)),
+            Err(error) => Err(py_error(py, &error)),
         }));
         let no_memory = |_| Err(PyMemoryError::new_err("out of memory for a result"));
-        let shown = shown.unwrap_or_else(no_memory);
-        match shown {
+        let converted = converted.unwrap_or_else(no_memory);
+        match converted {
             Ok(value) => future.call_method1(intern!(py, "set_result"), (value,))?,
             Err(error) => {
                 let error = error.into_value(py);
@@ -210,14 +211,14 @@ impl Port {
     }
 
     /// Fails the pending futures in a forked child, because only the parent receives their results.
-    fn end(&self, py: Python<'_>) {
+    fn fail_pending(&self, py: Python<'_>) {
         let why = "this call was started before the process was forked: only the parent receives \
                    its result";
         let error = annulet::Error::new(annulet::ErrorKind::Closed, why);
         let waiting = std::mem::take(&mut *self.waiting());
         for (_, future) in waiting {
             let future = future.bind(py);
-            let error = raised(py, &error).into_value(py);
+            let error = py_error(py, &error).into_value(py);
             // This fails harmlessly if the future was cancelled or the loop is closed.
             let _ = future.call_method1(intern!(py, "set_exception"), (error,));
             // Mark the exception as retrieved, or Python logs it if the loop is never resumed.
@@ -239,7 +240,7 @@ pub(crate) fn forked(py: Python<'_>) -> PyResult<()> {
         if let Ok(known) = known.cast::<PyWeakrefReference>()
             && let Some(port) = known.upgrade_as::<Port>()?
         {
-            port.get().end(py);
+            port.get().fail_pending(py);
         }
     }
     Ok(())
@@ -265,7 +266,7 @@ impl Port {
 
     /// Runs all operations that were started since the last call.
     fn go(&self) {
-        self.is_going.store(false, Ordering::Relaxed);
+        self.is_go_scheduled.store(false, Ordering::Relaxed);
         facade::go();
     }
 
@@ -276,8 +277,8 @@ impl Port {
             return Ok(());
         }
         // Read the socket before draining the queue, so that any later result wakes the loop again.
-        let mut woken = [0; 16];
-        match (&self.woken).read(&mut woken) {
+        let mut buffer = [0; 16];
+        match (&self.wake_reader).read(&mut buffer) {
             Ok(_) => {}
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
             Err(error) => return Err(error.into()),
@@ -286,7 +287,7 @@ impl Port {
         let mut result = Ok(());
         for one in completed {
             // A failure to complete one future must not block the others.
-            result = result.and(self.settle(py, one));
+            result = result.and(self.complete(py, one));
         }
         result
     }

@@ -14,8 +14,8 @@ use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBytes, PyList};
 
 /// A result that can be converted to a Python object.
-pub(crate) trait Show: Send + 'static {
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>>;
+pub(crate) trait IntoPython: Send + 'static {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>>;
 }
 
 /// The value of a key, with its version and expiry time.
@@ -113,19 +113,19 @@ pub(crate) struct BucketPolicy {
 
 /// The size from which a failed allocation must raise `MemoryError`. If a smaller one fails, the
 /// process has no memory left for anything.
-const LONG: usize = 4 << 10;
+const FALLIBLE_BYTES_MIN: usize = 4 << 10;
 
 /// Copies into a Python `bytes` object.
 pub(crate) fn bytes(py: Python<'_>, bytes: &[u8]) -> PyResult<Py<PyBytes>> {
     // `PyBytes::new` panics when out of memory. `new_with` raises, but zeroes the buffer first.
-    if bytes.len() < LONG {
+    if bytes.len() < FALLIBLE_BYTES_MIN {
         return Ok(PyBytes::new(py, bytes).unbind());
     }
-    let made = PyBytes::new_with(py, bytes.len(), |made| {
-        made.copy_from_slice(bytes);
+    let buffer = PyBytes::new_with(py, bytes.len(), |buffer| {
+        buffer.copy_from_slice(bytes);
         Ok(())
     })?;
-    Ok(made.unbind())
+    Ok(buffer.unbind())
 }
 
 pub(crate) fn all_bytes(py: Python<'_>, all: &[Bytes]) -> PyResult<Vec<Py<PyBytes>>> {
@@ -380,8 +380,8 @@ impl BucketPolicy {
     }
 }
 
-impl Show for annulet::Entry {
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+impl IntoPython for annulet::Entry {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let value = bytes(py, &self.value)?;
         // Usually the only sibling is the value, so both share one object.
         let one = self.siblings.len() == 1 && self.siblings.first() == Some(&self.value);
@@ -401,8 +401,8 @@ impl Show for annulet::Entry {
     }
 }
 
-impl Show for annulet::Written {
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+impl IntoPython for annulet::Written {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let context = self.context.map(|context| bytes(py, &context.to_bytes()));
         let written = Written {
             version: self.version,
@@ -414,9 +414,9 @@ impl Show for annulet::Written {
     }
 }
 
-impl Show for facade::NumberedPage {
+impl IntoPython for facade::NumberedPage {
     /// The page number, its entries or `None`, and the next page's cursor.
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let entry = |entry: annulet::ScanEntry| -> PyResult<ScanEntry> {
             let value = entry.value.map(|value| bytes(py, &value));
             Ok(ScanEntry {
@@ -437,8 +437,8 @@ impl Show for facade::NumberedPage {
     }
 }
 
-impl Show for facade::BucketPolicy {
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+impl IntoPython for facade::BucketPolicy {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let policy = BucketPolicy {
             name: self.name,
             mode: self.mode,
@@ -457,88 +457,88 @@ impl Show for facade::BucketPolicy {
     }
 }
 
-impl Show for facade::Count {
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+impl IntoPython for facade::Count {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         Count::new(self.value, seconds(self.expires_at_ms)).into_bound_py_any(py)
     }
 }
 
-impl Show for facade::Committed {
+impl IntoPython for facade::Committed {
     /// Whether the update has finished, and the result of its write.
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         match self {
-            Self::Done(written) => (true, written.show(py)?).into_bound_py_any(py),
+            Self::Done(written) => (true, written.into_python(py)?).into_bound_py_any(py),
             Self::Again => (false, py.None()).into_bound_py_any(py),
         }
     }
 }
 
-impl Show for annulet::Resolved {
+impl IntoPython for annulet::Resolved {
     /// The outcome, and the version if the write was applied.
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        let shown = match self {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        let value = match self {
             Self::Applied { version } => ("applied", Some(version)),
             Self::NotApplied => ("not_applied", None),
             Self::Forgotten => ("forgotten", None),
         };
-        shown.into_bound_py_any(py)
+        value.into_bound_py_any(py)
     }
 }
 
-impl Show for Bytes {
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+impl IntoPython for Bytes {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         Ok(bytes(py, &self)?.into_bound(py).into_any())
     }
 }
 
-impl Show for bool {
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+impl IntoPython for bool {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         self.into_bound_py_any(py)
     }
 }
 
-impl Show for i64 {
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+impl IntoPython for i64 {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         self.into_bound_py_any(py)
     }
 }
 
-impl Show for u64 {
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+impl IntoPython for u64 {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         self.into_bound_py_any(py)
     }
 }
 
-impl Show for () {
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+impl IntoPython for () {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         Ok(py.None().into_bound(py))
     }
 }
 
-impl<T: Show> Show for Option<T> {
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+impl<T: IntoPython> IntoPython for Option<T> {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         match self {
-            Some(shown) => shown.show(py),
-            None => ().show(py),
+            Some(value) => value.into_python(py),
+            None => ().into_python(py),
         }
     }
 }
 
-impl<T: Show> Show for Vec<T> {
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+impl<T: IntoPython> IntoPython for Vec<T> {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let list = PyList::empty(py);
         for one in self {
-            list.append(one.show(py)?)?;
+            list.append(one.into_python(py)?)?;
         }
         Ok(list.into_any())
     }
 }
 
 /// One result of a multi-key call. An error is returned as a value, not raised.
-impl<T: Show> Show for annulet::Result<T> {
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+impl<T: IntoPython> IntoPython for annulet::Result<T> {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         match self {
-            Ok(shown) => shown.show(py),
+            Ok(value) => value.into_python(py),
             Err(error) => exception(py, &error),
         }
     }

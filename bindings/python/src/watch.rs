@@ -3,7 +3,7 @@
 use crate::convert::Milliseconds;
 use crate::errors::exception;
 use crate::operation::{Operation, Work};
-use crate::values::Show;
+use crate::values::IntoPython;
 use annulet::facade::{self, WatchEvent};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
@@ -27,11 +27,11 @@ impl Watch {
     }
 }
 
-impl Show for facade::NumberedEvent {
+impl IntoPython for facade::NumberedEvent {
     /// The number, and the fields of the package's `WatchEvent`.
-    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let fields = match self.event {
-            WatchEvent::Value(entry) => ("value", Some(entry.show(py)?), None),
+            WatchEvent::Value(entry) => ("value", Some(entry.into_python(py)?), None),
             WatchEvent::Absent => ("absent", None, None),
             WatchEvent::Unavailable(error) => ("unavailable", None, Some(exception(py, &error)?)),
         };

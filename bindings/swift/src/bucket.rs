@@ -45,7 +45,7 @@ impl Bucket {
         key: Vec<u8>,
         options: ReadOptions,
     ) -> Result<Option<Entry>, Failure> {
-        let get = self.get_bucket()?.get(key.into(), options.given());
+        let get = self.get_bucket()?.get(key.into(), options.for_facade());
         Ok(token.run(get).await?.map(Into::into))
     }
 
@@ -55,7 +55,9 @@ impl Bucket {
         key: Vec<u8>,
         options: ReadOptions,
     ) -> Result<Arc<Merging>, Failure> {
-        let begin = self.get_bucket()?.begin_merge(key.into(), options.given());
+        let begin = self
+            .get_bucket()?
+            .begin_merge(key.into(), options.for_facade());
         Ok(Merging::new(token.run(begin).await?))
     }
 
@@ -65,7 +67,7 @@ impl Bucket {
         key: Vec<u8>,
         options: ReadOptions,
     ) -> Result<bool, Failure> {
-        let exists = self.get_bucket()?.exists(key.into(), options.given());
+        let exists = self.get_bucket()?.exists(key.into(), options.for_facade());
         token.run(exists).await
     }
 
@@ -77,7 +79,7 @@ impl Bucket {
         mut options: WriteOptions,
     ) -> Result<Written, Failure> {
         let (key, value) = (key.into(), value.into());
-        let put = self.get_bucket()?.put(key, value, options.given());
+        let put = self.get_bucket()?.put(key, value, options.for_facade());
         Ok(token.run(put).await?.into())
     }
 
@@ -87,7 +89,7 @@ impl Bucket {
         key: Vec<u8>,
         mut options: WriteOptions,
     ) -> Result<Written, Failure> {
-        let delete = self.get_bucket()?.delete(key.into(), options.given());
+        let delete = self.get_bucket()?.delete(key.into(), options.for_facade());
         Ok(token.run(delete).await?.into())
     }
 
@@ -97,7 +99,7 @@ impl Bucket {
         key: Vec<u8>,
         mut options: WriteOptions,
     ) -> Result<bool, Failure> {
-        let remove = self.get_bucket()?.remove(key.into(), options.given());
+        let remove = self.get_bucket()?.remove(key.into(), options.for_facade());
         token.run(remove).await
     }
 
@@ -108,12 +110,12 @@ impl Bucket {
         mut options: WriteOptions,
     ) -> Result<u64, Failure> {
         let bucket = self.get_bucket()?;
-        let delete = bucket.delete_prefix(prefix.into(), options.given());
+        let delete = bucket.delete_prefix(prefix.into(), options.for_facade());
         token.run(delete).await
     }
 
     async fn clear(&self, token: Arc<Token>, mut options: WriteOptions) -> Result<u64, Failure> {
-        let clear = self.get_bucket()?.clear(options.given());
+        let clear = self.get_bucket()?.clear(options.for_facade());
         token.run(clear).await
     }
 
@@ -151,7 +153,7 @@ impl Bucket {
         key: Vec<u8>,
         mut options: WriteOptions,
     ) -> Result<Option<Written>, Failure> {
-        let touch = self.get_bucket()?.touch(key.into(), options.given());
+        let touch = self.get_bucket()?.touch(key.into(), options.for_facade());
         Ok(token.run(touch).await?.map(Into::into))
     }
 
@@ -164,7 +166,7 @@ impl Bucket {
         mut options: WriteOptions,
     ) -> Result<Written, Failure> {
         let (bucket, key, value) = (self.get_bucket()?, key.into(), value.into());
-        let put = bucket.put_if_version(key, value, version, options.given());
+        let put = bucket.put_if_version(key, value, version, options.for_facade());
         Ok(token.run(put).await?.into())
     }
 
@@ -176,7 +178,7 @@ impl Bucket {
         mut options: WriteOptions,
     ) -> Result<Written, Failure> {
         let (bucket, key, value) = (self.get_bucket()?, key.into(), value.into());
-        let put = bucket.put_if_absent(key, value, options.given());
+        let put = bucket.put_if_absent(key, value, options.for_facade());
         Ok(token.run(put).await?.into())
     }
 
@@ -188,7 +190,7 @@ impl Bucket {
         mut options: WriteOptions,
     ) -> Result<Written, Failure> {
         let bucket = self.get_bucket()?;
-        let delete = bucket.delete_if_version(key.into(), version, options.given());
+        let delete = bucket.delete_if_version(key.into(), version, options.for_facade());
         Ok(token.run(delete).await?.into())
     }
 
@@ -198,7 +200,9 @@ impl Bucket {
         key: Vec<u8>,
         mut options: WriteOptions,
     ) -> Result<Arc<Update>, Failure> {
-        let begin = self.get_bucket()?.begin_update(key.into(), options.given());
+        let begin = self
+            .get_bucket()?
+            .begin_update(key.into(), options.for_facade());
         Ok(Update::new(token.run(begin).await?))
     }
 
@@ -222,7 +226,7 @@ impl Bucket {
     ) -> Result<Vec<Read>, Failure> {
         let get = self
             .get_bucket()?
-            .multi_get::<annulet::Entry>(all(keys), options.given());
+            .multi_get::<annulet::Entry>(all(keys), options.for_facade());
         let each = token.run(get).await?;
         Ok(each.into_iter().map(Into::into).collect())
     }
@@ -237,7 +241,7 @@ impl Bucket {
         let entries = entries.map(|Pair { key, value }| (key.into(), value.into()));
         let put = self
             .get_bucket()?
-            .multi_put(entries.collect(), options.given());
+            .multi_put(entries.collect(), options.for_facade());
         let each = token.run(put).await?;
         Ok(each.into_iter().map(Into::into).collect())
     }
@@ -248,13 +252,15 @@ impl Bucket {
         keys: Vec<Vec<u8>>,
         mut options: WriteOptions,
     ) -> Result<Vec<Write>, Failure> {
-        let delete = self.get_bucket()?.multi_delete(all(keys), options.given());
+        let delete = self
+            .get_bucket()?
+            .multi_delete(all(keys), options.for_facade());
         let each = token.run(delete).await?;
         Ok(each.into_iter().map(Into::into).collect())
     }
 
     fn scan(&self, mut options: ScanOptions) -> Result<Arc<Scan>, Failure> {
-        Ok(Scan::new(self.get_bucket()?.scan(options.given())?))
+        Ok(Scan::new(self.get_bucket()?.scan(options.for_facade())?))
     }
 
     fn cached(&self, max_stale_ms: f64, max_bytes: f64) -> Result<Arc<Self>, Failure> {
@@ -264,7 +270,7 @@ impl Bucket {
 
     /// The result of a get, if the near cache has it.
     fn hit(&self, key: Vec<u8>, options: ReadOptions) -> Option<Read> {
-        let get = facade::Get::new(self.bucket.as_ref().ok()?, key.into(), options.given());
+        let get = facade::Get::new(self.bucket.as_ref().ok()?, key.into(), options.for_facade());
         Some(Ok(get.hit()?).into())
     }
 

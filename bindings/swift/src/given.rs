@@ -65,12 +65,12 @@ pub(crate) struct IncrementOptions {
 }
 
 impl From<IncrementOptions> for facade::IncrementOptions {
-    fn from(given: IncrementOptions) -> Self {
+    fn from(options: IncrementOptions) -> Self {
         Self {
-            ttl_ms: given.ttl_ms,
-            expires_at_ms: given.expires_at_ms,
-            timeout_ms: given.timeout_ms,
-            must_exist: given.must_exist,
+            ttl_ms: options.ttl_ms,
+            expires_at_ms: options.expires_at_ms,
+            timeout_ms: options.timeout_ms,
+            must_exist: options.must_exist,
         }
     }
 }
@@ -112,31 +112,31 @@ pub(crate) struct Pair {
 }
 
 impl From<ConnectOptions> for facade::ConnectOptions {
-    fn from(given: ConnectOptions) -> Self {
+    fn from(options: ConnectOptions) -> Self {
         Self {
-            profile: given.profile.map(Into::into),
-            timeout_ms: given.timeout_ms,
-            level: given.level,
-            zone: given.zone,
-            region: given.region,
-            connections_max: given.connections_max,
-            idle_after_ms: given.idle_after_ms,
-            check_one_in: given.check_one_in,
-            circuit_breaker: given.circuit_breaker,
-            url: given.url,
-            seeds: given.seeds,
-            ca: given.ca,
-            cert: given.cert,
-            key: given.key,
-            address_map: given.address_map.map(Vec::from_iter),
-            lazy: given.is_lazy,
-            connect_timeout_ms: given.connect_timeout_ms,
+            profile: options.profile.map(Into::into),
+            timeout_ms: options.timeout_ms,
+            level: options.level,
+            zone: options.zone,
+            region: options.region,
+            connections_max: options.connections_max,
+            idle_after_ms: options.idle_after_ms,
+            check_one_in: options.check_one_in,
+            circuit_breaker: options.circuit_breaker,
+            url: options.url,
+            seeds: options.seeds,
+            ca: options.ca,
+            cert: options.cert,
+            key: options.key,
+            address_map: options.address_map.map(Vec::from_iter),
+            lazy: options.is_lazy,
+            connect_timeout_ms: options.connect_timeout_ms,
         }
     }
 }
 
 impl ReadOptions {
-    pub(crate) fn given(&self) -> facade::ReadOptions<'_> {
+    pub(crate) fn for_facade(&self) -> facade::ReadOptions<'_> {
         facade::ReadOptions {
             level: self.level.as_deref(),
             timeout_ms: self.timeout_ms,
@@ -146,7 +146,7 @@ impl ReadOptions {
 }
 
 impl WriteOptions {
-    pub(crate) fn given(&mut self) -> facade::WriteOptions<'_> {
+    pub(crate) fn for_facade(&mut self) -> facade::WriteOptions<'_> {
         facade::WriteOptions {
             context: self.context.take().map(Bytes::from),
             level: self.level.as_deref(),
@@ -158,7 +158,7 @@ impl WriteOptions {
 }
 
 impl ScanOptions {
-    pub(crate) fn given(&mut self) -> facade::ScanOptions<'_> {
+    pub(crate) fn for_facade(&mut self) -> facade::ScanOptions<'_> {
         facade::ScanOptions {
             cursor: self.cursor.take(),
             keys_only: self.keys_only,
@@ -171,34 +171,34 @@ impl ScanOptions {
 }
 
 impl From<BucketOptions> for facade::BucketOptions {
-    fn from(given: BucketOptions) -> Self {
+    fn from(options: BucketOptions) -> Self {
         Self {
-            mode: given.mode,
-            replicas: given.replicas,
-            durability: given.durability,
-            read_level: given.read_level,
-            write_level: given.write_level,
-            ttl_ms: given.ttl_ms,
-            merge: given.merge,
-            grace_ms: given.grace_ms,
-            max_bytes: given.max_bytes,
-            evict: given.evict,
-            regions: given.regions,
-            cache: given.cache,
+            mode: options.mode,
+            replicas: options.replicas,
+            durability: options.durability,
+            read_level: options.read_level,
+            write_level: options.write_level,
+            ttl_ms: options.ttl_ms,
+            merge: options.merge,
+            grace_ms: options.grace_ms,
+            max_bytes: options.max_bytes,
+            evict: options.evict,
+            regions: options.regions,
+            cache: options.cache,
         }
     }
 }
 
 impl From<BucketChanges> for facade::BucketChanges {
-    fn from(given: BucketChanges) -> Self {
+    fn from(options: BucketChanges) -> Self {
         Self {
-            read_level: given.read_level,
-            write_level: given.write_level,
-            ttl_ms: given.ttl_ms,
-            grace_ms: given.grace_ms,
-            max_bytes: given.max_bytes,
-            evict: given.evict,
-            regions: given.regions,
+            read_level: options.read_level,
+            write_level: options.write_level,
+            ttl_ms: options.ttl_ms,
+            grace_ms: options.grace_ms,
+            max_bytes: options.max_bytes,
+            evict: options.evict,
+            regions: options.regions,
         }
     }
 }

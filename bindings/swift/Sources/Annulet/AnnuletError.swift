@@ -93,7 +93,7 @@ extension AnnuletError {
     }
 
     /// Converts an error that the native library threw.
-    static func told(by error: any Error) -> AnnuletError {
+    static func converted(from error: any Error) -> AnnuletError {
         switch error {
         case let error as AnnuletError: error
         case Failure.Failed(let problem): AnnuletError(problem)

@@ -69,7 +69,7 @@ public final class Bucket: Sendable {
             try checkFits([value.count])
             merged = value
         }
-        return try given { try merging.finish(merged: merged) }.map(Entry.init)
+        return try runSync { try merging.finish(merged: merged) }.map(Entry.init)
     }
 
     /// Returns whether a key has an unexpired value, without transferring the value.
@@ -465,7 +465,7 @@ public final class Bucket: Sendable {
     ///   - maxBytes: The size of the cache, at least 1,024.
     /// - Throws: ``AnnuletError`` of kind `invalidInput` if either is out of range.
     public func cached(maxStale: Duration, maxBytes: Int) throws -> Bucket {
-        let cached = try given {
+        let cached = try runSync {
             try native.cached(maxStaleMs: maxStale.milliseconds, maxBytes: Double(maxBytes))
         }
         return Bucket(cached, name: name, isCached: true)

@@ -13,21 +13,21 @@ func run<Value: Sendable>(
             token.cancel()
         }
     } catch {
-        let told = AnnuletError.told(by: error)
+        let failure = AnnuletError.converted(from: error)
         // The native library reports a cancelled operation as `closed`.
-        if Task.isCancelled && told.kind == .closed {
+        if Task.isCancelled && failure.kind == .closed {
             throw CancellationError()
         }
-        throw told
+        throw failure
     }
 }
 
 /// Makes a synchronous native call, and converts its error.
-func given<Value>(_ call: () throws -> Value) throws -> Value {
+func runSync<Value>(_ call: () throws -> Value) throws -> Value {
     do {
         return try call()
     } catch {
-        throw AnnuletError.told(by: error)
+        throw AnnuletError.converted(from: error)
     }
 }
 

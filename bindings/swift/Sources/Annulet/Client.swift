@@ -80,7 +80,7 @@ public final class Client: Sendable {
     /// - Throws: ``AnnuletError`` of kind `invalidInput` if the token is invalid.
     public func session(from token: Data) throws -> Session {
         try checkFits([token.count])
-        return Session(try given { try native.sessionFrom(token: token) })
+        return Session(try runSync { try native.sessionFrom(token: token) })
     }
 
     /// Creates a bucket. Requires the role `admin`.
@@ -159,7 +159,7 @@ public final class Client: Sendable {
 
     /// Returns this client's counters by name, such as `reads`, `writes` and `errors`.
     public func statistics() throws -> [String: UInt64] {
-        try given { try native.statistics() }
+        try runSync { try native.statistics() }
     }
 
     /// Closes the client. Later calls throw an error of kind `closed`.

@@ -10,7 +10,7 @@ final class Locked<Value>: @unchecked Sendable {
         self.value = value
     }
 
-    func with<Given>(_ body: (inout Value) throws -> Given) rethrows -> Given {
+    func with<Output>(_ body: (inout Value) throws -> Output) rethrows -> Output {
         lock.lock()
         defer { lock.unlock() }
         return try body(&value)

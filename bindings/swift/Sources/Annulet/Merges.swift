@@ -7,7 +7,7 @@ import Foundation
 /// - Throws: ``AnnuletError`` of kind `invalidInput` if the value is not such a counter.
 public func counterTotal(_ value: Data?) throws -> Int {
     try checkFits([value?.count ?? 0])
-    return try given { Int(try AnnuletCore.counterTotal(value: value)) }
+    return try runSync { Int(try AnnuletCore.counterTotal(value: value)) }
 }
 
 /// Adds an amount to a value from a bucket with merge ``Merge/counter``.
@@ -33,7 +33,7 @@ public func counterTotal(_ value: Data?) throws -> Int {
 ///   such a counter.
 public func counterAdd(_ value: Data?, _ amount: Int) throws -> Data {
     try checkFits([value?.count ?? 0])
-    return try given { try AnnuletCore.counterAdd(value: value, amount: Int64(amount)) }
+    return try runSync { try AnnuletCore.counterAdd(value: value, amount: Int64(amount)) }
 }
 
 /// Returns the elements of a value from a bucket with merge ``Merge/union``.
@@ -42,7 +42,7 @@ public func counterAdd(_ value: Data?, _ amount: Int) throws -> Data {
 /// - Throws: ``AnnuletError`` of kind `invalidInput` if the value is not such a set.
 public func setElements(_ value: Data?) throws -> Set<Data> {
     try checkFits([value?.count ?? 0])
-    return try given { Set(try AnnuletCore.setElements(value: value)) }
+    return try runSync { Set(try AnnuletCore.setElements(value: value)) }
 }
 
 /// Encodes a set as a value for a bucket with merge ``Merge/union``.
@@ -57,5 +57,5 @@ public func setElements(_ value: Data?) throws -> Set<Data> {
 /// - Throws: ``AnnuletError`` of kind `invalidInput` for more than 65,536 elements.
 public func setOf(_ elements: Set<Data>) throws -> Data {
     try checkFits(elements.lazy.map { $0.count })
-    return try given { try AnnuletCore.setOf(elements: Array(elements)) }
+    return try runSync { try AnnuletCore.setOf(elements: Array(elements)) }
 }

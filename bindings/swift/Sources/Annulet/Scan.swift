@@ -33,7 +33,7 @@ public final class Scan<Element: Sendable>: AsyncSequence, Sendable {
         show: @escaping @Sendable (AnnuletCore.ScanEntry) -> Element
     ) {
         // Invalid options are reported by the first `next`.
-        native = Result { try given { try bucket.scan(options: options) } }
+        native = Result { try runSync { try bucket.scan(options: options) } }
         pages = Locked(Pages(after: options.cursor))
         self.show = show
     }
@@ -58,11 +58,11 @@ public final class Scan<Element: Sendable>: AsyncSequence, Sendable {
     /// Iterates over a scan.
     public struct Iterator: AsyncIteratorProtocol {
         private let scan: Scan
-        private let leaving: Leaving
+        private let prefetchGuard: PrefetchGuard
 
         fileprivate init(scan: Scan) {
             self.scan = scan
-            leaving = Leaving(scan)
+            prefetchGuard = PrefetchGuard(scan)
         }
 
         /// Returns the next element, or `nil` at the end of the scan.
@@ -72,7 +72,7 @@ public final class Scan<Element: Sendable>: AsyncSequence, Sendable {
     }
 
     /// Releases the prefetched pages when the last copy of an iterator is deallocated.
-    private final class Leaving: Sendable {
+    private final class PrefetchGuard: Sendable {
         private let scan: Scan
 
         init(_ scan: Scan) {

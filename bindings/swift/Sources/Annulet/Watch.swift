@@ -28,7 +28,7 @@ public final class Watch: AsyncSequence, Sendable {
     init(_ bucket: AnnuletCore.Bucket, key: Data) {
         native = Result {
             try checkFits([key.count])
-            return try given { try bucket.watch(key: key) }
+            return try runSync { try bucket.watch(key: key) }
         }
     }
 
