@@ -97,7 +97,7 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
     let session = connect::session(common, &args.target).await?;
     session.check_bucket().await?;
     source.fit_to(&session)?;
-    // Not before: where no server answers, Ctrl-C ends it at once.
+    // Caught only now, so that Ctrl-C exits at once while no node answers.
     let mut signals = StopSignals::catch()?;
     let (state, done) = open_state(&args, &source, &session)?;
     let goes_on = done.is_some();
@@ -150,13 +150,13 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
     import.end(ended, common.json)
 }
 
-/// What is imported.
+/// The open input of an import.
 struct Source {
     format: &'static str,
     rows: Rows,
     /// The bytes of a file or the keys of a Redis database, if their number is known.
     length: Option<u64>,
-    /// When the file was changed last, in milliseconds since the Unix epoch.
+    /// The file's modification time, in milliseconds since the Unix epoch.
     modified_ms: Option<u64>,
 }
 
@@ -336,7 +336,7 @@ fn modified_ms(about: &Metadata) -> Option<u64> {
     u64::try_from(modified.as_millis()).ok()
 }
 
-/// The state that the flags ask for, and what it remembers.
+/// Opens the `--resume` state file, if one is given, and loads its checkpoint.
 fn open_state(
     args: &ImportArgs,
     source: &Source,
@@ -366,7 +366,7 @@ fn open_state(
     Ok((Some(state), done))
 }
 
-/// Rows that are stored together, and what was broken among them, in their order.
+/// A batch of rows, both valid and invalid, in input order.
 #[derive(Default)]
 struct Chunk {
     items: Vec<Result<Row, Broken>>,
@@ -394,14 +394,14 @@ fn read_chunks(rows: &mut Rows, sender: &mpsc::Sender<Chunk>) {
             }
         }
         chunk.warnings = rows.take_warnings();
-        // Nobody takes it where storing has stopped early.
+        // Sending fails if the import has stopped early.
         if sender.blocking_send(chunk).is_err() || ended {
             return;
         }
     }
 }
 
-/// An import on its way.
+/// A running import.
 struct Import {
     args: ImportArgs,
     session: Session,
@@ -417,7 +417,7 @@ struct Import {
 }
 
 impl Import {
-    /// Stores all chunks, or as many as it can.
+    /// Stores chunks until the input ends or the import has to stop.
     async fn all(
         &mut self,
         mut chunks: mpsc::Receiver<Chunk>,
@@ -455,7 +455,7 @@ impl Import {
         Ok(())
     }
 
-    /// Stores a chunk.
+    /// Stores a chunk, and returns the result of each row in input order.
     async fn store(&mut self, chunk: Chunk) -> Vec<Judged> {
         self.summary.warnings.append(chunk.warnings);
         let mut rows = Vec::with_capacity(chunk.items.len());
@@ -527,7 +527,7 @@ impl Import {
         }
     }
 
-    /// Tells what became of it, and what to do about what is left.
+    /// Saves or removes the state file, then prints the summary and how to resume.
     fn end(mut self, ended: Result<(), Failure>, json: bool) -> Result<Exit, Failure> {
         let is_whole = ended.is_ok() && self.summary.is_whole();
         let state = match is_whole {
