@@ -51,7 +51,7 @@ const LANGUAGES: [Language; 3] = [
         },
         before_method: "\n    def ",
         call: |name| format!("{name}("),
-        after_parameters: "...",
+        after_parameters: ") -> ",
         spelled: |name| name.strip_suffix("_ms").unwrap_or(name).into(),
         behind_option: ": ",
         around_field: ["def ", "("],
