@@ -23,6 +23,8 @@ const LISTS_MAX: usize = 16;
 const FETCHED_MAX: usize = 512;
 /// The most peers that are asked for keys or records at a time.
 const READERS_MAX: usize = 4;
+/// The first pull in each such period skips nothing, so that keys that keep changing are repaired.
+const COMPLETE_PULL_MS: u64 = 120_000;
 
 /// One range in a pass.
 #[derive(Debug)]
@@ -423,8 +425,11 @@ impl Compared {
                     }
                     Some((own, _)) => {
                         let restores_at_ms = self.restores.then_some(local.moment.now_ms);
-                        let pull =
+                        let mut pull =
                             Pull::new(local.partitions(), self.range, own.entries, restores_at_ms);
+                        let peer = *peer;
+                        let skips = is_patient && self.may_skip_recent(local, peer, pulled_ms);
+                        pull.skips_recent_at_ms = skips.then_some(local.moment.now_ms);
                         self.pull = Some(pull);
                         return;
                     }
@@ -432,6 +437,23 @@ impl Compared {
             }
             self.at += 1;
         }
+    }
+
+    /// Whether a remote peer's recent writes can be left to forwarding, so that they cross the WAN
+    /// once. A recovery and an open purge round need every record.
+    fn may_skip_recent<S>(
+        &self,
+        local: &Local<'_, S>,
+        peer: NodeId,
+        pulled_ms: Option<u64>,
+    ) -> bool {
+        let marks = self.standing.marks;
+        let period = local.mono_ms / COMPLETE_PULL_MS;
+        self.owners.region_of(peer) != self.owners.region_of(local.replica.node)
+            && marks.closed <= marks.merged
+            && !marks.stale
+            && !self.restores
+            && pulled_ms.is_some_and(|ms| ms / COMPLETE_PULL_MS == period)
     }
 
     fn take_probed(&mut self, local: &Local<'_, impl Store>, probe: Probe, answer: RepairAnswer) {

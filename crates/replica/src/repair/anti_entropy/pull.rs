@@ -18,6 +18,8 @@ const LISTED_ENTRIES: u64 = 32;
 const PAGE: (usize, usize) = (256, 256 << 10);
 /// If this many parts differ, their parent is listed as a whole.
 const MOSTLY: u32 = 24;
+/// A write from another region is probably still being forwarded for this long.
+const FORWARDING_MS: u64 = 15_000;
 
 type Arc = (KeyHash, KeyHash);
 
@@ -66,6 +68,8 @@ pub(super) struct Pull {
     pub(super) failed: bool,
     /// If set, it also fetches the dropped values that have not expired at this time.
     restores_at_ms: Option<u64>,
+    /// If set, it skips the records that were written within [`FORWARDING_MS`] of this time.
+    pub(super) skips_recent_at_ms: Option<u64>,
 }
 
 impl Pull {
@@ -91,6 +95,7 @@ impl Pull {
             wanted: VecDeque::new(),
             failed: false,
             restores_at_ms,
+            skips_recent_at_ms: None,
         }
     }
 
@@ -215,7 +220,9 @@ impl Pull {
                 Some(own) => own.fingerprint == theirs.digest || is_older(own),
                 None => theirs.digest == 0,
             };
-            match (held, takes_values || theirs.empty) {
+            let is_recent = |now_ms: u64| now_ms.abs_diff(theirs.stamp.millis()) < FORWARDING_MS;
+            let is_skipped = held || self.skips_recent_at_ms.is_some_and(is_recent);
+            match (is_skipped, takes_values || theirs.empty) {
                 (true, _) => {}
                 (false, true) => self.wanted.push_back(Wanted {
                     key: theirs.key,

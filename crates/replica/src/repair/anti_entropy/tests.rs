@@ -7,6 +7,7 @@ mod pacing;
 mod proof;
 mod purge;
 mod recovery;
+mod regions;
 
 use super::*;
 use crate::repair::inheritance::Inheritance;
