@@ -7,7 +7,7 @@ set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 modules=scripts/eslint/node_modules
-vendor=cli/src/web/ui/assets/vendor
+vendor=cli/src/ui/assets/vendor
 
 # Prints the files that match the patterns and are not exempt, each followed by a NUL byte.
 files() {

@@ -11,6 +11,7 @@ use crate::commands::data::{
     CasArgs, DeleteArgs, ExistsArgs, GetArgs, IncrementArgs, PutArgs, TouchArgs,
 };
 use crate::commands::dev::DevArgs;
+use crate::commands::gateway::GatewayArgs;
 use crate::commands::generate::GenerateCommand;
 use crate::commands::init::InitArgs;
 use crate::commands::many::{MgetArgs, MputArgs};
@@ -23,8 +24,7 @@ use crate::transfer::backup::BackupArgs;
 use crate::transfer::export::ExportArgs;
 use crate::transfer::import::ImportArgs;
 use crate::transfer::restore::RestoreArgs;
-use crate::web::gateway::GatewayArgs;
-use crate::web::ui::UiArgs;
+use crate::ui::UiArgs;
 use crate::{output, units};
 use annulet::Ttl;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};

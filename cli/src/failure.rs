@@ -1,6 +1,7 @@
 //! How a command ends: its exit code, and what is said when it did not succeed.
 
 use annulet::{ErrorKind, OpId, Outcome};
+use annulet_gateway::StartError;
 use serde_json::{Value, json};
 use std::fmt;
 use std::io;
@@ -155,6 +156,26 @@ impl From<annulet::Error> for Failure {
             outcome: error.outcome(),
             op_id: error.op_id().copied(),
             retryable: error.is_retryable(),
+        }
+    }
+}
+
+impl From<StartError> for Failure {
+    fn from(error: StartError) -> Self {
+        match error {
+            StartError::Client(error) => error.into(),
+            StartError::Local {
+                is_usage,
+                why,
+                advice,
+            } => {
+                let failure = if is_usage {
+                    Self::usage(why)
+                } else {
+                    Self::failed(why)
+                };
+                Self { advice, ..failure }
+            }
         }
     }
 }

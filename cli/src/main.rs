@@ -9,7 +9,7 @@
 //! - `pki`, `files`: certificates, and writing them safely
 //! - `transfer`: what import and export share; `progress`: how far they are
 //! - `units`: durations and sizes as users write them; `patience`: when to try again
-//! - `web`: the HTTP server of `gateway` and `ui`
+//! - `ui`: the dashboard
 //! - `clock`, `seeds`, `signals`: what is asked of the system
 #![forbid(unsafe_code)]
 
@@ -29,8 +29,8 @@ mod progress;
 mod seeds;
 mod signals;
 mod transfer;
+mod ui;
 mod units;
-mod web;
 
 use crate::args::Common;
 use crate::command_line::{Cli, Command};
@@ -110,9 +110,8 @@ fn run_server(
 
 async fn dispatch(command: Command, common: Common) -> Result<Exit, Failure> {
     use commands::{bench, bucket, cert, check, clear, cluster, data, dev};
-    use commands::{many, node, scan, top, watch};
+    use commands::{gateway, many, node, scan, top, watch};
     use transfer::{backup, export, import, restore};
-    use web::{gateway, ui};
     match command {
         Command::Dev(args) => dev::run(args, &common).await,
         Command::Serve(_) | Command::Init(_) | Command::Generate(_) => {

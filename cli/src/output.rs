@@ -1,13 +1,12 @@
 //! Writing results to standard output.
 
 use crate::failure::{Exit, Failure};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Serialize;
-use serde_json::Value;
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+
+pub(crate) use annulet_gateway::text::{brief, key_json, readable};
 
 /// From now on, lines are discarded if standard output is closed, so that the command finishes and
 /// exits with its own code.
@@ -112,65 +111,6 @@ pub(crate) fn table(rows: &[Vec<String>]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Makes a key or value safe for a terminal by escaping control characters and backslashes. Data
-/// that is not UTF-8 is shown as its length.
-pub(crate) fn readable(bytes: &[u8]) -> String {
-    let Ok(text) = std::str::from_utf8(bytes) else {
-        return format!("<{} bytes that are not text>", bytes.len());
-    };
-    let mut readable = String::with_capacity(text.len());
-    for character in text.chars() {
-        match character {
-            '\\' => readable.push_str("\\\\"),
-            _ if character.is_control() => readable.extend(character.escape_default()),
-            _ => readable.push(character),
-        }
-    }
-    readable
-}
-
-/// Like [`readable`], but truncates a long key.
-pub(crate) fn brief(key: &[u8]) -> String {
-    let readable = readable(key);
-    match readable.char_indices().nth(BRIEF_CHARACTERS) {
-        Some((end, _)) => format!("{}... ({} bytes)", &readable[..end], key.len()),
-        None => readable,
-    }
-}
-
-/// The JSON fields `key` and `key_base64`. The second is used if the key is not UTF-8, and the
-/// unused one is null.
-pub(crate) fn key_json(key: &[u8]) -> (Value, Value) {
-    match std::str::from_utf8(key) {
-        Ok(text) => (text.into(), Value::Null),
-        Err(_) => (Value::Null, BASE64.encode(key).into()),
-    }
-}
-
 static OUTLIVES_READER: AtomicBool = AtomicBool::new(false);
 
 const READER_CHECKS: Duration = Duration::from_millis(200);
-const BRIEF_CHARACTERS: usize = 100;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_is_printed_for_people_cannot_steer_their_terminal() {
-        let check = |bytes: &[u8], expected: &str| assert_eq!(readable(bytes), expected);
-        check("plain, ä and 😀".as_bytes(), "plain, ä and 😀");
-        check(b"a\\b\n\tc\r", r"a\\b\n\tc\r");
-        check(b"\x1b[31mred\x07", r"\u{1b}[31mred\u{7}");
-        check("\u{9b}31m".as_bytes(), r"\u{9b}31m");
-        check(b"\xff\xfe", "<2 bytes that are not text>");
-    }
-
-    #[test]
-    fn a_long_key_does_not_fill_the_screen() {
-        assert_eq!(brief(b"user:1"), "user:1");
-        let long = "ä".repeat(2_000);
-        let shown = format!("{}... (4000 bytes)", "ä".repeat(100));
-        assert_eq!(brief(long.as_bytes()), shown);
-    }
-}

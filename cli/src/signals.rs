@@ -41,6 +41,14 @@ impl StopSignals {
         Ok(())
     }
 
+    /// Runs `work` until it finishes or the next signal arrives.
+    pub(crate) async fn interrupting(&mut self, work: impl Future<Output = ()>) {
+        tokio::select! {
+            () = work => {}
+            _ = self.next() => {}
+        }
+    }
+
     /// Waits for one of them and names it. Dropping the future loses nothing.
     pub(crate) async fn next(&mut self) -> &'static str {
         let Self {

@@ -1,34 +1,9 @@
 //! Durations, sizes and times to live as users write them.
 
-use annulet::Ttl;
 use std::time::Duration;
 
+pub(crate) use annulet_gateway::text::{duration, ttl};
 pub(crate) use annulet_server::config::size::parse as size;
-
-/// `500ms`, `90s`, `1h`, `1h 30m`; a bare number is seconds.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let parsed = match text.parse::<f64>() {
-        Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
-        Err(_) => humantime::parse_duration(text).ok(),
-    };
-    match parsed {
-        Some(Duration::ZERO) => Err("the duration must be longer than zero".to_owned()),
-        Some(duration) => Ok(duration),
-        None => {
-            Err("expected a duration such as 500ms, 90s or 1h; a bare number is seconds".to_owned())
-        }
-    }
-}
-
-/// A duration, or `never`.
-pub(crate) fn ttl(text: &str) -> Result<Ttl, String> {
-    match text {
-        "never" => Ok(Ttl::Never),
-        _ => duration(text)
-            .map(Ttl::After)
-            .map_err(|error| format!("{error}; use `never` for no expiry")),
-    }
-}
 
 /// A warning if a valid duration has the unit `M`, which is easily mistaken for minutes.
 pub(crate) fn months_warning(text: &str) -> Option<String> {
@@ -56,6 +31,7 @@ pub(crate) fn format_duration(duration: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use annulet::Ttl;
 
     #[test]
     fn durations_are_numbers_with_a_unit_and_bare_numbers_are_seconds() {

@@ -1,7 +1,7 @@
 import js from '@eslint/js'
 import globals from 'globals'
 
-const dashboard = ['cli/src/web/ui/assets/*.js']
+const dashboard = ['cli/src/ui/assets/*.js']
 
 export default [
   js.configs.recommended,

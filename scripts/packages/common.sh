@@ -45,7 +45,7 @@ copy_licenses() { # crate directory
         "$root/scripts/licenses.py" "$1"
         if [[ $1 == annulet-cli ]]; then
             printf '\n%s\nuPlot, in the dashboard:\n\n' "$(printf '=%.0s' {1..80})"
-            cat "$root/cli/src/web/ui/assets/vendor/uPlot.LICENSE"
+            cat "$root/cli/src/ui/assets/vendor/uPlot.LICENSE"
         fi
     } >"$2/LICENSE-THIRD-PARTY"
 }

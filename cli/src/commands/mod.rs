@@ -8,6 +8,7 @@ pub(crate) mod clear;
 pub(crate) mod cluster;
 pub(crate) mod data;
 pub(crate) mod dev;
+pub(crate) mod gateway;
 pub(crate) mod generate;
 pub(crate) mod init;
 pub(crate) mod many;

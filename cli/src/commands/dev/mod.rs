@@ -10,9 +10,9 @@ use crate::args::Common;
 use crate::failure::{Exit, Failure};
 use crate::output;
 use crate::signals::StopSignals;
-use crate::web::connections::Listener;
-use crate::web::gateway::LocalRedis;
 use annulet::{Client, Profile};
+use annulet_gateway::LocalRedis;
+use annulet_gateway::connections::Listener;
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -121,6 +121,7 @@ impl Cluster {
             self.announce(None, common)?;
             return self.run(events, signals).await;
         };
+        annulet_server::raise_open_files();
         let profile = self.layout.profile();
         let redis = tokio::select! {
             opened = LocalRedis::open(listener, &profile) => opened?,

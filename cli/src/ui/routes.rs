@@ -1,0 +1,99 @@
+//! The dashboard's requests. They are private to the page, and may change with any release.
+
+use super::assets;
+use super::keys::Keys;
+use super::poller::Poller;
+use super::session::Session;
+use crate::clock;
+use annulet_gateway::connections::Handler;
+use annulet_gateway::query::Query;
+use annulet_gateway::reply::{self, JSON, Refusal, Response};
+use bytes::Bytes;
+use http::header::AGE;
+use http::request::Parts;
+use http::{Method, Request, StatusCode};
+use hyper::body::Incoming;
+use rustls::ServerConfig;
+use serde_json::json;
+use std::sync::Arc;
+
+pub(super) struct Dashboard {
+    pub(super) session: Session,
+    pub(super) poller: Arc<Poller>,
+    pub(super) keys: Keys,
+}
+
+impl Handler for Dashboard {
+    async fn handle(&self, request: Request<Incoming>) -> Response {
+        let (request, _) = request.into_parts();
+        let routed = self.route(&request).await;
+        routed.unwrap_or_else(Refusal::into_response)
+    }
+
+    fn tls(&self) -> Option<Arc<ServerConfig>> {
+        None
+    }
+}
+
+impl Dashboard {
+    async fn route(&self, request: &Parts) -> Result<Response, Refusal> {
+        if !annulet_gateway::headers::names_loopback(request) {
+            let why = "the dashboard requires a Host header with localhost or a loopback address";
+            return Err(Refusal::new(StatusCode::FORBIDDEN, "Unauthorized", why));
+        }
+        let (path, query) = (request.uri.path(), request.uri.query());
+        if path == "/api/session" {
+            if request.method != Method::POST {
+                return Ok(reply::method_not_allowed("POST"));
+            }
+            let secret = self.session.sign_in(&request.headers)?;
+            return Ok(document(json!({ "secret": secret }).to_string()));
+        }
+        if !matches!(request.method, Method::GET | Method::HEAD) {
+            return Ok(reply::method_not_allowed("GET, HEAD"));
+        }
+        if let Some(asset) = assets::find(path) {
+            return Ok(asset);
+        }
+        if !path.starts_with("/api/") {
+            return Err(no_such_route());
+        }
+        self.session.check(&request.headers)?;
+        match path {
+            "/api/status" => self.status(query),
+            "/api/buckets" => Ok(match self.poller.latest() {
+                Some(snapshot) => document(snapshot.buckets),
+                None => reply::empty(StatusCode::NO_CONTENT),
+            }),
+            "/api/keys" => Ok(document(self.keys.list(query).await?.to_string())),
+            "/api/value" => Ok(document(self.keys.read(query).await?.to_string())),
+            _ => Err(no_such_route()),
+        }
+    }
+
+    /// The latest snapshot, unless the page already has it. `Age` tells the page if it is stale.
+    fn status(&self, query: Option<&str>) -> Result<Response, Refusal> {
+        let known = Query::parse(query, &["known"])?.parsed("known", str::parse::<u64>)?;
+        let Some(snapshot) = self.poller.latest() else {
+            return Ok(reply::empty(StatusCode::NO_CONTENT));
+        };
+        let mut response = if known == Some(snapshot.sequence) {
+            reply::empty(StatusCode::NO_CONTENT)
+        } else {
+            document(snapshot.status)
+        };
+        let now_ms = clock::since_epoch().as_millis() as u64;
+        let age_ms = now_ms.saturating_sub(snapshot.time_ms);
+        reply::set(&mut response, AGE, age_ms / 1_000);
+        Ok(response)
+    }
+}
+
+fn document(json: impl Into<Bytes>) -> Response {
+    reply::with_body(StatusCode::OK, JSON, json.into())
+}
+
+fn no_such_route() -> Refusal {
+    let why = "there is no such page: the dashboard is at /";
+    Refusal::new(StatusCode::NOT_FOUND, "NoSuchRoute", why)
+}

@@ -1,0 +1,124 @@
+//! `GET` and `HEAD`: one value, or a page of keys.
+
+use super::{Api, CONTEXT, entity_tag, json_bytes, set_tag};
+use crate::conditions::Conditions;
+use crate::query::Query;
+use crate::reply::{self, JSON, Refusal, Response};
+use crate::text;
+use annulet::{Bucket, Entry, Error, ErrorKind, ReadOptions, ScanEntry, ScanOptions};
+use annulet_protocol::limits::PAGE_ENTRIES_MAX;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use http::StatusCode;
+use http::header::HeaderName;
+use http::request::Parts;
+use serde_json::{Value, json};
+
+impl Api {
+    pub(super) async fn get(
+        &self,
+        bucket: &Bucket,
+        key: &[u8],
+        request: &Parts,
+    ) -> Result<Response, Refusal> {
+        let query = Query::parse(request.uri.query(), &["level", "stale"])?;
+        let options = ReadOptions {
+            level: query.parsed("level", str::parse)?,
+            stale: query.parsed("stale", str::parse)?.unwrap_or(false),
+            timeout: self.timeout,
+        };
+        let conditions = Conditions::parse(&request.headers)?;
+        let Some((entry, memory)) = self.reads.get(bucket, key, &options).await? else {
+            let why = "the key has no value";
+            return Err(Refusal::new(StatusCode::NOT_FOUND, "NotFound", why));
+        };
+        let tag = entity_tag(&entry.version, entry.siblings.len());
+        let current = Some(tag.as_str());
+        let mut response = if !entry.is_merged {
+            let body = memory.attach(siblings(&entry));
+            reply::with_body(StatusCode::CONFLICT, JSON, body)
+        } else if !conditions.match_holds(current) {
+            return Err(Refusal::precondition_failed());
+        } else if !conditions.none_match_holds(current) {
+            reply::empty(StatusCode::NOT_MODIFIED)
+        } else {
+            let body = memory.attach(entry.value);
+            reply::with_body(StatusCode::OK, "application/octet-stream", body)
+        };
+        set_tag(&mut response, &tag);
+        if let Some(at_ms) = entry.expires_at_ms {
+            reply::set(&mut response, EXPIRES_AT_MS, at_ms);
+        }
+        if !entry.context.is_empty() {
+            reply::set(&mut response, CONTEXT, entry.context);
+        }
+        Ok(response)
+    }
+
+    pub(super) async fn list(&self, bucket: &Bucket, request: &Parts) -> Result<Response, Refusal> {
+        let query = Query::parse(request.uri.query(), &["prefix", "limit", "cursor", "level"])?;
+        let defaults = ScanOptions::default();
+        let options = ScanOptions {
+            keys_only: true,
+            prefix: Bytes::copy_from_slice(query.bytes("prefix").unwrap_or_default()),
+            page_entries: query
+                .parsed("limit", limit)?
+                .unwrap_or(defaults.page_entries),
+            cursor: query.parsed("cursor", str::parse::<String>)?,
+            level: query.parsed("level", str::parse)?,
+            timeout: self.timeout,
+        };
+        let _admitted = self.reads.admit_listing().await?;
+        let start = options.cursor.clone();
+        let mut scan = bucket.scan(options)?;
+        let page = tokio::time::timeout(self.request_timeout, scan.next_page()).await;
+        let page = match page {
+            Ok(page) => page?.unwrap_or_default(),
+            Err(_) => {
+                let why = "the listing made no progress within the gateway's --request-timeout";
+                let partial = scan.partial_page();
+                let partial = partial.filter(|page| page.cursor.is_none() || page.cursor != start);
+                partial.ok_or_else(|| Error::new(ErrorKind::Timeout, why))?
+            }
+        };
+        let entries: Vec<Value> = page.entries.iter().map(listed).collect();
+        let body = json_bytes(&json!({ "entries": entries, "cursor": page.cursor }));
+        let body = self.reads.reserve(body.len()).await?.attach(body);
+        Ok(reply::with_body(StatusCode::OK, JSON, body))
+    }
+}
+
+/// Concurrent values are an error, so that no caller mistakes one of them for the value.
+fn siblings(entry: &Entry) -> Bytes {
+    let why = format!(
+        "the key has {} concurrent values: merge them, and PUT the result with this response's \
+         Annulet-Context header",
+        entry.siblings.len()
+    );
+    let mut body = Refusal::new(StatusCode::CONFLICT, "Conflict", why).to_json();
+    body["siblings"] = entry
+        .siblings
+        .iter()
+        .map(|value| BASE64.encode(value))
+        .collect();
+    json_bytes(&body)
+}
+
+fn listed(entry: &ScanEntry) -> Value {
+    let (key, key_base64) = text::key_json(&entry.key);
+    json!({
+        "key": key,
+        "key_base64": key_base64,
+        "version": entry.version,
+        "expires_at_ms": entry.expires_at_ms,
+    })
+}
+
+fn limit(text: &str) -> Result<u32, String> {
+    let limit = text.parse().ok();
+    let limit = limit.filter(|limit| (1..=PAGE_ENTRIES_MAX).contains(limit));
+    limit.ok_or_else(|| format!("expected a number from 1 to {PAGE_ENTRIES_MAX}"))
+}
+
+const EXPIRES_AT_MS: HeaderName = HeaderName::from_static("annulet-expires-at-ms");
