@@ -51,7 +51,10 @@ esac
 
 # The key has every variable that selects the C++ compiler or its flags.
 compiler=$(env | grep -E '^((HOST_|TARGET_)?CXX|ROCKSDB_CXX_STD=|CRATE_CC_NO_DEFAULTS=)' | sort) || true
-hash=$(printf '%s\n' "$(uname -s)" "$arch" "$flags" "$compiler" | cksum | awk '{ printf "%08x", $1 }')
+key=("$(uname -s)" "$arch" "$flags" "$compiler")
+# Increase this when `download` changes its files.
+[[ $kind == full ]] || key+=(2)
+hash=$(printf '%s\n' "${key[@]}" | cksum | awk '{ printf "%08x", $1 }')
 cache=${ANNULET_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}}/annulet
 directory=$cache/rocksdb-${version%%+*}-${features//,/-}-$hash-$kind
 
@@ -71,8 +74,10 @@ download() {
     cp -L "$prefix/lib/librocksdb.so" "$work/lib/" &&
         "$prefix/bin/patchelf" --set-soname "$directory/librocksdb.so" "$work/lib/librocksdb.so" &&
         "$prefix/bin/patchelf" --force-rpath --set-rpath "$prefix/lib" "$work/lib/librocksdb.so" &&
-        # It can need a newer C++ library than the system has.
-        ln -s "$prefix/lib/libstdc++.so.6" "$work/lib/libstdc++.so"
+        # It can need a newer C++ library than the system has, which Luau would otherwise load
+        # first. This copy only tells the linker the path of the newer one.
+        cp -L "$prefix/lib/libstdc++.so.6" "$work/lib/libstdc++.so" &&
+        "$prefix/bin/patchelf" --set-soname "$prefix/lib/libstdc++.so.6" "$work/lib/libstdc++.so"
 }
 
 # Writes a project that depends on librocksdb-sys alone. The workspace's lockfile keeps lz4-sys and
