@@ -21,6 +21,8 @@ const ARCS_AT_ONCE: usize = 16;
 const VALUE_BYTES: u32 = 64 << 10;
 /// Values that are asked for by themselves at a time; each may be as long as values can be.
 const READS_AT_ONCE: usize = 4;
+/// The same in a scan of keys only, whose reads return no values.
+const HEADS_AT_ONCE: usize = 256;
 /// A page asks for nothing more once it has so many bytes of keys and values. What was read last is
 /// given out with it all the same, or it would be read again: up to [`READS_AT_ONCE`] long values.
 const FULL_BYTES: usize = 8 << 20;
@@ -459,15 +461,20 @@ impl Scan {
     /// Moves what comes next of the part to the page.
     async fn fill(&mut self) -> Result<()> {
         let room = self.options.page_entries as usize - self.page.len();
+        let width = if self.options.keys_only {
+            HEADS_AT_ONCE
+        } else {
+            READS_AT_ONCE
+        };
         let mut unread = 0;
         let next = self.part.iter().take(room).take_while(|found| {
             unread += usize::from(matches!(found, Found::Unread(_)));
-            unread <= READS_AT_ONCE
+            unread <= width
         });
         let next: Vec<_> = next.cloned().collect();
         let this = &*self;
         let read = stream::iter(next).map(|found| this.read(found));
-        let read: Vec<_> = read.buffered(READS_AT_ONCE).collect().await;
+        let read: Vec<_> = read.buffered(width).collect().await;
         for entry in read {
             let entry = entry?;
             self.bucket.pass(&mut self.part);

@@ -12,6 +12,12 @@ use annulet_ring::quorum::Side;
 use bytes::Bytes;
 
 impl Bucket {
+    /// The timeout of a call that sets none.
+    #[doc(hidden)]
+    pub fn default_timeout(&self) -> std::time::Duration {
+        self.client.shared().config.timeout
+    }
+
     /// A get for a caller that reserves memory before it fetches a value. If a replica has more
     /// than `bytes_max`, the call fails with `Error::is_over_read_limit`.
     #[doc(hidden)]
