@@ -16,6 +16,8 @@ program=${1:-}
 home=$cache/$program
 # The Debian packages of an interpreter's libraries, and arguments that fail without them.
 libraries=() probe=()
+# Whether only the copy in the cache directory has the right version.
+own=false
 
 case $program in
 buildah | chromium | lintian) source=debian package=$program ;;
@@ -32,7 +34,13 @@ valkey-server | valkey-cli | valkey-benchmark)
     source=conda package=valkey-server=9.1 home=$cache/valkey-server
     ;;
 tclsh) source=debian package=tcl ;;
-php) source=debian package=php-cli libraries=(php-redis) probe=(--ri redis) ;;
+php)
+    source=debian package=php-cli libraries=(php-redis php-laravel-framework)
+    probe=(-r 'new Redis; require "Illuminate/Cache/autoload.php";')
+    ;;
+luacheck) source=debian package=lua-check ;;
+# The servers that `annulet import` is tested against, as in `redis-server-6.2`.
+redis-server-*) source=conda package=redis-server=${program##*-} program=redis-server own=true ;;
 ruby)
     source=debian package=ruby libraries=(ruby-activesupport ruby-redis)
     probe=(-r active_support -r redis -e '')
@@ -86,6 +94,7 @@ if [[ $program == python* ]] && ! "$program" --version &>/dev/null; then
     [[ -x $home/bin/$program ]] || { ! $find_only && install_tool >&2; } || exit 1
 fi
 PATH=$PATH:$home/bin:$home/usr/bin
+! $own || program=$home/bin/$program
 if ! is_installed; then
     $find_only && exit 1
     install_tool >&2

@@ -75,7 +75,7 @@ impl Api {
             }
             Route::Metrics if is_read => {
                 access::authenticate(request, &self.credentials.borrow().tokens)?;
-                let body = self.metrics.render(&self.budget).into();
+                let body = self.metrics.render().into();
                 Ok(reply::with_body(StatusCode::OK, metrics::MEDIA_TYPE, body))
             }
             Route::OpenApi if is_read => Ok(document(include_str!("openapi.json"))),

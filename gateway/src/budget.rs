@@ -5,9 +5,10 @@ mod pipeline;
 pub(crate) use self::pipeline::{Pipeline, Pipelined};
 use annulet::{Error, ErrorKind, Result};
 use bytes::Bytes;
+use prometheus_client::metrics::counter::Counter;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -24,7 +25,7 @@ pub(crate) struct Budget(Arc<Account>);
 struct Account {
     limit: usize,
     used: AtomicUsize,
-    refusals: AtomicU64,
+    refusals: Counter,
     /// Notified when an attached value has been sent or dropped.
     delivered: Notify,
     released: Notify,
@@ -71,7 +72,7 @@ impl Budget {
 
     /// Counts a request that has waited too long for memory, and returns its error.
     pub(crate) fn refuse(&self) -> Error {
-        self.0.refusals.fetch_add(1, SeqCst);
+        self.0.refusals.inc();
         let why = "the gateway's memory for large values is in use: retry later, or raise \
                    --body-memory";
         Error::new(ErrorKind::Overloaded, why)
@@ -90,8 +91,8 @@ impl Budget {
         self.0.used.load(SeqCst)
     }
 
-    pub(crate) fn refusals(&self) -> u64 {
-        self.0.refusals.load(SeqCst)
+    pub(crate) fn refusals(&self) -> &Counter {
+        &self.0.refusals
     }
 }
 
@@ -250,7 +251,7 @@ mod tests {
         assert!(reserve(UNCOUNTED_BYTES_MAX).await.is_ok());
         assert!(reserve(UNCOUNTED_BYTES_MAX + 1).await.is_err());
         let rest = everything.attach(vec![0; MIB].into()).slice(1..);
-        assert_eq!((budget.used_bytes(), budget.refusals()), (MIB, 1));
+        assert_eq!((budget.used_bytes(), budget.refusals().get()), (MIB, 1));
         drop(rest);
         assert_eq!(budget.used_bytes(), 0);
     }

@@ -15,6 +15,12 @@ pub(crate) fn since_epoch() -> Duration {
     since.unwrap_or_default()
 }
 
+/// The processor time that this thread has used.
+pub(crate) fn thread_time() -> Duration {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    Duration::try_from(time).unwrap_or_default()
+}
+
 pub(crate) fn pause(duration: Duration) {
     std::thread::sleep(duration);
 }

@@ -1,62 +1,80 @@
-//! The gateway's metrics, in the Prometheus text format.
+//! The gateway's metrics.
 
 use crate::budget::Budget;
+use crate::text;
 use annulet_redis::session::Counts;
 use http::StatusCode;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
 
-pub(crate) const MEDIA_TYPE: &str = "text/plain; version=0.0.4";
+pub(crate) const MEDIA_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 pub(crate) struct Metrics {
-    /// In the order of [`STATUSES`].
-    responses: [AtomicU64; STATUSES.len()],
-    redis: Option<Arc<RedisMetrics>>,
+    registry: Registry,
+    responses: Family<[(&'static str, u16); 1], Counter>,
+    memory_used: Gauge,
+    budget: Budget,
 }
 
 impl Metrics {
-    pub(crate) fn new(redis: Option<Arc<RedisMetrics>>) -> Self {
-        let responses = Default::default();
-        Self { responses, redis }
+    pub(crate) fn new(budget: Budget, redis: Option<&RedisMetrics>) -> Self {
+        let mut registry = Registry::with_prefix("annulet_gateway");
+        let (responses, memory_used) = (Family::default(), Gauge::default());
+        for status in STATUSES {
+            drop(responses.get_or_create(&[("status", status)]));
+        }
+        let memory_limit: Gauge = Gauge::default();
+        memory_limit.set(i64::try_from(budget.limit_bytes()).unwrap_or(i64::MAX));
+        registry.register("responses", "HTTP responses by status", responses.clone());
+        let help = "Memory reserved for large values";
+        registry.register("memory_used_bytes", help, memory_used.clone());
+        registry.register(
+            "memory_limit_bytes",
+            "The value of --body-memory",
+            memory_limit,
+        );
+        let help = "Requests refused for lack of memory";
+        registry.register("memory_refusals", help, budget.refusals().clone());
+        if let Some(redis) = redis {
+            redis.register(registry.sub_registry_with_prefix("redis"));
+        }
+        Self {
+            registry,
+            responses,
+            memory_used,
+            budget,
+        }
     }
 
     pub(crate) fn count(&self, status: StatusCode) {
-        let index = STATUSES.iter().position(|known| status == *known);
-        debug_assert!(index.is_some(), "{status} is missing from STATUSES");
-        if let Some(index) = index {
-            self.responses[index].fetch_add(1, Ordering::Relaxed);
-        }
+        self.responses
+            .get_or_create(&[("status", status.as_u16())])
+            .inc();
     }
 
-    pub(crate) fn render(&self, budget: &Budget) -> String {
-        let mut text = header("responses_total", "counter", "HTTP responses by status.");
-        for (status, count) in STATUSES.iter().zip(&self.responses) {
-            let count = count.load(Ordering::Relaxed);
-            text += &format!("{PREFIX}responses_total{{status=\"{status}\"}} {count}\n");
-        }
-        let mut add = |name, kind, help, value: u64| {
-            text += &format!("{}{PREFIX}{name} {value}\n", header(name, kind, help));
-        };
-        let (used, limit) = (budget.used_bytes() as u64, budget.limit_bytes() as u64);
-        let help = "Memory reserved for large values.";
-        add("memory_used_bytes", "gauge", help, used);
-        let help = "The value of --body-memory.";
-        add("memory_limit_bytes", "gauge", help, limit);
-        let help = "Requests refused for lack of memory.";
-        add("memory_refusals_total", "counter", help, budget.refusals());
-        text.extend(self.redis.as_deref().map(RedisMetrics::render));
-        text
+    pub(crate) fn render(&self) -> String {
+        self.memory_used.set(self.budget.used_bytes() as i64);
+        let mut body = String::new();
+        encode(&mut body, &self.registry).expect("writing to a string cannot fail");
+        body
     }
 }
 
+type Labelled<const N: usize> = Family<[(&'static str, &'static str); N], Counter>;
+
 #[derive(Default)]
 pub(crate) struct RedisMetrics {
-    pub(crate) connections: AtomicU64,
-    pub(crate) accepted: AtomicU64,
-    pub(crate) commands: AtomicU64,
-    errors: AtomicU64,
-    unknown: AtomicU64,
-    closed: [AtomicU64; CLOSE_REASONS.len()],
+    pub(crate) connections: Gauge,
+    pub(crate) accepted: Counter,
+    pub(crate) commands: Counter,
+    pub(crate) large_collections: Counter,
+    errors: Counter,
+    unknown: Counter,
+    refusals: Labelled<2>,
+    closed: Labelled<1>,
 }
 
 /// Why the gateway closed a Redis connection, in the order of [`CLOSE_REASONS`].
@@ -70,62 +88,75 @@ pub(crate) enum Closed {
 }
 
 impl RedisMetrics {
-    pub(crate) fn count(&self, counts: &Counts) {
+    /// Also logs the first refusal of each kind, because many libraries hide them.
+    pub(crate) fn count(&self, counts: Counts) {
         for (total, count) in [
             (&self.commands, counts.replies),
             (&self.errors, counts.errors),
             (&self.unknown, counts.unknown_outcomes),
         ] {
             if count > 0 {
-                total.fetch_add(count, Ordering::Relaxed);
+                total.inc_by(count);
+            }
+        }
+        for (command, reason, reply) in counts.refusals {
+            let reason = reason.as_str();
+            let labels = [("command", command), ("reason", reason)];
+            if self.refusals.get_or_create(&labels).inc() == 0 {
+                text::warn(&format!(
+                    "refused the Redis command `{command}`, and will only count repeats: {reply}"
+                ));
             }
         }
     }
 
     pub(crate) fn count_closed(&self, why: Closed) {
-        self.closed[why as usize].fetch_add(1, Ordering::Relaxed);
+        self.closed
+            .get_or_create(&[("why", CLOSE_REASONS[why as usize])])
+            .inc();
     }
 
-    fn render(&self) -> String {
-        let name = "redis_connections_closed_total";
-        let mut text = header(name, "counter", "Redis connections closed by the gateway.");
-        for (why, count) in CLOSE_REASONS.iter().zip(&self.closed) {
-            let count = count.load(Ordering::Relaxed);
-            text += &format!("{PREFIX}{name}{{why=\"{why}\"}} {count}\n");
+    fn register(&self, registry: &mut Registry) {
+        for why in CLOSE_REASONS {
+            drop(self.closed.get_or_create(&[("why", why)]));
         }
-        let mut add = |name, kind, help, value: &AtomicU64| {
-            let value = value.load(Ordering::Relaxed);
-            text += &format!("{}{PREFIX}{name} {value}\n", header(name, kind, help));
-        };
-        let help = "Open Redis connections.";
-        add("redis_connections", "gauge", help, &self.connections);
-        let help = "Redis connections accepted.";
-        add(
-            "redis_connections_accepted_total",
-            "counter",
-            help,
-            &self.accepted,
+        let help = "Redis connections closed by the gateway";
+        registry.register("connections_closed", help, self.closed.clone());
+        registry.register(
+            "connections",
+            "Open Redis connections",
+            self.connections.clone(),
         );
-        let help = "Redis commands answered.";
-        add("redis_commands_total", "counter", help, &self.commands);
-        let help = "Redis commands answered with an error.";
-        add("redis_errors_total", "counter", help, &self.errors);
-        let help = "Redis commands that may or may not have been applied.";
-        add(
-            "redis_unknown_outcomes_total",
-            "counter",
-            help,
-            &self.unknown,
-        );
-        text
+        let help = "Commands that Redis would accept and the gateway has refused";
+        registry.register("refusals", help, self.refusals.clone());
+        for (name, help, counter) in [
+            (
+                "connections_accepted",
+                "Redis connections accepted",
+                &self.accepted,
+            ),
+            ("commands", "Redis commands answered", &self.commands),
+            (
+                "errors",
+                "Redis commands answered with an error",
+                &self.errors,
+            ),
+            (
+                "unknown_outcomes",
+                "Redis commands that may or may not have been applied",
+                &self.unknown,
+            ),
+            (
+                "large_collection_writes",
+                "Writes of a hash or set over 1 MiB",
+                &self.large_collections,
+            ),
+        ] {
+            registry.register(name, help, counter.clone());
+        }
     }
 }
 
-fn header(name: &str, kind: &str, help: &str) -> String {
-    format!("# HELP {PREFIX}{name} {help}\n# TYPE {PREFIX}{name} {kind}\n")
-}
-
-const PREFIX: &str = "annulet_gateway_";
 const CLOSE_REASONS: [&str; 5] = ["limit", "memory", "protocol", "revoked", "timeout"];
 /// Each series starts at zero, or `rate` would miss its first burst.
 const STATUSES: [u16; 19] = [

@@ -2,16 +2,19 @@
 //!
 //! - `local`: the listener of `annulet dev`
 //! - `connection`: drives a session over a socket; `memory`: its share of the budget
-//! - `store`: runs commands against the cluster
+//! - `store`: runs commands against the cluster; `lua`: the interpreter of scripts
+//! - `sizes`: the figures of `INFO`
 
 mod connection;
 mod local;
+mod lua;
 mod memory;
+mod sizes;
 mod store;
 
 pub use self::local::LocalRedis;
 pub use self::store::Database;
-use self::store::{Answer, Store, Watch};
+use self::store::{Answer, Departure, Store, Watch};
 use crate::StartError;
 use crate::access::Rights;
 use crate::budget::{Budget, Reservation};
@@ -20,11 +23,11 @@ use crate::connections::{Connection, Limits, Service, Stream};
 use crate::credentials::Credentials;
 use crate::metrics::RedisMetrics;
 use annulet::Client;
-use annulet_redis::session::{self, Host, Job, Settings, Status, Work};
+use annulet_redis::script::Cache;
+use annulet_redis::session::{self, Host, Job, Settings, Size, Status, Work};
 use rustls::ServerConfig;
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tokio::sync::watch;
 
@@ -34,6 +37,7 @@ pub struct RedisOptions {
     pub read_only: bool,
     /// Run one command of a connection at a time.
     pub serial: bool,
+    pub allows_scripts: bool,
 }
 
 impl RedisOptions {
@@ -61,6 +65,8 @@ pub(crate) struct Redis {
     credentials: watch::Receiver<Credentials>,
     budget: Budget,
     started: Instant,
+    scripts: Option<Mutex<Cache>>,
+    sizes: watch::Receiver<Vec<Size>>,
     pub(crate) metrics: Arc<RedisMetrics>,
 }
 
@@ -87,20 +93,38 @@ impl Redis {
             port,
         };
         let wait = limits.request_timeout;
+        let buckets = databases
+            .iter()
+            .map(|(number, one)| (*number, one.bucket.clone()))
+            .collect();
+        let metrics = Arc::<RedisMetrics>::default();
+        let store = Store::open(
+            client.clone(),
+            databases,
+            budget.clone(),
+            wait,
+            metrics.clone(),
+        );
         Ok(Self {
-            store: Store::open(client, databases, budget.clone(), wait).await?,
+            store: store.await?,
             settings,
             credentials,
             budget,
             started: clock::now(),
-            metrics: Arc::default(),
+            scripts: options.allows_scripts.then(Mutex::default),
+            sizes: sizes::watch(client, buckets),
+            metrics,
         })
     }
 
     /// The rarer futures are boxed, so that they do not enlarge that of every command.
-    async fn run(&self, Job { id, database, work }: Job<Watch>) -> (u64, Outcome) {
+    async fn run(
+        &self,
+        Job { id, database, work }: Job<Watch>,
+        departure: Departure,
+    ) -> (u64, Outcome) {
         let answer = match work {
-            Work::Command(command) => self.store.execute(database, command).await,
+            Work::Command(command) => self.store.execute(database, command, departure).await,
             Work::Transaction(commands, watch) => {
                 Box::pin(self.store.transaction(database, commands, watch)).await
             }
@@ -139,10 +163,20 @@ impl Host for Redis {
         Status {
             since_epoch: clock::since_epoch(),
             uptime: clock::now() - self.started,
-            connections: self.metrics.connections.load(Relaxed),
-            commands: self.metrics.commands.load(Relaxed),
+            connections: self.metrics.connections.get() as u64,
+            accepted: self.metrics.accepted.get(),
+            commands: self.metrics.commands.get(),
+            sizes: self.sizes.borrow().clone(),
         }
     }
+
+    fn scripts(&self) -> Option<MutexGuard<'_, Cache>> {
+        self.scripts.as_ref().map(lock)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// For the other arguments of a command with a value of the maximum size.

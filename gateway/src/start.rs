@@ -13,7 +13,6 @@ use crate::redis::{Redis, RedisOptions};
 use annulet::Client;
 use futures_util::FutureExt;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -71,8 +70,11 @@ impl Bound {
             client,
             credentials,
             rights: options.rights,
+            metrics: Metrics::new(
+                budget.clone(),
+                redis.as_ref().map(|(_, redis)| &*redis.metrics),
+            ),
             budget,
-            metrics: Metrics::new(redis.as_ref().map(|(_, redis)| Arc::clone(&redis.metrics))),
             readiness: Readiness::default(),
             precise_statuses: options.precise_statuses,
             request_timeout: limits.request_timeout,

@@ -36,6 +36,13 @@ def gateway(cluster: Cluster, bucket: str) -> Iterator[Server]:
 
 
 @pytest.fixture
+def second(cluster: Cluster, bucket: str) -> Iterator[Server]:
+    """Another gateway for the same bucket."""
+    with run_gateway(cluster, "--db", f"0={bucket}") as started:
+        yield started
+
+
+@pytest.fixture
 def valkey(tmp_path: Path) -> Iterator[Server]:
     with run_valkey(tmp_path) as started:
         yield started

@@ -15,7 +15,8 @@ EXTREMES = [str(2**63 - 1), str(-(2**63)), str(2**63)]
 WORDS = {
     "key": ["a", "b", "ab", "a*", "\0\r\n"],
     "hash": ["h", "h", "h]", "a"],
-    "any": ["a", "b", "ab", "h", "h]"],
+    "set": ["s", "s", "h]", "a"],
+    "any": ["a", "b", "ab", "h", "h]", "s"],
     "field": ["f", "a", "ab", "7", "\xff"],
     "value": ["", "0", "1", "-7", "41", "007", "-0", " 1", "x\r\ny", LOOKS_LIKE_A_HASH, *EXTREMES],
     "integer": ["0", "1", "2", "-3", "100", "+1", "1.0", "", *EXTREMES],
@@ -27,6 +28,13 @@ WORDS = {
     "bad_ttl": ["0", "-1", "x", str(2**63 - 1)],
     "when": ["NX", "xx", "GT", "lt"],
     "option": ["NX", "xx", "GET", "KeepTTL"],
+    "script": [
+        "return redis.call('get', KEYS[1]) == ARGV[1] and redis.call('del', KEYS[1])",
+        "return {redis.pcall('incrby', KEYS[1], ARGV[1]), redis.call('type', KEYS[1])}",
+        "redis.call('set', KEYS[1], ARGV[1], 'keepttl') return redis.call('incr', KEYS[1])",
+        "return {redis.call('hset', KEYS[1], 'f', ARGV[1]), redis.call('hgetall', KEYS[1])}",
+        "return redis.call('msetnx', KEYS[1], ARGV[1]) + #redis.call('mget', KEYS[1], KEYS[1])",
+    ],
 }
 LWW = """
     GET any; GET key; MGET any key key; STRLEN any; GETRANGE key index index; SUBSTR key index index
@@ -50,6 +58,10 @@ MODIFYING = """
     HMGET hash field field; HKEYS hash; HVALS hash; HEXISTS hash field; HSTRLEN hash field
     HINCRBY hash field integer; HINCRBYFLOAT hash N float; HSCAN hash 0 MATCH pattern
     HSCAN hash 0 NOVALUES; HSET ONE F value; HRANDFIELD ONE; HRANDFIELD ONE index WITHVALUES
+    SADD set field; SADD set field value field; SREM set field field; SCARD set; SMEMBERS set
+    SISMEMBER set field; SMISMEMBER set field value; SSCAN set 0 MATCH pattern; MSETNX any value
+    SADD SOLE M; SPOP SOLE; SPOP SOLE index; SRANDMEMBER SOLE; SRANDMEMBER SOLE index
+    EVAL script 1 any value; EVAL script 1 key integer; EVAL_RO script 1 any value
 """
 ON_WATCHED_KEY = ["GET W", "SET W value", "APPEND W X", "EXPIRE W ttl", "INCR W", "DEL W", "TTL W"]
 

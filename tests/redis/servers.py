@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import functools
+import http.client
+import json
 import os
+import re
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -38,6 +41,8 @@ class Server:
 
     port: int
     process: subprocess.Popen[bytes]
+    # The path of its output, without the suffix `.out` or `.err`.
+    log: Path
 
     @property
     def url(self) -> str:
@@ -47,6 +52,14 @@ class Server:
         """A client that never repeats a command. Use it in a `with` block."""
         defaults: dict[str, Any] = {"socket_timeout": PATIENCE, "retry": Retry(NoBackoff(), 0)}
         return redis.Redis(HOST, self.port, **(defaults | options))
+
+    def metric(self, series: str) -> int:
+        """The value of a gateway's metric, given its name after `annulet_gateway_redis_`."""
+        address = json.loads(self.log.with_suffix(".out").read_text())["url"].partition("//")[2]
+        with closing(http.client.HTTPConnection(address, timeout=PATIENCE)) as connection:
+            connection.request("GET", "/metrics")
+            text = connection.getresponse().read().decode()
+        return sum(map(int, re.findall(rf"(?m)^annulet_gateway_redis_{series} (\d+)$", text)))
 
 
 def outcome_of(error: redis.ResponseError) -> str:
@@ -82,27 +95,26 @@ def create_bucket(cluster: Cluster, mode: str = "strong") -> str:
 
 
 @contextmanager
-def run_gateway(cluster: Cluster, *flags: object, timeout: str = "30s") -> Iterator[Server]:
-    """Runs a gateway. The default timeout is generous because the machine may be busy."""
+def run_gateway(cluster: Cluster, *flags: object, timeout: str | None = "30s") -> Iterator[Server]:
+    """Runs a gateway. The timeout is generous because the machine may be busy; `None` sets none."""
     with ExitStack() as stack:
         port = reserve_port(stack)
         log = cluster.root / f"gateway-{port}"
         addresses = ("--listen", f"{HOST}:0", "--redis", f"{HOST}:{port}")
-        command = cluster.build.command(
-            "--json", "gateway", *addresses, "--timeout", timeout, *flags
-        )
+        flags += ("--timeout", timeout) if timeout else ()
+        command = cluster.build.command("--json", "gateway", *addresses, *flags)
         process = stack.enter_context(running(command, log, cluster.build.env(cluster.profile)))
         await_output(process, log, f"{HOST}:{port}")
-        yield Server(port, process)
+        yield Server(port, process, log)
 
 
 @contextmanager
-def run_valkey(directory: Path, *flags: object) -> Iterator[Server]:
+def run_valkey(directory: Path, *flags: object, program: str = "valkey-server") -> Iterator[Server]:
     with ExitStack() as stack:
         port = reserve_port(stack)
         log = directory / f"valkey-{port}"
         options = ("--bind", HOST, "--port", port, "--dir", directory, "--save", "", *flags)
-        process = stack.enter_context(running([tool("valkey-server"), *map(str, options)], log))
+        process = stack.enter_context(running([tool(program), *map(str, options)], log))
 
         def is_ready() -> bool:
             printed = log.with_suffix(".out").read_text()
@@ -110,4 +122,4 @@ def run_valkey(directory: Path, *flags: object) -> Iterator[Server]:
             return "Ready to accept connections" in printed
 
         wait_for("Valkey", is_ready)
-        yield Server(port, process)
+        yield Server(port, process, log)

@@ -7,21 +7,23 @@ import pytest
 from harness import Cluster
 from sequences import FAR_SECONDS, TTL_STEP_SECONDS, Sequences
 from servers import SEED, Server, create_bucket, run_gateway
-from wire import Reply, connect
+from wire import Reply, connect, without_location
 
 PIPELINES = 50
 UNITS_PER_SECOND = {"TTL": 1, "PTTL": 1000, "EXPIRETIME": 1, "PEXPIRETIME": 1000}
 
 
 def is_same(name: str, ours: Reply, theirs: Reply) -> bool:
-    """Only the order of keys may differ, and times that depend on when a command ran."""
-    if name == "KEYS" and ours[0] == theirs[0] == "*":
+    """Only unspecified orders may differ, and times that depend on when a command ran."""
+    if name in ("KEYS", "SMEMBERS") and ours[0] == theirs[0] != "-":
         return sorted(ours[1]) == sorted(theirs[1])
+    if name == "SSCAN" and ours[0] == theirs[0] == "*":
+        return ours[1][0] == theirs[1][0] and is_same("KEYS", ours[1][1], theirs[1][1])
     if name in UNITS_PER_SECOND and ours[0] == theirs[0] == ":":
         low, high = sorted(int(reply[1]) / UNITS_PER_SECOND[name] for reply in (ours, theirs))
         if 0 < low < FAR_SECONDS - 1:
             return high - low < TTL_STEP_SECONDS / 10
-    return ours == theirs
+    return without_location(ours) == without_location(theirs)
 
 
 @pytest.mark.parametrize("protocol", ["2", "3"])

@@ -6,21 +6,23 @@ import json
 import os
 import sys
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
+import redis
 
 from harness import PATIENCE, Cluster, execute, reserve_port, running, wait_for
+from load import repeating
 from servers import HOST, Server, create_bucket, run_gateway, run_valkey
 
 MIB = 1 << 20
 SECRET = "hunter2"
 PASSWORD = f"{SECRET}/@:#{SECRET}"
 # The rights that the manual names.
-RIGHTS = ["+@read", "+@connection", "+@transaction", "+info"]
+RIGHTS = ["+@read", "+@connection", "+select", "+info"]
 # A child's peak memory starts at that of its parent, so the parent must be small.
 PEAK_KIB = """
 import resource, subprocess, sys
@@ -40,13 +42,13 @@ class Importer:
     def env(self) -> dict[str, str]:
         return self.cluster.build.env(self.cluster.profile) | {"REDISCLI_AUTH": ""}
 
-    def text(self, *args: object, code: int = 0, **env: str) -> str:
+    def text(self, *args: object, code: int | None = 0, **env: str) -> str:
         """Returns all output, which must not contain the password."""
         done = execute(self.command(*args), self.env() | env, code)
         assert SECRET not in done.stdout + done.stderr
         return done.stdout + done.stderr
 
-    def report(self, *args: object, code: int = 0, **env: str) -> Any:
+    def report(self, *args: object, code: int | None = 0, **env: str) -> Any:
         return json.loads(self.text(*args, "--json", code=code, **env))
 
 
@@ -75,20 +77,24 @@ def test_the_gateway_serves_the_same_values_and_expiry_times(
         source.mset(strings)
     for key, fields in hashes.items():
         call(valkey, "HSET", key, *(part for pair in fields.items() for part in pair))
+    sets = {b"few": {b"", b"\xff", b"1"}, b"many": {b"%d" % number for number in range(5000)}}
+    for key, members in sets.items():
+        call(valkey, "SADD", key, *members)
     started_ms = time.time_ns() // 10**6
     expiry_ms = started_ms + 86_400_000
-    for key in [b"k1", b"h1"]:
+    for key in [b"k1", b"h1", b"many"]:
         call(valkey, "PEXPIREAT", key, expiry_ms)
 
     report = Importer(cluster, bucket).report(valkey.url)
 
     elapsed_ms = time.time_ns() // 10**6 - started_ms
-    assert (report["stored"], report["skipped"]) == (len(strings) + len(hashes), {})
+    assert (report["stored"], report["skipped"]) == (len(strings | hashes | sets), {})
     with run_gateway(cluster, "--db", f"0={bucket}") as gateway, gateway.client() as client:
         assert client.mget(list(strings)) == list(strings.values())
         assert {key: client.hgetall(key) for key in hashes} == hashes
+        assert {key: client.smembers(key) for key in sets} == sets
         assert (client.pttl("k2"), client.pttl("h2")) == (-1, -1)
-        for key in [b"k1", b"h1"]:
+        for key in [b"k1", b"h1", b"many"]:
             assert 0 <= expiry_ms - call(gateway, "PEXPIRETIME", key) <= elapsed_ms
     native = cluster.build.run("get", "k7", "--bucket", bucket, profile=cluster.profile)
     assert native.stdout == "7"
@@ -108,19 +114,19 @@ def test_a_string_that_looks_like_a_stored_hash_stays_a_string(
 
 
 def test_skipped_keys_are_named_and_counted(importer: Importer, valkey: Server) -> None:
-    for command in ["SET k v", "RPUSH l\x1b v", "RPUSH l v", "SADD s v", "ZADD z 1 v"]:
+    for command in ["SET k v", "RPUSH l\x1b v", "RPUSH l v", "ZADD z 1 v"]:
         call(valkey, *command.split())
     call(valkey, "XADD", "x", "*", "f", "v")
     call(valkey, "MSET", "", "v", "k" * 4097, "v")
     call(valkey, "SETRANGE", "string", 16 * MIB, "v")
-    call(valkey, "HSET", "hash", "f", bytes(MIB))
+    call(valkey, "HSET", "hash", "f", bytes(16 * MIB))
     report = importer.report(valkey.url, code=3)
-    expected = {"key_length": 2, "list": 2, "oversized": 2, "set": 1, "stream": 1, "zset": 1}
+    expected = {"key_length": 2, "list": 2, "oversized": 2, "stream": 1, "zset": 1}
     assert (report["stored"], report["skipped"], report["stopped"]) == (1, expected, False)
     assert {"string", "hash", "l"} < {problem["key"] for problem in report["problems"]}
     text = importer.text(valkey.url, code=3)
-    assert "stored 1 of 10 keys" in text
-    assert "9 skipped (key_length: 2, list: 2," in text
+    assert "stored 1 of 9 keys" in text
+    assert "8 skipped (key_length: 2, list: 2," in text
     assert "key l\\u{1b}: list values are not supported" in text
     assert importer.report(valkey.url, "--strict", code=3)["stopped"]
 
@@ -131,9 +137,11 @@ def test_flags_select_keys_and_a_note_names_data_that_is_not_copied(
     call(valkey, "SET", "a0", "v")
     call(valkey, "MSET", "a", "v", "b", "v", db=3)
     call(valkey, "HSETEX", "h", "EX", 9000, "FIELDS", 1, "f", "v", db=3)
+    call(valkey, "RPUSH", "jobs", "job")
     flags = ["--redis-match", "a*", "--prefix", "p:", "--ttl", "1h"]
     note = importer.report(f"{valkey.url}/3", *flags)["note"]
     assert "TTLs of hash fields are not copied" in note
+    assert "commands that the gateway lacks: HSETEX, RPUSH;" in note
     assert note.endswith("these have keys: 0")
     assert call(gateway, "KEYS", "*") == [b"p:a"]
     assert 0 < call(gateway, "TTL", "p:a") <= 3600
@@ -172,6 +180,15 @@ def test_no_error_shows_the_password(importer: Importer, tmp_path: Path) -> None
         assert "cannot connect" in importer.text(url, code=3)
 
 
+def nameless_certificate(directory: Path, certs: Path) -> list[str]:
+    """Issues a certificate as Redis's own script does, and returns the settings that use it."""
+    cert, key = str(directory / "nameless.pem"), str(directory / "nameless.key")
+    issuer = ["-CA", str(certs / "ca.pem"), "-CAkey", str(certs / "ca.key")]
+    request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=Server-only -addext"
+    execute([*request.split(), "basicConstraints=CA:FALSE", *issuer, "-out", cert, "-keyout", key])
+    return ["tls-cert-file", cert, "tls-key-file", key]
+
+
 def test_tls_verifies_the_server(importer: Importer, tmp_path: Path) -> None:
     certs = importer.cluster.root / "certs"
     ca = ["--redis-ca", certs / "ca.pem"]
@@ -185,6 +202,15 @@ def test_tls_verifies_the_server(importer: Importer, tmp_path: Path) -> None:
         url = f"rediss://{HOST}:{port}"
         assert importer.report(url, *ca, *identity)["bytes"] == MIB
         assert "invalid peer certificate" in importer.text(url, *identity, code=3)
+        other_name = ["--redis-server-name", "other.test"]
+        assert "--redis-any-name" in importer.text(url, *ca, *identity, *other_name, code=3)
+        # This certificate names no host.
+        call(valkey, "CONFIG", "SET", *nameless_certificate(tmp_path, certs))
+        assert "not valid for name" in importer.text(url, *ca, *identity, code=3)
+        assert importer.report(url, *ca, *identity, "--redis-any-name")["stored"] == 1
+        other_ca = ["--redis-ca", certs / "admin.pem", "--redis-any-name"]
+        assert "UnknownIssuer" in importer.text(url, *other_ca, *identity, code=3)
+        call(valkey, "CONFIG", "SET", *(str(flag).removeprefix("--") for flag in flags[-4:]))
         assert "--redis-cert" in importer.text(url, *ca, code=3)
         assert "rediss://" in importer.text(f"redis://{HOST}:{port}", code=3)
         assert "require a rediss://" in importer.text(valkey.url, *ca, code=2)
@@ -204,6 +230,59 @@ def test_a_cluster_node_needs_a_flag_even_without_info(importer: Importer, tmp_p
             call(valkey, "ACL", "SETUSER", "default", right)
             assert "--redis-shard" in importer.text(valkey.url, code=3)
         assert importer.report(valkey.url, "--redis-shard")["stored"] == 3
+
+
+def test_a_cluster_replica_is_refused(importer: Importer, tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        servers, bus = [], 0
+        for name in ("replica", "primary"):
+            bus = reserve_port(stack)
+            flags = ["--cluster-enabled", "yes", "--cluster-port", bus]
+            flags += ["--cluster-config-file", f"{name}.conf"]
+            servers.append(stack.enter_context(run_valkey(tmp_path, *flags)))
+        replica, primary = servers
+        call(replica, "CLUSTER", "MEET", HOST, primary.port, bus)
+        primary_id = call(primary, "CLUSTER", "MYID")
+        wait_for("the primary", lambda: primary_id in call(replica, "CLUSTER", "NODES"))
+        call(replica, "CLUSTER", "REPLICATE", primary_id)
+        for right in ["+info", "-info"]:
+            call(replica, "ACL", "SETUSER", "default", right)
+            assert "is a replica in a" in importer.text(replica.url, "--redis-shard", code=3)
+
+
+def fill(server: Server, policy: str) -> int:
+    """Writes strings and hashes beyond the server's memory limit, and returns the keys left."""
+    call(server, "CONFIG", "SET", "maxmemory", "30mb")
+    call(server, "CONFIG", "SET", "maxmemory-policy", policy)
+    with server.client(protocol=2) as client, suppress(redis.OutOfMemoryError):
+        for number in range(600):
+            client.hset(f"h{number}", mapping=dict.fromkeys(range(200), os.urandom(100)))
+            client.set(f"k{number}", os.urandom(50_000))
+    return int(call(server, "DBSIZE"))
+
+
+@pytest.mark.parametrize("program", ["redis-server-6.2", "redis-server-7.0", "redis-server-8.8"])
+@pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
+def test_a_full_server_loses_no_key(
+    importer: Importer, tmp_path: Path, program: str, policy: str
+) -> None:
+    with run_valkey(tmp_path, program=program) as source:
+        if policy != "noeviction" and program != "redis-server-6.2":
+            # The first use of each command costs these servers 25 KB, whoever sends it.
+            keys = fill(source, policy)
+            first = importer.report(source.url, code=None)
+            assert keys - first["stored"] <= first["evicted"] < keys / 50
+        keys = fill(source, policy)
+        report = importer.report(source.url)
+        assert (report["stored"], report["evicted"], call(source, "DBSIZE")) == (keys, 0, keys)
+
+
+def test_evictions_during_the_import_fail_it(importer: Importer, valkey: Server) -> None:
+    fill(valkey, "allkeys-random")
+    with repeating([lambda: call(valkey, "SET", os.urandom(8).hex(), bytes(50_000))]):
+        report = importer.report(valkey.url, code=3)
+    assert report["evicted"] > 0
+    assert any("Redis evicted" in warning for warning in report["warnings"])
 
 
 def test_a_siblings_bucket_and_a_stale_replica_are_refused(

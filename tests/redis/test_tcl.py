@@ -26,6 +26,9 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
     definitions, start, main = helper.read_text().rpartition("if {$::client} {")
     assert start
     helper.write_text(definitions + (HERE / "runner.tcl").read_text() + start + main)
+    # This unit would first run every test with Redis functions instead of scripts.
+    scripting = root / "tests/unit/scripting.tcl"
+    scripting.write_text(scripting.read_text().replace("is_eval {0 1}", "is_eval {1}"))
     return root
 
 
@@ -34,6 +37,8 @@ def run_unit(source: Path, unit: str, gateway: Server, skip: list[str]) -> dict[
     (source / "skip").write_text("\n".join(skip))
     flags = f"--client 0 --host {HOST} --port {gateway.port} --skipfile skip --durable"
     command = [tool("tclsh"), "tests/test_helper.tcl", *flags.split(), "--ignore-encoding"]
+    if tag := UNITS[unit].get("denied_tag"):
+        command += ["--tags", f"-{tag}"]
     env = os.environ | {"UNIT": f"unit/{unit}", "SEED": str(SEED)}
     printed = execute(command, env, cwd=source, timeout=1200).stdout
     print(printed)

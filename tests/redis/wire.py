@@ -30,6 +30,11 @@ def connect(server: Server) -> Iterator[Pipeline]:
         yield pipeline
 
 
+def without_location(reply: Reply) -> Reply:
+    """Removes the end of a script's error, which differs between versions of Valkey."""
+    return (reply[0], reply[1].partition(" script: ")[0]) if reply[0] == "-" else reply
+
+
 def encode(command: Sequence[str]) -> str:
     return f"*{len(command)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in command)
 
@@ -38,7 +43,7 @@ def read(stream: BinaryIO) -> Reply:
     line = stream.readline().decode("latin-1")
     assert line.endswith("\r\n"), "the connection was closed"
     kind, text = line[0], line[1:-2]
-    if kind not in "$*%":
+    if kind not in "$*%~":
         return kind, text
     if text == "-1":
         return kind, None

@@ -51,6 +51,10 @@ pub(crate) struct GatewayArgs {
     /// Timeout for each cluster operation. Defaults to the profile's timeout
     #[arg(long, value_name = "D", value_parser = timeout)]
     timeout: Option<Duration>,
+    /// Keep serving for this long after SIGTERM, while a load balancer removes the gateway. A second
+    /// signal ends the delay
+    #[arg(long, value_name = "D", value_parser = timeout)]
+    shutdown_delay: Option<Duration>,
     /// During an outage, let each request wait for its timeout instead of failing at once
     #[arg(long)]
     no_circuit_breaker: bool,
@@ -73,6 +77,9 @@ struct RedisArgs {
     /// Run each connection's pipelined commands one at a time, even if their keys differ
     #[arg(long, requires = "redis")]
     redis_serial: bool,
+    /// Refuse Lua scripts
+    #[arg(long, requires = "redis")]
+    no_redis_scripts: bool,
 }
 
 const HELP: &str = "\
@@ -96,6 +103,7 @@ pub(crate) async fn run(args: GatewayArgs, common: &Common) -> Result<Exit, Fail
             databases: args.redis.databases,
             read_only: args.read_only,
             serial: args.redis.redis_serial,
+            allows_scripts: !args.redis.no_redis_scripts,
         },
         rights: Rights {
             buckets: args.buckets,
@@ -119,9 +127,13 @@ pub(crate) async fn run(args: GatewayArgs, common: &Common) -> Result<Exit, Fail
     let gateway = bound.open(client.clone()).await?;
     let mut signals = StopSignals::catch()?;
     announce(&gateway, common).map_err(Failure::cut_off)?;
-    let closing = gateway
-        .serve_until(async { _ = signals.next().await })
-        .await;
+    let stop = async {
+        signals.next().await;
+        if let Some(delay) = args.shutdown_delay {
+            signals.interrupting(tokio::time::sleep(delay)).await;
+        }
+    };
+    let closing = gateway.serve_until(stop).await;
     signals.interrupting(closing.finish()).await;
     client.close().await;
     Ok(Exit::Done)
@@ -153,6 +165,7 @@ fn database(text: &str) -> Result<(u32, Database), &'static str> {
     let database = Database {
         bucket: approximate.unwrap_or(rest).to_owned(),
         approximate: approximate.is_some(),
+        is_created_on_use: false,
     };
     if database.bucket.is_empty() {
         return Err(expected);

@@ -5,6 +5,8 @@ mod table;
 mod unsupported;
 
 pub use table::{COMMANDS, Spec, lookup};
+pub use unsupported::missing_feature;
+pub(crate) use unsupported::unknown;
 
 use crate::Reply;
 use crate::cursor::Cursor;
@@ -28,6 +30,21 @@ pub enum Combine {
     Sum,
     /// They are all the same.
     First,
+}
+
+impl Combine {
+    pub(crate) fn replies(self, mut parts: Vec<Reply>) -> Reply {
+        match self {
+            Self::Array => Reply::Array(parts),
+            Self::Sum => Reply::count(
+                parts
+                    .iter()
+                    .filter(|part| **part == Reply::Integer(1))
+                    .count(),
+            ),
+            Self::First => parts.swap_remove(0),
+        }
+    }
 }
 
 /// A command that cannot be split into independent operations on keys.
@@ -58,10 +75,10 @@ impl Command {
     /// Parses a command's name and arguments.
     ///
     /// # Errors
-    /// The errors that abort a transaction: an unknown name, or a wrong number of arguments. Redis
-    /// reports other errors only when it runs the command, so they become [`Command::Reply`].
+    /// The errors that abort a transaction: an unknown name, a wrong number of arguments, or a
+    /// refusal.
     pub fn parse(request: &[Bytes]) -> Result<Self, Reply> {
-        if unsupported::is_script_flush(request) {
+        if unsupported::is_function_flush(request) {
             return Ok(Self::Reply(Reply::OK));
         }
         let name = request.first().map_or(&[][..], |name| name);
@@ -70,7 +87,15 @@ impl Command {
         if request.len() < least || (spec.arity > 0 && request.len() > least) {
             return Err(Reply::wrong_arity(spec.name));
         }
-        Ok(parse::command(spec.name, &request[1..]).unwrap_or_else(Self::Reply))
+        Self::deferring_errors(parse::command(spec.name, &request[1..]))
+    }
+
+    /// Redis reports invalid arguments only when it runs the command, so they become its reply.
+    pub(crate) fn deferring_errors(parsed: Result<Self, Reply>) -> Result<Self, Reply> {
+        match parsed {
+            Err(error) if !matches!(error, Reply::Refusal(..)) => Ok(Self::Reply(error)),
+            parsed => parsed,
+        }
     }
 
     /// The keys that the command names, with repeats.
@@ -100,4 +125,14 @@ impl Command {
             Self::Keyspace(Keyspace::Rename { .. } | Keyspace::Flush | Keyspace::FlushAll) => true,
         }
     }
+}
+
+/// A command's name in lower case, or `other` if it is not known. There is a fixed number of them,
+/// so they can label metrics.
+pub(crate) fn name(given: &[u8]) -> &'static str {
+    let offered = lookup(given).map(|spec| spec.name);
+    let offered = offered.or_else(|| crate::session::local_name(given));
+    offered
+        .or_else(|| Some(unsupported::find(given)?.0))
+        .unwrap_or("other")
 }

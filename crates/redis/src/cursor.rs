@@ -5,7 +5,11 @@
 pub struct Cursor(u64);
 
 impl Cursor {
+    /// Like Redis 7.2, it takes an empty cursor for 0.
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
+        if text.is_empty() {
+            return Some(Self(0));
+        }
         let number: u64 = std::str::from_utf8(text).ok()?.parse().ok()?;
         (number <= u64::MAX >> DROPPED_BITS).then_some(Self(number))
     }

@@ -1,14 +1,20 @@
 //! Operations on one key, as functions from its value and expiry time to a reply and a write.
 
-mod hash;
+mod batch;
+mod collection;
+mod script;
 mod string;
 
-pub use hash::HashOperation;
+pub use batch::{Applied, Member, apply};
+pub use collection::{HashOperation, SetOperation};
 pub use string::{Set, StringOperation};
 
-use crate::Reply;
+use crate::plan::Rules;
+use crate::script::{Call, Purpose};
 use crate::value::Value;
+use crate::{Reason, Reply};
 use bytes::Bytes;
+use std::sync::Arc;
 
 /// The part of a command that concerns one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,10 +27,12 @@ pub enum Operation {
     Expire(Deadline, ExpireIf),
     Persist,
     Set(Set),
-    /// A key of `MGET`, for which a hash is no error.
+    /// A key of `MGET`, for which another type is no error.
     GetIfString,
     String(StringOperation),
     Hash(HashOperation),
+    Members(SetOperation),
+    Script(Arc<Call>),
 }
 
 /// How an argument or a reply expresses an expiry time.
@@ -81,10 +89,10 @@ pub struct Stored {
 #[derive(Clone, Copy, Debug)]
 pub struct Context {
     pub now_ms: u64,
-    /// Seeds `HRANDFIELD`.
+    /// Seeds random choices and hash tables.
     pub seed: u64,
-    pub value_bytes_max: usize,
-    /// Limits the replies together, and separately the bytes that the operations generate or scan.
+    pub rules: Rules,
+    /// Limits a member's replies together, and separately the bytes that it generates or scans.
     pub reply_bytes_max: usize,
 }
 
@@ -95,43 +103,6 @@ pub enum Write {
     /// Only the expiry time has changed.
     Touch(Stored),
     Delete,
-}
-
-/// The result of [`apply`].
-#[derive(Debug, PartialEq, Eq)]
-pub struct Applied {
-    /// One for each operation.
-    pub replies: Vec<Reply>,
-    pub write: Option<Write>,
-}
-
-/// Applies operations in order. One that fails has an error as its reply, and changes nothing.
-///
-/// Returns `None` if they exceed [`Context::reply_bytes_max`].
-pub fn apply(
-    operations: &[Operation],
-    stored: Option<Stored>,
-    context: Context,
-) -> Option<Applied> {
-    let mut key = Key {
-        expires_at_ms: stored.as_ref().and_then(|stored| stored.expires_at_ms),
-        value: stored.map(|stored| Value::decode(stored.value)),
-        is_written: false,
-        is_touched: false,
-        work_bytes: 0,
-        context,
-    };
-    let (mut replies, mut reply_bytes) = (Vec::with_capacity(operations.len()), 0);
-    for operation in operations {
-        let reply = key.apply(operation).unwrap_or_else(|error| error);
-        reply_bytes += reply.size();
-        if key.work_bytes.max(reply_bytes) > context.reply_bytes_max {
-            return None;
-        }
-        replies.push(reply);
-    }
-    let write = key.into_write();
-    Some(Applied { replies, write })
 }
 
 /// How an operation depends on and changes its key.
@@ -156,6 +127,9 @@ impl Operation {
             Self::Set(_) => Access::Modify,
             Self::String(operation) => operation.access(),
             Self::Hash(operation) => operation.access(),
+            Self::Members(operation) => operation.access(),
+            Self::Script(call) if call.purpose == Purpose::Run => Access::Modify,
+            Self::Script(_) => Access::Read,
         }
     }
 
@@ -164,7 +138,12 @@ impl Operation {
         match self {
             Self::Exists | Self::Delete | Self::Ttl(_) | Self::Expire(..) | Self::Persist => false,
             Self::Set(set) => set.returns == Returns::OldValue,
-            Self::Type | Self::GetIfString | Self::String(_) | Self::Hash(_) => true,
+            Self::Type
+            | Self::GetIfString
+            | Self::String(_)
+            | Self::Hash(_)
+            | Self::Members(_)
+            | Self::Script(_) => true,
         }
     }
 }
@@ -179,6 +158,7 @@ pub(crate) enum Returns {
 }
 
 /// A key between two operations.
+#[derive(Clone)]
 struct Key {
     value: Option<Value>,
     expires_at_ms: Option<u64>,
@@ -190,14 +170,15 @@ struct Key {
 }
 
 impl Key {
+    /// An operation that fails changes nothing.
     fn apply(&mut self, operation: &Operation) -> Result<Reply, Reply> {
         let exists = self.value.is_some();
         Ok(match operation {
             Operation::Exists => Reply::Integer(exists.into()),
-            Operation::Type => Reply::Status(match self.value {
+            Operation::Type => Reply::Status(match &self.value {
                 None => "none",
                 Some(Value::String(_)) => "string",
-                Some(Value::Hash(_)) => "hash",
+                Some(Value::Collection(collection)) => collection.kind().name(),
             }),
             Operation::Delete => {
                 self.delete();
@@ -221,7 +202,25 @@ impl Key {
             Operation::GetIfString => self.string().map_or(Reply::Null, nullable),
             Operation::String(operation) => self.apply_to_string(operation)?,
             Operation::Hash(operation) => self.apply_to_hash(operation)?,
+            Operation::Members(operation) => self.apply_to_set(operation)?,
+            Operation::Script(_) => return Err(Reply::error("ERR scripts cannot be nested")),
         })
+    }
+
+    /// Fails if so many bytes are more than a member may produce.
+    fn check_output(&self, bytes: usize) -> Result<(), Reply> {
+        let limit = self.context.reply_bytes_max;
+        if bytes > limit {
+            Err(too_large(limit))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// A different seed for each random choice.
+    fn next_seed(&mut self) -> u64 {
+        self.context.seed = self.context.seed.wrapping_add(1);
+        self.context.seed
     }
 
     fn ttl(&self, format: TimeFormat) -> i64 {
@@ -275,10 +274,18 @@ fn wrong_type() -> Reply {
 
 pub(crate) fn check_length(bytes: usize, limit: usize) -> Result<(), Reply> {
     if bytes > limit {
-        let why = format!("ERR string exceeds maximum allowed size ({limit} bytes)");
-        return Err(Reply::error(why));
+        let why = format!("string exceeds maximum allowed size ({limit} bytes)");
+        return Err(Reply::refusal(Reason::Limit, why));
     }
     Ok(())
+}
+
+/// The error for a reply over [`Context::reply_bytes_max`].
+pub fn too_large(limit: usize) -> Reply {
+    let why = format!(
+        "the command would produce more than {limit} bytes: split it, or use SCAN instead of KEYS"
+    );
+    Reply::refusal(Reason::Limit, why)
 }
 
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";

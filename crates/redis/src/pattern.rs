@@ -3,7 +3,7 @@
 //! Matching tracks all positions in the pattern at once, as a bit set (the shift-and algorithm).
 //! It never backtracks, so its time is linear in the length of the text.
 
-use crate::Reply;
+use crate::{Reason, Reply};
 use bytes::Bytes;
 
 pub const PATTERN_BYTES_MAX: usize = 1_024;
@@ -34,8 +34,8 @@ impl Pattern {
 
     pub(crate) fn parse(text: &Bytes) -> Result<Self, Reply> {
         if text.len() > PATTERN_BYTES_MAX {
-            let why = format!("ERR the pattern is longer than {PATTERN_BYTES_MAX} bytes");
-            return Err(Reply::error(why));
+            let why = format!("the pattern is longer than {PATTERN_BYTES_MAX} bytes");
+            return Err(Reply::refusal(Reason::Limit, why));
         }
         Ok(Self(text.clone()))
     }

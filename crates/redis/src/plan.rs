@@ -3,10 +3,10 @@
 //! A transaction's operations are grouped by key, and each group becomes at most one write. `MSET`
 //! followed by `EXPIRE` therefore never leaves a value without its expiry time.
 
-use crate::Reply;
 use crate::command::{Combine, Command, Keyspace};
 use crate::operation::{Access, Deadline, ExpireIf, Operation, Returns, Set};
 use crate::operation::{StringOperation, check_length};
+use crate::{Reason, Reply};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -41,7 +41,7 @@ pub enum Strategy<'a> {
     Read {
         needs_value: bool,
     },
-    /// The same under a lock that only this gateway observes.
+    /// The same in the key's queue, which only this gateway observes.
     Approximate,
     /// A compare-and-set loop. This and the following need a strong bucket.
     Update,
@@ -59,12 +59,18 @@ impl Rules {
         key: &[u8],
         operations: &'a [Operation],
     ) -> Result<Strategy<'a>, Reply> {
-        let mut accesses = operations.iter().map(Operation::access);
+        let mut accesses = operations.iter().map(|operation| match operation {
+            // It is refused only if it tries to write.
+            Operation::Script(_) if self.consistency == Consistency::Lww => Access::Read,
+            operation => operation.access(),
+        });
         for operation in operations {
             if let Operation::Set(set) = operation {
                 self.check_key(key)?;
                 check_length(set.value.len(), self.value_bytes_max)?;
-            } else if operation.access() == Access::Modify {
+            } else if operation.access() == Access::Modify
+                && !matches!(operation, Operation::Script(_))
+            {
                 self.check_key(key)?;
             }
         }
@@ -83,6 +89,30 @@ impl Rules {
                 _ => Strategy::Read { needs_value },
             },
         })
+    }
+
+    /// Whether operations wait in their key's queue, to be combined with the others there.
+    pub fn is_queued(&self, strategy: Strategy<'_>, has_queue: impl FnOnce() -> bool) -> bool {
+        let is_strong = self.consistency == Consistency::Strong;
+        match strategy {
+            Strategy::Absent | Strategy::Read { .. } => false,
+            // These never conflict with each other, but would make a batch start again.
+            Strategy::Put(_) | Strategy::Increment(_) => is_strong && has_queue(),
+            Strategy::Overwrite => is_strong,
+            Strategy::Approximate
+            | Strategy::Update
+            | Strategy::PutIfAbsent(_)
+            | Strategy::Remove
+            | Strategy::Touch(_) => true,
+        }
+    }
+
+    /// The strategy for several members of a key's queue.
+    pub fn batch_strategy(&self) -> Strategy<'static> {
+        match self.consistency {
+            Consistency::Strong => Strategy::Update,
+            Consistency::Lww | Consistency::Approximate => Strategy::Approximate,
+        }
     }
 
     /// Splits commands into steps that run in order.
@@ -126,17 +156,18 @@ impl Rules {
     pub fn check_key(&self, key: &[u8]) -> Result<(), Reply> {
         let (length, limit) = (key.len(), self.key_bytes_max);
         if !(1..=limit).contains(&length) {
-            let why = format!("ERR the key is {length} bytes long: it must be 1 to {limit} bytes");
-            return Err(Reply::error(why));
+            let why = format!("the key is {length} bytes long: it must be 1 to {limit} bytes");
+            return Err(Reply::refusal(Reason::Limit, why));
         }
         Ok(())
     }
 
-    fn check_modify(&self) -> Result<(), Reply> {
+    pub(crate) fn check_modify(&self) -> Result<(), Reply> {
         match self.consistency {
             Consistency::Strong | Consistency::Approximate => Ok(()),
-            Consistency::Lww => Err(Reply::error(
-                "ERR this command cannot be atomic in an lww bucket: use a strong bucket, or \
+            Consistency::Lww => Err(Reply::refusal(
+                Reason::Mode,
+                "this command cannot be atomic in an lww bucket: use a strong bucket, or \
                  accept lost updates with --db N=BUCKET,approximate",
             )),
         }
@@ -191,18 +222,8 @@ impl Batch {
         let reply = |output| match output {
             Output::Known(reply) => reply,
             Output::Groups(groups, combine) => {
-                let mut parts: Vec<_> =
-                    groups.iter().filter_map(|at| replies[*at].next()).collect();
-                match combine {
-                    Combine::Array => Reply::Array(parts),
-                    Combine::Sum => Reply::count(
-                        parts
-                            .iter()
-                            .filter(|part| **part == Reply::Integer(1))
-                            .count(),
-                    ),
-                    Combine::First => parts.swap_remove(0),
-                }
+                let parts = groups.iter().filter_map(|at| replies[*at].next());
+                combine.replies(parts.collect())
             }
         };
         self.outputs.into_iter().map(reply).collect()

@@ -1,6 +1,5 @@
 //! Replies, independent of the protocol version.
 
-use crate::value::HASH_BYTES_MAX;
 use bytes::Bytes;
 
 /// The reply to one command.
@@ -8,8 +7,12 @@ use bytes::Bytes;
 pub enum Reply {
     /// A simple string.
     Status(&'static str),
+    /// A simple string from a script.
+    CustomStatus(String),
     /// An error code, a space and a message. Build it with [`Reply::error`].
     Error(String),
+    /// The error for a request that Redis would accept. Build it with [`Reply::refusal`].
+    Refusal(Reason, String),
     Integer(i64),
     Bulk(Bytes),
     /// A verbatim string in RESP3, and a bulk string in RESP2.
@@ -19,10 +22,40 @@ pub enum Reply {
     /// `*-1` in RESP2.
     NullArray,
     Array(Vec<Reply>),
+    /// An array in RESP2.
+    Set(Vec<Reply>),
     /// A flat array in RESP2.
     Map(Vec<(Reply, Reply)>),
     /// An array of two-element arrays in RESP3, and a flat array in RESP2.
     Pairs(Vec<(Reply, Reply)>),
+}
+
+/// Why the gateway refuses a request that Redis would accept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Reason {
+    /// The command, or a feature of a script, does not exist here.
+    Command,
+    /// The bucket's mode cannot give the command's guarantee.
+    Mode,
+    Database,
+    /// The request needs atomicity across keys, or a script uses an undeclared key.
+    Keys,
+    Limit,
+    /// The cluster has rejected the request, for example because the bucket was deleted.
+    Cluster,
+}
+
+impl Reason {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Command => "command",
+            Self::Mode => "mode",
+            Self::Database => "database",
+            Self::Keys => "keys",
+            Self::Limit => "limit",
+            Self::Cluster => "cluster",
+        }
+    }
 }
 
 impl Reply {
@@ -31,6 +64,13 @@ impl Reply {
     /// An error, with control characters replaced so that it stays on one line.
     pub fn error(message: impl AsRef<str>) -> Self {
         Self::Error(message.as_ref().replace(char::is_control, " "))
+    }
+
+    /// phpredis turns a reply with the code `ERR` into `false`, which applications take for a
+    /// result. It raises an exception for this code.
+    pub fn refusal(reason: Reason, message: impl AsRef<str>) -> Self {
+        let message = message.as_ref().replace(char::is_control, " ");
+        Self::Refusal(reason, format!("UNSUPPORTED {message}"))
     }
 
     pub fn wrong_arity(command: &str) -> Self {
@@ -52,9 +92,12 @@ impl Reply {
         let content = match self {
             Self::Integer(_) | Self::Null | Self::NullArray => 0,
             Self::Status(text) => text.len(),
-            Self::Error(text) | Self::Text(text) => text.len(),
+            Self::CustomStatus(text)
+            | Self::Error(text)
+            | Self::Refusal(_, text)
+            | Self::Text(text) => text.len(),
             Self::Bulk(value) => value.len(),
-            Self::Array(items) => items.iter().map(Self::size).sum(),
+            Self::Array(items) | Self::Set(items) => items.iter().map(Self::size).sum(),
             Self::Map(pairs) | Self::Pairs(pairs) => {
                 pairs.iter().map(|(a, b)| a.size() + b.size()).sum()
             }
@@ -62,18 +105,16 @@ impl Reply {
         size_of::<Self>() + content
     }
 
-    /// Copies strings that may be slices of a hash or of a batched response, which they would
-    /// otherwise keep in memory.
-    pub fn detach(&mut self) {
+    /// Copies the strings of up to `bytes_max`. They may be slices of a collection or of a batched
+    /// response, which they would otherwise keep in memory.
+    pub fn detach(&mut self, bytes_max: usize) {
+        let detach = |item: &mut Self| item.detach(bytes_max);
         match self {
-            Self::Bulk(value) if value.len() <= HASH_BYTES_MAX => {
-                *value = Bytes::copy_from_slice(value)
+            Self::Bulk(value) if value.len() <= bytes_max => *value = Bytes::copy_from_slice(value),
+            Self::Array(items) | Self::Set(items) => items.iter_mut().for_each(detach),
+            Self::Map(pairs) | Self::Pairs(pairs) => {
+                pairs.iter_mut().flat_map(|(a, b)| [a, b]).for_each(detach);
             }
-            Self::Array(items) => items.iter_mut().for_each(Self::detach),
-            Self::Map(pairs) | Self::Pairs(pairs) => pairs
-                .iter_mut()
-                .flat_map(|(a, b)| [a, b])
-                .for_each(Self::detach),
             _ => {}
         }
     }

@@ -22,7 +22,10 @@ pub fn encode(reply: Reply, protocol: Protocol, output: &mut Buffer) {
     let is_resp3 = protocol == Protocol::Resp3;
     match reply {
         Reply::Status(text) => line(b'+', text, output),
-        Reply::Error(text) => line(b'-', &text.replace(['\r', '\n'], " "), output),
+        Reply::CustomStatus(text) => line(b'+', &text.replace(['\r', '\n'], " "), output),
+        Reply::Error(text) | Reply::Refusal(_, text) => {
+            line(b'-', &text.replace(['\r', '\n'], " "), output);
+        }
         Reply::Integer(value) => {
             let prefix: &[u8] = if value < 0 { b":-" } else { b":" };
             header(prefix, value.unsigned_abs(), output);
@@ -40,12 +43,8 @@ pub fn encode(reply: Reply, protocol: Protocol, output: &mut Buffer) {
         Reply::Null | Reply::NullArray if is_resp3 => output.extend(b"_\r\n"),
         Reply::Null => output.extend(b"$-1\r\n"),
         Reply::NullArray => output.extend(b"*-1\r\n"),
-        Reply::Array(items) => {
-            header(b"*", items.len() as u64, output);
-            for item in items {
-                encode(item, protocol, output);
-            }
-        }
+        Reply::Set(items) if is_resp3 => encode_items(items, b"~", protocol, output),
+        Reply::Array(items) | Reply::Set(items) => encode_items(items, b"*", protocol, output),
         Reply::Map(pairs) if is_resp3 => {
             header(b"%", pairs.len() as u64, output);
             encode_pairs(pairs, b"", protocol, output);
@@ -58,6 +57,13 @@ pub fn encode(reply: Reply, protocol: Protocol, output: &mut Buffer) {
             header(b"*", 2 * pairs.len() as u64, output);
             encode_pairs(pairs, b"", protocol, output);
         }
+    }
+}
+
+fn encode_items(items: Vec<Reply>, kind: &[u8], protocol: Protocol, output: &mut Buffer) {
+    header(kind, items.len() as u64, output);
+    for item in items {
+        encode(item, protocol, output);
     }
 }
 

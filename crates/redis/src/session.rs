@@ -2,21 +2,26 @@
 //!
 //! - `state`: authentication, the selected database and the open transaction
 //! - `local`: the commands that need no cluster; `info`: those that describe the server
+//! - `scripts`: `EVAL` and its relatives
 //! - `window`: the order in which pipelined commands run
 
 mod info;
 mod local;
+mod scripts;
 mod state;
 #[cfg(test)]
 mod tests;
 mod window;
 
+pub(crate) use self::local::name as local_name;
 use self::state::{Action, State};
-use self::window::Window;
+use self::window::{Origin, Window};
 use crate::resp::{self, Buffer, Parser, ProtocolError, Request};
-use crate::{Command, Reply};
+use crate::script::Cache;
+use crate::{Command, Reason, Reply, command};
 use bytes::Bytes;
 use std::collections::BTreeSet;
+use std::sync::MutexGuard;
 use std::time::Duration;
 
 /// The process that serves a session.
@@ -24,6 +29,8 @@ pub trait Host {
     fn settings(&self) -> &Settings;
     fn accepts(&self, password: &[u8]) -> bool;
     fn status(&self) -> Status;
+    /// `None` if scripts are turned off.
+    fn scripts(&self) -> Option<MutexGuard<'_, Cache>>;
 }
 
 #[derive(Clone, Debug, Default)]
@@ -45,7 +52,20 @@ pub struct Status {
     pub since_epoch: Duration,
     pub uptime: Duration,
     pub connections: u64,
+    pub accepted: u64,
     pub commands: u64,
+    /// The databases whose size is known.
+    pub sizes: Vec<Size>,
+}
+
+/// An estimate of a database's size.
+#[derive(Clone, Debug, Default)]
+pub struct Size {
+    pub database: u32,
+    pub keys: u64,
+    pub bytes: u64,
+    pub bytes_max: Option<u64>,
+    pub evicts: bool,
 }
 
 /// Work for the cluster. `W` is the state of a watched key.
@@ -75,6 +95,26 @@ pub struct Counts {
     pub replies: u64,
     pub errors: u64,
     pub unknown_outcomes: u64,
+    /// The command's name, the reason and the message of each refusal.
+    pub refusals: Vec<(&'static str, Reason, String)>,
+}
+
+impl Counts {
+    fn add(&mut self, command: &'static str, reply: &Reply) {
+        self.replies += 1;
+        self.errors += u64::from(matches!(reply, Reply::Error(_) | Reply::Refusal(..)));
+        let is_unknown = matches!(reply, Reply::Error(text) if text.starts_with("UNKNOWN"));
+        self.unknown_outcomes += u64::from(is_unknown);
+        let replies = match reply {
+            Reply::Array(replies) if command == "exec" => replies,
+            reply => std::slice::from_ref(reply),
+        };
+        let refusal = replies.iter().find_map(|reply| match reply {
+            Reply::Refusal(reason, text) => Some((command, *reason, text.clone())),
+            _ => None,
+        });
+        self.refusals.extend(refusal);
+    }
 }
 
 pub struct Session<W, M> {
@@ -123,22 +163,27 @@ impl<W, M: Default> Session<W, M> {
         let consumed = self.input.front().len() - rest.len();
         self.input.consume(consumed);
         let queued = self.state.queued_bytes();
-        let (action, bytes) = match parsed.inspect_err(|error| self.close_with((*error).into()))? {
-            None => return Ok(false),
-            Some(Request::TooLarge) => (self.state.handle_too_large(settings), 0),
-            Some(Request::Command(arguments)) => {
-                let bytes = resp::arguments_bytes(&arguments);
-                (self.state.handle(&arguments, bytes, host), bytes)
-            }
-        };
+        let (action, bytes, name) =
+            match parsed.inspect_err(|error| self.close_with((*error).into()))? {
+                None => return Ok(false),
+                Some(Request::TooLarge) => (self.state.handle_too_large(settings), 0, "other"),
+                Some(Request::Command(arguments)) => {
+                    let bytes = resp::arguments_bytes(&arguments);
+                    let action = self.state.handle(&arguments, bytes, host);
+                    (action, bytes, command::name(&arguments[0]))
+                }
+            };
         // The charge for a transaction's commands moves to its `EXEC`.
         let bytes = (bytes + queued).saturating_sub(self.state.queued_bytes());
-        let protocol = self.state.protocol;
+        let origin = Origin {
+            name,
+            protocol: self.state.protocol,
+        };
         match action {
-            Action::Reply(reply) => self.window.push_reply(reply, protocol),
+            Action::Reply(reply) => self.window.push_reply(reply, origin),
             Action::Run(work) => self
                 .window
-                .push_job(work, self.state.database, bytes, protocol),
+                .push_job(work, self.state.database, bytes, origin),
             Action::Quit => self.close_with(Reply::OK),
         }
         self.encode_replies();
@@ -183,7 +228,8 @@ impl<W, M: Default> Session<W, M> {
     /// Closes with a last reply.
     pub fn close_with(&mut self, reply: Reply) {
         if !self.is_closing {
-            self.window.push_reply(reply, self.state.protocol);
+            let (name, protocol) = ("other", self.state.protocol);
+            self.window.push_reply(reply, Origin { name, protocol });
             self.encode_replies();
         }
         self.close();
@@ -249,12 +295,8 @@ impl<W, M: Default> Session<W, M> {
         while self.draining.is_none()
             && let Some(finished) = self.window.pop()
         {
-            self.counts.replies += 1;
-            if let Reply::Error(text) = &finished.reply {
-                self.counts.errors += 1;
-                self.counts.unknown_outcomes += u64::from(text.starts_with("UNKNOWN"));
-            }
-            resp::encode(finished.reply, finished.protocol, &mut self.output);
+            self.counts.add(finished.origin.name, &finished.reply);
+            resp::encode(finished.reply, finished.origin.protocol, &mut self.output);
             if self.output.len() >= OUTPUT_BYTES_MAX {
                 self.draining = Some((finished.memory, finished.bytes));
             }

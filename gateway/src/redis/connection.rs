@@ -2,7 +2,7 @@
 //! of these while another could make progress.
 
 use super::memory::Memory;
-use super::store::Watch;
+use super::store::{Departure, Watch};
 use super::{Outcome, Redis};
 use crate::budget::{Pipelined, Reservation, UNCOUNTED_BYTES_MAX};
 use crate::connections::{self, Connection, Stream};
@@ -16,7 +16,6 @@ use std::future::poll_fn;
 use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::ReadBuf;
@@ -50,6 +49,7 @@ struct Driver<'a, S> {
     /// A request is waiting for the budget.
     lacks_memory: bool,
     has_input_ended: bool,
+    departure: Departure,
     /// Output is discarded. Commands still finish, so that none is cancelled halfway.
     is_broken: bool,
     credentials: watch::Receiver<Credentials>,
@@ -59,8 +59,8 @@ struct Driver<'a, S> {
 
 impl<'a, S: Stream> Driver<'a, S> {
     fn new(stream: &'a mut S, connection: Connection, redis: &'a Redis) -> Self {
-        let id = redis.metrics.accepted.fetch_add(1, Relaxed) + 1;
-        let others = redis.metrics.connections.fetch_add(1, Relaxed);
+        let id = redis.metrics.accepted.inc() + 1;
+        let others = redis.metrics.connections.inc();
         let mut driver = Self {
             stream: Pin::new(stream),
             session: Session::new(id, &redis.settings),
@@ -70,12 +70,13 @@ impl<'a, S: Stream> Driver<'a, S> {
             is_blocked: false,
             lacks_memory: false,
             has_input_ended: false,
+            departure: Departure::default(),
             is_broken: false,
             credentials: redis.credentials.clone(),
             connection,
             redis,
         };
-        if others >= redis.settings.connections_max as u64 {
+        if others >= redis.settings.connections_max as i64 {
             driver.close_with("ERR max number of clients reached", Closed::Limit);
         }
         driver
@@ -98,7 +99,10 @@ impl<'a, S: Stream> Driver<'a, S> {
         if (0..STEPS_MAX).all(|_| self.step(context)) {
             context.waker().wake_by_ref();
         }
-        self.redis.metrics.count(&self.session.take_counts());
+        self.redis.metrics.count(self.session.take_counts());
+        if self.has_input_ended {
+            self.departure.record();
+        }
         if self.session.is_finished() && !self.is_blocked {
             return Poll::Ready(());
         }
@@ -151,7 +155,8 @@ impl<'a, S: Stream> Driver<'a, S> {
             pipeline.set_oldest(self.session.oldest_in_flight());
             while let Some(job) = self.session.next_job() {
                 let id = job.id;
-                let execution: Execution<'a> = Box::pin(self.redis.run(job));
+                let execution: Execution<'a> =
+                    Box::pin(self.redis.run(job, self.departure.clone()));
                 self.running.push(Arc::clone(pipeline).run(id, execution));
             }
             let Poll::Ready(Some((job, outcome))) = self.running.poll_next_unpin(context) else {
@@ -277,7 +282,7 @@ impl<'a, S: Stream> Driver<'a, S> {
 
 impl<S> Drop for Driver<'_, S> {
     fn drop(&mut self) {
-        self.redis.metrics.connections.fetch_sub(1, Relaxed);
+        self.redis.metrics.connections.dec();
     }
 }
 

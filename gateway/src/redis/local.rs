@@ -1,12 +1,12 @@
-//! The Redis listener of `annulet dev`: on loopback, without a password, with one strong bucket.
+//! The Redis listener of `annulet dev`: on loopback, without a password, with Redis's usual 16 databases.
 
-use super::store::Database;
+use super::store::{self, Database};
 use super::{Redis, RedisOptions};
 use crate::StartError;
 use crate::budget::Budget;
 use crate::connections::{self, Limits, Listener};
 use crate::credentials::Credentials;
-use annulet::{BucketOptions, Client, Mode, Profile};
+use annulet::{Client, Profile};
 use std::path::Path;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -18,6 +18,7 @@ pub struct LocalRedis {
 }
 
 impl LocalRedis {
+    /// The bucket of database 0. The others have their number appended, as in `redis-1`.
     pub const BUCKET: &str = "redis";
 
     /// A separate step, so that a port in use is reported before any node starts.
@@ -33,18 +34,26 @@ impl LocalRedis {
 
     pub async fn open(listener: Listener, profile: &Path) -> Result<Self, StartError> {
         let client = Client::connect(Profile::find(Some(profile))?).await?;
-        if client.find_bucket(Self::BUCKET).await?.is_none() {
-            let strong = BucketOptions::new(Mode::Strong);
-            client.create_bucket(Self::BUCKET, &strong).await?;
-        }
-        let database = Database {
-            bucket: Self::BUCKET.to_owned(),
-            approximate: false,
+        store::ensure_bucket(&client, Self::BUCKET).await?;
+        let database = |number| {
+            let bucket = match number {
+                0 => Self::BUCKET.to_owned(),
+                _ => format!("{}-{number}", Self::BUCKET),
+            };
+            (
+                number,
+                Database {
+                    bucket,
+                    approximate: false,
+                    is_created_on_use: true,
+                },
+            )
         };
         let options = RedisOptions {
-            databases: [(0, database)].into(),
+            databases: (0..DATABASES).map(database).collect(),
             read_only: false,
             serial: false,
+            allows_scripts: true,
         };
         let (_, credentials) = watch::channel(Credentials::default());
         let (port, budget) = (listener.address().port(), Budget::new(MEMORY_BYTES));
@@ -69,6 +78,7 @@ impl LocalRedis {
     }
 }
 
+const DATABASES: u32 = 16;
 const LIMITS: Limits = Limits {
     connections: 1024,
     request_timeout: Duration::from_secs(30),

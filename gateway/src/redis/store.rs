@@ -1,26 +1,35 @@
 //! Runs Redis commands against the client, as `annulet_redis::plan` decides.
 //!
 //! - `key`: the operations of one key; `write`: single writes and their outcomes
-//! - `batch`: several keys, and transactions; `keyspace`: scans, flushes and `RENAME`
+//! - `queue`: combines the writes that wait for a key
+//! - `batch`: several keys, and transactions; `keyspace`: scans and flushes; `rename`
 //! - `failure`: error replies
 
 mod batch;
 mod failure;
 mod key;
 mod keyspace;
+mod queue;
+mod rename;
 mod write;
 
 use self::failure::{Failure, Result};
+pub(super) use self::keyspace::Departure;
+use self::keyspace::Flushes;
+use self::queue::Queues;
+use super::lua::Threads;
 use crate::budget::{Budget, Reservation, UNCOUNTED_BYTES_MAX};
+use crate::metrics::RedisMetrics;
 use crate::reads::Reads;
-use annulet::{Bucket, Client, Entry, Error, ErrorKind, Mode};
+use annulet::{Bucket, BucketOptions, Client, Entry, Error, ErrorKind, Mode};
 use annulet_protocol::limits::KEY_BYTES_MAX;
 use annulet_redis::plan::{Consistency, Rules};
-use annulet_redis::{Command, Reply};
+use annulet_redis::{Command, Reason, Reply};
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::sync::{Arc, Once};
 use std::time::Duration;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Semaphore;
 
 /// The bucket behind a database number.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +37,8 @@ pub struct Database {
     pub bucket: String,
     /// Whether an `lww` bucket accepts read-modify-write commands.
     pub approximate: bool,
+    /// Whether the first command creates the bucket, as a strong one.
+    pub is_created_on_use: bool,
 }
 
 /// A reply, with the memory to hold until it is sent.
@@ -70,21 +81,33 @@ impl Watch {
 
 pub(super) struct Store {
     client: Client,
-    databases: BTreeMap<u32, (Bucket, Database)>,
+    databases: BTreeMap<u32, Opened>,
     budget: Budget,
     reads: Reads,
     /// The keys that multi-key commands have in flight.
     fan_out: Semaphore,
-    /// Orders this gateway's read-modify-write commands in `approximate` databases, by key hash.
-    locks: Vec<Mutex<()>>,
+    queues: Queues,
+    script_threads: Threads,
+    metrics: Arc<RedisMetrics>,
     wait: Duration,
+}
+
+struct Opened {
+    database: Database,
+    bucket: Bucket,
+    flushes: Flushes,
+    size_warning: Once,
 }
 
 /// A database for the duration of one command.
 struct Target<'a> {
     store: &'a Store,
+    db: u32,
+    opened: &'a Opened,
     bucket: &'a Bucket,
     rules: Rules,
+    /// A transaction is never abandoned halfway, so its departure is never recorded.
+    departure: Departure,
 }
 
 impl Store {
@@ -94,12 +117,24 @@ impl Store {
         databases: BTreeMap<u32, Database>,
         budget: Budget,
         wait: Duration,
+        metrics: Arc<RedisMetrics>,
     ) -> annulet::Result<Self> {
         let mut opened = BTreeMap::new();
         for (number, database) in databases {
             let bucket = client.bucket(&database.bucket);
-            consistency(&database, bucket.mode().await?)?;
-            opened.insert(number, (bucket, database));
+            if !database.is_created_on_use {
+                consistency(&database, bucket.mode().await?)?;
+            }
+            let (flushes, size_warning) = (Flushes::default(), Once::new());
+            opened.insert(
+                number,
+                Opened {
+                    database,
+                    bucket,
+                    flushes,
+                    size_warning,
+                },
+            );
         }
         Ok(Self {
             reads: Reads::new(client.clone(), budget.clone(), wait).for_pipelines(),
@@ -107,14 +142,16 @@ impl Store {
             databases: opened,
             budget,
             fan_out: Semaphore::new(FAN_OUT_MAX),
-            locks: (0..LOCKS).map(|_| Mutex::new(())).collect(),
+            queues: Queues::default(),
+            script_threads: Threads::new(),
+            metrics,
             wait,
         })
     }
 
-    pub(super) async fn execute(&self, db: u32, command: Command) -> Answer {
+    pub(super) async fn execute(&self, db: u32, command: Command, departure: Departure) -> Answer {
         let done = async {
-            let target = self.target(db).await?;
+            let target = self.target(db, departure).await?;
             match command {
                 Command::Key(key, operation) => target.run_key(&key, &[operation]).await,
                 // Here and below, boxing keeps the futures of `GET` and `SET` small.
@@ -132,9 +169,9 @@ impl Store {
 
     pub(super) async fn watch(&self, db: u32, key: Bytes) -> Result<Watch, Reply> {
         let seen = async {
-            let target = self.target(db).await?;
+            let target = self.target(db, Departure::default()).await?;
             if target.rules.consistency != Consistency::Strong {
-                return Err(Failure::refused("ERR WATCH requires a strong bucket"));
+                return Err(Reply::refusal(Reason::Mode, "WATCH requires a strong bucket").into());
             }
             target.rules.check_key(&key)?;
             // In the other order, a value created in between would pass for the tombstone.
@@ -155,10 +192,10 @@ impl Store {
         watch: Option<Watch>,
     ) -> Answer {
         let done = async {
-            let target = self.target(db).await?;
-            match &watch {
+            let target = self.target(db, Departure::default()).await?;
+            match watch {
                 None => target.run_commands(commands).await,
-                Some(watch) => target.run_watched(commands, watch, db).await,
+                Some(watch) => target.run_watched(commands, watch).await,
             }
         };
         match Box::pin(done).await {
@@ -171,12 +208,20 @@ impl Store {
     }
 
     /// The mode is looked up each time, because the bucket may have been replaced.
-    async fn target(&self, db: u32) -> Result<Target<'_>> {
-        let unknown = || Failure::refused(format!("ERR database {db} has no bucket: use SELECT"));
-        let (bucket, database) = self.databases.get(&db).ok_or_else(unknown)?;
-        let view = self.client.view();
+    async fn target(&self, db: u32, departure: Departure) -> Result<Target<'_>> {
+        let unknown = || Reply::refusal(Reason::Database, format!("database {db} has no bucket"));
+        let opened = self.databases.get(&db).ok_or_else(unknown)?;
+        let (
+            Opened {
+                bucket, database, ..
+            },
+            view,
+        ) = (opened, self.client.view());
         let mode = match view.bucket_named(&database.bucket) {
             Some(policy) => policy.mode,
+            None if database.is_created_on_use => {
+                Box::pin(ensure_bucket(&self.client, &database.bucket)).await?
+            }
             None => Box::pin(bucket.mode()).await?,
         };
         let rules = Rules {
@@ -186,8 +231,11 @@ impl Store {
         };
         Ok(Target {
             store: self,
+            db,
+            opened,
             bucket,
             rules,
+            departure,
         })
     }
 
@@ -204,14 +252,6 @@ impl Target<'_> {
     fn reply_bytes_max(&self) -> usize {
         let limit = self.store.budget.limit_bytes() / 4;
         limit.max(self.rules.value_bytes_max + UNCOUNTED_BYTES_MAX)
-    }
-
-    fn too_large(&self) -> Failure {
-        Failure::refused(format!(
-            "ERR the command would produce more than {} bytes: split it, or use SCAN instead of \
-             KEYS",
-            self.reply_bytes_max()
-        ))
     }
 }
 
@@ -234,6 +274,24 @@ impl Done {
     }
 }
 
+/// Creates a strong bucket unless the name exists, and returns the bucket's mode.
+pub(super) async fn ensure_bucket(client: &Client, name: &str) -> annulet::Result<Mode> {
+    if let Some(policy) = client.find_bucket(name).await? {
+        return Ok(policy.mode);
+    }
+    match client
+        .create_bucket(name, &BucketOptions::new(Mode::Strong))
+        .await
+    {
+        Ok(policy) => Ok(policy.mode),
+        // Another command may have created it meanwhile.
+        Err(error) => match client.find_bucket(name).await? {
+            Some(policy) => Ok(policy.mode),
+            None => Err(error.with_outcome(annulet::Outcome::NotApplied)),
+        },
+    }
+}
+
 fn consistency(database: &Database, mode: Mode) -> annulet::Result<Consistency> {
     match mode {
         Mode::Strong => Ok(Consistency::Strong),
@@ -251,4 +309,3 @@ fn consistency(database: &Database, mode: Mode) -> annulet::Result<Consistency> 
 }
 
 const FAN_OUT_MAX: usize = 1_024;
-const LOCKS: usize = 1_024;

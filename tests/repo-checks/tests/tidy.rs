@@ -573,6 +573,7 @@ const PURE_DEPENDENCIES: &[&str] = &[
     "annulet-ring",
     // Data and its encoding.
     "bytes",
+    "hashbrown",
     "litemap",
     "num-traits",
     "rmp",
@@ -582,6 +583,7 @@ const PURE_DEPENDENCIES: &[&str] = &[
     "serde_core",
     "smallvec",
     // Hashes.
+    "sha1_smol",
     "xxhash-rust",
     // Generators that are given their seed.
     "ppv-lite86",

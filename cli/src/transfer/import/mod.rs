@@ -80,9 +80,9 @@ Names given to --key and --value match regardless of case and surrounding spaces
 skipped.
 For a directory, each file below it becomes a value, with its relative path as the key. Symbolic \
 links are not followed.
-For redis://[USER@]HOST[:PORT][/DATABASE], or rediss:// with TLS, strings and hashes are copied \
-with their TTLs, and other keys are skipped and counted. The password comes from $REDISCLI_AUTH. \
-Stop the writers first, because the import is not a snapshot.
+For redis://[USER@]HOST[:PORT][/DATABASE], or rediss:// with TLS, strings, hashes and sets are \
+copied with their TTLs, and other keys are skipped and counted. The password comes from \
+$REDISCLI_AUTH. Stop the writers first, because the import is not a snapshot.
 With --resume, the next run restarts at the first row that failed because nodes were unreachable, \
 so no such row is skipped.";
 
@@ -129,14 +129,14 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
     let reader = std::thread::spawn(move || {
         source.rows.skip(rows, last_path, last_line)?;
         read_chunks(&mut source.rows, &sender);
-        Ok(source.rows.into_failure())
+        Ok(source.rows.finish())
     });
     let mut ended = import.all(chunks, &mut signals).await;
     if ended.is_ok() && !import.summary.stopped {
         // The channel also closes if the reader fails.
         match reader.join() {
-            Ok(Ok(None)) => {}
-            Ok(Ok(Some(failure))) => {
+            Ok(Ok(Ok(losses))) => import.summary.losses = losses,
+            Ok(Ok(Err(failure))) => {
                 import.summary.stopped = true;
                 ended = Err(failure);
             }

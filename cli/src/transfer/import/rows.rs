@@ -8,7 +8,7 @@ mod table;
 
 use self::folder::FolderRows;
 use self::lines::JsonRows;
-use self::redis::RedisRows;
+use self::redis::{Losses, RedisRows};
 use self::source::Source;
 use self::table::CsvRows;
 use super::warnings::Warnings;
@@ -240,11 +240,12 @@ impl Rows {
         }
     }
 
-    /// The failure that ended the rows early, if it belongs to no row.
-    pub(super) fn into_failure(self) -> Option<Failure> {
+    /// The keys that a Redis server has lost meanwhile. The error is the failure that ended the rows
+    /// early, if it belongs to no row.
+    pub(super) fn finish(self) -> Result<Losses, Failure> {
         match self {
-            Self::Redis(rows) => rows.failure,
-            Self::Csv(_) | Self::Jsonl(_) | Self::Folder(_) => None,
+            Self::Redis(rows) => rows.failure.map_or(Ok(rows.losses), Err),
+            Self::Csv(_) | Self::Jsonl(_) | Self::Folder(_) => Ok(Losses::default()),
         }
     }
 

@@ -1,5 +1,6 @@
 //! The counts, the checkpoint and the final report of an import.
 
+use super::rows::redis::Losses;
 use super::rows::{Broken, Place};
 use super::store::Outcome;
 use super::warnings::Warnings;
@@ -70,6 +71,7 @@ pub(super) struct Summary {
     pub(super) quota_error: Option<annulet::Error>,
     /// The skipped keys by category, if the source is Redis.
     pub(super) skipped: Option<BTreeMap<&'static str, u64>>,
+    pub(super) losses: Losses,
     problems: Vec<Value>,
     started: Instant,
     seconds: f64,
@@ -133,6 +135,7 @@ impl Summary {
             warnings: Warnings::default(),
             quota_error: None,
             skipped: None,
+            losses: Losses::default(),
             problems: Vec::new(),
             started: clock::now(),
             seconds: 0.0,
@@ -219,16 +222,32 @@ impl Summary {
             }
             output::line(&self.to_text())?;
         }
-        Ok(match self.counts.problems() > 0 || self.stopped {
-            true => Exit::Failed,
-            false => Exit::Done,
-        })
+        Ok(
+            match self.counts.problems() > 0 || self.stopped || self.losses.evicted > 0 {
+                true => Exit::Failed,
+                false => Exit::Done,
+            },
+        )
     }
 
     fn warning_messages(&self) -> Vec<String> {
         let mut messages = self.warnings.messages();
         if self.counts.rows == 0 && !self.stopped {
             messages.push(format!("the input has no {}s", self.unit()));
+        }
+        let Losses { vanished, evicted } = self.losses;
+        if vanished > 0 {
+            let keys = counted(vanished, "key");
+            messages.push(format!(
+                "{keys} expired or disappeared from Redis before being read"
+            ));
+        }
+        if evicted > 0 {
+            messages.push(format!(
+                "Redis evicted {} during the import, so keys may be missing: raise its maxmemory \
+                 or set maxmemory-policy to noeviction, and import again",
+                counted(evicted, "key")
+            ));
         }
         messages
     }
@@ -261,6 +280,8 @@ impl Summary {
         });
         if let Some(skipped) = &self.skipped {
             report["skipped"] = json!(skipped);
+            report["vanished"] = self.losses.vanished.into();
+            report["evicted"] = self.losses.evicted.into();
         }
         report
     }

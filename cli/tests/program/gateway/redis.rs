@@ -20,10 +20,25 @@ fn dev_serves_redis_and_keeps_its_data() {
         assert_eq!(client.call("INCR visits"), expected);
         let native = place.run(&["get", "visits", "--bucket", "redis"]);
         assert_eq!(native.expect(0).text(), &expected[1..]);
+        assert_eq!(client.call("SELECT 15"), "+OK");
+        assert_eq!(client.call("INCR visits"), expected);
+        assert!(client.call("SELECT 16").starts_with("-UNSUPPORTED"));
         dev.signal("TERM");
         client.expect_closed();
         assert_eq!(dev.ended(), 0);
     }
+}
+
+#[test]
+fn a_gateway_accepts_connections_during_its_shutdown_delay() {
+    let dev = Dev::start_with(&["--ephemeral", "--nodes", "1"], Place::new());
+    let redis = Redis::start(&dev, "--db 0=default --shutdown-delay 10m");
+    redis.http.running.signal("TERM");
+    for _ in 0..20 {
+        assert_eq!(redis.connect().call("SET k v"), "+OK");
+    }
+    redis.http.running.signal("INT");
+    assert_eq!(redis.http.running.ended(), 0);
 }
 
 #[test]

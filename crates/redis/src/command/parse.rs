@@ -4,9 +4,9 @@ use super::{Combine, Command, Keyspace, Scan};
 use crate::cursor::Cursor;
 use crate::number::{self, Float};
 use crate::operation::{Deadline, ExpireIf, HashOperation, Operation, Returns, Set};
-use crate::operation::{NOT_A_FLOAT, NOT_AN_INTEGER, StringOperation, TimeFormat};
+use crate::operation::{NOT_A_FLOAT, NOT_AN_INTEGER, SetOperation, StringOperation, TimeFormat};
 use crate::pattern::Pattern;
-use crate::reply::{Reply, printable};
+use crate::reply::{Reason, Reply, printable};
 use bytes::Bytes;
 
 type Result<T> = std::result::Result<T, Reply>;
@@ -24,6 +24,16 @@ pub(super) fn command(name: &str, args: &[Bytes]) -> Result<Command> {
             let parts = pairs(name, args)?.into_iter();
             let parts = parts.map(|(key, value)| (key, Operation::Set(plain(&value))));
             Command::Keys(parts.collect(), Combine::First)
+        }
+        ("msetnx", [key, .., value]) => {
+            if pairs(name, args)?.iter().any(|(other, _)| other != key) {
+                let why = "MSETNX supports one key, because commands are atomic per key";
+                return Err(Reply::refusal(Reason::Keys, why));
+            }
+            Command::Key(
+                key.clone(),
+                operation("setnx", std::slice::from_ref(value))?,
+            )
         }
         ("rename" | "renamenx", [from, to]) => Command::Keyspace(Keyspace::Rename {
             from: from.clone(),
@@ -72,6 +82,7 @@ fn operation(name: &str, args: &[Bytes]) -> Result<Operation> {
         ("pexpire", [time, options @ ..]) => expire(name, PX, time, options)?,
         ("expireat", [time, options @ ..]) => expire(name, EXAT, time, options)?,
         ("pexpireat", [time, options @ ..]) => expire(name, PXAT, time, options)?,
+        _ if SET_COMMANDS.contains(&name) => Operation::Members(members(name, args)?),
         _ if name.starts_with('h') => Operation::Hash(hash(name, args)?),
         _ => Operation::String(string(name, args)?),
     })
@@ -142,12 +153,38 @@ fn hash(name: &str, args: &[Bytes]) -> Result<HashOperation> {
     })
 }
 
-fn random_fields(args: &[Bytes]) -> Result<HashOperation> {
+fn members(name: &str, args: &[Bytes]) -> Result<SetOperation> {
+    Ok(match (name, args) {
+        ("sismember", [member]) => SetOperation::Contains(member.clone()),
+        ("smismember", _) => SetOperation::ContainsMany(args.to_vec()),
+        ("smembers", _) => SetOperation::All,
+        ("scard", _) => SetOperation::Length,
+        ("sscan", [cursor, options @ ..]) => {
+            SetOperation::Scan(scan(name, cursor, options)?.0.pattern)
+        }
+        ("srandmember", [] | [_]) => SetOperation::Random(random_count(args)?),
+        ("sadd", _) => SetOperation::Add(args.to_vec()),
+        ("srem", _) => SetOperation::Remove(args.to_vec()),
+        ("spop", []) => SetOperation::Pop(None),
+        ("spop", [count]) => match number::integer(count) {
+            count @ Some(0..) => SetOperation::Pop(count),
+            _ => return Err(Reply::error("ERR value is out of range, must be positive")),
+        },
+        _ => return Err(syntax_error()),
+    })
+}
+
+fn random_count(args: &[Bytes]) -> Result<Option<i64>> {
     let count = args.first().map(|count| integer(count)).transpose()?;
     if count.is_some_and(|count| count < -REPEATED_FIELDS_MAX) {
-        let why = format!("ERR value is out of range: the lowest count is -{REPEATED_FIELDS_MAX}");
-        return Err(Reply::error(why));
+        let why = format!("value is out of range: the lowest count is -{REPEATED_FIELDS_MAX}");
+        return Err(Reply::refusal(Reason::Limit, why));
     }
+    Ok(count)
+}
+
+fn random_fields(args: &[Bytes]) -> Result<HashOperation> {
+    let count = random_count(args)?;
     let with_values = match args {
         [] | [_] => false,
         [_, option] if is(option, "withvalues") => true,
@@ -307,6 +344,17 @@ fn invalid_expiry(name: &str) -> Reply {
     Reply::error(format!("ERR invalid expire time in '{name}' command"))
 }
 
+const SET_COMMANDS: [&str; 9] = [
+    "sadd",
+    "scard",
+    "sismember",
+    "smembers",
+    "smismember",
+    "spop",
+    "srandmember",
+    "srem",
+    "sscan",
+];
 const EX: TimeFormat = TimeFormat {
     unit_ms: 1_000,
     is_relative: true,

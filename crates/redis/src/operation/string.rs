@@ -33,7 +33,7 @@ impl Set {
     }
 }
 
-/// An operation that fails on a hash.
+/// An operation that fails on other types.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StringOperation {
     Get,
@@ -69,7 +69,7 @@ impl Key {
         match &self.value {
             None => Ok(None),
             Some(Value::String(string)) => Ok(Some(string)),
-            Some(Value::Hash(_)) => Err(wrong_type()),
+            Some(Value::Collection(_)) => Err(wrong_type()),
         }
     }
 
@@ -142,11 +142,11 @@ impl Key {
 
     fn write_at(&mut self, offset: usize, part: &[u8]) -> Result<Reply, Reply> {
         let end = offset.saturating_add(part.len());
-        check_length(end, self.context.value_bytes_max)?;
+        check_length(end, self.context.rules.value_bytes_max)?;
         // Taking the value lets a transaction's appends reuse one buffer.
         let mut string = match self.value.take() {
             Some(Value::String(string)) => BytesMut::from(string),
-            Some(Value::Hash(_)) | None => BytesMut::new(),
+            Some(Value::Collection(_)) | None => BytesMut::new(),
         };
         let length = end.max(string.len());
         self.work_bytes += length - string.len();

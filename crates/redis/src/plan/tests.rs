@@ -1,7 +1,7 @@
 use super::*;
 use crate::command::COMMANDS;
 
-const STRONG: Rules = Rules {
+pub(crate) const STRONG: Rules = Rules {
     consistency: Consistency::Strong,
     key_bytes_max: 4,
     value_bytes_max: 8,
@@ -77,7 +77,7 @@ fn one_refused_command_refuses_the_whole_transaction() {
 #[test]
 fn replies_return_to_their_commands() {
     let numbers = |numbers: &[i64]| Vec::from_iter(numbers.iter().copied().map(Reply::Integer));
-    let batch = batch("DEL a b a; SCRIPT FLUSH; MGET b a");
+    let batch = batch("DEL a b a; FUNCTION FLUSH; MGET b a");
     let replies = batch.assemble(vec![numbers(&[1, 0, 7]), numbers(&[1, 8])]);
     assert_eq!(
         replies,
@@ -102,11 +102,11 @@ fn the_command_table_agrees_with_the_parser() {
 #[test]
 fn unsupported_commands_name_their_feature() {
     for (name, feature) in [
-        ("EVAL", "Lua scripts"),
+        ("FCALL", "Lua functions"),
         ("zadd", "sorted sets"),
-        ("x", "it"),
+        ("copy", "it"),
     ] {
-        let why = format!("ERR unknown command '{name}': Annulet does not support {feature}");
-        assert_eq!(parse(name), Err(Reply::Error(why)));
+        let why = format!("unknown command '{name}': Annulet does not support {feature}");
+        assert_eq!(parse(name), Err(Reply::refusal(Reason::Command, why)));
     }
 }

@@ -1,7 +1,7 @@
 //! The commands that describe the server.
 
-use super::Host;
 use super::local::{self, is, unknown_subcommand};
+use super::{Host, Size};
 use crate::Reply;
 use crate::pattern::Pattern;
 use crate::resp::Protocol;
@@ -40,20 +40,42 @@ pub(super) fn info(wanted: &[Bytes], host: &dyn Host) -> Reply {
         status.uptime.as_secs(),
     );
     let clients = format!(
-        "connected_clients:{}\nmaxclients:{}\n",
+        "connected_clients:{}\nblocked_clients:0\nmaxclients:{}\n",
         status.connections, settings.connections_max
     );
-    let stats = format!("total_commands_processed:{}\n", status.commands);
+    let stats = format!(
+        "total_connections_received:{}\ntotal_commands_processed:{}\n",
+        status.accepted, status.commands
+    );
+    let (bytes_max, policy) = memory_limit(host);
+    let memory = format!(
+        "used_memory:{}\nmaxmemory:{bytes_max}\nmaxmemory_policy:{policy}\n\
+         number_of_cached_scripts:{}\n",
+        status.sizes.iter().map(|size| size.bytes).sum::<u64>(),
+        host.scripts().map_or(0, |cache| cache.len()),
+    );
+    // Tools require all three fields, but the cluster does not count expiry times.
+    let line = |size: &Size| {
+        format!(
+            "db{}:keys={},expires=0,avg_ttl=0\n",
+            size.database, size.keys
+        )
+    };
+    let keyspace: String = status
+        .sizes
+        .iter()
+        .filter(|size| size.keys > 0)
+        .map(line)
+        .collect();
     let sections = [
         ("Server", server.as_str()),
         ("Clients", &clients),
-        ("Memory", "maxmemory:0\n"),
+        ("Memory", &memory),
         ("Persistence", "loading:0\n"),
         ("Stats", &stats),
         ("Replication", "role:master\nconnected_slaves:0\n"),
         ("Cluster", "cluster_enabled:0\n"),
-        // Counting the keys would take a scan.
-        ("Keyspace", ""),
+        ("Keyspace", &keyspace),
     ];
     let is_named = |name| wanted.iter().any(|given| is(given, name));
     let wants_all = wanted.is_empty() || ["all", "default", "everything"].into_iter().any(is_named);
@@ -74,11 +96,13 @@ pub(super) fn config(arguments: &[Bytes], host: &dyn Host) -> Reply {
     }
     let settings = host.settings();
     let databases = settings.databases.last().map_or(0, |last| last + 1);
+    let (bytes_max, policy) = memory_limit(host);
     let mut remaining = vec![
         ("appendonly", "yes".to_owned()),
         ("databases", databases.to_string()),
         ("maxclients", settings.connections_max.to_string()),
-        ("maxmemory", "0".to_owned()),
+        ("maxmemory", bytes_max.to_string()),
+        ("maxmemory-policy", policy.to_owned()),
         ("notify-keyspace-events", String::new()),
         ("save", String::new()),
         ("timeout", "0".to_owned()),
@@ -112,6 +136,15 @@ pub(super) fn command(arguments: &[Bytes], _: &dyn Host) -> Reply {
         }
         [word, ..] => unknown_subcommand(word, "COMMAND COUNT, INFO and LIST without a filter"),
     }
+}
+
+/// The size limits of all databases together, or 0 if one has none, and Redis's nearest policy.
+fn memory_limit(host: &dyn Host) -> (u64, &'static str) {
+    let sizes = host.status().sizes;
+    let add = |sum: u64, size: &Size| Some(sum.saturating_add(size.bytes_max?));
+    let evicts = sizes.iter().any(|size| size.evicts);
+    let policy = if evicts { "allkeys-lru" } else { "noeviction" };
+    (sizes.iter().try_fold(0, add).unwrap_or(0), policy)
 }
 
 struct Description {

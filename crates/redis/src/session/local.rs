@@ -17,6 +17,8 @@ pub(super) enum Local {
     Multi,
     Quit,
     Reset,
+    /// `EVAL` and its relatives, which become data commands.
+    Script,
     Select,
     Unwatch,
     Watch,
@@ -32,6 +34,10 @@ pub(super) const COMMANDS: &[(&str, i32, Local)] = &[
     ("config", -2, Local::Query(info::config)),
     ("discard", 1, Local::Discard),
     ("echo", 2, Local::Query(ping)),
+    ("eval", -3, Local::Script),
+    ("eval_ro", -3, Local::Script),
+    ("evalsha", -3, Local::Script),
+    ("evalsha_ro", -3, Local::Script),
     ("exec", 1, Local::Exec),
     ("hello", -1, Local::Hello),
     ("info", -1, Local::Query(info::info)),
@@ -39,11 +45,19 @@ pub(super) const COMMANDS: &[(&str, i32, Local)] = &[
     ("ping", -1, Local::Query(ping)),
     ("quit", -1, Local::Quit),
     ("reset", 1, Local::Reset),
+    ("script", -2, Local::Script),
     ("select", 2, Local::Select),
     ("time", 1, Local::Query(info::time)),
     ("unwatch", 1, Local::Unwatch),
     ("watch", -2, Local::Watch),
 ];
+
+pub(crate) fn name(given: &[u8]) -> Option<&'static str> {
+    COMMANDS
+        .iter()
+        .map(|(name, ..)| *name)
+        .find(|name| is(given, name))
+}
 
 /// `None` for any other command.
 pub(super) fn parse(arguments: &[Bytes]) -> Result<Option<Local>, Reply> {

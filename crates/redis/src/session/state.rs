@@ -1,9 +1,9 @@
 //! Decides what a command does, given the commands before it on the connection.
 
 use super::local::{self, Local};
-use super::{Host, Settings, Work};
+use super::{Host, Settings, Work, scripts};
 use crate::resp::{Limits, Protocol};
-use crate::{Command, Reply};
+use crate::{Command, Reason, Reply, number};
 use bytes::Bytes;
 
 pub(super) struct State<W> {
@@ -113,18 +113,23 @@ impl<W> State<W> {
             return Err(Reply::error("NOAUTH Authentication required."));
         }
         let Some(local) = local else {
-            let command = Command::parse(arguments)?;
-            self.check_database(settings)?;
-            if settings.read_only && command.is_write() {
-                return Err(Reply::error(
-                    "NOPERM this gateway was started with --read-only",
-                ));
-            }
-            return self.submit(command, bytes, settings);
+            return self.submit_data(Command::parse(arguments)?, bytes, settings);
         };
+        let request = arguments;
         let (arguments, is_queuing) = (&arguments[1..], self.transaction.is_some());
         let reply = match local {
-            Auth | Client | Hello | Select if is_queuing => {
+            Select if is_queuing => {
+                // Some clients select their database again before each command.
+                if number::integer(&arguments[0]) != Some(self.database.into()) {
+                    let why = "a transaction cannot SELECT another database";
+                    return Err(Reply::refusal(Reason::Database, why));
+                }
+                return self.submit(Command::Reply(Reply::OK), bytes, settings);
+            }
+            Local::Script => {
+                return self.submit_data(scripts::parse(request, host)?, bytes, settings);
+            }
+            Auth | Client | Hello if is_queuing => {
                 return Err(Reply::error("ERR Command not allowed inside a transaction"));
             }
             Auth => self.auth(arguments, host)?,
@@ -159,6 +164,21 @@ impl<W> State<W> {
             }
         };
         Ok(Action::Reply(reply))
+    }
+
+    fn submit_data(
+        &mut self,
+        command: Command,
+        bytes: usize,
+        settings: &Settings,
+    ) -> Result<Action<W>, Reply> {
+        self.check_database(settings)?;
+        if settings.read_only && command.is_write() {
+            return Err(Reply::error(
+                "NOPERM this gateway was started with --read-only",
+            ));
+        }
+        self.submit(command, bytes, settings)
     }
 
     /// Runs a command, or queues it in the open transaction.
@@ -209,8 +229,9 @@ impl<W> State<W> {
         let (is_new, is_several) = (watched.key != key, keys.iter().any(|one| *one != key.1));
         watched.has_other_keys |= is_new || is_several;
         if is_several || (is_new && watched.watch.is_some()) {
-            return Err(Reply::error(
-                "ERR WATCH supports one key, because transactions are atomic per key",
+            return Err(Reply::refusal(
+                Reason::Keys,
+                "WATCH supports one key, because transactions are atomic per key",
             ));
         }
         watched.key = key;
@@ -224,20 +245,26 @@ impl<W> State<W> {
         if settings.databases.contains(&self.database) {
             return Ok(());
         }
-        Err(Reply::error(format!(
-            "ERR DB index is out of range: SELECT another, or give the gateway --db {}=BUCKET",
-            self.database
-        )))
+        Err(Reply::refusal(
+            Reason::Database,
+            format!(
+                "DB index is out of range: SELECT another, or give the gateway --db {}=BUCKET",
+                self.database
+            ),
+        ))
     }
 }
 
 fn too_large(settings: &Settings) -> Reply {
-    Reply::error(format!(
-        "ERR request too large: the limits are {} bytes per command or transaction, {} arguments \
+    Reply::refusal(
+        Reason::Limit,
+        format!(
+            "request too large: the limits are {} bytes per command or transaction, {} arguments \
          per command, and {QUEUED_MAX} commands per transaction",
-        settings.request_bytes_max,
-        Limits::ARGUMENTS_MAX,
-    ))
+            settings.request_bytes_max,
+            Limits::ARGUMENTS_MAX,
+        ),
+    )
 }
 
 pub(super) const QUEUED_MAX: usize = 1 << 16;

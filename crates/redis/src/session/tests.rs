@@ -1,5 +1,6 @@
 use super::*;
 use proptest::prelude::*;
+use std::sync::{LazyLock, Mutex};
 
 impl Host for Settings {
     fn settings(&self) -> &Settings {
@@ -12,6 +13,11 @@ impl Host for Settings {
 
     fn status(&self) -> Status {
         Status::default()
+    }
+
+    fn scripts(&self) -> Option<MutexGuard<'_, Cache>> {
+        static CACHE: LazyLock<Mutex<Cache>> = LazyLock::new(Mutex::default);
+        Some(CACHE.lock().unwrap())
     }
 }
 
@@ -112,15 +118,15 @@ fn connection_commands_keep_their_state_until_a_reset() {
         ("HELLO 3 SETNAME ada", "%7|"),
         ("CLIENT GETNAME", "$3|ada|"),
         ("CLIENT \"x\\r\\n\"", "-ERR unknown subcommand 'x  '"),
-        ("SELECT 2;SELECT 1", "-ERR DB index"),
-        ("FLUSHDB", "-ERR DB index"),
+        ("SELECT 2;SELECT 1", "-UNSUPPORTED DB index"),
+        ("FLUSHDB", "-UNSUPPORTED DB index"),
         ("SELECT 2;GET k", ":2"),
         ("CONFIG GET DATA* d*", "%1|$9|databases|$1|3|"),
         ("MULTI;RESET;GET k", ":0"),
         ("CLIENT GETNAME", "$-1|"),
         ("INFO cluster", "$30|# Cluster|cluster_enabled:0||"),
         (
-            "COMMAND INFO eval GET",
+            "COMMAND INFO lpush GET",
             "*2|$-1|*10|$3|get|:2|*1|+readonly|:1|:1|:1|",
         ),
         ("TIME", "*2|$1|0|$1|0|"),
@@ -142,6 +148,10 @@ fn a_transaction_runs_only_if_every_command_and_its_guard_were_accepted() {
         ("MULTI;LPUSH k v;GET k", "-EXECABORT"),
         ("MULTI;SET k v", "-EXECABORT"),
         ("MULTI;SELECT 2", "-EXECABORT"),
+        ("MULTI;SELECT 0;GET k", "-RAN 2 None"),
+        ("MULTI;EVAL_RO x 1 k", "-RAN 1 None"),
+        ("MULTI;EVAL_RO x 2 a b", "-EXECABORT"),
+        ("MULTI;EVAL x 1 k", "-EXECABORT"),
         ("WATCH k k;WATCH k;MULTI;UNWATCH", "-RAN 1 Some"),
         ("WATCH a b;MULTI", "-EXECABORT"),
         ("WATCH a;WATCH b;WATCH a;MULTI", "-EXECABORT"),
@@ -155,13 +165,54 @@ fn a_transaction_runs_only_if_every_command_and_its_guard_were_accepted() {
 }
 
 #[test]
+fn refusals_are_counted_by_command_and_reason_but_probes_are_not() {
+    let mut tester = Tester::new(|_| {});
+    for (command, reply, counted) in [
+        (
+            "LPUSH k v",
+            "-UNSUPPORTED unknown command",
+            Some(("lpush", Reason::Command)),
+        ),
+        (
+            "JSON.GET k",
+            "-UNSUPPORTED unknown command",
+            Some(("other", Reason::Command)),
+        ),
+        (
+            "MSETNX a 1 b 2",
+            "-UNSUPPORTED",
+            Some(("msetnx", Reason::Keys)),
+        ),
+        ("CLUSTER SLOTS", "-ERR unknown command", None),
+        ("CLIENT TRACKING on", "-ERR unknown subcommand", None),
+        (
+            "SELECT 1",
+            "-UNSUPPORTED",
+            Some(("select", Reason::Database)),
+        ),
+    ] {
+        tester.check(command, reply);
+        let refusal = tester.session.take_counts().refusals.pop();
+        assert_eq!(refusal.map(|(name, reason, _)| (name, reason)), counted);
+    }
+}
+
+#[test]
+fn a_pipelined_evalsha_finds_the_script_of_an_eval_that_has_not_started() {
+    let mut tester = Tester::new(|_| {});
+    let sha = crate::script::sha1_hex(b"pipelined");
+    let jobs = tester.send(&format!("GET a\nEVAL pipelined 1 a\nEVALSHA {sha} 1 b\n"));
+    assert_eq!(Vec::from_iter(jobs.iter().map(|job| job.id)), [0, 2]);
+}
+
+#[test]
 fn a_transaction_over_a_limit_is_dropped_at_once() {
     let each = resp::arguments_bytes(&["GET".into(), "k".into()]);
     for (bytes, count) in [(usize::MAX, state::QUEUED_MAX), (10 * each, 10)] {
         let mut tester = Tester::new(|settings| settings.request_bytes_max = bytes);
         let full = format!("MULTI{}", ";GET k".repeat(count));
         tester.check(&format!("{full};EXEC"), &format!("-RAN {count}"));
-        tester.check(&format!("{full};GET k"), "-ERR request too large");
+        tester.check(&format!("{full};GET k"), "-UNSUPPORTED request too large");
         assert_eq!(tester.session.held_bytes(), 0);
         tester.check("EXEC", "-EXECABORT");
     }

@@ -31,14 +31,21 @@ struct Slot<W, M> {
     dependents: Vec<u64>,
     keys: Vec<u64>,
     result: Option<(Reply, M)>,
-    protocol: Protocol,
+    origin: Origin,
     bytes: usize,
+}
+
+/// The command that a reply answers.
+#[derive(Clone, Copy)]
+pub(super) struct Origin {
+    pub(super) name: &'static str,
+    pub(super) protocol: Protocol,
 }
 
 pub(super) struct Finished<M> {
     pub(super) reply: Reply,
     pub(super) memory: M,
-    pub(super) protocol: Protocol,
+    pub(super) origin: Origin,
     pub(super) bytes: usize,
 }
 
@@ -68,22 +75,16 @@ impl<W, M: Default> Window<W, M> {
         !self.is_at_barrier && self.len() < COMMANDS_MAX && self.bytes < BYTES_MAX
     }
 
-    pub(super) fn push_reply(&mut self, reply: Reply, protocol: Protocol) {
-        let mut slot = Slot::new(reply.size(), protocol);
+    pub(super) fn push_reply(&mut self, reply: Reply, origin: Origin) {
+        let mut slot = Slot::new(reply.size(), origin);
         slot.result = Some((reply, M::default()));
         self.is_at_barrier = self.unfinished > 0;
         self.bytes += slot.bytes;
         self.slots.push_back(slot);
     }
 
-    pub(super) fn push_job(
-        &mut self,
-        work: Work<W>,
-        database: u32,
-        bytes: usize,
-        protocol: Protocol,
-    ) {
-        let (id, mut slot) = (self.first + self.len() as u64, Slot::new(bytes, protocol));
+    pub(super) fn push_job(&mut self, work: Work<W>, database: u32, bytes: usize, origin: Origin) {
+        let (id, mut slot) = (self.first + self.len() as u64, Slot::new(bytes, origin));
         if let Work::Command(command) = &work
             && !self.is_serial
         {
@@ -150,9 +151,7 @@ impl<W, M: Default> Window<W, M> {
     /// Removes the oldest command, if it has finished.
     pub(super) fn pop(&mut self) -> Option<Finished<M>> {
         let (reply, memory) = self.slots.front_mut()?.result.take()?;
-        let Slot {
-            protocol, bytes, ..
-        } = self.slots.pop_front()?;
+        let Slot { origin, bytes, .. } = self.slots.pop_front()?;
         self.first += 1;
         self.bytes -= bytes;
         if self.slots.is_empty() {
@@ -162,21 +161,21 @@ impl<W, M: Default> Window<W, M> {
         Some(Finished {
             reply,
             memory,
-            protocol,
+            origin,
             bytes,
         })
     }
 }
 
 impl<W, M> Slot<W, M> {
-    fn new(bytes: usize, protocol: Protocol) -> Self {
+    fn new(bytes: usize, origin: Origin) -> Self {
         Self {
             waiting: None,
             blockers: 0,
             dependents: Vec::new(),
             keys: Vec::new(),
             result: None,
-            protocol,
+            origin,
             bytes,
         }
     }

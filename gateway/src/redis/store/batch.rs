@@ -1,9 +1,9 @@
 //! Commands on several keys, and transactions. They are atomic for each key only.
 
-use super::key::size;
+use super::key::{Request, size};
 use super::{Done, Failure, Result, Seen, Target, Watch};
 use crate::budget::Reservation;
-use annulet_redis::operation::Operation;
+use annulet_redis::operation::{Operation, too_large};
 use annulet_redis::plan::Step;
 use annulet_redis::{Command, Reply};
 use bytes::Bytes;
@@ -24,7 +24,7 @@ impl Tally<'_> {
         self.may_have_written |= part.may_have_written;
         self.bytes += size(&part.replies);
         if self.bytes > self.target.reply_bytes_max() {
-            return Err(self.target.too_large());
+            return Err(too_large(self.target.reply_bytes_max()).into());
         }
         drop(part.memory);
         if !self.memory.try_overdraw(self.bytes) {
@@ -70,16 +70,11 @@ impl Target<'_> {
         })
     }
 
-    pub(super) async fn run_watched(
-        &self,
-        commands: Vec<Command>,
-        watch: &Watch,
-        db: u32,
-    ) -> Result<Done> {
+    pub(super) async fn run_watched(&self, commands: Vec<Command>, watch: Watch) -> Result<Done> {
         let is_on_key = |command: &Command| command.keys().all(|key| *key == watch.key);
-        let is_confined = watch.db == db && commands.iter().all(is_on_key);
+        let is_confined = watch.db == self.db && commands.iter().all(is_on_key);
         let steps = <[Step; 1]>::try_from(self.rules.steps(commands)?);
-        let (true, Ok([Step::Batch(batch)])) = (is_confined, steps) else {
+        let (true, Ok([Step::Batch(mut batch)])) = (is_confined, steps) else {
             return Err(Failure::refused(
                 "EXECABORT Transaction discarded because it may use only the watched key",
             ));
@@ -91,11 +86,13 @@ impl Target<'_> {
         {
             return Err(Reply::NullArray.into());
         }
-        let operations = batch
-            .groups
-            .first()
-            .map_or(&[][..], |(_, operations)| operations);
-        let mut done = Box::pin(self.update(&watch.key, operations, Some(watch))).await?;
+        let operations = batch.groups.pop().unwrap_or_default().1.into();
+        let key = watch.key.clone();
+        let request = Request {
+            operations,
+            watch: Some(watch),
+        };
+        let mut done = Box::pin(self.enqueue(&key, request)).await?;
         done.replies = batch.assemble(vec![done.replies]);
         Ok(done)
     }

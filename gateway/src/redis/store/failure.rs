@@ -1,11 +1,11 @@
 //! Error replies. Their code tells the caller whether a write may have been applied.
 
 use annulet::{Error, ErrorKind, Outcome};
-use annulet_redis::Reply;
+use annulet_redis::{Reason, Reply};
 
 pub(super) type Result<T, E = Failure> = std::result::Result<T, E>;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Failure {
     /// Nothing was written, and this is the reply.
     NotApplied(Reply),
@@ -20,7 +20,7 @@ impl Failure {
     /// The failure of a command whose earlier steps may have written something.
     pub(super) fn after_write(self) -> Self {
         match self {
-            Self::NotApplied(Reply::Error(why)) => Self::Unknown(why),
+            Self::NotApplied(Reply::Error(why) | Reply::Refusal(_, why)) => Self::Unknown(why),
             Self::NotApplied(_) | Self::Unknown(_) => self,
         }
     }
@@ -49,7 +49,7 @@ impl From<Error> for Failure {
         let code = match error.kind() {
             ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Overloaded => "TRYAGAIN",
             ErrorKind::Unauthorized => "NOPERM",
-            _ => "ERR",
+            _ => return Reply::refusal(Reason::Cluster, error.message()).into(),
         };
         Self::refused(format!("{code} {}", error.message()))
     }

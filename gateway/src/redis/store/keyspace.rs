@@ -1,25 +1,53 @@
-//! Scans, flushes and `RENAME`. None of them is atomic.
+//! Scans and flushes. None of them is atomic.
 
 use super::key::done;
-use super::write::until;
-use super::{Done, Failure, Result, Target};
-use annulet::{Entry, ScanOptions, WriteOptions};
+use super::{Done, Failure, Opened, Result, Target};
+use annulet::ScanOptions;
 use annulet_protocol::limits::PAGE_ENTRIES_MAX;
 use annulet_redis::Reply;
 use annulet_redis::command::{Keyspace, Scan};
 use annulet_redis::cursor::Cursor;
-use annulet_redis::operation::{Operation, Write};
+use annulet_redis::operation::Operation;
 use annulet_redis::pattern::Pattern;
-use annulet_redis::plan::Consistency;
 use bytes::Bytes;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
+use tokio::sync::{Mutex, SetOnce};
+
+/// Records that a connection's client has closed it.
+#[derive(Clone, Default)]
+pub(in crate::redis) struct Departure(Arc<SetOnce<()>>);
+
+impl Departure {
+    pub(in crate::redis) fn record(&self) {
+        self.0.set(()).ok();
+    }
+
+    /// Runs work that writes nothing, unless the client leaves first. A client that has only
+    /// finished sending looks the same, so there is a grace period.
+    async fn cancelling<T>(&self, work: impl Future<Output = T>) -> Result<T> {
+        let departed = async {
+            self.0.wait().await;
+            tokio::time::sleep(DEPARTURE_GRACE).await;
+        };
+        tokio::select! {
+            result = work => Ok(result),
+            () = departed => Err(Failure::refused("TRYAGAIN the client has closed the connection")),
+        }
+    }
+}
+
+/// The flushes of one database, which run one at a time and are numbered from 1.
+#[derive(Default)]
+pub(super) struct Flushes {
+    started: AtomicU64,
+    last_completed: Mutex<u64>,
+}
 
 impl Target<'_> {
     pub(super) async fn run_keyspace(&self, command: Keyspace) -> Result<Done> {
-        let _admitted = match command {
-            Keyspace::Rename { .. } => None,
-            _ => Some(self.store.reads.admit_listing().await?),
-        };
         match command {
             Keyspace::Rename {
                 from,
@@ -32,23 +60,21 @@ impl Target<'_> {
                     Some(_) => Reply::OK,
                 },
             )),
-            Keyspace::Scan(scan) => self.scan(&scan).await,
-            Keyspace::Keys(pattern) => self.keys(&pattern).await,
-            Keyspace::Size => {
-                let (mut scan, mut count) = (self.bucket.scan(listing(Bytes::new()))?, 0);
-                while let Some(page) = scan.next_page().await? {
-                    count += page.entries.len();
-                }
-                Ok(read(vec![Reply::count(count)]))
-            }
+            Keyspace::Scan(scan) => self.list(self.scan(&scan)).await,
+            Keyspace::Keys(pattern) => self.list(self.keys(&pattern)).await,
+            Keyspace::Size => self.list(self.count()).await,
             Keyspace::Flush => {
-                self.bucket.clear().await?;
+                self.flush(self.opened).await?;
                 Ok(Done::written(Reply::OK))
             }
             Keyspace::FlushAll => {
-                let mut deleted = 0;
-                for (bucket, _) in self.store.databases.values() {
-                    match bucket.clear().await.map_err(Failure::from) {
+                let (mut deleted, view) = (0, self.store.client.view());
+                for opened in self.store.databases.values() {
+                    let database = &opened.database;
+                    if database.is_created_on_use && view.bucket_named(&database.bucket).is_none() {
+                        continue;
+                    }
+                    match self.flush(opened).await {
                         Err(failure) if deleted > 0 => return Err(failure.after_write()),
                         cleared => deleted += cleared?,
                     }
@@ -56,6 +82,48 @@ impl Target<'_> {
                 Ok(Done::written(Reply::OK))
             }
         }
+    }
+
+    async fn list(&self, listing: impl Future<Output = Result<Done>>) -> Result<Done> {
+        let admitted = async {
+            let _admitted = self.store.reads.admit_listing().await?;
+            listing.await
+        };
+        self.departure.cancelling(admitted).await?
+    }
+
+    /// Returns the number of keys that this call has deleted.
+    ///
+    /// A running flush finishes even if its client leaves, so that the client's retry can succeed.
+    /// It may have passed keys that were written since, so all flushes that arrive meanwhile share
+    /// one more pass, which finds little to delete.
+    async fn flush(
+        &self,
+        Opened {
+            bucket, flushes, ..
+        }: &Opened,
+    ) -> Result<u64> {
+        let started_earlier = flushes.started.load(SeqCst);
+        let mut last_completed = self
+            .departure
+            .cancelling(flushes.last_completed.lock())
+            .await?;
+        if *last_completed > started_earlier {
+            return Ok(0);
+        }
+        let _admitted = self.store.reads.admit_listing().await?;
+        let number = flushes.started.fetch_add(1, SeqCst) + 1;
+        let deleted = bucket.clear().await?;
+        *last_completed = number;
+        Ok(deleted)
+    }
+
+    async fn count(&self) -> Result<Done> {
+        let (mut scan, mut count) = (self.bucket.scan(listing(Bytes::new()))?, 0);
+        while let Some(page) = scan.next_page().await? {
+            count += page.entries.len();
+        }
+        Ok(read(vec![Reply::count(count)]))
     }
 
     async fn keys(&self, pattern: &Pattern) -> Result<Done> {
@@ -122,56 +190,6 @@ impl Target<'_> {
         }
         Ok((keys, Some(next)))
     }
-
-    /// Copies the key, then deletes it. Returns whether it did, or `None` if there is no such key.
-    async fn rename(&self, from: &[u8], to: &[u8], if_absent: bool) -> Result<Option<bool>> {
-        if from == to {
-            return Ok(self.head(from).await?.map(|_| false));
-        }
-        if self.rules.consistency == Consistency::Strong {
-            return self.rename_strong(from, to, if_absent).await;
-        }
-        let Some((entry, _memory)) = self.get(from).await? else {
-            return Ok(None);
-        };
-        if if_absent && self.head(to).await?.is_some() {
-            return Ok(Some(false));
-        }
-        self.copy(to, entry, false).await?;
-        self.write(from, Write::Delete)
-            .await
-            .map_err(Failure::after_write)?;
-        Ok(Some(true))
-    }
-
-    /// If the source changes after the copy, both keys stay. Deleting the source would lose that
-    /// change, and copying again could overwrite a change of the copy.
-    async fn rename_strong(&self, from: &[u8], to: &[u8], if_absent: bool) -> Result<Option<bool>> {
-        let mut update = self
-            .bucket
-            .begin_update(from, &WriteOptions::default())
-            .await?;
-        let Some((entry, _memory)) = self.store.reads.get_for_update(&mut update).await? else {
-            return Ok(None);
-        };
-        if !self.copy(to, entry, if_absent).await? {
-            return Ok(Some(false));
-        }
-        let is_deleted = self.commit(from, &mut update, Write::Delete).await;
-        if !is_deleted.map_err(Failure::after_write)? {
-            let why = "the key was copied but not deleted, because it changed in between";
-            return Err(Failure::Unknown(why.to_owned()));
-        }
-        Ok(Some(true))
-    }
-
-    async fn copy(&self, to: &[u8], entry: Entry, if_absent: bool) -> Result<bool> {
-        let ttl = until(entry.expires_at_ms);
-        if if_absent {
-            return self.put_if_absent(to, entry.value, ttl).await;
-        }
-        self.put(to, Some(entry.value), ttl).await.map(|()| true)
-    }
 }
 
 fn read(replies: Vec<Reply>) -> Done {
@@ -192,3 +210,4 @@ fn listing(prefix: Bytes) -> ScanOptions {
 
 /// With a rare prefix, `SCAN` returns a short page after this long, before its caller times out.
 const PAGE_TIME_MAX: Duration = Duration::from_millis(250);
+const DEPARTURE_GRACE: Duration = Duration::from_secs(1);

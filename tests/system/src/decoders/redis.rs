@@ -2,7 +2,9 @@
 
 use annulet_redis::Reply;
 use annulet_redis::resp::{self, Buffer, Limits, Parser, Protocol, ProtocolError, Request};
+use annulet_redis::script::Cache;
 use annulet_redis::session::{Host, Outcome, Session, Settings, Status, Work};
+use std::sync::{Mutex, MutexGuard};
 
 /// Requests do not depend on how the bytes are split, stay within the limit, and round-trip.
 pub(super) fn requests(bytes: &[u8]) -> bool {
@@ -49,12 +51,15 @@ fn parse(
 
 /// Each request gets exactly one well-formed reply, and none runs without the password.
 fn check_session(bytes: &[u8], requires_password: bool) {
-    let host = Gateway(Settings {
-        databases: [0, 1].into(),
-        requires_password,
-        request_bytes_max: REQUEST_BYTES_MAX,
-        ..Settings::default()
-    });
+    let host = Gateway(
+        Settings {
+            databases: [0, 1].into(),
+            requires_password,
+            request_bytes_max: REQUEST_BYTES_MAX,
+            ..Settings::default()
+        },
+        Mutex::default(),
+    );
     let mut session = Session::new(1, &host.0);
     session.handle_input(bytes);
     while session.can_admit() {
@@ -96,7 +101,7 @@ fn skip_reply(bytes: &[u8]) -> Option<&[u8]> {
     }
 }
 
-struct Gateway(Settings);
+struct Gateway(Settings, Mutex<Cache>);
 
 impl Host for Gateway {
     fn settings(&self) -> &Settings {
@@ -109,6 +114,10 @@ impl Host for Gateway {
 
     fn status(&self) -> Status {
         Status::default()
+    }
+
+    fn scripts(&self) -> Option<MutexGuard<'_, Cache>> {
+        self.1.lock().ok()
     }
 }
 

@@ -1,21 +1,28 @@
-//! The strings and hashes of a Redis database, in the format that the gateway serves.
+//! The strings, hashes and sets of a Redis database, in the format that the gateway serves.
 //!
-//! It uses `SCAN`, because hosted services often refuse replication. Values are measured before
-//! they are requested, which bounds the replies that the server must buffer.
+//! It uses `SCAN`, because hosted services often refuse replication.
+//!
+//! Redis counts buffered replies against its memory limit, and evicts keys before any command that
+//! finds it over the limit. So values are measured before they are requested, and a pipeline ends
+//! with the command whose reply fills half of the free memory. There are no transactions, which a
+//! full server before Redis 7.4 refuses.
 
 mod connection;
 mod reply;
 mod server;
+mod tls;
 mod url;
+mod value;
 
 use self::connection::Connection;
 use self::reply::Reply;
 use self::url::Url;
-use super::{Broken, Lifetime, Place, Row, prefixed};
+use self::value::{Measured, Shape};
+use super::{Broken, Place, Row, prefixed};
 use crate::clock;
 use crate::failure::Failure;
 use annulet_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use annulet_redis::value::{self, HASH_BYTES_MAX};
+use annulet_redis::value::Kind;
 use bytes::Bytes;
 use clap::Args;
 use std::collections::VecDeque;
@@ -35,6 +42,12 @@ pub(crate) struct RedisArgs {
     /// CA certificates of a rediss:// server (PEM). Defaults to the system's CAs
     #[arg(long, value_name = "F")]
     redis_ca: Option<PathBuf>,
+    /// Name that the certificate of a rediss:// server must have. Defaults to the URL's host
+    #[arg(long, value_name = "NAME")]
+    redis_server_name: Option<String>,
+    /// Accept any certificate from --redis-ca, whatever its name, as redis-cli does
+    #[arg(long, requires = "redis_ca", conflicts_with = "redis_server_name")]
+    redis_any_name: bool,
     /// Client certificate for a rediss:// server (PEM)
     #[arg(long, value_name = "F", requires = "redis_key")]
     redis_cert: Option<PathBuf>,
@@ -43,19 +56,31 @@ pub(crate) struct RedisArgs {
     redis_key: Option<PathBuf>,
 }
 
+/// The keys that left Redis during an import.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Losses {
+    /// Keys that were listed, but had expired or were deleted or evicted before they were read.
+    pub(crate) vanished: u64,
+    /// The server's evictions in all databases, including keys that were never listed.
+    pub(crate) evicted: u64,
+}
+
 pub(crate) struct RedisRows {
     connection: Connection,
     pattern: String,
     prefix: String,
     /// `None` after the last page.
     cursor: Option<Vec<u8>>,
+    /// The bytes of commands and replies that the server may have to buffer.
+    budget_bytes: usize,
     skipped: VecDeque<Broken>,
-    /// Keys to request, each with the expected size of its reply.
-    measured: VecDeque<(Bytes, Type, usize)>,
+    measured: VecDeque<Measured>,
     /// Keys whose replies are next on the connection.
-    requested: VecDeque<(Bytes, Type)>,
+    requested: VecDeque<Measured>,
     /// When those were requested. TTLs count from here, so that no delay extends them.
     requested_at_ms: u64,
+    evicted_before: Option<u64>,
+    pub(super) losses: Losses,
     pub(crate) value_bytes_max: usize,
     /// The number of keys to expect, if it is known.
     pub(crate) keys: Option<u64>,
@@ -63,12 +88,6 @@ pub(crate) struct RedisRows {
     pub(super) note: Option<String>,
     /// Why the scan stopped early.
     pub(super) failure: Option<Failure>,
-}
-
-#[derive(Clone, Copy)]
-enum Type {
-    String,
-    Hash,
 }
 
 impl RedisRows {
@@ -79,24 +98,23 @@ impl RedisRows {
                 .advise("write it as redis://[USER@]HOST[:PORT][/DATABASE]")
         })?;
         let mut connection = Connection::open(&url, args)?;
-        let note = server::prepare(&mut connection, url.database, args)?;
-        let keys = match connection.call(&[b"DBSIZE"])? {
-            Reply::Integer(keys) if args.redis_match.is_none() => u64::try_from(keys).ok(),
-            _ => None,
-        };
+        let found = server::prepare(&mut connection, url.database, args)?;
         Ok(Self {
             connection,
             pattern: args.redis_match.as_deref().unwrap_or("*").to_owned(),
             prefix: prefix.to_owned(),
             cursor: Some(b"0".to_vec()),
+            budget_bytes: 0,
             skipped: VecDeque::new(),
             measured: VecDeque::new(),
             requested: VecDeque::new(),
             requested_at_ms: 0,
+            evicted_before: found.evicted,
+            losses: Losses::default(),
             value_bytes_max: VALUE_BYTES_MAX,
-            keys,
+            keys: found.keys.filter(|_| args.redis_match.is_none()),
             keys_read: Arc::default(),
-            note,
+            note: found.note,
             failure: None,
         })
     }
@@ -113,17 +131,19 @@ impl RedisRows {
         loop {
             if let Some(skipped) = self.skipped.pop_front() {
                 return Ok(Some(Err(skipped)));
-            } else if let Some((key, kind)) = self.requested.pop_front() {
-                if let Some(row) = self.receive(key, kind)? {
+            } else if let Some(measured) = self.requested.pop_front() {
+                if let Some(row) = self.receive(measured)? {
                     return Ok(Some(Ok(row)));
                 }
             } else if !self.measured.is_empty() {
                 self.request();
             } else if let Some(cursor) = self.cursor.take() {
+                self.budget_bytes = server::budget_bytes(&mut self.connection)?;
                 let keys = self.scan(&cursor)?;
-                let keys = self.classify(keys)?;
                 self.measure(keys)?;
             } else {
+                let evicted = server::evicted(&mut self.connection)?.zip(self.evicted_before);
+                self.losses.evicted = evicted.map_or(0, |(now, then)| now.saturating_sub(then));
                 return Ok(None);
             }
         }
@@ -132,12 +152,20 @@ impl RedisRows {
     /// The keys of the next page, except those of an invalid length.
     fn scan(&mut self, cursor: &[u8]) -> Result<Vec<Bytes>, Failure> {
         let (connection, pattern) = (&mut self.connection, self.pattern.as_bytes());
-        connection.queue(&[b"SCAN", cursor, b"MATCH", pattern, b"COUNT", PAGE_KEYS]);
-        let page = pair(connection.receive_data(PAGE_BYTES_MAX)?);
-        let [cursor, keys] = page.map_err(|reply| connection.unexpected("SCAN", &reply))?;
-        let page = cursor.into_string().zip(keys.into_strings());
-        let (cursor, keys) = page.ok_or_else(|| connection.failure("SCAN returned no page"))?;
-        self.cursor = (cursor != b"0").then_some(cursor);
+        let count = PAGE_KEYS_MAX
+            .min(self.budget_bytes / COMMAND_BYTES)
+            .to_string();
+        connection.queue(&[
+            b"SCAN",
+            cursor,
+            b"MATCH",
+            pattern,
+            b"COUNT",
+            count.as_bytes(),
+        ]);
+        let page = connection.receive_data(PAGE_BYTES_MAX)?.into_page();
+        let (next, keys) = page.map_err(|reply| connection.unexpected("SCAN", &reply))?;
+        self.cursor = next;
         let mut valid = Vec::with_capacity(keys.len());
         for key in keys {
             let length = self.prefix.len() + key.len();
@@ -152,93 +180,95 @@ impl RedisRows {
         Ok(valid)
     }
 
-    /// Keeps the strings and hashes.
-    fn classify(&mut self, keys: Vec<Bytes>) -> Result<Vec<(Bytes, Type)>, Failure> {
-        for key in &keys {
-            self.connection.queue(&[b"TYPE", key]);
+    /// Finds the type and size of each key. Every kind of command costs the server memory at its
+    /// first use, so a database of strings gets only `STRLEN`.
+    fn measure(&mut self, keys: Vec<Bytes>) -> Result<(), Failure> {
+        let mut others = Vec::new();
+        for (key, length) in self.ask_each(keys, |key| vec![b"STRLEN", key])? {
+            match length.as_count() {
+                Some(bytes) if bytes > self.value_bytes_max => self.skip_oversized(key),
+                Some(bytes) => self.measured.push_back(Measured {
+                    key,
+                    shape: Shape::String,
+                    bytes,
+                }),
+                None => others.push(key),
+            }
         }
-        let mut typed = Vec::with_capacity(keys.len());
-        for key in keys {
-            match self.connection.receive()? {
-                Reply::String(name) => match name.as_slice() {
-                    b"string" => typed.push((key, Type::String)),
-                    b"hash" => typed.push((key, Type::Hash)),
-                    b"none" => {}
-                    name => {
-                        let known = OTHER_TYPES.into_iter().find(|one| one.as_bytes() == name);
-                        let name = known.unwrap_or("module");
-                        self.skip(key, name, format!("{name} values are not supported"));
-                    }
-                },
+        let (mut hashes, mut sets) = (Vec::new(), Vec::new());
+        for (key, name) in self.ask_each(others, |key| vec![b"TYPE", key])? {
+            match name {
+                Reply::String(name) if name == b"hash" => hashes.push(key),
+                Reply::String(name) if name == b"set" => sets.push(key),
+                Reply::String(name) if name == b"none" => self.losses.vanished += 1,
+                Reply::String(name) if name != b"string" => {
+                    let known = OTHER_TYPES.into_iter().find(|one| one.as_bytes() == name);
+                    let name = known.unwrap_or("module");
+                    self.skip(key, name, format!("{name} values are not supported"));
+                }
                 reply => self.skip_unreadable(key, &reply),
             }
         }
-        Ok(typed)
+        self.measure_collections(hashes, Kind::Hash)?;
+        self.measure_collections(sets, Kind::Set)
     }
 
-    fn measure(&mut self, keys: Vec<(Bytes, Type)>) -> Result<(), Failure> {
-        for (key, kind) in &keys {
-            match kind {
-                Type::String => self.connection.queue(&[b"STRLEN", key]),
-                Type::Hash => self.connection.queue(&[b"HLEN", key]),
-            }
-        }
-        for (key, kind) in keys {
-            let length = match self.connection.receive()? {
-                Reply::Integer(length) => usize::try_from(length).unwrap_or(usize::MAX),
-                reply => {
-                    self.skip_unreadable(key, &reply);
-                    continue;
+    fn measure_collections(&mut self, keys: Vec<Bytes>, kind: Kind) -> Result<(), Failure> {
+        let lengths = self.ask_each(keys.clone(), |key| value::length_command(kind, key))?;
+        let usages = self.ask_each(keys, value::usage_command)?;
+        for ((key, length), (_, usage)) in lengths.into_iter().zip(usages) {
+            match length.as_count() {
+                Some(length) => {
+                    let sizes = (length, usage.as_count());
+                    let measured = Measured::collection(key, kind, sizes, self.budget_bytes);
+                    self.measured.push_back(measured);
                 }
-            };
-            match kind {
-                Type::String if length <= self.value_bytes_max => {
-                    self.measured.push_back((key, kind, length));
-                }
-                // No command returns the size of a hash, so assume the largest that can be stored.
-                Type::Hash if length <= HASH_FIELDS_MAX => {
-                    self.measured.push_back((key, kind, HASH_BYTES_MAX));
-                }
-                Type::String | Type::Hash => self.skip_oversized(key, kind),
+                None => self.skip_unreadable(key, &length),
             }
         }
         Ok(())
     }
 
-    /// Requests a batch of values, each in one transaction with its TTL.
-    fn request(&mut self) {
-        let mut batch_bytes = 0;
-        while batch_bytes < BATCH_BYTES
-            && let Some((key, kind, bytes)) = self.measured.pop_front()
-        {
-            self.connection.queue(&[b"MULTI"]);
-            self.connection.queue(&[b"PTTL", &key]);
-            match kind {
-                Type::String => self.connection.queue(&[b"GET", &key]),
-                Type::Hash => self.connection.queue(&[b"HGETALL", &key]),
+    /// Sends a command with a short reply for each key.
+    fn ask_each(
+        &mut self,
+        keys: Vec<Bytes>,
+        command: impl Fn(&[u8]) -> Vec<&[u8]>,
+    ) -> Result<Vec<(Bytes, Reply)>, Failure> {
+        let (mut replies, mut bytes) = (Vec::with_capacity(keys.len()), 0);
+        for (index, key) in keys.iter().enumerate() {
+            self.connection.queue(&command(key));
+            bytes += key.len() + COMMAND_BYTES;
+            if bytes >= self.budget_bytes || index + 1 == keys.len() {
+                while replies.len() <= index {
+                    replies.push(self.connection.receive_for_key(0)?);
+                }
+                bytes = 0;
             }
-            self.connection.queue(&[b"EXEC"]);
-            self.requested.push_back((key, kind));
-            batch_bytes += bytes;
+        }
+        Ok(keys.into_iter().zip(replies).collect())
+    }
+
+    fn request(&mut self) {
+        let mut bytes = 0;
+        while bytes < self.budget_bytes
+            && let Some(measured) = self.measured.pop_front()
+        {
+            bytes = measured.queue(&mut self.connection).saturating_add(bytes);
+            self.requested.push_back(measured);
         }
         self.requested_at_ms = u64::try_from(clock::since_epoch().as_millis()).unwrap_or(u64::MAX);
     }
 
-    /// Reads the replies to one transaction. Returns `None` if the key is skipped or gone.
-    fn receive(&mut self, key: Bytes, kind: Type) -> Result<Option<Row>, Failure> {
-        let begun = self.connection.receive()?;
-        if !matches!(begun, Reply::String(_)) {
-            return Err(self.connection.unexpected("MULTI", &begun));
-        }
-        let queued = [self.connection.receive()?, self.connection.receive()?];
-        let executed = self.connection.receive_data(match kind {
-            Type::String => self.value_bytes_max,
-            Type::Hash => HASH_BYTES_MAX + 2 * HASH_FIELDS_MAX * size_of::<Reply>(),
-        })?;
-        let refusal = queued
-            .into_iter()
-            .find(|reply| matches!(reply, Reply::Error(_)));
-        match decode(refusal.unwrap_or(executed), self.requested_at_ms) {
+    /// Returns `None` if the key is skipped or gone.
+    fn receive(&mut self, measured: Measured) -> Result<Option<Row>, Failure> {
+        let read = measured.receive(
+            &mut self.connection,
+            self.value_bytes_max,
+            self.requested_at_ms,
+        )?;
+        let key = measured.key;
+        match read {
             Ok(Some((value, lifetime))) if value.len() <= self.value_bytes_max => {
                 return Ok(Some(Row {
                     key: prefixed(&self.prefix, &key),
@@ -247,23 +277,19 @@ impl RedisRows {
                     lifetime,
                 }));
             }
-            Ok(None) => {}
-            Ok(Some(_)) | Err(Reply::TooLarge) => self.skip_oversized(key, kind),
+            Ok(None) => self.losses.vanished += 1,
+            Ok(Some(_)) | Err(Reply::TooLarge) => self.skip_oversized(key),
             Err(reply) => self.skip_unreadable(key, &reply),
         }
         Ok(None)
     }
 
-    fn skip_oversized(&mut self, key: Bytes, kind: Type) {
-        let (name, limit) = match kind {
-            Type::String => ("string", self.value_bytes_max),
-            Type::Hash => ("hash", self.value_bytes_max.min(HASH_BYTES_MAX)),
-        };
-        self.skip(
-            key,
-            "oversized",
-            format!("the {name} is over the limit of {limit} bytes"),
+    fn skip_oversized(&mut self, key: Bytes) {
+        let why = format!(
+            "the value is over the limit of {} bytes",
+            self.value_bytes_max
         );
+        self.skip(key, "oversized", why);
     }
 
     fn skip_unreadable(&mut self, key: Bytes, reply: &Reply) {
@@ -282,74 +308,8 @@ impl RedisRows {
     }
 }
 
-/// The stored value and expiry in a reply to `EXEC`, or `None` if the key no longer exists.
-fn decode(executed: Reply, requested_at_ms: u64) -> Result<Option<(Bytes, Lifetime)>, Reply> {
-    let [ttl, value] = pair(executed)?;
-    let lifetime = match ttl {
-        Reply::Integer(-2) => return Ok(None),
-        Reply::Integer(-1) => Lifetime::Never,
-        Reply::Integer(ms @ 0..) => Lifetime::Until(requested_at_ms.saturating_add_signed(ms)),
-        other => return Err(other),
-    };
-    let value = match value {
-        // Older servers can expire a key between the two commands.
-        Reply::Nil => return Ok(None),
-        Reply::Array(items) if items.is_empty() => return Ok(None),
-        Reply::String(bytes) => value::encode_string(bytes.into()),
-        Reply::Array(ref items) if items.len().is_multiple_of(2) => {
-            let mut items = value
-                .into_strings()
-                .ok_or(Reply::Nil)?
-                .into_iter()
-                .map(Bytes::from);
-            let fields = std::iter::from_fn(|| items.next().zip(items.next()));
-            value::encode_hash(fields).ok_or(Reply::TooLarge)?
-        }
-        other => return Err(other),
-    };
-    Ok(Some((value, lifetime)))
-}
-
-fn pair(reply: Reply) -> Result<[Reply; 2], Reply> {
-    match reply {
-        Reply::Array(items) => items.try_into().map_err(Reply::Array),
-        other => Err(other),
-    }
-}
-
-const OTHER_TYPES: [&str; 4] = ["list", "set", "zset", "stream"];
-const PAGE_KEYS: &[u8] = b"512";
+const OTHER_TYPES: [&str; 3] = ["list", "zset", "stream"];
+const PAGE_KEYS_MAX: usize = 512;
 const PAGE_BYTES_MAX: usize = 64 << 20;
-/// A batch ends with the value that reaches this size.
-const BATCH_BYTES: usize = 32 << 20;
-/// A stored field takes at least four bytes, so no hash with more fields fits.
-const HASH_FIELDS_MAX: usize = HASH_BYTES_MAX / 4;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_ttl_counts_from_the_request_and_a_vanished_key_is_dropped() {
-        let check = |ttl_ms, value, expected: Result<Option<Lifetime>, Reply>| {
-            let decoded = decode(Reply::Array(vec![Reply::Integer(ttl_ms), value]), 1_000);
-            assert_eq!(
-                decoded.map(|row| row.map(|(_, lifetime)| lifetime)),
-                expected
-            );
-        };
-        let text = || Reply::String("v".into());
-        let changed_type = || Reply::Error("WRONGTYPE".into());
-        check(-1, text(), Ok(Some(Lifetime::Never)));
-        check(0, text(), Ok(Some(Lifetime::Until(1_000))));
-        check(
-            5,
-            Reply::Array(vec![text(), text()]),
-            Ok(Some(Lifetime::Until(1_005))),
-        );
-        check(-2, Reply::Nil, Ok(None));
-        check(0, Reply::Nil, Ok(None));
-        check(-1, Reply::Array(Vec::new()), Ok(None));
-        check(-1, changed_type(), Err(changed_type()));
-    }
-}
+/// The size of a command and its reply, apart from the key and the value.
+const COMMAND_BYTES: usize = 64;

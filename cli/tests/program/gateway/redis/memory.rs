@@ -28,14 +28,18 @@ fn oversized_redis_requests_are_refused_on_an_open_connection() {
     client.send(format!("*2\r\n$4\r\nECHO\r\n${}\r\n", 512 * MIB));
     let piece = vec![0; MIB];
     (0..512).for_each(|_| client.send(&piece));
-    assert!(client.call("").starts_with("-ERR request too large"));
+    assert!(
+        client
+            .call("")
+            .starts_with("-UNSUPPORTED request too large")
+    );
 
     client.send(format!("*1000000\r\n{}", "$0\r\n\r\n".repeat(1_000_000)));
-    assert!(client.reply().starts_with("-ERR request too large"));
+    assert!(client.reply().starts_with("-UNSUPPORTED request too large"));
     assert!(
         client
             .call(&format!("KEYS {}", "a*".repeat(1000)))
-            .starts_with("-ERR")
+            .starts_with("-UNSUPPORTED")
     );
 
     assert_eq!(client.call("MULTI"), "+OK");
@@ -43,7 +47,7 @@ fn oversized_redis_requests_are_refused_on_an_open_connection() {
     assert!(
         client
             .call(&set("k", 10 * MIB))
-            .starts_with("-ERR request too large")
+            .starts_with("-UNSUPPORTED request too large")
     );
     assert!(client.call("EXEC").starts_with("-EXECABORT"));
     assert_eq!(client.call("EXISTS k"), ":0");
@@ -109,6 +113,32 @@ fn unread_redis_replies_stay_within_the_budget() {
     wait_until(|| redis.http.metric("redis_connections") == 1);
     assert_eq!(client.call("GET large").len(), 8 * MIB);
     wait_until(|| redis.http.metric("memory_used_bytes") == 0);
+}
+
+#[test]
+fn scripts_that_exceed_their_limits_stay_within_the_memory_cap() {
+    let dev = Dev::start_with(&["--ephemeral", "--nodes", "1"], Place::new());
+    let redis = start(&dev);
+    let long = format!("return {}", " ".repeat(64 << 10));
+    let scripts = [
+        "local t = {} for i = 1, 1e9 do t[i] = string.rep('x', 2^20) .. i end",
+        "local t = {string.rep('x', 2^20)} for _ = 1, 40 do t = {t, t} end return t",
+        "local t = {} t[1] = t return t",
+        &long,
+    ];
+    let send = |script: &&str| {
+        let (mut client, length) = (redis.connect(), script.len());
+        client.send(format!(
+            "*3\r\n$4\r\nEVAL\r\n${length}\r\n{script}\r\n$1\r\n0\r\n"
+        ));
+        client
+    };
+    let clients: Vec<_> = scripts.iter().cycle().take(48).map(send).collect();
+    assert_eq!(redis.connect().call("EVAL 'return 1' 0"), ":1");
+    for mut client in clients {
+        let reply = client.reply();
+        assert!(reply.starts_with("-UNSUPPORTED the script"), "{reply}");
+    }
 }
 
 /// Later replies must not take the memory that an earlier command is waiting for.

@@ -4,19 +4,13 @@
     reason = "this is the import's socket module, and it runs outside the runtime's workers"
 )]
 
-use super::RedisArgs;
 use super::reply::Reply;
 use super::url::Url;
+use super::{RedisArgs, tls};
 use crate::failure::Failure;
-use crate::files;
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
-use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls_platform_verifier::BuilderVerifierExt;
+use rustls::StreamOwned;
 use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) struct Connection {
@@ -33,12 +27,14 @@ impl<T: Read + Write + Send> Stream for T {}
 impl Connection {
     /// Connects and authenticates.
     pub(super) fn open(url: &Url, args: &RedisArgs) -> Result<Self, Failure> {
-        if !url.has_tls && (args.redis_ca.is_some() || args.redis_cert.is_some()) {
-            return Err(Failure::usage(
-                "--redis-ca and --redis-cert require a rediss:// URL",
-            ));
+        let has_tls_flags = args.redis_ca.is_some()
+            || args.redis_cert.is_some()
+            || args.redis_server_name.is_some();
+        if has_tls_flags && !url.has_tls {
+            let why = "--redis-ca, --redis-cert and --redis-server-name require a rediss:// URL";
+            return Err(Failure::usage(why));
         }
-        let tls = url.has_tls.then(|| tls_client(url, args)).transpose()?;
+        let tls = url.has_tls.then(|| tls::client(url, args)).transpose()?;
         let address = url.address();
         let socket = connect(&address).map_err(|error| {
             Failure::failed(format!("cannot connect to Redis at {address}: {error}"))
@@ -88,6 +84,16 @@ impl Connection {
         })
     }
 
+    /// Like [`Self::receive_data`], but fails at an error that every other key would get too.
+    pub(super) fn receive_for_key(&mut self, bytes_max: usize) -> Result<Reply, Failure> {
+        let reply = self.receive_data(bytes_max)?;
+        let code = reply.problem().split(' ').next();
+        if code.is_some_and(|code| SERVER_ERRORS.contains(&code)) {
+            return Err(self.unexpected("reading a key", &reply));
+        }
+        Ok(reply)
+    }
+
     pub(super) fn call(&mut self, command: &[&[u8]]) -> Result<Reply, Failure> {
         self.queue(command);
         self.receive()
@@ -112,16 +118,17 @@ impl Connection {
     }
 
     fn authenticate(&mut self, credentials: &[Vec<u8>]) -> Result<(), Failure> {
-        // `PING` comes first, so that a TLS port or another service never gets the password.
-        let greeting = self.call(&[b"PING"]).map_err(|failure| {
+        // `INFO` comes first, so that a TLS port or another service never gets the password.
+        let greeting = self.call(&[b"INFO", b"cluster"]).map_err(|failure| {
             failure.advise(
-                "check the port, and use rediss:// only for TLS, with --redis-ca for a private CA \
-                 and --redis-cert if the server requires a client certificate",
+                "check the port, and use rediss:// only for TLS, with --redis-ca for a private CA, \
+                 --redis-server-name or --redis-any-name if the certificate lacks the host's \
+                 name, and --redis-cert if the server requires a client certificate",
             )
         })?;
         let needs_password = greeting.problem().starts_with("NOAUTH");
         if greeting.problem().starts_with("DENIED") {
-            return Err(self.unexpected("PING", &greeting));
+            return Err(self.unexpected("INFO", &greeting));
         }
         let why = if credentials.is_empty() {
             needs_password.then_some("the server requires a password")
@@ -153,53 +160,17 @@ fn connect(address: &str) -> io::Result<TcpStream> {
     Ok(socket)
 }
 
-fn tls_client(url: &Url, args: &RedisArgs) -> Result<ClientConnection, Failure> {
-    let invalid = |error: rustls::Error| {
-        Failure::usage(format!("cannot set up TLS for Redis: {error}"))
-            .advise("check --redis-ca, --redis-cert and --redis-key")
-    };
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider);
-    let builder = builder
-        .with_safe_default_protocol_versions()
-        .map_err(invalid)?;
-    let builder = match &args.redis_ca {
-        Some(path) => {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(certificates(path)?);
-            builder.with_root_certificates(roots)
-        }
-        None => builder.with_platform_verifier().map_err(invalid)?,
-    };
-    let config = match args.redis_cert.as_ref().zip(args.redis_key.as_ref()) {
-        Some((cert, key)) => {
-            let private = PrivateKeyDer::from_pem_slice(files::read_text(key)?.as_bytes());
-            let private = private.map_err(|_| not_pem(key, "an unencrypted private key"))?;
-            let config = builder.with_client_auth_cert(certificates(cert)?, private);
-            config.map_err(invalid)?
-        }
-        None => builder.with_no_client_auth(),
-    };
-    let name = ServerName::try_from(url.server_name().to_owned());
-    let name = name.map_err(|_| Failure::usage("the URL's host is not a valid name for TLS"))?;
-    ClientConnection::new(Arc::new(config), name).map_err(invalid)
-}
-
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
-    let text = files::read_text(path)?;
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    let chain = chain.ok().filter(|chain| !chain.is_empty());
-    chain.ok_or_else(|| not_pem(path, "a certificate"))
-}
-
-fn not_pem(path: &Path, expected: &str) -> Failure {
-    Failure::usage(format!(
-        "{}: expected {expected} in PEM format",
-        path.display()
-    ))
-}
-
 /// For connecting, and for each read and write.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The limit of a reply apart from its keys and values. `INFO` is the longest.
 const STATUS_BYTES_MAX: usize = 256 << 10;
+const SERVER_ERRORS: [&str; 8] = [
+    "ASK",
+    "BUSY",
+    "CLUSTERDOWN",
+    "LOADING",
+    "MASTERDOWN",
+    "MOVED",
+    "NOAUTH",
+    "OOM",
+];

@@ -16,6 +16,9 @@ pub(super) enum Reply {
     TooLarge,
 }
 
+/// The next cursor of a scan, unless it has ended, and the items of this page.
+type Page = (Option<Vec<u8>>, Vec<Vec<u8>>);
+
 impl Reply {
     /// Reads one reply. Each element counts as its length plus [`ELEMENT_BYTES`].
     pub(super) fn read(input: &mut impl BufRead, bytes_max: usize) -> io::Result<Self> {
@@ -36,6 +39,25 @@ impl Reply {
             Self::Array(items) => items.into_iter().map(Self::into_string).collect(),
             _ => None,
         }
+    }
+
+    pub(super) fn as_count(&self) -> Option<usize> {
+        match self {
+            Self::Integer(count) => usize::try_from(*count).ok(),
+            _ => None,
+        }
+    }
+
+    pub(super) fn into_page(self) -> Result<Page, Self> {
+        let Self::Array(items) = self else {
+            return Err(self);
+        };
+        let [cursor, items] = <[Self; 2]>::try_from(items).map_err(Self::Array)?;
+        let (cursor, items) = cursor
+            .into_string()
+            .zip(items.into_strings())
+            .ok_or(Self::Nil)?;
+        Ok(((cursor != b"0").then_some(cursor), items))
     }
 
     /// Describes a reply that the caller did not expect.
