@@ -199,10 +199,10 @@ tidy: setup-build ## Repository checks: sizes, links, pure crates, binding parit
 ##@ Lint
 
 .PHONY: lint
-lint: lint-format lint-shell lint-javascript lint-python lint-deny lint-clippy
+lint: lint-format lint-shell lint-lua lint-javascript lint-python lint-deny lint-clippy
 lint: ## Formatting, linters, types and dependencies
 
-.PHONY: lint-format lint-shell lint-javascript lint-python lint-deny lint-clippy lint-doc
+.PHONY: lint-format lint-shell lint-lua lint-javascript lint-python lint-deny lint-clippy lint-doc
 lint-format: setup-lint
 	$(STAGE) $@ cargo fmt --all --check
 # Everything but what needs protoc, with all that only tests turn on. Lints link nothing, so
@@ -213,6 +213,8 @@ lint-clippy: setup-lint rocksdb
 	    --all-features -- -D warnings
 lint-shell: setup-lint
 	$(STAGE) $@ scripts/lint.sh shell
+lint-lua: setup-lint
+	$(STAGE) $@ luacheck --quiet --std lua51 --max-line-length 100 gateway/src
 lint-javascript: setup
 	$(STAGE) $@ scripts/lint.sh javascript
 PYTHON := bindings/python examples scripts/docs scripts/packages tests

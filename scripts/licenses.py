@@ -46,6 +46,9 @@ def linked(package):
     tree = cargo("tree", "--package", package, "--edges", edges, "--prefix", "none")
     names = {tuple(line.split()[:2]) for line in tree.splitlines()}
     crates = json.loads(cargo("metadata", "--format-version", "1"))["packages"]
+    # mlua-sys links the sources of this crate, which only its build script depends on.
+    if any(name == "mlua-sys" for name, _ in names):
+        names |= {(c["name"], "v" + c["version"]) for c in crates if c["name"] == "luau0-src"}
     return [c for c in crates if c["source"] and (c["name"], "v" + c["version"]) in names]
 
 

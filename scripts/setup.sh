@@ -3,7 +3,7 @@
 # it is there. As root on Debian or Ubuntu it installs; elsewhere it says what to install.
 #
 #   scripts/setup.sh --build  what building the program needs
-#   scripts/setup.sh --lint   that, Python, ShellCheck and cargo-deny
+#   scripts/setup.sh --lint   that, Python, ShellCheck, Luacheck and cargo-deny
 #   scripts/setup.sh --rust   what building and the tests of the crates need
 #   scripts/setup.sh          that, and what the packages of other languages need
 #   scripts/setup.sh --bench  that, and the stores from Debian that the benchmarks compare with
@@ -47,6 +47,7 @@ missing_packages() {
     python3 -c 'import ensurepip, venv' 2>/dev/null || echo python3-venv
     if [[ $1 == --lint ]]; then
         need shellcheck shellcheck
+        need luacheck lua-check
         return 0
     fi
     # The long tier runs servers and clients with wrong clocks.

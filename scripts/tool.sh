@@ -38,7 +38,6 @@ php)
     source=debian package=php-cli libraries=(php-redis php-laravel-framework)
     probe=(-r 'new Redis; require "Illuminate/Cache/autoload.php";')
     ;;
-luacheck) source=debian package=lua-check ;;
 # The servers that `annulet import` is tested against, as in `redis-server-6.2`.
 redis-server-*) source=conda package=redis-server=${program##*-} program=redis-server own=true ;;
 ruby)

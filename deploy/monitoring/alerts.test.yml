@@ -32,6 +32,8 @@ tests:
         values: 1x20
       - series: up{job="annulet-single",instance="kv-4"}
         values: 1x9 0x10
+      - series: up{job="annulet-gateway",instance="app-1"}
+        values: 0x20
     alert_rule_test:
       - { alertname: AnnuletQuorumAtRisk, eval_time: 6m, exp_alerts: [] }
       - alertname: AnnuletQuorumAtRisk

@@ -1,10 +1,10 @@
 # Prometheus alert rules for Annulet; see docs/operations/monitoring.md#alerts.
-# They expect one scrape job per cluster, with "annulet" in its name.
+# They expect one scrape job per cluster, with "annulet" but not "gateway" in its name.
 groups:
   - name: annulet-availability
     rules:
       - alert: AnnuletNodeDown
-        expr: up{job=~".*annulet.*"} == 0
+        expr: up{job=~".*annulet.*",job!~".*gateway.*"} == 0
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -14,8 +14,8 @@ groups:
       # With three replicas, two nodes that are down can leave a partition without a quorum.
       - alert: AnnuletQuorumAtRisk
         expr: |
-          count by (job) (up{job=~".*annulet.*"} == 0) > 1
-          or max by (job) (up{job=~".*annulet.*"}) == 0
+          count by (job) (up{job=~".*annulet.*",job!~".*gateway.*"} == 0) > 1
+          or max by (job) (up{job=~".*annulet.*",job!~".*gateway.*"}) == 0
         for: 2m
         labels: { severity: critical }
         annotations:
@@ -23,7 +23,7 @@ groups:
           runbook: docs/operations/troubleshooting.md#a-node-is-down
 
       - alert: AnnuletNoTargets
-        expr: absent(up{job=~".*annulet.*"})
+        expr: absent(up{job=~".*annulet.*",job!~".*gateway.*"})
         for: 10m
         labels: { severity: warning }
         annotations:

@@ -133,6 +133,12 @@ def test_every_alert_fires_and_stays_quiet_when_it_should(tool):
     assert set(firing) == set(quiet) == set(ALERTS)
 
 
+def test_the_gateways_configuration_and_alerts_work(tool):
+    config = str(MONITORING / "gateway-prometheus.yml")
+    execute([tool("promtool"), "check", "config", "--syntax-only", config])
+    execute([tool("promtool"), "test", "rules", str(MONITORING / "gateway-alerts.test.yml")])
+
+
 def test_every_alert_has_a_summary_and_the_remedy_that_the_manual_lists(prometheus):
     manual = (ROOT / "docs/operations/monitoring.md").read_text()
     rows = re.findall(r"(?m)^\| `(Annulet\w+)` \| (\w+) \|.*\]\((\S+)\) \|$", manual)

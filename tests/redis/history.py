@@ -66,6 +66,7 @@ def transact(client: redis.Redis, key: str, value: str) -> list[Operation]:
     return replace(old, value)
 
 
+SWAP = "local old = redis.call('get', KEYS[1]) redis.call('set', KEYS[1], ARGV[1]) return old"
 READS: list[Command] = [
     lambda client, key, _: [read(client.get(key))],
     # A renewal rewrites the record, and must not bring back an older value.
@@ -76,6 +77,7 @@ WRITES: list[Command] = [
     put_if_absent,
     transact,
     lambda client, key, value: replace(client.set(key, value, get=True), value),
+    lambda client, key, value: replace(client.eval(SWAP, 1, key, value), value),
 ]
 DELETES: list[Command] = [
     lambda client, key, _: [write(None) if client.delete(key) else read(None)],

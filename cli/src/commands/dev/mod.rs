@@ -44,7 +44,8 @@ pub(crate) struct DevArgs {
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
     /// Also serve the Redis protocol on loopback, without a password. Database 0 is the strong
-    /// bucket `redis` [default address: 127.0.0.1:6379]
+    /// bucket `redis`, and 1 to 15 get `redis-N` at their first use
+    /// [default address: 127.0.0.1:6379]
     #[arg(long, value_name = "ADDR", num_args = 0..=1, default_missing_value = "127.0.0.1:6379")]
     redis: Option<String>,
     /// Use a temporary directory that is removed on exit

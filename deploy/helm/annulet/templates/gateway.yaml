@@ -112,6 +112,9 @@ spec:
                 configMapKeyRef:
                   name: {{ include "annulet.name" . }}
                   key: ANNULET_SERVER_PEERS
+            # The Service can still send connections just after SIGTERM.
+            - name: ANNULET_GATEWAY_SHUTDOWN_DELAY
+              value: 5s
             - name: ANNULET_CA
               value: /etc/annulet/client/ca.crt
             - name: ANNULET_CERT
