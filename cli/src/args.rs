@@ -6,7 +6,7 @@ use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// What every command takes.
+/// Flags of every command.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Common {
     /// Profile with the cluster's seeds and your certificate, or an annulet:// URL. Defaults to
@@ -19,7 +19,7 @@ pub(crate) struct Common {
     pub(crate) json: bool,
 }
 
-/// What every command on data takes.
+/// Flags of every data command.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Target {
     /// Bucket to use. Defaults to the profile's bucket, then `default`
@@ -34,7 +34,7 @@ pub(crate) struct Target {
     pub(crate) timeout: Option<Duration>,
 }
 
-/// What every command on data takes that can go on from a session.
+/// Flags of the data commands that can resume a session.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct InSession {
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! The only place of this program that reads clocks or puts a thread to sleep.
+//! The CLI's only module that reads clocks or puts a thread to sleep.
 #![expect(
     clippy::disallowed_methods,
     reason = "measuring, pacing and dating are the business of a command; everything else takes \
@@ -12,7 +12,7 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// The same as a number, in nanoseconds: one clock for all programs of a machine since it started.
+/// The monotonic clock in nanoseconds since boot, comparable between processes on one machine.
 pub(crate) fn monotonic_ns() -> u64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     let seconds = u64::try_from(now.tv_sec).unwrap_or_default();
@@ -27,8 +27,7 @@ pub(crate) fn since_epoch() -> Duration {
         .unwrap_or_default()
 }
 
-/// Blocks this thread. Tokio's timers tick in milliseconds, which is longer than an operation
-/// takes; the thread that paces a benchmark needs to be on time.
+/// Blocks this thread. Tokio's millisecond timers are too coarse to pace a benchmark.
 pub(crate) fn pause(duration: Duration) {
     std::thread::sleep(duration);
 }

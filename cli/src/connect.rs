@@ -1,4 +1,4 @@
-//! From flags and profile to a bucket in hand.
+//! Connects to a cluster and opens a bucket, as the flags and the profile specify.
 
 use crate::args::{Common, InSession, Target};
 use crate::failure::Failure;
@@ -9,20 +9,20 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A connected client, and what the flags say about its operations.
+/// A connected client, and the flags that apply to its operations.
 pub(crate) struct Session {
     pub(crate) client: Client,
     pub(crate) bucket: Bucket,
     pub(crate) bucket_name: String,
     target: Target,
     profile_level: Option<Level>,
-    /// What it has seen, and the file that this is kept in.
+    /// The read-your-writes session of `--session`, and its file.
     steps: Option<(annulet::Session, PathBuf)>,
 }
 
-/// A client for the profile that the flags name, or the one that is found without.
+/// Connects with the profile from the flags, or the default one.
 pub(crate) async fn client(common: &Common) -> Result<Client, Failure> {
-    // Hundreds of servers may be asked at a time how they are.
+    // A status command may connect to hundreds of nodes at once.
     annulet_server::raise_open_files();
     Ok(options(common)?.connect().await?)
 }
@@ -40,7 +40,7 @@ pub(crate) fn options(common: &Common) -> Result<ConnectOptions, Failure> {
     })
 }
 
-/// A client, and the bucket to work on.
+/// Connects and selects the target bucket.
 pub(crate) async fn session(common: &Common, target: &Target) -> Result<Session, Failure> {
     let options = options(common)?;
     let profile_level = options.level;
@@ -57,7 +57,7 @@ pub(crate) async fn session(common: &Common, target: &Target) -> Result<Session,
     })
 }
 
-/// The same, going on from the session of the flags, if they name one.
+/// Like [`session`], but also resumes the session in the `--session` file, if one is given.
 pub(crate) async fn session_in(common: &Common, flags: &InSession) -> Result<Session, Failure> {
     // Read before connecting, so that a wrong path fails at once.
     let token = match &flags.session {
@@ -88,8 +88,8 @@ pub(crate) async fn session_in(common: &Common, flags: &InSession) -> Result<Ses
 }
 
 impl Session {
-    /// Keeps the session, if there is one, and closes the client. Look at the error only after that
-    /// of the operation, and after its result is told: what became of a write matters more.
+    /// Saves the session, if any, and closes the client. Report the operation's result or error
+    /// before this error, because the outcome of a write matters more.
     pub(crate) async fn close(&self) -> Result<(), Failure> {
         let kept = match &self.steps {
             Some((steps, path)) => match steps.to_bytes().await {
@@ -102,7 +102,7 @@ impl Session {
         kept
     }
 
-    /// Fails if the cluster has no such bucket, before anything is begun.
+    /// Fails if the bucket does not exist.
     pub(crate) async fn check_bucket(&self) -> Result<(), Failure> {
         match self.client.find_bucket(&self.bucket_name).await? {
             Some(_) => Ok(()),
@@ -130,7 +130,7 @@ impl Session {
         }
     }
 
-    /// The level that operations have in the end, for reports.
+    /// The effective consistency level, for reports.
     pub(crate) fn level_in_effect(&self, writes: bool) -> Option<Level> {
         let view: Arc<View> = self.client.view();
         let bucket = view.bucket_named(&self.bucket_name)?;
@@ -148,7 +148,7 @@ impl Session {
     }
 }
 
-/// Keeps a session for the next call.
+/// Saves a session token for the next command.
 fn keep(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     files::replace(path, bytes, Access::Public).map_err(|error| {
         let why = format!("cannot save the session to {}: {error}", path.display());

@@ -1,4 +1,4 @@
-//! How a command ends: its exit code, and what is said when it did not succeed.
+//! Exit codes and error messages.
 
 use annulet::{ErrorKind, OpId, Outcome};
 use annulet_gateway::StartError;
@@ -11,13 +11,13 @@ use std::process::ExitCode;
 /// The exit codes that scripts rely on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Exit {
-    /// It was done.
+    /// Success.
     Done = 0,
-    /// The key is not there, or a condition was not met.
+    /// The key does not exist, or a condition was not met.
     NotFound = 1,
-    /// The command itself cannot be: a wrong argument, a key or value over a limit.
+    /// Invalid usage, such as a wrong argument or an oversized key or value.
     Usage = 2,
-    /// It was tried and failed.
+    /// The operation failed.
     Failed = 3,
 }
 
@@ -31,18 +31,18 @@ impl From<Exit> for ExitCode {
 #[derive(Debug)]
 pub(crate) struct Failure {
     exit: Exit,
-    /// The name of a client's error kind, or `Failed` for what happened on this machine.
+    /// The name of the client's error kind, or `Failed` for a local error.
     kind: &'static str,
     message: String,
     advice: Option<String>,
     outcome: Option<Outcome>,
-    /// Names the write, if it is one of a strong bucket that can be asked about.
+    /// The id of a write to a strong bucket, with which its outcome can be queried.
     op_id: Option<OpId>,
     retryable: bool,
 }
 
 impl Failure {
-    /// The command cannot be as it was given.
+    /// A usage error.
     pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self {
             exit: Exit::Usage,
@@ -55,7 +55,7 @@ impl Failure {
         }
     }
 
-    /// Something on this machine failed.
+    /// A local failure.
     pub(crate) fn failed(message: impl Into<String>) -> Self {
         Self {
             exit: Exit::Failed,
@@ -70,14 +70,14 @@ impl Failure {
             .advise("check the path and its permissions")
     }
 
-    /// A file or folder cannot be written.
+    /// A file or directory cannot be written.
     pub(crate) fn unwritable(path: &Path, error: &io::Error) -> Self {
         Self::failed(format!("cannot write {}: {error}", path.display()))
             .advise("check the path, its permissions and the free space")
     }
 
-    /// Writing to standard output failed. A reader that has seen enough, like `head`, is no
-    /// failure, and gets no message.
+    /// Writing to standard output failed. A pipe closed by a reader such as `head` counts as
+    /// success, and prints no message.
     pub(crate) fn output(error: &io::Error) -> Self {
         if error.kind() == io::ErrorKind::BrokenPipe {
             return Self {
@@ -88,8 +88,8 @@ impl Failure {
         Self::failed(format!("cannot write to standard output: {error}"))
     }
 
-    /// The same of a command that has more to do than to print: cut off, it has not done it. So
-    /// has one whose exit code is an answer, which 0 would be.
+    /// Treats a closed pipe as a failure. This is for commands that do more than print, and for
+    /// those whose exit code 0 would be read as an answer.
     #[must_use]
     pub(crate) fn cut_off(mut self) -> Self {
         if self.exit == Exit::Done {
@@ -99,7 +99,7 @@ impl Failure {
         self
     }
 
-    /// The same failure, saying what to do about it.
+    /// Adds advice on what to do.
     #[must_use]
     pub(crate) fn advise(mut self, advice: impl Into<String>) -> Self {
         self.advice = Some(advice.into());
@@ -188,11 +188,12 @@ fn exit_of(kind: ErrorKind) -> Exit {
     }
 }
 
-/// What a person at a terminal can do. An invalid input's message says it already. `op_id`: the
-/// error's, which only a write of a strong bucket has that may have been applied.
+/// Advice for the user. Invalid input needs none beyond its message. `op_id` is set only for a
+/// write to a strong bucket that may have been applied.
 fn advice_for(error: &annulet::Error, op_id: Option<&OpId>) -> Option<&'static str> {
     Some(match error.kind() {
-        // A condition that held before may not hold after it, and others may have come since.
+        // A blind retry is unsafe: the write may have invalidated its own condition, or other
+        // writes may have followed it.
         ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Overloaded if op_id.is_some() => {
             "the write may have been applied: read the key before you retry"
         }
@@ -223,10 +224,10 @@ fn advice_for(error: &annulet::Error, op_id: Option<&OpId>) -> Option<&'static s
     })
 }
 
-/// How a server says that it takes no new values. It has no error kind of its own: to a program it
-/// is one more server that cannot do it now.
+/// Identifies a full disk in a node's error message. It has no error kind of its own, because
+/// programs treat it like any other temporary refusal.
 const DISK_FULL: &str = "disk is full";
-/// The same for a bucket's quota.
+/// Identifies an exhausted bucket quota in the same way.
 pub(crate) const QUOTA_REACHED: &str = "has reached its quota";
 
 #[cfg(test)]

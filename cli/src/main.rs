@@ -1,16 +1,16 @@
-//! The `annulet` program: servers, local clusters, data, certificates and benchmarks, one command
-//! each. Commands decide nothing about replicas; that is the client core's.
+//! The `annulet` CLI, with commands for servers, local clusters, data, certificates and benchmarks.
+//! Replication logic belongs in the client core, not in commands.
 //!
 //! # Layout
 //! - `command_line`: the parser; `args`: shared flags; `commands`: one module each
-//! - `confirm`: asking before something is lost for good
-//! - `connect`: from flags and profile to a bucket in hand; `pages`: all that is in it
+//! - `confirm`: confirmation of destructive commands
+//! - `connect`: connecting from flags and profile; `pages`: scanning a bucket
 //! - `failure`: exit codes and error messages; `output`: results
 //! - `pki`, `files`: certificates, and writing them safely
-//! - `transfer`: what import and export share; `progress`: how far they are
-//! - `units`: durations and sizes as users write them; `patience`: when to try again
+//! - `transfer`: code shared by import and export; `progress`: progress reports
+//! - `units`: parsing durations and sizes; `patience`: retry backoff
 //! - `ui`: the dashboard
-//! - `clock`, `seeds`, `signals`: what is asked of the system
+//! - `clock`, `seeds`, `signals`: access to the operating system
 #![forbid(unsafe_code)]
 
 mod args;
@@ -43,7 +43,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
-/// How long a server's threads have to leave its store before the process ends.
+/// How long to wait for a server's threads to finish using the store before the process exits.
 const STORE_LEFT_MAX: Duration = Duration::from_secs(10);
 
 #[cfg(feature = "jemalloc")]
@@ -103,7 +103,7 @@ fn run_server(
     let serve = || runtime.block_on(serve::run(args, common, supervisor, stop));
     // The supervisor has the panic's message.
     let outcome = catch_unwind(AssertUnwindSafe(serve)).unwrap_or(Ok(Exit::Failed));
-    // RocksDB aborts the process if that exits while threads are in the store.
+    // RocksDB aborts if the process exits while threads are using the store.
     runtime.shutdown_timeout(STORE_LEFT_MAX);
     outcome
 }
@@ -146,9 +146,9 @@ async fn dispatch(command: Command, common: Common) -> Result<Exit, Failure> {
     }
 }
 
-/// Servers and bulk transfers get a thread for each core, the other commands one. `bench` too: one
-/// caller's operation then never waits for another thread to wake, and `--processes` takes more
-/// cores.
+/// Servers and bulk transfers get one thread per core, and other commands a single thread. That
+/// includes `bench`, so that no operation waits for another thread to wake. It uses more cores
+/// through `--processes`.
 fn threads(command: &Command) -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     match command {
@@ -172,7 +172,7 @@ fn build(mut builder: Builder) -> Result<Runtime, Failure> {
     built.map_err(|error| Failure::failed(format!("cannot start threads: {error}")))
 }
 
-/// Commands other than `serve` log only when `RUST_LOG` says so.
+/// Commands other than `serve` log only if `RUST_LOG` is set.
 fn log_if_asked() {
     let filter = std::env::var("RUST_LOG").ok();
     if let Some(filter) = filter.filter(|filter| !filter.is_empty()) {
@@ -184,7 +184,7 @@ fn log_if_asked() {
     }
 }
 
-/// Help, the version, or a command line that cannot be.
+/// Prints the help, the version or a usage error.
 fn refused(error: &clap::Error) -> ExitCode {
     let rendered = error.render().to_string();
     let text = hide_passwords(rendered.clone());

@@ -1,16 +1,16 @@
-//! Being asked to stop.
+//! Shutdown signals.
 
 use crate::failure::Failure;
 use std::io::Read;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 
-/// The signals that ask a process to stop. They are caught from when this is made, so make it
-/// before there is something to clean up.
+/// The signals that stop a process. They are caught from the moment this is created, so create it
+/// before anything needs cleanup.
 pub(crate) struct StopSignals {
     interrupt: Signal,
     terminate: Signal,
-    /// `None`: it was ignored when this process was started, and stays so.
+    /// `None` if the process was started with SIGHUP ignored.
     hangup: Option<Signal>,
     /// Receives one message when standard input ends.
     input_ended: Option<mpsc::Receiver<()>>,
@@ -49,7 +49,7 @@ impl StopSignals {
         }
     }
 
-    /// Waits for one of them and names it. Dropping the future loses nothing.
+    /// Waits for the next signal and returns its name. Cancel-safe.
     pub(crate) async fn next(&mut self) -> &'static str {
         let Self {
             interrupt,
@@ -83,12 +83,11 @@ pub(crate) fn end_of_input() -> Result<mpsc::Receiver<()>, Failure> {
     Ok(receiver)
 }
 
-/// Whether a process ignores SIGHUP, by what Linux says of it: started by `nohup`, it goes on when
-/// its terminal is closed.
+/// Whether `/proc/self/status` shows that SIGHUP is ignored, as it is under `nohup`.
 fn ignores_hangup(status: &str) -> bool {
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|set| u64::from_str_radix(set.trim(), 16).ok());
-    // The lowest bit is of signal 1.
+    // The lowest bit is signal 1, SIGHUP.
     ignored.is_some_and(|set| set & 1 != 0)
 }
 

@@ -1,4 +1,4 @@
-//! Durations, sizes and times to live as users write them.
+//! Parses and formats durations, sizes and TTLs.
 
 use std::time::Duration;
 

@@ -42,7 +42,7 @@ pub fn key_json(key: &[u8]) -> (Value, Value) {
     }
 }
 
-/// `500ms`, `90s`, `1h`, `1h 30m`; a bare number is seconds.
+/// Parses a positive duration such as `500ms`, `90s` or `1h 30m`. A bare number is seconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let parsed = match text.parse::<f64>() {
         Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
@@ -57,7 +57,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// A duration, or `never`.
+/// Parses a TTL: a duration, or `never`.
 pub fn ttl(text: &str) -> Result<Ttl, String> {
     match text {
         "never" => Ok(Ttl::Never),

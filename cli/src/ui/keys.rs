@@ -85,5 +85,5 @@ const PAGE_KEYS: u32 = 50;
 const SEARCH_MAX: Duration = Duration::from_secs(5);
 const PREVIEW_BYTES: usize = 64 << 10;
 const SIBLINGS_SHOWN: usize = 10;
-/// Reads at a time, each of which holds a whole value in memory. Further ones wait.
+/// The limit on concurrent reads, each of which holds a whole value in memory.
 const READS_MAX: usize = 4;

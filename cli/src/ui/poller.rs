@@ -79,7 +79,8 @@ impl Poller {
         })
     }
 
-    /// The client asks 512 nodes at a time, so a large cluster gets the two questions in turn.
+    /// The client queries 512 nodes at a time, so a large cluster gets the two requests in
+    /// sequence.
     async fn ask(&self) -> (Vec<MemberStatus>, RepairStatus) {
         let (members, repairs) = (self.client.members(), self.client.repair_status());
         if self.client.view().members.len() <= ASKED_TOGETHER_MAX {

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The nodes' answers to one round of questions.
+/// The nodes' responses to one poll.
 pub(super) struct Poll {
     pub(super) view: Arc<View>,
     pub(super) members: Vec<MemberStatus>,

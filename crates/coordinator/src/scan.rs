@@ -43,11 +43,11 @@ use std::sync::Arc;
 /// The size limits of one page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageLimits {
-    /// Most entries.
+    /// The maximum number of entries.
     pub entries: u32,
-    /// Most bytes of keys and values, one long key apart.
+    /// The maximum size of keys and values, which a single long key may exceed.
     pub bytes: u32,
-    /// Longest value that comes with its key; 0: none does.
+    /// The largest value that is returned inline with its key. With 0, no value is.
     pub value_bytes: u32,
 }
 
@@ -56,18 +56,17 @@ pub struct PageLimits {
 pub struct ScanDone {
     /// The number of the bucket.
     pub bucket: u32,
-    /// Keys on which the owners that were asked agree, deleted and expired ones among them, in
-    /// order of hashes.
+    /// Entries on which the queried replicas agree, in hash order. Includes tombstones and expired
+    /// entries.
     pub entries: Vec<Scanned>,
-    /// Keys on which they do not, and those of a bucket of another mode than `lww` that are not
-    /// absent: each is to be read by itself.
+    /// Keys that must be read individually: the replicas disagree, or the bucket's mode is not
+    /// `lww` and the key is not absent.
     pub unsettled: Vec<Bytes>,
-    /// Keys of a bucket of another mode than `lww` that have no value by the word of all that were
-    /// asked, in order of hashes.
+    /// Keys that all queried replicas report as absent, in hash order. Empty for `lww` buckets.
     pub absent: Vec<Bytes>,
-    /// Where the next page begins; `None`: this was the end of the ring.
+    /// The cursor of the next page, or `None` at the end of the ring.
     pub cursor: Option<Bytes>,
-    /// Whether the arc was read to its end.
+    /// Whether the token range was read to its end.
     pub is_whole: bool,
 }
 
@@ -76,9 +75,9 @@ pub struct ScanDone {
 pub struct Scanned {
     /// The key.
     pub key: Bytes,
-    /// The head.
+    /// The record header.
     pub head: Head,
-    /// The value, where it came along.
+    /// The value, if it was returned inline.
     pub value: Option<Bytes>,
 }
 
@@ -87,31 +86,32 @@ pub struct Scanned {
 pub struct ScanOperation {
     start: OpContext,
     limits: PageLimits,
-    /// Only what comes after this.
+    /// The cursor. The page starts after it.
     after: Bytes,
     /// The replicas may leave out keys that do not start with this.
     prefix: Bytes,
-    /// First and last position of the arc.
+    /// The first and last hash of the token range.
     arc: (KeyHash, KeyHash),
     order: Nodes,
     quorum: Quorum,
     owners: Owners,
     pages: Vec<(NodeId, Page)>,
-    /// Who was asked for values.
+    /// The replicas that were asked for values.
     asked_whole: Nodes,
-    /// The positions of keys that a page must show, unless its floor covers the timestamp.
+    /// Hashes of keys that a page must contain, unless its purge floor covers the timestamp.
     must_show: Vec<(KeyHash, Stamp)>,
-    /// The level's owners have answered and do not show them: all are asked.
+    /// Whether all replicas are asked, because the quorum's pages lacked a key in `must_show`.
     widened: bool,
     completed: bool,
 }
 
 impl ScanOperation {
-    /// A page after this cursor; empty: from the beginning of the ring. `start` is of no key.
+    /// Prepares to read the page after the cursor `after`. An empty cursor is the start of the
+    /// ring. The key hash in `start` is ignored.
     ///
     /// # Errors
-    /// `InvalidInput` if the cursor is of another bucket, or the level asks for more owners than
-    /// there are; nothing was sent.
+    /// `InvalidInput` if the cursor belongs to another bucket, or the level requires more replicas
+    /// than exist. Nothing has been sent.
     pub fn new(start: OpContext, after: Bytes, limits: PageLimits) -> Result<Self> {
         let number = start.bucket().number;
         if parse_storage_key(&after).is_some_and(|(_, bucket, _)| bucket != number) {
@@ -145,9 +145,9 @@ impl ScanOperation {
         Self { prefix, ..self }
     }
 
-    /// The same for a session. It asks a majority at least, so that the session may forget what it
-    /// shows. What the session has seen in another process it cannot read by itself, since it does
-    /// not know the keys: pages must show them.
+    /// Makes the scan part of a session. At least a majority is asked, so that the session can stop
+    /// tracking the returned keys. Keys seen in another process are known only by hash and cannot
+    /// be read individually, so the pages must contain them.
     ///
     /// # Errors
     /// As [`ScanOperation::new`].
@@ -160,14 +160,14 @@ impl ScanOperation {
         let must_show = unnamed.filter_map(|(hash, _, known)| match known {
             Known::Version(version) => Some((hash, version.stamp)),
             Known::Siblings(record) => Some((hash, record.newest())),
-            // A majority shows what was agreed on, whatever a stale read has shown.
+            // A majority returns the committed value, even if a stale read saw another.
             Known::Register(_) => None,
         });
         self.must_show = must_show.collect();
         Ok(self)
     }
 
-    /// Finds the arc that the cursor is in, and its owners.
+    /// Finds the cursor's token range and its replicas, and discards earlier responses.
     fn place(&mut self) -> Result<()> {
         let partitions = self.start.view.table.partitions;
         let from = position(&self.after);
@@ -219,7 +219,7 @@ impl ScanOperation {
         }
     }
 
-    /// Whether a node has answered, or still may in good time.
+    /// Whether a node has responded, or has a request in flight that is not yet slow.
     fn counts(&self, node: NodeId) -> bool {
         self.owners.is(node, |state| match state {
             OwnerState::Done => true,
@@ -228,7 +228,7 @@ impl ScanOperation {
         })
     }
 
-    /// Whether the pages show the keys that they must, as far as they go.
+    /// Whether the pages contain every key of `must_show` in the range that they cover.
     fn shows_enough(&self) -> bool {
         let ends = self
             .pages
@@ -279,7 +279,7 @@ impl ScanOperation {
         }
     }
 
-    /// What it has not come to.
+    /// The reason to report if the scan fails.
     fn lack(&self) -> &'static str {
         match self.widened {
             true => "no replica returned the versions that this session has read or written",
@@ -287,7 +287,7 @@ impl ScanOperation {
         }
     }
 
-    /// One page out of those that the owners sent.
+    /// Merges the replicas' pages into one.
     fn merge(&mut self, core: &Core) -> ScanDone {
         let bucket = self.start.bucket().number;
         let pages: Vec<_> = self.pages.drain(..).map(|(_, page)| page).collect();
@@ -346,7 +346,7 @@ impl ScanOperation {
         }
     }
 
-    /// Checks that a page is one to this question.
+    /// Checks that a page is ordered and within the requested range.
     fn check(&self, page: &Page) -> std::result::Result<(), &'static str> {
         let bucket = self.start.bucket().number;
         let mut last = self.after.clone();
@@ -368,13 +368,14 @@ impl ScanOperation {
     }
 }
 
-/// The keys that a page shows.
+/// The keys in a page.
 fn page_keys(page: &Page) -> impl Iterator<Item = &Bytes> {
     let entries = page.entries.iter().map(|entry| &entry.key);
     entries.chain(page.keys.iter().map(|key| &key.key))
 }
 
-/// What all owners that were asked say of a key, or the key if they differ or the value is damaged.
+/// The entry on which all `count` replicas agree. Fails with the key if they differ or the record
+/// is corrupt.
 fn settle(
     bucket: u32,
     entries: Vec<PageEntry>,
@@ -398,38 +399,38 @@ fn settle(
     }
 }
 
-/// Whether all owners that were asked say that a key has no value, and hold the same. One that does
-/// not tell of it may have missed the end of a value as well as the value.
+/// Whether all `count` replicas report the key as absent, in the same state. A replica that omits
+/// the key may have missed both the write and the delete.
 fn are_absent(keys: &[PageKey], count: usize) -> bool {
     let first = keys.first().and_then(|key| key.absent);
     first.is_some() && keys.len() == count && keys.iter().all(|key| key.absent == first)
 }
 
-/// The position of a cursor.
+/// The hash at which a cursor points.
 pub fn position(cursor: &[u8]) -> KeyHash {
     let bytes = cursor.first_chunk::<8>().copied();
     KeyHash(bytes.map_or(0, u64::from_be_bytes))
 }
 
-/// The cursor of what follows the arc that a cursor is in; `None`: it is the last one.
+/// The start of the token range after the cursor's, or `None` at the end of the ring.
 pub fn arc_after(view: &View, cursor: &[u8]) -> Option<Bytes> {
     let partitions = view.table.partitions;
     let (_, until) = KeyHash::arc(position(cursor).partition(partitions), partitions);
     beginning_after(until)
 }
 
-/// The cursor of what follows a storage key, which may be of another bucket: a cursor names its
-/// own. `None`: nothing follows.
+/// The cursor after `reached`, or `None` at the end of the ring. `reached` may be a storage key of
+/// another bucket, but a cursor must name `bucket`.
 fn cursor_at(bucket: u32, reached: Bytes) -> Option<Bytes> {
     match parse_storage_key(&reached) {
-        // This bucket's keys of the same hash, if there are any, come after it, or before.
+        // Keys with the same hash are ordered by bucket number.
         Some((hash, other, _)) if other < bucket => Some(storage_key(hash, bucket, b"")),
         Some((hash, other, _)) if other > bucket => beginning_after(hash),
         Some(_) | None => Some(reached),
     }
 }
 
-/// The cursor of what follows an arc; `None`: it was the last one.
+/// The cursor after the hash `until`, or `None` at the end of the ring.
 fn beginning_after(until: KeyHash) -> Option<Bytes> {
     let next = until.0.checked_add(1)?;
     Some(Bytes::copy_from_slice(&next.to_be_bytes()))
@@ -524,7 +525,7 @@ impl Coordinator for ScanOperation {
             core.note_failure(node);
         }
         for node in self.owners.due(now.mono_ms) {
-            // Idle again: it is asked if it is still wanted.
+            // Idle replicas are asked again if they are still needed.
             self.owners.set(node, OwnerState::Idle);
         }
         self.advance(core, now, &mut effects);
@@ -535,7 +536,7 @@ impl Coordinator for ScanOperation {
         if self.completed {
             return None;
         }
-        // Once nobody is left to be asked instead, slowness changes nothing.
+        // A slow replica matters only while there is another one to ask.
         let mut owners = self.owners.iter();
         let idle = owners.any(|owner| owner.state == OwnerState::Idle);
         let slow = self.owners.next_slow_ms(self.owners.patience_ms());

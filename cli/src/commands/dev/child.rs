@@ -16,8 +16,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-/// A server process that is running. It stops when this is dropped, and when this program dies,
-/// however it dies: it watches the pipe that is its standard input.
+/// A running server process. It stops when this is dropped. It also stops if the CLI dies, because
+/// its standard input then closes.
 pub(super) struct Server {
     pub(super) number: usize,
     pub(super) pid: u32,
@@ -25,22 +25,22 @@ pub(super) struct Server {
     pub(super) config: PathBuf,
     pub(super) log: PathBuf,
     id: NodeId,
-    /// The pipe; closing it is asking to stop.
+    /// Closing this pipe asks the server to stop.
     lifeline: Option<ChildStdin>,
     watcher: JoinHandle<()>,
 }
 
-/// What a server did.
+/// A change in a server's state.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// It listens.
+    /// The server accepts connections.
     Listening,
-    /// It has ended.
+    /// The process has exited.
     Ended(Option<ExitStatus>),
 }
 
 impl Server {
-    /// Starts a server that tells what it does through `events`, under its number.
+    /// Starts a server, and sends its events to `events` with its node number.
     pub(super) fn start(node: Node, events: mpsc::Sender<(usize, Event)>) -> Result<Self, Failure> {
         let Node {
             number,
@@ -53,7 +53,7 @@ impl Server {
         let program = std::env::current_exe().map_err(|error| failed(error.to_string()))?;
         let log_file = File::create(&log).map_err(|error| Failure::unwritable(&log, &error))?;
         let mut command = Command::new(program);
-        // Settings that are meant for another server would override those of every node here.
+        // Inherited server settings would override the configuration of every node.
         for (name, _) in std::env::vars_os() {
             if name.as_encoded_bytes().starts_with(PREFIX.as_bytes()) {
                 command.env_remove(name);
@@ -65,7 +65,7 @@ impl Server {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(log_file)
-            // Ctrl-C is for this program, which then stops the servers.
+            // Only the CLI receives Ctrl-C, and then stops the servers.
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
@@ -87,28 +87,28 @@ impl Server {
         })
     }
 
-    /// Asks it to stop.
+    /// Requests a graceful shutdown.
     pub(super) fn ask_to_stop(&mut self) {
         self.lifeline = None;
     }
 
-    /// Waits until it has stopped, and kills it if that takes too long.
+    /// Stops the server, and kills it after [`STOP_MAX`].
     pub(super) async fn stopped(&mut self) {
         self.ask_to_stop();
         if timeout(STOP_MAX, &mut self.watcher).await.is_err() {
-            // The process goes with the task that holds it, and that only once it is dropped.
+            // The task owns the process, which is killed only once the task is dropped.
             self.watcher.abort();
             (&mut self.watcher).await.ok();
         }
     }
 
-    /// Whether it exited because it was decommissioned. Its exit code does not tell.
+    /// Whether the server exited because it was decommissioned, which its exit code does not show.
     pub(super) fn has_left(&self) -> bool {
         let error = ServerError::Left { node: self.id };
         self.last_words().contains(&error.to_string())
     }
 
-    /// The last lines of its log, to show why it ended.
+    /// The last lines of the server's log, to show why it exited.
     pub(super) fn last_words(&self) -> String {
         tail(&self.log).unwrap_or_default()
     }
@@ -126,7 +126,7 @@ async fn watch(mut child: Child, number: usize, events: mpsc::Sender<(usize, Eve
         let mut line = String::new();
         let read = lines.read_line(&mut line).await;
         if read.is_ok() && line.starts_with("listening ") {
-            // Nobody is left to tell when this program stops.
+            // The receiver is gone if the CLI is stopping.
             events.send((number, Event::Listening)).await.ok();
         }
     }
@@ -150,7 +150,7 @@ fn tail(log: &Path) -> std::io::Result<String> {
 }
 
 const LINE_BYTES_MAX: u64 = 4096;
-/// A server takes up to 10 seconds for the requests under way.
+/// A server takes up to 10 seconds to drain requests in flight.
 const STOP_MAX: Duration = Duration::from_secs(20);
 const TAIL_BYTES: u64 = 4096;
 const TAIL_LINES: usize = 8;

@@ -1,5 +1,5 @@
-//! The folder of a local cluster: certificates, cluster file, a folder a server, the profile. The
-//! profile is written last, so a folder that has one is whole.
+//! The directory of a local cluster: certificates, cluster file, one directory per node, and the
+//! profile. The profile is written last, so its presence means that the directory is complete.
 
 use super::ports;
 use crate::commands::cert::write_pair;
@@ -16,17 +16,17 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-/// Where everything of a local cluster is.
+/// The files of a local cluster.
 pub(super) struct Layout {
     folder: PathBuf,
     cluster: ClusterFile,
-    /// Held as long as this program runs, so that no second one takes the same folder.
+    /// Held until exit, so that no other `annulet dev` uses the directory.
     _lock: File,
 }
 
-/// One server of it.
+/// One node of a local cluster.
 pub(super) struct Node {
-    /// From 1.
+    /// Counted from 1.
     pub(super) number: usize,
     pub(super) id: NodeId,
     pub(super) address: String,
@@ -35,7 +35,7 @@ pub(super) struct Node {
 }
 
 impl Layout {
-    /// The cluster of a folder: the one that is there, or a new one.
+    /// Opens the cluster in a directory, or creates one.
     pub(super) fn prepare(
         folder: &Path,
         (nodes, regions): (Option<usize>, &[String]),
@@ -64,8 +64,9 @@ impl Layout {
         Ok(layout)
     }
 
-    /// Lets servers start on data that was copied: here that of all is copied together, and none is
-    /// behind the others. Where the disk is full none are taken, and all others start.
+    /// Lets nodes start on a copied data directory. That is safe here because all nodes are copied
+    /// together, so none is stale. Errors are ignored, so that a full disk does not block a cluster
+    /// that was not copied.
     fn take_copies(&self) {
         for node in self.nodes() {
             let path = node.config.with_file_name("data").join("identity.toml");
@@ -98,8 +99,8 @@ impl Layout {
             .collect()
     }
 
-    /// Gives the servers addresses that are free now: those they had if they may keep them.
-    /// Another program can still be faster; then take them again.
+    /// Assigns free ports, and keeps the previous ones if possible. Call it again if another
+    /// process takes a port first.
     pub(super) fn take_ports(&mut self, port: Option<u16>) -> Result<(), Failure> {
         let had: Vec<u16> = self.cluster.members.iter().map(port_of).collect();
         let chosen = ports::choose(port, &had)?;
@@ -109,8 +110,8 @@ impl Layout {
         for (member, port) in self.cluster.members.iter_mut().zip(&chosen) {
             member.address = format!("{HOST}:{port}");
         }
-        // The first epoch is 1; later ones are the servers' own, which take addresses from this
-        // file whatever they are.
+        // The first epoch is 1. The nodes create later epochs themselves, and take addresses from
+        // this file whatever its epoch.
         self.cluster.epoch = self.cluster.epoch.max(1);
         self.write_addresses()
     }
@@ -120,8 +121,8 @@ impl Layout {
         members.map(|member| member.address.clone()).collect()
     }
 
-    /// Whether all files have the addresses of the cluster file. Who wrote them may have died over
-    /// it; the profile comes last.
+    /// Whether all files have the cluster file's addresses. An earlier run may have crashed while
+    /// writing them, and the profile is written last.
     fn is_written(&self) -> bool {
         let profile = Profile::load(&self.profile());
         profile.is_ok_and(|profile| profile.seeds == self.addresses())
@@ -130,7 +131,8 @@ impl Layout {
     fn write_addresses(&self) -> Result<(), Failure> {
         let path = self.folder.join(CLUSTER);
         let text = self.cluster.to_text().map_err(Failure::failed)?;
-        // Nothing else has the ids of the cluster and its servers: without them the data is lost.
+        // Replace atomically: this is the only copy of the cluster and node ids, and the data is
+        // unusable without them.
         files::replace(&path, text.as_bytes(), Access::Public)
             .map_err(|error| Failure::unwritable(&path, &error))?;
         let cache = memory::cache_bytes(self.cluster.members.len());
@@ -158,9 +160,9 @@ impl Layout {
     }
 }
 
-/// Fails if there is something that `annulet dev` did not make: it could be overwritten.
+/// Refuses a non-empty directory that `annulet dev` did not create, to avoid overwriting files.
 fn refuse_foreign(folder: &Path) -> Result<(), Failure> {
-    // A profile says nothing: users write theirs into such a folder, too.
+    // A profile is no evidence, because users keep their own in such directories.
     let is_ours = ["lock", "node-1/server.toml"]
         .iter()
         .any(|name| folder.join(name).exists());
@@ -190,7 +192,7 @@ fn lock(folder: &Path) -> Result<File, Failure> {
     }
 }
 
-/// The cluster file of a folder that is whole.
+/// Loads the cluster file of a complete directory.
 fn existing(
     folder: &Path,
     nodes: Option<usize>,
@@ -234,7 +236,7 @@ fn create(folder: &Path, nodes: usize, regions: &[String]) -> Result<ClusterFile
     let id = ClusterId(seeds::draw()?);
     let certs = folder.join("certs");
     let (authority, issued) = Authority::create(id, DAYS)?;
-    // What an earlier start left unfinished is of no use to anyone.
+    // Overwrite the leftovers of an interrupted start.
     write_pair(&certs, "ca", &issued, true)?;
     let hosts = [HOST, "localhost", "::1"].map(str::to_owned);
     let names = (1..=nodes).map(|number| (format!("node-{number}"), Role::Peer, &hosts[..]));
@@ -247,7 +249,7 @@ fn create(folder: &Path, nodes: usize, regions: &[String]) -> Result<ClusterFile
         })?;
         write_pair(&certs, &name, &issued, true)?;
     }
-    // Keys are in here: no repository should take them in by mistake.
+    // Keep the private keys out of version control.
     files::write_new(&folder.join(".gitignore"), "*\n", Access::Public, true)?;
     let mut regions = regions.iter().cycle();
     let members = (0..nodes).map(|_| {
@@ -299,7 +301,7 @@ const ADMIN: &str = "admin";
 const CLUSTER: &str = "cluster.toml";
 const PROFILE: &str = "profile.toml";
 const DEFAULT_NODES: usize = 3;
-/// Ten years: a local cluster should not end by a certificate.
+/// Ten years, so that a local cluster's certificates do not expire in practice.
 const DAYS: u32 = 3650;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `annulet dev`: a local cluster, one server process a node, that stops when this program does.
+//! `annulet dev`: a local cluster with one server process per node, which stops when the CLI exits.
 
 mod child;
 mod layout;
@@ -82,20 +82,20 @@ pub(crate) async fn run(args: DevArgs, common: &Common) -> Result<Exit, Failure>
         servers: Vec::new(),
     };
     let ended = cluster.serve(args.port, redis, common, &mut signals).await;
-    // Also where it never got ready: a server that still runs goes on writing to its folder.
+    // Stop even if startup failed, because a running server keeps writing to its directory.
     cluster.stop().await;
     ended
 }
 
 /// A local cluster.
 struct Cluster {
-    /// It holds the folder's lock until the end.
+    /// Holds the directory's lock.
     layout: Layout,
-    /// Those that were started and not stopped yet, in order of their numbers.
+    /// The servers that were started and not yet stopped, by node number.
     servers: Vec<Server>,
 }
 
-/// What the servers do, each under its number.
+/// The servers' events, each with its node number.
 type Events = mpsc::Receiver<(usize, Event)>;
 
 enum Started {
@@ -104,8 +104,8 @@ enum Started {
 }
 
 impl Cluster {
-    /// Starts the servers, says so, and goes on until it is asked to stop. However this ends, the
-    /// servers are still to be stopped.
+    /// Starts the servers, reports that they are ready, and runs until a stop signal. The caller
+    /// must stop the servers, whatever the result.
     async fn serve(
         &mut self,
         port: Option<u16>,
@@ -131,7 +131,7 @@ impl Cluster {
         redis.serve_until(self.run(events, signals)).await
     }
 
-    /// Starts the servers until all answer.
+    /// Starts the servers and waits until all respond.
     async fn start(&mut self, port: Option<u16>) -> Result<Events, Failure> {
         let mut tries = START_TRIES;
         loop {
@@ -152,7 +152,7 @@ impl Cluster {
 
     async fn start_servers(&mut self) -> Result<Started, Failure> {
         let nodes = self.layout.nodes();
-        // Each server has two things to say.
+        // Each server sends at most two events.
         let (sender, mut events) = mpsc::channel(nodes.len() * 2);
         for node in nodes {
             self.servers.push(Server::start(node, sender.clone())?);
@@ -230,8 +230,8 @@ impl Cluster {
         }
     }
 
-    /// Goes on until it is asked to stop. A server that ends is told, and left: whoever killed it
-    /// to see what happens will start it again.
+    /// Runs until a stop signal. A server that exits is reported but not restarted, because the
+    /// user may have killed it to test a failure.
     async fn run(&self, mut events: Events, signals: &mut StopSignals) -> Result<Exit, Failure> {
         loop {
             tokio::select! {
@@ -251,8 +251,8 @@ impl Cluster {
             .advise("check the logs in node-*/server.log; run `annulet dev` to restart the nodes"))
     }
 
-    /// Stops all servers at the same time: each may have requests to finish. Where this is given up
-    /// in the middle, those that are left can be stopped by another call.
+    /// Stops all servers concurrently, since each may have requests to drain. If this is cancelled,
+    /// another call stops the remaining ones.
     async fn stop(&mut self) {
         self.servers.iter_mut().for_each(Server::ask_to_stop);
         while let Some(server) = self.servers.last_mut() {
@@ -271,7 +271,7 @@ fn not_started(server: &Server, status: Option<ExitStatus>) -> Failure {
     ))
 }
 
-/// Asks as a client would, until every server says that it is up.
+/// Polls as a client until every node reports that it is up.
 async fn wait_until_all_answer(profile: &Path) -> Result<(), Failure> {
     let profile = Profile::find(Some(profile))?;
     let all_up = async {
@@ -280,7 +280,7 @@ async fn wait_until_all_answer(profile: &Path) -> Result<(), Failure> {
                 Ok(client) => {
                     let members = client.members().await;
                     client.close().await;
-                    // A server whose disk is full serves, too; users want to get at it.
+                    // A node with a full disk counts as up, so that users can still reach its data.
                     if members
                         .iter()
                         .all(|member| ["up", "full"].contains(&member.state))

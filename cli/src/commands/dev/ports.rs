@@ -1,4 +1,4 @@
-//! Which ports a local cluster listens on.
+//! Chooses the ports of a local cluster.
 #![expect(
     clippy::disallowed_methods,
     reason = "whether a port is free shows by listening on it; nothing is sent"
@@ -7,8 +7,8 @@
 use crate::failure::Failure;
 use std::net::{Ipv4Addr, TcpListener};
 
-/// Ports for as many servers as had one. `first` is the first of consecutive ones; 0 takes the
-/// ones they had if they are free, else any free ones.
+/// Chooses one port for each previous port in `had`. `first` starts a consecutive range. 0 reuses
+/// the previous ports if they are free, and otherwise picks any free ones.
 pub(super) fn choose(first: Option<u16>, had: &[u16]) -> Result<Vec<u16>, Failure> {
     let has_any = had.iter().all(|port| *port != 0);
     match first {
@@ -43,7 +43,7 @@ fn all_free(ports: Vec<u16>) -> Result<Vec<u16>, Failure> {
     }
 }
 
-/// Free ports, all held at once, so that they differ.
+/// Picks free ports. All are bound at once, so that they are distinct.
 fn any(count: usize) -> Result<Vec<u16>, Failure> {
     let held = (0..count).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
     let held: Result<Vec<_>, _> = held.collect();

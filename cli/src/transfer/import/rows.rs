@@ -24,11 +24,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-/// What the rows of a file are.
+/// How to interpret the rows of a file.
 #[derive(Clone)]
 pub(super) struct Shape {
     pub(super) fields: Fields,
-    /// What is put in front of every key.
+    /// The prefix to add to every key.
     pub(super) prefix: String,
     pub(super) layout: Layout,
 }
@@ -68,12 +68,12 @@ impl Layout {
 /// Which parts of a row are its key and its value.
 #[derive(Clone)]
 pub(super) enum Fields {
-    /// Those that `export` writes.
+    /// The fields that `export` writes.
     Exported,
-    /// Those of the user's own file.
+    /// Fields named by the user.
     Named {
         key: String,
-        /// The whole row as JSON, if it is not given.
+        /// `None`: the value is the whole row as JSON.
         value: Option<String>,
     },
 }
@@ -86,26 +86,26 @@ pub(super) struct Row {
     pub(super) lifetime: Lifetime,
 }
 
-/// What a row says of its time to live.
+/// The expiry that a row specifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lifetime {
-    /// Nothing.
+    /// The row specifies none.
     Unsaid,
-    /// It never expires.
+    /// The row never expires.
     Never,
-    /// It expires then, in milliseconds since the Unix epoch.
+    /// The expiry time, in milliseconds since the Unix epoch.
     Until(u64),
 }
 
-/// Where a row is.
+/// A row's position in the input.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Place {
     Line(u64),
     /// The first and the last of several lines.
     Lines(u64, u64),
-    /// Its path in the folder.
+    /// A path relative to the imported directory.
     File(Bytes),
-    /// Its key in Redis.
+    /// A Redis key.
     Key(Bytes),
 }
 
@@ -162,7 +162,7 @@ impl Place {
         }
     }
 
-    /// A problem here.
+    /// The JSON report of a problem at this position.
     pub(super) fn problem_json(&self, why: &str) -> Value {
         match self {
             Self::Line(line) => json!({ "line": line, "message": why }),
@@ -198,12 +198,12 @@ impl Rows {
         JsonRows::new(Source::open(file)?, shape).map(Self::Jsonl)
     }
 
-    /// The files below a folder, in order of their paths.
+    /// The files below a directory, sorted by path.
     pub(super) fn folder(path: &Path, prefix: &str) -> Result<Self, String> {
         FolderRows::new(path, prefix).map(Self::Folder)
     }
 
-    /// What the user should know about how the file is read.
+    /// A note for the user on how the file is read.
     pub(super) fn note(&self) -> Option<&str> {
         match self {
             Self::Csv(rows) => rows.note.as_deref(),
@@ -240,8 +240,8 @@ impl Rows {
         }
     }
 
-    /// The keys that a Redis server has lost meanwhile. The error is the failure that ended the rows
-    /// early, if it belongs to no row.
+    /// Returns the keys that a Redis server lost during the import. Fails if an error that belongs
+    /// to no row ended the input early.
     pub(super) fn finish(self) -> Result<Losses, Failure> {
         match self {
             Self::Redis(rows) => rows.failure.map_or(Ok(rows.losses), Err),
@@ -249,7 +249,7 @@ impl Rows {
         }
     }
 
-    /// Skips the rows that an earlier run handled, given their number and the last one's place.
+    /// Skips the rows that an earlier run handled, given their count and the last one's position.
     pub(super) fn skip(
         &mut self,
         rows: u64,
@@ -324,7 +324,7 @@ fn list_names<'a>(mut names: impl Iterator<Item = &'a str>) -> String {
 
 const NAMES_SHOWN: usize = 30;
 const TOO_LONG: &str = "the row is longer than 128 MiB";
-/// What is said where a file is not as `export` writes it.
+/// The advice for a file that is not in the format of `export`.
 const NAME_THE_KEY: &str = "specify the key's column or field with --key";
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ pub(super) struct Done {
     last_line: Option<u64>,
 }
 
-/// A row's location and result.
+/// A row's position and result.
 pub(super) struct Judged {
     pub(super) place: Place,
     pub(super) fate: Fate,

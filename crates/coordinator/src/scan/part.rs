@@ -17,12 +17,12 @@ use std::collections::BTreeMap;
 /// What the scan found for one key.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Found {
-    /// All that is needed of it.
+    /// A live entry, with its value unless the scan is keys-only.
     Whole(Scanned),
-    /// It has no value. Only owners of a last-write-wins record tell its version.
+    /// The key has no value. The version is known only in `lww` buckets.
     Gone(Bytes, Option<Version>),
-    /// It is to be read by itself: its owners differ, its value did not come along, or a session
-    /// has seen more.
+    /// The key must be read individually: the replicas disagree, the value was not inline, or the
+    /// session has seen a newer version.
     Unread(Bytes),
 }
 
@@ -30,17 +30,17 @@ pub enum Found {
 #[derive(Debug, Default)]
 pub struct Part {
     bucket: u32,
-    /// By storage keys, and so in the order of the ring.
+    /// Indexed by storage key, which is ring order.
     found: BTreeMap<Bytes, Found>,
-    /// A cursor: everything up to here was given out.
+    /// The cursor up to which entries have been returned.
     given: Bytes,
-    /// The cursor of the next part; `None`: this is the last one.
+    /// The cursor of the next part, or `None` if this is the last.
     end: Option<Bytes>,
     prefix: Bytes,
 }
 
 impl Found {
-    /// `now_ms`: the time by which expiry is judged.
+    /// Expiry is evaluated at `now_ms`.
     fn new(scanned: Scanned, now_ms: u64, keys_only: bool) -> Self {
         match scanned.head.is_live(now_ms) {
             false => Self::Gone(scanned.key, Some(scanned.head.version)),
@@ -56,7 +56,7 @@ impl Found {
         }
     }
 
-    /// The version of what owners agree on, if they tell it.
+    /// The version on which the replicas agree, if they report one.
     fn version(&self) -> Option<Version> {
         match self {
             Self::Whole(scanned) => Some(scanned.head.version),
@@ -65,10 +65,10 @@ impl Found {
         }
     }
 
-    /// Whether a session is shown no less than this.
+    /// Whether this is at least as new as `known`.
     fn shows(&self, known: &Known) -> bool {
         match (self, known) {
-            // It is read as the session reads.
+            // The individual read enforces the session's guarantees.
             (Self::Unread(_), _) => true,
             (_, Known::Version(seen)) => self.version() >= Some(*seen),
             (_, Known::Register(_) | Known::Siblings(_)) => false,
@@ -77,7 +77,7 @@ impl Found {
 }
 
 impl Part {
-    /// What a page has found after a cursor. `now_ms`: the time by which expiry is judged.
+    /// Buffers the page that was read after the cursor `after`. Expiry is evaluated at `now_ms`.
     pub fn new(view: &View, after: Bytes, done: ScanDone, now_ms: u64, keys_only: bool) -> Self {
         let bucket = done.bucket;
         let entries = done.entries.into_iter();
@@ -106,28 +106,29 @@ impl Part {
         Self { prefix, ..self }
     }
 
-    /// Whether all of it was given out.
+    /// Whether all entries have been returned.
     pub fn is_empty(&self) -> bool {
         self.found.is_empty()
     }
 
-    /// A cursor: everything up to here was given out.
+    /// The cursor up to which entries have been returned.
     pub fn given(&self) -> &Bytes {
         &self.given
     }
 
-    /// What is left, in the order of the ring.
+    /// The remaining entries, in ring order.
     pub fn iter(&self) -> impl Iterator<Item = &Found> {
         self.found.values()
     }
 
-    /// Leaves out what has no value: without a session, nobody compares it with anything.
+    /// Drops the keys without a value, which only a session needs.
     pub fn forget_gone(&mut self) {
         self.found
             .retain(|_, found| !matches!(found, Found::Gone(..)));
     }
 
-    /// Sees to it that a session is shown no less than it has seen by now.
+    /// Marks keys for an individual read if the scan missed them or may have found an older version
+    /// than the session has seen.
     pub fn heed(&mut self, session: &Session) {
         let last = self.end.as_deref().map_or(KeyHash(u64::MAX), position);
         for (hash, key, known) in session.seen(self.bucket, (position(&self.given), last)) {
@@ -137,7 +138,7 @@ impl Part {
                 (Some((_, found)), _) if found.shows(known) => continue,
                 (Some((at, found)), _) => (at.clone(), found.key().clone()),
                 (None, Some(key)) => (storage_key(hash, self.bucket, key), key.clone()),
-                // What must be shown without its name being known is found, or the page failed.
+                // Keys known only by hash were already checked when the page was read.
                 (None, None) => continue,
             };
             let is_within = at > self.given && self.end.as_ref().is_none_or(|end| at <= *end);
@@ -147,8 +148,8 @@ impl Part {
         }
     }
 
-    /// Counts the first key as given out. `session`: who is told of it, and remembers it. What was
-    /// read by itself it remembers already.
+    /// Removes the first entry as returned, and records it in `session`. A key that was read
+    /// individually is already recorded.
     pub fn pass(&mut self, session: Option<&mut Session>) {
         let Some((at, found)) = self.found.pop_first() else {
             return;

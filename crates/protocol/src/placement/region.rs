@@ -51,7 +51,7 @@ impl RegionTable {
         Self::new(region, length, members, std::iter::repeat_n(NOBODY, places))
     }
 
-    /// Bytes of one list.
+    /// The size of one list, in bytes.
     #[inline]
     fn list_bytes(&self) -> usize {
         usize::from(self.length) * usize::from(self.place_bytes)

@@ -43,11 +43,12 @@ named! {
     }
 }
 
-/// Most elements of a set.
+/// The maximum number of elements in a set.
 pub const ELEMENTS_MAX: usize = 65_536;
-/// Most writers of a counter. Further ones are refused, because dropping a writer loses its sum.
+/// The maximum number of writers of a counter. Further writers are refused, because dropping one
+/// would lose its sum.
 pub const WRITERS_MAX: usize = 256;
-/// Most writers of a merged counter. It is higher because writers can join concurrently.
+/// The writer limit of a merged counter. It is higher because writers can join concurrently.
 pub const WRITERS_MERGED_MAX: usize = 4_096;
 
 /// An error in merging, encoding, decoding or updating a set or counter. After a failed merge the
@@ -125,7 +126,7 @@ fn lww_order(sibling: &Sibling) -> (Option<(crate::clock::Stamp, Dot)>, OpId) {
 /// # use annulet_protocol::siblings::merges::Set;
 /// let mut cart = Set::default();
 /// cart.0.insert("apples".into());
-/// // What is put into the bucket, and what comes out of it again.
+/// // Encode the value to write it, and decode it after a read.
 /// let value = cart.encode()?;
 /// assert_eq!(Set::decode(&value)?, cart);
 /// # Ok::<(), annulet_protocol::siblings::merges::MergeError>(())
@@ -165,12 +166,12 @@ impl Set {
 ///
 /// ```
 /// # use annulet_protocol::{ids::Incarnation, siblings::merges::Counter};
-/// // Drawn once by each process that counts, and its own.
+/// // Each process picks its own random writer id, once.
 /// let writer = Incarnation([7; 16]);
 /// let mut likes = Counter::default();
 /// likes.add(writer, 2)?;
 /// likes.add(writer, -1)?;
-/// // What is put into the bucket, and what comes out of it again.
+/// // Encode the value to write it, and decode it after a read.
 /// let value = likes.encode()?;
 /// assert_eq!(Counter::decode(&value)?.total(), 1);
 /// # Ok::<(), annulet_protocol::siblings::merges::MergeError>(())
