@@ -17,7 +17,7 @@ pub(crate) struct Session {
     target: Target,
     profile_level: Option<Level>,
     /// The read-your-writes session of `--session`, and its file.
-    steps: Option<(annulet::Session, PathBuf)>,
+    causal: Option<(annulet::Session, PathBuf)>,
 }
 
 /// Connects with the profile from the flags, or the default one.
@@ -53,7 +53,7 @@ pub(crate) async fn session(common: &Common, target: &Target) -> Result<Session,
         bucket_name,
         target: target.clone(),
         profile_level,
-        steps: None,
+        causal: None,
     })
 }
 
@@ -70,7 +70,7 @@ pub(crate) async fn session_in(common: &Common, flags: &InSession) -> Result<Ses
     };
     let mut session = session(common, &flags.target).await?;
     if let Some((path, token)) = token {
-        let steps = match token {
+        let causal = match token {
             Some(token) => session.client.session_from(&token).map_err(|error| {
                 let why = error.message();
                 Failure::usage(format!(
@@ -81,8 +81,8 @@ pub(crate) async fn session_in(common: &Common, flags: &InSession) -> Result<Ses
             })?,
             None => session.client.session(),
         };
-        session.bucket = steps.bucket(&session.bucket_name);
-        session.steps = Some((steps, path));
+        session.bucket = causal.bucket(&session.bucket_name);
+        session.causal = Some((causal, path));
     }
     Ok(session)
 }
@@ -91,15 +91,15 @@ impl Session {
     /// Saves the session, if any, and closes the client. Report the operation's result or error
     /// before this error, because the outcome of a write matters more.
     pub(crate) async fn close(&self) -> Result<(), Failure> {
-        let kept = match &self.steps {
-            Some((steps, path)) => match steps.to_bytes().await {
-                Ok(token) => keep(path, &token),
+        let saved = match &self.causal {
+            Some((causal, path)) => match causal.to_bytes().await {
+                Ok(token) => save_session(path, &token),
                 Err(error) => Err(error.into()),
             },
             None => Ok(()),
         };
         self.client.close().await;
-        kept
+        saved
     }
 
     /// Fails if the bucket does not exist.
@@ -149,7 +149,7 @@ impl Session {
 }
 
 /// Saves a session token for the next command.
-fn keep(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
+fn save_session(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     files::replace(path, bytes, Access::Public).map_err(|error| {
         let why = format!("cannot save the session to {}: {error}", path.display());
         Failure::usage(why)

@@ -116,7 +116,7 @@ impl StateFile {
     }
 
     /// Advice on how to resume.
-    pub(crate) fn how_to_go_on(&self) -> String {
+    pub(crate) fn resume_advice(&self) -> String {
         format!(
             "run the same command again to resume; progress is saved in {}",
             self.path.display()

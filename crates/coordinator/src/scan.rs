@@ -134,7 +134,7 @@ impl ScanOperation {
             after,
             prefix: Bytes::new(),
         };
-        scan.place()?;
+        scan.locate_range()?;
         Ok(scan)
     }
 
@@ -154,7 +154,7 @@ impl ScanOperation {
     pub fn in_session(mut self, session: &Session) -> Result<Self> {
         let owners = self.start.owners().count();
         self.start.level = of_majority(self.start.level, owners);
-        self.place()?;
+        self.locate_range()?;
         let seen = session.seen(self.start.bucket().number, self.arc);
         let unnamed = seen.filter(|(_, key, _)| key.is_none());
         let must_show = unnamed.filter_map(|(hash, _, known)| match known {
@@ -168,7 +168,7 @@ impl ScanOperation {
     }
 
     /// Finds the cursor's token range and its replicas, and discards earlier responses.
-    fn place(&mut self) -> Result<()> {
+    fn locate_range(&mut self) -> Result<()> {
         let partitions = self.start.view.table.partitions;
         let from = position(&self.after);
         let (_, until) = KeyHash::arc(from.partition(partitions), partitions);
@@ -274,13 +274,13 @@ impl ScanOperation {
         }
         self.send_more(now, effects);
         if !self.owners.any_in_flight() && !self.owners.any_waiting() {
-            let error = self.owners.failure(self.lack());
+            let error = self.owners.failure(self.failure_reason());
             self.fail(error, effects);
         }
     }
 
     /// The reason to report if the scan fails.
-    fn lack(&self) -> &'static str {
+    fn failure_reason(&self) -> &'static str {
         match self.widened {
             true => "no replica returned the versions that this session has read or written",
             false => "too few replicas responded to the scan",
@@ -325,7 +325,7 @@ impl ScanOperation {
             ..ScanDone::default()
         };
         for entries in entries.into_values() {
-            match settle(bucket, entries, count) {
+            match agreed_entry(bucket, entries, count) {
                 Ok(scanned) => done.entries.push(scanned),
                 Err(key) => done.unsettled.push(key),
             }
@@ -376,7 +376,7 @@ fn page_keys(page: &Page) -> impl Iterator<Item = &Bytes> {
 
 /// The entry on which all `count` replicas agree. Fails with the key if they differ or the record
 /// is corrupt.
-fn settle(
+fn agreed_entry(
     bucket: u32,
     entries: Vec<PageEntry>,
     count: usize,
@@ -506,7 +506,7 @@ impl Coordinator for ScanOperation {
         }
         let outstanding = self.owners.outstanding();
         effects.extend(outstanding.map(|(node, attempt)| Effect::Cancel(node, attempt)));
-        match self.place() {
+        match self.locate_range() {
             Ok(()) => effects.extend(self.start(core, now)),
             Err(error) => self.fail(error, &mut effects),
         }
@@ -516,7 +516,7 @@ impl Coordinator for ScanOperation {
     fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<ScanDone> {
         let mut effects = Effects::new();
         if now.mono_ms >= self.start.deadline_ms {
-            let error = self.owners.timeout(self.lack());
+            let error = self.owners.timeout(self.failure_reason());
             self.fail(error, &mut effects);
             return effects;
         }

@@ -26,7 +26,7 @@ pub(super) struct Server {
     pub(super) log: PathBuf,
     id: NodeId,
     /// Closing this pipe asks the server to stop.
-    lifeline: Option<ChildStdin>,
+    stdin: Option<ChildStdin>,
     watcher: JoinHandle<()>,
 }
 
@@ -73,7 +73,7 @@ impl Server {
         let pid = child
             .id()
             .ok_or_else(|| failed("the process has already exited".to_owned()))?;
-        let lifeline = child.stdin.take();
+        let stdin = child.stdin.take();
         let watcher = tokio::spawn(watch(child, number, events));
         Ok(Self {
             number,
@@ -82,14 +82,14 @@ impl Server {
             address,
             config,
             log,
-            lifeline,
+            stdin,
             watcher,
         })
     }
 
     /// Requests a graceful shutdown.
     pub(super) fn ask_to_stop(&mut self) {
-        self.lifeline = None;
+        self.stdin = None;
     }
 
     /// Stops the server, and kills it after [`STOP_MAX`].
@@ -105,11 +105,11 @@ impl Server {
     /// Whether the server exited because it was decommissioned, which its exit code does not show.
     pub(super) fn has_left(&self) -> bool {
         let error = ServerError::Left { node: self.id };
-        self.last_words().contains(&error.to_string())
+        self.log_tail().contains(&error.to_string())
     }
 
     /// The last lines of the server's log, to show why it exited.
-    pub(super) fn last_words(&self) -> String {
+    pub(super) fn log_tail(&self) -> String {
         tail(&self.log).unwrap_or_default()
     }
 }

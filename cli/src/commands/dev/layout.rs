@@ -59,7 +59,7 @@ impl Layout {
             cluster,
             _lock: lock,
         };
-        layout.take_copies();
+        layout.allow_copied_data();
         layout.take_ports(port)?;
         Ok(layout)
     }
@@ -67,7 +67,7 @@ impl Layout {
     /// Lets nodes start on a copied data directory. That is safe here because all nodes are copied
     /// together, so none is stale. Errors are ignored, so that a full disk does not block a cluster
     /// that was not copied.
-    fn take_copies(&self) {
+    fn allow_copied_data(&self) {
         for node in self.nodes() {
             let path = node.config.with_file_name("data").join("identity.toml");
             let Ok(text) = std::fs::read_to_string(&path) else {

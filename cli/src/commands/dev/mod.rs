@@ -267,7 +267,7 @@ fn not_started(server: &Server, status: Option<ExitStatus>) -> Failure {
         "node {} did not start ({}); last lines of its log:{}",
         server.number,
         ending(status),
-        server.last_words()
+        server.log_tail()
     ))
 }
 

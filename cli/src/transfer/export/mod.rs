@@ -230,10 +230,10 @@ impl Export {
                 Err(failure) => {
                     let saved = self.checkpoint(pages.cursor());
                     return Err(match (&self.state, saved) {
-                        (Some(state), Ok(())) => failure.advise(state.how_to_go_on()),
+                        (Some(state), Ok(())) => failure.advise(state.resume_advice()),
                         // The previous checkpoint is still valid.
                         (Some(state), Err(error)) => {
-                            failure.advise(format!("{} ({error})", state.how_to_go_on()))
+                            failure.advise(format!("{} ({error})", state.resume_advice()))
                         }
                         (None, _) => failure,
                     });
@@ -250,7 +250,7 @@ impl Export {
             // There is no checkpoint for this page, so a resumed export writes it again.
             Some(state) => failure.advise(format!(
                 "check the free space and the permissions; then {}",
-                state.how_to_go_on()
+                state.resume_advice()
             )),
             None => failure,
         })?;

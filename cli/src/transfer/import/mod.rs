@@ -13,7 +13,7 @@ use self::rows::redis::{RedisArgs, RedisRows};
 use self::rows::{Broken, Fields, Layout, Row, Rows, Shape};
 use self::silent::Silent;
 use self::store::{Destination, Outcome};
-use self::summary::{Done, Fate, Judged, Summary};
+use self::summary::{Done, RowResult, RowStatus, Summary};
 use self::warnings::{SeenKeys, Warning, Warnings};
 use crate::args::{Common, Target};
 use crate::connect::{self, Session};
@@ -100,7 +100,7 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
     // Caught only now, so that Ctrl-C exits at once while no node answers.
     let mut signals = StopSignals::catch()?;
     let (state, done) = open_state(&args, &source, &session)?;
-    let goes_on = done.is_some();
+    let is_resumed = done.is_some();
     let done = done.unwrap_or_default();
     let (rows, last_path, last_line) = (done.rows(), done.last_path(), done.last_line());
     let mut summary = Summary::new(done, args.strict);
@@ -115,7 +115,7 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
         summary,
         progress: Progress::start(unit, source.length, common.json),
         bytes_read: source.rows.bytes_read(),
-        goes_on,
+        is_resumed,
         reach: Reach::default(),
         silent: Silent::default(),
         seen: SeenKeys::default(),
@@ -140,7 +140,9 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
                 import.summary.stopped = true;
                 ended = Err(failure);
             }
-            Ok(Err(broken)) => import.summary.add(Judged::broken(broken), &import.progress),
+            Ok(Err(broken)) => import
+                .summary
+                .add(RowResult::broken(broken), &import.progress),
             Err(_) => ended = Err(Failure::failed("the thread that reads the input failed")),
         }
     }
@@ -406,7 +408,7 @@ struct Import {
     args: ImportArgs,
     session: Session,
     /// Whether an earlier run may have stored some of the rows.
-    goes_on: bool,
+    is_resumed: bool,
     reach: Reach,
     silent: Silent,
     seen: SeenKeys,
@@ -436,10 +438,10 @@ impl Import {
                 }
                 next = next => next,
             };
-            let Some(judged) = next else {
+            let Some(results) = next else {
                 return Ok(());
             };
-            for row in judged {
+            for row in results {
                 self.summary.add(row, &self.progress);
             }
             if let Some(error) = self.summary.quota_error.take() {
@@ -456,7 +458,7 @@ impl Import {
     }
 
     /// Stores a chunk, and returns the result of each row in input order.
-    async fn store(&mut self, chunk: Chunk) -> Vec<Judged> {
+    async fn store(&mut self, chunk: Chunk) -> Vec<RowResult> {
         self.summary.warnings.append(chunk.warnings);
         let mut rows = Vec::with_capacity(chunk.items.len());
         let mut broken = Vec::new();
@@ -477,22 +479,22 @@ impl Import {
             silent: &self.silent,
         };
         let say = |text: &str| self.progress.say(text);
-        let outcomes = store::store(&rows, to, self.goes_on, self.reach.pauses(), say).await;
+        let outcomes = store::store(&rows, to, self.is_resumed, self.reach.pauses(), say).await;
         self.reach.note(&rows, &outcomes);
         self.check_keys(&rows, &outcomes);
-        let mut judged = Vec::with_capacity(rows.len() + broken.len());
+        let mut results = Vec::with_capacity(rows.len() + broken.len());
         let mut broken = broken.into_iter().peekable();
         for (at, (row, outcome)) in rows.into_iter().zip(outcomes).enumerate() {
             while let Some((_, why)) = broken.next_if(|(before, _)| *before <= at) {
-                judged.push(Judged::broken(why));
+                results.push(RowResult::broken(why));
             }
-            judged.push(Judged {
-                place: row.place,
-                fate: Fate::Tried(outcome, row.value.len() as u64),
+            results.push(RowResult {
+                position: row.position,
+                status: RowStatus::Tried(outcome, row.value.len() as u64),
             });
         }
-        judged.extend(broken.map(|(_, why)| Judged::broken(why)));
-        judged
+        results.extend(broken.map(|(_, why)| RowResult::broken(why)));
+        results
     }
 
     /// Warns about stored keys that are repeated or have spaces around them.
@@ -511,11 +513,11 @@ impl Import {
         let rows = rows.iter().zip(outcomes);
         for (row, _) in rows.filter(|(_, outcome)| **outcome == Outcome::Stored) {
             if self.seen.repeats(&row.key) {
-                warnings.add(repeated, row.place.clone());
+                warnings.add(repeated, row.position.clone());
             }
             let key = String::from_utf8_lossy(&row.key[self.args.prefix.len()..]);
             if has_key_column && key.trim() != key {
-                warnings.add(Warning::PaddedKey, row.place.clone());
+                warnings.add(Warning::PaddedKey, row.position.clone());
             }
         }
     }
@@ -536,10 +538,10 @@ impl Import {
         };
         let exit = self.summary.report(json)?;
         match (ended, state, &self.state) {
-            (Err(failure), Ok(()), Some(kept)) => Err(failure.advise(kept.how_to_go_on())),
+            (Err(failure), Ok(()), Some(kept)) => Err(failure.advise(kept.resume_advice())),
             (Err(failure), _, _) | (Ok(()), Err(failure), _) => Err(failure),
             (Ok(()), Ok(()), Some(kept)) if !json => {
-                output::note(&format!("  to do: {}", kept.how_to_go_on()));
+                output::note(&format!("  to do: {}", kept.resume_advice()));
                 Ok(exit)
             }
             (Ok(()), Ok(()), _) => Ok(exit),

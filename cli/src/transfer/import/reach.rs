@@ -25,7 +25,7 @@ impl Reach {
             return;
         }
         let tried = rows.iter().zip(outcomes);
-        let failed = tried.filter(|(_, outcome)| outcome.is_for_all());
+        let failed = tried.filter(|(_, outcome)| outcome.may_affect_other_rows());
         self.failed_keys
             .extend(failed.map(|(row, _)| row.key.clone()));
     }
@@ -51,15 +51,15 @@ const FAILED_KEYS_MAX: usize = 8;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transfer::import::rows::{Lifetime, Place};
+    use crate::transfer::import::rows::{Lifetime, Position};
     use annulet::{Error, ErrorKind};
 
     fn note(reach: &mut Reach, key: &str, outcome: Outcome) {
         let row = Row {
-            place: Place::Line(1),
+            position: Position::Line(1),
             key: Bytes::copy_from_slice(key.as_bytes()),
             value: "v".into(),
-            lifetime: Lifetime::Unsaid,
+            lifetime: Lifetime::Unspecified,
         };
         reach.note(&[row], &[outcome]);
     }

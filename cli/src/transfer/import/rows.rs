@@ -80,7 +80,7 @@ pub(super) enum Fields {
 
 #[derive(Debug, PartialEq)]
 pub(super) struct Row {
-    pub(super) place: Place,
+    pub(super) position: Position,
     pub(super) key: Bytes,
     pub(super) value: Bytes,
     pub(super) lifetime: Lifetime,
@@ -90,7 +90,7 @@ pub(super) struct Row {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lifetime {
     /// The row specifies none.
-    Unsaid,
+    Unspecified,
     /// The row never expires.
     Never,
     /// The expiry time, in milliseconds since the Unix epoch.
@@ -99,7 +99,7 @@ pub(super) enum Lifetime {
 
 /// A row's position in the input.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Place {
+pub(super) enum Position {
     Line(u64),
     /// The first and the last of several lines.
     Lines(u64, u64),
@@ -112,7 +112,7 @@ pub(super) enum Place {
 /// A row that cannot be stored.
 #[derive(Debug, PartialEq)]
 pub(super) struct Broken {
-    pub(super) place: Place,
+    pub(super) position: Position,
     pub(super) why: String,
     /// Whether nothing after it can be read.
     pub(super) is_last: bool,
@@ -122,7 +122,7 @@ pub(super) struct Broken {
 
 impl Broken {
     fn row(line: u64, why: impl Into<String>) -> Self {
-        Self::at(Place::Line(line), why)
+        Self::at(Position::Line(line), why)
     }
 
     fn rest(line: u64, why: impl Into<String>) -> Self {
@@ -132,9 +132,9 @@ impl Broken {
         }
     }
 
-    fn at(place: Place, why: impl Into<String>) -> Self {
+    fn at(position: Position, why: impl Into<String>) -> Self {
         Self {
-            place,
+            position,
             why: why.into(),
             is_last: false,
             category: None,
@@ -142,7 +142,7 @@ impl Broken {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Line(line) => write!(f, "line {line}"),
@@ -153,7 +153,7 @@ impl fmt::Display for Place {
     }
 }
 
-impl Place {
+impl Position {
     fn lines(first: u64, last: u64) -> Self {
         if last > first {
             Self::Lines(first, last)
@@ -275,9 +275,9 @@ impl Rows {
 }
 
 impl Record {
-    fn into_row(self, place: Place, prefix: &str) -> Row {
+    fn into_row(self, position: Position, prefix: &str) -> Row {
         Row {
-            place,
+            position,
             key: prefixed(prefix, &self.key),
             value: self.value,
             lifetime: self.expires_at_ms.map_or(Lifetime::Never, Lifetime::Until),

@@ -39,7 +39,7 @@ impl Outcome {
     }
 
     /// Whether the failure may affect other rows too, as any error but invalid input may.
-    pub(super) fn is_for_all(&self) -> bool {
+    pub(super) fn may_affect_other_rows(&self) -> bool {
         match self {
             Self::Failed(error) => error.kind() != ErrorKind::InvalidInput,
             Self::Stored | Self::Expired => false,
@@ -94,26 +94,26 @@ pub(super) async fn store(
 /// last one wins: concurrent writes to a strong bucket have no defined order.
 async fn put((rows, which): (&[Row], &[usize]), to: Destination<'_>, again: bool) -> Vec<Outcome> {
     let mut by_key: HashMap<&Bytes, Vec<usize>> = HashMap::new();
-    for (place, at) in which.iter().enumerate() {
-        by_key.entry(&rows[*at].key).or_default().push(place);
+    for (index, at) in which.iter().enumerate() {
+        by_key.entry(&rows[*at].key).or_default().push(index);
     }
-    let each = by_key.into_values().map(|places| async move {
-        let mut done: Vec<(usize, Outcome)> = Vec::with_capacity(places.len());
-        for place in places {
+    let each = by_key.into_values().map(|indexes| async move {
+        let mut done: Vec<(usize, Outcome)> = Vec::with_capacity(indexes.len());
+        for index in indexes {
             let outcome = match done.last() {
                 // Another write to this key would fail too, and take as long.
                 Some((_, Outcome::Failed(error))) if error.is_retryable() => {
                     Outcome::Failed(error.clone())
                 }
-                _ => put_one(&rows[which[place]], to, again).await,
+                _ => put_one(&rows[which[index]], to, again).await,
             };
-            done.push((place, outcome));
+            done.push((index, outcome));
         }
         done
     });
     let all = stream::iter(each).buffer_unordered(which.len().max(1));
     let mut done = all.concat().await;
-    done.sort_unstable_by_key(|(place, _)| *place);
+    done.sort_unstable_by_key(|(index, _)| *index);
     done.into_iter().map(|(_, outcome)| outcome).collect()
 }
 
@@ -159,7 +159,7 @@ async fn find(row: &Row, partition: u32, to: Destination<'_>) -> Result<Option<E
 async fn put_one(row: &Row, to: Destination<'_>, again: bool) -> Outcome {
     let ttl = match (to.ttl, row.lifetime) {
         (Some(ttl), _) => ttl,
-        (None, Lifetime::Unsaid) => Ttl::Bucket,
+        (None, Lifetime::Unspecified) => Ttl::Bucket,
         (None, Lifetime::Never) => Ttl::Never,
         (None, Lifetime::Until(at_ms)) => {
             if Duration::from_millis(at_ms) <= clock::since_epoch() {
@@ -202,15 +202,15 @@ fn to_repeat(rows: &[Row], outcomes: &[Outcome]) -> Vec<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transfer::import::rows::Place;
+    use crate::transfer::import::rows::Position;
 
     #[test]
     fn a_row_that_is_tried_again_does_not_overwrite_a_later_one() {
         let row = |line: u64, key: &'static str| Row {
-            place: Place::Line(line),
+            position: Position::Line(line),
             key: key.into(),
             value: "v".into(),
-            lifetime: Lifetime::Unsaid,
+            lifetime: Lifetime::Unspecified,
         };
         let keys = ["a", "b", "a", "c", "a", "b", "c"];
         let rows: Vec<Row> = keys.into_iter().zip(1..).map(|(k, n)| row(n, k)).collect();

@@ -1,7 +1,7 @@
 //! The counts, the checkpoint and the final report of an import.
 
 use super::rows::redis::Losses;
-use super::rows::{Broken, Place};
+use super::rows::{Broken, Position};
 use super::store::Outcome;
 use super::warnings::Warnings;
 use crate::failure::{Exit, Failure};
@@ -41,12 +41,12 @@ pub(super) struct Done {
 }
 
 /// A row's position and result.
-pub(super) struct Judged {
-    pub(super) place: Place,
-    pub(super) fate: Fate,
+pub(super) struct RowResult {
+    pub(super) position: Position,
+    pub(super) status: RowStatus,
 }
 
-pub(super) enum Fate {
+pub(super) enum RowStatus {
     /// The outcome of the write, and the value's size in bytes.
     Tried(Outcome, u64),
     Broken(Broken),
@@ -77,11 +77,11 @@ pub(super) struct Summary {
     seconds: f64,
 }
 
-impl Judged {
+impl RowResult {
     pub(super) fn broken(broken: Broken) -> Self {
         Self {
-            place: broken.place.clone(),
-            fate: Fate::Broken(broken),
+            position: broken.position.clone(),
+            status: RowStatus::Broken(broken),
         }
     }
 }
@@ -102,16 +102,16 @@ impl Done {
 }
 
 impl Counts {
-    fn add(&mut self, fate: &Fate) {
+    fn add(&mut self, status: &RowStatus) {
         self.rows += 1;
-        match fate {
-            Fate::Tried(Outcome::Stored, bytes) => {
+        match status {
+            RowStatus::Tried(Outcome::Stored, bytes) => {
                 self.stored += 1;
                 self.bytes += bytes;
             }
-            Fate::Tried(Outcome::Expired, _) => self.expired += 1,
-            Fate::Tried(Outcome::Failed(_), _) => self.failed += 1,
-            Fate::Broken(_) => self.broken += 1,
+            RowStatus::Tried(Outcome::Expired, _) => self.expired += 1,
+            RowStatus::Tried(Outcome::Failed(_), _) => self.failed += 1,
+            RowStatus::Broken(_) => self.broken += 1,
         }
     }
 
@@ -143,35 +143,37 @@ impl Summary {
     }
 
     /// Counts the next row.
-    pub(super) fn add(&mut self, row: Judged, progress: &Progress) {
-        let Judged { place, fate } = row;
-        self.counts.add(&fate);
-        if let (Fate::Broken(broken), Some(skipped)) = (&fate, &mut self.skipped)
+    pub(super) fn add(&mut self, row: RowResult, progress: &Progress) {
+        let RowResult { position, status } = row;
+        self.counts.add(&status);
+        if let (RowStatus::Broken(broken), Some(skipped)) = (&status, &mut self.skipped)
             && let Some(category) = broken.category
         {
             *skipped.entry(category).or_default() += 1;
         }
-        let (problem, passes) = match &fate {
-            Fate::Tried(Outcome::Stored | Outcome::Expired, _) => (None, true),
-            Fate::Tried(outcome @ Outcome::Failed(error), _) => {
-                (Some(error.to_string()), !outcome.is_for_all())
+        let (problem, passes) = match &status {
+            RowStatus::Tried(Outcome::Stored | Outcome::Expired, _) => (None, true),
+            RowStatus::Tried(outcome @ Outcome::Failed(error), _) => {
+                (Some(error.to_string()), !outcome.may_affect_other_rows())
             }
-            Fate::Broken(broken) => (Some(broken.why.clone()), !broken.is_last),
+            RowStatus::Broken(broken) => (Some(broken.why.clone()), !broken.is_last),
         };
         self.behind |= !passes || (self.strict && problem.is_some());
         if !self.behind {
-            self.done.counts.add(&fate);
-            match &place {
-                Place::Line(line) | Place::Lines(line, _) => self.done.last_line = Some(*line),
-                Place::File(path) => self.done.last_path_base64 = Some(BASE64.encode(path)),
-                Place::Key(_) => {}
+            self.done.counts.add(&status);
+            match &position {
+                Position::Line(line) | Position::Lines(line, _) => {
+                    self.done.last_line = Some(*line)
+                }
+                Position::File(path) => self.done.last_path_base64 = Some(BASE64.encode(path)),
+                Position::Key(_) => {}
             }
         }
         let Some(why) = problem else {
             return;
         };
-        self.stopped |= self.strict || !passes && matches!(fate, Fate::Broken(_));
-        if let Fate::Tried(outcome, _) = &fate
+        self.stopped |= self.strict || !passes && matches!(status, RowStatus::Broken(_));
+        if let RowStatus::Tried(outcome, _) = &status
             && let Some(error) = outcome.quota_error()
         {
             if self.quota_error.is_some() {
@@ -181,11 +183,13 @@ impl Summary {
             self.stopped = true;
         }
         if self.problems.len() < PROBLEMS_SHOWN {
-            progress.say(&match place {
-                Place::Lines(..) => format!("{place}, read as one row and not stored: {why}"),
-                Place::Line(_) | Place::File(_) | Place::Key(_) => format!("{place}: {why}"),
+            progress.say(&match position {
+                Position::Lines(..) => format!("{position}, read as one row and not stored: {why}"),
+                Position::Line(_) | Position::File(_) | Position::Key(_) => {
+                    format!("{position}: {why}")
+                }
             });
-            self.problems.push(place.problem_json(&why));
+            self.problems.push(position.problem_json(&why));
         }
     }
 

@@ -1,6 +1,6 @@
 //! Warnings about input that is valid but probably a mistake. Memory use is bounded.
 
-use super::rows::Place;
+use super::rows::Position;
 use crate::transfer::counted;
 use std::collections::{BTreeMap, HashSet};
 use std::hash::BuildHasher;
@@ -17,37 +17,37 @@ pub(super) enum Warning {
 
 /// The number of rows with each warning, and the first of those rows.
 #[derive(Debug, Default)]
-pub(super) struct Warnings(BTreeMap<Warning, (u64, Vec<Place>)>);
+pub(super) struct Warnings(BTreeMap<Warning, (u64, Vec<Position>)>);
 
 /// Detects repeated keys by their hashes, and starts over after [`KEYS_MAX`] distinct keys.
 #[derive(Default)]
 pub(super) struct SeenKeys(HashSet<u64>);
 
 impl Warnings {
-    pub(super) fn add(&mut self, warning: Warning, place: Place) {
-        self.add_many(warning, 1, vec![place]);
+    pub(super) fn add(&mut self, warning: Warning, position: Position) {
+        self.add_many(warning, 1, vec![position]);
     }
 
     pub(super) fn append(&mut self, later: Self) {
-        for (warning, (count, places)) in later.0 {
-            self.add_many(warning, count, places);
+        for (warning, (count, positions)) in later.0 {
+            self.add_many(warning, count, positions);
         }
     }
 
     pub(super) fn messages(&self) -> Vec<String> {
-        let messages = self.0.iter().map(|(warning, (count, places))| {
-            let mut places: Vec<String> = places.iter().map(Place::to_string).collect();
-            places.extend((*count > places.len() as u64).then(|| "...".to_owned()));
-            let rows = format!("{} ({})", counted(*count, "row"), places.join(", "));
+        let messages = self.0.iter().map(|(warning, (count, positions))| {
+            let mut positions: Vec<String> = positions.iter().map(Position::to_string).collect();
+            positions.extend((*count > positions.len() as u64).then(|| "...".to_owned()));
+            let rows = format!("{} ({})", counted(*count, "row"), positions.join(", "));
             warning.message(&rows)
         });
         messages.collect()
     }
 
-    fn add_many(&mut self, warning: Warning, count: u64, places: Vec<Place>) {
+    fn add_many(&mut self, warning: Warning, count: u64, positions: Vec<Position>) {
         let (total, first) = self.0.entry(warning).or_default();
         *total += count;
-        first.extend(places);
+        first.extend(positions);
         first.truncate(PLACES_SHOWN);
     }
 }
@@ -95,7 +95,7 @@ mod tests {
         let (mut seen, mut warnings) = (SeenKeys::default(), Warnings::default());
         for line in 0..1_000_u64 {
             if seen.repeats(&(line / 2).to_be_bytes()) {
-                warnings.add(Warning::ReplacedValue, Place::Line(line));
+                warnings.add(Warning::ReplacedValue, Position::Line(line));
             }
             assert!(seen.0.len() <= KEYS_MAX);
         }

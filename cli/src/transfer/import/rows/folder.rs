@@ -1,7 +1,7 @@
 //! Reads the files below a directory as rows: the path is the key, and the contents are the value.
 //! Files are sorted by path components, so that an import can resume after the last path.
 
-use super::{Broken, Lifetime, Place, Row, prefixed};
+use super::{Broken, Lifetime, Position, Row, prefixed};
 use annulet_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use bytes::Bytes;
 use rustix::fs::OFlags;
@@ -67,8 +67,8 @@ impl FolderRows {
 
     /// The row for a path; `None` for a directory or a file that is already imported.
     fn visit(&mut self, path: Bytes) -> Option<Result<Row, Broken>> {
-        let place = Place::File(path.clone());
-        let broken = |why: String| Some(Err(Broken::at(place.clone(), why)));
+        let position = Position::File(path.clone());
+        let broken = |why: String| Some(Err(Broken::at(position.clone(), why)));
         let on_disk = self.root.join(OsStr::from_bytes(&path));
         let metadata = match on_disk.symlink_metadata() {
             Ok(metadata) => metadata,
@@ -96,10 +96,10 @@ impl FolderRows {
         }
         match self.read(&on_disk, &metadata) {
             Ok(value) => Some(Ok(Row {
-                place,
+                position,
                 key: prefixed(&self.prefix, &path),
                 value,
-                lifetime: Lifetime::Unsaid,
+                lifetime: Lifetime::Unspecified,
             })),
             Err(why) => broken(why),
         }

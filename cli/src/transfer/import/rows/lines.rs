@@ -4,7 +4,7 @@ mod values;
 
 use self::values::Values;
 use super::source::{self, LineCounter, Source, Text};
-use super::{Broken, Fields, Lifetime, NAME_THE_KEY, Place, Row, Shape, TOO_LONG};
+use super::{Broken, Fields, Lifetime, NAME_THE_KEY, Position, Row, Shape, TOO_LONG};
 use super::{find_name, list_names, prefixed};
 use crate::output;
 use crate::transfer::record::{self, ROW_BYTES_MAX};
@@ -52,12 +52,12 @@ impl JsonRows {
         for byte in json.trim_ascii_end() {
             lines.advance(*byte, false);
         }
-        let place = Place::lines(self.line, self.line + lines.line() - 1);
+        let position = Position::lines(self.line, self.line + lines.line() - 1);
         // Removing spaces could make invalid JSON valid.
         if serde_json::from_slice::<IgnoredAny>(&json).is_ok() {
             values::compact(&mut json);
         }
-        Some(self.row(&json, place))
+        Some(self.row(&json, position))
     }
 
     fn next_line(&mut self) -> Option<Result<Row, Broken>> {
@@ -74,14 +74,14 @@ impl JsonRows {
                     }));
                 }
                 Ok(_) if text.trim_ascii().is_empty() => {}
-                Ok(_) => return Some(self.row(text.trim_ascii(), Place::Line(self.line))),
+                Ok(_) => return Some(self.row(text.trim_ascii(), Position::Line(self.line))),
                 Err(error) => return Some(Err(Broken::rest(self.line, error.to_string()))),
             }
         }
     }
 
-    fn row(&self, text: &[u8], place: Place) -> Result<Row, Broken> {
-        let broken = |why: String| Broken::at(place.clone(), why);
+    fn row(&self, text: &[u8], position: Position) -> Result<Row, Broken> {
+        let broken = |why: String| Broken::at(position.clone(), why);
         if values::is_remark(text) {
             return Err(broken(
                 "a comment or code fence is not JSON: delete the line".into(),
@@ -92,15 +92,15 @@ impl JsonRows {
             Fields::Exported => {
                 let record = record::read_json(text)
                     .map_err(|why| broken(format!("{why}; for other files, {NAME_THE_KEY}")))?;
-                return Ok(record.into_row(place, prefix));
+                return Ok(record.into_row(position, prefix));
             }
             Fields::Named { key, value } => named(text, key, value.as_deref()).map_err(broken)?,
         };
         Ok(Row {
-            place,
+            position,
             key: prefixed(prefix, key.as_bytes()),
             value,
-            lifetime: Lifetime::Unsaid,
+            lifetime: Lifetime::Unspecified,
         })
     }
 }

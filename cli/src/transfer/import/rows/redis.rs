@@ -18,7 +18,7 @@ use self::connection::Connection;
 use self::reply::Reply;
 use self::url::Url;
 use self::value::{Measured, Shape};
-use super::{Broken, Place, Row, prefixed};
+use super::{Broken, Position, Row, prefixed};
 use crate::clock;
 use crate::failure::Failure;
 use annulet_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
@@ -272,7 +272,7 @@ impl RedisRows {
             Ok(Some((value, lifetime))) if value.len() <= self.value_bytes_max => {
                 return Ok(Some(Row {
                     key: prefixed(&self.prefix, &key),
-                    place: Place::Key(key),
+                    position: Position::Key(key),
                     value,
                     lifetime,
                 }));
@@ -303,7 +303,7 @@ impl RedisRows {
     fn skip(&mut self, key: Bytes, category: &'static str, why: String) {
         self.skipped.push_back(Broken {
             category: Some(category),
-            ..Broken::at(Place::Key(key), why)
+            ..Broken::at(Position::Key(key), why)
         });
     }
 }

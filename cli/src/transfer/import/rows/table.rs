@@ -66,7 +66,7 @@ impl CsvRows {
         }
         let mut warnings = Warnings::default();
         if header.has_line_break() {
-            warnings.add(Warning::MergedRows, header.place());
+            warnings.add(Warning::MergedRows, header.position());
         }
         let skipped = header.line.saturating_sub(dialect.first_line);
         let note = (skipped > 0 && shape.layout.header_line.is_none()).then(|| {
@@ -94,16 +94,16 @@ impl CsvRows {
                 Ok(true) if self.is_blank() => {}
                 Ok(true) if self.repeats_header() => {
                     self.warnings
-                        .add(Warning::RepeatedHeader, self.record.place());
+                        .add(Warning::RepeatedHeader, self.record.position());
                 }
                 Ok(true) => {
-                    let (row, place) = (self.row(), self.record.place());
+                    let (row, position) = (self.row(), self.record.position());
                     if row.is_ok()
                         && let Some(warning) = self.warning()
                     {
-                        self.warnings.add(warning, place.clone());
+                        self.warnings.add(warning, position.clone());
                     }
-                    return Some(row.map_err(|why| Broken::at(place, why)));
+                    return Some(row.map_err(|why| Broken::at(position, why)));
                 }
                 Ok(false) => return None,
                 Err(broken) => return Some(Err(broken)),
@@ -151,7 +151,7 @@ impl CsvRows {
     /// break and a delimiter.
     fn may_be_merged(&self) -> bool {
         // `export` writes all columns, and quotes them correctly.
-        if matches!(self.columns.roles, Roles::Exported(places) if !places.contains(&None)) {
+        if matches!(self.columns.roles, Roles::Exported(indexes) if !indexes.contains(&None)) {
             return false;
         }
         let has_delimiter = |field: &[u8]| field.contains(&self.delimiter);
@@ -178,11 +178,11 @@ impl CsvRows {
             return Err(STRAY_QUOTE.to_owned());
         }
         self.columns.check(&self.record)?;
-        let (place, field) = (self.record.place(), |at: usize| self.record.field(at));
+        let (position, field) = (self.record.position(), |at: usize| self.record.field(at));
         let (key, value) = match self.columns.roles {
-            Roles::Exported(places) => {
-                let fields = places.map(|place| place.map(field).unwrap_or_default());
-                return Ok(record::read_csv(fields)?.into_row(place, &self.prefix));
+            Roles::Exported(indexes) => {
+                let fields = indexes.map(|index| index.map(field).unwrap_or_default());
+                return Ok(record::read_csv(fields)?.into_row(position, &self.prefix));
             }
             Roles::Named { key, value } => (key, value),
         };
@@ -194,10 +194,10 @@ impl CsvRows {
             None => self.whole_row()?,
         };
         Ok(Row {
-            place,
+            position,
             key: prefixed(&self.prefix, field(key)),
             value,
-            lifetime: Lifetime::Unsaid,
+            lifetime: Lifetime::Unspecified,
         })
     }
 

@@ -16,10 +16,10 @@ pub(super) fn shape(key: &str, value: Option<&str>) -> Shape {
     }
 }
 
-fn line(place: &Place) -> u64 {
-    match place {
-        Place::Line(line) | Place::Lines(line, _) => *line,
-        Place::File(path) | Place::Key(path) => panic!("{path:?} in a file"),
+fn line(position: &Position) -> u64 {
+    match position {
+        Position::Line(line) | Position::Lines(line, _) => *line,
+        Position::File(path) | Position::Key(path) => panic!("{path:?} in a file"),
     }
 }
 
@@ -31,16 +31,16 @@ pub(super) fn read(mut rows: Rows) -> Vec<String> {
             Ok(row) => {
                 let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
                 let lifetime = match row.lifetime {
-                    Lifetime::Unsaid => String::new(),
+                    Lifetime::Unspecified => String::new(),
                     Lifetime::Never => " never".to_owned(),
                     Lifetime::Until(at_ms) => format!(" until {at_ms}"),
                 };
-                let (line, key, value) = (line(&row.place), text(&row.key), text(&row.value));
+                let (line, key, value) = (line(&row.position), text(&row.key), text(&row.value));
                 format!("{line} {key}={value}{lifetime}")
             }
             Err(broken) => {
                 let mark = if broken.is_last { "!!" } else { "!" };
-                format!("{}{mark} {}", line(&broken.place), broken.why)
+                format!("{}{mark} {}", line(&broken.position), broken.why)
             }
         });
     }
@@ -141,7 +141,7 @@ fn read_until_last(mut rows: Rows) -> Vec<String> {
     let mut read = Vec::new();
     while let Some(item) = rows.next() {
         match item {
-            Ok(row) => read.push(format!("{} row", line(&row.place))),
+            Ok(row) => read.push(format!("{} row", line(&row.position))),
             Err(broken) => {
                 read.push(broken.why);
                 if broken.is_last {

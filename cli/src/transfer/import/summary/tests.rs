@@ -1,32 +1,32 @@
 use super::*;
 use annulet::{Error, ErrorKind};
 
-fn row(line: u64, fate: Fate) -> Judged {
-    Judged {
-        place: Place::Line(line),
-        fate,
+fn row(line: u64, status: RowStatus) -> RowResult {
+    RowResult {
+        position: Position::Line(line),
+        status,
     }
 }
 
-fn stored(line: u64) -> Judged {
-    row(line, Fate::Tried(Outcome::Stored, 10))
+fn stored(line: u64) -> RowResult {
+    row(line, RowStatus::Tried(Outcome::Stored, 10))
 }
 
-fn failed(line: u64, kind: ErrorKind) -> Judged {
+fn failed(line: u64, kind: ErrorKind) -> RowResult {
     let outcome = Outcome::Failed(Error::new(kind, "why"));
-    row(line, Fate::Tried(outcome, 10))
+    row(line, RowStatus::Tried(outcome, 10))
 }
 
-fn broken(line: u64, is_last: bool) -> Judged {
-    Judged::broken(Broken {
-        place: Place::Line(line),
+fn broken(line: u64, is_last: bool) -> RowResult {
+    RowResult::broken(Broken {
+        position: Position::Line(line),
         why: String::from("why"),
         is_last,
         category: None,
     })
 }
 
-fn summary(rows: Vec<Judged>, strict: bool) -> Summary {
+fn summary(rows: Vec<RowResult>, strict: bool) -> Summary {
     let mut summary = Summary::new(Done::default(), strict);
     let progress = Progress::start("rows", None, true);
     for row in rows {
@@ -37,7 +37,7 @@ fn summary(rows: Vec<Judged>, strict: bool) -> Summary {
 
 #[test]
 fn a_later_run_begins_with_the_first_row_that_may_still_be_stored() {
-    let check = |rows: Vec<Judged>, strict, expected: u64, whole: bool| {
+    let check = |rows: Vec<RowResult>, strict, expected: u64, whole: bool| {
         let summary = summary(rows, strict);
         assert_eq!(summary.done().rows(), expected);
         assert_eq!(summary.is_whole(), whole);
@@ -62,7 +62,7 @@ fn a_later_run_begins_with_the_first_row_that_may_still_be_stored() {
         check(vec![failed(1, kind), stored(2)], false, 0, false);
     }
     check(vec![stored(1), broken(2, true)], false, 1, false);
-    let expired = row(1, Fate::Tried(Outcome::Expired, 10));
+    let expired = row(1, RowStatus::Tried(Outcome::Expired, 10));
     check(vec![expired, stored(2)], false, 2, true);
 }
 
@@ -90,9 +90,9 @@ fn a_later_run_counts_on() {
 #[test]
 fn the_last_path_is_remembered_whatever_its_bytes() {
     let path = Bytes::from_static(b"a/\xff");
-    let file = Judged {
-        place: Place::File(path.clone()),
-        fate: Fate::Tried(Outcome::Stored, 1),
+    let file = RowResult {
+        position: Position::File(path.clone()),
+        status: RowStatus::Tried(Outcome::Stored, 1),
     };
     let summary = summary(vec![file], false);
     assert_eq!(summary.done().last_path(), Some(path));

@@ -18,11 +18,11 @@ fn read(mut rows: FolderRows) -> Vec<String> {
     while let Some(row) = rows.next() {
         read.push(match row {
             Ok(row) => {
-                assert_eq!(row.lifetime, Lifetime::Unsaid);
+                assert_eq!(row.lifetime, Lifetime::Unspecified);
                 let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
                 format!("{}={}", text(&row.key), text(&row.value))
             }
-            Err(broken) => format!("{}! {}", broken.place, broken.why),
+            Err(broken) => format!("{}! {}", broken.position, broken.why),
         });
     }
     read

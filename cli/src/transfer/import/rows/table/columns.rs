@@ -105,11 +105,11 @@ fn named(names: &[String], key: &str, value: Option<&str>) -> Result<Roles, Stri
 }
 
 fn exported(names: &[String]) -> Result<Roles, String> {
-    let mut places = [None; FIELDS.len()];
+    let mut indexes = [None; FIELDS.len()];
     for (at, name) in names.iter().enumerate() {
         let is_named = |field: &&str| field.eq_ignore_ascii_case(name.trim());
         let field = FIELDS.iter().position(is_named);
-        match field.map(|field| places[field].replace(at)) {
+        match field.map(|field| indexes[field].replace(at)) {
             Some(None) => {}
             Some(Some(_)) => return Err(duplicate(name)),
             None if name.is_empty() => {}
@@ -121,7 +121,7 @@ fn exported(names: &[String]) -> Result<Roles, String> {
             }
         }
     }
-    let [key, value, key_base64, value_base64, _] = places;
+    let [key, value, key_base64, value_base64, _] = indexes;
     if key.or(key_base64).is_none() || value.or(value_base64).is_none() {
         return Err(format!(
             "a key or value column of the export format ({}) is missing; for other files, \
@@ -129,7 +129,7 @@ fn exported(names: &[String]) -> Result<Roles, String> {
             FIELDS.join(", ")
         ));
     }
-    Ok(Roles::Exported(places))
+    Ok(Roles::Exported(indexes))
 }
 
 fn duplicate(name: &str) -> String {

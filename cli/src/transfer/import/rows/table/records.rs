@@ -4,7 +4,7 @@
 //! before a quote, does not report misplaced quotes, and numbers the lines of CRLF files wrongly.
 
 use crate::transfer::import::rows::source::LineCounter;
-use crate::transfer::import::rows::{Broken, Place, TOO_LONG};
+use crate::transfer::import::rows::{Broken, Position, TOO_LONG};
 use crate::transfer::record::ROW_BYTES_MAX;
 use std::io::BufRead;
 
@@ -36,8 +36,8 @@ struct Cell {
 }
 
 impl Record {
-    pub(super) fn place(&self) -> Place {
-        Place::lines(self.line, self.last_line)
+    pub(super) fn position(&self) -> Position {
+        Position::lines(self.line, self.last_line)
     }
 
     pub(super) fn len(&self) -> usize {

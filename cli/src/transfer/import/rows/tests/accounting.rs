@@ -1,7 +1,7 @@
 //! Property: each row of a damaged file is read under its own key, or its line is reported.
 
 use super::shape;
-use crate::transfer::import::rows::{Place, Rows};
+use crate::transfer::import::rows::{Position, Rows};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::io::Cursor;
@@ -101,25 +101,25 @@ impl File {
 
     fn check(&self, mut rows: Rows) -> Result<(), String> {
         let (mut keys, mut reported) = (Vec::new(), Vec::new());
-        let span = |place: &Place| match *place {
-            Place::Line(line) => line..=line,
-            Place::Lines(first, last) => first..=last,
-            Place::File(_) | Place::Key(_) => unreachable!(),
+        let span = |position: &Position| match *position {
+            Position::Line(line) => line..=line,
+            Position::Lines(first, last) => first..=last,
+            Position::File(_) | Position::Key(_) => unreachable!(),
         };
         while let Some(item) = rows.next() {
             let warnings = rows.take_warnings().messages().concat();
             match item {
                 Ok(row) => {
-                    if warnings.contains(&format!("({})", row.place)) {
-                        reported.push(span(&row.place));
+                    if warnings.contains(&format!("({})", row.position)) {
+                        reported.push(span(&row.position));
                     }
                     keys.push(row.key);
                 }
                 Err(broken) if broken.is_last => {
-                    reported.push(*span(&broken.place).start()..=u64::MAX);
+                    reported.push(*span(&broken.position).start()..=u64::MAX);
                     break;
                 }
-                Err(broken) => reported.push(span(&broken.place)),
+                Err(broken) => reported.push(span(&broken.position)),
             }
         }
         for (number, line) in self.lines.iter().enumerate() {
