@@ -338,7 +338,7 @@ tests:
           - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
             exp_annotations:
               summary: kv-1 has not finished recovering from a crash.
-              runbook: docs/operations/repair.md#recovery-does-not-finish
+              runbook: docs/operations/crash-recovery.md#recovery-does-not-finish
 
   - interval: 1m
     input_series:
@@ -354,7 +354,7 @@ tests:
           - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
             exp_annotations:
               summary: kv-1 cannot purge deleted and expired keys.
-              runbook: docs/operations/repair.md#purging-is-delayed
+              runbook: docs/operations/purging.md#purging-is-delayed
 
   - interval: 1m
     input_series:

@@ -200,7 +200,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: '{{ $labels.instance }} has not finished recovering from a crash.'
-          runbook: docs/operations/repair.md#recovery-does-not-finish
+          runbook: docs/operations/crash-recovery.md#recovery-does-not-finish
 
       - alert: AnnuletPurgeDelayed
         expr: annulet_purge_delays > 0
@@ -208,7 +208,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: '{{ $labels.instance }} cannot purge deleted and expired keys.'
-          runbook: docs/operations/repair.md#purging-is-delayed
+          runbook: docs/operations/purging.md#purging-is-delayed
 
       - alert: AnnuletHintsQuarantined
         expr: annulet_hints_aside > 0

@@ -14,15 +14,14 @@ import cli_reference
 ROOT = Path(__file__).resolve().parents[2]
 INDEX = ROOT / "docs/README.md"
 CLI = ROOT / "docs/reference/cli.md"
-API = ROOT / "docs/reference/api.md"
 # The links to methods make the link check fail if a generator omits them.
 API_LINKS = """
-- [Rust](../../api/rust/annulet/index.html), starting at
-  [`Bucket::get`](../../api/rust/annulet/struct.Bucket.html#method.get)
-- [Python](../../api/python/annulet.html), starting at
-  [`Bucket.get`](../../api/python/annulet.html#Bucket.get)
-- [Node](../../api/node/index.html), starting at
-  [`Bucket.get`](../../api/node/classes/index.Bucket.html#get)
+- [Rust](../api/rust/annulet/index.html), starting at
+  [`Bucket::get`](../api/rust/annulet/struct.Bucket.html#method.get)
+- [Python](../api/python/annulet.html), starting at
+  [`Bucket.get`](../api/python/annulet.html#Bucket.get)
+- [Node](../api/node/index.html), starting at
+  [`Bucket.get`](../api/node/classes/index.Bucket.html#get)
 """
 ENTRY = re.compile(r"( *)- \[(.+?)\]\((.+?\.md)\)")
 # Code matches first, so that nothing in it is taken for a link.
@@ -47,7 +46,7 @@ def main(binary: str, book: Path) -> None:
                     write(book / path, text)
                     summary.append(f"{indent}  - [{name}]({path})")
     write(book / "SUMMARY.md", "\n".join(summary))
-    generated = {CLI: overview, API: API_LINKS}
+    generated = {CLI: overview, INDEX: API_LINKS}
     for page in pages:
         write(book / location(page), relink(page, pages, book) + generated.get(page, ""))
 
