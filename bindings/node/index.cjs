@@ -46,12 +46,27 @@ const setting = options(
   'signal',
 )
 const counting = options('ttlMs', 'expiresAtMs', 'timeoutMs', 'mustExist', 'signal')
+const caching = options('maxStaleMs', 'maxBytes')
+const multiGetting = options('level', 'timeoutMs', 'stale', 'throwOnError', 'signal')
+const multiPutting = options('ttlMs', 'expiresAtMs', 'level', 'timeoutMs', 'throwOnError', 'signal')
+const multiDeleting = options('level', 'timeoutMs', 'throwOnError', 'signal')
 
 /** The method that tells `opentelemetry.cjs` the cluster of a client or bucket. */
 const ORIGIN = Symbol.for('annulet.origin')
 
 /** Options that were read already. */
 const asRead = (options) => options
+
+/** Runs a multi-key call like `run`, and applies `throwOnError` to its results. */
+async function runMulti(take, given, show, start) {
+  const options = take(given)
+  const results = await run(asRead, options, show, start)
+  const error = options.throwOnError && results.find((result) => result instanceof AnnuletError)
+  if (!error) return results
+  // The error was created while results were delivered, so its stack lacks the caller.
+  Error.captureStackTrace(error)
+  throw error
+}
 
 class Scan {
   #native
@@ -161,7 +176,11 @@ class Bucket {
     return await join(asRead, options, read.entry, (id) => gets.add(this.#native, id, at, options))
   }
 
-  cached(maxStaleMs, maxBytes) {
+  cached(first, second) {
+    const { maxStaleMs, maxBytes } =
+      typeof first === 'object' && second === undefined
+        ? caching(first)
+        : { maxStaleMs: first, maxBytes: second }
     const limits = [duration('maxStaleMs', maxStaleMs), size('maxBytes', maxBytes)]
     const bucket = new Bucket(given(this.#native.cached(...limits), read.handle), this.#name)
     bucket.#isCached = true
@@ -312,20 +331,20 @@ class Bucket {
   }
 
   multiGet(of, given) {
-    return run(reading, given, read.entries, (id, { level, timeoutMs, stale }) =>
+    return runMulti(multiGetting, given, read.entries, (id, { level, timeoutMs, stale }) =>
       this.#native.multiGet(id, keys(of), level, timeoutMs, stale),
     )
   }
 
   multiPut(stored, given) {
-    return run(touching, given, read.writtenEach, (id, options) => {
+    return runMulti(multiPutting, given, read.writtenEach, (id, options) => {
       const { ttlMs, expiresAtMs, level, timeoutMs } = options
       return this.#native.multiPut(id, entries(stored), ttlMs, expiresAtMs, level, timeoutMs)
     })
   }
 
   multiDelete(of, given) {
-    return run(leveled, given, read.writtenEach, (id, { level, timeoutMs }) =>
+    return runMulti(multiDeleting, given, read.writtenEach, (id, { level, timeoutMs }) =>
       this.#native.multiDelete(id, keys(of), level, timeoutMs),
     )
   }

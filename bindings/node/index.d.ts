@@ -163,11 +163,11 @@ export declare class Written {
 export declare class ScanEntry {
   private constructor()
   readonly key: Buffer
-  /** The value, as in `Entry`. `null` in a scan of keys only. */
-  readonly value: Buffer | null
-  /** All concurrent values, as in `Entry`. Empty in a scan of keys only. */
+  /** The value, as in `Entry`. */
+  readonly value: Buffer
+  /** All concurrent values, as in `Entry`. */
   readonly siblings: readonly Buffer[]
-  /** Whether `value` is complete, as in `Entry`. `false` in a scan of keys only. */
+  /** Whether `value` is complete, as in `Entry`. */
   readonly isMerged: boolean
   /** The opaque version of the value. */
   readonly version: string
@@ -253,6 +253,27 @@ export interface DeleteOptions extends LevelOptions {
 
 export interface TouchOptions extends LevelOptions, ExpiryOptions {}
 export interface ConditionOptions extends TimedOptions, ExpiryOptions {}
+
+export interface MultiOptions {
+  /**
+   * Reject with the first error in key order, instead of returning errors among the results. The
+   * call still waits for all keys, and other writes may have been applied, whatever that error's
+   * `outcome`.
+   */
+  throwOnError?: boolean | undefined
+}
+
+export interface MultiGetOptions extends ReadOptions, MultiOptions {}
+export interface MultiPutOptions extends TouchOptions, MultiOptions {}
+export interface MultiDeleteOptions extends LevelOptions, MultiOptions {}
+
+/** The limits of a near cache, for `Bucket.cached`. */
+export interface NearCacheOptions {
+  /** How long the result of a read is reused after that read started: 1 ms to 24 hours. */
+  maxStaleMs: number
+  /** The size of the cache, at least 1,024. */
+  maxBytes: number
+}
 
 /** The TTL or expiry time applies only if the key is new. */
 export interface IncrementOptions extends TimedOptions, ExpiryOptions {
@@ -568,15 +589,33 @@ export declare class Bucket {
     opId: string,
     options?: CallOptions,
   ): Promise<{ outcome: 'applied' | 'not_applied' | 'forgotten'; version: string | null }>
+  /** Reads many keys, and returns an entry or `null` for each. Rejects with the first error. */
+  multiGet(
+    keys: Iterable<Key>,
+    options: MultiGetOptions & { throwOnError: true },
+  ): Promise<(Entry | null)[]>
   /** Reads many keys, and returns an entry, `null` or an error for each, in order. */
-  multiGet(keys: Iterable<Key>, options?: ReadOptions): Promise<(Entry | AnnuletError | null)[]>
+  multiGet(keys: Iterable<Key>, options?: MultiGetOptions): Promise<(Entry | AnnuletError | null)[]>
+  /** Stores many values. It is not atomic. Rejects with the first error. */
+  multiPut(
+    entries: Iterable<readonly [Key, Value]>,
+    options: MultiPutOptions & { throwOnError: true },
+  ): Promise<Written[]>
   /** Stores many values, and returns a result or an error for each, in order. It is not atomic. */
   multiPut(
     entries: Iterable<readonly [Key, Value]>,
-    options?: TouchOptions,
+    options?: MultiPutOptions,
   ): Promise<(Written | AnnuletError)[]>
+  /** Deletes many keys. It is not atomic. Rejects with the first error. */
+  multiDelete(
+    keys: Iterable<Key>,
+    options: MultiDeleteOptions & { throwOnError: true },
+  ): Promise<Written[]>
   /** Deletes many keys, and returns a result or an error for each, in order. It is not atomic. */
-  multiDelete(keys: Iterable<Key>, options?: LevelOptions): Promise<(Written | AnnuletError)[]>
+  multiDelete(
+    keys: Iterable<Key>,
+    options?: MultiDeleteOptions,
+  ): Promise<(Written | AnnuletError)[]>
   /** Iterates over the bucket's keys, which are not sorted. See `Scan` for the guarantees. */
   scan(options?: ScanOptions): Scan<Buffer>
   /** Iterates over the bucket's keys and values, like `scan`. */
@@ -588,6 +627,8 @@ export declare class Bucket {
    * but always reflect this client's completed writes. Throws `InvalidInput` unless `maxStaleMs` is
    * 1 ms to 24 hours and `maxBytes`, the cache's size, is at least 1,024.
    */
+  cached(options: NearCacheOptions): Bucket
+  /** The same as `cached({ maxStaleMs, maxBytes })`. */
   cached(maxStaleMs: number, maxBytes: number): Bucket
   /**
    * Iterates over the current state of a key and then later ones. It may skip states, but never

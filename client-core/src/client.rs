@@ -200,7 +200,8 @@ impl Client {
     }
 
     /// Turns the circuit breaker on or off for this handle, and for the clones, buckets and
-    /// sessions made from it afterwards. It is off by default.
+    /// sessions made from it afterwards. It is off unless [`ConnectOptions::circuit_breaker`] is
+    /// set.
     ///
     /// Once the replicas that a call's level needs have been unreachable for the client's timeout,
     /// the call fails unsent with `Unavailable`. Background probes detect their recovery. While the

@@ -100,6 +100,9 @@ pub struct ConnectOptions {
     pub idle_after: Option<Duration>,
     /// See [`Config::check_one_in`].
     pub check_one_in: Option<u32>,
+    /// Fail calls at once after their replicas have been unreachable for the client's timeout: see
+    /// [`Client::with_circuit_breaker`]. A URL or profile cannot set it.
+    pub circuit_breaker: bool,
 }
 
 impl ConnectOptions {
@@ -180,6 +183,7 @@ impl ConnectOptions {
             view_cache: self.view_cache,
             lazy: self.lazy,
             connect_timeout: self.connect_timeout,
+            circuit_breaker: self.circuit_breaker,
         })
     }
 
@@ -252,6 +256,7 @@ pub(crate) struct Prepared {
     cached: Option<View>,
     lazy: bool,
     connect_timeout: Option<Duration>,
+    circuit_breaker: bool,
 }
 
 impl Prepared {
@@ -282,7 +287,7 @@ impl Prepared {
             (false, Some(limit)) => shared.connect_within(limit).await?,
             (false, None) => shared.connect_once().await?,
         }
-        Ok(Client::of(shared))
+        Ok(Client::of(shared).with_circuit_breaker(self.circuit_breaker))
     }
 }
 

@@ -23,8 +23,8 @@
 //! - Connect from a URL or the environment, lazily, or through a tunnel: [`ConnectOptions`]
 //! - Read and write a key: [`Bucket::get`], [`Bucket::put`], [`Bucket::delete`], [`Bucket::exists`]
 //! - Renew a TTL without resending the value: [`Bucket::touch`]
-//! - Work on many keys at once: [`Bucket::multi_get`], [`Bucket::multi_put`],
-//!   [`Bucket::multi_delete`]
+//! - Work on many keys at once: [`Bucket::get_many`], [`Bucket::put_many`],
+//!   [`Bucket::delete_many`]
 //! - Store text and JSON: [`Entry::text`], and with the feature `json`, `Bucket::put_json` and
 //!   `Entry::json`
 //! - Iterate over keys, or delete them by prefix: [`Bucket::scan`], [`Bucket::delete_prefix`],
@@ -36,7 +36,8 @@
 //! - Follow the changes of a key: [`Bucket::watch`]
 //! - Read your own writes at any consistency level: [`Client::session`]
 //! - Choose the consistency level: [`ReadOptions::level`], [`WriteOptions::level`], [`Level`]
-//! - Manage buckets: [`Client::create_bucket`], [`Client::set_bucket`], [`Client::delete_bucket`]
+//! - Manage buckets: [`Client::create_bucket_with`], [`Client::set_bucket`],
+//!   [`Client::delete_bucket`]
 //! - Administer the cluster, with the types in [`admin`]: [`Client::members`], [`Client::plan`],
 //!   [`Client::set_member`], [`Client::remove_member`], [`Client::set_list_length`]
 //!
@@ -161,6 +162,9 @@ pub use annulet_protocol::level::Level;
 #[doc(inline)]
 pub use annulet_protocol::siblings::merges::{Counter, Merge, MergeError, Set, Writers};
 pub use bucket::{Bucket, Committed, IncrementOptions, Lock, LockOptions, Merging, Update};
+/// The type of keys and values in results, from the `bytes` crate.
+#[doc(no_inline)]
+pub use bytes::Bytes;
 pub use client::Client;
 pub use config::Config;
 pub use connect::ConnectOptions;

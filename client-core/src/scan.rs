@@ -10,7 +10,7 @@ use annulet_protocol::level::Level;
 use annulet_protocol::limits::{KEY_BYTES_MAX, PAGE_BYTES_MAX, PAGE_ENTRIES_MAX};
 use annulet_protocol::record::Head;
 use bytes::Bytes;
-use futures_util::stream::{self, StreamExt};
+use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -324,6 +324,37 @@ impl Scan {
             return Ok(None);
         }
         Ok(self.partial_page())
+    }
+
+    /// Converts the scan into a stream of its remaining entries.
+    ///
+    /// The guarantees are those of [`Scan`], and dropping the stream stops the scan. A stream has
+    /// no cursor: to resume later or to retry after an error, use [`Scan::next_page`].
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let profiles = client.bucket("plain");
+    /// use futures_util::TryStreamExt;
+    ///
+    /// let mut entries = profiles.scan(annulet::ScanOptions::default())?.into_stream();
+    /// while let Some(entry) = entries.try_next().await? {
+    ///     println!("{:?} = {:?}", entry.key, entry.value);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// The stream yields the first error of [`Scan::next_page`], and then ends.
+    pub fn into_stream(self) -> impl Stream<Item = Result<ScanEntry>> + Send + Unpin {
+        let pages = stream::try_unfold(self, |mut scan| async move {
+            let page = scan.next_page().await?;
+            Ok::<_, Error>(page.map(|page| (page.entries, scan)))
+        });
+        let pages = pages.map_ok(|entries| stream::iter(entries).map(Ok::<ScanEntry, Error>));
+        Box::pin(pages.try_flatten())
     }
 
     /// The entries that a cancelled [`Scan::next_page`] had collected, with the cursor after them.

@@ -13,11 +13,14 @@ from pathlib import Path
 from typing import Any
 
 UNSTABLE = {"core", "facade"}
+# Re-exports from other projects, whose JSON is not merged. names/rust.txt keeps their names.
+FOREIGN = {"Bytes"}
 # Callers write `..Default::default()` for these, so they may gain public fields.
 OPTIONS = {
     "BucketChanges",
     "BucketSpec",
     "Config",
+    "ConnectOptions",
     "MemberChanges",
     "ReadOptions",
     "ScanOptions",
@@ -75,13 +78,13 @@ def merge(directory: Path) -> Json:
 
 
 def exports(crate: Json) -> dict[str, Json]:
-    """Removes the unstable modules from the crate root, and returns the other items by name."""
+    """Removes the unchecked items from the crate root, and returns the others by name."""
     root = crate["index"][str(crate["root"])]["inner"]["module"]
     found = {}
     for item in [crate["index"][str(member)] for member in root["items"]]:
         use = item["inner"].get("use")
         name = use["name"] if use else item["name"]
-        if name in UNSTABLE:
+        if name in UNSTABLE | FOREIGN:
             root["items"].remove(item["id"])
         elif item["visibility"] == "public":
             target = crate["index"].get(str(use["id"])) if use else item
@@ -93,7 +96,7 @@ def exports(crate: Json) -> dict[str, Json]:
 def drop_new_options(released: Json, current: Json) -> None:
     """Hides new public fields of option structs. All other changes to them are still checked."""
     before, after = exports(released), exports(current)
-    for name in OPTIONS & after.keys():
+    for name in OPTIONS & before.keys() & after.keys():
         old = before[name]["inner"]["struct"]["kind"]["plain"]
         new = after[name]["inner"]["struct"]["kind"]["plain"]
         known = {released["index"][str(field)]["name"] for field in old["fields"]}

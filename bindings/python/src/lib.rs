@@ -51,7 +51,8 @@ mod _annulet {
     use crate::watch::Watch;
 
     #[pymodule_init]
-    fn init(_module: &Bound<'_, PyModule>) -> PyResult<()> {
+    fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
+        module.add("__version__", env!("CARGO_PKG_VERSION"))?;
         Ok(crate::forks::register_handler()?)
     }
 }

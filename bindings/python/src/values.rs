@@ -59,11 +59,11 @@ pub(crate) struct Written {
 pub(crate) struct ScanEntry {
     /// The key.
     key: Py<PyBytes>,
-    /// The value, as in `Entry`. `None` in a scan of keys only.
+    /// The value, as in `Entry`.
     value: Option<Py<PyBytes>>,
-    /// All concurrent values, as in `Entry`. Empty in a scan of keys only.
+    /// All concurrent values, as in `Entry`.
     siblings: Vec<Py<PyBytes>>,
-    /// Whether `value` is complete, as in `Entry`. `False` in a scan of keys only.
+    /// Whether `value` is complete, as in `Entry`.
     is_merged: bool,
     /// The opaque version of the value.
     version: String,

@@ -27,8 +27,10 @@ def test_the_stubs_are_those_of_what_is_there(tmp_path: Path) -> None:
         "annulet\\._annulet\\..*\nannulet\\._(calls|async)(\\..*)?\n.*\\.__(slots|hash|doc)__\n"
     )
     run(
-        "-m",
-        "mypy.stubtest",
+        "-c",
+        # From Python 3.12, stubtest would take a marked method for an `async def`.
+        "import inspect; inspect.markcoroutinefunction = lambda function: function\n"
+        "from mypy.stubtest import main; raise SystemExit(main())",
         "annulet",
         "--allowlist",
         str(allowed),

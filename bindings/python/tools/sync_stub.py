@@ -66,6 +66,7 @@ def blocking(text: str) -> str:
     for line in (
         r"\A#.*\n",
         r"from \. import sync as sync\n",
+        r"__version__: str\n\n",
         r"_T = TypeVar.*\n",
         r"_Call: TypeAlias.*\n",
         r"_Maybe: TypeAlias.*\n",

@@ -133,6 +133,8 @@ impl Client {
     /// Creates a bucket and returns its policy. Every client can use the bucket immediately. A name
     /// has 1 to 64 characters, and a cluster holds up to 10,000 buckets.
     ///
+    /// Prefer [`Client::create_bucket_with`], which takes every setting.
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> annulet::Result<()> {
@@ -170,7 +172,9 @@ impl Client {
     /// Like [`Client::create_bucket`], with a grace period of 10 seconds to 365 days: the minimum
     /// time for which tombstones and expired records are kept before their space is reclaimed.
     ///
-    /// Without this call the grace period is 7 days or, if the bucket's TTL is shorter, that TTL
+    /// Prefer [`Client::create_bucket_with`], which takes it as [`BucketSpec::grace`].
+    ///
+    /// By default the grace period is 7 days or, if the bucket's TTL is shorter, that TTL
     /// but at least 1 hour. [`View::grace_ms`](crate::admin::View::grace_ms) returns it.
     ///
     /// ```
@@ -205,8 +209,10 @@ impl Client {
         self.create_bucket_with(name, &spec).await
     }
 
-    /// Like [`Client::create_bucket`], with every setting, including a size limit.
-    /// [`View::size_limit`](crate::admin::View::size_limit) returns the limit.
+    /// Creates a bucket with any of the settings in [`BucketSpec`], and returns its policy.
+    ///
+    /// Every client can use the bucket immediately. The limits are in [`Client::create_bucket`].
+    /// [`View::size_limit`](crate::admin::View::size_limit) returns its size limit.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

@@ -10,6 +10,147 @@ use futures_util::stream;
 impl Bucket {
     /// Reads many keys, and returns the result of [`Bucket::get`] for each, in order.
     ///
+    /// It copies the keys and calls [`Bucket::multi_get`], whose limits and timeouts apply.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let profiles = client.bucket("default");
+    /// profiles.put("user:get_many", "Ada").await?;
+    /// let found = profiles.get_many(["user:get_many", "user:nobody"]).await;
+    /// let found = found.into_iter().collect::<annulet::Result<Vec<_>>>()?;
+    /// assert!(found[0].is_some() && found[1].is_none());
+    /// # Ok(()) }
+    /// ```
+    pub async fn get_many(
+        &self,
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Vec<Result<Option<Entry>>> {
+        self.get_many_with(keys, &ReadOptions::default()).await
+    }
+
+    /// [`Bucket::get_many`] with options.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let profiles = client.bucket("default");
+    /// use annulet::{Level, ReadOptions};
+    ///
+    /// let quick = ReadOptions { level: Some(Level::One), ..ReadOptions::default() };
+    /// assert_eq!(profiles.get_many_with(["user:nobody"], &quick).await, [Ok(None)]);
+    /// # Ok(()) }
+    /// ```
+    pub async fn get_many_with(
+        &self,
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+        options: &ReadOptions,
+    ) -> Vec<Result<Option<Entry>>> {
+        let keys = copy_keys(keys);
+        self.multi_get_with(keys, options).await
+    }
+
+    /// Writes many values, and returns the result of [`Bucket::put`] for each, in order.
+    ///
+    /// It is not atomic: some writes may fail while others succeed. It copies the keys and calls
+    /// [`Bucket::multi_put`], whose order and timeouts apply.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let profiles = client.bucket("default");
+    /// let entries = [("user:put_many:1", "Ada"), ("user:put_many:2", "Grace")];
+    /// for written in profiles.put_many(entries).await {
+    ///     println!("stored as {}", written?.version);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn put_many(
+        &self,
+        entries: impl IntoIterator<Item = (impl AsRef<[u8]>, impl Into<Bytes>)>,
+    ) -> Vec<Result<Written>> {
+        self.put_many_with(entries, &WriteOptions::default()).await
+    }
+
+    /// [`Bucket::put_many`] with options.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let profiles = client.bucket("default");
+    /// use annulet::{Ttl, WriteOptions};
+    ///
+    /// let forever = WriteOptions { ttl: Ttl::Never, ..WriteOptions::default() };
+    /// let written = profiles.put_many_with([("user:put_many_with", "Ada")], &forever).await;
+    /// assert!(written.iter().all(Result::is_ok));
+    /// # Ok(()) }
+    /// ```
+    pub async fn put_many_with(
+        &self,
+        entries: impl IntoIterator<Item = (impl AsRef<[u8]>, impl Into<Bytes>)>,
+        options: &WriteOptions,
+    ) -> Vec<Result<Written>> {
+        let entries = copy_entries(entries);
+        self.multi_put_with(entries, options).await
+    }
+
+    /// Deletes many keys, and returns the result of [`Bucket::delete`] for each, in order.
+    ///
+    /// It is not atomic. It copies the keys and calls [`Bucket::multi_delete`], whose timeouts
+    /// apply.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let profiles = client.bucket("default");
+    /// let deleted = profiles.delete_many(["user:delete_many:1", "user:delete_many:2"]).await;
+    /// assert!(deleted.iter().all(Result::is_ok));
+    /// # Ok(()) }
+    /// ```
+    pub async fn delete_many(
+        &self,
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Vec<Result<Written>> {
+        self.delete_many_with(keys, &WriteOptions::default()).await
+    }
+
+    /// [`Bucket::delete_many`] with options.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let profiles = client.bucket("default");
+    /// use annulet::{Level, WriteOptions};
+    ///
+    /// let everywhere = WriteOptions { level: Some(Level::All), ..WriteOptions::default() };
+    /// let deleted = profiles.delete_many_with(["user:delete_many_with"], &everywhere).await;
+    /// assert!(deleted.iter().all(Result::is_ok));
+    /// # Ok(()) }
+    /// ```
+    pub async fn delete_many_with(
+        &self,
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+        options: &WriteOptions,
+    ) -> Vec<Result<Written>> {
+        let keys = copy_keys(keys);
+        self.multi_delete_with(keys, options).await
+    }
+
+    /// Reads many keys, and returns the result of [`Bucket::get`] for each, in order.
+    /// [`Bucket::get_many`] takes keys of any type.
+    ///
     /// The number of keys is unlimited; up to 1,024 are in flight at a time. A timeout in the
     /// options covers all keys together. Otherwise each key gets the client's timeout from its
     /// start.
@@ -59,11 +200,11 @@ impl Bucket {
         keys: impl IntoIterator<Item = Bytes>,
         options: &ReadOptions,
     ) -> Vec<Result<Option<Entry>>> {
-        self.get_many(keys.into_iter().collect(), options).await
+        self.multi_get_as(keys.into_iter().collect(), options).await
     }
 
     /// [`Bucket::multi_get_with`], with each entry converted to the type that the caller wants.
-    pub(crate) async fn get_many<T: From<RawEntry>>(
+    pub(crate) async fn multi_get_as<T: From<RawEntry>>(
         &self,
         keys: Vec<Bytes>,
         options: &ReadOptions,
@@ -190,6 +331,21 @@ impl Bucket {
         let results = results.into_iter();
         results.map(|result| result.unwrap_or_else(|| Err(self.lost("the request"))))
     }
+}
+
+fn copy_keys(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Vec<Bytes> {
+    let keys = keys.into_iter();
+    keys.map(|key| Bytes::copy_from_slice(key.as_ref()))
+        .collect()
+}
+
+fn copy_entries(
+    entries: impl IntoIterator<Item = (impl AsRef<[u8]>, impl Into<Bytes>)>,
+) -> Vec<(Bytes, Bytes)> {
+    let entries = entries.into_iter();
+    entries
+        .map(|(key, value)| (Bytes::copy_from_slice(key.as_ref()), value.into()))
+        .collect()
 }
 
 /// The sink of a multi-call.

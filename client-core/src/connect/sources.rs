@@ -157,6 +157,7 @@ impl ConnectOptions {
             connections_max: self.connections_max.or(other.connections_max),
             idle_after: self.idle_after.or(other.idle_after),
             check_one_in: self.check_one_in.or(other.check_one_in),
+            circuit_breaker: self.circuit_breaker || other.circuit_breaker,
         }
     }
 }

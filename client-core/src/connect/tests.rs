@@ -135,6 +135,7 @@ fn a_url_carries_every_setting() {
         connections_max: Some(7),
         idle_after: Some(Duration::from_secs(6)),
         check_one_in: Some(0),
+        circuit_breaker: false,
     };
     assert_eq!(resolve(with_url(url), &Fake(&[], false)), Ok(expected));
 }

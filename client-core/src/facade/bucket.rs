@@ -353,7 +353,7 @@ impl Bucket {
         let (owned, options) = self.reading(options);
         async move {
             let (bucket, options) = (owned.get()?, options?);
-            Ok(Box::pin(bucket.get_many(keys, &options)).await)
+            Ok(Box::pin(bucket.multi_get_as(keys, &options)).await)
         }
     }
 

@@ -38,10 +38,9 @@ pub async fn connect_with(
     options: ConnectOptions,
     variables: Vec<(String, String)>,
 ) -> Result<Client> {
-    let has_breaker = options.circuit_breaker;
     let prepared = read(options, variables, CONNECT_MAX).await?;
     // Network I/O happens here, so that cancelling the call stops it.
-    let client = prepared.connect().await?.with_circuit_breaker(has_breaker);
+    let client = prepared.connect().await?;
     Ok(Client {
         default_bucket: client.default_bucket().into(),
         owned: Arc::new(Owned::new(client)),

@@ -9,7 +9,7 @@
 `annulet.sync` has the same calls for programs without `asyncio`. `annulet.django`,
 `annulet.django_sessions`, `annulet.cachelib`, `annulet.flask_caching`, `annulet.flask_session` and
 `annulet.limits` are adapters for those frameworks. `annulet.tracing` records OpenTelemetry spans.
-`annulet.testing` starts a local cluster for tests.
+`annulet.testing` starts a local cluster for tests. `annulet.__version__` is the package's version.
 
 PYTEST_DONT_REWRITE: without this word, pytest warns if the package is imported before it starts.
 """
@@ -28,6 +28,7 @@ from ._annulet import (
     set_elements,
     set_of,
 )
+from ._annulet import __version__ as __version__
 from ._async import Bucket, Client, Connecting, Lock, Locking, Scan, Session, Watch, connect
 from ._calls import DELETE
 from ._errors import (

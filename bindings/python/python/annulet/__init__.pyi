@@ -11,7 +11,7 @@ from collections.abc import (
 from datetime import datetime, timedelta
 from os import PathLike
 from types import TracebackType
-from typing import Any, Generic, Literal, TypeAlias, TypeVar
+from typing import Any, Generic, Literal, TypeAlias, TypeVar, overload
 
 from typing_extensions import Buffer
 
@@ -71,6 +71,8 @@ __all__ = [
     "sync",
 ]
 
+__version__: str
+
 _T = TypeVar("_T")
 _T_co = TypeVar("_T_co", covariant=True)
 _Call: TypeAlias = Coroutine[Any, Any, _T]
@@ -78,6 +80,9 @@ _Key: TypeAlias = str | Buffer
 _Value: TypeAlias = str | Buffer
 _Duration: TypeAlias = float | timedelta
 _Moment: TypeAlias = float | datetime
+_LevelName: TypeAlias = Literal["one", "quorum", "all", "local_quorum", "each_quorum", "available"]
+# Editors suggest the names. Any `str` is accepted, for counts such as `r=2,w=2` and for settings.
+_Level: TypeAlias = _LevelName | str
 _Maybe: TypeAlias = _T | Awaitable[_T]
 
 class Client:
@@ -102,8 +107,8 @@ class Client:
         mode: Literal["lww", "siblings", "strong"] | None = None,
         replicas: int | None = None,
         durability: Literal["group", "async"] | None = None,
-        read_level: str | None = None,
-        write_level: str | None = None,
+        read_level: _Level | None = None,
+        write_level: _Level | None = None,
         ttl: _Duration | None = None,
         merge: Literal["union", "max", "counter", "lww"] | None = None,
         grace: _Duration | None = None,
@@ -132,8 +137,8 @@ class Client:
         self,
         name: str,
         *,
-        read_level: str | None = None,
-        write_level: str | None = None,
+        read_level: _Level | None = None,
+        write_level: _Level | None = None,
         ttl: _Duration | None = None,
         grace: _Duration | None = None,
         max_bytes: float | None = None,
@@ -271,7 +276,7 @@ class Bucket:
         self,
         key: _Key,
         *,
-        level: str | None = None,
+        level: _Level | None = None,
         timeout: _Duration | None = None,
         stale: bool = False,
     ) -> _Call[Entry | None]:
@@ -281,7 +286,7 @@ class Bucket:
         key: _Key,
         resolve: Callable[[list[bytes]], _Maybe[_Value]],
         *,
-        level: str | None = None,
+        level: _Level | None = None,
         timeout: _Duration | None = None,
     ) -> _Call[Entry | None]:
         """Reads a key of a `siblings` bucket, and merges its siblings with `resolve`.
@@ -294,7 +299,7 @@ class Bucket:
         self,
         key: _Key,
         *,
-        level: str | None = None,
+        level: _Level | None = None,
         timeout: _Duration | None = None,
         stale: bool = False,
     ) -> _Call[bool]:
@@ -307,7 +312,7 @@ class Bucket:
         ttl: _Duration | None = None,
         expires_at: _Moment | None = None,
         context: Buffer | None = None,
-        level: str | None = None,
+        level: _Level | None = None,
         timeout: _Duration | None = None,
     ) -> _Call[Written]:
         """Stores a value under a key.
@@ -323,7 +328,7 @@ class Bucket:
         ttl: _Duration | None = None,
         expires_at: _Moment | None = None,
         context: Buffer | None = None,
-        level: str | None = None,
+        level: _Level | None = None,
         timeout: _Duration | None = None,
     ) -> _Call[Written]:
         """Stores a value as JSON, with the options of `put`. `Entry.json` decodes it."""
@@ -332,7 +337,7 @@ class Bucket:
         key: _Key,
         *,
         context: Buffer | None = None,
-        level: str | None = None,
+        level: _Level | None = None,
         timeout: _Duration | None = None,
     ) -> _Call[Written]:
         """Deletes a key. Deleting an absent key is not an error.
@@ -344,7 +349,7 @@ class Bucket:
         self,
         key: _Key,
         *,
-        level: str | None = None,
+        level: _Level | None = None,
         timeout: _Duration | None = None,
     ) -> _Call[bool]:
         """Deletes a key, and returns whether it had a value.
@@ -355,7 +360,7 @@ class Bucket:
         self,
         prefix: _Key,
         *,
-        level: str | None = None,
+        level: _Level | None = None,
         timeout: _Duration | None = None,
     ) -> _Call[int]:
         """Deletes every key that starts with a non-empty prefix, and returns how many it found.
@@ -365,7 +370,7 @@ class Bucket:
     def clear(
         self,
         *,
-        level: str | None = None,
+        level: _Level | None = None,
         timeout: _Duration | None = None,
     ) -> _Call[int]:
         """Deletes every key of the bucket, and returns how many it found.
@@ -420,7 +425,7 @@ class Bucket:
         *,
         ttl: _Duration | None = None,
         expires_at: _Moment | None = None,
-        level: str | None = None,
+        level: _Level | None = None,
         timeout: _Duration | None = None,
     ) -> _Call[Written | None]:
         """Changes a value's expiry time. Returns `None` if the key is absent.
@@ -495,41 +500,134 @@ class Bucket:
         - `("not_applied", None)`: the write never will be applied.
         - `("forgotten", None)`: over 32 other writes, or the bucket's grace period, have passed.
         """
+    @overload
     def multi_get(
         self,
         keys: Iterable[_Key],
         *,
-        level: str | None = None,
+        level: _Level | None = None,
         timeout: _Duration | None = None,
         stale: bool = False,
+        raise_on_error: Literal[False] = False,
     ) -> _Call[list[Entry | Error | None]]:
         """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
 
-        The error of a single key is returned, not raised.
+        With `raise_on_error`, it waits for all keys and raises the first error in that order.
         """
+    @overload
+    def multi_get(
+        self,
+        keys: Iterable[_Key],
+        *,
+        level: _Level | None = None,
+        timeout: _Duration | None = None,
+        stale: bool = False,
+        raise_on_error: Literal[True],
+    ) -> _Call[list[Entry | None]]:
+        """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
+
+        With `raise_on_error`, it waits for all keys and raises the first error in that order.
+        """
+    @overload
+    def multi_get(
+        self,
+        keys: Iterable[_Key],
+        *,
+        level: _Level | None = None,
+        timeout: _Duration | None = None,
+        stale: bool = False,
+        raise_on_error: bool,
+    ) -> _Call[list[Entry | Error | None]]:
+        """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
+
+        With `raise_on_error`, it waits for all keys and raises the first error in that order.
+        """
+    @overload
     def multi_put(
         self,
         entries: Mapping[Any, _Value] | Iterable[tuple[_Key, _Value]],
         *,
         ttl: _Duration | None = None,
         expires_at: _Moment | None = None,
-        level: str | None = None,
+        level: _Level | None = None,
         timeout: _Duration | None = None,
+        raise_on_error: Literal[False] = False,
     ) -> _Call[list[Written | Error]]:
         """Stores a mapping or pairs, and returns a `Written` or an `Error` for each, in order.
 
-        This is not atomic. The error of a single key is returned, not raised.
+        This is not atomic. With `raise_on_error`, it waits for all keys and raises the first error
+        in that order. The other writes may have been applied, whatever that error's `outcome`.
         """
+    @overload
+    def multi_put(
+        self,
+        entries: Mapping[Any, _Value] | Iterable[tuple[_Key, _Value]],
+        *,
+        ttl: _Duration | None = None,
+        expires_at: _Moment | None = None,
+        level: _Level | None = None,
+        timeout: _Duration | None = None,
+        raise_on_error: Literal[True],
+    ) -> _Call[list[Written]]:
+        """Stores a mapping or pairs, and returns a `Written` or an `Error` for each, in order.
+
+        This is not atomic. With `raise_on_error`, it waits for all keys and raises the first error
+        in that order. The other writes may have been applied, whatever that error's `outcome`.
+        """
+    @overload
+    def multi_put(
+        self,
+        entries: Mapping[Any, _Value] | Iterable[tuple[_Key, _Value]],
+        *,
+        ttl: _Duration | None = None,
+        expires_at: _Moment | None = None,
+        level: _Level | None = None,
+        timeout: _Duration | None = None,
+        raise_on_error: bool,
+    ) -> _Call[list[Written | Error]]:
+        """Stores a mapping or pairs, and returns a `Written` or an `Error` for each, in order.
+
+        This is not atomic. With `raise_on_error`, it waits for all keys and raises the first error
+        in that order. The other writes may have been applied, whatever that error's `outcome`.
+        """
+    @overload
     def multi_delete(
         self,
         keys: Iterable[_Key],
         *,
-        level: str | None = None,
+        level: _Level | None = None,
         timeout: _Duration | None = None,
+        raise_on_error: Literal[False] = False,
     ) -> _Call[list[Written | Error]]:
         """Deletes many keys, and returns a `Written` or an `Error` for each, in order.
 
-        This is not atomic. The error of a single key is returned, not raised.
+        This is not atomic. `raise_on_error` works as in `multi_put`.
+        """
+    @overload
+    def multi_delete(
+        self,
+        keys: Iterable[_Key],
+        *,
+        level: _Level | None = None,
+        timeout: _Duration | None = None,
+        raise_on_error: Literal[True],
+    ) -> _Call[list[Written]]:
+        """Deletes many keys, and returns a `Written` or an `Error` for each, in order.
+
+        This is not atomic. `raise_on_error` works as in `multi_put`.
+        """
+    @overload
+    def multi_delete(
+        self,
+        keys: Iterable[_Key],
+        *,
+        level: _Level | None = None,
+        timeout: _Duration | None = None,
+        raise_on_error: bool,
+    ) -> _Call[list[Written | Error]]:
+        """Deletes many keys, and returns a `Written` or an `Error` for each, in order.
+
+        This is not atomic. `raise_on_error` works as in `multi_put`.
         """
     def scan(
         self,
@@ -537,7 +635,7 @@ class Bucket:
         prefix: _Key | None = None,
         page_entries: int | None = None,
         cursor: str | None = None,
-        level: str | None = None,
+        level: _Level | None = None,
         timeout: _Duration | None = None,
     ) -> Scan[bytes]:
         """Iterates over the bucket's keys, which are not sorted. See `Scan` for the guarantees.
@@ -553,7 +651,7 @@ class Bucket:
         prefix: _Key | None = None,
         page_entries: int | None = None,
         cursor: str | None = None,
-        level: str | None = None,
+        level: _Level | None = None,
         timeout: _Duration | None = None,
     ) -> Scan[ScanEntry]:
         """Iterates over the bucket's keys and values, with the options of `scan`."""
@@ -622,7 +720,7 @@ def connect(
     lazy: bool = False,
     connect_timeout: _Duration | None = None,
     timeout: _Duration | None = None,
-    level: str | None = None,
+    level: _Level | None = None,
     zone: str | None = None,
     region: str | None = None,
     connections_max: int | None = None,

@@ -90,14 +90,14 @@ class ScanEntry:
     def key(self) -> bytes:
         """The key."""
     @property
-    def value(self) -> bytes | None:
-        """The value, as in `Entry`. `None` in a scan of keys only."""
+    def value(self) -> bytes:
+        """The value, as in `Entry`."""
     @property
     def siblings(self) -> list[bytes]:
-        """All concurrent values, as in `Entry`. Empty in a scan of keys only."""
+        """All concurrent values, as in `Entry`."""
     @property
     def is_merged(self) -> bool:
-        """Whether `value` is complete, as in `Entry`. `False` in a scan of keys only."""
+        """Whether `value` is complete, as in `Entry`."""
     @property
     def version(self) -> str:
         """The opaque version of the value."""

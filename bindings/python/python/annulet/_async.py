@@ -10,6 +10,7 @@ from os import register_at_fork
 
 from . import _annulet, _calls
 from ._calls import BucketCalls, ClientCalls, LockCalls, ScanCalls, ScanIterator, SessionCalls
+from ._coroutines import coroutine_methods
 from ._errors import Error
 from ._watch import WatchCalls, WatchEvent
 
@@ -115,6 +116,7 @@ async def _open(kind, operation):
     return kind(await _run(operation))
 
 
+@coroutine_methods("release")
 class Lock(LockCalls):
     __slots__ = ()
 
@@ -165,6 +167,29 @@ class Watch(WatchCalls):
         self._native.close()
 
 
+# `lock` is left out, because the mock of a coroutine function does not support `async with`.
+@coroutine_methods(
+    "clear",
+    "delete",
+    "delete_if_version",
+    "delete_prefix",
+    "exists",
+    "get",
+    "get_merged",
+    "increment",
+    "increment_detailed",
+    "multi_delete",
+    "multi_get",
+    "multi_put",
+    "put",
+    "put_if_absent",
+    "put_if_version",
+    "put_json",
+    "remove",
+    "resolve",
+    "touch",
+    "update",
+)
 class Bucket(BucketCalls):
     __slots__ = ()
 
@@ -175,6 +200,7 @@ class Bucket(BucketCalls):
     _lock = Locking
 
 
+@coroutine_methods("to_bytes")
 class Session(SessionCalls):
     __slots__ = ()
 
@@ -182,6 +208,7 @@ class Session(SessionCalls):
     _bucket = Bucket
 
 
+@coroutine_methods("buckets", "close", "create_bucket", "delete_bucket", "set_bucket")
 class Client(ClientCalls):
     __slots__ = ()
 

@@ -9,6 +9,7 @@ After changing a public docstring, run tools/sync_stub.py --write to copy it int
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Generator
 from enum import Enum
 from threading import RLock
 from types import GenericAlias
@@ -16,6 +17,7 @@ from typing import Any
 
 from . import _annulet
 from ._codec import encode_json
+from ._errors import Error
 
 
 class Change(Enum):
@@ -270,26 +272,32 @@ class BucketCalls:
         """
         return self._run(self._native.resolve(key, op_id))
 
-    def multi_get(self, keys, *, level=None, timeout=None, stale=False):
+    def multi_get(self, keys, *, level=None, timeout=None, stale=False, raise_on_error=False):
         """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
 
-        The error of a single key is returned, not raised.
+        With `raise_on_error`, it waits for all keys and raises the first error in that order.
         """
-        return self._run(self._native.multi_get(_many(keys), level, timeout, stale))
+        operation = self._native.multi_get(_many(keys), level, timeout, stale)
+        return self._drive(_raising(operation)) if raise_on_error else self._run(operation)
 
-    def multi_put(self, entries, *, ttl=None, expires_at=None, level=None, timeout=None):
+    def multi_put(
+        self, entries, *, ttl=None, expires_at=None, level=None, timeout=None, raise_on_error=False
+    ):
         """Stores a mapping or pairs, and returns a `Written` or an `Error` for each, in order.
 
-        This is not atomic. The error of a single key is returned, not raised.
+        This is not atomic. With `raise_on_error`, it waits for all keys and raises the first error
+        in that order. The other writes may have been applied, whatever that error's `outcome`.
         """
-        return self._run(self._native.multi_put(_pairs(entries), ttl, expires_at, level, timeout))
+        operation = self._native.multi_put(_pairs(entries), ttl, expires_at, level, timeout)
+        return self._drive(_raising(operation)) if raise_on_error else self._run(operation)
 
-    def multi_delete(self, keys, *, level=None, timeout=None):
+    def multi_delete(self, keys, *, level=None, timeout=None, raise_on_error=False):
         """Deletes many keys, and returns a `Written` or an `Error` for each, in order.
 
-        This is not atomic. The error of a single key is returned, not raised.
+        This is not atomic. `raise_on_error` works as in `multi_put`.
         """
-        return self._run(self._native.multi_delete(_many(keys), level, timeout))
+        operation = self._native.multi_delete(_many(keys), level, timeout)
+        return self._drive(_raising(operation)) if raise_on_error else self._run(operation)
 
     def scan(self, *, prefix=None, page_entries=None, cursor=None, level=None, timeout=None):
         """Iterates over the bucket's keys, which are not sorted. See `Scan` for the guarantees.
@@ -589,6 +597,14 @@ def _key(entry):
 
 def _whole(entry):
     return entry
+
+
+def _raising(operation: Any) -> Generator[Any, list[Any], list[Any]]:
+    results = yield operation
+    for result in results:
+        if isinstance(result, Error):
+            raise result
+    return results
 
 
 def _get_merged(native, key, resolve, level, timeout):

@@ -265,6 +265,16 @@ public final class Bucket: Sendable {
     ///
     /// - Throws: ``AnnuletError`` of kind `conflict` if the key has another version or is absent.
     @discardableResult
+    public func put(
+        _ key: some Key, _ value: Data, ifVersion version: String, ttl: Duration? = nil,
+        expiresAt: Date? = nil, timeout: Duration? = nil
+    ) async throws -> Written {
+        try await putIfVersion(
+            key, value, version, ttl: ttl, expiresAt: expiresAt, timeout: timeout)
+    }
+
+    /// The earlier name of `put(_:_:ifVersion:ttl:expiresAt:timeout:)`.
+    @discardableResult
     public func putIfVersion(
         _ key: some Key, _ value: Data, _ version: String, ttl: Duration? = nil,
         expiresAt: Date? = nil, timeout: Duration? = nil

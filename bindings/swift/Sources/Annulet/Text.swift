@@ -12,11 +12,24 @@ extension Bucket {
             timeout: timeout)
     }
 
+    /// Stores text as UTF-8 in a strong bucket only if the key has this version (compare-and-set).
+    ///
+    /// - Throws: ``AnnuletError`` of kind `conflict` if the key has another version or is absent.
+    @discardableResult
+    public func put(
+        _ key: some Key, _ text: String, ifVersion version: String, ttl: Duration? = nil,
+        expiresAt: Date? = nil, timeout: Duration? = nil
+    ) async throws -> Written {
+        try await put(
+            key, Data(text.utf8), ifVersion: version, ttl: ttl, expiresAt: expiresAt,
+            timeout: timeout)
+    }
+
     /// Stores a value as JSON, with the options of `put`.
     ///
     /// - Throws: Also `EncodingError`, if the value cannot be encoded.
     @discardableResult
-    public func putJson(
+    public func putJSON(
         _ key: some Key, _ value: some Encodable, ttl: Duration? = nil, expiresAt: Date? = nil,
         context: Data? = nil, level: Level? = nil, timeout: Duration? = nil
     ) async throws -> Written {
@@ -25,6 +38,17 @@ extension Bucket {
         return try await put(
             key, encoder.encode(value), ttl: ttl, expiresAt: expiresAt, context: context,
             level: level, timeout: timeout)
+    }
+
+    /// The earlier name of ``putJSON(_:_:ttl:expiresAt:context:level:timeout:)``.
+    @discardableResult
+    public func putJson(
+        _ key: some Key, _ value: some Encodable, ttl: Duration? = nil, expiresAt: Date? = nil,
+        context: Data? = nil, level: Level? = nil, timeout: Duration? = nil
+    ) async throws -> Written {
+        try await putJSON(
+            key, value, ttl: ttl, expiresAt: expiresAt, context: context, level: level,
+            timeout: timeout)
     }
 }
 

@@ -138,6 +138,10 @@ const RUST_ONLY: [(&str, &[&str]); 4] = [
     (
         "Bucket",
         &[
+            // The multi-key calls of the packages already take every type of key.
+            "delete_many",
+            "get_many",
+            "put_many",
             "get_limited",
             "head",
             "last_version",

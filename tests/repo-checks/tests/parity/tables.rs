@@ -13,6 +13,19 @@ const SECTIONS: [&str; 5] = [
     "Cancellation, ",
 ];
 
+/// Calls that a README shows in a newer form: the language, the facade's name and that form.
+const PREFERRED: [(&str, &str, &str); 5] = [
+    ("Rust", "create_bucket", "create_bucket_with("),
+    ("Rust", "multi_delete", "delete_many("),
+    ("Rust", "multi_get", "get_many("),
+    ("Rust", "multi_put", "put_many("),
+    ("Swift", "put_if_version", "put(key, value, ifVersion:"),
+];
+
+/// The option that makes a multi-key call raise its first error. Rust and Swift need none, because
+/// a `Result` cannot be mistaken for a value.
+const RAISING: [(&str, &str); 2] = [("Python", "raise_on_error"), ("Node", "throwOnError")];
+
 /// A call of a handle.
 struct Call {
     /// The handle's name, as the tables write it: `client`, `bucket` or `session`.
@@ -96,9 +109,13 @@ fn calls_of(language: &Language) -> Vec<Call> {
                 }
             }
         }
+        if method.name.starts_with("multi_") {
+            let raising = RAISING.iter().filter(|(name, _)| *name == language.name);
+            options.extend(raising.map(|(_, option)| (*option).to_owned()));
+        }
         calls.extend(names.iter().map(|name| Call {
             handle: method.class.to_lowercase(),
-            text: (language.call)(name),
+            text: preferred(language.name, name).unwrap_or_else(|| (language.call)(name)),
             options: options.clone(),
         }));
     }
@@ -109,10 +126,17 @@ fn calls_of(language: &Language) -> Vec<Call> {
 fn calls_of_rust() -> Vec<Call> {
     let call = |method: &Method| Call {
         handle: method.class.to_lowercase(),
-        text: format!("{}(", method.call()),
+        text: preferred("Rust", method.call()).unwrap_or_else(|| format!("{}(", method.call())),
         options: BTreeSet::new(),
     };
     methods().iter().map(call).collect()
+}
+
+fn preferred(language: &str, call: &str) -> Option<String> {
+    let found = PREFERRED
+        .iter()
+        .find(|(of, name, _)| *of == language && *name == call);
+    found.map(|(_, _, form)| (*form).to_owned())
 }
 
 /// The calls in all tables of calls.
@@ -148,7 +172,8 @@ fn calls_in_row(row: &str) -> Vec<Call> {
             None => call,
         };
         // Rust's second form of a call.
-        if !text.contains("_with(") {
+        if !text.contains("_with(") || PREFERRED.iter().any(|(_, _, form)| text.starts_with(*form))
+        {
             found.push((handle, text));
         }
     }

@@ -71,6 +71,7 @@ fn the_constants_of_swift_stand_for_the_words_that_they_are_named_after() {
 #[test]
 fn the_types_of_python_and_node_list_the_words_of_the_core() {
     for (file, before, words) in [
+        (PYTHON, "_LevelName: TypeAlias = Literal[", levels()),
         (PYTHON, " mode: Literal[", words(Mode::ALL)),
         (PYTHON, " durability: Literal[", words(Durability::ALL)),
         (PYTHON, " merge: Literal[", words(Merge::ALL)),

@@ -23,6 +23,7 @@ mod loss;
 mod members;
 #[cfg(target_os = "linux")]
 mod migration;
+mod multi_key;
 mod near_cache;
 mod outage;
 mod plan;

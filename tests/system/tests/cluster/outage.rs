@@ -31,7 +31,11 @@ fn relayed(cluster: &Cluster, nodes: usize) -> (ConnectOptions, Vec<Relay>) {
 }
 
 async fn connect(options: &ConnectOptions) -> Client {
-    options.connect().await.unwrap().with_circuit_breaker(true)
+    let options = ConnectOptions {
+        circuit_breaker: true,
+        ..options.clone()
+    };
+    options.connect().await.unwrap()
 }
 
 fn is_rejected<T>(result: &Result<T>) -> bool {
