@@ -1,4 +1,4 @@
-//! Everything in a bucket, a page at a time.
+//! Scans a bucket, one page at a time.
 
 use crate::bucket::Bucket;
 use crate::options::{ReadOptions, expires_at_ms, with_expiry};
@@ -15,16 +15,16 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// Arcs of the ring that are asked at a time.
-const ARCS_AT_ONCE: usize = 16;
-/// Longest value that comes along with its key. A longer one is asked for by itself.
+/// The token ranges that are fetched concurrently.
+const RANGES_AT_ONCE: usize = 16;
+/// The longest value that a scan response includes. Longer ones are read individually.
 const VALUE_BYTES: u32 = 64 << 10;
-/// Values that are asked for by themselves at a time; each may be as long as values can be.
+/// The individual reads that run concurrently. Each can return a value of the maximum size.
 const READS_AT_ONCE: usize = 4;
-/// The same in a scan of keys only, whose reads return no values.
+/// The same limit in a keys-only scan, whose reads return no values.
 const HEADS_AT_ONCE: usize = 256;
-/// A page asks for nothing more once it has so many bytes of keys and values. What was read last is
-/// given out with it all the same, or it would be read again: up to [`READS_AT_ONCE`] long values.
+/// A page is full at this many bytes of keys and values. It keeps the reads that were in flight, so
+/// it can exceed this by [`READS_AT_ONCE`] long values.
 const FULL_BYTES: usize = 8 << 20;
 
 /// Options of a scan.
@@ -50,17 +50,17 @@ const FULL_BYTES: usize = 8 << 20;
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScanOptions {
-    /// Whether values are left out, which is far cheaper where they are long.
+    /// Omits the values, which is much cheaper if they are long.
     pub keys_only: bool,
-    /// Most entries of a page, 1 to 1,024. A page of long values may have fewer.
+    /// The most entries in a page, 1 to 1,024. A page of long values may have fewer.
     pub page_entries: u32,
-    /// Where to begin: the cursor of a page of an earlier scan; `None`: with everything.
+    /// The cursor of an earlier page to resume from. `None` starts at the beginning.
     pub cursor: Option<String>,
-    /// How many owners must answer; `None`: the client's or the bucket's level. In a session it is
-    /// a majority at least. A `strong` bucket takes none.
+    /// The consistency level, by default the client's or the bucket's. A session raises it to a
+    /// majority, and a `strong` bucket refuses it.
     pub level: Option<Level>,
-    /// How long each request for a part of a page may take, 1 ms to 10 minutes; `None`: the
-    /// client's timeout.
+    /// The timeout of each request that fills a page, 1 ms to 10 minutes. It defaults to the
+    /// client's.
     pub timeout: Option<Duration>,
     /// Only keys that start with this, at most 4,096 bytes. The servers filter the keys, but still
     /// read all of the bucket's. Pass the same prefix with a cursor.
@@ -80,7 +80,7 @@ impl Default for ScanOptions {
     }
 }
 
-/// A part of what is in a bucket.
+/// One page of a scan.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -106,14 +106,14 @@ impl Default for ScanOptions {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ScanPage {
-    /// The entries, in order of the hashes of their keys.
+    /// The entries, ordered by the hashes of their keys.
     pub entries: Vec<ScanEntry>,
-    /// Where the next page begins, an opaque string that any later scan of this bucket takes;
-    /// `None`: there is none.
+    /// An opaque string with which any scan of this bucket can resume after this page.
+    /// `None` after the last page.
     pub cursor: Option<String>,
 }
 
-/// A key that was found.
+/// One key in a [`ScanPage`].
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -135,25 +135,24 @@ pub struct ScanPage {
 pub struct ScanEntry {
     /// The key.
     pub key: Bytes,
-    /// Its value, as [`Entry::value`](crate::Entry::value) has it; `None` in a scan of keys only.
+    /// The value, as in [`Entry::value`](crate::Entry::value). `None` in a keys-only scan.
     pub value: Option<Bytes>,
-    /// Whether `value` is all there is, as [`Entry::is_merged`](crate::Entry::is_merged) has it;
-    /// `false` in a scan of keys only, which looks at no values.
+    /// As [`Entry::is_merged`](crate::Entry::is_merged). `false` in a keys-only scan.
     pub is_merged: bool,
-    /// All concurrent values, as [`Entry::siblings`](crate::Entry::siblings) has them; empty in a
-    /// scan of keys only.
+    /// The concurrent values, as in [`Entry::siblings`](crate::Entry::siblings). Empty in a
+    /// keys-only scan.
     pub siblings: Vec<Bytes>,
     /// The version of the value, an opaque string.
     pub version: String,
-    /// When it expires, as [`Entry::expires_at_ms`](crate::Entry::expires_at_ms) has it.
+    /// The expiry time, as in [`Entry::expires_at_ms`](crate::Entry::expires_at_ms).
     pub expires_at_ms: Option<u64>,
-    /// When each of `siblings` expires; empty: when the entry does.
+    /// The expiry time of each sibling. Empty if they all have the entry's.
     pub(crate) sibling_ends: Vec<Option<u64>>,
 }
 
 impl ScanEntry {
-    /// All concurrent values, each with when it expires itself, as
-    /// [`Entry::siblings_with_expiry`](crate::Entry::siblings_with_expiry) has them.
+    /// Returns each concurrent value with its own expiry time, like
+    /// [`Entry::siblings_with_expiry`](crate::Entry::siblings_with_expiry).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -193,8 +192,10 @@ impl ScanEntry {
     }
 }
 
-/// A scan of a bucket, see [`Bucket::scan`]. It is no snapshot: a key that is there throughout
-/// comes exactly once, one that is written or deleted meanwhile may come or not.
+/// Iterates over a bucket's keys; see [`Bucket::scan`].
+///
+/// It is not a snapshot. A key that exists throughout is returned exactly once, if the consistency
+/// level reaches a replica that has it. A key that is written or deleted meanwhile may be missed.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -215,25 +216,25 @@ impl ScanEntry {
 pub struct Scan {
     bucket: Bucket,
     options: ScanOptions,
-    /// Everything up to here is in `part`, or was given out; `None`: the whole bucket is.
+    /// Keys up to here are in `part` or have been returned. `None`: the whole bucket.
     position: Option<Bytes>,
-    /// Parts that are under way, in order.
+    /// The prefetches in flight, in order.
     ahead: VecDeque<Fetch>,
     /// The part that was read last.
     part: Part,
-    /// How much the session had noted when it was asked for.
+    /// The session's use count when `part` was requested.
     uses: u64,
-    /// The page that is being filled. It is kept here so that giving up on a page loses nothing.
+    /// The page that is being filled. It is stored here, so that cancelling a call loses nothing.
     page: Vec<ScanEntry>,
     page_bytes: usize,
 }
 
-/// A part that is under way.
+/// A request in flight for one part.
 #[derive(Debug)]
 struct Fetch {
-    /// It is of what comes after this.
+    /// The cursor after which the part starts.
     after: Bytes,
-    /// How much the session had noted when it began.
+    /// The session's use count when the request started.
     uses: u64,
     task: JoinHandle<Result<ScanDone>>,
 }
@@ -276,9 +277,10 @@ impl Scan {
         })
     }
 
-    /// The next page; `None` once everything was given out. After an error that
-    /// [`Error::is_retryable`] it can be called again and goes on where it was. A future that is
-    /// dropped before it is done loses nothing.
+    /// Returns the next page, or `None` at the end.
+    ///
+    /// After a [retryable](Error::is_retryable) error, another call resumes at the same position.
+    /// Dropping the future loses no entries.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -293,7 +295,7 @@ impl Scan {
     ///     match scan.next_page().await {
     ///         Ok(Some(page)) => entries += page.entries.len(),
     ///         Ok(None) => break,
-    ///         // Servers are away for a moment: it goes on where it was.
+    ///         // Some nodes are down, and the next call resumes the scan.
     ///         Err(error) if error.is_retryable() => continue,
     ///         Err(error) => return Err(error),
     ///     }
@@ -303,9 +305,9 @@ impl Scan {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput` if there is no such bucket, the cursor is found to be of another one, or a
-    /// level was given for a `strong` one;
-    /// `Unavailable`, `Timeout` or `Overloaded` if too few owners of a part of the bucket answered.
+    /// `InvalidInput` if the bucket does not exist, the cursor belongs to another bucket, or a
+    /// `strong` bucket is given a level. `Unavailable`, `Timeout` or `Overloaded` if too few
+    /// replicas of a token range respond.
     pub async fn next_page(&mut self) -> Result<Option<ScanPage>> {
         self.heed();
         while self.page.len() < self.options.page_entries as usize && self.page_bytes < FULL_BYTES {
@@ -315,7 +317,7 @@ impl Scan {
                 false => self.fill().await,
             };
             match more {
-                // What there is goes first. If the reason lasts, the next page finds it again.
+                // Return the entries first. If the error persists, the next call reports it.
                 Err(_) if !self.page.is_empty() => break,
                 more => more?,
             }
@@ -385,9 +387,9 @@ impl Scan {
         })
     }
 
-    /// Sees to it that the session is shown no less than it has seen since the last page. If it has
-    /// forgotten some of that, what is left of the part is read again. That is once for each page:
-    /// whatever the session forgets meanwhile, the scan goes on.
+    /// Brings the buffered part up to what the session has seen since the last page. If the session
+    /// has evicted some of that, the rest of the part is read again. This happens once per page,
+    /// so the scan always makes progress.
     fn heed(&mut self) {
         if self.part.is_empty() {
             return;
@@ -400,13 +402,12 @@ impl Scan {
         }
     }
 
-    /// Gives up what was asked for ahead, for whoever stops in the middle and keeps the scan. It
-    /// goes on all the same.
+    /// Cancels the prefetches of a paused scan, which can still be resumed.
     pub(crate) fn forget_ahead(&mut self) {
         self.ahead.clear();
     }
 
-    /// Whether anything was asked for ahead.
+    /// Whether any prefetch is in flight.
     #[cfg(test)]
     pub(crate) fn is_ahead(&self) -> bool {
         !self.ahead.is_empty()
@@ -427,10 +428,10 @@ impl Scan {
             return Ok(());
         };
         if self.bucket.has_forgotten_since(fetch.uses) {
-            // It may have been read before something that the session cannot ask for any more.
-            let anew = self.begin(fetch.after.clone());
+            // The response may predate a version that the session has since evicted.
+            let again = self.begin(fetch.after.clone());
             self.ahead.pop_front();
-            self.ahead.push_front(anew);
+            self.ahead.push_front(again);
         }
         let Some(fetch) = self.ahead.front_mut() else {
             return Ok(());
@@ -448,7 +449,7 @@ impl Scan {
         Ok(())
     }
 
-    /// Sees to it that the part at the position and some after it are under way.
+    /// Prefetches the part at the current position and the next few.
     fn look_ahead(&mut self) {
         let Some(position) = self.position.clone() else {
             return;
@@ -461,7 +462,7 @@ impl Scan {
             self.ahead.push_front(fetch);
         }
         let view = self.bucket.view();
-        while self.ahead.len() < ARCS_AT_ONCE
+        while self.ahead.len() < RANGES_AT_ONCE
             && let Some(last) = self.ahead.back()
             && let Some(after) = arc_after(&view, &last.after)
         {
@@ -489,7 +490,7 @@ impl Scan {
         Fetch { after, uses, task }
     }
 
-    /// Moves what comes next of the part to the page.
+    /// Moves the next entries of the part to the page.
     async fn fill(&mut self) -> Result<()> {
         let room = self.options.page_entries as usize - self.page.len();
         let width = if self.options.keys_only {
@@ -521,7 +522,7 @@ impl Scan {
     async fn read(&self, found: Found) -> Result<Option<ScanEntry>> {
         let key = match found {
             Found::Whole(Scanned { key, head, value }) => {
-                // It had not expired when its part came, which may be long ago.
+                // It may have expired since its part arrived.
                 let live = head.is_live(self.bucket.judged_ms());
                 return Ok(live.then(|| ScanEntry::of(key, &head, value)));
             }
@@ -541,12 +542,12 @@ impl Scan {
     }
 }
 
-/// Cursors are hexadecimal digits: they go into files, URLs and logs as they are.
+/// Cursors are hexadecimal, so that they need no escaping in files, URLs and logs.
 fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The storage key, or the beginning of an arc, that a cursor stands for.
+/// Decodes a cursor into a storage key or the start of a token range.
 fn parse_cursor(cursor: &str) -> Result<Bytes> {
     let byte = |pair: &[u8]| {
         let digits = std::str::from_utf8(pair).ok()?;

@@ -5,7 +5,9 @@ from __future__ import annotations
 import signal
 from collections import Counter
 from contextlib import ExitStack
+from typing import Any
 
+import pytest
 import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
@@ -21,9 +23,10 @@ OUTAGES_MAX = 10
 class Incrementer:
     """The only writer of one counter."""
 
-    def __init__(self, client: redis.Redis) -> None:
+    def __init__(self, client: redis.Redis, command: list[str]) -> None:
         self.outcomes: Counter[str] = Counter(ok=0, unknown=0, not_applied=0)
-        self._client = client
+        self._client: Any = client
+        self._command = command
         self._connection = client.client_id()
 
     @property
@@ -32,7 +35,7 @@ class Incrementer:
 
     def step(self) -> None:
         try:
-            count = self._client.incr(f"counter-{self._connection}")
+            count = self._client.execute_command(*self._command, f"counter-{self._connection}")
         except redis.ResponseError as error:
             assert self._client.client_id() == self._connection, "the client has reconnected"
             self.outcomes[outcome_of(error)] += 1
@@ -41,12 +44,15 @@ class Incrementer:
             assert 0 <= count - self.outcomes["ok"] <= self.outcomes["unknown"]
 
 
-def test_an_unknown_outcome_is_an_error_reply_on_an_open_connection(own_cluster: Cluster) -> None:
+@pytest.mark.parametrize("command", [["INCR"], ["EVAL", "return redis.call('incr', KEYS[1])", "1"]])
+def test_an_unknown_outcome_is_an_error_reply_on_an_open_connection(
+    own_cluster: Cluster, command: list[str]
+) -> None:
     database = f"--db=0={create_bucket(own_cluster)}"
     with run_gateway(own_cluster, database, timeout="2s") as gateway, ExitStack() as stack:
         # Like redis-py by default, these clients repeat a command if the connection closes.
         writers = [
-            Incrementer(stack.enter_context(gateway.client(retry=Retry(NoBackoff(), 3))))
+            Incrementer(stack.enter_context(gateway.client(retry=Retry(NoBackoff(), 3))), command)
             for _ in range(CLIENTS)
         ]
         stack.enter_context(repeating(writer.step for writer in writers))

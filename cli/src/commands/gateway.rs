@@ -51,8 +51,8 @@ pub(crate) struct GatewayArgs {
     /// Timeout for each cluster operation. Defaults to the profile's timeout
     #[arg(long, value_name = "D", value_parser = timeout)]
     timeout: Option<Duration>,
-    /// Keep serving for this long after SIGTERM, while a load balancer removes the gateway. A second
-    /// signal ends the delay
+    /// Keep serving for this long after SIGTERM, while a load balancer removes the gateway. A
+    /// second signal ends the delay
     #[arg(long, value_name = "D", value_parser = timeout, env = "ANNULET_GATEWAY_SHUTDOWN_DELAY")]
     shutdown_delay: Option<Duration>,
     /// During an outage, let each request wait for its timeout instead of failing at once

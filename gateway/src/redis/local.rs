@@ -1,4 +1,4 @@
-//! The Redis listener of `annulet dev`: on loopback, without a password, with Redis's usual 16 databases.
+//! The Redis listener of `annulet dev`: 16 databases on loopback, without a password.
 
 use super::store::{self, Database};
 use super::{Redis, RedisOptions};

@@ -147,6 +147,7 @@ const RUST_ONLY: [(&str, &[&str]); 4] = [
             "last_version",
             "mode",
             "name",
+            "default_timeout",
             "now_ms",
             "put_json",
             "set_expiry",
