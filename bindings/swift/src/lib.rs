@@ -9,7 +9,7 @@
 //! - [`client`], [`bucket`], [`lock`], [`watch`]: handles, whose methods start operations
 //! - [`merges`]: counters and sets for the built-in merges
 //! - [`steps`]: multi-step operations
-//! - [`token`]: cancellation
+//! - [`token`][]: cancellation
 //! - [`given`], [`values`]: conversion of options and results
 
 uniffi::setup_scaffolding!("annulet");

@@ -240,10 +240,8 @@ impl NodeChannel {
     async fn send(self: &Arc<Self>, host: &Arc<impl Host>, batch: Vec<Pending>) {
         let (body, budget_ms) = request(host, &batch);
         let limit = Duration::from_millis(u64::from(budget_ms)) + GRACE;
-        let told = batch
-            .iter()
-            .filter(|next| is_notification(&next.send.operation));
-        let told = told.count();
+        let notifies = |next: &&Pending| is_notification(&next.send.operation);
+        let notifications = batch.iter().filter(notifies).count();
         // Frees the keys and values.
         let sent: Vec<Sent> = batch.into_iter().map(Sent::from).collect();
         let reads = match self.class {
@@ -266,7 +264,7 @@ impl NodeChannel {
         match checked {
             Some(Ok((reply, bytes))) => {
                 self.note_distance(host, waited_us);
-                let worked = has_worked(told, &reply.results);
+                let worked = has_worked(notifications, &reply.results);
                 let mut heard = Heard {
                     round_trip_us: waited_us,
                     time_ms: reply.time_ms,
