@@ -10,7 +10,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-pub(crate) const MEDIA_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+pub(crate) const MEDIA_TYPE: &str = "text/plain; version=0.0.4";
 
 pub(crate) struct Metrics {
     registry: Registry,
@@ -59,7 +59,13 @@ impl Metrics {
         self.memory_used.set(self.budget.used_bytes() as i64);
         let mut body = String::new();
         encode(&mut body, &self.registry).expect("writing to a string cannot fail");
-        body
+        // The library writes OpenMetrics. In the older format that the gateway has always served,
+        // a counter's HELP and TYPE lines also have the suffix.
+        let types = body.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+        let counters = types.filter_map(|line| line.strip_suffix(" counter"));
+        counters.fold(body.clone(), |body, name| {
+            body.replace(&format!(" {name} "), &format!(" {name}_total "))
+        })
     }
 }
 
