@@ -1135,7 +1135,7 @@ public func FfiConverterTypeBucket_lower(_ value: Bucket) -> UInt64 {
 public protocol ClientProtocol: AnyObject, Sendable {
     
     /**
-     * What is wrong is told by the operations: a bucket costs nothing to have.
+     * Never fails: the bucket's operations report any error.
      */
     func bucket(name: String)  -> Bucket
     
@@ -1154,7 +1154,7 @@ public protocol ClientProtocol: AnyObject, Sendable {
     func setBucket(token: Token, name: String, changes: BucketChanges) async throws  -> BucketPolicy
     
     /**
-     * `close` is what UniFFI calls the end of a handle.
+     * Closes the client. UniFFI reserves the name `close` for releasing a handle.
      */
     func shutdown(token: Token) async throws 
     
@@ -1218,7 +1218,7 @@ open class Client: ClientProtocol, @unchecked Sendable {
 
     
     /**
-     * What is wrong is told by the operations: a bucket costs nothing to have.
+     * Never fails: the bucket's operations report any error.
      */
 open func bucket(name: String) -> Bucket  {
     return try!  FfiConverterTypeBucket_lift(try! rustCall() {
@@ -1325,7 +1325,7 @@ open func setBucket(token: Token, name: String, changes: BucketChanges)async thr
 }
     
     /**
-     * `close` is what UniFFI calls the end of a handle.
+     * Closes the client. UniFFI reserves the name `close` for releasing a handle.
      */
 open func shutdown(token: Token)async throws   {
     return
@@ -1555,23 +1555,23 @@ public func FfiConverterTypeLock_lower(_ value: Lock) -> UInt64 {
 
 
 /**
- * Concurrent values that are to be merged.
+ * The siblings that `getMerged` has read.
  */
 public protocol MergingProtocol: AnyObject, Sendable {
     
     /**
-     * The entry, with what was made of them.
+     * Returns the entry, with `merged` as its value if a merge was needed.
      */
     func finish(merged: Data?) throws  -> Entry?
     
     /**
-     * The values to be merged; `None`: there are none.
+     * The siblings to merge, or `None` if no merge is needed.
      */
     func unmerged()  -> [Data]?
     
 }
 /**
- * Concurrent values that are to be merged.
+ * The siblings that `getMerged` has read.
  */
 open class Merging: MergingProtocol, @unchecked Sendable {
     fileprivate let handle: UInt64
@@ -1627,7 +1627,7 @@ open class Merging: MergingProtocol, @unchecked Sendable {
 
     
     /**
-     * The entry, with what was made of them.
+     * Returns the entry, with `merged` as its value if a merge was needed.
      */
 open func finish(merged: Data?)throws  -> Entry?  {
     return try  FfiConverterOptionTypeEntry.lift(try rustCallWithError(FfiConverterTypeFailure_lift) {
@@ -1640,7 +1640,7 @@ open func finish(merged: Data?)throws  -> Entry?  {
 }
     
     /**
-     * The values to be merged; `None`: there are none.
+     * The siblings to merge, or `None` if no merge is needed.
      */
 open func unmerged() -> [Data]?  {
     return try!  FfiConverterOptionSequenceData.lift(try! rustCall() {
@@ -1702,7 +1702,7 @@ public func FfiConverterTypeMerging_lower(_ value: Merging) -> UInt64 {
 
 
 /**
- * Everything in a bucket, a page at a time.
+ * A paged scan of a bucket.
  */
 public protocol ScanProtocol: AnyObject, Sendable {
     
@@ -1712,7 +1712,7 @@ public protocol ScanProtocol: AnyObject, Sendable {
     
 }
 /**
- * Everything in a bucket, a page at a time.
+ * A paged scan of a bucket.
  */
 open class Scan: ScanProtocol, @unchecked Sendable {
     fileprivate let handle: UInt64
@@ -1984,7 +1984,7 @@ public func FfiConverterTypeSession_lower(_ value: Session) -> UInt64 {
 
 
 /**
- * Gives up the operation that it is handed to, now or whenever that is begun. One operation each.
+ * Cancels one operation, whether or not it has started.
  */
 public protocol TokenProtocol: AnyObject, Sendable {
     
@@ -1992,7 +1992,7 @@ public protocol TokenProtocol: AnyObject, Sendable {
     
 }
 /**
- * Gives up the operation that it is handed to, now or whenever that is begun. One operation each.
+ * Cancels one operation, whether or not it has started.
  */
 open class Token: TokenProtocol, @unchecked Sendable {
     fileprivate let handle: UInt64
@@ -2114,7 +2114,7 @@ public func FfiConverterTypeToken_lower(_ value: Token) -> UInt64 {
 
 
 /**
- * An update in steps.
+ * The state of an `update` between its reads and commits.
  */
 public protocol UpdateProtocol: AnyObject, Sendable {
     
@@ -2124,7 +2124,7 @@ public protocol UpdateProtocol: AnyObject, Sendable {
     
 }
 /**
- * An update in steps.
+ * The state of an `update` between its reads and commits.
  */
 open class Update: UpdateProtocol, @unchecked Sendable {
     fileprivate let handle: UInt64
@@ -2857,7 +2857,7 @@ public struct Entry: Equatable, Hashable {
     public var value: Data
     public var isMerged: Bool
     /**
-     * `None`: the value alone, which need not be sent twice.
+     * `None` if the value is the only sibling, which avoids copying it twice.
      */
     public var siblings: [Data]?
     public var context: Data
@@ -2868,7 +2868,7 @@ public struct Entry: Equatable, Hashable {
     // declare one manually.
     public init(value: Data, isMerged: Bool, 
         /**
-         * `None`: the value alone, which need not be sent twice.
+         * `None` if the value is the only sibling, which avoids copying it twice.
          */siblings: [Data]?, context: Data, version: String, expiresAtMs: UInt64?) {
         self.value = value
         self.isMerged = isMerged
@@ -3057,7 +3057,7 @@ public func FfiConverterTypeNumberedEvent_lower(_ value: NumberedEvent) -> RustB
 public struct Page: Equatable, Hashable {
     public var number: UInt64
     /**
-     * `None`: the scan is over.
+     * `None` if the scan has finished.
      */
     public var entries: [ScanEntry]?
     public var cursor: String?
@@ -3066,7 +3066,7 @@ public struct Page: Equatable, Hashable {
     // declare one manually.
     public init(number: UInt64, 
         /**
-         * `None`: the scan is over.
+         * `None` if the scan has finished.
          */entries: [ScanEntry]?, cursor: String?) {
         self.number = number
         self.entries = entries
@@ -3119,7 +3119,7 @@ public func FfiConverterTypePage_lower(_ value: Page) -> RustBuffer {
 
 
 /**
- * A value that is to be put.
+ * A key and value of a multi-put.
  */
 public struct Pair: Equatable, Hashable {
     public var key: Data
@@ -3176,7 +3176,7 @@ public func FfiConverterTypePair_lower(_ value: Pair) -> RustBuffer {
 
 
 /**
- * What is wrong, in parts.
+ * The fields of an error.
  */
 public struct Problem: Equatable, Hashable {
     public var kind: String
@@ -3658,7 +3658,7 @@ public func FfiConverterTypeCommitted_lower(_ value: Committed) -> RustBuffer {
 
 
 /**
- * An operation that failed.
+ * The error that a failed operation throws.
  */
 public 
 enum Failure: Swift.Error, Equatable, Hashable, Foundation.LocalizedError {
@@ -3736,7 +3736,7 @@ public func FfiConverterTypeFailure_lower(_ value: Failure) -> RustBuffer {
 
 
 /**
- * One of several reads.
+ * The result of reading one key.
  */
 
 public enum Read: Equatable, Hashable {
@@ -3890,7 +3890,7 @@ public func FfiConverterTypeResolved_lower(_ value: Resolved) -> RustBuffer {
 
 
 /**
- * One of several writes.
+ * The result of writing one key.
  */
 
 public enum Write: Equatable, Hashable {
@@ -4720,7 +4720,7 @@ private let initializationResult: InitializationResult = {
     if (uniffi_annulet_swift_checksum_method_bucket_watch() != 58879) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_client_bucket() != 6833) {
+    if (uniffi_annulet_swift_checksum_method_client_bucket() != 40802) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_client_buckets() != 9089) {
@@ -4744,7 +4744,7 @@ private let initializationResult: InitializationResult = {
     if (uniffi_annulet_swift_checksum_method_client_set_bucket() != 12090) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_client_shutdown() != 43047) {
+    if (uniffi_annulet_swift_checksum_method_client_shutdown() != 21208) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_client_statistics() != 11973) {
@@ -4765,10 +4765,10 @@ private let initializationResult: InitializationResult = {
     if (uniffi_annulet_swift_checksum_method_lock_unlock() != 59276) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_merging_finish() != 59004) {
+    if (uniffi_annulet_swift_checksum_method_merging_finish() != 10352) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_merging_unmerged() != 31748) {
+    if (uniffi_annulet_swift_checksum_method_merging_unmerged() != 8099) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_scan_leave() != 65416) {
