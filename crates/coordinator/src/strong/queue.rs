@@ -6,6 +6,8 @@
 //! Passing a turn on costs a prepare phase. A client that writes the key in a loop therefore keeps
 //! its turn for a time slice, and an update keeps it from its read to its write. Between two
 //! operations the turn is *parked*, and the earlier one releases it unless the later one takes it.
+//! Updates that write nothing, such as attempts to take a held lock, would park turns that nobody
+//! uses. After one such update, the following ones read without a turn until a write conflicts.
 //!
 //! Backoff still applies where no replica has a queue, and against clients that do not use it.
 
@@ -63,6 +65,8 @@ struct HotKey {
     took_ms: u64,
     /// Whether the last call began as soon as the one before it had ended.
     is_looping: bool,
+    /// Whether no write has used the turn that an update's read last parked.
+    has_unused_turn: bool,
     /// With the sequence number of the operation that parked it.
     parked: Option<(u64, Turn)>,
 }
@@ -175,10 +179,15 @@ impl StrongOperation {
         let Some(key) = key.filter(|_| self.is_update || !self.is_read()) else {
             return;
         };
+        if self.is_read() && key.has_unused_turn {
+            self.is_update = false;
+            return;
+        }
         if self.is_read() || !self.is_update {
             key.is_looping = now.mono_ms < key.ended_ms + LOOP_MS;
         }
         if let Some((_, turn)) = key.parked.take() {
+            key.has_unused_turn = false;
             self.highest = turn.ballot;
             self.queue_state = QueueState::Holding(turn);
         }
@@ -322,6 +331,7 @@ impl StrongOperation {
         let retries = self.is_update && result == Some(Err(ErrorKind::Conflict));
         if retries {
             core.hot_keys.mark_hot(hash, now_ms, self.far_ms);
+            core.hot_keys.entry(hash, now_ms).has_unused_turn = false;
         }
         let (Some(result), QueueState::Holding(mut turn)) = (result, self.queue_state) else {
             return;
@@ -342,6 +352,7 @@ impl StrongOperation {
         match until_ms.filter(|ms| key.parked.is_none() && *ms < self.start.deadline_ms) {
             Some(until_ms) => {
                 key.parked = Some((self.start.op.sequence, turn));
+                key.has_unused_turn |= self.is_read();
                 self.queue_state = QueueState::Parked { until_ms };
             }
             None => self.release(turn, now, effects),

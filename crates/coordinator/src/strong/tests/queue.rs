@@ -130,6 +130,35 @@ fn an_update_reads_and_writes_in_one_turn_and_an_abandoned_one_releases_it() {
 }
 
 #[test]
+fn updates_that_write_nothing_stop_taking_turns_until_a_write_conflicts() {
+    let mut rig = begin(after_a_turn(1), read(), true);
+    rig.answer(1, grant(1));
+    for node in last_two(&rig) {
+        rig.answer(node, answer(shows(5, &SHORT, None)));
+    }
+    rig.pass(50);
+    let mut rig = begin(rig.core, read(), true);
+    assert_eq!(last(&rig).1, "look");
+    for node in last_two(&rig) {
+        rig.answer(node, answer(shows(5, &SHORT, None)));
+    }
+    assert!(rig.machine.is_finished(), "it has parked no turn");
+
+    let mut rig = begin(rig.core, set("v", Condition::Absent), true);
+    rig.answer(1, grant(1));
+    for node in last_two(&rig) {
+        rig.promise(node, &shows(5, &SHORT, None));
+    }
+    for node in [1, 2, 3] {
+        rig.answer(node, ACCEPTED);
+    }
+    let error = rig.done.clone().unwrap().unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Conflict);
+    rig.pass(50);
+    assert_eq!(begin(rig.core, read(), true).sent_since(0), [(1, "queue")]);
+}
+
+#[test]
 fn a_write_succeeds_although_the_replicas_are_old_down_or_silent_when_asked_for_a_turn() {
     let mut rig = preempted();
     rig.answer(1, refusal(RefusalKind::Unsupported));
