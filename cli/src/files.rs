@@ -88,12 +88,16 @@ pub(crate) fn ensure_folder(path: &Path) -> Result<(), Failure> {
     std::fs::create_dir_all(path).map_err(|error| Failure::unwritable(path, &error))
 }
 
-/// Reads a small text file. Anything beyond [`TEXT_BYTES_MAX`] is ignored.
+/// Reads a text file of at most [`TEXT_BYTES_MAX`].
 pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
     let mut text = String::new();
     std::fs::File::open(path)
-        .and_then(|file| file.take(TEXT_BYTES_MAX).read_to_string(&mut text))
+        .and_then(|file| file.take(TEXT_BYTES_MAX + 1).read_to_string(&mut text))
         .map_err(|error| Failure::unreadable(path, &error))?;
+    if text.len() as u64 > TEXT_BYTES_MAX {
+        let (path, limit) = (path.display(), TEXT_BYTES_MAX >> 20);
+        return Err(Failure::usage(format!("{path} is larger than {limit} MiB")));
+    }
     Ok(text)
 }
 
@@ -145,6 +149,15 @@ mod tests {
         for other in &others {
             assert_eq!(read_text(other).unwrap(), "other");
         }
+    }
+
+    #[test]
+    fn a_text_file_over_the_limit_is_refused_instead_of_truncated() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(TEXT_BYTES_MAX).unwrap();
+        assert!(read_text(file.path()).is_ok());
+        file.as_file().set_len(TEXT_BYTES_MAX + 1).unwrap();
+        assert!(read_text(file.path()).is_err());
     }
 
     #[test]
