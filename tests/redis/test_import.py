@@ -252,6 +252,8 @@ def test_a_cluster_replica_is_refused(importer: Importer, tmp_path: Path) -> Non
 
 def fill(server: Server, policy: str) -> int:
     """Writes strings and hashes beyond the server's memory limit, and returns the keys left."""
+    # A command's first use allocates memory, which must not evict a key after the count below.
+    call(server, "DBSIZE")
     call(server, "CONFIG", "SET", "maxmemory", "30mb")
     call(server, "CONFIG", "SET", "maxmemory-policy", policy)
     with server.client(protocol=2) as client, suppress(redis.OutOfMemoryError):
