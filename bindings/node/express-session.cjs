@@ -3,6 +3,7 @@
 // A store for express-session. express-session.d.ts documents it.
 
 const { json } = require('./given.cjs')
+const { AnnuletError } = require('./index.cjs')
 const { Connection, asObject, prefixOf, storedKey } = require('./store.cjs')
 
 /** @import { Bucket, ExpiryOptions, Mode } from './index.js' */
@@ -42,10 +43,10 @@ function sessionMethods(store, connection, prefix, ttlMs) {
   const call = caller(connection)
   const { createSession } = store
   /**
-   * The ids of the session objects that were loaded or saved. express-session calls `set` for both
-   * new and existing sessions, and only a new one may create its key.
+   * The ids and versions of the session objects that were loaded or saved. express-session calls
+   * `set` for both new and existing sessions, and only a new one may create its key.
    *
-   * @type {WeakMap<Data, string | undefined>}
+   * @type {WeakMap<Data, { id: string, version: string | undefined } | undefined>}
    */
   const storedAs = new WeakMap()
   /** @param {string} id */
@@ -65,7 +66,7 @@ function sessionMethods(store, connection, prefix, ttlMs) {
         if (data.cookie?.expires && entry.expiresAtMs !== null) {
           data.cookie.expires = new Date(entry.expiresAtMs).toISOString()
         }
-        storedAs.set(data, id)
+        storedAs.set(data, { id, version: entry.version })
         return data
       }),
 
@@ -79,10 +80,12 @@ function sessionMethods(store, connection, prefix, ttlMs) {
     /** @type {(id: string, data: Data, callback?: Callback) => unknown} */
     set: (id, data, callback) =>
       call(callback, async (bucket, mode) => {
-        if (storedAs.get(data) === id) await replace(key(id), data, expiry(data), bucket, mode)
-        else await bucket.putJson(key(id), data, expiry(data))
+        const stored = storedAs.get(data)
+        const written = await (stored?.id === id
+          ? replace(key(id), data, stored.version, expiry(data), bucket, mode)
+          : bucket.putJson(key(id), data, expiry(data)))
         // A request can save its new session again, after a logout.
-        if (typeof data.save === 'function') storedAs.set(data, id)
+        if (typeof data.save === 'function') storedAs.set(data, { id, version: written?.version })
       }),
 
     /** @type {(id: string, data: Data, callback?: Callback) => unknown} */
@@ -133,14 +136,20 @@ function namespaceMethods(connection, prefix) {
  *
  * @param {string | Buffer} key
  * @param {Data} data
+ * @param {string | undefined} version While this is the session's version, no read is needed.
  * @param {ExpiryOptions} expiry
  * @param {Bucket} bucket
  * @param {Mode} mode
  */
-async function replace(key, data, expiry, bucket, mode) {
+async function replace(key, data, version, expiry, bucket, mode) {
   const value = json(data)
-  if (mode === 'strong') await bucket.update(key, (old) => (old === null ? null : value), expiry)
-  else if (await bucket.exists(key)) await bucket.put(key, value, expiry)
+  if (mode !== 'strong') return (await bucket.exists(key)) ? bucket.put(key, value, expiry) : null
+  try {
+    if (version !== undefined) return await bucket.putIfVersion(key, value, version, expiry)
+  } catch (error) {
+    if (!(error instanceof AnnuletError && error.code === 'Conflict')) throw error
+  }
+  return bucket.update(key, (old) => (old === null ? null : value), expiry)
 }
 
 /** @param {InstanceType<typeof Connection>} connection */

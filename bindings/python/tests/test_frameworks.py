@@ -11,6 +11,7 @@ import socket
 import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from hashlib import sha256
 from typing import Any
 
@@ -274,6 +275,54 @@ def test_django_does_not_save_a_session_after_its_logout(url: str, prefix: str) 
         assert not slow.exists(key)
 
 
+@contextmanager
+def counting_calls(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Any]]:
+    """Collects the blocking calls to the cluster, each of which is at least one round trip."""
+    calls: list[Any] = []
+
+    def count(operation: Any) -> Any:
+        calls.append(operation)
+        return operation.wait()
+
+    with monkeypatch.context() as patch:
+        patch.setattr("annulet.sync._run", count)
+        patch.setattr("annulet._store.wait", count)
+        yield calls
+
+
+def test_a_session_change_is_one_read_and_one_write(
+    prefix: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with django_site(STRONG, prefix):
+        session = SessionStore(log_in())
+        with counting_calls(monkeypatch) as change:
+            session["seen"] = True
+            session.save()
+        with counting_calls(monkeypatch) as login:
+            session.cycle_key()
+            session.save()
+        assert SessionStore(session.session_key)["seen"]
+    app = flask_site(STRONG)
+    cookie = visit(app, "/login")[1]
+    # The first change in a process finds out that the bucket is strong.
+    visit(app, "/buy", cookie)
+    with counting_calls(monkeypatch) as purchase:
+        visit(app, "/buy", cookie)
+    # A login creates the new key, deletes the old one and saves.
+    assert [len(change), len(login), len(purchase)] == [2, 3, 2]
+
+
+@both_modes
+def test_the_last_save_of_a_django_session_wins(url: str, prefix: str) -> None:
+    with django_site(url, prefix):
+        key = log_in()
+        first, second = SessionStore(key), SessionStore(key)
+        first["page"], second["page"] = 1, 2
+        first.save()
+        second.save()
+        assert SessionStore(key)["page"] == 2
+
+
 def test_a_logout_between_the_read_and_the_write_of_a_save_holds_in_a_strong_bucket(
     prefix: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -287,6 +336,8 @@ def test_a_logout_between_the_read_and_the_write_of_a_save_holds_in_a_strong_buc
     with django_site(STRONG, prefix), annulet.sync.connect(STRONG) as other:
         slow = SessionStore(log_in())
         slow["seen"] = True
+        # After another request has saved the session, a save has to read it again.
+        SessionStore(slow.session_key).save()
         monkeypatch.setattr("annulet.sync._run", log_out_after_a_read)
         monkeypatch.setattr("annulet._store.wait", log_out_after_a_read)
         with pytest.raises(UpdateError):

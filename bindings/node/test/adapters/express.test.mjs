@@ -47,6 +47,18 @@ async function sessionSite(t, options, cookie, routes = []) {
   return { base: await site(t, [session(settings), routes]), call }
 }
 
+test('saving a session reads it again only if another request has saved it', async () => {
+  const store = sessionStore(session, { client, bucket: 'web' })
+  await store.set('counted', { page: 0 })
+  const [first, second] = [await store.get('counted'), await store.get('counted')]
+  const { reads } = client.statistics()
+  await store.set('counted', Object.assign(first, { page: 1 }))
+  assert.equal(client.statistics().reads, reads)
+  await store.set('counted', Object.assign(second, { page: 2 }))
+  assert.deepEqual(await store.get('counted'), { page: 2 })
+  await store.destroy('counted')
+})
+
 for (const bucket of ['plain', 'strong']) {
   test(`a login in bucket ${bucket} is shared by sites until the logout`, async (t) => {
     const options = { bucket, namespace: 'shared' }

@@ -7,6 +7,7 @@ Each operation is written once, as a coroutine. Those of a blocking `Store` neve
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from contextlib import suppress
 from contextvars import ContextVar
 from copy import copy
 from dataclasses import dataclass
@@ -126,26 +127,33 @@ class Store:
         await self._put(key, value, ttl)
         return True
 
-    async def replace(self, key: str, value: bytes, ttl: float) -> bool:
-        """Stores a value only if the key has one, and returns whether it did.
+    async def replace(self, key: str, value: bytes, ttl: float, version: str) -> str | None:
+        """Stores a value only if the key has one, and returns its version, or else `None`.
 
-        Outside a strong bucket, this undoes a delete between its read and its write.
+        `version` is the one that the caller has last seen, or empty. While it is current, no read
+        is needed. Outside a strong bucket, this undoes a delete between its read and its write.
         """
         if ttl <= 0:
-            return await self.remove(key)
-        if not self._connection.is_not_strong:
+            return "" if await self.remove(key) else None
+        ttl, stored_key = max(ttl, _TTL_MIN), self._key(key)
+        if version and self._connection.is_strong:
+            # The update below repeats any error that has another cause than the version.
+            with suppress(Conflict, InvalidInput):
+                put = self._bucket().put_if_version(stored_key, value, version, ttl=ttl)
+                return (await put).version
+        if self._connection.is_strong is not False:
             try:
                 update = self._bucket().update(
-                    self._key(key),
-                    lambda old: DELETE if old is None else value,
-                    ttl=max(ttl, _TTL_MIN),
+                    stored_key, lambda old: DELETE if old is None else value, ttl=ttl
                 )
-                return await _probe(update, has_fallback=True) is not None
+                written = await _probe(update, has_fallback=True)
+                self._connection.is_strong = True
+                return None if written is None else written.version
             except InvalidInput as error:
                 if _NOT_STRONG not in error.message:
                     raise
-                self._connection.is_not_strong = True
-        return await self.exists(key) and await self.set(key, value, ttl)
+                self._connection.is_strong = False
+        return "" if await self.exists(key) and await self.set(key, value, ttl) else None
 
     async def touch(self, key: str, ttl: float) -> bool:
         if ttl <= 0:
@@ -200,21 +208,26 @@ class Store:
 
     async def add(self, key: str, value: bytes, ttl: float) -> bool:
         """Stores a value unless the key has one, and returns whether it did."""
+        return await self.insert(key, value, ttl) is not None
+
+    async def insert(self, key: str, value: bytes, ttl: float) -> str | None:
+        """Like `add`, but returns a version for `replace`, or `None` if the key has a value."""
         if ttl > 0 and self._is_exact():
             try:
                 ttl = max(ttl, _TTL_MIN)
                 put = self._bucket().put_if_absent(self._key(key), value, ttl=ttl)
-                await _probe(put, has_fallback=self._is_approximate)
-                return True
+                written = await _probe(put, has_fallback=self._is_approximate)
+                self._connection.is_strong = True
+                return written.version
             except Conflict:
-                return False
+                return None
             except InvalidInput as error:
                 self._approximate_or_raise("adding a key", error)
         if await self._bucket().exists(self._key(key)):
-            return False
+            return None
         if ttl > 0:
             await self._put(key, value, ttl)
-        return True
+        return ""
 
     async def increment(self, key: str, by: int, ttl: float | None) -> int:
         """Adds to a counter. `ttl` is for a new counter; `None` raises `KeyError` instead."""
@@ -275,7 +288,7 @@ class Store:
         return self._connection.bucket(self._blocking, near)
 
     def _is_exact(self) -> bool:
-        return not (self._is_approximate and self._connection.is_not_strong)
+        return not (self._is_approximate and self._connection.is_strong is False)
 
     def _approximate_or_raise(self, action: str, error: InvalidInput) -> None:
         if _NOT_STRONG not in error.message:
@@ -287,7 +300,7 @@ class Store:
                 "in the URL, or accept lost updates under concurrency with "
                 f"{self._framework.opt_in}"
             ) from error
-        self._connection.is_not_strong = True
+        self._connection.is_strong = False
 
     def _refuse_siblings(self, written: Written) -> None:
         if written.siblings > 1:
@@ -307,7 +320,8 @@ class _Connection:
     def __init__(self, settings: dict[str, Any]) -> None:
         # This does not connect, but it raises for a misspelled option or a wrong type.
         _calls.connect(**settings)
-        self.is_not_strong = False
+        # `None` until a call has shown the bucket's mode.
+        self.is_strong: bool | None = None
         self._settings = settings
         # By process. Threads that connect at once must end up with one client, because a near
         # cache sees only the writes of its own.

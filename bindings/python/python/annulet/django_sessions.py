@@ -8,12 +8,15 @@ Sessions are in the cache that `SESSION_CACHE_ALIAS` names, under the same keys 
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from django.conf import settings
 from django.contrib.sessions.backends import cache
-from django.contrib.sessions.backends.base import CreateError, UpdateError
+from django.contrib.sessions.backends.base import VALID_KEY_CHARS, CreateError, UpdateError
 from django.core.exceptions import ImproperlyConfigured, SynchronousOnlyOperation
+from django.utils.crypto import get_random_string
 
 from . import Entry
 from ._lenient import LOG
@@ -28,6 +31,9 @@ class SessionStore(cache.SessionStore):
 
     # Read by `AnnuletCache.clear`.
     _survives_clear = True
+
+    # The session key that this object has last read or written, and that value's version.
+    _seen: tuple[str | None, str] = (None, "")
 
     # The base classes have these, but their type stubs do not.
     _cache: AnnuletCache
@@ -54,6 +60,14 @@ class SessionStore(cache.SessionStore):
     async def aexists(self, session_key: str | None) -> bool:
         return await self._exists(self._cache._strict_async, session_key)
 
+    def create(self) -> None:
+        with self._keeping_key_on_error():
+            super().create()
+
+    async def acreate(self) -> None:
+        with self._keeping_key_on_error():
+            await super().acreate()
+
     def save(self, must_create: bool = False) -> None:
         if self.session_key is None:
             self.create()
@@ -75,6 +89,23 @@ class SessionStore(cache.SessionStore):
     async def adelete(self, session_key: str | None = None) -> None:
         await self._delete(self._cache._strict_async, session_key)
 
+    @contextmanager
+    def _keeping_key_on_error(self) -> Iterator[None]:
+        # A cookie with a key that was never stored would log the user out.
+        session_key = self.session_key
+        try:
+            yield
+        except BaseException:
+            self._session_key = session_key
+            raise
+
+    def _get_new_session_key(self) -> str:
+        # Django would first read the key, but creating the session already requires it to be free.
+        return get_random_string(32, VALID_KEY_CHARS)
+
+    async def _aget_new_session_key(self) -> str:
+        return self._get_new_session_key()
+
     async def _read(self, store: Store) -> Entry | None:
         return await store.get(self._key(self.session_key)) if self.session_key else None
 
@@ -82,10 +113,16 @@ class SessionStore(cache.SessionStore):
         return await store.exists(self._key(session_key)) if session_key else False
 
     async def _write(self, store: Store, value: bytes, ttl: float, must_create: bool) -> None:
-        write = store.add if must_create else store.replace
+        session_key, version = self.session_key, None
         # Loading a deleted session has reset its key.
-        if not (self.session_key and await write(self._key(self.session_key), value, ttl)):
+        if session_key and must_create:
+            version = await store.insert(self._key(session_key), value, ttl)
+        elif session_key:
+            seen = self._seen[1] if self._seen[0] == session_key else ""
+            version = await store.replace(self._key(session_key), value, ttl, seen)
+        if version is None:
             raise CreateError if must_create else UpdateError
+        self._seen = (session_key, version)
 
     async def _delete(self, store: Store, session_key: str | None) -> None:
         if session_key := self.session_key if session_key is None else session_key:
@@ -97,6 +134,7 @@ class SessionStore(cache.SessionStore):
 
     def _contents(self, entry: Entry | None) -> dict[str, Any]:
         if entry is not None:
+            self._seen = (self.session_key, entry.version)
             try:
                 return dict(_loads(entry))
             except SynchronousOnlyOperation:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from abc import ABC
 from contextlib import suppress
+from contextvars import ContextVar
 from datetime import timedelta
 from typing import Any, NoReturn
 
@@ -23,6 +24,9 @@ from ._store import finish
 from .cachelib import AnnuletCache
 
 __all__ = ["Session"]
+
+# The version of the session that was just read. Flask-Session passes on only its contents.
+_version = ContextVar("annulet_session_version", default="")
 
 
 class Session(flask_session.Session):  # type: ignore[misc]
@@ -53,7 +57,7 @@ class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
             return _Unreadable(error)
         # Empty sessions are never stored, so an empty one is new.
         if session:
-            session._loaded = (session.sid, self._dumps(session))
+            session._loaded = (session.sid, self._dumps(session), _version.get())
         return session
 
     def save_session(self, app: Flask, session: Any, response: Response) -> None:
@@ -63,7 +67,9 @@ class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
                 super().save_session(app, session, response)
 
     def _retrieve_session_data(self, store_id: str) -> Any:
-        return self.cache._loads(finish(self.cache._strict.get(store_id)))
+        entry = finish(self.cache._strict.get(store_id))
+        _version.set(entry.version if entry else "")
+        return self.cache._loads(entry)
 
     def _delete_session(self, store_id: str) -> None:
         finish(self.cache._strict.remove(store_id))
@@ -71,15 +77,15 @@ class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
     def _upsert_session(self, session_lifetime: timedelta, session: Any, store_id: str) -> None:
         store, ttl = self.cache._strict, self.cache._ttl(session_lifetime)
         value = self._dumps(session)
-        loaded_id, loaded_value = getattr(session, "_loaded", (None, None))
+        loaded_id, loaded_value, version = getattr(session, "_loaded", (None, None, ""))
         if session.sid != loaded_id:
-            write = store.set(store_id, value, ttl)
+            is_saved = finish(store.set(store_id, value, ttl))
         elif value == loaded_value:
             # Writing the old contents would undo a logout that only removed the user from them.
-            write = store.touch(store_id, ttl)
+            is_saved = finish(store.touch(store_id, ttl))
         else:
-            write = store.replace(store_id, value, ttl)
-        if not finish(write):
+            is_saved = finish(store.replace(store_id, value, ttl, version)) is not None
+        if not is_saved:
             raise _Deleted
 
     def _dumps(self, session: Any) -> bytes:
