@@ -76,6 +76,13 @@ bench-django: ## Django's cache API, beside its Redis backend; ARGS="--seconds 1
 	ANNULET_BIN=$(DIST_CLI) PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
 	    scripts/python.sh run python bindings/python/bench/django_cache.py $(ARGS)
 
+.PHONY: bench-requests
+bench-requests: setup dist-cli bench-redis-py
+bench-requests: ## Whole Django requests under Gunicorn, beside Redis; ARGS="--seconds 1"
+	scripts/python.sh install dist
+	ANNULET_BIN=$(DIST_CLI) PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
+	    scripts/python.sh run python bindings/python/bench/django_requests.py $(ARGS)
+
 .PHONY: bench-redis
 bench-redis: $(if $(BIN_DIR)$(ANNULET_BIN),,dist-cli)
 bench-redis: ## The gateway's Redis protocol, beside Valkey and Kvrocks

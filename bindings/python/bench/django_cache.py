@@ -39,6 +39,12 @@ CELLS = [
     ("aget", 1, 64),
     ("aset", 1, 64),
 ]
+# The name, and whether the server uses TLS and fsync.
+REDIS_SERVERS = [
+    ("Redis: 1 server, mTLS, fsync", True, True),
+    ("Redis: 1 server, mTLS, memory only", True, False),
+    ("Redis: 1 server, no TLS, memory only", False, False),
+]
 
 
 @contextmanager
@@ -121,16 +127,24 @@ def measure(aliases: list[str], rounds: int, seconds: float) -> dict[str, list[l
     return rates
 
 
-def report(rates: dict[str, list[list[float]]]) -> None:
+def software() -> str:
     server = subprocess.check_output(["redis-server", "--version"], text=True).split(" sha=")[0]
     packages = ", ".join(f"{name} {version(name)}" for name in ("django", "redis", "hiredis"))
+    return f"{server}; {packages}."
+
+
+def report(rates: dict[str, list[list[float]]]) -> None:
     print(f"Calls per second, median (range); 1,000-byte values; {os.cpu_count()} cores.")
-    print(f"{server}; {packages}.\n")
+    print(software(), end="\n\n")
     titles = [
         f"{operation}, {tasks} tasks" if tasks else f"{operation}, {processes} proc."
         for operation, processes, tasks in CELLS
     ]
-    print("| backend |", " | ".join(titles), "|\n" + "|---" * (len(CELLS) + 1) + "|")
+    print_table(titles, rates)
+
+
+def print_table(titles: list[str], rates: dict[str, list[list[float]]]) -> None:
+    print("| backend |", " | ".join(titles), "|\n" + "|---" * (len(titles) + 1) + "|")
     for alias, cells in rates.items():
         shown = (f"{statistics.median(c):,.0f} ({min(c):,.0f}-{max(c):,.0f})" for c in cells)
         print("|", alias, "|", " | ".join(shown), "|")
@@ -150,11 +164,7 @@ def main() -> None:
                 "LOCATION": f"annulet:///{mode}",
                 "OPTIONS": {"profile": nodes.profile, "timeout": 30},
             }
-        for alias, tls, fsync in (
-            ("Redis: 1 server, mTLS, fsync", True, True),
-            ("Redis: 1 server, mTLS, memory only", True, False),
-            ("Redis: 1 server, no TLS, memory only", False, False),
-        ):
+        for alias, tls, fsync in REDIS_SERVERS:
             backends[alias] = servers.enter_context(redis_server(nodes.root, tls=tls, fsync=fsync))
         settings.configure(
             CACHES={name: {**one, "TIMEOUT": 86400} for name, one in backends.items()}
