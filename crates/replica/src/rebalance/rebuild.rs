@@ -1,8 +1,8 @@
 //! Finds the moving partitions that have lost a replica. Their pages have priority.
 //!
 //! A view does not tell a dead node from one that is decommissioned while it runs. Senders and
-//! receivers therefore each probe the leaving replicas of their own moves. The result affects only
-//! the order and the rate of pages.
+//! receivers therefore each probe the leaving replicas of their own moves. The result affects the
+//! order and the rate of pages, and how often a source that no majority needs is retried.
 
 use super::stream::{current_owners, is_next_owner};
 use super::throttle::Priority;

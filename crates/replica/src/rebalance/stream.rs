@@ -460,7 +460,8 @@ impl Streamer {
         if self.takes_one_copy() {
             return owners.iter().any(has);
         }
-        let most = |owner| match is_lost(view, owner) {
+        // Retrying a node that is known to be dead would stall every group of moves for a second.
+        let most = |owner| match is_lost(view, owner) || self.rebuilds.is_dead(owner) {
             true => 1,
             false => self.failures_max,
         };

@@ -40,8 +40,9 @@ use std::sync::Arc;
 
 /// The pause between passes when nothing is in progress, in milliseconds.
 pub const EVERY_MS: u64 = 1_000;
-/// The pause after a proposal. While work is in progress it doubles with each pass, up to
-/// [`EVERY_MS`]. It is never shorter than the pass itself, since a large rebalance is slow anyway.
+/// The pause after a proposal. While work is in progress it grows by a quarter with each pass, up
+/// to [`EVERY_MS`], so finished moves wait for only a small part of the time that they took. It is
+/// never shorter than the pass itself, since a large rebalance is slow anyway.
 const SOON_MS: u64 = 50;
 /// The default of [`Controller::silent_ms`].
 const SILENT_MS: u64 = 10_000;
@@ -247,7 +248,7 @@ impl Controller {
         }
         if is_under_way(view) {
             let pause_ms = self.soon_ms.max(took_ms);
-            self.soon_ms = (2 * self.soon_ms).min(EVERY_MS);
+            self.soon_ms = (self.soon_ms * 5 / 4).min(EVERY_MS);
             return pause_ms;
         }
         // An unreachable node may return, and the view may then need a change.

@@ -463,11 +463,13 @@ fn looks_get_rarer_while_what_is_under_way_is_not_over() {
     let view = moving();
     let mut controller = Controller::default();
     assert_eq!(controller.handle_end(&view, true, 0), SOON_MS);
-    let pauses = [50, 100, 200, 400, 800, 1_000, 1_000];
-    assert_eq!(
-        pauses.map(|_| controller.handle_end(&view, false, 0)),
-        pauses
-    );
+    let (mut waited_ms, mut pause_ms) = (0, 0);
+    for _ in 0..20 {
+        pause_ms = controller.handle_end(&view, false, 0);
+        assert!(pause_ms <= SOON_MS + waited_ms / 4, "after {waited_ms} ms");
+        waited_ms += pause_ms;
+    }
+    assert_eq!(pause_ms, EVERY_MS);
     let long = controller.handle_end(&view, true, 300);
     assert_eq!(long, 300, "a look that takes long is not made more often");
     assert_eq!(controller.handle_end(&view, false, 0), SOON_MS);

@@ -48,3 +48,19 @@ fn a_partition_that_has_lost_a_replica_is_streamed_first() {
         assert_eq!(first.asked.from.partition(2), degraded);
     }
 }
+
+#[test]
+fn a_dead_source_is_tried_once_and_still_does_not_count_towards_the_majority() {
+    let mut cluster = Cluster::new();
+    cluster.open(&[0, 1, 3]);
+    for (is_dead, read, is_done) in [(false, 2, false), (true, 1, false), (true, 2, true)] {
+        let mut streamer = Streamer::default();
+        streamer.follow(&cluster.view, NodeId(4));
+        streamer.rebuilds.handle_probe(LEAVING, !is_dead);
+        for (job, progress) in &mut streamer.jobs {
+            progress.over = job.source.0 <= read;
+            progress.failures = if job.source == LEAVING { 1 } else { 3 };
+        }
+        assert_eq!(cluster.done(&streamer, 4), is_done);
+    }
+}
