@@ -77,9 +77,9 @@ def merge(directory: Path) -> Json:
     return merged
 
 
-def exports(crate: Json) -> dict[str, Json]:
-    """Removes the unchecked items from the crate root, and returns the others by name."""
-    root = crate["index"][str(crate["root"])]["inner"]["module"]
+def exports(crate: Json, module: Json | None = None) -> dict[str, Json]:
+    """Removes the unchecked items from a module or the root, and returns the others by name."""
+    root = (module or crate["index"][str(crate["root"])])["inner"]["module"]
     found = {}
     for item in [crate["index"][str(member)] for member in root["items"]]:
         use = item["inner"].get("use")
@@ -96,6 +96,8 @@ def exports(crate: Json) -> dict[str, Json]:
 def drop_new_options(released: Json, current: Json) -> None:
     """Hides new public fields of option structs. All other changes to them are still checked."""
     before, after = exports(released), exports(current)
+    for crate, found in ((released, before), (current, after)):
+        found.update(exports(crate, found["admin"]) if "admin" in found else {})
     for name in OPTIONS & before.keys() & after.keys():
         old = before[name]["inner"]["struct"]["kind"]["plain"]
         new = after[name]["inner"]["struct"]["kind"]["plain"]
