@@ -270,7 +270,7 @@ def test_a_full_server_loses_no_key(
 ) -> None:
     with run_valkey(tmp_path, program=program) as source:
         if policy != "noeviction" and program != "redis-server-6.2":
-            # The first use of each command costs these servers 25 KB, whoever sends it.
+            # The first use of each command costs these servers 25 KB, from any client.
             keys = fill(source, policy)
             first = importer.report(source.url, code=None)
             assert keys - first["stored"] <= first["evicted"] < keys / 50

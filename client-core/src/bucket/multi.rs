@@ -19,7 +19,7 @@ impl Bucket {
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
     /// # let profiles = client.bucket("default");
     /// profiles.put("user:get_many", "Ada").await?;
-    /// let found = profiles.get_many(["user:get_many", "user:nobody"]).await;
+    /// let found = profiles.get_many(["user:get_many", "user:absent"]).await;
     /// let found = found.into_iter().collect::<annulet::Result<Vec<_>>>()?;
     /// assert!(found[0].is_some() && found[1].is_none());
     /// # Ok(()) }
@@ -42,7 +42,7 @@ impl Bucket {
     /// use annulet::{Level, ReadOptions};
     ///
     /// let quick = ReadOptions { level: Some(Level::One), ..ReadOptions::default() };
-    /// assert_eq!(profiles.get_many_with(["user:nobody"], &quick).await, [Ok(None)]);
+    /// assert_eq!(profiles.get_many_with(["user:absent"], &quick).await, [Ok(None)]);
     /// # Ok(()) }
     /// ```
     pub async fn get_many_with(
@@ -162,7 +162,7 @@ impl Bucket {
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
     /// # let profiles = client.bucket("default");
     /// profiles.put("user:multi_get", "Ada").await?;
-    /// let keys = ["user:multi_get", "user:nobody"];
+    /// let keys = ["user:multi_get", "user:absent"];
     /// let found = profiles.multi_get(keys.map(Into::into)).await;
     /// for (key, profile) in keys.into_iter().zip(found) {
     ///     match profile? {
@@ -190,7 +190,7 @@ impl Bucket {
     /// use annulet::{Level, ReadOptions};
     ///
     /// let quick = ReadOptions { level: Some(Level::One), ..ReadOptions::default() };
-    /// let keys = ["user:nobody", "user:no-one"].map(Into::into);
+    /// let keys = ["user:absent", "user:no-one"].map(Into::into);
     /// let found = profiles.multi_get_with(keys, &quick).await;
     /// assert_eq!(found, [Ok(None), Ok(None)]);
     /// # Ok(()) }

@@ -429,8 +429,8 @@ mod tests {
             until_ms: None,
             is_over: false,
         };
-        let (deadline_ms, nobody) = (shared.clock.mono_ms() + 10_000, stream::empty());
-        let finished = run_parts(Span::none(), shared, machine, deadline_ms, nobody);
+        let (deadline_ms, empty) = (shared.clock.mono_ms() + 10_000, stream::empty());
+        let finished = run_parts(Span::none(), shared, machine, deadline_ms, empty);
         silent.client.close().await;
         assert_eq!(finished.now_or_never(), Some(()));
     }

@@ -42,8 +42,8 @@ impl<S: Replies> Reading<S> {
             .filter(|node| self.seen.has(*node))
             .count();
         let open = fallbacks.filter(|node| self.counts(*node)).count();
-        let anybody = answered > 0 || !self.seen.is_absent();
-        let by_others = self.all_replicas_missing() && anybody && !self.awaits_incoming_replica();
+        let has_reply = answered > 0 || !self.seen.is_absent();
+        let by_others = self.all_replicas_missing() && has_reply && !self.awaits_incoming_replica();
         (owner_answered || by_others) && answered >= missing.min(open)
     }
 

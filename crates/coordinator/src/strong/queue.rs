@@ -6,8 +6,8 @@
 //! Passing a turn on costs a prepare phase. A client that writes the key in a loop therefore keeps
 //! its turn for a time slice, and an update keeps it from its read to its write. Between two
 //! operations the turn is *parked*, and the earlier one releases it unless the later one takes it.
-//! Updates that write nothing, such as attempts to take a held lock, would park turns that nobody
-//! uses. After one such update, the following ones read without a turn until a write conflicts.
+//! Updates that write nothing, such as attempts to take a held lock, would park unused turns.
+//! After one such update, the following ones read without a turn until a write conflicts.
 //!
 //! Backoff still applies where no replica has a queue, and against clients that do not use it.
 
