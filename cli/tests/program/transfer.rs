@@ -246,7 +246,9 @@ fn refuses_another_purpose(dev: &Dev) {
         let refused = dev.run(&[args, &["--resume", "state"]].concat()).expect(2);
         assert!(refused.stderr.contains(differs), "{refused:?}");
     }
-    let refused = dev.run(&["export", "out.jsonl", "--resume", "in.jsonl"]);
+    dev.place
+        .write("records.jsonl", r#"{"key":"k","value":"v"}"#);
+    let refused = dev.run(&["export", "out.jsonl", "--resume", "records.jsonl"]);
     assert!(refused.expect(2).stderr.contains("not a valid state file"));
 }
 

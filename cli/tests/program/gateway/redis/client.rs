@@ -15,7 +15,11 @@ pub(super) struct Redis {
 impl Redis {
     /// Starts a gateway under the memory cap.
     pub(super) fn start(dev: &Dev, flags: &str) -> Self {
-        let http = memory::capped(dev, &format!("{PATIENT} --redis 127.0.0.1:0 {flags}"));
+        Self::start_by(memory::capped, dev, flags)
+    }
+
+    pub(super) fn start_by(start: fn(&Dev, &str) -> Gateway, dev: &Dev, flags: &str) -> Self {
+        let http = start(dev, &format!("{PATIENT} --redis 127.0.0.1:0 {flags}"));
         let line = http.running.line().unwrap();
         let address = line.split_once("://").unwrap().1.to_owned();
         Self { http, address }

@@ -14,6 +14,15 @@ fn start(dev: &Dev) -> Redis {
     )
 }
 
+/// A field of the gateway's status in `/proc`.
+#[cfg(target_os = "linux")]
+fn status_kib(redis: &Redis, field: &str) -> usize {
+    let path = format!("/proc/{}/status", redis.http.running.pid());
+    let status = std::fs::read_to_string(path).unwrap();
+    let mut words = status.split_whitespace().skip_while(|word| *word != field);
+    words.nth(1).unwrap().parse().unwrap()
+}
+
 #[test]
 fn oversized_redis_requests_are_refused_on_an_open_connection() {
     let dev = Dev::start();
@@ -118,7 +127,8 @@ fn unread_redis_replies_stay_within_the_budget() {
 #[test]
 fn scripts_that_exceed_their_limits_stay_within_the_memory_cap() {
     let dev = Dev::start_with(&["--ephemeral", "--nodes", "1"], Place::new());
-    let redis = start(&dev);
+    // The usual cap would count the unused address space of each script's stack and arena.
+    let redis = Redis::start_by(caller::Gateway::start, &dev, "--db 0=default");
     let long = format!("return {}", " ".repeat(64 << 10));
     let scripts = [
         "local t = {} for i = 1, 1e9 do t[i] = string.rep('x', 2^20) .. i end",
@@ -139,6 +149,8 @@ fn scripts_that_exceed_their_limits_stay_within_the_memory_cap() {
         let reply = client.reply();
         assert!(reply.starts_with("-UNSUPPORTED the script"), "{reply}");
     }
+    #[cfg(target_os = "linux")]
+    assert!(status_kib(&redis, "VmHWM:") < 512 << 10);
 }
 
 /// Later replies must not take the memory that an earlier command is waiting for.
@@ -183,14 +195,7 @@ fn an_idle_redis_connection_takes_little_memory() {
     annulet_server::raise_open_files();
     let dev = Dev::start();
     let redis = start(&dev);
-    let resident_kib = || {
-        let path = format!("/proc/{}/status", redis.http.running.pid());
-        let status = std::fs::read_to_string(path).unwrap();
-        let mut words = status
-            .split_whitespace()
-            .skip_while(|word| *word != "RssAnon:");
-        words.nth(1).unwrap().parse::<usize>().unwrap()
-    };
+    let resident_kib = || status_kib(&redis, "RssAnon:");
     let echo = format!("ECHO {}", "x".repeat(30_000));
     let connect = |_| {
         let mut client = redis.connect();
