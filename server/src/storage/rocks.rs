@@ -14,6 +14,7 @@ mod ranges;
 use crate::clock;
 use crate::config::Compression;
 use crate::storage::cache::RecordCache;
+use crate::storage::wal::padding::{self, Padder};
 use crate::storage::{Engine, Entry, wal};
 use annulet_replica::storage::{Batch, Change, Family, Slice, Span, Store, StoreError, bucket_of};
 use bytes::Bytes;
@@ -56,6 +57,7 @@ pub struct RocksStore {
     db: DB,
     /// The sequence number up to which the write-ahead log is known to be durable.
     synced: AtomicU64,
+    padder: Mutex<Padder>,
     /// The buckets that may have records. Each also has a note, so that listing them reads no
     /// record, which could be corrupt or lie behind many deleted ones.
     buckets: RwLock<BTreeSet<u32>>,
@@ -126,6 +128,7 @@ impl RocksStore {
         let store = Self {
             synced: AtomicU64::new(db.latest_sequence_number()),
             db,
+            padder: Mutex::default(),
             buckets: RwLock::default(),
             records: RecordCache::new(sizes.cache / 2),
             cache,
@@ -303,6 +306,12 @@ impl Store for RocksStore {
 
     fn sync(&self) -> Result<(), StoreError> {
         let sequence = self.db.latest_sequence_number();
+        // A panic leaves at worst a wrong length, which the next call corrects.
+        let mut padder = self.padder.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Err(error) = padder.pad(self.db.path()) {
+            tracing::debug!(%error, "failed to pad the write-ahead log");
+        }
+        drop(padder);
         self.db.flush_wal(true).map_err(failed)?;
         self.synced.fetch_max(sequence, Ordering::Relaxed);
         Ok(())
@@ -331,13 +340,14 @@ fn make_private(path: &Path) -> std::io::Result<()> {
     folder.create(path)
 }
 
-/// Syncs the existing write-ahead log. A killed node may have left its tail in the page cache, and
-/// RocksDB syncs only what it writes itself. The node could otherwise serve data that a power cut
-/// then loses.
+/// Trims and syncs the existing write-ahead log. A killed node may have left its tail in the page
+/// cache, and RocksDB syncs only what it writes itself. The node could otherwise serve data that a
+/// power cut then loses.
 fn sync_log(path: &Path) -> std::io::Result<()> {
     for file in std::fs::read_dir(path)? {
         let file = file?.path();
         if file.extension().is_some_and(|kind| kind == "log") {
+            padding::trim(&file)?;
             std::fs::File::open(file)?.sync_all()?;
         }
     }

@@ -9,7 +9,9 @@
 //! of `MIDDLE` and a `LAST` fragment in consecutive blocks. A fragment's header has a masked CRC32C
 //! of its type and body (4 bytes), the body's length (2) and the type (1). A record is one batch:
 //! its first sequence number (8), the number of changes (4), and its entries. All numbers are
-//! little-endian.
+//! little-endian. [`padding`] may follow the last record.
+
+pub(super) mod padding;
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -55,7 +57,7 @@ impl Inspection {
         let scans: Vec<_> = scans.collect::<Result<_, _>>().map_err(unreadable)?;
         let mut inspection = Self::default();
         for (index, scan) in scans.iter().enumerate() {
-            let is_torn = scan.complete < scan.length;
+            let is_torn = scan.is_torn();
             let later_files = scans[index + 1..].iter().find_map(|later| later.first);
             let following = scan.after_damage.or(later_files);
             if !is_torn && (following.is_none() || following == scan.next) {
@@ -124,6 +126,8 @@ fn files(path: &Path) -> io::Result<Vec<PathBuf>> {
 #[derive(Debug, Default)]
 struct Scan {
     length: u64,
+    /// Bytes up to the last one that is not padding.
+    written: u64,
     /// Bytes up to the end of the last complete record before any invalid fragment.
     complete: u64,
     /// The sequence number that follows that record.
@@ -138,6 +142,11 @@ struct Scan {
 }
 
 impl Scan {
+    /// Whether anything but padding follows the last complete record.
+    fn is_torn(&self) -> bool {
+        self.complete < self.written
+    }
+
     /// Takes the start of a record. Returns the sequence number that follows the record.
     fn take(&mut self, prefix: &[u8]) -> Option<u64> {
         let (sequence, rest) = prefix.split_first_chunk()?;
@@ -194,6 +203,9 @@ fn scan(mut file: impl Read) -> io::Result<Scan> {
                 scan.take(body);
             }
             next = Header::at(&block, header.end);
+        }
+        if let Some(last) = block.iter().rposition(|byte| *byte != padding::BYTE) {
+            scan.written = scan.length + last as u64 + 1;
         }
         scan.length += block.len() as u64;
     }

@@ -6,10 +6,11 @@ use crate::support::{CLUSTER, NODE, Running};
 use annulet_protocol::ids::Incarnation;
 use annulet_replica::metadata;
 use annulet_replica::storage::{Change, Family, Store};
+use annulet_server::storage::Engine;
 use annulet_server::storage::identity::{Claim, Folder, Owner, Suspicion};
 use annulet_server::{Config, Server};
 use bytes::Bytes;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The log of a stopped server: a short synced record, another, and a last one with this value.
 struct Log {
@@ -22,6 +23,14 @@ struct Log {
 }
 
 const KEYS: [&str; 3] = ["test 1", "test 2", "test 3"];
+const PADDING: u8 = 0xa5;
+
+/// A log file without its padding.
+fn records(path: &Path) -> Vec<u8> {
+    let mut bytes = std::fs::read(path).unwrap();
+    while bytes.pop_if(|last| *last == PADDING).is_some() {}
+    bytes
+}
 
 async fn log(last: impl FnOnce(Vec<u8>) -> Vec<u8>) -> Log {
     let (folder, config) = used().await;
@@ -31,7 +40,7 @@ async fn log(last: impl FnOnce(Vec<u8>) -> Vec<u8>) -> Log {
         let put = Change::Put(Family::Notes, key.into(), value.into());
         store.write(vec![put]).unwrap();
         store.sync().unwrap();
-        std::fs::read(&path).unwrap()
+        records(&path)
     };
     let first = write(KEYS[0], vec![1; 100]);
     let starts = [first.len(), write(KEYS[1], vec![2; 100]).len()];
@@ -63,7 +72,7 @@ async fn unsynced_log() -> Log {
     let write = |key: &'static str| {
         let put = Change::Put(Family::Notes, key.into(), vec![1; 20_000].into());
         store.write(vec![put]).unwrap();
-        std::fs::read(&path).unwrap()
+        records(&path)
     };
     let synced = write(KEYS[0]).len();
     store.sync().unwrap();
@@ -100,9 +109,57 @@ async fn records_after_start(log: Log) -> usize {
 }
 
 #[tokio::test]
+async fn small_syncs_overwrite_padding_in_each_new_file_and_large_ones_append() {
+    let (_folder, config) = used().await;
+    let store = open(&config.data.join("store"));
+    let write = |bytes: usize| {
+        let put = Change::Put(Family::Notes, "test".into(), vec![1; bytes].into());
+        store.write(vec![put]).unwrap();
+        store.sync().unwrap();
+        let path = logs(&config).pop().unwrap();
+        let length = path.metadata().unwrap().len() as usize;
+        (length, length - records(&path).len())
+    };
+    for last_bytes in [100, 400_000, 100] {
+        let lengths = [100; 5].map(write);
+        assert!(
+            lengths[3].1 > 0 && lengths[3].0 == lengths[4].0,
+            "{lengths:?}"
+        );
+        assert_eq!(write(last_bytes).1 == 0, last_bytes > 100);
+        // A flush starts a new file.
+        store.settle().unwrap();
+    }
+}
+
+#[tokio::test]
+async fn padding_is_no_torn_tail_even_after_a_value_that_looks_like_it() {
+    for (value, padding) in [
+        (3, 1),
+        (3, 6),
+        (3, 100_000),
+        (PADDING, 0),
+        (PADDING, 100_000),
+    ] {
+        let mut log = log(|_| vec![value; 100]).await;
+        // `records` cannot tell such a value from padding.
+        let missing = if value == PADDING { 100 } else { 0 };
+        log.bytes.extend(vec![PADDING; missing + padding]);
+        std::fs::write(&log.path, &log.bytes).unwrap();
+        drop(Server::bind(log.config.clone()).await.unwrap());
+        let store = open(&log.config.data.join("store"));
+        let opened = metadata::open::open(&store, NODE, None).unwrap();
+        assert!(!opened.chain.is_recovering(), "{value}, {padding}");
+        let found = store.read(Family::Notes, &[KEYS[2].into()]);
+        assert_eq!(found, [Ok(Some(vec![value; 100].into()))]);
+    }
+}
+
+#[tokio::test]
 async fn a_torn_last_record_is_dropped() {
     type Tear = fn(&mut Vec<u8>, usize);
-    let tears: [Tear; 6] = [
+    let tears: [Tear; 7] = [
+        |bytes, last| bytes[last + 7..].fill(PADDING),
         |bytes, last| bytes[last + 7..].fill(0),
         |bytes, last| bytes[last..].fill(0),
         |bytes, last| bytes[last..].fill(0x55),
@@ -111,9 +168,10 @@ async fn a_torn_last_record_is_dropped() {
         |bytes, _| bytes.truncate(bytes.len() - 1),
     ];
     for (index, tear) in tears.into_iter().enumerate() {
-        for length in [100, 100_000] {
+        for (length, padding) in [(100, 0), (100, 50_000), (100_000, 0), (100_000, 9)] {
             let mut log = log(|_| vec![3; length]).await;
             tear(&mut log.bytes, log.starts[1]);
+            log.bytes.extend(vec![PADDING; padding]);
             assert_eq!(records_after_start(log).await, 2, "{index}, {length}");
         }
     }

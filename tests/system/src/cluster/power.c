@@ -2,7 +2,7 @@
  * hold syncs back. DISK_STATE is the prefix of three files:
  *   .hold     while it exists, no sync finishes
  *   .holding  created by a sync that is held
- *   .synced   a line "PATH LENGTH" for each finished sync
+ *   .synced   a line "PATH OFFSET LENGTH" for each finished sync; padding follows OFFSET
  */
 #define _GNU_SOURCE
 #include <fcntl.h>
@@ -27,6 +27,8 @@ static int sync_file(long call, int fd) {
     if (length < 4 || strcmp(file + length - 4, ".log") != 0 || fstat(fd, &before) != 0) {
         return syscall(call, fd);
     }
+    /* A recovered log has no padding, and its descriptor has written nothing. */
+    long long size = before.st_size, offset = lseek(fd, 0, SEEK_CUR);
     while (access(state_file(state, "hold"), F_OK) == 0) {
         close(open(state_file(state, "holding"), O_CREAT | O_WRONLY | O_CLOEXEC, 0600));
         usleep(5000);
@@ -35,7 +37,7 @@ static int sync_file(long call, int fd) {
     if (result == 0) {
         int flags = O_CREAT | O_WRONLY | O_APPEND | O_CLOEXEC;
         int synced = open(state_file(state, "synced"), flags, 0600);
-        dprintf(synced, "%s %lld\n", file, (long long)before.st_size);
+        dprintf(synced, "%s %lld %lld\n", file, offset ? offset : size, size);
         close(synced);
     }
     return result;

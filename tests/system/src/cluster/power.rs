@@ -1,6 +1,6 @@
 //! Simulated disks: syncs that a test holds back, and power cuts. `power.c` is the servers' side.
 
-use super::Cluster;
+use super::{Cluster, wal};
 use rand::Rng;
 use std::collections::HashMap;
 use std::fs;
@@ -60,8 +60,7 @@ impl Cluster {
     pub fn cut_power(&self, node: usize, cut: Cut, random: &mut impl Rng) -> usize {
         self.release_syncs(node);
         let lines = fs::read_to_string(self.disk_state(node, "synced")).unwrap_or_default();
-        let lines = lines.lines().filter_map(|line| line.rsplit_once(' '));
-        let lengths: HashMap<_, _> = lines.map(|(path, n)| (PathBuf::from(path), n)).collect();
+        let synced: HashMap<_, _> = lines.lines().filter_map(parse_sync).collect();
         let store = self.data(node).join("store").canonicalize();
         let mut unsynced = 0;
         for file in fs::read_dir(store.expect("a store")).expect("lists the store") {
@@ -70,18 +69,24 @@ impl Cluster {
                 continue;
             }
             let mut bytes = fs::read(&path).expect("reads the log");
-            let synced = lengths
-                .get(&path)
-                .map_or(0, |n| n.parse().expect("a length"));
-            let length = bytes.len();
-            unsynced += length - synced;
+            let (offset, size) = synced.get(&path).copied().unwrap_or_default();
+            let (length, written) = (bytes.len(), wal::unpadded(&bytes).len().max(offset));
+            unsynced += written - offset;
+            // What the disk holds where the unsynced writes did not reach it.
+            let mut durable = bytes[..offset].to_vec();
+            durable.resize(size, wal::PADDING);
             match cut {
-                Cut::Lost => bytes.truncate(synced),
-                Cut::Torn => bytes.truncate(random.random_range(synced..=length)),
+                Cut::Lost => bytes = durable,
+                Cut::Torn => {
+                    bytes.truncate(random.random_range(offset..=written));
+                    bytes.extend(durable.iter().skip(bytes.len()));
+                }
                 Cut::Reordered => {
-                    for page in (synced - synced % PAGE_BYTES..length).step_by(PAGE_BYTES) {
+                    durable.resize(length, 0);
+                    for (page, old) in bytes.chunks_mut(PAGE_BYTES).zip(durable.chunks(PAGE_BYTES))
+                    {
                         if random.random() {
-                            bytes[page.max(synced)..length.min(page + PAGE_BYTES)].fill(0);
+                            page.copy_from_slice(old);
                         }
                     }
                 }
@@ -95,4 +100,11 @@ impl Cluster {
         let prefix = self.folder().join(format!("disk-{node}"));
         prefix.with_extension(suffix)
     }
+}
+
+/// Parses a line of `power.c`: a log, the end of its synced records, and its synced length.
+fn parse_sync(line: &str) -> Option<(PathBuf, (usize, usize))> {
+    let (rest, size) = line.rsplit_once(' ')?;
+    let (path, offset) = rest.rsplit_once(' ')?;
+    Some((path.into(), (offset.parse().ok()?, size.parse().ok()?)))
 }

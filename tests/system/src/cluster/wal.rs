@@ -6,6 +6,14 @@ const BLOCK_BYTES: usize = 32 << 10;
 const HEADER_BYTES: usize = 7;
 /// The types of the fragments that start a record.
 const STARTS: [u8; 2] = [1, 2];
+/// The byte with which a node pads its log.
+pub const PADDING: u8 = 0xa5;
+
+/// A log without its padding.
+pub fn unpadded(log: &[u8]) -> &[u8] {
+    let last = log.iter().rposition(|byte| *byte != PADDING);
+    &log[..last.map_or(0, |last| last + 1)]
+}
 
 /// Tears the last record in the data directory of a killed server: its header was written, its body
 /// was not. The record itself is lost, even if it was synced and acknowledged.

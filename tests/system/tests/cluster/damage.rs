@@ -5,7 +5,7 @@ use annulet::{Bucket, Client, Level};
 use annulet_server::storage::Engine;
 use annulet_server::storage::rocks::{RocksStore, Sizes};
 use annulet_tests::cluster::calls::{MOVES, read_at, until, until_within, write_at};
-use annulet_tests::cluster::{Cluster, Options, wire};
+use annulet_tests::cluster::{Cluster, Options, wal, wire};
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::xxh3_64;
@@ -234,7 +234,7 @@ async fn a_server_leaves_although_a_part_of_its_files_cannot_be_read() {
 async fn a_log_that_was_torn_is_read_up_to_there_and_the_rest_comes_from_the_replicas() {
     let mut cluster = hurt_one().await;
     let log = files(&store(&cluster), "log").pop().unwrap();
-    let length = std::fs::metadata(&log).unwrap().len();
+    let length = wal::unpadded(&std::fs::read(&log).unwrap()).len() as u64;
     assert!(length > 10_000, "all is in the log");
     let file = std::fs::File::options().write(true).open(&log).unwrap();
     file.set_len(length - 5_000).unwrap();
@@ -257,7 +257,7 @@ async fn a_damaged_log_or_a_missing_file_keeps_the_server_down_and_says_what_to_
     let path = store(&cluster);
     let log = files(&path, "log").pop().unwrap();
     let sound = std::fs::read(&log).unwrap();
-    flip(&log, |length| length / 2);
+    flip(&log, |_| wal::unpadded(&sound).len() / 2);
     refuses_to_start(&mut cluster).await;
     std::fs::write(&log, sound).unwrap();
 

@@ -6,7 +6,7 @@ use annulet::{Bucket, Client, ErrorKind, Level, Mode, Ttl};
 use annulet_tests::cluster::calls::{read_at, until, until_within, write_at};
 use annulet_tests::cluster::disk::Disk;
 use annulet_tests::cluster::root::skip;
-use annulet_tests::cluster::{Cluster, Options};
+use annulet_tests::cluster::{Cluster, Options, wire};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -155,6 +155,15 @@ async fn a_server_whose_disk_others_filled_comes_up_and_serves() {
         let all = write_at(Level::All);
         let put = bucket.put_with(format!("k{number}"), value(number), &all);
         put.await.unwrap();
+    }
+    // A flush that runs out of space stops its node.
+    for node in 0..NODES {
+        let unflushed =
+            async || wire::metric_of(&cluster, node, "annulet_store_memtable_bytes").await;
+        until("the flushes end", async || {
+            unflushed().await < f64::from(1 << 20)
+        })
+        .await;
     }
     let junk: Vec<_> = disks.iter().map(Disk::fill).collect();
     let error = bucket.put("k0", "v").await.unwrap_err();
