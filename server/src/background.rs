@@ -94,6 +94,8 @@ pub(crate) struct Background {
     pub(crate) throttle: rebalance::throttle::StreamThrottle,
     /// Limits the pages being written, which bounds the work ahead of a client write.
     written: PageWrites,
+    /// Wakes the streams when ranges have inherited their purge marks.
+    inherited: tokio::sync::Notify,
     /// Held while quarantined hints are read.
     listing: Arc<tokio::sync::Mutex<()>>,
     /// Held during a requested compaction, so that further requests take no thread.
@@ -134,6 +136,7 @@ impl Background {
             rate_meter: Mutex::default(),
             throttle: rebalance::throttle::StreamThrottle::new(limits),
             written: PageWrites::default(),
+            inherited: tokio::sync::Notify::new(),
             listing: Arc::default(),
             compacting: Arc::default(),
             delegate: delegate::Delegate::new(),

@@ -192,7 +192,7 @@ fn write() {
         let mutations = mutations.iter().map(|mutation| (1, mutation));
         let decided = replica.decide(&store, moment, mutations).unwrap();
         assert_eq!(decided.batch.len() as u64, PUTS / REQUESTS);
-        decided.index(&fingerprints);
+        decided.index(&fingerprints, moment.view);
         store.write(decided.batch).unwrap();
     };
     let mutations = |puts: Vec<_>| Vec::from_iter(bundle(&puts).writes().map(Mutation::Write));

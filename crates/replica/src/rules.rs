@@ -179,11 +179,11 @@ pub struct Decided {
 }
 
 impl Decided {
-    /// Updates the fingerprints for the batch.
-    pub fn index(&self, fingerprints: &Fingerprints) {
+    /// Updates the fingerprints for the batch, which was decided under `view`.
+    pub fn index(&self, fingerprints: &Fingerprints, view: &View) {
         fingerprints.apply(&self.replaced);
         for cleared in self.ready.iter().filter(|gained| gained.is_whole()) {
-            fingerprints.forget(cleared.from, cleared.until);
+            fingerprints.clear(view, cleared.from, cleared.until);
         }
     }
 
@@ -316,11 +316,12 @@ impl Replica {
         &self,
         store: &impl Store,
         moment: Moment<'a>,
+        fingerprints: &Fingerprints,
         asked: impl IntoIterator<Item = (u64, &'a CopyArc)>,
     ) -> ReadAnswers {
         let mut damaged = Vec::new();
-        let page = |(epoch, asked)| {
-            let page = self.copy_page(store, moment, epoch, asked, &mut damaged);
+        let page = |asked| {
+            let page = self.copy_page(store, moment, fingerprints, asked, &mut damaged);
             page.unwrap_or_else(Answer::Refused)
         };
         let answers = asked.into_iter().map(page).collect();

@@ -85,6 +85,7 @@ pub(super) async fn run(state: &Arc<State>) {
         tokio::select! {
             Some(_) = under_way.join_next() => {}
             _ = views.changed() => {}
+            () = state.background.inherited.notified() => {}
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         // Requests to a dead node fail at once, so this loop may never have to wait.
@@ -202,7 +203,9 @@ async fn fetch(state: &Arc<State>, mut request: PageRequest) {
     };
     let compared = in_store(state, move |state| {
         let store = Plain(state.pipeline.engine());
-        request.compare(&store, &state.view()).map(|()| request)
+        let fingerprints = &state.pipeline.ranges().fingerprints;
+        let compared = request.compare(&store, fingerprints, &state.view());
+        compared.map(|()| request)
     });
     let request = match compared.await {
         Some(Ok(request)) => request,
@@ -419,6 +422,7 @@ mod tests {
                 after: Bytes::new(),
                 last: Bytes::new(),
                 digest: None,
+                fingerprint: None,
                 bytes_max: PAGE_BYTES as u32,
             },
         }

@@ -78,10 +78,11 @@ impl ReadBatch {
 
     fn read(&self, shared: &Shared, at: &Snapshot, epoch: u64, store: &impl Store) -> ReadAnswers {
         let (replica, moment) = (&shared.parts.replica, shared.moment(at));
+        let fingerprints = &shared.parts.ranges.fingerprints;
         match self {
             Self::Repairs(questions) => {
                 let questions = questions.iter().map(|question| (epoch, question));
-                replica.answer_repairs(store, moment, &shared.parts.ranges.fingerprints, questions)
+                replica.answer_repairs(store, moment, fingerprints, questions)
             }
             Self::Reads(reads) => replica.read(store, moment, reads.iter().map(|r| (epoch, r))),
             Self::Registers(reads) => {
@@ -89,7 +90,10 @@ impl ReadBatch {
                 replica.read_registers(store, moment, reads)
             }
             Self::Scans(scans) => replica.scan(store, moment, scans.iter().map(|s| (epoch, s))),
-            Self::Copies(copies) => replica.copy(store, moment, copies.iter().map(|c| (epoch, c))),
+            Self::Copies(copies) => {
+                let copies = copies.iter().map(|copy| (epoch, copy));
+                replica.copy(store, moment, fingerprints, copies)
+            }
             Self::Prefetch(keys) => {
                 store.read(Family::Records, keys);
                 without_dependencies(Vec::new())

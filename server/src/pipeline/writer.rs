@@ -242,7 +242,7 @@ impl Writer {
         moment.full_quotas = &full_quotas;
         let store = Plain(&*parts.engine);
         let decided = parts.replica.decide(&store, moment, mutations)?;
-        decided.index(&parts.ranges.fingerprints);
+        decided.index(&parts.ranges.fingerprints, &served.view);
         shared.note_damaged(&decided.damaged);
         self.note_crowded(&decided.crowded, &served.view);
         let mutations = writes().flat_map(|writes| &writes.mutations);

@@ -198,6 +198,7 @@ fn page() -> Operation {
         after: "".into(),
         last: "".into(),
         digest: None,
+        fingerprint: None,
         bytes_max: 1_000,
     })
 }

@@ -39,6 +39,7 @@ fn questions_about_an_arc_never_change() {
         after: "".into(),
         last: "".into(),
         digest: None,
+        fingerprint: None,
         bytes_max: 1 << 20,
     };
     let next = CopyArc {
@@ -47,7 +48,18 @@ fn questions_about_an_arc_never_change() {
         digest: Some(77),
         ..first.clone()
     };
+    let whole = CopyArc {
+        fingerprint: Some(78),
+        ..first.clone()
+    };
     for (asked, golden) in [
+        (
+            whole,
+            "84a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a565706f636807a9\
+             6275646765745f6d73cd1388aa6f7065726174696f6e739181a8636f70795f61726386\
+             a46e6f646504a573696e636507a466726f6d05a5756e74696c09ab66696e6765727072\
+             696e744ea962797465735f6d6178ce00100000",
+        ),
         (
             first,
             "84a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a565706f636807a9\

@@ -1,6 +1,7 @@
 //! Reads pages of a streamed token range. The source and the comparing target use the same code.
 
 use super::entry::StreamedEntry;
+use crate::repair::fingerprints::Fingerprints;
 use crate::storage::layout;
 use crate::storage::layout::register as register_layout;
 use crate::storage::layout::siblings as siblings_layout;
@@ -10,6 +11,7 @@ use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::{PAGE_BYTES_MAX, PAGE_ENTRIES_MAX};
 use annulet_protocol::rebalance::{Copied, CopiedEntry, CopyArc};
+use annulet_protocol::repair::RangeId;
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::{Lists, ReplicaSet};
 use bytes::Bytes;
@@ -129,6 +131,28 @@ impl Between<'_> {
             digest.update(&fingerprint.to_be_bytes());
         }
         Ok(digest.digest())
+    }
+
+    /// Combines the anti-entropy fingerprints of the streamed buckets in a partition, so that two
+    /// replicas can find that they are equal without reading a record. `None`: the token range is
+    /// not a partition, or a bucket has to be scanned first.
+    pub fn fingerprint(&self, fingerprints: &Fingerprints, arc: (KeyHash, KeyHash)) -> Option<u64> {
+        let partitions = self.view.table.partitions;
+        let partition = arc.0.partition(partitions);
+        if arc != KeyHash::arc(partition, partitions) {
+            return None;
+        }
+        let mut combined = Xxh3::new();
+        let buckets = self.view.buckets.iter();
+        for bucket in buckets.filter(|bucket| self.takes(bucket, arc.0)) {
+            let totals =
+                fingerprints.totals(partitions, RangeId::from((bucket.number, partition)))?;
+            // The count of values shows those that a wrong clock made a replica drop.
+            for number in [bucket.number.into(), totals.fingerprint, totals.keys] {
+                combined.update(&number.to_be_bytes());
+            }
+        }
+        Some(combined.digest())
     }
 
     /// Answers a page request. The storage key of an unreadable record is added to `damaged`.

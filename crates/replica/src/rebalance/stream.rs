@@ -2,7 +2,8 @@
 //!
 //! While a partition is joint, every replica in its next list requests the whole range from every
 //! replica in the current lists. A new replica takes all the data. A replica that stays compares
-//! page by page and takes only the differences.
+//! page by page and takes only the differences. A source whose fingerprints of the partition equal
+//! this node's is skipped.
 //!
 //! A stream is complete when, in every list prefix that a bucket uses, a majority of the replicas
 //! has been read to the end, as have the remaining replicas if they respond. If an operator has
@@ -31,6 +32,7 @@ pub use crate::rebalance::faults::Fault;
 use crate::rebalance::ownership::OwnershipChange;
 use crate::rebalance::page::Between;
 use crate::rebalance::rebuild::Rebuilds;
+use crate::repair::fingerprints::Fingerprints;
 use crate::rules::{Task, is_damage};
 use crate::storage::{Store, StoreError};
 use annulet_protocol::hash::KeyHash;
@@ -329,6 +331,7 @@ impl Streamer {
                 after: progress.after.clone(),
                 last: Bytes::new(),
                 digest: None,
+                fingerprint: None,
                 bytes_max: PAGE_BYTES as u32,
             },
         })
@@ -570,18 +573,24 @@ impl Progress {
 }
 
 impl PageRequest {
-    /// Adds a digest of this node's copy of the page, so that the source can omit a page that
-    /// matches. A replica that stays already has most of the data.
+    /// Adds a digest of this node's copy of the page and a fingerprint of the partition, so that
+    /// the source can omit what matches. After the first source, this node has most of the data.
     ///
     /// # Errors
     /// If the store fails. Corrupt or unreadable data is not an error.
-    pub fn compare(&mut self, store: &impl Store, view: &View) -> Result<(), StoreError> {
+    pub fn compare(
+        &mut self,
+        store: &impl Store,
+        fingerprints: &Fingerprints,
+        view: &View,
+    ) -> Result<(), StoreError> {
         let asked = &mut self.asked;
         let between = Between {
             view,
             source: self.owner,
             target: asked.node,
         };
+        asked.fingerprint = between.fingerprint(fingerprints, (asked.from, asked.until));
         let within = (&asked.after, &Bytes::new());
         let most = (PAGE_ENTRIES_MAX as usize, PAGE_BYTES);
         let held = between.gather(store, (asked.from, asked.until), within, most);

@@ -20,6 +20,7 @@ use crate::storage::{Batch, Change, Family, Span, Store, StoreError};
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::repair::{FANOUT, RangeId};
+use annulet_protocol::view::View;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use leaves::Leaves;
 use std::collections::{BTreeMap, BTreeSet};
@@ -165,6 +166,14 @@ impl Inner {
         summary.filter(|_| self.partitions == partitions)
     }
 
+    /// Forgets everything if the partition count has changed.
+    fn set_partitions(&mut self, partitions: u32) {
+        if self.partitions != partitions {
+            *self = Self::default();
+            self.partitions = partitions;
+        }
+    }
+
     fn retain(&mut self, keeps: impl Fn(RangeId) -> bool) {
         self.ranges.retain(|range, _| keeps(*range));
         self.scans.retain(|range, _| keeps(*range));
@@ -235,12 +244,22 @@ impl Fingerprints {
         }
     }
 
-    /// Forgets the summaries of a token range that was deleted as a whole, in all buckets.
-    pub fn forget(&self, from: KeyHash, until: KeyHash) {
+    /// Resets the summaries of a token range that was deleted in all buckets. The partitions that
+    /// lie within it are known to be empty, so the records streamed into them need no scan.
+    pub fn clear(&self, view: &View, from: KeyHash, until: KeyHash) {
+        let partitions = view.table.partitions;
         let mut inner = self.lock();
-        let partitions = inner.partitions.max(1);
+        inner.set_partitions(partitions);
         let deleted = from.partition(partitions)..=until.partition(partitions);
         inner.retain(|range| !deleted.contains(&range.partition));
+        for partition in deleted {
+            let (first, last) = KeyHash::arc(partition, partitions);
+            if from <= first && last <= until {
+                let ranges = view.buckets.iter().map(|bucket| (bucket.number, partition));
+                let empty = ranges.map(|range| (range.into(), Summary::default()));
+                inner.ranges.extend(empty);
+            }
+        }
     }
 
     /// Forces a rescan of a corrupt record's range. Any thread may call this, and it must be called
@@ -311,10 +330,7 @@ impl Fingerprints {
         reached: Option<Bytes>,
     ) {
         let mut inner = self.lock();
-        if inner.partitions != partitions {
-            *inner = Inner::default();
-            inner.partitions = partitions;
-        }
+        inner.set_partitions(partitions);
         let (_, mut summary) = inner.scans.remove(&range).unwrap_or_default();
         for (key, digest) in records {
             if let Some(at) = Position::of(key, partitions) {

@@ -11,6 +11,7 @@ use super::{Admitted, KeyLocation, Moment, Replica, decode_stored, merge, refusa
 use crate::rebalance::entry::StreamedEntry;
 use crate::rebalance::page::Between;
 use crate::repair::digest::record_dead_at;
+use crate::repair::fingerprints::Fingerprints;
 use crate::repair::marks::Loss;
 use crate::storage::layout::register::StoredRegister;
 use crate::storage::layout::{Stored, StoredValue};
@@ -23,7 +24,7 @@ use annulet_protocol::level::Level;
 use annulet_protocol::limits::KEY_BYTES_MAX;
 use annulet_protocol::message::{Answer, Refusal, RefusalKind, Written};
 use annulet_protocol::metadata::generation_of;
-use annulet_protocol::rebalance::{CopiedEntry, CopyArc};
+use annulet_protocol::rebalance::{Copied, CopiedEntry, CopyArc};
 use annulet_protocol::record::{Head, Record};
 use annulet_protocol::siblings::Siblings;
 use annulet_protocol::view::View;
@@ -43,8 +44,8 @@ impl Replica {
         &self,
         store: &impl Store,
         moment: Moment<'_>,
-        epoch: u64,
-        asked: &CopyArc,
+        fingerprints: &Fingerprints,
+        (epoch, asked): (u64, &CopyArc),
         damaged: &mut Vec<Bytes>,
     ) -> Result<Answer, Refusal> {
         let view = moment.view;
@@ -80,6 +81,10 @@ impl Replica {
             source: self.node,
             target: asked.node,
         };
+        let own = || between.fingerprint(fingerprints, (asked.from, asked.until));
+        if asked.fingerprint.is_some() && asked.fingerprint == own() {
+            return Ok(Answer::Copied(Copied::default()));
+        }
         let page = between.page(store, asked, damaged).map_err(refusal)?;
         Ok(Answer::Copied(page))
     }

@@ -57,5 +57,6 @@ async fn inherit(state: &Arc<State>, mut inheritance: Inheritance) -> Option<boo
         succeeded &= progress.unreadable.is_empty();
         work = progress.rest;
     }
+    state.background.inherited.notify_one();
     Some(succeeded)
 }

@@ -258,7 +258,7 @@ impl Cluster {
         let mutations = mutations.iter().map(|mutation| (epoch, mutation));
         let decided = at.replica.decide(&at.store, self.moment(node), mutations);
         let decided = decided.expect(IN_MEMORY);
-        decided.index(&at.fingerprints);
+        decided.index(&at.fingerprints, &self.view);
         at.store.write(decided.batch).expect(IN_MEMORY);
         decided.answers
     }

@@ -271,7 +271,7 @@ impl Replicas {
             Demand::Change(mutation) => {
                 let decided = rules.decide(store, moment, [(epoch, &mutation)]);
                 let decided = decided.expect(RELIABLE);
-                decided.index(fingerprints);
+                decided.index(fingerprints, moment.view);
                 store.write(decided.batch).expect(RELIABLE);
                 decided.answers
             }

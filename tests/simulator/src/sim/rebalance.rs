@@ -60,7 +60,7 @@ impl World {
             let Some(mut errand) = copier.next(own, &unready, now_ms) else {
                 return;
             };
-            if errand.compare(&at.store, &view).is_err() {
+            if errand.compare(&at.store, &at.fingerprints, &view).is_err() {
                 // What is damaged here is brought back first.
                 copier.put_off(&errand, now_ms);
                 continue;

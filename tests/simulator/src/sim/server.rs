@@ -422,7 +422,10 @@ impl World {
                     at.replica.read_registers(&at.store, moment, reads)
                 }
                 Question::Scan(scan) => at.replica.scan(&at.store, moment, [(*epoch, *scan)]),
-                Question::Copy(asked) => at.replica.copy(&at.store, moment, [(*epoch, *asked)]),
+                Question::Copy(asked) => {
+                    let asked = [(*epoch, *asked)];
+                    at.replica.copy(&at.store, moment, &at.fingerprints, asked)
+                }
                 Question::Repair(asked) => {
                     let (fingerprints, asked) = (&at.fingerprints, [(*epoch, *asked)]);
                     at.replica
@@ -464,7 +467,7 @@ impl World {
             writes.iter().map(|(epoch, m)| (*epoch, m)),
         );
         let decided = decided.expect("a store in memory does not fail");
-        decided.index(&at.fingerprints);
+        decided.index(&at.fingerprints, &view);
         at.upkeep.damaged.extend(decided.damaged.iter().cloned());
         at.upkeep.forwarder.handle_queued(&decided.forwarded);
         let ahead = too_far_ahead(at, now_ms, writes, &decided.answers);

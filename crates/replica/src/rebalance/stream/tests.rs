@@ -2,6 +2,7 @@
 
 mod clear;
 mod drain;
+mod fingerprints;
 mod kinds;
 mod pages;
 mod quarantine;
@@ -32,6 +33,7 @@ const NARROW: u32 = 3;
 struct Cluster {
     view: View,
     servers: Vec<(Replica, MemoryStore)>,
+    fingerprints: [Fingerprints; 4],
     unready: Vec<OwnershipChange>,
 }
 
@@ -57,6 +59,7 @@ impl Cluster {
         Self {
             view: view(),
             servers: (1..=4).map(server).collect(),
+            fingerprints: Default::default(),
             unready: Vec::new(),
         }
     }
@@ -85,6 +88,7 @@ impl Cluster {
         let (replica, store) = &self.servers[server - 1];
         let with_epoch = mutations.iter().map(|m| (self.view.epoch, m));
         let decided = replica.decide(store, self.moment(), with_epoch).unwrap();
+        decided.index(&self.fingerprints[server - 1], &self.view);
         store.write(decided.batch).unwrap();
         decided.answers
     }
@@ -135,7 +139,8 @@ impl Cluster {
     fn tell(&self, errand: &PageRequest) -> ReadAnswers {
         let (replica, store) = &self.servers[errand.owner.0 as usize - 1];
         let asked = [(self.view.epoch, &errand.asked)];
-        replica.copy(store, self.moment(), asked)
+        let fingerprints = &self.fingerprints[errand.owner.0 as usize - 1];
+        replica.copy(store, self.moment(), fingerprints, asked)
     }
 
     fn ask(&self, errand: &PageRequest) -> Answer {
@@ -147,7 +152,8 @@ impl Cluster {
         let store = &self.servers[server - 1].1;
         let own = NodeId(server as u64);
         let mut next = copier.next(own, &self.unready, now_ms)?;
-        next.compare(store, &self.view).unwrap();
+        next.compare(store, &self.fingerprints[server - 1], &self.view)
+            .unwrap();
         Some(next)
     }
 

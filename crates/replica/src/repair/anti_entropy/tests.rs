@@ -151,7 +151,7 @@ impl Cluster {
         let moment = node.moment(&self.view, self.now_ms);
         let mutations = mutations.iter().map(|mutation| (epoch, mutation));
         let decided = node.replica.decide(&node.store, moment, mutations).unwrap();
-        decided.index(&node.fingerprints);
+        decided.index(&node.fingerprints, &self.view);
         node.store.write(decided.batch).unwrap();
         decided.answers
     }

@@ -90,6 +90,7 @@ pub(super) fn copy_arc() -> CopyArc {
         after: "after".into(),
         last: "last".into(),
         digest: Some(8),
+        fingerprint: None,
         bytes_max: 65_536,
     }
 }

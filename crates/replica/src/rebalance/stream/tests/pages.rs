@@ -94,6 +94,8 @@ fn who_cannot_read_what_it_has_asks_for_all_of_it() {
     let key = Bytes::copy_from_slice(&errand.asked.from.0.to_be_bytes());
     let damage = Change::Put(Family::Records, key, Bytes::new());
     store.write(vec![damage]).unwrap();
-    errand.compare(store, &cluster.view).unwrap();
+    errand
+        .compare(store, &Fingerprints::default(), &cluster.view)
+        .unwrap();
     assert_eq!(errand.asked.digest, None);
 }
