@@ -93,6 +93,7 @@ def _generate(
         bucket=row.bucket,
         level=row.level,
         rewrites=row.rewrites,
+        waits=row.waits,
         keys=row.data.keys,
         value_size=row.data.value_size,
         warmup_seconds=WARMUP_SECONDS,

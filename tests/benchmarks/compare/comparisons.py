@@ -11,6 +11,7 @@ from compare.rows import (
     COPIED_RECORDS,
     FEW_RECORDS,
     LARGE_VALUE_CALLERS,
+    LIGHT_LOAD,
     MANY_RECORDS,
     scaled,
 )
@@ -99,6 +100,7 @@ def _blocking() -> list[Comparison]:
             ("get at one", "get one", "get"),
             ("get at quorum", "get quorum", "get"),
             ("quorum put", "put quorum", "put always"),
+            ("quorum put, against WAIT 1", "put quorum", "put always WAIT 1"),
             ("async put", "put async", "put everysec"),
             ("strong put", "put strong", "put always"),
             ("strong put again", "put strong again", "put always"),
@@ -110,15 +112,19 @@ def _blocking() -> list[Comparison]:
 def _open_loops(callers: int) -> list[Comparison]:
     return [
         Comparison(
-            f"p99 of {workload}, each store at half of its own peak",
+            f"p99 of {workload}, {title}",
             VALKEY,
-            f"{callers} annulet {ours} at half peak",
-            f"{callers} valkey {theirs} at half peak",
+            f"{callers} annulet {ours} at {load}",
+            f"{callers} valkey {theirs} at {load}",
             figure="p99_us",
         )
+        for load, title, level in [
+            ("half peak", "each store at half of its own peak", "one"),
+            ("a light load", f"at {LIGHT_LOAD:,} a second", "quorum"),
+        ]
         for workload, ours, theirs in [
             ("quorum put", "put quorum", "put always"),
-            ("get at one", "get one", "get"),
+            (f"get at {level}", f"get {level}", "get"),
         ]
     ]
 

@@ -14,6 +14,8 @@ MIB = 1 << 20
 BATCH_KEYS = 64
 BLOCKING_PROCESSES = (1, 8)
 BLOCKING_KEYS = 10_000
+# Operations a second.
+LIGHT_LOAD = 1_000
 LARGE_VALUE_CALLERS = 8
 LARGE_VALUE_KEYS = 100
 # Records of 1 KiB at a scale of 1.
@@ -50,8 +52,11 @@ class Row:
     rewrites: bool = False
     appendfsync: str = "always"
     pipelined: bool = False
-    # Makes this an open loop at half the rate of the given row.
+    # Valkey's client follows each write with `WAIT 1`.
+    waits: bool = False
+    # Makes this an open loop with the tuning of the given row, at `rate` or half of that row's.
     peak: Row | None = None
+    rate: int | None = None
 
     @property
     def name(self) -> str:
@@ -89,6 +94,7 @@ def every_row(settings: Settings) -> list[Row]:
     for peak in ("annulet put quorum", "valkey put always", "annulet get one", "valkey get"):
         row = next(row for row in rows if row.name == f"{settings.callers} {peak}")
         rows.append(replace(row, operation=f"{row.operation} at half peak", peak=row))
+    rows += _light_loads(basic, settings.callers)
     rows += _large_values() + _large_data(settings) + _copy(settings)
     return list(dict.fromkeys(rows))
 
@@ -107,6 +113,7 @@ def _blocking(processes: int) -> list[Row]:
         row("valkey", "put everysec", appendfsync="everysec"),
         row("annulet", "put quorum", level="quorum"),
         row("valkey", "put always"),
+        row("valkey", "put always WAIT 1", waits=True),
         row("annulet", "put strong", bucket="strong"),
         row("annulet", "put strong again", bucket="strong", rewrites=True),
     ]
@@ -140,6 +147,17 @@ def _single_calls(data: DataSet, callers: int) -> list[Row]:
     if batch == 1:
         rows = [row for row in rows if not row.operation.endswith("batched")]
     return [row for row in rows if callers > 1 or not row.pipelined]
+
+
+def _light_loads(data: DataSet, callers: int) -> list[Row]:
+    """Few operations overlap, so the peers are tuned as for one caller."""
+    names = ("1 annulet put quorum", "1 valkey put always", "1 annulet get quorum", "1 valkey get")
+    row = partial(replace, callers=callers, rate=LIGHT_LOAD)
+    return [
+        row(alone, operation=f"{alone.operation} at a light load", peak=alone)
+        for alone in _single_calls(data, 1)
+        if alone.name in names
+    ]
 
 
 def _ycsb(data: DataSet, callers: int) -> list[Row]:

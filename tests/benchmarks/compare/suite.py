@@ -84,7 +84,7 @@ def _measure(stores: dict[Row, Store], results: Results) -> None:
         assert row.peak
         peak = results.spread(row.peak.name, "rate")
         if peak and not results.problems(row.peak.name):
-            rate = max(1, round(peak.median / 2))
+            rate = row.rate or max(1, round(peak.median / 2))
             with _undisturbed(row, stores):
                 sample = stores[row].measure(row, seconds, tunings.get(row.peak), rate)
         else:

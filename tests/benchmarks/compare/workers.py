@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass, field
+from functools import partial
 from importlib import import_module
 from multiprocessing.connection import Connection
 from typing import Any
@@ -41,6 +42,7 @@ class Load:
     bucket: str
     level: str | None
     rewrites: bool
+    waits: bool
     keys: int
     value_size: int
     warmup_seconds: float
@@ -154,12 +156,21 @@ def _repeat(call: Call, arguments: Iterator[tuple[str, bytes]], seconds: float) 
     return tally
 
 
+def _set_and_wait(connection: Any, key: str, value: bytes) -> object:
+    """Sends both commands in one round trip, without the overhead of redis-py's pipelines."""
+    connection.send_packed_command(connection.pack_commands([("SET", key, value), ("WAIT", 1, 0)]))
+    connection.read_response()
+    return connection.read_response()
+
+
 def _connect(load: Load) -> Call:
     module, level = import_module(load.module), load.level
     if load.module == "redis":
         client = module.Redis(**load.connection)
         if load.workload == "get":
             return lambda key, _: client.get(key)
+        if load.waits:
+            return partial(_set_and_wait, client.connection)
         return lambda key, value: client.set(key, value)
     bucket = module.connect(**load.connection).bucket(load.bucket)
     if load.workload == "get":

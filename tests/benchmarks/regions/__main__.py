@@ -72,6 +72,18 @@ def join(build: Build, scale: float) -> Iterator[Figure]:
     yield Figure(text, "at most twice as long", seconds[1] <= 2 * seconds[0])
 
 
+def new_region(build: Build, scale: float) -> Iterator[Figure]:
+    with sites(build, REGIONS[:1], spare=REGIONS[1:2]) as cluster:
+        cluster.submit("eu", fill, names("k", int(30_000 * scale)), VALUE, "all").result()
+        before, start = cluster.wan.bytes, time.monotonic()
+        cluster.start([("us", 1)])
+        cluster.settle()
+        crossed, seconds = cluster.wan.bytes - before, time.monotonic() - start
+    rate = crossed / seconds / 1e6
+    text = f"The first node of a new region gets {crossed / 1e6:.0f} MB at {rate:.0f} MB/s"
+    yield Figure(text, "more than 10 MB/s", rate > 10)
+
+
 def copies(build: Build, scale: float) -> Iterator[Figure]:
     keys = names("k", int(1000 * scale))
     with sites(build) as cluster:
@@ -141,7 +153,8 @@ def contend(build: Build, scale: float) -> Iterator[Figure]:
 
 
 CASES: dict[str, Case] = {
-    case.__name__: case for case in (session, rebuild, join, copies, killed, sustain, heal, contend)
+    case.__name__: case
+    for case in (session, rebuild, join, new_region, copies, killed, sustain, heal, contend)
 }
 
 if __name__ == "__main__":

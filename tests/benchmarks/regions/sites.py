@@ -87,13 +87,20 @@ class Sites:
 
 @contextmanager
 def sites(
-    build: Build, regions: Sequence[str] = REGIONS, round_trip: float = ROUND_TRIP
+    build: Build,
+    regions: Sequence[str] = REGIONS,
+    round_trip: float = ROUND_TRIP,
+    spare: Sequence[str] = (),
 ) -> Iterator[Sites]:
-    """Starts the cluster. Its bucket `default` reads and writes at `local_quorum`."""
+    """Starts the cluster. Its bucket `default` reads and writes at `local_quorum`.
+
+    The `spare` regions have a network but no nodes.
+    """
     with ExitStack() as stack:
         parent = os.environ.get("BENCH_DIR") or ROOT / "target"
         root = stack.enter_context(tempfile.TemporaryDirectory(prefix="bench.", dir=parent))
-        cluster = Sites(build, Wan(regions, round_trip, stack), Path(root).resolve(), stack)
+        wan = Wan([*regions, *spare], round_trip, stack)
+        cluster = Sites(build, wan, Path(root).resolve(), stack)
         cluster.start([(region, node) for region in regions for node in (1, 2, 3)])
         cluster.settle()
         for region in regions:
