@@ -23,7 +23,7 @@ by_tier = $(if $(filter long,$(TIER)),$(2),$(1))
 
 # The native libraries. `full` is what ships, an optimised RocksDB and jemalloc, for the long tier,
 # packages and benchmarks. `quick` saves their build in the demo, the lints and the quick tier.
-NEEDS_FULL := packages test-packages test-deploy
+NEEDS_FULL := packages optimised test-packages test-deploy
 NATIVE := $(if $(filter $(NEEDS_FULL),$(MAKECMDGOALS)),full,$(call by_tier,quick,full))
 
 # One selection of packages and features for the demo and all tests, including the Python and Node
@@ -217,7 +217,7 @@ lint-lua: setup-lint
 	$(STAGE) $@ luacheck --quiet --std lua51 --max-line-length 100 gateway/src
 lint-javascript: setup
 	$(STAGE) $@ scripts/lint.sh javascript
-PYTHON := bindings/python examples scripts/docs scripts/packages tests
+PYTHON := bindings/python examples scripts/docs scripts/packages scripts/pgo tests
 lint-python: setup-lint
 	$(STAGE) $@ scripts/python.sh run ruff check $(PYTHON)
 	$(STAGE) $@-format scripts/python.sh run ruff format --check $(PYTHON)
@@ -225,6 +225,8 @@ lint-python: setup-lint
 	$(STAGE) $@-benchmarks scripts/python.sh run mypy --config-file tests/benchmarks/pyproject.toml
 	MYPYPATH=tests/support $(STAGE) $@-packages scripts/python.sh run mypy --strict \
 	    scripts/docs scripts/packages $(PACKAGE_TESTS)/installs.py
+	MYPYPATH=tests/support:bindings/python/python $(STAGE) $@-pgo scripts/python.sh run \
+	    mypy --strict --follow-imports silent scripts/pgo
 lint-deny: setup-lint
 	$(STAGE) $@ cargo deny --all-features check bans licenses sources
 # With private items: a module's text may name its internals, and those links are checked as well.
@@ -241,10 +243,15 @@ fmt: ## Format the code
 ##@ Build
 
 .PHONY: packages
-packages: setup rocksdb ## Build the packages into dist/, then install and use each one
+packages: setup $(if $(PACKAGE_PROFILE),rocksdb)
+packages: ## Build the packages into dist/, then install and use each one
 	$(STAGE) $@ scripts/packages.sh
 	$(STAGE) $@-test scripts/python.sh run pytest $(PACKAGE_TESTS) \
 	    $(addprefix --ignore $(PACKAGE_TESTS)/,test_sources.py test_walkthrough.py)
+
+.PHONY: optimised
+optimised: setup dist-cli ## Only the packages' binary, as target/dist/annulet, and wheel, in dist/
+	$(STAGE) $@ scripts/packages/python.sh
 
 .PHONY: quick-python
 quick-python: setup cli ## Build the CLI, and install the Python client in target/python/venv

@@ -4,6 +4,8 @@
 #   scripts/rocksdb.sh           the fully optimised archive; link it with ROCKSDB_STATIC=1
 #   scripts/rocksdb.sh --quick   the library of the demo and the quick tests; link it without
 #
+#   --instrumented  an archive that writes a GCC profile to its subdirectory `profile`
+#   --optimised     the archive compiled with that profile; see scripts/pgo.sh
 #   --print-dir     only print the directory
 #   --source DIR    use the RocksDB version and features of another checkout
 #
@@ -16,11 +18,11 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 kind=full print_only=false
 while (($#)); do
     case $1 in
-    --quick) kind=quick ;;
+    --quick | --instrumented | --optimised) kind=${1#--} ;;
     --print-dir) print_only=true ;;
     --source) shift && root=${1:?--source needs a directory} ;;
     *)
-        sed -n '2,8s/^# \{0,1\}//p' "$0" >&2
+        sed -n '2,10s/^# \{0,1\}//p' "$0" >&2
         exit 2
         ;;
     esac
@@ -53,10 +55,17 @@ esac
 compiler=$(env | grep -E '^((HOST_|TARGET_)?CXX|ROCKSDB_CXX_STD=|CRATE_CC_NO_DEFAULTS=)' | sort) || true
 key=("$(uname -s)" "$arch" "$flags" "$compiler")
 # Increase this when `download` changes its files.
-[[ $kind == full ]] || key+=(2)
+[[ $kind != quick ]] || key+=(2)
 hash=$(printf '%s\n' "${key[@]}" | cksum | awk '{ printf "%08x", $1 }')
 cache=${ANNULET_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}}/annulet
 directory=$cache/rocksdb-${version%%+*}-${features//,/-}-$hash-$kind
+
+profile=${directory%-*}-instrumented/profile
+case $kind in
+instrumented) flags+=" -fprofile-generate=$profile -fprofile-update=prefer-atomic" ;;
+# Code that the training does not reach, such as recovery, is still optimised for speed.
+optimised) flags+=" -fprofile-use=$profile -fprofile-correction -fprofile-partial-training" ;;
+esac
 
 if $print_only || [[ -d $directory ]]; then
     echo "$directory"
@@ -121,9 +130,9 @@ join_sources() { # crate
 # Puts an archive into $work/lib.
 compile() (
     local level=3 minutes="6 to 11" manifest crate=$work/librocksdb-sys
-    [[ $kind == full ]] || level=1 minutes="4 to 7"
+    [[ $kind != quick ]] || level=1 minutes="4 to 7"
     echo "rocksdb.sh: compiling RocksDB ${version#*+} at -O$level" \
-        "($minutes minutes on two cores, once)"
+        "($kind; $minutes minutes on two cores, once)"
     write_project
     cd "$work/project"
     # The caller's settings would link an archive instead of building one, or change its flags.
@@ -137,6 +146,11 @@ compile() (
         cargo build --quiet --release --config "profile.release.opt-level=$level" \
         --config "patch.crates-io.librocksdb-sys.path='$crate'"
     cp "$work"/target/release/build/librocksdb-sys-*/out/librocksdb.a "$work/lib/"
+    # GCC only warns about a missing profile, and cargo hides the warning.
+    if [[ $kind == optimised ]] && ! grep -qF .text.hot. "$work/lib/librocksdb.a"; then
+        echo "rocksdb.sh: the compiler found no profile in $profile" >&2
+        exit 1
+    fi
     # Without ROCKSDB_STATIC the archive is linked after cargo's own LZ4 and Zstandard, where GNU ld
     # does not look back. This linker script names copies of them.
     if [[ $kind == quick && $(uname -s) == Linux ]]; then
@@ -154,10 +168,14 @@ if command -v flock >/dev/null; then
     rm -rf "$cache"/rocksdb-build.*
 fi
 if [[ ! -d $directory ]]; then
-    work=$(mktemp -d "$cache/rocksdb-build.XXXXXX")
+    case $kind in
+    # GCC finds a profile by the path of its object file, so both builds use the same directory.
+    instrumented | optimised) work=$cache/rocksdb-build.pgo && mkdir "$work" ;;
+    *) work=$(mktemp -d "$cache/rocksdb-build.XXXXXX") ;;
+    esac
     trap 'rm -rf "$work"' EXIT
     mkdir "$work/lib"
-    if [[ $kind == full ]] || ! download >&2; then
+    if [[ $kind != quick ]] || ! download >&2; then
         rm -f "$work"/lib/*
         compile >&2
     fi

@@ -27,6 +27,7 @@ prometheus | promtool) source=unpacked package=prometheus ;;
 actionlint | cargo-deny | cargo-nextest | docker-compose) source=conda package=$program ;;
 helm) source=conda package=kubernetes-helm ;;
 systemd-analyze) source=debian package=systemd ;;
+llvm-profdata-*) source=conda package=llvm-tools-${program##*-} ;;
 mdbook) source=conda package=mdbook=0.5 ;;
 minio) source=conda package=minio-server ;;
 python3.13) source=conda package=python=3.13 ;;

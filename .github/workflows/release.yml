@@ -54,6 +54,8 @@ jobs:
         with:
           node-version: 20
           package-manager-cache: false
+      # Without llvm-profdata, the packages would not be profile-guided.
+      - run: rustup component add llvm-tools
       - run: make packages
       - name: Keep one copy of the packages that are the same on every platform
         if: matrix.runner != 'ubuntu-24.04'
@@ -84,7 +86,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools
       - run: make packages
       - run: scripts/packages/remove-portable.sh
       - uses: actions/upload-artifact@v4

@@ -4,6 +4,7 @@
 #
 #   ANNULET_DIST      the output directory (dist/)
 #   PACKAGE_PROFILE   the Cargo profile (dist)
+#   PGO               `no` builds that profile without profile-guided optimisation
 #   PREBUILT_CLI      an `annulet` binary to package instead of building one
 #   PREBUILT_NODE     the same for the Node native module
 
@@ -21,11 +22,16 @@ trap 'rm -rf "$work"' EXIT
 trap 'exit 130' INT TERM
 umask 022
 
+# Runs the command that builds a program or library. The `dist` profile is profile-guided.
+optimised() { # cli|python|node|swift command...
+    if [[ $profile == dist ]]; then "$root/scripts/pgo.sh" "$@"; else "${@:2}"; fi
+}
+
 # Copies the `annulet` binary, and strips it if options for `strip` are given.
 copy_cli() { # destination [strip-option...]
     local destination=$1
     shift
-    [[ -n ${PREBUILT_CLI:-} ]] || "$root/scripts/packages/build-cli.sh"
+    [[ -n ${PREBUILT_CLI:-} ]] || optimised cli "$root/scripts/packages/build-cli.sh"
     if [[ $os == linux && $(readelf --dynamic "${PREBUILT_CLI:-$built/annulet}") == *librocksdb* ]]; then
         echo "cannot package a binary with a shared RocksDB: build it with make cli NATIVE=full" >&2
         exit 1

@@ -6,7 +6,7 @@ source "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 
 package=$root/bindings/node
 module=annulet.$(node -p 'require(process.argv[1]).platform()' "$package/platform.cjs").node
-[[ -n ${PREBUILT_NODE:-} ]] || "$root/scripts/node.sh" install "$profile"
+[[ -n ${PREBUILT_NODE:-} ]] || optimised node "$root/scripts/node.sh" install "$profile"
 
 mkdir "$work/main" "$work/native"
 cp "$package"/{*.cjs,*.mjs,*.d.*ts,README.md} "$root/LICENSE" "$work/main/"

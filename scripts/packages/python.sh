@@ -8,5 +8,6 @@ cd "$root/bindings/python"
 copy_licenses annulet-python "$work"
 # Later builds in this directory read the file too, so it must never be incomplete.
 mv "$work/LICENSE-THIRD-PARTY" .
-"$root/scripts/python.sh" run maturin build --profile "$profile" --locked --out "$dist"
+optimised python "$root/scripts/python.sh" run \
+    maturin build --profile "$profile" --locked --out "$dist"
 "$root/scripts/python.sh" run maturin sdist --out "$dist"

@@ -9,7 +9,7 @@ package=$root/bindings/swift
 name=annulet-swift-$version
 library=annulet-swift-library-$version-$system
 
-"$root/scripts/swift.sh" install "$profile" "$work/$library"
+optimised swift "$root/scripts/swift.sh" install "$profile" "$work/$library"
 copy_licenses annulet-swift "$work/$library"
 pack_tarball "$library"
 

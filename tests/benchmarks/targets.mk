@@ -8,9 +8,11 @@ NATIVE := full
 endif
 
 DIST_CLI := $(dir $(BUILT))dist/annulet
+# $(call install_client,LANGUAGE) builds a client as the packages do, and installs it for tests.
+install_client = scripts/pgo.sh $(1) scripts/$(1).sh install dist
 .PHONY: dist-cli
-dist-cli: rocksdb
-	$(STAGE) $@ cargo build --profile dist -p annulet-cli
+dist-cli: setup-build
+	$(STAGE) $@ scripts/pgo.sh cli scripts/packages/build-cli.sh
 
 # The runner reads its other variables from the environment. Bash would change SECONDS on the way,
 # and its default in the Makefile is that of `make fuzz`.
@@ -30,25 +32,25 @@ bench-report: ## Print the tables and draw the chart of the last `make bench` ag
 bench-programs: dist-cli
 	if [[ -n "$${STORES-all}" ]] && command -v protoc >/dev/null; then \
 	    cargo build --profile dist -p annulet-bench-peers; fi
-	$(if $(BLOCKING),$(if $(PACKAGE_DIR),,scripts/python.sh install dist))
+	$(if $(BLOCKING),$(if $(PACKAGE_DIR),,$(call install_client,python)))
 bench-redis-py:
 	scripts/python.sh run pip install --quiet --disable-pip-version-check --upgrade \
 	    --target target/python/bench --requirement bindings/python/bench/requirements-django.txt
 
 .PHONY: bench-tails
-bench-tails: dist-cli ## Tail latency with a slow or stopped node
+bench-tails: rocksdb dist-cli ## Tail latency with a slow or stopped node
 	cargo bench --profile dist -p annulet-tests --features cluster --bench tails
 
 .PHONY: bench-overload
-bench-overload: dist-cli ## Useful throughput under overload
+bench-overload: rocksdb dist-cli ## Useful throughput under overload
 	cargo bench --profile dist -p annulet-tests --features cluster --bench overload
 
 .PHONY: bench-moves
-bench-moves: dist-cli ## The speed of a rebalance and its effect on clients
+bench-moves: rocksdb dist-cli ## The speed of a rebalance and its effect on clients
 	cargo bench --profile dist -p annulet-tests --features cluster --bench moves
 
 .PHONY: bench-contended
-bench-contended: dist-cli ## Contention on one key of a strong bucket
+bench-contended: rocksdb dist-cli ## Contention on one key of a strong bucket
 	cargo bench --profile dist -p annulet-tests --features cluster --bench contended
 
 .PHONY: bench-bindings
@@ -58,28 +60,28 @@ bench-bindings: release-bindings ## The Python, Node and Swift clients, compared
 .PHONY: bench-cache
 bench-cache: setup dist-cli bench-redis-py
 bench-cache: ## Eviction, near cache, watches and compression; CASES=hit-ratio runs one
-	scripts/python.sh install dist
+	$(call install_client,python)
 	ANNULET_BIN=$(DIST_CLI) PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
 	    scripts/python.sh run python -u -m cache $(CASES) $(addprefix --scale ,$(SCALE))
 
 .PHONY: bench-regions
 bench-regions: setup dist-cli bench-redis-py
 bench-regions: ## Three regions with a delay between them, as root; CASES=join runs one
-	scripts/python.sh install dist
+	$(call install_client,python)
 	ANNULET_BIN=$(DIST_CLI) PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
 	    scripts/python.sh run python -u -m regions $(CASES) $(addprefix --scale ,$(SCALE))
 
 .PHONY: bench-django
 bench-django: setup dist-cli bench-redis-py
 bench-django: ## Django's cache API, beside its Redis backend; ARGS="--seconds 1"
-	scripts/python.sh install dist
+	$(call install_client,python)
 	ANNULET_BIN=$(DIST_CLI) PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
 	    scripts/python.sh run python bindings/python/bench/django_cache.py $(ARGS)
 
 .PHONY: bench-requests
 bench-requests: setup dist-cli bench-redis-py
 bench-requests: ## Whole Django requests under Gunicorn, beside Redis; ARGS="--seconds 1"
-	scripts/python.sh install dist
+	$(call install_client,python)
 	ANNULET_BIN=$(DIST_CLI) PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
 	    scripts/python.sh run python bindings/python/bench/django_requests.py $(ARGS)
 
@@ -108,9 +110,9 @@ soak: quick-python ## A session store with restarts, for 20 minutes or MINUTES; 
 
 .PHONY: release-bindings
 release-bindings: setup dist-cli
-	scripts/python.sh install dist
-	scripts/node.sh install dist
-	scripts/swift.sh install dist
+	$(call install_client,python)
+	$(call install_client,node)
+	$(call install_client,swift)
 	SWIFT_PACKAGE=bindings/swift/bench SWIFT_CONFIGURATION=release scripts/swift.sh build
 
 .PHONY: scale scale-processes
