@@ -137,7 +137,7 @@ compile() (
     cd "$work/project"
     # The caller's settings would link an archive instead of building one, or change its flags.
     unset ROCKSDB_LIB_DIR ROCKSDB_STATIC CARGO_BUILD_TARGET RUSTFLAGS CARGO_ENCODED_RUSTFLAGS \
-        "${!CARGO_PROFILE_@}"
+        "${!CARGO_PROFILE_@}" "${!CARGO_TARGET_@}"
     manifest=$(cargo metadata --quiet --format-version 1 |
         grep -o '"manifest_path":"[^"]*/librocksdb-sys[^"/]*/Cargo.toml"' | cut -d '"' -f 4)
     cp -R "$(dirname "$manifest")" "$crate"
