@@ -55,7 +55,9 @@ link_rocksdb() { # [--instrumented|--optimised]
 
 train() (
     export CARGO_TARGET_DIR=$home PACKAGE_PROFILE=dist
-    add_flags "-Cprofile-generate=$home/raw"
+    # Counters are inserted before link-time optimisation, so this build can skip it. Another Cargo
+    # profile would do so too, but would change the symbol names that identify the counters.
+    add_flags "-Cprofile-generate=$home/raw" -Clto=off -Clinker-plugin-lto=no
     link_rocksdb --instrumented
     "${build[@]}"
     inputs=$({
