@@ -129,6 +129,8 @@ pub struct Throttle {
     moving: Latencies,
     /// Samples taken during pauses, carried over likewise.
     paused: Latencies,
+    /// When the last request of each kind finished.
+    observed_us: [u64; 2],
     /// The baseline latency of each request kind.
     base: [Option<f64>; 2],
     /// A window has been slow since the baseline last rose sharply.
@@ -184,6 +186,7 @@ impl Throttle {
             bytes: 0.0,
             moving: Latencies::default(),
             paused: Latencies::default(),
+            observed_us: [0; 2],
             base: [None; 2],
             was_slow: false,
             slow: 0,
@@ -202,6 +205,7 @@ impl Throttle {
 
     /// Records the latency of a client request that finished or was abandoned.
     pub fn observe(&mut self, kind: Kind, took_us: u64, now_us: u64) {
+        self.observed_us[kind as usize] = now_us;
         let took = match self.phase {
             // A request that began while pages were in flight would distort the baseline.
             Phase::Paused if now_us < took_us + self.began_us + SETTLING_US => return,
@@ -234,6 +238,7 @@ impl Throttle {
         let last_us = self.last_us.replace(now_us).unwrap_or(now_us);
         let behind = self.behind + self.least * now_us.saturating_sub(last_us) as f64 / 1e6;
         self.behind = behind.min(self.least * BACKLOG_MAX_US / 1e6);
+        self.drop_stale_samples(now_us);
         self.end_window_if_due(waiting, now_us);
         if self.phase == Phase::Paused {
             let over_us = self.began_us + self.window_bounds_us().0;
@@ -296,6 +301,17 @@ impl Throttle {
                 let base = self.base.iter().flatten().fold(0.0, |a: f64, b| a.max(*b));
                 let least_us = SETTLING_US + WINDOW_US.max(2 * base as u64);
                 (least_us.min(PAUSE_MAX_US), PAUSE_MAX_US)
+            }
+        }
+    }
+
+    /// Drops the samples of a request kind that has stopped. Too few for a percentile would
+    /// otherwise carry over forever, and hold the rate of an idle node.
+    fn drop_stale_samples(&mut self, now_us: u64) {
+        for (kind, observed_us) in self.observed_us.iter().enumerate() {
+            if now_us > observed_us + WINDOW_MAX_US {
+                self.moving[kind].clear();
+                self.paused[kind].clear();
             }
         }
     }

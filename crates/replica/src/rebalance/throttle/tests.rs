@@ -167,6 +167,19 @@ fn what_makes_requests_slow_besides_pages_does_not_slow_pages_down_for_long() {
 }
 
 #[test]
+fn the_rate_recovers_after_the_last_request() {
+    // Each interval leaves another number of samples over.
+    for every_us in [1_000, 30_000, 70_000, 1_500_000] {
+        let mut machine = Machine::new(every_us, |rate| 1_000.0 + rate);
+        machine.run(20);
+        machine.every_us = NEVER;
+        machine.under_way.clear();
+        machine.run(6);
+        assert!(machine.run(3) > 0.95 * machine.most, "{every_us}");
+    }
+}
+
+#[test]
 fn a_few_requests_are_enough() {
     let took = |rate: f64| if rate > 50e6 { 90_000.0 } else { 1_000.0 };
     let mut machine = Machine::new(50_000, took);
