@@ -113,6 +113,15 @@ def tile(page, title):
     return page.locator("#tiles div", has_text=title).locator(".figure")
 
 
+def bucket_cells(page, name, *titles):
+    """A bucket's cells in the columns with these titles, from left to right."""
+    headers = page.locator("#buckets th")
+    headers.first.wait_for()
+    columns = [headers.all_text_contents().index(title) + 1 for title in titles]
+    cells = ", ".join(f"td:nth-child({column})" for column in columns)
+    return page.locator("#buckets tr", has_text=name).locator(cells)
+
+
 def test_a_node_is_killed_and_another_joins(current, tmp_path, page, expect):
     zones = ["rack-1", "rack-2", "rack-3"]
     with cluster_in(current, tmp_path / "cluster", zones) as cluster:
@@ -229,10 +238,9 @@ def test_names_keys_and_values_are_shown_as_text(current, tmp_path, page, expect
             expect(page.locator(".legend")).to_contain_text(MARKUP)
             expect(page.locator("#nodes")).to_contain_text(MARKUP)
             page.get_by_role("link", name="Buckets").click()
-            bucket = page.locator("#buckets tr", has_text=MARKUP)
-            expect(bucket.locator("td").nth(6)).to_have_text("64")
+            expect(bucket_cells(page, MARKUP, "Regions", "Keys")).to_have_text(["all", "64"])
             screenshot(page, "buckets")
-            bucket.get_by_role("button").click()
+            bucket_cells(page, MARKUP, "Name").get_by_role("button").click()
 
             keys, value = page.locator("#key-list button"), page.locator("#value")
             expect(keys).to_have_count(50)
@@ -358,7 +366,7 @@ def test_buckets_show_their_limits_and_cache_statistics(current, page, expect, t
             page.get_by_role("link", name="Buckets").click()
 
             def cells(name):
-                return page.locator("#buckets tr", has_text=name).locator("td:nth-child(n+9)")
+                return bucket_cells(page, name, "Limit", "Used", "Evictions", "Hit ratio")
 
             dash = "\N{EN DASH}"
             expect(cells("default")).to_have_text(["none", dash, dash, dash])
