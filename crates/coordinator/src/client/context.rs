@@ -143,11 +143,15 @@ impl OpContext {
             .min(BUDGET_MS_MAX)
     }
 
-    /// Whether a timestamp is too far ahead to be that of a concurrent write. Cluster time may
-    /// have jumped since the operation began, so the earlier of the two times counts.
-    pub(crate) fn is_future(&self, core: &Core, now: Now, stamp: Stamp) -> bool {
+    /// Cluster time, without any forward jump since the operation began.
+    pub(crate) fn steady_ms(&self, core: &Core, now: Now) -> u64 {
         let own_ms = self.op.first_sent_ms + now.mono_ms.saturating_sub(self.began_ms);
-        stamp.millis() > own_ms.min(core.clock.corrected_ms(now)) + SKEW_MS_MAX
+        own_ms.min(core.clock.corrected_ms(now))
+    }
+
+    /// Whether a timestamp is too far ahead to be that of a concurrent write.
+    pub(crate) fn is_future(&self, core: &Core, now: Now, stamp: Stamp) -> bool {
+        stamp.millis() > self.steady_ms(core, now) + SKEW_MS_MAX
     }
 
     /// Lets it share the admission of the first operation of its batch.

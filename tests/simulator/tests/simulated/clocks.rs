@@ -7,12 +7,14 @@ use annulet_simulator::tier::{by_tier, seeds};
 const AFTER_AN_OUTAGE: [u64; 2] = [837_389_063, 837_390_611];
 /// A seed in which clients write a key in the last second before its future timestamp.
 const ALMOST_REACHED: u64 = 325_504_956;
+/// As `ALMOST_REACHED`, but cluster time jumps ahead during the write.
+const JUMP_DURING_WRITE: u64 = 41_035_715;
 
 #[test]
 fn no_wrong_clock_loses_a_write_or_changes_a_ttl() {
     let failed = seeds(120, 2_000)
         .chain(AFTER_AN_OUTAGE)
-        .chain([ALMOST_REACHED])
+        .chain([ALMOST_REACHED, JUMP_DURING_WRITE])
         .filter_map(|seed| Some((seed, run(seed, None).err()?)));
     let failed: Vec<_> = failed.take(10).collect();
     assert!(failed.is_empty(), "replay one with SEED=n: {failed:#?}");

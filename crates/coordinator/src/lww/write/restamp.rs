@@ -82,7 +82,7 @@ impl WriteOperation {
             // A delayed write must not undo one that was clearly made during the delay, nor a
             // later write of its own client.
             false => {
-                let during_call = own.stamp.millis() + CLOSE_MS + 1..=core.clock.corrected_ms(now);
+                let during_call = own.stamp.millis() + CLOSE_MS + 1..=start.steady_ms(core, now);
                 !during_call.contains(&winner.stamp.millis())
                     && !core.clock.yields_within_skew
                     && core.clock.is_latest(start.hash, start.op.sequence)

@@ -167,6 +167,17 @@ fn only_the_latest_write_of_a_client_overtakes_a_version_that_is_almost_reached(
 }
 
 #[test]
+fn a_jump_of_cluster_time_does_not_make_a_write_look_slow() {
+    for ahead_ms in [26, 516, 1_000] {
+        let mut rig = put(Level::Quorum);
+        rig.now.wall_ms += DAY_MS;
+        let earlier = meet(&mut rig, ahead_ms);
+        assert_eq!(rig.done, None);
+        assert!(records(&rig).last().unwrap().head.version > earlier);
+    }
+}
+
+#[test]
 fn a_slow_write_overtakes_only_versions_that_may_precede_its_call() {
     for (ahead_ms, overtakes) in [(1, true), (25, true), (26, false), (90, false), (91, true)] {
         let mut rig = put(Level::Quorum);
