@@ -7,7 +7,7 @@
 name: annulet
 
 x-container: &container
-  image: annulet:${ANNULET_VERSION:-0.4.0}
+  image: annulet:${ANNULET_VERSION:-0.5.0}
   restart: unless-stopped
   stop_grace_period: 30s
   read_only: true

@@ -18,6 +18,7 @@ from annulet import sync
 
 import generate_level_2
 import generate_level_3
+import generate_level_4
 import stored
 from harness import NODES, PATIENCE, Build, Cluster, lay_out, wait_for
 
@@ -210,6 +211,8 @@ def main(version: str, destination: str) -> None:
             manifest = generate(cluster)
         fixture.mkdir(parents=True)
         stored.pack(root, fixture)
+        if build.is_at_least("0.4.0"):
+            generate_level_4.generate(build, Path(temporary) / "regions", fixture / "regions")
     # One record per line.
     text = re.sub(r"\n {4,}|\n {3}(?=\})", " ", json.dumps(manifest, indent=1))
     (fixture / stored.MANIFEST).write_text(text + "\n")

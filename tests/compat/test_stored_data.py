@@ -250,3 +250,23 @@ class TestFeatureLevel3:
             assert call("HGET hash name") == "Ada"
             assert call("HINCRBY hash visits 1") == 42
             assert call("INCR count") == 42
+
+
+@pytest.mark.parametrize("fixture", fixtures(list(RELEASES)[3:]), indirect=True)
+def test_regions_sets_and_forwarding_hints_are_kept(current, fixture, tmp_path):
+    stored.unpack(fixture / "regions", tmp_path)
+    with Cluster(current, tmp_path) as cluster:
+        cluster.start(1)
+        assert cluster.cli("bucket", "show", "homed")["regions"] == ["eu"]
+        with stored.redis(cluster, "homed") as call:
+            assert [call("SADD set b c"), call("SCARD set")] == [1, 3]
+        cluster.start(2)
+        wait_for("forwarding", lambda: cluster.metric(1, "annulet_forwarded_total"))
+        cluster.configure_joiner(3)
+        cluster.config(3).write_text('region = "asia"\n' + cluster.config(3).read_text())
+        cluster.launch(3, current)
+        log = cluster.config(3).with_suffix(".err")
+        wait_for("the refusal of another region", lambda: "cluster set" in log.read_text())
+        cluster.kill(1)
+        with stored.connect(cluster.profile) as client:
+            assert client.bucket("default").get("forwarded", level="one").value == b"value"

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import re
+import socket
 from collections.abc import Iterator
 from contextlib import closing
 from http.client import HTTPConnection
@@ -16,6 +17,7 @@ from typing import Any
 import stored
 from harness import (
     NODES,
+    PATIENCE,
     Build,
     Cluster,
     await_output,
@@ -176,6 +178,7 @@ class Tour:
                     caller.request("GET", path)
                     printed.append({"(response)": json.load(caller.getresponse())})
                 if self.client.is_at_least("0.3.0"):
+                    send_refused_command(printed[0]["redis_url"])
                     caller.request("GET", "/metrics")
                     self.record_metrics(caller.getresponse().read().decode())
             self.record("gateway", printed)
@@ -226,6 +229,8 @@ class Tour:
             cluster.start(*NODES, 4)
             first, second, third, fourth = cluster.addresses.values()
             self.cli("node join", fourth)
+            if self.are_at_least("0.4.0"):
+                assert self.cli("cluster set --regions default,eu")["allowed_regions"]
             plan = self.cli("cluster plan --join zone:100 --leave", first)
             assert plan["transfers"]
             assert plan["unused"]
@@ -321,6 +326,16 @@ class Tour:
                 found.add(f"{name}{{{label}}}")
                 if label == "endpoint" and value != "unknown":
                     found.add(f'{name}{{{label}="{value}"}}')
+
+
+def send_refused_command(redis_url: str) -> None:
+    """The metric of refusals has labels, so it appears only after the first one."""
+    address = ("127.0.0.1", int(redis_url.rpartition(":")[2]))
+    with socket.create_connection(address, PATIENCE) as connection, connection.makefile() as lines:
+        # The second reply shows that the first one has been counted.
+        for _ in range(2):
+            connection.sendall(b"XADD stream * field value\r\n")
+            assert lines.readline().startswith("-")
 
 
 def probe(cluster: Cluster, path: str) -> Iterator[str]:

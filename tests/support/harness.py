@@ -186,9 +186,12 @@ def execute(
     return done
 
 
-def lay_out(build: Build, root: Path, nodes: int = 3, partitions: int = 256) -> list[Any]:
+def lay_out(
+    build: Build, root: Path, nodes: int = 3, partitions: int = 256, regions: str | None = None
+) -> list[Any]:
     """Has `annulet dev` write the configuration of empty nodes. Returns its output."""
     command = build.command("--json", "dev", "--nodes", nodes, "--port", 0, "--dir", root)
+    command += ["--regions", regions] if regions else []
     with running(command, root, build.env()) as dev:
         printed = await_output(dev, root, '"ready"')
         dev.send_signal(signal.SIGINT)
