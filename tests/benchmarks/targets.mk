@@ -64,6 +64,14 @@ bench-cache: ## Eviction, near cache, watches and compression; CASES=hit-ratio r
 	ANNULET_BIN=$(DIST_CLI) PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
 	    scripts/python.sh run python -u -m cache $(CASES) $(addprefix --scale ,$(SCALE))
 
+# The disk dominates these figures, so a `release` build is enough.
+.PHONY: bench-cold
+bench-cold: rocksdb ## Data much larger than the cache, beside Kvrocks; CASES=recovery runs one
+	cargo build --release -p annulet-cli
+	cargo build --release -p annulet-bench-peers
+	ANNULET_BIN=$(dir $(BUILT))release/annulet PYTHONPATH=tests/support:tests/benchmarks \
+	    python3 -u -m cold $(CASES) $(addprefix --scale ,$(SCALE))
+
 .PHONY: bench-regions
 bench-regions: setup dist-cli bench-redis-py
 bench-regions: ## Three regions with a delay between them, as root; CASES=join runs one

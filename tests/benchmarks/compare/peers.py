@@ -50,6 +50,7 @@ class Peer(Store):
     protocol: str
     # How the setup differs from that of the other stores, for the report.
     caveat: str | None = None
+    nodes = NODES
 
     def __init__(
         self, data: DataSet, program: Path, client: PeerClient | None, certs: Path, stack: ExitStack
@@ -57,7 +58,7 @@ class Peer(Store):
         super().__init__(data)
         self.program, self.client, self.certs = program, client, certs
         self.root = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=certs.parent)))
-        self.ports = [reserve_port(stack) for _ in range(NODES)]
+        self.ports = [reserve_port(stack) for _ in range(self.nodes)]
         self.servers: list[Popen[str]] = []
         for node, command in enumerate(self.commands(stack)):
             (self.root / str(node)).mkdir(mode=0o700)
@@ -282,7 +283,7 @@ class Kvrocks(Replicated):
             "log-dir": "stdout",
             "log-level": "warning",
         }
-        plain = [reserve_port(stack) for _ in range(NODES)]
+        plain = [reserve_port(stack) for _ in self.ports]
         return [
             [self.program, "--port", port, *flags(self.node_options(node, plain[0]) | options)]
             for node, port in enumerate(plain)

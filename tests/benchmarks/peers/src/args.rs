@@ -50,6 +50,9 @@ pub(crate) struct Args {
     /// Connections that the callers share
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub(crate) connections: u16,
+    /// Seed of the random choice of keys
+    #[arg(long, default_value_t = 0)]
+    pub(crate) seed: u64,
     /// Print the report as JSON
     #[arg(long)]
     pub(crate) json: bool,

@@ -88,7 +88,7 @@ async fn load_and_measure<C: Connection>(args: &Args, connections: &[C]) -> Resu
         keys: Keys::new(args.workload, args.keys.into(), 0, 1),
         values: Values::new(value_size, 0),
         batch: 1,
-        seed: 0,
+        seed: args.seed,
     };
     let checked = |connection| Checked {
         connection,

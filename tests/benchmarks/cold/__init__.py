@@ -1,0 +1,1 @@
+"""The benchmark of data that is much larger than memory."""
