@@ -79,6 +79,9 @@ const TASKS: &[(&str, BackgroundTask)] = &[
     ("anti_entropy", |state| {
         Box::pin(repair::anti_entropy::run(state))
     }),
+    ("checkpoint", |state| {
+        Box::pin(repair::checkpoint::run(state))
+    }),
     ("inherit", |state| Box::pin(repair::inheritance::run(state))),
     ("copy", |state| Box::pin(rebalance::run(state))),
     ("probe_leaving", |state| Box::pin(rebalance::probe(state))),
@@ -148,8 +151,10 @@ impl Background {
 
     /// The priority of the pages that a request asks for. A stream asks for one at a time.
     pub(crate) fn priority(&self, operations: &[Operation]) -> Priority {
+        let recovers = |operation: &Operation| matches!(operation, Operation::Repair(question) if question.is_for_recovery());
         match operations {
             [Operation::CopyArc(asked)] => self.streamer().rebuilds.priority(asked.from),
+            [Operation::Repair(_), ..] if operations.iter().any(recovers) => Priority::Rebuild,
             _ => Priority::Normal,
         }
     }

@@ -414,7 +414,7 @@ fn open_ranges(
         torn_tail,
         unclean_stop,
     } = folder.suspicion();
-    let ranges = Ranges::open(&Plain(engine), Loss::after(torn_tail, unclean_stop, view));
+    let ranges = Ranges::open(engine, Loss::after(torn_tail, unclean_stop, view));
     let ranges = ranges.map_err(|error| ServerError::StoreFailed(error.to_string()))?;
     folder.clear_suspicion()?;
     Ok(ranges)

@@ -190,7 +190,7 @@ fn write() {
     };
     let write = |mutations: &[Mutation]| {
         let mutations = mutations.iter().map(|mutation| (1, mutation));
-        let decided = replica.decide(&store, moment, mutations).unwrap();
+        let mut decided = replica.decide(&store, moment, mutations).unwrap();
         assert_eq!(decided.batch.len() as u64, PUTS / REQUESTS);
         decided.index(&fingerprints, moment.view);
         store.write(decided.batch).unwrap();

@@ -224,6 +224,9 @@ pub struct List {
     pub last: Bytes,
     /// The fingerprint of the asker's records there. If it matches, no keys are listed.
     pub digest: u64,
+    /// The asker is recovering from a crash, which has the priority of a rebuild.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub recovering: bool,
 }
 
 /// One page of keys.
@@ -259,6 +262,9 @@ pub struct Fetch {
     pub keys: Vec<Bytes>,
     /// The answer ends with the record that reaches this size.
     pub bytes_max: u32,
+    /// The asker is recovering from a crash, which has the priority of a rebuild.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub recovering: bool,
 }
 
 /// Stored records, unchanged.
@@ -297,6 +303,14 @@ impl RepairAnswer {
 }
 
 impl RepairQuestion {
+    /// Whether it reads records for a crash recovery.
+    pub fn is_for_recovery(&self) -> bool {
+        matches!(
+            self,
+            Self::List(List { recovering, .. }) | Self::Fetch(Fetch { recovering, .. }) if *recovering
+        )
+    }
+
     /// The most bytes that answering it reads from disk, for throttling.
     pub fn cost_bytes(&self) -> usize {
         const LIST_BYTES: usize = 16 << 10;

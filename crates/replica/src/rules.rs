@@ -47,7 +47,7 @@ use crate::repair::fingerprints::{Fingerprints, Replaced};
 use crate::repair::marks::{RangeMarks, Standing};
 use crate::storage::durability::{DurabilityBarrier, SyncPoint};
 use crate::storage::layout::{self, Stored, StoredValue};
-use crate::storage::{Batch, Family, Store, StoreError};
+use crate::storage::{Batch, Change, Family, Store, StoreError};
 use annulet_protocol::bucket::{Durability, Mode};
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{KeyHash, storage_key};
@@ -179,11 +179,17 @@ pub struct Decided {
 }
 
 impl Decided {
-    /// Updates the fingerprints for the batch, which was decided under `view`.
-    pub fn index(&self, fingerprints: &Fingerprints, view: &View) {
-        fingerprints.apply(&self.replaced);
+    /// Updates the fingerprints for the batch, which was decided under `view`, and adds the changes
+    /// that store them.
+    pub fn index(&mut self, fingerprints: &Fingerprints, view: &View) {
+        fingerprints.apply(&self.replaced, &mut self.batch);
         for cleared in self.ready.iter().filter(|gained| gained.is_whole()) {
-            fingerprints.clear(view, cleared.from, cleared.until);
+            fingerprints.clear(view, cleared.from, cleared.until, &mut self.batch);
+        }
+        for at in 0..self.batch.len() {
+            if let Change::DeleteBucket(bucket) = self.batch[at] {
+                fingerprints.remove_bucket(bucket, &mut self.batch);
+            }
         }
     }
 

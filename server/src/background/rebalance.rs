@@ -196,7 +196,7 @@ async fn fetch(state: &Arc<State>, mut request: PageRequest) {
     };
     let throttle = &state.background.throttle;
     let Some(passed) = throttle
-        .pass_as(bytes, priority, clock::now() + PAGE_TIMEOUT)
+        .pass(bytes, priority, clock::now() + PAGE_TIMEOUT)
         .await
     else {
         return;
@@ -405,6 +405,7 @@ mod tests {
     use annulet_protocol::ids::NodeId;
     use annulet_protocol::rebalance::{CopiedEntry, CopyArc};
     use annulet_replica::rebalance::ownership::OwnershipChange;
+    use annulet_replica::rebalance::throttle::Priority;
     use annulet_replica::rules::Task;
     use annulet_replica::storage::{Batch, Change, Family, Slice, Span, Store, StoreError};
     use bytes::Bytes;
@@ -527,7 +528,7 @@ mod tests {
         // The first page of all waits until it is known how long clients wait without any. So this
         // one may move at once only if that one was here.
         let gate = &server.state.background.throttle;
-        let passed = gate.pass(PAGE_BYTES, clock::now()).await;
+        let passed = gate.pass(PAGE_BYTES, Priority::Normal, clock::now()).await;
         assert!(passed.is_some(), "no page came by");
     }
 
@@ -538,10 +539,16 @@ mod tests {
         config.limits.copy_bytes_per_second_min = 1 << 34;
         let server = Server::bind(config).await.unwrap();
         let gate = &server.state.background.throttle;
-        let _first = gate.pass(64 << 20, clock::now() + PAGE_TIMEOUT).await;
+        let _first = gate
+            .pass(64 << 20, Priority::Normal, clock::now() + PAGE_TIMEOUT)
+            .await;
         // At the usual rate it takes two seconds to pay for that.
         let soon = clock::now() + Duration::from_secs(1);
-        assert!(gate.pass(PAGE_BYTES, soon).await.is_some());
+        assert!(
+            gate.pass(PAGE_BYTES, Priority::Normal, soon)
+                .await
+                .is_some()
+        );
     }
 
     #[tokio::test]

@@ -1,6 +1,7 @@
 //! Anti-entropy and purging, background replication of siblings, and repair of corrupt records.
 
 pub(crate) mod anti_entropy;
+pub(super) mod checkpoint;
 pub(crate) mod corruption;
 pub(crate) mod inheritance;
 pub(crate) mod siblings;

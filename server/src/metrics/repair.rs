@@ -10,6 +10,8 @@ pub(crate) struct RepairMetrics {
     pub(crate) records: Counter,
     pub(crate) bytes: Counter,
     pub(crate) purged: Counter,
+    pub(crate) indexed: Counter,
+    pub(crate) mismatches: Counter,
     lag_seconds: Gauge,
     interval_seconds: Gauge,
     recovering: Gauge,
@@ -34,6 +36,10 @@ impl RepairMetrics {
         registry.register("recovering_ranges", help, self.recovering.clone());
         let help = "Tombstones and expired records that were purged";
         registry.register("purged_records", help, self.purged.clone());
+        let help = "Ranges that were scanned because they had no fingerprints";
+        registry.register("indexed_ranges", help, self.indexed.clone());
+        let help = "Ranges whose fingerprints a scan found to differ from their records";
+        registry.register("fingerprint_mismatches", help, self.mismatches.clone());
         let help = "Reasons why records that are due are not being purged";
         registry.register("purge_delays", help, self.purge_delays.clone());
     }

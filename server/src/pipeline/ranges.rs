@@ -1,6 +1,8 @@
 //! The marks and fingerprints of this node's ranges. Only the writer thread changes them, except
 //! that any thread may invalidate the fingerprints of a corrupt range.
 
+use crate::storage::Engine;
+use crate::storage::wrap::Plain;
 use annulet_replica::repair::fingerprints::Fingerprints;
 use annulet_replica::repair::marks::{Loss, RangeMarks};
 use annulet_replica::rules::FullQuota;
@@ -19,9 +21,15 @@ pub(crate) struct Ranges {
 
 impl Ranges {
     /// Loads them at startup. A `loss` starts a recovery, which is durable when this returns.
-    pub(crate) fn open(store: &impl Store, loss: Option<Loss>) -> Result<Self, StoreError> {
+    pub(crate) fn open(engine: &dyn Engine, loss: Option<Loss>) -> Result<Self, StoreError> {
+        let store = &Plain(engine);
         let mut marks = RangeMarks::load(store)?;
-        let (fingerprints, mut batch) = Fingerprints::load(store);
+        // A compaction has met corrupt data, which may belong to any range.
+        let (fingerprints, mut batch) = if engine.health().reclaim_suspended {
+            Fingerprints::discard()
+        } else {
+            Fingerprints::load(store)
+        };
         batch.extend(loss.map(|loss| marks.begin_recovery(loss)));
         if !batch.is_empty() {
             store.write(batch)?;

@@ -92,7 +92,7 @@ impl Writer {
             }
             // A failed shard never decrements the count.
             match shared.shards_running.fetch_sub(1, Ordering::SeqCst) {
-                1 => self.save_fingerprints(),
+                1 => self.store_invalidations(),
                 _ => Ok(()),
             }
         });
@@ -215,14 +215,11 @@ impl Writer {
         Ok(done.progress)
     }
 
-    /// Saves the next start a scan of all records, unless the disk is nearly out of space.
-    fn save_fingerprints(&self) -> Result<(), StoreError> {
-        let parts = &self.shared.parts;
-        let batch = parts.ranges.fingerprints.save();
-        if batch.is_empty() || !parts.disk.takes_copies() {
-            return Ok(());
+    /// A range that was just found to be corrupt must be scanned after the next start.
+    fn store_invalidations(&self) -> Result<(), StoreError> {
+        if self.shared.parts.ranges.fingerprints.needs_checkpoint() {
+            self.maintain(Maintenance::Checkpoint)?;
         }
-        self.shared.commits.write_alone(&self.shared, batch)?;
         self.sync()
     }
 
@@ -241,7 +238,7 @@ impl Writer {
         let (served, mut moment) = (&at.served, shared.write_moment(&at, stamp));
         moment.full_quotas = &full_quotas;
         let store = Plain(&*parts.engine);
-        let decided = parts.replica.decide(&store, moment, mutations)?;
+        let mut decided = parts.replica.decide(&store, moment, mutations)?;
         decided.index(&parts.ranges.fingerprints, &served.view);
         shared.note_damaged(&decided.damaged);
         self.note_crowded(&decided.crowded, &served.view);

@@ -49,6 +49,7 @@ fn questions_never_change() {
         after: "a".into(),
         last: "z".into(),
         digest: 4,
+        recovering: false,
     };
     check(
         RepairQuestion::List(list),
@@ -58,6 +59,7 @@ fn questions_never_change() {
     let fetch = Fetch {
         keys: vec!["k".into()],
         bytes_max: 9,
+        recovering: false,
     };
     check(
         RepairQuestion::Fetch(fetch),

@@ -94,7 +94,7 @@ pub enum Kind {
 /// The urgency of a page, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Priority {
-    /// Its partition has lost a replica.
+    /// Its partition has lost a replica, or has one that is recovering from a crash.
     Rebuild,
     /// Any other streaming or repair.
     Normal,

@@ -27,6 +27,8 @@ pub struct Digest {
     pub dead: Stamp,
     /// The bytes of the values. `None`: the record has no value.
     pub value_bytes: Option<u64>,
+    /// Whether any of the values has a TTL.
+    pub expires: bool,
 }
 
 impl Digest {
@@ -57,6 +59,7 @@ impl Digest {
             due: NEVER,
             dead: NEVER,
             value_bytes: None,
+            expires: false,
         })
     }
 }
@@ -128,6 +131,7 @@ fn of_record(key: &[u8], stored: &Stored) -> Digest {
         due: dead,
         dead,
         value_bytes: has_value.then(|| stored.value_bytes()),
+        expires: has_value && dead != NEVER,
     }
 }
 
@@ -146,6 +150,7 @@ fn of_register(key: &[u8], acceptor: &Acceptor) -> Digest {
         due: dead,
         dead,
         value_bytes: value.map(|head| u64::from(head.length)),
+        expires: value.is_some() && dead != NEVER,
     }
 }
 
@@ -190,5 +195,6 @@ fn of_siblings(key: &[u8], stored: &StoredSiblings) -> Digest {
             .fold(dead.min(overwritten), Stamp::min),
         dead,
         value_bytes: has_values.then(|| value_bytes.unwrap_or(record.value_bytes() as u64)),
+        expires: record.iter().any(|one| expiry(one) != NEVER),
     }
 }

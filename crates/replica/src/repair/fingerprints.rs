@@ -4,29 +4,35 @@
 //! records, so a write removes the old record's fingerprint and adds the new one. Only leaves with
 //! records take memory, 8 to 16 bytes each, whatever the number of keys.
 //!
-//! A range without a summary is scanned to build one; see [`maintenance`](super::maintenance). A
-//! clean stop saves the summaries in [`Notes`], and the next start loads and deletes them. The key
-//! is two tag bytes, the partition count, the bucket and the partition (4 bytes each). The value is
-//! the entries, keys, bytes and `due` (8 each), each leaf's number (2) and fingerprint (8), and a
-//! checksum (4).
+//! A range without a summary is scanned to build one; see [`maintenance`](super::maintenance).
 //!
-//! [`Notes`]: crate::storage::Family::Notes
+//! A method that takes a batch adds the changes that keep the stored summaries true. That batch
+//! must be the one that changes the records. Only [`Fingerprints::apply`] may run while another
+//! batch is in progress.
+//!
+//! # Layout
+//! - this file: the summaries of all ranges; `summary`, `leaves`: that of one range
+//! - `journal`: makes them survive a crash; `layout`: their storage format
 
+mod journal;
+mod layout;
 mod leaves;
+mod summary;
+#[cfg(test)]
+mod tests;
 
-use super::digest::{Digest, NEVER};
-use crate::storage::layout::{seal, unseal};
-use crate::storage::{Batch, Change, Family, Span, Store, StoreError};
-use annulet_protocol::clock::Stamp;
+use super::digest::Digest;
+use crate::storage::{Batch, StoreError};
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::repair::{FANOUT, RangeId};
 use annulet_protocol::view::View;
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use leaves::Leaves;
+use bytes::Bytes;
+use journal::Journal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+pub use summary::Totals;
+use summary::{Delta, Summary, leaf_of};
 
-const TAG: [u8; 2] = *b"Rf";
 /// The leaves of a range: two levels of [`FANOUT`].
 pub const LEAVES: usize = FANOUT * FANOUT;
 
@@ -41,107 +47,35 @@ pub struct Replaced {
     pub after: Option<Bytes>,
 }
 
-/// A batch's change to the digest of one record.
+/// A batch's change to one record.
 struct Difference<'a> {
     key: &'a Bytes,
-    /// `None`: the previous record is corrupt.
-    before: Option<Option<Digest>>,
-    after: Option<Digest>,
+    delta: Delta,
+    /// The fingerprint of the previous record is unknown, so it cannot be taken out.
+    was_corrupt: bool,
 }
 
 impl<'a> Difference<'a> {
     /// Each change of a key names the same `before`, and the last one decides `after`.
-    fn of(changes: &[&'a Replaced]) -> Self {
+    fn of(changes: &[&'a Replaced]) -> Option<Self> {
         let (Replaced { key, before, .. }, last) = (changes[0], changes[changes.len() - 1]);
         let digest = |entry: &Option<Bytes>| entry.as_ref().map(|e| Digest::of(key, e)).transpose();
-        Self {
-            key,
-            before: before.as_ref().ok().and_then(|entry| digest(entry).ok()),
-            after: last.after.as_ref().map(|e| Digest::or_corrupt(key, e)),
-        }
-    }
-}
-
-/// The totals of one range.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Totals {
-    /// The XOR of the fingerprints of all records.
-    pub fingerprint: u64,
-    /// The stored records, including tombstones.
-    pub entries: u64,
-    /// The records that have a value.
-    pub keys: u64,
-    /// The bytes of those keys and values.
-    pub bytes: u64,
-    /// No record changes in a purge with a lower floor. Overwrites can leave it too low.
-    pub due: Stamp,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Summary {
-    totals: Totals,
-    leaves: Leaves,
-}
-
-impl Default for Summary {
-    fn default() -> Self {
-        let totals = Totals {
-            fingerprint: 0,
-            entries: 0,
-            keys: 0,
-            bytes: 0,
-            due: NEVER,
-        };
-        let leaves = Leaves::default();
-        Self { totals, leaves }
-    }
-}
-
-impl Summary {
-    fn replace(&mut self, at: &Position, before: Option<&Digest>, after: Option<&Digest>) {
-        let totals = &mut self.totals;
-        let mut difference = 0;
-        for (digest, sign) in [(before, -1), (after, 1)] {
-            let Some(digest) = digest else { continue };
-            difference ^= digest.fingerprint;
-            totals.entries = totals.entries.saturating_add_signed(sign);
-            if let Some(value_bytes) = digest.value_bytes {
-                let bytes = (at.key_bytes + value_bytes) as i64;
-                totals.keys = totals.keys.saturating_add_signed(sign);
-                totals.bytes = totals.bytes.saturating_add_signed(sign * bytes);
-            }
-        }
-        totals.due = totals.due.min(after.map_or(NEVER, |digest| digest.due));
-        self.toggle(at.leaf, difference);
-    }
-
-    fn toggle(&mut self, leaf: u16, difference: u64) {
-        self.totals.fingerprint ^= difference;
-        self.leaves.toggle(leaf, difference);
-    }
-}
-
-/// Where a record belongs.
-struct Position {
-    range: RangeId,
-    leaf: u16,
-    key_bytes: u64,
-}
-
-impl Position {
-    fn of(key: &[u8], partitions: u32) -> Option<Self> {
-        let (hash, bucket, name) = parse_storage_key(key)?;
-        let partition = hash.partition(partitions);
+        let before = before.as_ref().ok().and_then(|entry| digest(entry).ok());
+        let after = last.after.as_ref().map(|e| Digest::or_corrupt(key, e));
         Some(Self {
-            range: RangeId { bucket, partition },
-            leaf: leaf_of(hash, partitions),
-            key_bytes: name.len() as u64,
+            key,
+            delta: Delta::of(key, before.flatten().as_ref(), after.as_ref())?,
+            was_corrupt: before.is_none(),
         })
     }
 }
 
-fn leaf_of(hash: KeyHash, partitions: u32) -> u16 {
-    ((hash.0 << partitions.trailing_zeros()) >> (64 - LEAVES.trailing_zeros())) as u16
+/// What a complete scan has shown about a range's previous summary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Previous {
+    Missing,
+    Correct,
+    Wrong,
 }
 
 /// The fingerprints of a node's ranges. Only the threads that write to the store change them,
@@ -149,15 +83,18 @@ fn leaf_of(hash: KeyHash, partitions: u32) -> u16 {
 #[derive(Debug, Default)]
 pub struct Fingerprints(Mutex<Inner>);
 
-#[derive(Debug, Default, PartialEq)]
+#[derive(Debug, Default)]
 struct Inner {
-    /// The partition count that the ranges refer to.
+    /// The partition count that the ranges refer to. While it is 0, nothing is stored.
     partitions: u32,
     ranges: BTreeMap<RangeId, Summary>,
     /// The scans in progress: the storage key reached, and the summary up to it.
     scans: BTreeMap<RangeId, (Bytes, Summary)>,
     /// The scans in progress that may have read a record before it became corrupt.
     outdated: BTreeSet<RangeId>,
+    journal: Journal,
+    /// The number of changes to the summaries of each bucket.
+    versions: BTreeMap<u32, u64>,
 }
 
 impl Inner {
@@ -167,121 +104,161 @@ impl Inner {
     }
 
     /// Forgets everything if the partition count has changed.
-    fn set_partitions(&mut self, partitions: u32) {
+    fn set_partitions(&mut self, partitions: u32, batch: &mut Batch) {
         if self.partitions != partitions {
-            *self = Self::default();
-            self.partitions = partitions;
+            batch.extend((self.partitions > 0).then(layout::delete_all));
+            *self = Self {
+                partitions,
+                versions: std::mem::take(&mut self.versions),
+                ..Self::default()
+            };
         }
     }
 
-    fn retain(&mut self, keeps: impl Fn(RangeId) -> bool) {
-        self.ranges.retain(|range, _| keeps(*range));
+    fn count_change(&mut self, bucket: u32) {
+        *self.versions.entry(bucket).or_default() += 1;
+    }
+
+    fn insert(&mut self, range: RangeId, mut summary: Summary, batch: &mut Batch) {
+        batch.push(self.journal.store(&mut summary, range, self.partitions));
+        self.ranges.insert(range, summary);
+        self.count_change(range.bucket);
+    }
+
+    fn remove(&mut self, range: RangeId, batch: &mut Batch) {
+        batch.push(journal::delete(range));
+        self.ranges.remove(&range);
+        self.scans.remove(&range);
+        self.count_change(range.bucket);
+    }
+
+    fn retain(&mut self, keeps: impl Fn(RangeId) -> bool, batch: &mut Batch) {
+        let stored = self.ranges.keys().chain(&self.journal.invalid).copied();
+        for range in Vec::from_iter(stored.filter(|range| !keeps(*range))) {
+            self.remove(range, batch);
+        }
         self.scans.retain(|range, _| keeps(*range));
     }
 
-    fn replace(&mut self, Difference { key, before, after }: Difference<'_>) {
-        let Some(at) = Position::of(key, self.partitions) else {
-            return;
-        };
-        let summary = self.ranges.get_mut(&at.range);
-        let scan = self.scans.get_mut(&at.range);
-        let scan = scan.filter(|(reached, _)| key <= reached);
-        if summary.is_none() && scan.is_none() {
-            return;
+    fn apply(&mut self, delta: &Delta) {
+        if let Some(summary) = self.ranges.get_mut(&delta.range(self.partitions)) {
+            summary.apply(delta, self.partitions);
+            self.journal.mark_dirty(summary);
+            self.count_change(delta.bucket);
         }
-        let Some(before) = before else {
-            // The fingerprint of a corrupt record is unknown, so it cannot be taken out.
-            self.ranges.remove(&at.range);
-            self.scans.remove(&at.range);
-            return;
-        };
-        for summary in summary.into_iter().chain(scan.map(|(_, summary)| summary)) {
-            summary.replace(&at, before.as_ref(), after.as_ref());
+    }
+
+    fn replace(&mut self, difference: &Difference<'_>, batch: &mut Batch) {
+        let range = difference.delta.range(self.partitions);
+        let scan = self.scans.get_mut(&range);
+        let scan = scan.filter(|(reached, _)| difference.key <= reached);
+        if !difference.was_corrupt {
+            if let Some((_, summary)) = scan {
+                summary.apply(&difference.delta, self.partitions);
+            }
+            self.apply(&difference.delta);
+        } else if scan.is_some() || self.ranges.contains_key(&range) {
+            self.remove(range, batch);
+        } else {
+            // An earlier invalidation may not be stored yet.
+            batch.push(journal::delete(range));
         }
     }
 }
 
 impl Fingerprints {
-    /// Loads the summaries that [`Fingerprints::save`] stored. The returned batch deletes them, and
-    /// must be written before any record changes.
-    pub fn load(store: &impl Store) -> (Self, Batch) {
-        let span = Span::prefix(&TAG, usize::MAX, usize::MAX);
-        // An unreadable summary only costs a scan.
-        let found = store.range(Family::Notes, &span);
-        let is_empty = found.as_ref().is_ok_and(|found| found.entries.is_empty());
-        let mut inner = Inner::default();
-        for (key, value) in found.unwrap_or_default().entries {
-            if let Some((partitions, range, summary)) = decode(&key, value) {
-                inner.partitions = partitions;
-                inner.ranges.insert(range, summary);
-            }
-        }
-        let delete = Change::DeleteRange(Family::Notes, span.from, span.until);
-        let batch = (!is_empty).then_some(delete).into_iter().collect();
-        (Self(Mutex::new(inner)), batch)
-    }
-
-    /// The batch that stores the summaries. No record may change after it.
-    pub fn save(&self) -> Batch {
-        let inner = self.lock();
-        let put = |(range, summary)| {
-            let (key, value) = encode(inner.partitions, range, summary);
-            Change::Put(Family::Notes, key, value)
-        };
-        inner.ranges.iter().map(put).collect()
-    }
-
     /// Applies the changes of one batch of writes.
-    pub fn apply(&self, replaced: &[Replaced]) {
+    pub fn apply(&self, replaced: &[Replaced], batch: &mut Batch) {
+        if replaced.is_empty() {
+            return;
+        }
         let mut sorted: Vec<_> = replaced.iter().collect();
         sorted.sort_by(|one, other| one.key.cmp(&other.key));
         // Computed outside the lock, which all write shards share.
         let keys = sorted.chunk_by(|one, other| one.key == other.key);
-        let differences: Vec<_> = keys.map(Difference::of).collect();
+        let mut differences = Vec::with_capacity(replaced.len());
+        differences.extend(keys.filter_map(Difference::of));
+        // Ranges without a summary are journalled too, because the stored one may still exist.
+        let deltas = layout::encode_deltas(differences.iter().map(|one| &one.delta));
         let mut inner = self.lock();
         if inner.partitions > 0 {
-            differences.into_iter().for_each(|one| inner.replace(one));
+            batch.push(inner.journal.append(deltas));
+            differences.iter().for_each(|one| inner.replace(one, batch));
         }
     }
 
     /// Resets the summaries of a token range that was deleted in all buckets. The partitions that
     /// lie within it are known to be empty, so the records streamed into them need no scan.
-    pub fn clear(&self, view: &View, from: KeyHash, until: KeyHash) {
+    pub fn clear(&self, view: &View, from: KeyHash, until: KeyHash, batch: &mut Batch) {
         let partitions = view.table.partitions;
         let mut inner = self.lock();
-        inner.set_partitions(partitions);
+        inner.set_partitions(partitions, batch);
         let deleted = from.partition(partitions)..=until.partition(partitions);
-        inner.retain(|range| !deleted.contains(&range.partition));
+        inner.retain(|range| !deleted.contains(&range.partition), batch);
         for partition in deleted {
             let (first, last) = KeyHash::arc(partition, partitions);
             if from <= first && last <= until {
-                let ranges = view.buckets.iter().map(|bucket| (bucket.number, partition));
-                let empty = ranges.map(|range| (range.into(), Summary::default()));
-                inner.ranges.extend(empty);
+                for bucket in &view.buckets {
+                    inner.insert((bucket.number, partition).into(), Summary::default(), batch);
+                }
             }
         }
     }
 
+    /// Forgets the summaries of a bucket whose records were deleted.
+    pub(crate) fn remove_bucket(&self, bucket: u32, batch: &mut Batch) {
+        self.lock().retain(|range| range.bucket != bucket, batch);
+    }
+
     /// Forces a rescan of a corrupt record's range. Any thread may call this, and it must be called
-    /// before the other replicas are asked for their copies.
+    /// before the other replicas are asked for their copies. The next checkpoint step stores it.
     ///
     /// The summary still describes the lost record. If it matched the other replicas', this one
     /// would report a tombstone as merged, and could then restore the value that it deleted.
     pub fn note_corrupt(&self, key: &[u8]) {
+        let Some((hash, bucket, _)) = parse_storage_key(key) else {
+            return;
+        };
         let mut inner = self.lock();
-        if let Some(Position { range, .. }) = Position::of(key, inner.partitions.max(1)) {
-            inner.ranges.remove(&range);
-            if inner.scans.contains_key(&range) {
-                inner.outdated.insert(range);
-            }
+        let range = RangeId::from((bucket, hash.partition(inner.partitions.max(1))));
+        if inner.ranges.remove(&range).is_some() {
+            inner.journal.invalid.insert(range);
+            inner.count_change(bucket);
+        }
+        if inner.scans.contains_key(&range) {
+            inner.outdated.insert(range);
         }
     }
 
-    /// Keeps only the summaries of these ranges, under this partition count.
-    pub(crate) fn retain(&self, partitions: u32, keeps: impl Fn(RangeId) -> bool) {
+    /// Keeps only the summaries of these ranges, under the view's partition count.
+    pub(crate) fn retain(&self, view: &View, keeps: impl Fn(RangeId) -> bool, batch: &mut Batch) {
         let mut inner = self.lock();
-        let same = std::mem::replace(&mut inner.partitions, partitions) == partitions;
-        inner.retain(|range| same && keeps(range));
+        inner.set_partitions(view.table.partitions, batch);
+        inner.retain(keeps, batch);
+        inner.versions.retain(|bucket, _| !view.had_bucket(*bucket));
+    }
+
+    /// A number that rises with every change to a bucket's summaries, until the node restarts or
+    /// the partition count changes.
+    pub fn version(&self, bucket: u32) -> u64 {
+        self.lock().versions.get(&bucket).copied().unwrap_or(0)
+    }
+
+    /// The ranges whose summaries are not true of these records, which must be all in the store.
+    pub fn mismatches(&self, records: &[(Bytes, Bytes)]) -> Vec<RangeId> {
+        let inner = self.lock();
+        let partitions = inner.partitions.max(1);
+        let mut scanned = BTreeMap::<RangeId, Summary>::new();
+        for (key, entry) in records {
+            if let Some(delta) = Delta::of(key, None, Some(&Digest::or_corrupt(key, entry))) {
+                let summary = scanned.entry(delta.range(partitions)).or_default();
+                summary.apply(&delta, partitions);
+            }
+        }
+        let summaries = inner.ranges.iter();
+        let wrong = summaries
+            .filter(|(range, own)| !own.agrees_with(&scanned.remove(range).unwrap_or_default()));
+        wrong.map(|(range, _)| *range).collect()
     }
 
     /// The totals of a range. `None`: it has to be scanned first.
@@ -325,67 +302,38 @@ impl Fingerprints {
     /// replaces the range's previous one.
     pub(crate) fn extend_scan(
         &self,
-        (partitions, range): (u32, RangeId),
+        partitions: u32,
+        range: RangeId,
         records: &[(Bytes, Digest)],
         reached: Option<Bytes>,
-    ) {
+        batch: &mut Batch,
+    ) -> Option<Previous> {
         let mut inner = self.lock();
-        inner.set_partitions(partitions);
+        inner.set_partitions(partitions, batch);
         let (_, mut summary) = inner.scans.remove(&range).unwrap_or_default();
         for (key, digest) in records {
-            if let Some(at) = Position::of(key, partitions) {
-                summary.replace(&at, None, Some(digest));
+            if let Some(delta) = Delta::of(key, None, Some(digest)) {
+                summary.apply(&delta, partitions);
             }
         }
-        match reached {
-            Some(reached) => drop(inner.scans.insert(range, (reached, summary))),
-            None if inner.outdated.remove(&range) => {}
-            None => drop(inner.ranges.insert(range, summary)),
+        if let Some(reached) = reached {
+            inner.scans.insert(range, (reached, summary));
+            return None;
         }
+        if inner.outdated.remove(&range) {
+            return None;
+        }
+        let previous = match inner.ranges.get(&range) {
+            None => Previous::Missing,
+            Some(previous) if previous.agrees_with(&summary) => Previous::Correct,
+            Some(_) => Previous::Wrong,
+        };
+        inner.insert(range, summary, batch);
+        Some(previous)
     }
 
     /// A panic while the lock is held ends the process, so poisoning needs no handling.
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn encode(partitions: u32, range: &RangeId, summary: &Summary) -> (Bytes, Bytes) {
-    let mut key = BytesMut::from(&TAG[..]);
-    for number in [partitions, range.bucket, range.partition] {
-        key.put_u32(number);
-    }
-    let Summary { totals, leaves } = summary;
-    let mut value = BytesMut::with_capacity(36 + 10 * leaves.count());
-    for number in [totals.entries, totals.keys, totals.bytes, totals.due.0] {
-        value.put_u64(number);
-    }
-    for (leaf, fingerprint) in leaves.iter(0..=LEAVES as u16 - 1) {
-        value.put_u16(leaf);
-        value.put_u64(fingerprint);
-    }
-    (key.freeze(), seal(value))
-}
-
-fn decode(key: &[u8], mut value: Bytes) -> Option<(u32, RangeId, Summary)> {
-    let mut key = key.get(TAG.len()..)?;
-    let mut number = || key.try_get_u32().ok();
-    let (partitions, bucket, partition) = (number()?, number()?, number()?);
-    unseal(&mut value).ok()?;
-    let mut number = || value.try_get_u64().ok();
-    let totals = Totals {
-        fingerprint: 0,
-        entries: number()?,
-        keys: number()?,
-        bytes: number()?,
-        due: Stamp(number()?),
-    };
-    let leaves = Leaves::default();
-    let mut summary = Summary { totals, leaves };
-    while value.has_remaining() {
-        let leaf = value.try_get_u16().ok();
-        let leaf = leaf.filter(|leaf| usize::from(*leaf) < LEAVES)?;
-        summary.toggle(leaf, value.try_get_u64().ok()?);
-    }
-    Some((partitions, RangeId { bucket, partition }, summary))
 }

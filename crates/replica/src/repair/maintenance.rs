@@ -4,8 +4,9 @@
 //! before its batch is written. A step reads a bounded number of records.
 
 use super::digest::Digest;
-use super::fingerprints::{Fingerprints, Replaced};
+use super::fingerprints::{Fingerprints, Previous, Replaced};
 use super::marks::{Marks, RangeMarks, Standing};
+use crate::rebalance::throttle::Priority;
 use crate::rules::{Moment, Replica, Rescued, load_siblings};
 use crate::storage::layout::{self, register, siblings};
 use crate::storage::{Batch, Change, Family, Slice, Span, Store, StoreError};
@@ -49,6 +50,8 @@ pub enum Maintenance {
     },
     /// Forget ranges that the node no longer replicates, and end a recovery that is complete.
     Tidy,
+    /// Do one step of a [checkpoint](Fingerprints::checkpoint) of the fingerprints.
+    Checkpoint,
 }
 
 /// New marks for one range.
@@ -86,6 +89,10 @@ pub struct Progress {
     pub bytes: usize,
     /// The number of records purged.
     pub purged: u64,
+    /// The number of ranges that had no fingerprints, and now have.
+    pub indexed: u64,
+    /// The ranges whose fingerprints did not match their records, and were replaced.
+    pub mismatched: Vec<RangeId>,
     /// The storage keys of corrupt records.
     pub damaged: Vec<Bytes>,
     /// The ranges with values that were dropped before they expired.
@@ -114,16 +121,28 @@ impl Maintenance {
         }
     }
 
-    /// Whether the next step yields to client requests. Scans do, except in an evicting range with
-    /// more headers than values: busy writers would add headers faster than they are purged.
-    pub fn is_throttled(&self, view: &View, fingerprints: &Fingerprints) -> bool {
+    /// The priority with which the next step yields to client requests. `None`: it does not.
+    ///
+    /// Scans yield, except in an evicting range with more headers than values: busy writers would
+    /// add headers faster than they are purged.
+    pub fn priority(
+        &self,
+        view: &View,
+        marks: &RangeMarks,
+        fingerprints: &Fingerprints,
+    ) -> Option<Priority> {
         let Self::Scan { partitions, ranges } = self else {
-            return false;
+            return None;
         };
-        let evicts = |range: &&RangeId| view.size_limit(range.bucket).is_some_and(|one| one.evict);
-        let evicting = ranges.front().filter(evicts);
-        let totals = evicting.and_then(|range| fingerprints.totals(*partitions, *range));
-        totals.is_none_or(|totals| totals.entries <= 2 * totals.keys)
+        let range = *ranges
+            .front()
+            .filter(|_| *partitions == view.table.partitions)?;
+        let evicts = view.size_limit(range.bucket).is_some_and(|one| one.evict);
+        match fingerprints.totals(*partitions, range) {
+            None if is_unrecovered((view, marks), range) => Some(Priority::Rebuild),
+            Some(totals) if evicts && totals.entries > 2 * totals.keys => None,
+            _ => Some(Priority::Normal),
+        }
     }
 
     /// Reads the first records that the next step needs, so that it does not keep writes waiting
@@ -216,6 +235,7 @@ impl Replica {
                 step.mark(changes, after)?;
             }
             Maintenance::Tidy => step.tidy(),
+            Maintenance::Checkpoint => fingerprints.checkpoint(STEP_BYTES, &mut step.done.batch),
             Maintenance::Scan { .. } | Maintenance::Mark { .. } => {}
         }
         step.done.batch.extend(step.rescued.into_batch());
@@ -284,8 +304,17 @@ impl<S: Store> Step<'_, S> {
                 self.done.progress.dropped_early.push(range);
             }
             let is_cut = reached.is_some();
-            let at = (partitions, range);
-            self.fingerprints.extend_scan(at, &kept, reached);
+            let Maintained {
+                batch, progress, ..
+            } = &mut self.done;
+            match self
+                .fingerprints
+                .extend_scan(partitions, range, &kept, reached, batch)
+            {
+                Some(Previous::Missing) => progress.indexed += 1,
+                Some(Previous::Wrong) => progress.mismatched.push(range),
+                Some(Previous::Correct) | None => {}
+            }
             if is_cut {
                 ranges.push_front(range);
                 break;
@@ -329,7 +358,7 @@ impl<S: Store> Step<'_, S> {
             replaced.push(Replaced { key, before, after });
         }
         // The scan has not reached these keys yet, so this updates only the previous summary.
-        self.fingerprints.apply(&replaced);
+        self.fingerprints.apply(&replaced, &mut self.done.batch);
         kept
     }
 
@@ -450,7 +479,7 @@ impl<S: Store> Step<'_, S> {
                 break;
             }
         }
-        self.fingerprints.apply(&replaced);
+        self.fingerprints.apply(&replaced, &mut self.done.batch);
         Ok(next)
     }
 
@@ -476,7 +505,6 @@ impl<S: Store> Step<'_, S> {
         let Moment { view, marks, .. } = self.moment;
         let ranges = ranges_of(view, self.replica.node);
         let is_owned = |range| ranges.binary_search(&range).is_ok();
-        self.fingerprints.retain(self.partitions(), is_owned);
         let mut tidied = marks.clone();
         tidied.remove_deleted(view, &mut self.done.batch);
         let is_recovered = |range: &RangeId| !is_unrecovered((view, marks), *range);
@@ -484,6 +512,8 @@ impl<S: Store> Step<'_, S> {
             self.done.batch.push(tidied.end_recovery());
         }
         self.done.marks = (!self.done.batch.is_empty()).then_some(tidied);
+        self.fingerprints
+            .retain(view, is_owned, &mut self.done.batch);
     }
 }
 

@@ -83,12 +83,7 @@ impl StreamThrottle {
 
     /// Waits until `most` bytes of pages may be transferred, which for 0 is at once. Returns `None`
     /// if that would be after `deadline`.
-    pub(crate) async fn pass(&self, most: usize, deadline: Instant) -> Option<Passed<'_>> {
-        self.pass_as(most, Priority::Normal, deadline).await
-    }
-
-    /// Like [`Self::pass`], for pages of any priority.
-    pub(crate) async fn pass_as(
+    pub(crate) async fn pass(
         &self,
         most: usize,
         priority: Priority,
@@ -189,13 +184,13 @@ mod tests {
     async fn a_refund_goes_to_the_caller_that_has_waited_longest() {
         let gate = StreamThrottle::new(&Limits::default());
         let deadline = clock::now() + Duration::from_secs(3_600);
-        let failed = gate.pass(256 << 20, deadline).await;
-        let mut first = pin!(gate.pass(1, deadline));
+        let failed = gate.pass(256 << 20, Priority::Normal, deadline).await;
+        let mut first = pin!(gate.pass(1, Priority::Normal, deadline));
         assert!(first.as_mut().now_or_never().is_none());
         drop(failed);
         tokio::select! {
             biased;
-            _ = gate.pass(1, deadline) => panic!("a later caller went first"),
+            _ = gate.pass(1, Priority::Normal, deadline) => panic!("a later caller went first"),
             passed = first => assert!(passed.is_some()),
         }
     }

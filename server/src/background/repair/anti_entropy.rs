@@ -315,11 +315,9 @@ pub(in crate::background) async fn ask_peer(
     });
     let cost: usize = cost.sum();
     let time = if cost == 0 { QUICK_ANSWER } else { SLOW_ANSWER };
-    let passed = state
-        .background
-        .throttle
-        .pass(cost, clock::now() + time)
-        .await;
+    let priority = state.background.priority(&operations);
+    let throttle = &state.background.throttle;
+    let passed = throttle.pass(cost, priority, clock::now() + time).await;
     // A list of the longest keys is a page long, and a fetch ends with one record of any size.
     let record_bytes_max = request_bytes_max(state.view().value_bytes_max as usize);
     let bytes_max = record_bytes_max + 2 * operations.len().min(32) * PAGE_BYTES_MAX as usize;
@@ -339,15 +337,28 @@ pub(in crate::background) async fn ask_peer(
 /// Does one step of maintenance. `None`: the store failed.
 pub(in crate::background) async fn maintain(state: &State, work: Maintenance) -> Option<Progress> {
     let mut passed = None;
-    if work.is_throttled(&state.view(), &state.pipeline.ranges().fingerprints) {
+    let ranges = state.pipeline.ranges();
+    if let Some(priority) = work.priority(&state.view(), &ranges.marks(), &ranges.fingerprints) {
         let deadline = clock::now() + SLOW_ANSWER;
-        passed = state.background.throttle.pass(STEP_BYTES, deadline).await;
+        let throttle = &state.background.throttle;
+        passed = throttle.pass(STEP_BYTES, priority, deadline).await;
     }
     let progress = state.pipeline.maintain(work).await.ok()?;
     if let Some(passed) = passed {
         passed.had(progress.bytes);
     }
-    state.metrics.repair.purged.inc_by(progress.purged);
+    let metrics = &state.metrics.repair;
+    metrics.purged.inc_by(progress.purged);
+    metrics.indexed.inc_by(progress.indexed);
+    for range in &progress.mismatched {
+        metrics.mismatches.inc();
+        tracing::warn!(
+            bucket = range.bucket,
+            partition = range.partition,
+            "a range's fingerprints did not match its records, and were rebuilt; check this \
+             node's disk"
+        );
+    }
     state.pipeline.note_damaged(&progress.damaged);
     Some(progress)
 }

@@ -78,7 +78,8 @@ impl Engine for RocksStore {
     }
 
     fn write_together(&self, batches: &[&Batch]) -> Result<(), StoreError> {
-        self.db.write(self.translate(batches)).map_err(failed)?;
+        let written = self.db.write(self.translate(batches));
+        written.map_err(|error| self.write_failed(error))?;
         self.space.count_range_deletions(batches);
         Ok(())
     }

@@ -257,7 +257,7 @@ impl Cluster {
         let (at, epoch) = (&self.nodes[node], self.view.ordinal());
         let mutations = mutations.iter().map(|mutation| (epoch, mutation));
         let decided = at.replica.decide(&at.store, self.moment(node), mutations);
-        let decided = decided.expect(IN_MEMORY);
+        let mut decided = decided.expect(IN_MEMORY);
         decided.index(&at.fingerprints, &self.view);
         at.store.write(decided.batch).expect(IN_MEMORY);
         decided.answers

@@ -270,7 +270,7 @@ impl Replicas {
         let mut answers = match demand {
             Demand::Change(mutation) => {
                 let decided = rules.decide(store, moment, [(epoch, &mutation)]);
-                let decided = decided.expect(RELIABLE);
+                let mut decided = decided.expect(RELIABLE);
                 decided.index(fingerprints, moment.view);
                 store.write(decided.batch).expect(RELIABLE);
                 decided.answers

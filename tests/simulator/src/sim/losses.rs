@@ -108,8 +108,9 @@ impl World {
 
     /// A node that starts records what it has to recover, before it serves anything.
     pub(crate) fn note_losses(&mut self, server: usize) {
+        self.check_stored_fingerprints(server);
         if self.scenario.repair.is_none() {
-            return;
+            return self.servers[server].open_ranges(None);
         }
         let started_ms = self.true_ms() + self.oracle.clock_error_ms();
         let at = &mut self.servers[server];

@@ -264,7 +264,9 @@ impl World {
     pub(crate) fn stopped(&mut self, server: usize, life: u32) {
         let at = &mut self.servers[server];
         if at.state == State::Stopping && at.life == life {
-            let saved = at.store.write(at.fingerprints.save());
+            let mut batch = Vec::new();
+            at.fingerprints.checkpoint(1, &mut batch);
+            let saved = at.store.write(batch);
             let saved = saved.and_then(|()| at.store.sync());
             saved.expect("a store in memory does not fail");
             at.go_down(State::Down);

@@ -169,11 +169,14 @@ impl World {
                 let place = storage_key(hash, GROUP, &key);
                 let at = &self.servers[server];
                 let before = at.store.read(Family::Records, std::slice::from_ref(&place));
-                at.fingerprints.apply(&[Replaced {
-                    key: place.clone(),
-                    before: before.into_iter().next().unwrap_or(Ok(None)),
-                    after: Some(entry.clone()),
-                }]);
+                at.fingerprints.apply(
+                    &[Replaced {
+                        key: place.clone(),
+                        before: before.into_iter().next().unwrap_or(Ok(None)),
+                        after: Some(entry.clone()),
+                    }],
+                    &mut batch,
+                );
                 batch.push(Change::Put(Family::Records, place, entry));
             }
         }

@@ -5,16 +5,18 @@ use super::background::Asked;
 use super::scenario::Micros;
 use super::server::{Server, State};
 use super::world::{Event, World};
+use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation};
 use annulet_replica::rebalance::ownership::OwnershipChange;
 use annulet_replica::repair::anti_entropy::{Action, AntiEntropy, Local};
+use annulet_replica::repair::digest::Digest;
 use annulet_replica::repair::fingerprints::Fingerprints;
 use annulet_replica::repair::inheritance::Inheritance;
 use annulet_replica::repair::maintenance::{Maintenance, Progress};
 use annulet_replica::repair::marks::{Loss, RangeMarks};
-use annulet_replica::rules::{Mutation, Task};
-use annulet_replica::storage::Store;
+use annulet_replica::rules::{Decided, Mutation, Task};
+use annulet_replica::storage::{Family, Store};
 use rand::Rng;
 
 /// How often a node that does not serve yet checks whether it does.
@@ -56,6 +58,15 @@ impl Server {
         written.expect("a store in memory does not fail");
     }
 
+    /// Updates the fingerprints. Checkpoints are frequent and take one range at a time, so that
+    /// crashes interrupt them.
+    pub(crate) fn index(&self, decided: &mut Decided, now_ms: u64) {
+        decided.index(&self.fingerprints, &self.view);
+        if !decided.replaced.is_empty() && now_ms.is_multiple_of(4) {
+            self.fingerprints.checkpoint(1, &mut decided.batch);
+        }
+    }
+
     /// The token ranges that must be cleared, or inherit their marks, before they are streamed.
     pub(crate) fn unstreamable(&self) -> Vec<OwnershipChange> {
         let inheritance = Inheritance::of(&self.replica, &self.view, &self.marks);
@@ -65,6 +76,24 @@ impl Server {
 }
 
 impl World {
+    /// Compares the fingerprints that a starting node loads with a full scan of its store.
+    pub(crate) fn check_stored_fingerprints(&mut self, server: usize) {
+        let store = &self.servers[server].store;
+        let records = store.entries(Family::Records);
+        let mut wrong = Fingerprints::load(store).0.mismatches(&records);
+        // A node cannot know of a flipped bit before it reads the record.
+        let corrupt = records
+            .iter()
+            .filter(|(key, entry)| Digest::of(key, entry).is_err());
+        for (_, bucket, _) in corrupt.filter_map(|(key, _)| parse_storage_key(key)) {
+            wrong.retain(|range| range.bucket != bucket);
+        }
+        if !wrong.is_empty() {
+            let why = format!("server {server} loads stale fingerprints of {wrong:?}");
+            self.oracle.fail("fingerprints", why);
+        }
+    }
+
     /// Starts anti-entropy on a node that has just started.
     pub(crate) fn begin_repair(&mut self, server: usize) {
         let Some(repair) = self.scenario.repair else {

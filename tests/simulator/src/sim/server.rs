@@ -466,8 +466,8 @@ impl World {
             moment,
             writes.iter().map(|(epoch, m)| (*epoch, m)),
         );
-        let decided = decided.expect("a store in memory does not fail");
-        decided.index(&at.fingerprints, &view);
+        let mut decided = decided.expect("a store in memory does not fail");
+        at.index(&mut decided, now_ms);
         at.upkeep.damaged.extend(decided.damaged.iter().cloned());
         at.upkeep.forwarder.handle_queued(&decided.forwarded);
         let ahead = too_far_ahead(at, now_ms, writes, &decided.answers);

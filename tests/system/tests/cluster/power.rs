@@ -7,7 +7,7 @@ use annulet_tests::cluster::calls::{until, write_at};
 use annulet_tests::cluster::power::Cut;
 use annulet_tests::cluster::relay::Passage;
 use annulet_tests::cluster::wire::metric_of;
-use annulet_tests::cluster::{Cluster, Options, wal};
+use annulet_tests::cluster::{Cluster, Options, annulet, wal};
 use bytes::Bytes;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
@@ -26,6 +26,33 @@ async fn start(options: Options) -> (Cluster, Bucket) {
     (cluster, admin.bucket("cache"))
 }
 
+/// Runs a full repair, which scans every range, and checks that all fingerprints were correct.
+/// Returns the number of ranges that have had none since the nodes started.
+pub(crate) async fn verify_fingerprints(cluster: &Cluster) -> f64 {
+    let admin = cluster.admin_profile();
+    let profile = cluster.folder().join("profile.toml");
+    let [profile, cert, key] =
+        [&profile, &admin.cert, &admin.key].map(|path| path.to_str().unwrap());
+    annulet(&[
+        "cluster",
+        "repair",
+        "--wait",
+        "--profile",
+        profile,
+        "--cert",
+        cert,
+        "--key",
+        key,
+    ]);
+    let mut indexed = 0.0;
+    for node in 0..3 {
+        let mismatches = metric_of(cluster, node, "annulet_fingerprint_mismatches_total").await;
+        assert_eq!(mismatches, 0.0, "node {node}");
+        indexed += metric_of(cluster, node, "annulet_indexed_ranges_total").await;
+    }
+    indexed
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_restarts_after_any_power_cut_and_keeps_its_durable_writes() {
     let (mut cluster, _) = start(Options {
@@ -34,6 +61,7 @@ async fn every_node_restarts_after_any_power_cut_and_keeps_its_durable_writes() 
         ..Options::servers(3)
     })
     .await;
+    assert!(verify_fingerprints(&cluster).await > 0.0);
     let (mut random, mut unsynced) = (ChaCha8Rng::seed_from_u64(1), 0);
     let cuts = [Cut::Reordered, Cut::Lost, Cut::Reordered, Cut::Torn];
     for (round, cut) in cuts.into_iter().cycle().take(12).enumerate() {
@@ -66,6 +94,7 @@ async fn every_node_restarts_after_any_power_cut_and_keeps_its_durable_writes() 
         for node in 0..3 {
             until_says(&cluster, node, "ready\n").await;
         }
+        assert_eq!(verify_fingerprints(&cluster).await, 0.0, "{cut:?}");
         let client = cluster.client().await;
         let acknowledged = std::mem::take(&mut *acknowledged.lock().unwrap());
         for (name, key) in acknowledged

@@ -47,6 +47,7 @@ async fn three_servers_with_torn_tails_all_start_and_keep_what_they_acknowledged
     }
     let admin = cluster.admin().await;
     admin.delete_bucket("single").await.unwrap();
+    crate::power::verify_fingerprints(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -122,6 +123,7 @@ async fn after_an_unclean_stop_only_reads_of_async_buckets_wait_for_the_other_re
     cluster.restart(1).await;
     until_says(&cluster, 2, "ready\n").await;
     until("it recovers", async || unsynced.get("k").await.is_ok()).await;
+    crate::power::verify_fingerprints(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -87,7 +87,7 @@ impl Cluster {
     fn decide(&self, server: usize, mutations: &[Mutation]) -> Vec<Answer> {
         let (replica, store) = &self.servers[server - 1];
         let with_epoch = mutations.iter().map(|m| (self.view.epoch, m));
-        let decided = replica.decide(store, self.moment(), with_epoch).unwrap();
+        let mut decided = replica.decide(store, self.moment(), with_epoch).unwrap();
         decided.index(&self.fingerprints[server - 1], &self.view);
         store.write(decided.batch).unwrap();
         decided.answers

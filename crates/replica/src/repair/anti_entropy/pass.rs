@@ -82,6 +82,8 @@ struct Request {
     parts: usize,
     lists: usize,
     fetch: Vec<(usize, Wanted)>,
+    /// Some of the keys to fetch belong to a recovering range.
+    recovering: bool,
 }
 
 impl Request {
@@ -93,6 +95,7 @@ impl Request {
     fn add(&mut self, store: &impl Store, (index, pull): (usize, &mut Pull), may_read: bool) {
         if !pull.wanted.is_empty() {
             let room = (FETCHED_MAX - self.fetch.len()) * usize::from(may_read);
+            self.recovering |= pull.recovering;
             let keys = std::iter::from_fn(|| pull.next_wanted(store)).take(room);
             return self.fetch.extend(keys.map(|key| (index, key)));
         }
@@ -116,7 +119,11 @@ impl Request {
         if !self.fetch.is_empty() {
             let keys = self.fetch.iter().map(|(_, one)| one.key.clone()).collect();
             let bytes_max = PAGE_BYTES as u32;
-            let question = RepairQuestion::Fetch(Fetch { keys, bytes_max });
+            let question = RepairQuestion::Fetch(Fetch {
+                keys,
+                bytes_max,
+                recovering: self.recovering,
+            });
             self.questions.push((InFlight::Fetch(self.fetch), question));
         }
         self.questions
@@ -430,6 +437,7 @@ impl Compared {
                         let peer = *peer;
                         let skips = is_patient && self.may_skip_recent(local, peer, pulled_ms);
                         pull.skips_recent_at_ms = skips.then_some(local.moment.now_ms);
+                        pull.recovering = self.standing.loss.is_some() || self.outrun.is_some();
                         self.pull = Some(pull);
                         return;
                     }

@@ -70,6 +70,8 @@ pub(super) struct Pull {
     restores_at_ms: Option<u64>,
     /// If set, it skips the records that were written within [`FORWARDING_MS`] of this time.
     pub(super) skips_recent_at_ms: Option<u64>,
+    /// The range is not served until it has been pulled.
+    pub(super) recovering: bool,
 }
 
 impl Pull {
@@ -96,6 +98,7 @@ impl Pull {
             failed: false,
             restores_at_ms,
             skips_recent_at_ms: None,
+            recovering: false,
         }
     }
 
@@ -160,6 +163,7 @@ impl Pull {
             after,
             last,
             digest: own.values().fold(0, |all, one| all ^ one.fingerprint),
+            recovering: self.recovering,
         }))
     }
 

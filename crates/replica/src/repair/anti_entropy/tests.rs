@@ -59,6 +59,7 @@ struct Cluster {
     sequence: u64,
     /// The encoded bytes of all anti-entropy questions and answers.
     traffic: usize,
+    questions: Vec<RepairQuestion>,
     /// The bytes that scans have read.
     scanned: usize,
 }
@@ -129,6 +130,7 @@ impl Cluster {
             now_ms: 1_000_000_000,
             sequence: 0,
             traffic: 0,
+            questions: Vec::new(),
             scanned: 0,
         }
     }
@@ -150,7 +152,7 @@ impl Cluster {
         let (node, epoch) = (&self.nodes[&id], self.view.ordinal());
         let moment = node.moment(&self.view, self.now_ms);
         let mutations = mutations.iter().map(|mutation| (epoch, mutation));
-        let decided = node.replica.decide(&node.store, moment, mutations).unwrap();
+        let mut decided = node.replica.decide(&node.store, moment, mutations).unwrap();
         decided.index(&node.fingerprints, &self.view);
         node.store.write(decided.batch).unwrap();
         decided.answers
@@ -185,6 +187,11 @@ impl Cluster {
     fn ask(&mut self, id: u64, operations: Vec<Operation>) -> Option<Vec<Answer>> {
         self.nodes[&id].is_up.then(|| {
             self.traffic += codec::encode(&operations).len();
+            for operation in &operations {
+                if let Operation::Repair(question) = operation {
+                    self.questions.push(question.clone());
+                }
+            }
             let answers: Vec<_> = operations.into_iter().map(|op| self.send(id, op)).collect();
             self.traffic += codec::encode(&answers).len();
             answers

@@ -154,6 +154,16 @@ pub(super) fn marker(store: &RocksStore) -> PathBuf {
 }
 
 impl RocksStore {
+    /// A write fails with the error of a compaction. Corruption is recorded for the next start.
+    pub(super) fn write_failed(&self, error: rocksdb::Error) -> StoreError {
+        if error.kind() == ErrorKind::Corruption
+            && let Err(error) = std::fs::File::create(marker(self))
+        {
+            tracing::warn!(%error, "failed to note that a compaction met corrupt data");
+        }
+        failed(error)
+    }
+
     /// If a read still uses the inputs of a compaction when that ends, RocksDB keeps them until its
     /// next background job, which may never come on an idle node or a full disk.
     fn delete_obsolete_files(&self) -> Result<(), rocksdb::Error> {
@@ -209,12 +219,7 @@ impl Pass<'_> {
             let why = "a compaction failed; see `store/LOG` in the data directory";
             return StoreError::Failed(why.into());
         };
-        if error.kind() == ErrorKind::Corruption
-            && let Err(error) = std::fs::File::create(marker(self.store))
-        {
-            tracing::warn!(%error, "failed to note that a compaction met corrupt data");
-        }
-        failed(error)
+        self.store.write_failed(error)
     }
 
     fn run(&self, seen: &mut [Seen]) -> Result<(), Halt> {

@@ -29,10 +29,12 @@ fn questions() -> [(&'static str, RepairQuestion); 5] {
         after: KEY,
         last: KEY,
         digest: 4,
+        recovering: false,
     };
     let fetch = Fetch {
         keys: vec![KEY],
         bytes_max: 4_096,
+        recovering: false,
     };
     [
         ("repair_ranges", RepairQuestion::Ranges(ranges.clone())),

@@ -8,7 +8,12 @@ const KEYS: usize = 300;
 fn equal_replicas() -> Cluster {
     let mut cluster = Cluster::new();
     for fingerprints in &cluster.fingerprints[..3] {
-        fingerprints.clear(&cluster.view, KeyHash(0), KeyHash(u64::MAX));
+        fingerprints.clear(
+            &cluster.view,
+            KeyHash(0),
+            KeyHash(u64::MAX),
+            &mut Vec::new(),
+        );
     }
     let value = "x".repeat(3_000);
     for key in (0..KEYS).map(|number| number.to_string()) {

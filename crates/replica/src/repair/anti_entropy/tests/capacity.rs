@@ -380,7 +380,9 @@ fn purging_is_not_throttled_while_headers_outnumber_values() {
             partitions: 1,
             ranges: [range].into(),
         };
-        scan.is_throttled(&cluster.view, &cluster.nodes[&1].fingerprints)
+        let node = &cluster.nodes[&1];
+        scan.priority(&cluster.view, &node.marks, &node.fingerprints)
+            .is_some()
     };
     let mut cluster = Cluster::limited(true);
     cluster.fill(0..700, None);

@@ -116,7 +116,7 @@ fn a_replica_that_missed_everything_or_half_catches_up() {
 }
 
 #[test]
-fn incremental_fingerprints_equal_those_of_a_scan_and_survive_a_clean_restart() {
+fn incremental_fingerprints_equal_those_of_a_scan_and_survive_a_crash() {
     let mut cluster = filled(1_000);
     let twice = [Some("a"), None, Some("b")].map(|value| cluster.put(&[], (LWW, "7"), value, None));
     cluster.decide(1, &twice.map(Mutation::Write));
@@ -126,16 +126,19 @@ fn incremental_fingerprints_equal_those_of_a_scan_and_survive_a_clean_restart() 
     let incremental = totals(&cluster);
     assert_eq!((incremental.entries, incremental.keys), (1_000, 999));
 
-    let node = cluster.node(1);
-    node.store.write(node.fingerprints.save()).unwrap();
-    cluster.restart(1, None);
+    cluster.restart(1, Some(Loss::Synced));
     cluster.scanned = 0;
     cluster.work(1);
     assert_eq!((totals(&cluster), cluster.scanned), (incremental, 0));
 
+    cluster
+        .node(1)
+        .store
+        .write(Fingerprints::discard().1)
+        .unwrap();
     cluster.restart(1, None);
     cluster.work(1);
-    assert!(cluster.scanned > 0, "saved fingerprints are used once");
+    assert!(cluster.scanned > 0);
     let due = incremental.due;
     assert_eq!(
         Totals {

@@ -91,3 +91,27 @@ fn a_replica_that_lost_merged_tombstones_does_not_resurrect_their_values() {
         assert_eq!(cluster.marks(1, LWW).floor, cluster.marks(2, LWW).floor);
     }
 }
+
+#[test]
+fn the_scans_and_pulls_of_a_recovery_have_the_priority_of_a_rebuild() {
+    use crate::rebalance::throttle::Priority::{Normal, Rebuild};
+    for (loss, expected, questions) in [(None, Normal, 0), (Some(Loss::Async), Rebuild, 2)] {
+        let mut cluster = Cluster::new();
+        cluster.put(&[2, 3], (ASYNC, "k"), Some("v"), None);
+        cluster.node(2).is_up = false;
+        cluster.work(3);
+        cluster.restart(1, loss);
+        let scan = Maintenance::Scan {
+            partitions: 1,
+            ranges: [(ASYNC, 0).into()].into(),
+        };
+        let node = &cluster.nodes[&1];
+        assert_eq!(
+            scan.priority(&cluster.view, &node.marks, &node.fingerprints),
+            Some(expected)
+        );
+        cluster.work(1);
+        let urgent = cluster.questions.iter().filter(|one| one.is_for_recovery());
+        assert_eq!(urgent.count(), questions, "a list and a fetch");
+    }
+}

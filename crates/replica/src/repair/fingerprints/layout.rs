@@ -1,0 +1,172 @@
+//! The storage format of summaries and of their journal, in [`Family::Notes`].
+//!
+//! | entry | key | value, before a checksum (4 bytes) |
+//! |---|---|---|
+//! | summary | `Rfc`, bucket (4), partition (4) | header, totals, leaves |
+//! | journal | `Rfj`, sequence number (8) | the deltas of one batch |
+//! | summary before 0.5.0 | `Rf`, partition count, bucket, partition (4 each) | totals, leaves |
+//!
+//! The header is the partition count (4), the first sequence number that the summary does not
+//! include (8), and `expiring` (8). The totals are `entries`, `keys`, `bytes` and `due` (8 each). A
+//! leaf is its number (2) and fingerprint (8).
+//!
+//! A delta is the bucket (4), the upper half of the position (4), the fingerprint (8) and a flags
+//! byte, whose lowest three pairs of bits are the counts plus one. `bytes` and `due` (8 each)
+//! follow if their flags are set.
+//!
+//! Releases before 0.5.0 write no journal. At startup they ignore keys under `Rf` that are shorter
+//! than their own, and delete all keys under `Rf`. A downgrade therefore leaves nothing stale.
+
+use super::LEAVES;
+use super::summary::{Delta, Summary};
+use crate::repair::digest::NEVER;
+use crate::storage::layout::{seal, unseal};
+use crate::storage::{Change, Family, after_prefix};
+use annulet_protocol::clock::Stamp;
+use annulet_protocol::hash::KeyHash;
+use annulet_protocol::limits::PARTITIONS_MAX;
+use annulet_protocol::repair::RangeId;
+use bytes::{Buf, BufMut, Bytes};
+
+pub(super) const TAG: &[u8] = b"Rf";
+const SUMMARY: u8 = b'c';
+const JOURNAL: u8 = b'j';
+const HAS_BYTES: u8 = 1 << 6;
+const HAS_DUE: u8 = 1 << 7;
+const DELTA_BYTES_MAX: usize = 33;
+// Half of a position is enough to find its partition and leaf.
+const _: () = assert!(PARTITIONS_MAX as u64 * LEAVES as u64 <= 1 << 32);
+
+/// A decoded entry. In key order, all summaries precede the journal.
+pub(super) enum Entry {
+    Summary {
+        partitions: u32,
+        range: RangeId,
+        /// `None`: an older release saved it at a clean stop.
+        sequence: Option<u64>,
+        summary: Summary,
+    },
+    Journal(u64, Vec<Delta>),
+}
+
+pub(super) fn summary_key(range: RangeId) -> Bytes {
+    let numbers = [range.bucket, range.partition].map(u32::to_be_bytes);
+    [TAG, &[SUMMARY], numbers.as_flattened()].concat().into()
+}
+
+pub(super) fn journal_key(sequence: u64) -> Bytes {
+    [TAG, &[JOURNAL], &sequence.to_be_bytes()].concat().into()
+}
+
+pub(super) fn delete_all() -> Change {
+    Change::DeleteRange(Family::Notes, TAG.into(), after_prefix(TAG))
+}
+
+pub(super) fn summary_bytes(summary: &Summary) -> usize {
+    56 + 10 * summary.leaves.count()
+}
+
+pub(super) fn encode_summary(summary: &Summary, partitions: u32, sequence: u64) -> Bytes {
+    let totals = &summary.totals;
+    let mut value = Vec::with_capacity(summary_bytes(summary));
+    value.put_u32(partitions);
+    value.put_u64(sequence);
+    value.put_u64(totals.expiring);
+    for number in [totals.entries, totals.keys, totals.bytes, totals.due.0] {
+        value.put_u64(number);
+    }
+    let leaves = summary.leaves.iter(0..=LEAVES as u16 - 1);
+    for (leaf, fingerprint) in leaves.take(summary.leaves.count()) {
+        value.put_u16(leaf);
+        value.put_u64(fingerprint);
+    }
+    seal(value)
+}
+
+pub(super) fn encode_deltas<'a>(deltas: impl ExactSizeIterator<Item = &'a Delta>) -> Bytes {
+    let mut value = Vec::with_capacity(deltas.len() * DELTA_BYTES_MAX + 4);
+    for delta in deltas {
+        let [entries, keys, expiring] = delta.counts.map(|count| (count + 1) as u8);
+        let has_bytes = u8::from(delta.bytes != 0) * HAS_BYTES;
+        let has_due = u8::from(delta.due != NEVER) * HAS_DUE;
+        value.put_u32(delta.bucket);
+        value.put_u32((delta.hash.0 >> 32) as u32);
+        value.put_u64(delta.fingerprint);
+        value.put_u8(entries | keys << 2 | expiring << 4 | has_bytes | has_due);
+        if has_bytes != 0 {
+            value.put_i64(delta.bytes);
+        }
+        if has_due != 0 {
+            value.put_u64(delta.due.0);
+        }
+    }
+    seal(value)
+}
+
+/// `None`: the entry is corrupt, or has an unknown format.
+pub(super) fn decode(key: &[u8], mut value: Bytes) -> Option<Entry> {
+    unseal(&mut value).ok()?;
+    let mut key = key.strip_prefix(TAG)?;
+    let (partitions, sequence, expiring) = match (key.len(), key.first()) {
+        (9, Some(&JOURNAL)) => {
+            return Some(Entry::Journal(
+                (&key[1..]).get_u64(),
+                decode_deltas(&value)?,
+            ));
+        }
+        (9, Some(&SUMMARY)) if value.len() >= 20 => {
+            key.advance(1);
+            (value.get_u32(), Some(value.get_u64()), value.get_u64())
+        }
+        (12, _) => (key.get_u32(), None, 0),
+        _ => return None,
+    };
+    let mut summary = decode_summary(&value)?;
+    let totals = &mut summary.totals;
+    let is_unknown = sequence.is_none() && totals.due != NEVER;
+    totals.expiring = if is_unknown { totals.keys } else { expiring };
+    partitions.is_power_of_two().then(|| Entry::Summary {
+        partitions,
+        range: (key.get_u32(), key.get_u32()).into(),
+        sequence,
+        summary,
+    })
+}
+
+fn decode_summary(mut value: &[u8]) -> Option<Summary> {
+    let mut summary = Summary::default();
+    let totals = &mut summary.totals;
+    for number in [&mut totals.entries, &mut totals.keys, &mut totals.bytes] {
+        *number = value.try_get_u64().ok()?;
+    }
+    totals.due = Stamp(value.try_get_u64().ok()?);
+    while value.has_remaining() {
+        let leaf = value.try_get_u16().ok();
+        let leaf = leaf.filter(|leaf| usize::from(*leaf) < LEAVES)?;
+        summary.toggle(leaf, value.try_get_u64().ok()?);
+    }
+    Some(summary)
+}
+
+fn decode_deltas(mut value: &[u8]) -> Option<Vec<Delta>> {
+    let mut deltas = Vec::new();
+    while value.has_remaining() {
+        let bucket = value.try_get_u32().ok()?;
+        let hash = KeyHash(u64::from(value.try_get_u32().ok()?) << 32);
+        let fingerprint = value.try_get_u64().ok()?;
+        let flags = value.try_get_u8().ok()?;
+        let mut optional = |flag: u8, default| match flags & flag {
+            0 => Some(default),
+            _ => value.try_get_u64().ok(),
+        };
+        deltas.push(Delta {
+            bucket,
+            hash,
+            fingerprint,
+            counts: [0, 2, 4].map(|shift| (flags >> shift & 3) as i8 - 1),
+            bytes: optional(HAS_BYTES, 0)?.cast_signed(),
+            due: Stamp(optional(HAS_DUE, NEVER.0)?),
+        });
+    }
+    Some(deltas)
+}

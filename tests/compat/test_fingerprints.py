@@ -1,0 +1,39 @@
+"""Stored fingerprints are used after an upgrade, and never after an older release has written."""
+
+from __future__ import annotations
+
+import pytest
+
+from harness import RELEASES, Build, Cluster, lay_out
+
+pytestmark = pytest.mark.long
+
+
+@pytest.mark.parametrize("version", list(RELEASES)[1:])
+def test_a_downgrade_leaves_no_stale_fingerprints(current, version, tmp_path):
+    old = Build.released(version)
+    lay_out(old, tmp_path / "cluster", nodes=2, partitions=8)
+    with Cluster(old, tmp_path / "cluster") as cluster:
+
+        def write(value):
+            cluster.cli("mput", "--level", "all", *(f"{n}={value}" for n in range(64)))
+            cluster.cli("put", value, value, "--level", "all", "--ttl", "1h")
+            cluster.cli("cluster", "repair", "--wait")
+
+        def upgrade():
+            """Returns the number of ranges that had no fingerprints."""
+            cluster.start(1, build=current)
+            write("new")
+            assert cluster.metric(1, "annulet_fingerprint_mismatches_total") == 0
+            return cluster.metric(1, "annulet_indexed_ranges_total")
+
+        # Node 2 keeps the feature level from rising.
+        cluster.start(1, 2)
+        write("first")
+        cluster.stop(1)
+        assert upgrade() == 0
+        cluster.stop(1)
+        cluster.start(1)
+        write("second")
+        cluster.kill(1)
+        assert upgrade() > 0
