@@ -1,7 +1,7 @@
 //! Limits on work in flight: memory, operations and queued bytes.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 /// A non-blocking counting semaphore.
 #[derive(Debug)]
@@ -91,6 +91,105 @@ impl Drop for Share {
         if let Some(whole) = &self.budget.whole {
             whole.used.fetch_sub(self.amount, Ordering::Relaxed);
         }
+    }
+}
+
+/// The share of [one consumer](Budget::for_one), which several threads may enlarge.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    whole: Arc<Budget>,
+    share: Mutex<Option<Share>>,
+}
+
+impl Reservation {
+    pub(crate) fn new(whole: Arc<Budget>) -> Self {
+        let share = Mutex::default();
+        Self { whole, share }
+    }
+
+    /// Returns `false`, and changes nothing, if the amount does not fit.
+    pub(crate) fn grow(&self, more: usize) -> bool {
+        let mut share = self.share.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(share) = share.as_mut() {
+            return share.grow(more);
+        }
+        *share = self.whole.for_one().take(more);
+        share.is_some()
+    }
+
+    /// Takes all that is reserved.
+    pub(crate) fn take(&self) -> Option<Share> {
+        self.share
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take()
+    }
+}
+
+/// A blocking limit on bytes, which always admits a minimum number of threads.
+#[derive(Debug)]
+pub(crate) struct Gate {
+    bytes_max: usize,
+    threads_min: usize,
+    inside: Mutex<Inside>,
+    left: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct Inside {
+    bytes: usize,
+    threads: usize,
+    /// Threads enter in the order of their tickets, so that a large amount does not starve.
+    next_ticket: u64,
+    admitted: u64,
+}
+
+/// Leaves a [`Gate`] when dropped.
+pub(crate) struct Entered<'a>(&'a Gate, usize);
+
+impl Gate {
+    pub(crate) fn new(bytes_max: usize, threads_min: usize) -> Self {
+        Self {
+            bytes_max,
+            threads_min,
+            inside: Mutex::default(),
+            left: Condvar::new(),
+        }
+    }
+
+    pub(crate) fn enter(&self, bytes: usize) -> Entered<'_> {
+        let mut inside = self.inside.lock().unwrap_or_else(PoisonError::into_inner);
+        let ticket = inside.next_ticket;
+        inside.next_ticket += 1;
+        let waits = |inside: &mut Inside| {
+            let is_full =
+                inside.threads >= self.threads_min && inside.bytes + bytes > self.bytes_max;
+            is_full || inside.admitted < ticket
+        };
+        let mut inside = self
+            .left
+            .wait_while(inside, waits)
+            .unwrap_or_else(PoisonError::into_inner);
+        inside.bytes += bytes;
+        inside.threads += 1;
+        inside.admitted += 1;
+        self.wake(&inside);
+        Entered(self, bytes)
+    }
+
+    fn wake(&self, inside: &Inside) {
+        if inside.admitted < inside.next_ticket {
+            self.left.notify_all();
+        }
+    }
+}
+
+impl Drop for Entered<'_> {
+    fn drop(&mut self) {
+        let mut inside = self.0.inside.lock().unwrap_or_else(PoisonError::into_inner);
+        inside.bytes -= self.1;
+        inside.threads -= 1;
+        self.0.wake(&inside);
     }
 }
 

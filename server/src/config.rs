@@ -136,9 +136,12 @@ pub struct Limits {
     /// connection can use two thirds of it.
     #[serde(deserialize_with = "size::bytes")]
     pub message_bytes: usize,
-    /// Threads for disk reads, 1 to 64. As many again serve scans and streaming. Cached reads use
-    /// neither pool.
+    /// Threads for reads that the page cache answers, 1 to 64. As many again serve scans and
+    /// streaming. Cached reads use neither pool.
     pub reader_threads: usize,
+    /// The most threads for reads that wait for the disk, 1 to 1,024. Scans and streaming get an
+    /// eighth as many. It has no effect below `reader_threads`.
+    pub reader_threads_max: usize,
     /// Threads that check, merge and encode writes, 1 to 64. Each takes a share of the keys.
     pub write_shards: usize,
     /// Threads for flushes and compactions, 2 to 64.
@@ -211,6 +214,7 @@ impl Default for Limits {
             write_bytes_queued: 64 << 20,
             message_bytes: 256 << 20,
             reader_threads: cores.clamp(2, 32),
+            reader_threads_max: 128,
             write_shards: (cores / 2).clamp(1, 8),
             background_jobs: cores.clamp(2, 8),
             open_files: None,
@@ -265,6 +269,12 @@ impl Limits {
                 usize::MAX,
             ),
             ("limits.reader_threads", self.reader_threads, 1, 64),
+            (
+                "limits.reader_threads_max",
+                self.reader_threads_max,
+                1,
+                1_024,
+            ),
             ("limits.write_shards", self.write_shards, 1, 64),
             ("limits.background_jobs", self.background_jobs, 2, 64),
             time("limits.handshake_ms", self.handshake_ms, 1),

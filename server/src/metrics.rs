@@ -2,6 +2,7 @@
 
 mod about;
 pub(crate) mod buckets;
+pub(crate) mod disk;
 mod repair;
 
 use crate::disk::Room;
@@ -55,6 +56,7 @@ pub(crate) struct Metrics {
     pub(crate) write_batch: Histogram,
     pub(crate) sync_seconds: Histogram,
     pub(crate) disk_slow: Gauge,
+    pub(crate) disk: disk::DiskMetrics,
     pub(crate) connections: Gauge,
     pub(crate) closed: Family<ClosedLabels, Counter>,
     pub(crate) handshakes_failed: Counter,
@@ -161,6 +163,7 @@ impl Metrics {
             write_batch: Histogram::new(exponential_buckets(1.0, 2.0, 13)),
             sync_seconds: seconds(),
             disk_slow: Gauge::default(),
+            disk: disk::DiskMetrics::default(),
             connections: Gauge::default(),
             closed: Family::default(),
             handshakes_failed: Counter::default(),
@@ -203,6 +206,7 @@ impl Metrics {
         metrics.register_background();
         metrics.register_levels();
         metrics.repair.add_to(&mut metrics.registry);
+        metrics.disk.add_to(&mut metrics.registry);
         metrics.about.add_to(&mut metrics.registry);
         metrics.buckets.add_to(&mut metrics.registry);
         metrics.register_health();

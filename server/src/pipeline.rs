@@ -3,7 +3,7 @@
 //! | stage | threads | limit |
 //! |---|---|---|
 //! | writes | one per key shard, sharing a group commit | operations and bytes |
-//! | reads | none if the records are cached, otherwise a pool | operations |
+//! | reads | none if the records are cached, otherwise a pool that grows as they wait | operations |
 //! | pages | a separate pool, so that slow range reads do not delay point reads | operations |
 //!
 //! Background writes also use the write stage. So does a new view, which takes effect between two
@@ -12,9 +12,9 @@
 //!
 //! # Layout
 //! - `shards`: which shard takes a write; `writer`: a shard's thread; `commit`: the group commit
-//! - `queue`: hands jobs to a stage's threads; `reply`: hands a shard's answers back
-//! - `readers`: the reader pools, and reads from memory
-//! - `prefetch`: reads a request's uncached records in parallel
+//! - `queue`: hands jobs to a shard's thread; `reply`: hands its answers back
+//! - `readers`: reads from memory and from disk; `pool`: the threads for the disk
+//! - `prefetch`: the reads that writes need
 //! - `lobby`: answers that wait for a sync; `split`: a request's operations by stage
 //! - `ranges`: purge marks and fingerprints; `changes`: change notices
 //! - `delay`: load shedding by latency; `warnings`: rate limit of per-bucket warnings
@@ -23,6 +23,7 @@ mod changes;
 mod commit;
 mod delay;
 mod lobby;
+mod pool;
 mod prefetch;
 mod queue;
 pub(crate) mod ranges;
@@ -35,7 +36,7 @@ mod tests;
 mod warnings;
 mod writer;
 
-use crate::budget::{Budget, Share};
+use crate::budget::{Budget, Gate, Share};
 use crate::clock::{self, ClusterClock};
 use crate::config::Limits;
 use crate::disk::Disk;
@@ -43,6 +44,7 @@ use crate::metadata::served::{Current, ServedView};
 use crate::metrics::{Metrics, UnderWay};
 use crate::scheduling::run_soon;
 use crate::storage::Engine;
+use crate::storage::read_ahead::ReadAheads;
 use annulet_protocol::bucket::Durability;
 use annulet_protocol::clock::{HybridClock, Stamp};
 use annulet_protocol::message::{Answer, Load, Operation, Refusal, RefusalKind};
@@ -61,9 +63,10 @@ use delay::Delay;
 use lobby::{SyncWait, SyncWaiters};
 use queue::{Jobs, Queue};
 use ranges::Ranges;
-use readers::{Found, HitRate, ReadBatch, Readers};
+use readers::Readers;
 use shards::{Shards, Submitted, Writes};
 use split::{Split, is_repair_write};
+use std::mem::take;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -93,6 +96,9 @@ struct Shared {
     write_delay: Delay,
     commits: GroupCommit,
     changes: Changes,
+    read_aheads: ReadAheads,
+    /// Bounds the large values that are being read from disk.
+    reading: Gate,
     /// Held by each shard for one batch; exclusively for work that may concern any key.
     turn: RwLock<()>,
     shards_running: AtomicUsize,
@@ -132,11 +138,13 @@ pub(crate) struct Pipeline {
     shared: Arc<Shared>,
     shards: Shards,
     readers: Readers,
-    /// The pool for scans, streaming and anti-entropy.
+    /// The pool for scans, streaming, anti-entropy and background writes.
     pages: Readers,
+    /// The pool for hints. It does not grow, because their size is unknown until they are read.
+    hints: Readers,
     in_flight: Arc<Budget>,
     service_us: AtomicU32,
-    hit_rate: HitRate,
+    write_requests: AtomicU32,
     threads: Mutex<Vec<JoinHandle<()>>>,
     /// If one write batch takes longer than this, the disk counts as unresponsive.
     pub(crate) unresponsive_after: Duration,
@@ -167,6 +175,8 @@ impl Pipeline {
             write_delay: Delay::default(),
             commits: GroupCommit::default(),
             changes: Changes::new(crate::descriptors::connection_slots(limits)),
+            read_aheads: ReadAheads::default(),
+            reading: Gate::new(READING_BYTES_MAX, limits.reader_threads),
             turn: RwLock::default(),
             shards_running: AtomicUsize::new(limits.write_shards),
             stamps: Mutex::default(),
@@ -190,26 +200,27 @@ impl Pipeline {
                 writer.run();
             })?);
         }
-        let (readers, reader) = Readers::new(&shared, limits);
-        let (pages, page_reader) = Readers::new(&shared, limits);
-        for number in 0..limits.reader_threads {
-            let (reader, page_reader) = (reader.clone(), page_reader.clone());
-            threads.push(thread(format!("reader-{number}"), move || {
-                run_soon();
-                reader.run();
-            })?);
-            threads.push(thread(format!("pages-{number}"), move || {
-                page_reader.run();
-            })?);
-        }
+        let for_keys = |name, threads_max| pool::Settings {
+            name,
+            threads: limits.reader_threads,
+            threads_max,
+            is_urgent: true,
+            metrics: shared.parts.metrics.disk.clone(),
+        };
+        let for_pages = pool::Settings {
+            is_urgent: false,
+            metrics: Default::default(),
+            ..for_keys("pages", limits.reader_threads_max / READERS_PER_PAGE_THREAD)
+        };
         Ok(Self {
+            readers: Readers::start(for_keys("reader", limits.reader_threads_max), limits)?,
+            hints: Readers::start(for_keys("hint-reader", limits.reader_threads), limits)?,
+            pages: Readers::start(for_pages, limits)?,
             shared,
             shards,
-            readers,
-            pages,
             in_flight: Budget::new(usize::MAX),
             service_us: AtomicU32::new(0),
-            hit_rate: HitRate::default(),
+            write_requests: AtomicU32::new(0),
             threads: Mutex::new(threads),
             unresponsive_after: UNRESPONSIVE_AFTER,
         })
@@ -232,29 +243,31 @@ impl Pipeline {
             split.refuse_repairs();
         }
         self.shared.confirm(epoch, &split.spreads);
-        let mutations = std::mem::take(&mut split.mutations);
-        if let Some(keys) = self.cold_writes(&mutations) {
-            Box::pin(self.prefetch(&keys, deadline)).await?;
-        }
-        // The writers work while this task reads.
-        let writing = self.submit(Writes {
-            epoch,
-            mutations,
-            deadline,
-            is_exclusive: false,
-        });
-        let batch = ReadBatch::Reads(std::mem::take(&mut split.reads));
-        let (read, share) = self.read(epoch, batch, deadline).await?;
-        let batch = ReadBatch::Registers(std::mem::take(&mut split.registers));
-        let (registers, register_share) = self.read(epoch, batch, deadline).await?;
-        let batch = ReadBatch::Scans(std::mem::take(&mut split.scans));
-        let (pages, page_share) = self.read_pages(epoch, batch, deadline).await?;
+        let mutations = take(&mut split.mutations);
+        let cold = self.cold_writes(&mutations);
+        let writing = if !cold.is_empty()
+            && let Err(refusal) = Box::pin(self.prefetch(cold, deadline)).await?
+        {
+            Submitted::Answered(refuse_all(mutations.len(), &refusal))
+        } else {
+            // The writers work while this task reads.
+            self.submit(Writes {
+                epoch,
+                mutations,
+                deadline,
+                is_exclusive: false,
+                read_ahead: None,
+            })
+        };
+        let (read, share) = self.read(epoch, take(&mut split.reads), deadline).await?;
+        let (registers, register_share) = self
+            .read(epoch, take(&mut split.registers), deadline)
+            .await?;
+        let (pages, page_share) = self.read(epoch, take(&mut split.scans), deadline).await?;
         // Streaming and anti-entropy do not count towards client latency.
         let is_page = !split.copies.is_empty() || !split.repairs.is_empty();
-        let batch = ReadBatch::Copies(std::mem::take(&mut split.copies));
-        let (copies, copy_share) = self.read_pages(epoch, batch, deadline).await?;
-        let batch = ReadBatch::Repairs(std::mem::take(&mut split.repairs));
-        let (repairs, repair_share) = self.read_pages(epoch, batch, deadline).await?;
+        let (copies, copy_share) = self.read(epoch, take(&mut split.copies), deadline).await?;
+        let (repairs, repair_share) = self.read(epoch, take(&mut split.repairs), deadline).await?;
         let may_have_written = writing.is_queued();
         let written = writing.answers().await?;
         if self.shared.failed.load(Ordering::Acquire) {
@@ -324,21 +337,23 @@ impl Pipeline {
         &self,
         mutations: Vec<Mutation>,
     ) -> Result<Option<Vec<Answer>>, Failed> {
-        self.note_until(mutations, clock::now() + BACKGROUND_WRITE_TIMEOUT)
-            .await
+        self.note_within(mutations, BACKGROUND_WRITE_TIMEOUT).await
     }
 
-    async fn note_until(
+    /// The timeout starts after the reads, which a retry would only repeat.
+    async fn note_within(
         &self,
         mutations: Vec<Mutation>,
-        deadline: Instant,
+        timeout: Duration,
     ) -> Result<Option<Vec<Answer>>, Failed> {
         let epoch = self.shared.parts.current.load().view.ordinal();
+        let read_ahead = self.read_ahead_of_writes(&mutations).await?;
         let writing = self.submit(Writes {
             epoch,
             mutations,
-            deadline,
+            deadline: clock::now() + timeout,
             is_exclusive: true,
+            read_ahead,
         });
         let is_queued = writing.is_queued();
         let answers = writing.answers().await?;
@@ -375,7 +390,9 @@ impl Pipeline {
     /// If the store has failed.
     pub(crate) async fn maintain(&self, work: Maintenance) -> Result<Progress, Failed> {
         let (reply, done) = oneshot::channel();
-        self.shards.send_alone(Alone::Maintain(work, reply))?;
+        let ahead = self.read_ahead_of_step(&work).await?;
+        self.shards
+            .send_alone(Alone::Maintain(work, ahead, reply))?;
         done.await.map_err(|_| Failed)
     }
 
@@ -394,7 +411,7 @@ impl Pipeline {
 
     /// Takes the storage keys of the corrupt records found since the last call.
     pub(crate) fn take_damaged(&self) -> Vec<Bytes> {
-        std::mem::take(&mut *self.shared.damaged())
+        take(&mut *self.shared.damaged())
     }
 
     /// Queues corrupt records for [`Self::take_damaged`].
@@ -449,7 +466,7 @@ impl Pipeline {
     pub(crate) fn under_way(&self) -> UnderWay {
         let (writes_queued, write_bytes_queued) = self.shards.queued();
         UnderWay {
-            reads_queued: self.readers.queued() + self.pages.queued(),
+            reads_queued: self.readers.queued() + self.pages.queued() + self.hints.queued(),
             writes_queued,
             write_bytes_queued,
             message_bytes: self.shared.parts.memory.used(),
@@ -489,8 +506,9 @@ impl Pipeline {
     /// Drains the queues, syncs a last time, and joins the threads.
     pub(crate) fn stop(&self) {
         self.shards.close();
-        self.readers.close();
-        self.pages.close();
+        for readers in [&self.readers, &self.pages, &self.hints] {
+            readers.pool.stop();
+        }
         let mut threads = lock(&self.threads);
         for thread in threads.drain(..) {
             let name = thread.thread().name().unwrap_or_default().to_owned();
@@ -504,69 +522,6 @@ impl Pipeline {
         let count = writes.mutations.len() as u64;
         self.shared.parts.metrics.writes.inc_by(count);
         self.shards.submit(writes, &self.shared.write_delay)
-    }
-
-    /// Answers reads, from memory if possible.
-    async fn read(
-        &self,
-        epoch: u64,
-        batch: ReadBatch,
-        deadline: Instant,
-    ) -> Result<(Vec<Answer>, Option<Share>), Failed> {
-        let count = batch.count();
-        if count == 0 {
-            return Ok((Vec::new(), None));
-        }
-        self.shared.parts.metrics.reads.inc_by(count as u64);
-        if clock::now() >= deadline {
-            return Ok((refuse_all(count, &too_late()), None));
-        }
-        let in_memory = self.hit_rate.try_memory(&self.shared, epoch, &batch);
-        let found = match in_memory {
-            Some(read) => Ok(Found { read, share: None }),
-            None => {
-                if let Some(keys) = self.cold_reads(&batch) {
-                    Box::pin(self.prefetch(&keys, deadline)).await?;
-                }
-                self.readers.ask(epoch, batch, deadline).await?
-            }
-        };
-        self.await_durable(found).await
-    }
-
-    /// Reads pages, always on the page pool.
-    async fn read_pages(
-        &self,
-        epoch: u64,
-        batch: ReadBatch,
-        deadline: Instant,
-    ) -> Result<(Vec<Answer>, Option<Share>), Failed> {
-        if batch.count() == 0 {
-            return Ok((Vec::new(), None));
-        }
-        let found = self.pages.ask(epoch, batch, deadline).await?;
-        self.await_durable(found).await
-    }
-
-    /// Waits until the writes that a read has seen are durable.
-    async fn await_durable(
-        &self,
-        found: Result<Found, Vec<Answer>>,
-    ) -> Result<(Vec<Answer>, Option<Share>), Failed> {
-        let Found { read, share } = match found {
-            Ok(found) => found,
-            Err(refusals) => return Ok((refusals, None)),
-        };
-        match self.shared.sync_waiters.wait_for(read.touched) {
-            SyncWait::Open => {}
-            SyncWait::Until(synced) => synced.await.map_err(|_| Failed)?,
-            SyncWait::Full => {
-                let refusal = overloaded("reads", &self.shared.write_delay);
-                let refusals = refuse_all(read.answers.len(), &refusal);
-                return Ok((refusals, None));
-            }
-        }
-        Ok((read.answers, share))
     }
 
     /// Updates a moving average with weight 1/8. A race may lose a sample, which is harmless.
@@ -586,6 +541,10 @@ const BACKGROUND_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(10);
 /// The most corrupt records queued for repair.
 const DAMAGED_MAX: usize = 10_000;
+/// Threads beyond `limits.reader_threads` read large values only up to this many bytes in all.
+const READING_BYTES_MAX: usize = 8 << 20;
+/// The page pool grows less, because its large reads would crowd out those of single keys.
+const READERS_PER_PAGE_THREAD: usize = 8;
 const RETRY_MS_MIN: u64 = 10;
 const RETRY_MS_MAX: u64 = 1_000;
 

@@ -1,10 +1,12 @@
-//! Reduces the wake-up latency of request threads.
+//! Reduces the wake-up latency of request threads, and tells their waiting from their work.
 //!
 //! Linux's time slice is about 3 ms. If all CPUs are busy, with compaction, streaming or another
 //! program, a thread woken by I/O waits that long, and so does its request. Threads that ask for
 //! short slices are scheduled first, without getting a larger share. This uses
 //! `sched_attr::sched_runtime` of Linux 6.12 and newer, which older kernels ignore
 //! (Documentation/scheduler/sched-eevdf.rst).
+
+use std::time::Duration;
 
 /// The shortest time slice that Linux allows.
 #[cfg(target_os = "linux")]
@@ -25,6 +27,33 @@ pub fn run_soon() {
     }
 }
 
+/// What a thread has used since it started.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ThreadUsage {
+    pub(crate) cpu: Duration,
+    /// How often it has blocked, as opposed to being preempted. `None`: the system does not say.
+    pub(crate) blocks: Option<libc::c_long>,
+}
+
+impl ThreadUsage {
+    /// The usage of the calling thread.
+    pub(crate) fn now() -> Self {
+        #[cfg(target_os = "linux")]
+        if let Some(usage) = linux::usage() {
+            let us = |time: libc::timeval| time.tv_sec as u64 * 1_000_000 + time.tv_usec as u64;
+            return Self {
+                cpu: Duration::from_micros(us(usage.ru_utime) + us(usage.ru_stime)),
+                blocks: Some(usage.ru_nvcsw),
+            };
+        }
+        let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+        Self {
+            cpu: cpu.try_into().unwrap_or_default(),
+            blocks: None,
+        }
+    }
+}
+
 #[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "no safe library knows these system calls")]
 mod linux {
@@ -37,6 +66,15 @@ mod linux {
         let size = size_of::<sched_attr>();
         // SAFETY: the kernel writes at most `size` bytes to `found`, which has as many.
         let outcome = unsafe { syscall(SYS_sched_getattr, 0, &raw mut found, size, 0) };
+        (outcome == 0).then_some(found)
+    }
+
+    /// The calling thread's resource usage, if it can be read.
+    pub(super) fn usage() -> Option<libc::rusage> {
+        // SAFETY: all fields are integers, for which zero is valid.
+        let mut found: libc::rusage = unsafe { std::mem::zeroed() };
+        // SAFETY: the kernel writes one `rusage` to `found`.
+        let outcome = unsafe { libc::getrusage(libc::RUSAGE_THREAD, &raw mut found) };
         (outcome == 0).then_some(found)
     }
 

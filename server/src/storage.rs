@@ -3,6 +3,7 @@
 mod cache;
 pub mod identity;
 pub(crate) mod open;
+pub(crate) mod read_ahead;
 pub mod rocks;
 mod wal;
 pub(crate) mod wrap;
@@ -15,6 +16,9 @@ use bytes::Bytes;
 /// The result of reading one key.
 pub type Entry = Result<Option<Bytes>, StoreError>;
 
+/// The result for a key that only the disk can answer.
+pub const NOT_CACHED: Entry = Err(StoreError::Busy(String::new()));
+
 /// The longest record that is not charged to the memory budget. A record with many siblings can be
 /// a thousand times longer, and is treated like a large value.
 pub(crate) const SHORT_BYTES_MAX: usize = 4 * INLINE_VALUE_BYTES_MAX;
@@ -26,8 +30,10 @@ pub trait Engine: Store + Send + Sync {
         self.read(family, keys)
     }
 
-    /// Reads records from memory without blocking on the disk. `None` if any is not in memory.
-    fn read_cached(&self, keys: &[Bytes]) -> Option<Vec<Entry>>;
+    /// Reads keys without waiting for the disk. One that is not in memory gives [`NOT_CACHED`].
+    fn read_cached(&self, family: Family, keys: &[Bytes]) -> Vec<Entry> {
+        self.read(family, keys)
+    }
 
     /// Whether reading a record needs no work beyond a lookup in the cache.
     fn is_cached(&self, _key: &[u8]) -> bool {
@@ -150,8 +156,4 @@ pub struct Usage {
     pub keys: u64,
 }
 
-impl Engine for MemoryStore {
-    fn read_cached(&self, keys: &[Bytes]) -> Option<Vec<Entry>> {
-        Some(self.read(Family::Records, keys))
-    }
-}
+impl Engine for MemoryStore {}

@@ -18,7 +18,7 @@
 //! | replicas compare ranges and exchange records | `anti_entropy` |
 //! | a replica of a strong key is a Paxos acceptor | `strong` |
 //!
-//! `mutation` defines the changes that they decide.
+//! `mutation` defines the changes that they decide, and `prefetch` the reads that those need.
 
 mod anti_entropy;
 mod draft;
@@ -32,6 +32,7 @@ mod mutation;
 mod page;
 mod pending;
 mod place;
+mod prefetch;
 mod quota;
 mod rebalance;
 mod siblings;
@@ -71,6 +72,8 @@ pub use mutation::{Demand, Mutation, Sent, Task};
 use mutation::{family_of, is_of_siblings};
 pub(crate) use pending::Rescued;
 use place::KeyLocation;
+pub use prefetch::Prefetch;
+use prefetch::reads_record;
 pub use quota::FullQuota;
 pub(crate) use siblings::load as load_siblings;
 use std::cmp::Ordering;
@@ -353,7 +356,7 @@ impl Replica {
             .map(|(epoch, mutation)| self.admit(moment, epoch, mutation))
             .collect();
         let keys = admitted.iter().flatten();
-        let keys = keys.filter(|a| family_of(a.mutation) == Family::Records);
+        let keys = keys.filter(|a| reads_record(a.mutation));
         let keys: Vec<_> = keys.map(|a| a.storage_key.clone()).collect();
         // Read lazily, because the records may not all fit in memory.
         let groups = keys.chunks(READ_AT_ONCE);
@@ -370,7 +373,8 @@ impl Replica {
                     self.decide_hint(store, moment, &admitted, &mut draft)?
                 }
                 Ok(admitted) => {
-                    let found = records.next().unwrap_or(Ok(None));
+                    let found = reads_record(admitted.mutation).then(|| records.next());
+                    let found = found.flatten().unwrap_or(Ok(None));
                     let (before, changes) = (found.clone(), draft.changes());
                     let answer = self.decide_own(store, moment, &admitted, found, &mut draft)?;
                     draft.note_replaced(&admitted.storage_key, before, changes);
@@ -700,7 +704,7 @@ fn fetch_value(
             StoredValue::Gone => return Ok((stored.head, None)),
             StoredValue::Apart(length) => length,
         };
-        let value = store.read(Family::Values, keys).pop().unwrap_or(Ok(None))?;
+        let value = store.read_value(storage_key, length)?;
         why = match value.map(|v| layout::decode_value(v, &stored.head.version, length)) {
             Some(Ok(value)) => return Ok((stored.head, Some(value))),
             Some(Err(why)) => why,

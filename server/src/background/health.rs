@@ -1,21 +1,35 @@
-//! Reports a slow disk, write stalls and background errors in the log and the metrics.
+//! Reports a slow or busy disk, write stalls and background errors in the log and the metrics.
 
 use super::in_store;
 use crate::state::State;
 use crate::storage::{Health, Stall};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Samples the engine's health until the node stops.
 pub(super) async fn run(state: &Arc<State>) {
     let mut last = Health::default();
+    let mut waited = VecDeque::from([0.0; BOUND_SAMPLES]);
     while let Some(health) = in_store(state, |state| state.pipeline.engine().health()).await {
         state.metrics.note_health(health, EVERY);
         log_changes(last, health);
         last = health;
         report_slow_disk(state);
+        report_disk_bound(state, &mut waited);
         tokio::time::sleep(EVERY).await;
     }
+}
+
+/// A node is bound by its disk if its reads wait for longer than all of its cores could compute.
+/// `waited` has the earlier totals of the waiting time, oldest first.
+fn report_disk_bound(state: &State, waited: &mut VecDeque<f64>) {
+    let total = state.metrics.disk.wait_seconds.get();
+    let recent = total - waited.pop_front().unwrap_or(total);
+    waited.push_back(total);
+    let waiting_reads = recent / (EVERY.as_secs_f64() * BOUND_SAMPLES as f64);
+    let is_bound = waiting_reads > state.limits.reader_threads as f64;
+    state.metrics.disk.bound.set(is_bound.into());
 }
 
 fn report_slow_disk(state: &State) {
@@ -53,3 +67,5 @@ fn log_changes(last: Health, health: Health) {
 }
 
 const EVERY: Duration = Duration::from_secs(1);
+/// The samples over which the waiting reads are averaged.
+const BOUND_SAMPLES: usize = 10;

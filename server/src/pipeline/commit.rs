@@ -65,7 +65,8 @@ impl GroupCommit {
         if let Some(failure) = &self.lock().failure {
             return Err(failure.clone());
         }
-        shared.parts.engine.write(batch)?;
+        shared.parts.engine.write(batch.clone())?;
+        shared.read_aheads.record_write(&batch);
         self.lock().unsynced.get_or_insert_with(clock::now);
         Ok(())
     }

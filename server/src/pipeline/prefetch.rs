@@ -1,71 +1,118 @@
-//! Reads the uncached records of a request into the cache, on all threads of the reader pool.
+//! Reads the stored records that writes are decided against, in parallel and before their turn.
 //!
-//! One thread answers the reads of a request, and one shard decides the writes of a key, for which
-//! it needs the stored record. Either would read from disk one record at a time.
+//! A shard would read them one at a time, while all of its other writes wait. A request's records
+//! are read into the cache, and those of a background write into a [`ReadAhead`].
 
-use super::readers::ReadBatch;
-use super::{Failed, Pipeline};
-use annulet_protocol::hash::storage_key;
-use annulet_replica::rules::Mutation;
-use bytes::Bytes;
-use futures_util::future::try_join_all;
+use super::{Failed, Pipeline, Shared};
+use crate::budget::{Budget, Reservation};
+use crate::storage::read_ahead::{ReadAhead, Recording};
+use crate::storage::wrap::{Counted, Tier};
+use annulet_protocol::message::Refusal;
+use annulet_replica::repair::maintenance::Maintenance;
+use annulet_replica::rules::{Mutation, Prefetch};
+use annulet_replica::storage::Family;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-/// The number of a request's keys that decide whether it is prefetched. Checking all would double
-/// the lookups of a cached workload.
+/// While reads do not wait for the disk, this many of a request's keys decide whether it is
+/// prefetched. Checking all would double the lookups of a cached workload.
 const SAMPLED: usize = 2;
-/// The fewest keys that are worth waking another reader for.
-const KEYS_PER_READER_MIN: usize = 8;
+/// One in this many requests has all keys checked anyway, so that the pool notices a slow disk.
+const CHECK_ONE_IN: u32 = 32;
+/// The most bytes of large values and hints in one read-ahead.
+const READ_AHEAD_BYTES_MAX: usize = 16 << 20;
 
 impl Pipeline {
-    /// The storage keys to prefetch for these writes.
-    pub(super) fn cold_writes(&self, mutations: &[Mutation]) -> Option<Vec<Bytes>> {
+    /// The reads to make before a request's writes are queued.
+    pub(super) fn cold_writes(&self, mutations: &[Mutation]) -> Vec<Prefetch> {
+        if mutations.is_empty() {
+            return Vec::new();
+        }
+        let number = self.write_requests.fetch_add(1, Ordering::Relaxed);
+        let checks_all = self.readers.pool.is_waiting() || number.is_multiple_of(CHECK_ONE_IN);
         // A single write to an idle node has nothing to overlap with.
-        let is_alone = mutations.len() == 1 && self.shards.queued().0 == 0;
-        if mutations.is_empty() || is_alone {
-            return None;
+        if !checks_all && mutations.len() == 1 && self.shards.queued().0 == 0 {
+            return Vec::new();
         }
-        self.if_cold(mutations.iter().filter_map(Mutation::record))
-    }
-
-    /// The storage keys to prefetch for these reads.
-    pub(super) fn cold_reads(&self, batch: &ReadBatch) -> Option<Vec<Bytes>> {
-        if batch.count() < 2 * KEYS_PER_READER_MIN || !self.readers.may_have_spare_threads() {
-            return None;
-        }
-        match batch {
-            ReadBatch::Reads(reads) => self.if_cold(reads.iter().map(|r| (r.bucket, &r.key))),
-            ReadBatch::Registers(reads) => self.if_cold(reads.iter().map(|r| (r.bucket, &r.key))),
-            ReadBatch::Scans(_)
-            | ReadBatch::Copies(_)
-            | ReadBatch::Repairs(_)
-            | ReadBatch::Prefetch(_) => None,
-        }
-    }
-
-    /// A pool that is too busy refuses, and the records are then read when they are needed.
-    pub(super) async fn prefetch(&self, keys: &[Bytes], deadline: Instant) -> Result<(), Failed> {
-        let epoch = self.shared.parts.current.load().view.ordinal();
-        let per_reader = keys.len().div_ceil(self.readers.threads);
-        let chunks = keys.chunks(per_reader.max(KEYS_PER_READER_MIN));
-        let ask = |keys: &[Bytes]| {
-            let batch = ReadBatch::Prefetch(keys.to_vec());
-            self.readers.ask(epoch, batch, deadline)
-        };
-        try_join_all(chunks.map(ask)).await.map(drop)
-    }
-
-    /// The storage keys of the records, each given as bucket and key, unless a sample is cached.
-    fn if_cold(
-        &self,
-        records: impl Iterator<Item = (u32, impl AsRef<[u8]>)> + Clone,
-    ) -> Option<Vec<Bytes>> {
         let served = self.shared.parts.current.load();
-        let keys = records.map(|(bucket, key)| {
-            storage_key(served.view.hash(bucket, key.as_ref()), bucket, key.as_ref())
-        });
-        let mut sample = keys.clone().take(SAMPLED);
-        let is_cold = sample.any(|key| !self.engine().is_cached(&key));
-        is_cold.then(|| keys.collect())
+        let reads = mutations
+            .iter()
+            .filter_map(|mutation| Prefetch::of(mutation, &served.view));
+        let is_cold =
+            |read: &Prefetch| read.family == Family::Records && !self.engine().is_cached(&read.key);
+        if checks_all || reads.clone().take(SAMPLED).any(|read| is_cold(&read)) {
+            reads.filter(is_cold).collect()
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// Reads records into the cache. The inner error is the refusal of a pool that is too busy.
+    pub(super) async fn prefetch(
+        &self,
+        reads: Vec<Prefetch>,
+        deadline: Instant,
+    ) -> Result<Result<(), Refusal>, Failed> {
+        let admission = match self.readers.admit(reads.len(), deadline) {
+            Ok(admission) => admission,
+            // The shard would take far longer over them, and hold up the writes of cached keys.
+            Err(refusal) if self.readers.pool.is_waiting() => return Ok(Err(refusal)),
+            Err(_) => return Ok(Ok(())),
+        };
+        let read = move |shared: &Shared, reads: &[Prefetch]| {
+            if !admission.is_late() {
+                let memory = Reservation::new(Arc::clone(&shared.parts.memory));
+                Prefetch::read_all(reads, &shared.store(Tier::Disk, &memory));
+            }
+        };
+        self.run_on(&self.readers, reads, read).await?;
+        Ok(Ok(()))
+    }
+
+    pub(super) async fn read_ahead_of_writes(
+        &self,
+        mutations: &[Mutation],
+    ) -> Result<Option<Arc<ReadAhead>>, Failed> {
+        let served = self.shared.parts.current.load();
+        let reads = mutations
+            .iter()
+            .filter_map(|mutation| Prefetch::of(mutation, &served.view));
+        let reads = reads.collect();
+        self.read_ahead(reads, |_, store, reads| Prefetch::read_all(reads, store))
+            .await
+    }
+
+    pub(super) async fn read_ahead_of_step(
+        &self,
+        work: &Maintenance,
+    ) -> Result<Option<Arc<ReadAhead>>, Failed> {
+        let steps = Vec::from_iter(work.reads_records().then(|| work.clone()));
+        self.read_ahead(steps, |shared, store, steps| {
+            let at = shared.snapshot();
+            let fingerprints = &shared.parts.ranges.fingerprints;
+            let replica = &shared.parts.replica;
+            replica.prefetch_maintenance(store, shared.moment(&at), fingerprints, steps[0].clone());
+        })
+        .await
+    }
+
+    async fn read_ahead<T: Send + Sync + 'static>(
+        &self,
+        items: Vec<T>,
+        read: fn(&Shared, &Recording<'_, Counted<'_>>, &[T]),
+    ) -> Result<Option<Arc<ReadAhead>>, Failed> {
+        if items.is_empty() {
+            return Ok(None);
+        }
+        let ahead = self.shared.read_aheads.begin();
+        let filled = Arc::clone(&ahead);
+        let memory = Reservation::new(Budget::new(READ_AHEAD_BYTES_MAX));
+        let fill = move |shared: &Shared, items: &[T]| {
+            let store = shared.store(Tier::DiskOnce, &memory);
+            read(shared, &Recording(store, &filled), items);
+        };
+        self.run_on(&self.pages, items, fill).await?;
+        Ok(Some(ahead))
     }
 }

@@ -61,6 +61,7 @@ impl<J> Queue<J> {
     }
 
     /// The number of jobs that no thread has taken yet.
+    #[cfg(test)]
     pub(super) fn waiting(&self) -> usize {
         lock(&self.0.state).jobs.len()
     }

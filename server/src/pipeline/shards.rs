@@ -12,6 +12,7 @@ use super::{Failed, Jobs, Queue, overloaded, refuse_all, stopping, too_slow};
 use crate::budget::{Budget, Share};
 use crate::clock;
 use crate::config::Limits;
+use crate::storage::read_ahead::ReadAhead;
 use annulet_protocol::message::Answer;
 use annulet_replica::rules::Mutation;
 use std::sync::Arc;
@@ -36,6 +37,8 @@ pub(super) struct Writes {
     pub(super) deadline: Instant,
     /// Whether they are decided as one batch, while no other shard works.
     pub(super) is_exclusive: bool,
+    /// Only for exclusive writes.
+    pub(super) read_ahead: Option<Arc<ReadAhead>>,
 }
 
 /// The outcome of queueing writes.
@@ -116,6 +119,7 @@ impl Shards {
         let send = |(shard, mutations)| {
             let part = Writes {
                 mutations,
+                read_ahead: None,
                 ..writes
             };
             self.send(shard, part, queued, Arc::clone(&shares))

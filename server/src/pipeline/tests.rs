@@ -1,3 +1,4 @@
+mod cold;
 mod shards;
 mod views;
 
@@ -70,7 +71,9 @@ impl Door {
 #[derive(Default)]
 struct Probe {
     inner: MemoryStore,
+    /// While it is set, only the key `hot` is in memory.
     cold: AtomicBool,
+    disk: cold::SlowDisk,
     broken: AtomicBool,
     reads: AtomicUsize,
     syncs: AtomicUsize,
@@ -101,12 +104,16 @@ impl Probe {
 impl Store for Probe {
     fn read(&self, family: Family, keys: &[Bytes]) -> Vec<Entry> {
         self.reads.fetch_add(keys.len(), Ordering::SeqCst);
-        self.reading.pass();
+        if !keys.iter().all(|key| cold::is_hot(key)) {
+            self.reading.pass();
+            self.disk.read(family);
+        }
         self.inner.read(family, keys)
     }
 
     fn range(&self, family: Family, span: &Span) -> Result<Slice, StoreError> {
         self.paging.pass();
+        self.disk.read(family);
         self.inner.range(family, span)
     }
 
@@ -126,13 +133,15 @@ impl Store for Probe {
 }
 
 impl Engine for Probe {
-    fn read_cached(&self, keys: &[Bytes]) -> Option<Vec<Entry>> {
-        let cold = self.cold.load(Ordering::SeqCst);
-        (!cold).then(|| self.read(Family::Records, keys))
+    fn read_cached(&self, family: Family, keys: &[Bytes]) -> Vec<Entry> {
+        if self.cold.load(Ordering::SeqCst) {
+            return cold::read_hot(&self.inner, family, keys);
+        }
+        self.read(family, keys)
     }
 
-    fn is_cached(&self, _: &[u8]) -> bool {
-        !self.cold.load(Ordering::SeqCst)
+    fn is_cached(&self, key: &[u8]) -> bool {
+        !self.cold.load(Ordering::SeqCst) || cold::is_hot(key)
     }
 }
 
@@ -551,7 +560,7 @@ async fn work_whose_time_is_over_is_dropped() {
 #[tokio::test]
 async fn what_is_to_be_noted_and_comes_too_late_was_not_noted() {
     let bench = Bench::new();
-    let note = |deadline| {
+    let note = |timeout| {
         let note = Task::Note {
             key: Bytes::from_static(b"key"),
             value: Some(Bytes::from_static(b"noted")),
@@ -559,11 +568,11 @@ async fn what_is_to_be_noted_and_comes_too_late_was_not_noted() {
             rests_on: 0,
         };
         let pipeline = &bench.pipeline;
-        pipeline.note_until(vec![Mutation::Task(note)], deadline)
+        pipeline.note_within(vec![Mutation::Task(note)], timeout)
     };
-    assert_eq!(note(clock::now()).await, Ok(None));
+    assert_eq!(note(Duration::ZERO).await, Ok(None));
     assert!(bench.probe.inner.entries(Family::Notes).is_empty());
-    let noted = note(clock::now() + PATIENCE).await.unwrap();
+    let noted = note(PATIENCE).await.unwrap();
     assert_eq!(kinds(&noted.unwrap()), ["written"]);
     assert_eq!(bench.probe.inner.entries(Family::Notes).len(), 1);
 }

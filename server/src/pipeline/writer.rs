@@ -6,7 +6,7 @@ use super::{Jobs, Shared, refuse_all, reply, run_stage, too_late};
 use crate::budget::Share;
 use crate::clock;
 use crate::metadata::served::ServedView;
-use crate::storage::wrap::Plain;
+use crate::storage::read_ahead::{Prefetched, ReadAhead};
 use annulet_protocol::limits::{SIBLINGS_MAX, SIBLINGS_WARNED};
 use annulet_protocol::message::{Answer, RefusalKind};
 use annulet_protocol::view::View;
@@ -35,7 +35,11 @@ pub(super) enum Job {
 /// Work that runs between two batches.
 pub(super) enum Alone {
     Install(Install),
-    Maintain(Maintenance, oneshot::Sender<Progress>),
+    Maintain(
+        Maintenance,
+        Option<Arc<ReadAhead>>,
+        oneshot::Sender<Progress>,
+    ),
 }
 
 /// A metadata batch to make durable, and a view to install after it.
@@ -129,7 +133,9 @@ impl Writer {
         match alone {
             Some(Alone::Install(install)) => self.install(install)?,
             // A caller that gave up waiting needs no answer.
-            Some(Alone::Maintain(work, reply)) => drop(reply.send(self.maintain(work)?)),
+            Some(Alone::Maintain(work, ahead, reply)) => {
+                drop(reply.send(self.maintain(work, ahead)?))
+            }
             None => {}
         }
         if let Some(oldest) = oldest {
@@ -195,10 +201,14 @@ impl Writer {
     }
 
     /// New marks are durable before they take effect or are reported.
-    fn maintain(&self, work: Maintenance) -> Result<Progress, StoreError> {
+    fn maintain(
+        &self,
+        work: Maintenance,
+        ahead: Option<Arc<ReadAhead>>,
+    ) -> Result<Progress, StoreError> {
         let shared = &*self.shared;
         let (parts, at) = (&shared.parts, shared.snapshot());
-        let store = Plain(&*parts.engine);
+        let store = Prefetched::new(&*parts.engine, ahead.as_deref());
         let fingerprints = &parts.ranges.fingerprints;
         let done = parts
             .replica
@@ -218,7 +228,7 @@ impl Writer {
     /// A range that was just found to be corrupt must be scanned after the next start.
     fn store_invalidations(&self) -> Result<(), StoreError> {
         if self.shared.parts.ranges.fingerprints.needs_checkpoint() {
-            self.maintain(Maintenance::Checkpoint)?;
+            self.maintain(Maintenance::Checkpoint, None)?;
         }
         self.sync()
     }
@@ -237,7 +247,9 @@ impl Writer {
         let full_quotas = parts.ranges.full_quotas.load_full();
         let (served, mut moment) = (&at.served, shared.write_moment(&at, stamp));
         moment.full_quotas = &full_quotas;
-        let store = Plain(&*parts.engine);
+        let aheads = writes().filter_map(|writes| writes.read_ahead.as_deref());
+        let mut store = Prefetched::new(&*parts.engine, aheads);
+        store.uses_cached_values = !writes().any(|writes| writes.is_exclusive);
         let mut decided = parts.replica.decide(&store, moment, mutations)?;
         decided.index(&parts.ranges.fingerprints, &served.view);
         shared.note_damaged(&decided.damaged);
@@ -249,6 +261,7 @@ impl Writer {
         let has_clients = writes().any(|writes| !writes.is_exclusive);
         parts.engine.before_write(&decided.batch, has_clients);
         let decided = shared.commits.commit(shared, decided)?;
+        shared.read_aheads.record_write(&decided.batch);
         if !decided.forwarded.is_empty() {
             let mut forwarder = super::lock(&shared.forwarder);
             let wake_ms = forwarder.next_wake_ms();

@@ -94,10 +94,6 @@ impl Engine for Frail {
     fn cancel(&self) {
         self.stall.lock().unwrap().take();
     }
-
-    fn read_cached(&self, keys: &[Bytes]) -> Option<Vec<Entry>> {
-        Some(self.read(Family::Records, keys))
-    }
 }
 
 /// A server over such a store.

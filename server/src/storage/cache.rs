@@ -103,21 +103,21 @@ impl RecordCache {
         read(self.shard(hash)).slots.contains_key(&hash)
     }
 
-    /// Reads keys of [`Family::Records`] or [`Family::Values`]. Misses go to `find`, which may give
-    /// up. Its results are cached if `keeps` is set.
+    /// Reads keys of [`Family::Records`] or [`Family::Values`]. Misses go to `find`, whose
+    /// results are cached if `keeps` is set.
     pub(super) fn read(
         &self,
         family: Family,
         keys: &[Bytes],
         keeps: bool,
-        find: impl FnOnce(&[Bytes]) -> Option<Vec<Entry>>,
-    ) -> Option<Vec<Entry>> {
+        find: impl FnOnce(&[Bytes]) -> Vec<Entry>,
+    ) -> Vec<Entry> {
         let (mut entries, missing) = self.look_up(family, keys);
         if missing.is_empty() {
-            return Some(entries);
+            return entries;
         }
         let wanted: Vec<_> = missing.iter().map(|miss| keys[miss.at].clone()).collect();
-        for (Miss { at, hash, ended }, entry) in missing.into_iter().zip(find(&wanted)?) {
+        for (Miss { at, hash, ended }, entry) in missing.into_iter().zip(find(&wanted)) {
             if let (true, Ok(found)) = (keeps, &entry) {
                 let mut shard = write(self.shard(hash));
                 if shard.ended[stripe(hash)] == ended && !shard.is_open(hash) {
@@ -126,7 +126,7 @@ impl RecordCache {
             }
             entries[at] = entry;
         }
-        Some(entries)
+        entries
     }
 
     /// Works in short loops over all keys, so that their memory is fetched in parallel.
@@ -277,9 +277,9 @@ mod tests {
         let asked = Cell::new(false);
         let found = cache.read(Family::Records, &[key.into()], true, |keys| {
             asked.set(true);
-            Some(keys.iter().map(|_| Ok(stored.map(Bytes::from))).collect())
+            keys.iter().map(|_| Ok(stored.map(Bytes::from))).collect()
         });
-        (found.unwrap().remove(0), asked.get())
+        (found[0].clone(), asked.get())
     }
 
     fn write(cache: &RecordCache, batch: Batch) {
@@ -299,10 +299,8 @@ mod tests {
         assert_eq!(read(&cache, "b", None), (Ok(Some("3".into())), false));
         write(&cache, vec![Change::Delete(Family::Records, "a".into())]);
         assert_eq!(read(&cache, "a", Some("4")), (Ok(None), false));
-        let unkept = cache.read(Family::Records, &["c".into()], false, |_| {
-            Some(vec![Ok(None)])
-        });
-        assert_eq!(unkept, Some(vec![Ok(None)]));
+        let unkept = cache.read(Family::Records, &["c".into()], false, |_| vec![Ok(None)]);
+        assert_eq!(unkept, vec![Ok(None)]);
         assert_eq!(read(&cache, "c", Some("5")), (Ok(Some("5".into())), true));
         assert!(cache.bytes() > 0);
     }
@@ -321,9 +319,9 @@ mod tests {
                     cache.begin(&batch(), true);
                 }
                 cache.end(&batch());
-                Some(vec![Ok(Some("old".into()))])
+                vec![Ok(Some("old".into()))]
             });
-            assert_eq!(found, Some(vec![Ok(Some("old".into()))]));
+            assert_eq!(found, vec![Ok(Some("old".into()))]);
             assert_eq!(read(&cache, "a", None), (Ok(Some("new".into())), false));
             write(&cache, vec![Change::DeleteBucket(1)]);
         }
@@ -361,9 +359,9 @@ mod tests {
     fn a_large_value_is_cached_from_its_first_read_until_it_changes() {
         let cache = RecordCache::new(1 << 20);
         let value = |stored: &'static str| {
-            let find = |_: &[Bytes]| Some(vec![Ok(Some(stored.into()))]);
+            let find = |_: &[Bytes]| vec![Ok(Some(stored.into()))];
             let found = cache.read(Family::Values, &["a".into()], true, find);
-            found.unwrap().remove(0).unwrap().unwrap()
+            found[0].clone().unwrap().unwrap()
         };
         write(&cache, vec![put("a", "record")]);
         for change in [
@@ -392,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn it_keeps_to_its_size_and_gives_up_with_the_store() {
+    fn the_cache_keeps_to_its_size_and_holds_no_errors() {
         let cache = RecordCache::new(1 << 20);
         for number in 0..20_000u32 {
             let key = Bytes::from(number.to_be_bytes().to_vec());
@@ -400,9 +398,9 @@ mod tests {
             write(&cache, vec![Change::Put(Family::Records, key, record)]);
         }
         assert!(cache.bytes() <= 1 << 20);
-        assert_eq!(
-            cache.read(Family::Records, &["other".into()], true, |_| None),
-            None
-        );
+        cache.read(Family::Records, &["other".into()], true, |_| {
+            vec![crate::storage::NOT_CACHED]
+        });
+        assert!(!cache.has_record(b"other"));
     }
 }

@@ -4,8 +4,10 @@
 //! - this file: opening, point reads and writes; `ranges`: range reads
 //! - `keys`: the order of keys on disk; `migration`: converts the previous order
 //! - `options`: RocksDB's options; `engine`: cached reads, usage and compaction
+//! - `hit_rate`: whether a read is worth trying in the block cache
 
 mod engine;
+mod hit_rate;
 mod keys;
 pub(super) mod migration;
 mod options;
@@ -65,6 +67,7 @@ pub struct RocksStore {
     cache: Cache,
     anywhere: ReadOptions,
     in_memory: ReadOptions,
+    block_hits: hit_rate::HitRate,
     blob_compression: Compression,
     space: engine::Space,
     /// When an unreadable key was last logged.
@@ -134,6 +137,7 @@ impl RocksStore {
             cache,
             anywhere: ReadOptions::default(),
             in_memory,
+            block_hits: Default::default(),
             blob_compression,
             space: engine::Space::default(),
             logged: Mutex::default(),
@@ -230,15 +234,14 @@ impl RocksStore {
                         .batched_multi_get_cf_opt(handle, &keys, false, &self.anywhere)
                 }
             };
-            Some(found.into_iter().map(|found| self.entry(found)).collect())
+            found.into_iter().map(|found| self.entry(found)).collect()
         };
-        let found = match family {
+        match family {
             Family::Records => self.records.read(family, keys, keeps, find),
             // Checks for corruption must see what is on disk.
             Family::Values if keeps => self.records.read(family, keys, keeps, find),
             Family::Values | Family::Hints | Family::Notes => find(keys),
-        };
-        found.unwrap_or_default()
+        }
     }
 
     fn entry(&self, found: Result<Option<DBPinnableSlice<'_>>, Error>) -> Entry {

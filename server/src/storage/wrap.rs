@@ -1,122 +1,71 @@
-//! Per-request store wrappers, which restrict reads to memory or to the memory budget for replies.
+//! Per-request store wrappers, which charge what they read to the memory budget for replies.
 
-use crate::budget::{Budget, Share};
+use crate::budget::{Gate, Reservation};
 use crate::storage::{Engine, Entry, SHORT_BYTES_MAX};
 use annulet_replica::storage::{Batch, Family, Slice, Span, Store, StoreError};
 use bytes::Bytes;
-use std::cell::{Cell, RefCell};
-use std::sync::Arc;
 
-/// Reads from memory only. A miss is reported as busy and recorded.
-pub(crate) struct InMemory<'a> {
-    engine: &'a dyn Engine,
-    missed: Cell<bool>,
-}
-
-impl<'a> InMemory<'a> {
-    pub(crate) fn new(engine: &'a dyn Engine) -> Self {
-        let missed = Cell::new(false);
-        Self { engine, missed }
-    }
-
-    /// Whether any read missed, which invalidates the answers.
-    pub(crate) fn missed(&self) -> bool {
-        self.missed.get()
-    }
-}
-
-impl Store for InMemory<'_> {
-    fn read(&self, family: Family, keys: &[Bytes]) -> Vec<Entry> {
-        // Large values go to the reader pool even if cached, because copying one takes as long as
-        // answering many small reads.
-        let cached = match family {
-            _ if self.missed() => None,
-            Family::Records => self.engine.read_cached(keys),
-            Family::Values | Family::Hints | Family::Notes => None,
-        };
-        let is_short = |entry: &Entry| length(entry) <= SHORT_BYTES_MAX;
-        let cached = cached.filter(|found| found.iter().all(is_short));
-        cached.unwrap_or_else(|| {
-            self.missed.set(true);
-            keys.iter()
-                .map(|_| Err(busy("the data is not in memory")))
-                .collect()
-        })
-    }
-
-    fn range(&self, _: Family, _: &Span) -> Result<Slice, StoreError> {
-        self.missed.set(true);
-        Err(busy("the data is not in memory"))
-    }
-
-    fn write(&self, _: Batch) -> Result<(), StoreError> {
-        Err(StoreError::Failed("the store is read-only here".into()))
-    }
-
-    fn sync(&self) -> Result<(), StoreError> {
-        Err(StoreError::Failed("the store is read-only here".into()))
-    }
+/// Where a read may look.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tier {
+    /// A key that is not in memory is reported as busy.
+    Memory,
+    /// Entries that are read from disk are cached.
+    Disk,
+    /// The entries are read once, and must not displace cached ones.
+    DiskOnce,
 }
 
 /// Charges large values and records to the memory budget for replies.
 pub(crate) struct Counted<'a> {
-    engine: &'a dyn Engine,
-    memory: &'a Arc<Budget>,
-    share: RefCell<Option<Share>>,
-    /// Whether entries that are read from disk are cached.
-    pub(crate) fills_cache: bool,
+    pub(crate) engine: &'a dyn Engine,
+    pub(crate) tier: Tier,
+    pub(crate) memory: &'a Reservation,
+    /// Bounds the values that are being read, of which RocksDB makes temporary copies.
+    pub(crate) reading: &'a Gate,
 }
 
-impl<'a> Counted<'a> {
-    pub(crate) fn new(engine: &'a dyn Engine, memory: &'a Arc<Budget>) -> Self {
-        let share = RefCell::default();
-        Self {
-            engine,
-            memory,
-            share,
-            fills_cache: true,
-        }
-    }
-
-    /// The memory reserved for the values that were read.
-    pub(crate) fn into_share(self) -> Option<Share> {
-        self.share.into_inner()
-    }
-
-    fn count(&self, bytes: usize) -> bool {
-        let mut share = self.share.borrow_mut();
-        match share.as_mut() {
-            Some(share) => share.grow(bytes),
-            None => {
-                *share = self.memory.take(bytes);
-                share.is_some()
-            }
+impl Counted<'_> {
+    fn read_uncounted(&self, family: Family, keys: &[Bytes]) -> Vec<Entry> {
+        match self.tier {
+            Tier::Memory => self.engine.read_cached(family, keys),
+            Tier::Disk => self.engine.read_asked(family, keys),
+            Tier::DiskOnce => self.engine.read(family, keys),
         }
     }
 }
 
 impl Store for Counted<'_> {
     fn read(&self, family: Family, keys: &[Bytes]) -> Vec<Entry> {
+        // In chunks, so that values over the budget are dropped before more are read.
+        if self.tier != Tier::Memory && keys.len() > READ_AT_ONCE {
+            let chunks = keys.chunks(READ_AT_ONCE);
+            return chunks.flat_map(|keys| self.read(family, keys)).collect();
+        }
         let uncounted = match family {
             Family::Values | Family::Hints => 0,
             Family::Records | Family::Notes => SHORT_BYTES_MAX,
         };
-        // In chunks, so that values over the budget are dropped before more are read.
-        let groups = keys.chunks(READ_AT_ONCE);
-        let entries = groups.flat_map(|keys| match self.fills_cache {
-            true => self.engine.read_asked(family, keys),
-            false => self.engine.read(family, keys),
-        });
-        let counted = entries.map(|entry| {
-            let bytes = length(&entry);
-            match bytes <= uncounted || self.count(bytes) {
-                true => entry,
-                false => Err(busy(
-                    "not enough memory is free for the requested values right now",
-                )),
+        let mut entries = self.read_uncounted(family, keys);
+        for entry in &mut entries {
+            if length(entry) > uncounted && !self.memory.grow(length(entry)) {
+                *entry = Err(busy(NO_MEMORY));
             }
-        });
-        counted.collect()
+        }
+        entries
+    }
+
+    fn read_value(&self, key: &Bytes, bytes: u64) -> Entry {
+        let keys = std::slice::from_ref(key);
+        let mut found = if self.tier == Tier::Memory {
+            self.read(Family::Values, keys)
+        } else if self.memory.grow(bytes as usize) {
+            let _reading = self.reading.enter(bytes as usize);
+            self.read_uncounted(Family::Values, keys)
+        } else {
+            return Err(busy(NO_MEMORY));
+        };
+        found.pop().unwrap_or(Ok(None))
     }
 
     fn range(&self, family: Family, span: &Span) -> Result<Slice, StoreError> {
@@ -125,7 +74,7 @@ impl Store for Counted<'_> {
             .entries
             .iter()
             .map(|(key, value)| key.len() + value.len());
-        match self.count(bytes.sum()) {
+        match self.memory.grow(bytes.sum()) {
             true => Ok(slice),
             false => Err(busy(
                 "not enough memory is free for the requested page right now",
@@ -177,6 +126,7 @@ impl Store for Plain<'_> {
 
 /// The entries that are read in one batch. Larger batches are no faster.
 const READ_AT_ONCE: usize = 32;
+const NO_MEMORY: &str = "not enough memory is free for the requested values right now";
 
 fn length(entry: &Entry) -> usize {
     let found = entry.as_ref().ok().and_then(Option::as_ref);
@@ -190,6 +140,7 @@ fn busy(why: &str) -> StoreError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::budget::Budget;
     use annulet_replica::storage::Change;
     use annulet_replica::storage::memory::MemoryStore;
 
@@ -202,14 +153,17 @@ mod tests {
             let put = Change::Put(Family::Records, key.clone(), record);
             store.write(vec![put]).unwrap();
         }
-        let memory = Budget::new(5 * SHORT_BYTES_MAX);
-        let found = Counted::new(&store, &memory).read(Family::Records, &keys);
-        assert!(matches!(
-            found[..],
-            [Ok(Some(_)), Ok(Some(_)), Err(StoreError::Busy(_))]
-        ));
-        let in_memory = InMemory::new(&store);
-        in_memory.read(Family::Records, &keys[..1]);
-        assert!(in_memory.missed());
+        for tier in [Tier::Memory, Tier::Disk] {
+            let counted = Counted {
+                engine: &store,
+                tier,
+                memory: &Reservation::new(Budget::new(8 * SHORT_BYTES_MAX)),
+                reading: &Gate::new(1, 1),
+            };
+            assert!(matches!(
+                counted.read(Family::Records, &keys)[..],
+                [Ok(Some(_)), Ok(Some(_)), Err(StoreError::Busy(_))]
+            ));
+        }
     }
 }

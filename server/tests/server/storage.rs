@@ -4,6 +4,7 @@ use crate::space::noise;
 use annulet_protocol::hash::{KeyHash, storage_key};
 use annulet_replica::storage::memory::MemoryStore;
 use annulet_replica::storage::{Change, Family, Span, Store};
+use annulet_server::storage::NOT_CACHED;
 use annulet_server::storage::rocks::{RocksStore, Sizes};
 use annulet_server::storage::{Engine, Urgency};
 use bytes::Bytes;
@@ -253,16 +254,31 @@ fn memory_answers_what_it_has_and_says_what_it_has_not() {
     let keys = [Bytes::from("a"), Bytes::from("none")];
     let store = open(folder.path());
     store.write(vec![put(Family::Records, "a", "1")]).unwrap();
-    let expected = Some(vec![Ok(some("1")), Ok(None)]);
-    assert_eq!(store.read_cached(&keys), expected, "from the memtable");
+    let expected = [Ok(some("1")), Ok(None)];
+    assert_eq!(
+        store.read_cached(Family::Records, &keys),
+        expected,
+        "from the memtable"
+    );
     store.settle().unwrap();
     drop(store);
     let store = open(folder.path());
-    assert_eq!(store.read_cached(&keys[..1]), None, "no block was read yet");
-    assert_eq!(store.read_cached(&keys), None);
+    assert_eq!(
+        store.read_cached(Family::Records, &keys[..1]),
+        [NOT_CACHED],
+        "no block was read yet"
+    );
+    assert_eq!(store.read_cached(Family::Records, &keys)[0], NOT_CACHED);
     store.read(Family::Records, &keys);
-    assert_eq!(store.read_cached(&keys), expected, "from the cache");
-    assert_eq!(store.read_cached(&keys[..1]), Some(vec![Ok(some("1"))]));
+    assert_eq!(
+        store.read_cached(Family::Records, &keys),
+        expected,
+        "from the cache"
+    );
+    assert_eq!(
+        store.read_cached(Family::Records, &keys[..1]),
+        [Ok(some("1"))]
+    );
 }
 
 #[test]

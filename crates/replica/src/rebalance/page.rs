@@ -235,7 +235,8 @@ impl Between<'_> {
             .map(|(key, entry)| {
                 // `complete` reports a corrupt entry later.
                 let apart = apart_bytes(mode_of(self.view, key), entry).unwrap_or(0);
-                let is_asked = apart > 0 && bytes < bytes_max as u64;
+                // It also reads a value that is larger than a page, with memory reserved for it.
+                let is_asked = apart > 0 && bytes.max(apart) < bytes_max as u64;
                 bytes += (key.len() + entry.len()) as u64 + apart;
                 if is_asked {
                     keys.push(key.clone());
@@ -291,16 +292,17 @@ fn complete(
     let keys = [key.clone()];
     let mut why = String::new();
     for _ in 0..ATTEMPTS {
-        if apart_bytes(mode, &entry)? == 0 {
+        let bytes = apart_bytes(mode, &entry)?;
+        if bytes == 0 {
             let value = None;
             return Ok(Some(CopiedEntry { key, entry, value }));
         }
         let value = found.take();
-        let value = value.or_else(|| store.read(Family::Values, &keys).pop());
+        let value = value.unwrap_or_else(|| store.read_value(&key, bytes))?;
         let complete = CopiedEntry {
             key: key.clone(),
             entry,
-            value: value.unwrap_or(Ok(None))?,
+            value,
         };
         // Verify the record as the target will, so that the source detects its own corruption.
         match StreamedEntry::read(mode, &complete) {

@@ -298,6 +298,19 @@ impl Fingerprints {
         scan.map(|(reached, _)| reached.clone()).unwrap_or_default()
     }
 
+    /// A copy that has only the positions of the scans in progress.
+    pub(crate) fn scan_positions(&self) -> Self {
+        let inner = self.lock();
+        let scans = inner.scans.iter();
+        let scans =
+            scans.map(|(range, (reached, _))| (*range, (reached.clone(), Summary::default())));
+        Self(Mutex::new(Inner {
+            partitions: inner.partitions,
+            scans: scans.collect(),
+            ..Inner::default()
+        }))
+    }
+
     /// Adds the next records of a scan. Without `reached`, the scan is complete and its summary
     /// replaces the range's previous one.
     pub(crate) fn extend_scan(

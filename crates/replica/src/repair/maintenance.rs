@@ -145,15 +145,12 @@ impl Maintenance {
         }
     }
 
-    /// Reads the first records that the next step needs, so that it does not keep writes waiting
-    /// for the disk.
-    pub fn prefetch(&self, store: &impl Store, fingerprints: &Fingerprints) {
-        if let Self::Scan { partitions, ranges } = self
-            && let Some(&range) = ranges.front()
-        {
-            let after = fingerprints.scanned_to(*partitions, range);
-            // The step itself reports any error.
-            drop(read(store, (*partitions, range), &after, STEP));
+    /// Whether its steps may read records.
+    pub fn reads_records(&self) -> bool {
+        match self {
+            Self::Scan { .. } => true,
+            Self::Mark { changes, .. } => changes.iter().any(|change| change.discard.is_some()),
+            Self::Tidy | Self::Checkpoint => false,
         }
     }
 }
@@ -199,6 +196,19 @@ pub(crate) fn ranges_of(view: &View, node: NodeId) -> Vec<RangeId> {
 }
 
 impl Replica {
+    /// Makes the reads of the next step and changes nothing, so that the step itself need not keep
+    /// writes waiting for the disk. Any thread may call this.
+    pub fn prefetch_maintenance(
+        &self,
+        store: &impl Store,
+        moment: Moment<'_>,
+        fingerprints: &Fingerprints,
+        work: Maintenance,
+    ) {
+        // The step itself reports any error.
+        drop(self.maintain(store, moment, &fingerprints.scan_positions(), work));
+    }
+
     /// Does one step of maintenance. The caller must write the batch before it decides anything
     /// else, and sync it before the new marks take effect.
     ///

@@ -529,9 +529,9 @@ pub(crate) fn load(
             marks: stored.marks,
         });
     };
-    let values = store.read(Family::Values, std::slice::from_ref(key)).pop();
+    let values = store.read_value(key, apart.value_bytes)?;
     let missing = || StoreError::Damaged("the values of a stored record are missing".into());
-    let values = values.unwrap_or(Ok(None))?.ok_or_else(missing)?;
+    let values = values.ok_or_else(missing)?;
     let record = layout::decode_values(values, apart).map_err(StoreError::Damaged)?;
     Ok(Held {
         record,

@@ -465,11 +465,8 @@ fn show(
         else {
             return Ok(Answer::Promise(Box::new(promise)));
         };
-        let value = store.read(Family::Values, &keys).pop();
-        match value
-            .unwrap_or(Ok(None))?
-            .map(|v| register::decode_value(v, &shown.head))
-        {
+        let value = store.read_value(&keys[0], shown.head.length.into())?;
+        match value.map(|v| register::decode_value(v, &shown.head)) {
             Some(Ok(value)) => {
                 shown.value = Some(value);
                 return Ok(Answer::Promise(Box::new(promise)));

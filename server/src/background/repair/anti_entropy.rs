@@ -236,9 +236,6 @@ impl Runner {
             self.logic.index_now(local);
         }
         let action = self.logic.next(local);
-        if let Action::Maintain(work) = &action {
-            work.prefetch(local.store, local.fingerprints);
-        }
         let is_due = self
             .published
             .is_none_or(|at| clock::since(at) >= PUBLISH_EVERY);

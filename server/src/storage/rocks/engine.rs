@@ -13,7 +13,9 @@ pub(super) use reclaim::Space;
 
 use super::keys::on_disk;
 use super::{RocksStore, failed};
-use crate::storage::{Engine, Entry, Health, Reclaimed, SHORT_BYTES_MAX, Stall, Urgency, Usage};
+use crate::storage::{
+    Engine, Entry, Health, NOT_CACHED, Reclaimed, SHORT_BYTES_MAX, Stall, Urgency, Usage,
+};
 use annulet_replica::storage::{Batch, Family, StoreError};
 use bytes::Bytes;
 use rocksdb::CStrLike;
@@ -27,6 +29,30 @@ use rocksdb::properties::{
 const WITH_BLOBS: [Family; 2] = [Family::Values, Family::Hints];
 
 impl RocksStore {
+    /// Reads records from the memtables and the block cache, until one misses. It reads one at a
+    /// time, because a batched read ignores the read tier and waits for the disk.
+    fn read_blocks(&self, keys: &[Bytes]) -> Vec<Entry> {
+        let family = self.family(Family::Records);
+        let mut tries = self.block_hits.should_try();
+        let read = |key: &Bytes| {
+            // The record cache does not answer for a key that is being written.
+            if !tries && !self.records.has_record(key) {
+                return NOT_CACHED;
+            }
+            let key = on_disk(Family::Records, key);
+            let entry = match self.db.get_pinned_cf_opt(family, key, &self.in_memory) {
+                Err(error) if error.kind() == ErrorKind::Incomplete => NOT_CACHED,
+                // Copying it takes as long as answering many small reads.
+                Ok(Some(record)) if record.len() > SHORT_BYTES_MAX => NOT_CACHED,
+                result => self.entry(result),
+            };
+            self.block_hits.record(entry.is_err());
+            tries &= entry.is_ok();
+            entry
+        };
+        keys.iter().map(read).collect()
+    }
+
     /// An integer property of a family, or 0 if it is unavailable.
     fn number(&self, family: Family, property: impl CStrLike) -> u64 {
         let found = self.db.property_int_value_cf(self.family(family), property);
@@ -47,26 +73,15 @@ impl Engine for RocksStore {
         self.read_anywhere(family, keys, true)
     }
 
-    /// Reads one key at a time, because a batched read ignores the read tier and waits for the
-    /// disk.
-    fn read_cached(&self, keys: &[Bytes]) -> Option<Vec<Entry>> {
-        self.records.read(Family::Records, keys, true, |keys| {
-            let family = self.family(Family::Records);
-            let mut found = Vec::with_capacity(keys.len());
-            for key in keys {
-                match self.db.get_pinned_cf_opt(
-                    family,
-                    on_disk(Family::Records, key),
-                    &self.in_memory,
-                ) {
-                    Err(error) if error.kind() == ErrorKind::Incomplete => return None,
-                    // The caller would discard it, so skip the copy.
-                    Ok(Some(record)) if record.len() > SHORT_BYTES_MAX => return None,
-                    result => found.push(self.entry(result)),
-                }
-            }
-            Some(found)
-        })
+    fn read_cached(&self, family: Family, keys: &[Bytes]) -> Vec<Entry> {
+        let missing = |keys: &[Bytes]| vec![NOT_CACHED; keys.len()];
+        match family {
+            Family::Records => self
+                .records
+                .read(family, keys, true, |keys| self.read_blocks(keys)),
+            Family::Values => self.records.read(family, keys, false, missing),
+            Family::Hints | Family::Notes => missing(keys),
+        }
     }
 
     fn is_cached(&self, key: &[u8]) -> bool {
