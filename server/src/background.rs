@@ -39,6 +39,7 @@ use annulet_replica::hints::store::{self, StoredHint, Tally};
 use annulet_replica::rebalance::rate::RateMeter;
 use annulet_replica::rebalance::stream::Streamer;
 use annulet_replica::rebalance::throttle::Priority;
+use annulet_replica::repair::budget::ReadBudget;
 use annulet_replica::rules::Mutation;
 use annulet_replica::storage::{Store, StoreError};
 use bytes::Bytes;
@@ -70,6 +71,7 @@ const TASKS: &[(&str, BackgroundTask)] = &[
     ("forward", |state| Box::pin(hints::forward::run(state))),
     ("aside", |state| Box::pin(hints::quarantine::run(state))),
     ("sweep", |state| Box::pin(sweep::run(state))),
+    ("search", |state| Box::pin(sweep::run_search(state))),
     ("expire", |state| Box::pin(sweep::run_under_pressure(state))),
     ("size_limits", |state| Box::pin(size_limits::run(state))),
     ("remove_buckets", |state| Box::pin(deleted::run(state))),
@@ -94,6 +96,7 @@ pub(crate) struct Background {
     replayer: Mutex<Replayer>,
     streamer: Mutex<Streamer>,
     rate_meter: Mutex<RateMeter>,
+    read_budget: Mutex<ReadBudget>,
     pub(crate) throttle: rebalance::throttle::StreamThrottle,
     /// Limits the pages being written, which bounds the work ahead of a client write.
     written: PageWrites,
@@ -137,6 +140,7 @@ impl Background {
             replayer: Mutex::default(),
             streamer: Mutex::default(),
             rate_meter: Mutex::default(),
+            read_budget: Mutex::new(ReadBudget::new(limits.sweep_ms, 0)),
             throttle: rebalance::throttle::StreamThrottle::new(limits),
             written: PageWrites::default(),
             inherited: tokio::sync::Notify::new(),
@@ -167,6 +171,13 @@ impl Background {
     /// The streaming progress. Each page is applied atomically, so a poisoned lock is still usable.
     pub(crate) fn streamer(&self) -> MutexGuard<'_, Streamer> {
         self.streamer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// It affects only rates, so a poisoned lock is still usable.
+    fn read_budget(&self) -> MutexGuard<'_, ReadBudget> {
+        self.read_budget
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The streaming rate. It is only reported, so a poisoned lock is still usable.

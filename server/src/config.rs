@@ -192,7 +192,8 @@ pub struct Limits {
     /// The pause between two anti-entropy passes, in milliseconds. A node with more than eight
     /// peers lengthens it in proportion.
     pub repair_ms: u64,
-    /// The pause between two steps of the sweep, in milliseconds.
+    /// The time in which the search for expired values reads 1 MiB, in milliseconds. Together with
+    /// the sweep and purging, it reads at most twice as much.
     pub sweep_ms: u64,
     /// The shortest pause between two searches for dead data to compact, in milliseconds. A full
     /// disk is searched every second.
@@ -233,7 +234,7 @@ impl Default for Limits {
             deliver_ms: 200,
             spread_after_ms: CLIENT_HAS_MS,
             repair_ms: anti_entropy::INTERVAL_MS,
-            sweep_ms: 100,
+            sweep_ms: annulet_replica::repair::budget::SWEEP_MS,
             reclaim_ms: 10_000,
             expired_kept_ms: EXPIRED_KEPT_MS,
             damage_wait_ms: DAMAGE_WAIT_MS,

@@ -2,6 +2,7 @@
 //!
 //! A replica pulls from each of its peers. It asks for the state of their shared ranges, narrows a
 //! difference down with [`Parts`], finds the keys with [`List`], and gets them with [`Fetch`].
+//! With many buckets, it first asks for their [`Versions`], and skips those that have not changed.
 //! Before it closes a range, it asks other members for their [`Pending`] writes.
 
 pub mod status;
@@ -10,7 +11,7 @@ use crate::bounded;
 use crate::clock::Stamp;
 use crate::hash::KeyHash;
 use crate::ids::NodeId;
-use crate::limits::PAGE_ENTRIES_MAX;
+use crate::limits::{BUCKETS_MAX, PAGE_ENTRIES_MAX};
 use crate::message::is_false;
 use crate::names::tagged;
 use crate::rebalance::CopiedEntry;
@@ -61,6 +62,8 @@ tagged! {
         Fetch(Fetch) = "fetch",
         /// Report the writes that the node has yet to hand off. Any member answers.
         Pending(Ranges) = "pending",
+        /// Report the versions of buckets. Nodes before 0.5.0 refuse it.
+        Versions(Buckets) = "versions",
     }
 }
 
@@ -77,7 +80,26 @@ tagged! {
         Fetched(Fetched) = "fetched",
         /// Answers [`RepairQuestion::Pending`].
         Pending(Pending) = "pending",
+        /// Answers [`RepairQuestion::Versions`].
+        Versions(Versions) = "versions",
     }
+}
+
+/// Asks for the versions of buckets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Buckets {
+    /// Their numbers.
+    #[serde(deserialize_with = "bounded::list::<BUCKETS_MAX, _, _>")]
+    pub buckets: Vec<u32>,
+}
+
+/// The versions of the requested buckets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Versions {
+    /// For each bucket, a hash that changes with the [`RangeState`] of any of its ranges on this
+    /// node. It can be compared only with the same node's earlier answers.
+    #[serde(deserialize_with = "bounded::list::<BUCKETS_MAX, _, _>")]
+    pub versions: Vec<u64>,
 }
 
 /// Asks for the state of ranges.
@@ -294,6 +316,7 @@ impl RepairAnswer {
                 STATE_BYTES * states.states.len() + 2 * NAMES_BYTES * states.formers.len()
             }
             Self::Pending(pending) => 9 * pending.hints.len() + 19 * pending.draining.len(),
+            Self::Versions(answer) => 9 * answer.versions.len(),
             Self::Fingerprints(_) => 9 * FANOUT,
             Self::Listed(listed) => listed.keys.iter().map(|k| NAMES_BYTES + k.key.len()).sum(),
             Self::Fetched(fetched) => fetched.entries.iter().map(CopiedEntry::bytes).sum(),
@@ -317,7 +340,11 @@ impl RepairQuestion {
         match self {
             Self::List(_) => LIST_BYTES,
             Self::Fetch(fetch) => fetch.bytes_max.min(crate::limits::PAGE_BYTES_MAX) as usize,
-            Self::Ranges(_) | Self::Parts(_) | Self::Pending(_) | Self::Unknown => 0,
+            Self::Ranges(_)
+            | Self::Parts(_)
+            | Self::Pending(_)
+            | Self::Versions(_)
+            | Self::Unknown => 0,
         }
     }
 }

@@ -6,7 +6,7 @@
 //! # Layout
 //! - this file: a node's share of a bucket, and its usage
 //! - [`eviction`]: the choice of values to evict; [`recency`]: the times of recent reads
-//! - [`expiry`]: the search for expired values when a disk or a quota is nearly full
+//! - [`expiry`]: the search for expired values
 
 pub mod eviction;
 pub mod expiry;
@@ -92,8 +92,7 @@ impl Share {
             let rank = replicas.all().position(|replica| replica == node);
             standing.complete.then_some((rank, range))
         };
-        let ranges = ranges_of(view, node).into_iter();
-        let ranges = ranges.filter(|range| is_wanted(range.bucket));
+        let ranges = ranges_of(view, node, is_wanted).into_iter();
         let mut ranges: Vec<_> = ranges.filter_map(ranked).collect();
         ranges.sort_unstable();
         for (_, range) in ranges {

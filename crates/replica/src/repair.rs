@@ -8,11 +8,12 @@
 //! - [`maintenance`]: applies marks, and scans ranges to purge and index them
 //! - [`siblings`]: replicates the `siblings` writes that this node coordinated
 //! - [`corruption`]: restores corrupt records from the other replicas
-//! - [`sweep`]: finds long-expired values and corrupt records
+//! - [`sweep`]: finds long-expired values and corrupt records; [`budget`]: paces it and purging
 //! - [`deleted`]: removes the records of deleted buckets
 //! - `unreadable`: reads past unreadable parts of the store
 
 pub mod anti_entropy;
+pub mod budget;
 pub mod corruption;
 pub mod deleted;
 pub mod digest;

@@ -60,6 +60,8 @@ struct Limited {
     meter: Arc<Meter>,
     evictor: Evictor,
     usage: Usage,
+    /// The version of the bucket's fingerprints that `usage` was measured at.
+    version: Option<u64>,
     /// The answers of the other replicas, while the evictor waits for them.
     reads: Option<oneshot::Receiver<Vec<(KeyHash, u64)>>>,
 }
@@ -141,7 +143,10 @@ impl Limiter {
             let was_written = meter.was_written.swap(false, Ordering::Relaxed);
             if measures_all || was_written || evicts && limited.usage.is_full() {
                 let share = limited.evictor.share();
-                limited.usage = share.usage(local, max_bytes);
+                let version = local.fingerprints.version(bucket);
+                if limited.version.replace(version) != Some(version) {
+                    limited.usage = share.usage(local, max_bytes);
+                }
                 meter.publish(limited.usage);
                 let is_delayed =
                     !evicts && limited.usage.is_full() && share.awaits_safe_time(local);
@@ -177,6 +182,7 @@ impl Limiter {
                 meter,
                 evictor: Evictor::new(share, state.node, view.ordinal()),
                 usage: Usage::default(),
+                version: None,
                 reads: None,
             };
             (bucket, limited)

@@ -9,8 +9,8 @@ use annulet_protocol::repair::status::{
     RepairRequest,
 };
 use annulet_protocol::repair::{
-    FANOUT, Fetch, Fetched, FormerReplica, List, Listed, ListedKey, Parts, Pending, RangeId,
-    RangeState, Ranges, RepairAnswer, RepairQuestion, States,
+    Buckets, FANOUT, Fetch, Fetched, FormerReplica, List, Listed, ListedKey, Parts, Pending,
+    RangeId, RangeState, Ranges, RepairAnswer, RepairQuestion, States, Versions,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -101,6 +101,27 @@ fn messages_about_pending_writes_never_change() {
         states,
         "83a774696d655f6d7328a673746174657390a7666f726d6572739184a46e6f646501a466726f6d02\
          a5756e74696c03a565706f636804",
+    );
+}
+
+#[test]
+fn versions_and_the_recovery_flag_never_change() {
+    check(
+        RepairQuestion::Versions(Buckets { buckets: vec![1] }),
+        "81a876657273696f6e7381a76275636b6574739101",
+    );
+    check(
+        RepairAnswer::Versions(Versions { versions: vec![2] }),
+        "81a876657273696f6e7381a876657273696f6e739102",
+    );
+    let fetch = Fetch {
+        keys: Vec::new(),
+        bytes_max: 9,
+        recovering: true,
+    };
+    check(
+        fetch,
+        "83a46b65797390a962797465735f6d617809aa7265636f766572696e67c3",
     );
 }
 

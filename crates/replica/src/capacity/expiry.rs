@@ -1,20 +1,22 @@
-//! Finds expired values quickly while a disk or a quota is nearly full.
+//! Finds expired values routinely, and sooner while a disk or a quota is nearly full.
 //!
 //! The [sweep](crate::repair::sweep) reads everything, slowly. This search reads only the ranges
 //! that may have an expired value. Buckets take turns, so a large one does not delay the others.
 
 use super::{SEEK, Share};
 use crate::repair::anti_entropy::Local;
-use crate::repair::sweep::{Cutoff, Found};
+use crate::repair::sweep::{Cutoff, Found, STRONG_BYTES_MIN};
 use crate::rules::Moment;
 use crate::storage::Store;
 use annulet_protocol::repair::RangeId;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// How long an expired value is kept when space is short, in milliseconds of safe time.
 pub const KEPT_MS: u64 = 10_000;
 /// A bucket's passes start at least this many milliseconds apart.
 const PASS_MS: u64 = 2_000;
+/// The same while space is not short.
+const ROUTINE_PASS_MS: u64 = 60_000;
 /// A step ends after about this many records.
 const STEP: usize = 1_024;
 
@@ -59,18 +61,42 @@ impl ExpirySearch {
         is_short: impl Fn(u32) -> bool,
         kept_ms: u64,
     ) -> Option<Found> {
-        if self.partitions != local.partitions() {
-            *self = Self::default();
-            self.partitions = local.partitions();
-        }
         let cutoff = Cutoff {
             safe_ms: local.moment.safe_ms,
             kept_ms: kept_ms.min(KEPT_MS),
             strong_bytes_min: 0,
         };
+        self.search(local, is_short, cutoff, PASS_MS)
+    }
+
+    /// Searches on in all buckets, for values that expired `kept_ms` ago. One search must use
+    /// either this method or [`Self::step`].
+    pub fn routine_step(&mut self, local: &Local<'_, impl Store>, kept_ms: u64) -> Option<Found> {
+        let cutoff = Cutoff {
+            safe_ms: Some(local.moment.safe_ms).filter(|ms| *ms > 0)?,
+            kept_ms,
+            strong_bytes_min: STRONG_BYTES_MIN,
+        };
+        let is_wanted = |bucket| local.fingerprints.may_have_expiring(bucket);
+        self.search(local, is_wanted, cutoff, ROUTINE_PASS_MS)
+    }
+
+    fn search(
+        &mut self,
+        local: &Local<'_, impl Store>,
+        is_wanted: impl Fn(u32) -> bool,
+        cutoff: Cutoff,
+        pass_ms: u64,
+    ) -> Option<Found> {
+        if self.partitions != local.partitions() {
+            *self = Self::default();
+            self.partitions = local.partitions();
+        }
         if local.mono_ms >= self.next_passes_ms {
-            self.next_passes_ms = local.mono_ms + PASS_MS;
-            self.start_passes(local, is_short, cutoff.until_ms());
+            self.next_passes_ms = local.mono_ms + pass_ms;
+            let buckets = local.moment.view.buckets.iter().map(|bucket| bucket.number);
+            let wanted: BTreeSet<_> = buckets.filter(|bucket| is_wanted(*bucket)).collect();
+            self.start_passes(local, |bucket| wanted.contains(&bucket), cutoff.until_ms());
         }
         let mut pass = self.passes.pop_front()?;
         let (mut found, mut read) = (Found::default(), 0);
@@ -104,13 +130,14 @@ impl ExpirySearch {
     fn start_passes<S>(
         &mut self,
         local: &Local<'_, S>,
-        is_short: impl Fn(u32) -> bool,
+        is_wanted: impl Fn(u32) -> bool,
         until_ms: u64,
     ) {
         self.searched
-            .retain(|range, _| is_short(range.bucket) && local.totals(*range).is_some());
+            .retain(|range, _| is_wanted(range.bucket) && local.totals(*range).is_some());
         let is_idle = |bucket| self.passes.iter().all(|pass| pass.bucket != bucket);
-        for (bucket, mut share) in Share::all(local, |bucket| is_short(bucket) && is_idle(bucket)) {
+        for (bucket, mut share) in Share::all(local, |bucket| is_wanted(bucket) && is_idle(bucket))
+        {
             share.ranges.retain(|range| {
                 let Some(totals) = local.totals(*range) else {
                     return true;
@@ -118,7 +145,7 @@ impl ExpirySearch {
                 let is_clean = self.searched.get(range).is_some_and(|last| {
                     last.fingerprint == Some(totals.fingerprint) && last.first_expiry_ms > until_ms
                 });
-                totals.keys > 0 && totals.due.millis() <= until_ms && !is_clean
+                totals.expiring > 0 && totals.due.millis() <= until_ms && !is_clean
             });
             if !share.ranges.is_empty() {
                 let current = None;

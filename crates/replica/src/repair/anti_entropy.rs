@@ -13,8 +13,10 @@
 //! - `pass`: one pass over a group of ranges; `pull`: finds the differences from one replica
 //! - `outcome`: the marks that follow from a pass; `lag`: the state of each peer
 //! - `holders`: asks other members for their hints and undrained records before a range is closed
+//! - `idle`: skips the buckets in which nothing has changed
 
 mod holders;
+mod idle;
 mod lag;
 mod outcome;
 mod pass;
@@ -22,6 +24,7 @@ mod pull;
 #[cfg(test)]
 mod tests;
 
+use super::budget::ReadBudget;
 use super::fingerprints::{Fingerprints, Totals};
 use super::maintenance::{Maintenance, Progress, is_unrecovered, ranges_of, standing_in};
 use crate::rules::{Moment, Replica, Task};
@@ -33,6 +36,7 @@ use annulet_protocol::repair::status::{BucketShare, FullRepair, LISTED_MAX};
 use annulet_protocol::repair::status::{PurgeDelay, RepairReport};
 use annulet_protocol::repair::{RANGES_MAX, RangeId};
 use holders::{Holders, Waiting};
+use idle::IdleBuckets;
 use lag::Peers;
 use pass::Pass;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -45,7 +49,7 @@ pub const PEERS_PER_INTERVAL: usize = 8;
 const HURRY: u64 = 5;
 const HURRY_RECOVERY: u64 = 20;
 /// The ranges that are submitted for scanning at a time.
-const SCANS_AT_ONCE: usize = 32;
+const SCANS_AT_ONCE: usize = 128;
 /// A full repair gives up after this many passes with failures.
 const FULL_PASSES_MAX: u32 = 10;
 /// A range that a replica has not indexed after this many milliseconds is taken to be unreadable.
@@ -61,6 +65,8 @@ pub struct Timing {
     pub settle_ms_max: u64,
     /// Caps the grace period of every bucket. Simulations use it to purge within a short run.
     pub grace_ms_max: u64,
+    /// With this many buckets, a cycle spends a round trip on finding those that it can skip.
+    pub skips_from_buckets: usize,
 }
 
 impl Timing {
@@ -77,6 +83,7 @@ impl Default for Timing {
             interval_ms: INTERVAL_MS,
             settle_ms_max: 300_000,
             grace_ms_max: u64::MAX,
+            skips_from_buckets: 8,
         }
     }
 }
@@ -109,11 +116,21 @@ impl<S> Local<'_, S> {
 
     /// The ranges of which the node is a current replica, with their floors.
     fn current_ranges(&self) -> impl Iterator<Item = (RangeId, Stamp)> {
+        self.current_ranges_in(|_| true)
+    }
+
+    /// Those of them that belong to the wanted buckets.
+    fn current_ranges_in(
+        &self,
+        is_wanted: impl Fn(u32) -> bool,
+    ) -> impl Iterator<Item = (RangeId, Stamp)> {
         let (Moment { view, marks, .. }, node) = (self.moment, self.replica.node);
-        ranges_of(view, node).into_iter().filter_map(move |range| {
-            let (standing, _) = standing_in((view, marks), node, range)?;
-            standing.complete.then_some((range, standing.marks.floor))
-        })
+        ranges_of(view, node, is_wanted)
+            .into_iter()
+            .filter_map(move |range| {
+                let (standing, _) = standing_in((view, marks), node, range)?;
+                standing.complete.then_some((range, standing.marks.floor))
+            })
     }
 }
 
@@ -134,8 +151,13 @@ pub enum Action {
 /// The state of one node's anti-entropy.
 #[derive(Debug, Default)]
 pub struct AntiEntropy {
+    /// Paces purging. The caller keeps it up to date.
+    pub budget: ReadBudget,
     timing: Timing,
     peers: Peers,
+    idle: IdleBuckets,
+    /// The epoch under which the ranges were last tidied.
+    tidied_epoch: u64,
     holders: Holders,
     cycle: Option<Cycle>,
     /// When the last cycle ended. `None`: before the first one.
@@ -155,11 +177,22 @@ pub struct AntiEntropy {
 #[derive(Debug)]
 struct Cycle {
     partitions: u32,
+    stage: Stage,
     ranges: VecDeque<RangeId>,
+    /// The least time between two purge rounds, by bucket.
+    spacing_ms: BTreeMap<u32, u64>,
     pass: Option<Pass>,
     /// The number of the full repair that this cycle concludes.
     full: Option<u64>,
     findings: Findings,
+}
+
+/// What a cycle is asking for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    PendingWrites,
+    Versions,
+    Ranges,
 }
 
 /// The findings of one cycle's passes.
@@ -234,6 +267,21 @@ impl AntiEntropy {
             };
             if cycle.partitions != local.partitions() {
                 self.cycle = None;
+            } else if cycle.stage == Stage::PendingWrites {
+                cycle.stage = Stage::Versions;
+                if let Some(action) = self.idle.ask(local, self.peers.nodes(), self.timing) {
+                    return action;
+                }
+            } else if cycle.stage == Stage::Versions {
+                let restored: BTreeSet<_> = self.dropped_early.iter().map(|r| r.bucket).collect();
+                let is_wanted = |bucket| cycle.full.is_some() || restored.contains(&bucket);
+                self.idle
+                    .select(local, &mut cycle.findings, self.timing, is_wanted);
+                let ranges = local.current_ranges_in(|bucket| !self.idle.contains(local, bucket));
+                let ranges: Vec<_> = ranges.map(|(range, _)| range).collect();
+                cycle.spacing_ms = outcome::spacing_ms(local, &ranges, self.budget);
+                cycle.ranges = ranges.into();
+                cycle.stage = Stage::Ranges;
             } else if let Some(pass) = &mut cycle.pass {
                 if let Some(action) = pass.next(local, &mut cycle.findings, &self.peers) {
                     return action;
@@ -242,7 +290,9 @@ impl AntiEntropy {
                     holders: &self.holders,
                     timing: self.timing,
                     peers: &self.peers,
+                    spacing_ms: &cycle.spacing_ms,
                 };
+                self.idle.handle_pass(local, pass);
                 let changes = policy.conclude(local, pass, &mut cycle.findings);
                 if !changes.is_empty() {
                     let work = Maintenance::mark(cycle.partitions, changes);
@@ -271,15 +321,16 @@ impl AntiEntropy {
         peer: NodeId,
         answers: Option<Vec<Answer>>,
     ) {
-        if let Some(Cycle {
-            pass: Some(pass),
-            findings,
-            ..
-        }) = &mut self.cycle
-        {
-            pass.handle_answers(local, findings, peer, answers);
-        } else if let Some(cycle) = &self.cycle {
-            self.holders.handle_answers(peer, cycle.partitions, answers);
+        let Some(cycle) = &mut self.cycle else { return };
+        match (cycle.stage, &mut cycle.pass) {
+            (Stage::PendingWrites, _) => {
+                self.holders.handle_answers(peer, cycle.partitions, answers)
+            }
+            (Stage::Versions, _) => self.idle.handle_answers(&mut cycle.findings, peer, answers),
+            (Stage::Ranges, Some(pass)) => {
+                pass.handle_answers(local, &mut cycle.findings, peer, answers)
+            }
+            (Stage::Ranges, None) => {}
         }
     }
 
@@ -407,7 +458,9 @@ impl AntiEntropy {
         let full = self.full.as_ref().filter(|full| full.is_scanned());
         self.cycle = Some(Cycle {
             partitions,
-            ranges: local.current_ranges().map(|(range, _)| range).collect(),
+            stage: Stage::PendingWrites,
+            ranges: VecDeque::new(),
+            spacing_ms: BTreeMap::new(),
             pass: None,
             full: full.map(|full| full.report.number),
             findings: Findings {
@@ -430,7 +483,8 @@ impl AntiEntropy {
             None => Some((!is_unrecovered((view, marks), range), None, range)),
             Some(totals) => (totals.due <= floor).then_some((true, Some(totals.due), range)),
         };
-        let mut ranges: Vec<_> = local.current_ranges().filter_map(urgency).collect();
+        let ranges = local.current_ranges_in(|bucket| !self.idle.contains(local, bucket));
+        let mut ranges: Vec<_> = ranges.filter_map(urgency).collect();
         ranges.sort_unstable();
         self.scans.partitions = local.partitions();
         self.scans.ranges = ranges.into_iter().map(|(.., range)| range).collect();
@@ -464,14 +518,20 @@ impl AntiEntropy {
         self.delays = findings.delays;
         let drained = self.holders.end_cycle(findings.waiting, local.partitions());
         self.maintenance.extend(drained);
+        self.idle.end_cycle();
         self.list_scans(local);
-        self.maintenance.push_back(Maintenance::Tidy);
+        let epoch = local.moment.view.ordinal();
+        let is_new_epoch = std::mem::replace(&mut self.tidied_epoch, epoch) != epoch;
+        let recovering_ranges = local.recovering_ranges();
+        if is_new_epoch || local.moment.marks.loss().is_some() && recovering_ranges == 0 {
+            self.maintenance.push_back(Maintenance::Tidy);
+        }
         self.ended_ms = Some(local.mono_ms);
         // A long interval must not hold up a recovery, or the operator's full repair.
         let short_ms = self.timing.interval_ms.min(INTERVAL_MS);
         let is_requested = self.full.as_ref().is_some_and(|full| !full.report.finished);
         let peers = if is_requested { 0 } else { self.peers.count() };
-        self.pause_ms = match (local.recovering_ranges() > 0, hurry) {
+        self.pause_ms = match (recovering_ranges > 0, hurry) {
             (true, _) => short_ms / HURRY_RECOVERY,
             (false, _) if is_awaited => short_ms / HURRY,
             (false, true) => self.timing.pause_ms(peers) / HURRY,
@@ -484,10 +544,17 @@ impl<S> Local<'_, S> {
     /// The number of ranges that the node does not serve until it has recovered them.
     pub fn recovering_ranges(&self) -> u64 {
         let Moment { view, marks, .. } = self.moment;
-        if !marks.may_be_recovering() {
+        if !view
+            .buckets
+            .iter()
+            .any(|bucket| marks.may_be_recovering(bucket))
+        {
             return 0;
         }
-        let ranges = self.current_ranges();
+        let ranges = self.current_ranges_in(|number| {
+            view.bucket(number)
+                .is_some_and(|bucket| marks.may_be_recovering(bucket))
+        });
         let ranges = ranges.filter(|(range, _)| is_unrecovered((view, marks), *range));
         ranges.count() as u64
     }

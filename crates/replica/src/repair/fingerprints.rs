@@ -244,6 +244,20 @@ impl Fingerprints {
         self.lock().versions.get(&bucket).copied().unwrap_or(0)
     }
 
+    /// Whether an indexed range of a bucket may have a value with a TTL.
+    pub(crate) fn may_have_expiring(&self, bucket: u32) -> bool {
+        let [first, last] = [0, u32::MAX].map(|partition| RangeId { bucket, partition });
+        let inner = self.lock();
+        let mut summaries = inner.ranges.range(first..=last);
+        summaries.any(|(_, summary)| summary.totals.expiring > 0)
+    }
+
+    /// The estimated [cost](super::budget::cost) of reading all indexed ranges.
+    pub fn scan_cost(&self) -> u64 {
+        let cost = |summary: &Summary| super::budget::scan_cost(&summary.totals);
+        self.lock().ranges.values().map(cost).sum()
+    }
+
     /// The ranges whose summaries are not true of these records, which must be all in the store.
     pub fn mismatches(&self, records: &[(Bytes, Bytes)]) -> Vec<RangeId> {
         let inner = self.lock();

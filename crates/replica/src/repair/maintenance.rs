@@ -171,8 +171,12 @@ pub(crate) fn standing_in(
     Some((standing, owners))
 }
 
-/// The ranges of which a node is a current or future replica, by bucket.
-pub(crate) fn ranges_of(view: &View, node: NodeId) -> Vec<RangeId> {
+/// The ranges of which a node is a current or future replica in the wanted buckets, by bucket.
+pub(crate) fn ranges_of(
+    view: &View,
+    node: NodeId,
+    is_wanted: impl Fn(u32) -> bool,
+) -> Vec<RangeId> {
     let Some(own) = view.place(node) else {
         return Vec::new();
     };
@@ -186,7 +190,10 @@ pub(crate) fn ranges_of(view: &View, node: NodeId) -> Vec<RangeId> {
     };
     let places: Vec<_> = (0..table.partitions).filter_map(first_place).collect();
     let mut ranges = Vec::new();
-    let buckets = view.buckets.iter();
+    let buckets = view
+        .buckets
+        .iter()
+        .filter(|bucket| is_wanted(bucket.number));
     for bucket in buckets.filter(|bucket| view.may_store(bucket.number, node)) {
         let owned = places.iter();
         let owned = owned.filter(|(_, place)| *place < usize::from(bucket.replicas));
@@ -513,7 +520,7 @@ impl<S: Store> Step<'_, S> {
 
     fn tidy(&mut self) {
         let Moment { view, marks, .. } = self.moment;
-        let ranges = ranges_of(view, self.replica.node);
+        let ranges = ranges_of(view, self.replica.node, |_| true);
         let is_owned = |range| ranges.binary_search(&range).is_ok();
         let mut tidied = marks.clone();
         tidied.remove_deleted(view, &mut self.done.batch);

@@ -148,6 +148,24 @@ impl RangeMarks {
         found.map(|(_, (_, marks))| *marks).unwrap_or_default()
     }
 
+    /// A number that changes when any mark of a bucket rises, or a range becomes stale.
+    pub(crate) fn checksum(&self, bucket: u32) -> u64 {
+        let intervals = self
+            .buckets
+            .get(&bucket)
+            .into_iter()
+            .flat_map(|all| all.values());
+        let numbers = intervals.flat_map(|(_, marks)| {
+            [
+                marks.closed.0,
+                marks.merged.0,
+                marks.floor.0,
+                marks.stale.into(),
+            ]
+        });
+        numbers.fold(0, u64::wrapping_add)
+    }
+
     /// The standing of `node`, which is among `owners`, at a position of a bucket.
     pub fn standing(
         &self,
@@ -185,13 +203,11 @@ impl RangeMarks {
         self.loss
     }
 
-    /// Whether any range may be waiting for a recovery.
-    pub(crate) fn may_be_recovering(&self) -> bool {
-        let mut all = self
-            .buckets
-            .values()
-            .flat_map(|intervals| intervals.values());
-        self.loss.is_some() || all.any(|(_, marks)| marks.stale)
+    /// Whether any range of a bucket may be waiting for a recovery.
+    pub(crate) fn may_be_recovering(&self, bucket: &Bucket) -> bool {
+        let intervals = self.buckets.get(&bucket.number);
+        self.loss_in(bucket, Marks::default()).is_some()
+            || intervals.is_some_and(|all| all.values().any(|(_, marks)| marks.stale))
     }
 
     /// Starts a recovery. The change must be synced before the node serves anything.

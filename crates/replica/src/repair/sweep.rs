@@ -1,5 +1,7 @@
 //! The sweep: an incremental scan of a replica's data for long-expired values and corrupt records.
 //!
+//! It is slow, and the [search](crate::capacity::expiry) finds most expired values first.
+//!
 //! It drops the value of an expired `lww` or `siblings` record and keeps the header, so that large
 //! values do not wait for the bucket's grace period. [`super::maintenance`] purges the header
 //! later. If a later TTL renewal reached other replicas, repair restores the value. An acceptor
@@ -24,7 +26,7 @@ const STEP_BYTES: usize = 1 << 20;
 /// renewal in flight.
 pub const EXPIRED_KEPT_MS: u64 = 3_600_000;
 /// A shorter strong value waits for the purge, because its tombstone would be almost as large.
-const STRONG_BYTES_MIN: u32 = 64;
+pub(crate) const STRONG_BYTES_MIN: u32 = 64;
 
 /// The whole ring.
 pub(super) const RING: OwnershipChange = OwnershipChange {
@@ -61,6 +63,8 @@ pub struct Found {
     pub dropped_early: Vec<Bytes>,
     /// Whether a full pass has finished. The next step starts a new one.
     pub over: bool,
+    /// What the step takes from the [budget](super::budget).
+    pub cost: u64,
 }
 
 impl Default for Sweep {
@@ -151,7 +155,7 @@ impl Cutoff {
 }
 
 impl Found {
-    /// Adds the findings of one record. Returns the earliest expiry of the values that it stores.
+    /// Adds the findings of one record. Returns the earliest expiry of its removable values.
     pub(crate) fn examine(
         &mut self,
         view: &View,
@@ -159,6 +163,7 @@ impl Found {
         key: Bytes,
         entry: Bytes,
     ) -> Option<u64> {
+        self.cost += super::budget::cost(1, (key.len() + entry.len()) as u64);
         let Some((_, number, _)) = parse_storage_key(&key) else {
             self.damaged.push(key);
             return None;
@@ -174,7 +179,10 @@ impl Found {
             }),
             Mode::Strong => layout::register::decode(entry).map(|acceptor| {
                 let head = acceptor.accepted()?.value.register.head;
-                if head.is_expired(until_ms) && head.length >= cutoff.strong_bytes_min {
+                if head.length < cutoff.strong_bytes_min {
+                    return None;
+                }
+                if head.is_expired(until_ms) {
                     self.expired_strong.push(key.clone());
                 }
                 head.expires_at_ms

@@ -23,12 +23,13 @@ use annulet_protocol::message::{Answer, Refusal, RefusalKind, Written};
 use annulet_protocol::rebalance::CopiedEntry;
 use annulet_protocol::repair::{FORMERS_MAX, FormerReplica, RepairAnswer, RepairQuestion};
 use annulet_protocol::repair::{Fetch, Fetched, KEYS_MAX, List, Listed, ListedKey, Parts};
-use annulet_protocol::repair::{RANGES_MAX, RangeId, RangeState, Ranges, States};
+use annulet_protocol::repair::{RANGES_MAX, RangeId, RangeState, Ranges, States, Versions};
 use annulet_protocol::siblings::Siblings;
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::Bytes;
 use std::collections::BTreeSet;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 impl Replica {
     /// Answers anti-entropy questions, each with the epoch of its request.
@@ -50,6 +51,11 @@ impl Replica {
                 RepairQuestion::Pending(ranges) => {
                     self.pending(store, at, ranges).map(RepairAnswer::Pending)
                 }
+                RepairQuestion::Versions(asked) => {
+                    let version = |bucket: &u32| self.bucket_version(moment, fingerprints, *bucket);
+                    let versions = asked.buckets.iter().map(version).collect();
+                    Ok(RepairAnswer::Versions(Versions { versions }))
+                }
                 RepairQuestion::Unknown => {
                     let why = "this node's version does not support the question";
                     Err(Refusal::new(RefusalKind::Unsupported, why))
@@ -62,6 +68,22 @@ impl Replica {
             touched: Vec::new(),
             damaged,
         }
+    }
+
+    /// A hash of all that the states of a bucket's ranges depend on.
+    pub(crate) fn bucket_version(
+        &self,
+        moment: Moment<'_>,
+        fingerprints: &Fingerprints,
+        bucket: u32,
+    ) -> u64 {
+        let numbers = [
+            moment.view.ordinal(),
+            moment.marks.checksum(bucket),
+            fingerprints.version(bucket),
+        ];
+        let seed = xxh3_64(&self.incarnation.0);
+        xxh3_64_with_seed(numbers.map(u64::to_le_bytes).as_flattened(), seed)
     }
 
     /// Checks that this node is a current replica of a token range within one partition.

@@ -235,6 +235,7 @@ impl Runner {
         if std::mem::take(&mut state.background.repair.lock().wants_index) {
             self.logic.index_now(local);
         }
+        self.logic.budget = *state.background.read_budget();
         let action = self.logic.next(local);
         let is_due = self
             .published

@@ -77,6 +77,7 @@ impl RocksStore {
     pub(super) fn disk_ranges(&self, family: Family, span: &Span) -> Vec<(Bytes, Bytes)> {
         let of = |bucket| keys::bounds(bucket, &span.from, span.until.as_deref());
         let mut ranges = match (family, span.bucket) {
+            (Family::Records, Some(bucket)) if !self.listed().contains(&bucket) => Vec::new(),
             (Family::Records, Some(bucket)) => vec![of(bucket)],
             (Family::Records, None) => self.listed().iter().copied().map(of).collect(),
             (Family::Values | Family::Hints | Family::Notes, _) => {

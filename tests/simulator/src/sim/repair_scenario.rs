@@ -40,6 +40,8 @@ impl Scenario {
                 interval_ms: one_of(rng, &[100, 200, 400]),
                 settle_ms_max: one_of(rng, &[0, 1_000]),
                 grace_ms_max: one_of(rng, &[20, 100, 400]),
+                // Half of the runs skip idle buckets.
+                skips_from_buckets: [0, usize::MAX][self.keys % 2],
             },
             patience_us: one_of(rng, &[100_000, 400_000]),
             tears: 0.0,
@@ -118,6 +120,7 @@ impl Scenario {
                 interval_ms: 100,
                 settle_ms_max: 0,
                 grace_ms_max: 50,
+                skips_from_buckets: 0,
             },
             patience_us: 100_000,
             tears: 1.0,

@@ -33,6 +33,10 @@ impl Peers {
         self.0.len()
     }
 
+    pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.0.keys().copied()
+    }
+
     /// Since when a peer has answered in every cycle.
     pub(super) fn reachable_since_ms(&self, peer: NodeId) -> Option<u64> {
         self.0.get(&peer)?.reachable_since_ms

@@ -5,6 +5,7 @@ use super::lag::Peers;
 use super::pass::{Compared, Pass};
 use super::{Findings, Local, STALL_MS, Timing};
 use crate::rebalance::stream::is_lost;
+use crate::repair::budget::{PurgeDemand, ReadBudget};
 use crate::repair::digest::NEVER;
 use crate::repair::maintenance::MarkChange;
 use crate::repair::marks::Marks;
@@ -14,13 +15,14 @@ use annulet_protocol::clock::Stamp;
 use annulet_protocol::features;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::SKEW_MS_MAX;
+use annulet_protocol::repair::RangeId;
 use annulet_protocol::repair::status::{PurgeDelay, PurgeDelayCause as Cause};
 use std::collections::BTreeMap;
 
-/// Each round ends with a scan of the range. Rounds are spaced so that the scans of one bucket
-/// read at most this many records per second on average.
-const SCANNED_PER_SECOND: u64 = 20_000;
-/// Otherwise they are an eighth of the grace period apart, but at most this many milliseconds.
+/// The scans of an evicting bucket read at most this many live records per second on average. They
+/// are outside the budget, because eviction adds headers as fast as clients write.
+const EVICTING_SCANNED_PER_SECOND: u64 = 20_000;
+/// Within the budget, rounds are an eighth of the grace period apart, or this many milliseconds.
 const SPACING_MS_MAX: u64 = 3_600_000;
 /// A smaller lag of safe time is not reported, in milliseconds.
 const SAFE_LAG_MS: u64 = 60_000;
@@ -29,6 +31,43 @@ pub(super) struct Policy<'a> {
     pub(super) holders: &'a Holders,
     pub(super) timing: Timing,
     pub(super) peers: &'a Peers,
+    /// From [`spacing_ms`].
+    pub(super) spacing_ms: &'a BTreeMap<u32, u64>,
+}
+
+/// Each round ends with a scan of its range. This gives the time between two rounds that keeps the
+/// scans within the budget, for each bucket with dead records. `ranges` are ordered by bucket.
+pub(super) fn spacing_ms<S>(
+    local: &Local<'_, S>,
+    ranges: &[RangeId],
+    budget: ReadBudget,
+) -> BTreeMap<u32, u64> {
+    let mut demands = BTreeMap::<u32, PurgeDemand>::new();
+    let mut spacing_ms = BTreeMap::new();
+    for ranges in ranges.chunk_by(|one, other| one.bucket == other.bucket) {
+        let bucket = ranges[0].bucket;
+        let totals: Vec<_> = ranges
+            .iter()
+            .filter_map(|range| local.totals(*range))
+            .collect();
+        if local
+            .moment
+            .view
+            .size_limit(bucket)
+            .is_some_and(|limit| limit.evict)
+        {
+            let keys: u64 = totals.iter().map(|range| range.keys).sum();
+            spacing_ms.insert(bucket, keys * 1_000 / EVICTING_SCANNED_PER_SECOND);
+        } else if totals
+            .iter()
+            .any(|range| range.due.millis() <= local.moment.now_ms)
+        {
+            let demand = demands.entry(bucket).or_default();
+            totals.into_iter().for_each(|range| demand.add(range));
+        }
+    }
+    spacing_ms.extend(budget.purge_spacing_ms(&demands));
+    spacing_ms
 }
 
 impl Policy<'_> {
@@ -39,16 +78,6 @@ impl Policy<'_> {
         pass: &Pass,
         findings: &mut Findings,
     ) -> Vec<MarkChange> {
-        let mut entries = BTreeMap::<u32, u64>::new();
-        for compared in &pass.ranges {
-            let totals = local.totals(compared.range);
-            let bucket = compared.range.bucket;
-            // Fast eviction would otherwise space the rounds ever wider with its own headers.
-            let limit = local.moment.view.size_limit(bucket);
-            let evicts = limit.is_some_and(|limit| limit.evict);
-            let count = totals.map_or(0, |t| if evicts { t.keys } else { t.entries });
-            *entries.entry(bucket).or_default() += count;
-        }
         let safe_ms = local.moment.safe_ms.min(pass.time_ms);
         let mut changes = Vec::new();
         for compared in &pass.ranges {
@@ -59,10 +88,7 @@ impl Policy<'_> {
             let own = compared.standing.marks;
             let marks = match compared.standing.loss.is_some() || own.stale {
                 true => recovered(local, compared),
-                false => {
-                    let entries = entries[&compared.range.bucket];
-                    self.proved(local, compared, (safe_ms, entries), findings)
-                }
+                false => self.proved(local, compared, safe_ms, findings),
             };
             findings.hurry |= compared.postponed || marks != own;
             changes.extend((marks != own).then_some(MarkChange {
@@ -75,12 +101,12 @@ impl Policy<'_> {
         changes
     }
 
-    /// The marks after the next step of the proof. `entries` is the size of the bucket here.
+    /// The marks after the next step of the proof.
     fn proved<S>(
         &self,
         local: &Local<'_, S>,
         compared: &Compared,
-        (safe_ms, entries): (u64, u64),
+        safe_ms: u64,
         findings: &mut Findings,
     ) -> Marks {
         let (view, range, own) = (local.moment.view, compared.range, compared.standing.marks);
@@ -106,7 +132,7 @@ impl Policy<'_> {
         let spacing_ms = (grace_ms / 8)
             .min(SPACING_MS_MAX)
             .max(self.timing.interval_ms)
-            .max(entries * 1_000 / SCANNED_PER_SECOND);
+            .max(self.spacing_ms.get(&range.bucket).copied().unwrap_or(0));
         let is_spaced = own.closed.millis() + spacing_ms <= latest.millis();
         let closing = Closing {
             wanted: (is_due && is_spaced && !is_open && delay.is_none()).then_some(latest),

@@ -3,6 +3,7 @@
 mod capacity;
 mod comparison;
 mod holders;
+mod idle;
 mod pacing;
 mod proof;
 mod purge;
@@ -45,7 +46,7 @@ struct Node {
     fingerprints: Fingerprints,
     logic: AntiEntropy,
     is_up: bool,
-    /// It does not know the question about pending writes.
+    /// It does not know the questions about pending writes and versions.
     is_outdated: bool,
     takes_values: bool,
     full_quotas: Vec<FullQuota>,
@@ -170,7 +171,9 @@ impl Cluster {
                     .read_registers(store, moment, [(epoch, &read)])
                     .answers
             }
-            Demand::Repair(RepairQuestion::Pending(_)) if node.is_outdated => {
+            Demand::Repair(RepairQuestion::Pending(_) | RepairQuestion::Versions(_))
+                if node.is_outdated =>
+            {
                 vec![self.send(id, Operation::Repair(RepairQuestion::Unknown))]
             }
             Demand::Repair(asked) => {

@@ -12,11 +12,11 @@ use annulet_protocol::repair::status::{
     BucketShare, FullRepair, PurgeDelay, PurgeDelayCause, RepairLag, RepairReport, RepairRequest,
 };
 use annulet_protocol::repair::{
-    FANOUT, Fetch, Fetched, FormerReplica, List, Listed, ListedKey, Parts, Pending, RangeId,
-    RangeState, Ranges, RepairAnswer, RepairQuestion, States,
+    Buckets, FANOUT, Fetch, Fetched, FormerReplica, List, Listed, ListedKey, Parts, Pending,
+    RangeId, RangeState, Ranges, RepairAnswer, RepairQuestion, States,
 };
 
-fn questions() -> [(&'static str, RepairQuestion); 5] {
+fn questions() -> [(&'static str, RepairQuestion); 6] {
     let (bucket, from, until) = (BUCKET, KeyHash(0), KeyHash(u64::MAX));
     let ranges = Ranges {
         partitions: 8,
@@ -45,6 +45,12 @@ fn questions() -> [(&'static str, RepairQuestion); 5] {
                 bucket,
                 from,
                 until,
+            }),
+        ),
+        (
+            "repair_versions",
+            RepairQuestion::Versions(Buckets {
+                buckets: vec![bucket],
             }),
         ),
         ("repair_list", RepairQuestion::List(list)),
