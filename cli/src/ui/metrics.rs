@@ -14,6 +14,7 @@ pub(super) struct Metrics {
     pub(super) corrupt_records: u64,
     pub(super) disk_free_bytes: u64,
     pub(super) disk_total_bytes: u64,
+    pub(super) is_disk_bound: bool,
     pub(super) has_clock_skew: bool,
     pub(super) version: Option<String>,
     /// The earlier expiry of the node's certificate and the CA's, in seconds since the Unix epoch.
@@ -39,6 +40,7 @@ impl Metrics {
                 "damaged_waiting" => metrics.corrupt_records = value,
                 "disk_free_bytes" => metrics.disk_free_bytes = value,
                 "disk_total_bytes" => metrics.disk_total_bytes = value,
+                "disk_bound" => metrics.is_disk_bound = value == 1,
                 "clock_trusted" => metrics.has_clock_skew = value == 0,
                 "build_info" => metrics.version = label(labels, "version").map(str::to_owned),
                 "certificate_expiry_timestamp_seconds" => {
@@ -89,6 +91,7 @@ annulet_request_seconds_bucket{le="0.00005"} 1
 annulet_request_seconds_bucket{le="+Inf"} 3
 annulet_sync_seconds_bucket{le="0.00005"} 9
 annulet_clock_trusted 0
+annulet_disk_bound 1
 annulet_build_info{other="x",version="1.2.3"} 1
 annulet_certificate_expiry_timestamp_seconds{certificate="node"} 1900000000
 annulet_certificate_expiry_timestamp_seconds{certificate="ca"} 2.1e9
@@ -99,6 +102,7 @@ annulet_
             reads: 7,
             latency: vec![(50, 1), (UNBOUNDED, 3)],
             has_clock_skew: true,
+            is_disk_bound: true,
             version: Some("1.2.3".into()),
             certificate_expiry_s: Some(1_900_000_000),
             ..Metrics::default()

@@ -116,6 +116,7 @@ fn nodes(poll: &Poll, traffic: &Traffic) -> Value {
             "stored_bytes": member.report.as_ref().map(|report| report.stored_bytes),
             "disk_free_bytes": metrics.map(|metrics| metrics.disk_free_bytes),
             "disk_total_bytes": metrics.map(|metrics| metrics.disk_total_bytes),
+            "is_disk_bound": metrics.is_some_and(|metrics| metrics.is_disk_bound),
             "hints": metrics.map(|metrics| metrics.hints),
             "hints_awaited": poll.hints_by_target.get(&member.id).unwrap_or(&0),
             "lag_ms": lags.get(&member.id),

@@ -86,6 +86,7 @@ function nodeCell(node) {
   const awaited = node.hints_awaited
   const waiting = awaited > 0 ? [`hints waiting for this node: ${format.count(awaited)}`] : []
   const notes = [...node.problems, ...waiting]
+  if (node.is_disk_bound) notes.push('disk-bound: its reads mostly wait for the disk')
   return html(
     'div',
     { class: 'node' },

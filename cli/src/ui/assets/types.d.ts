@@ -23,6 +23,7 @@ export interface Member {
   state: 'up' | 'full' | 'starting' | 'stopping' | 'down'
   membership: 'joining' | 'active' | 'leaving' | 'lost'
   is_voter: boolean
+  is_disk_bound: boolean
   capacity: number
   share: number
   stored_bytes: number | null
