@@ -108,6 +108,8 @@ fn family_options(sizes: Sizes, cache: &Cache) -> Options {
     table.set_pin_top_level_index_and_filter(true);
     // Partitioned indexes and filters: only the parts in use take memory.
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    // Shared key prefixes and offsets shrink the indexes, so that more of them stay cached.
+    table.set_index_block_restart_interval(16);
     table.set_partition_filters(true);
     table.set_whole_key_filtering(true);
     // Ribbon filters are smaller, but Bloom filters are cheaper for the short-lived level 0 files.

@@ -13,6 +13,10 @@ const SKIPPED_MAX: u64 = 1_000;
 /// A merge of more buckets than this fills the block cache: every page seeks in all of them, mostly
 /// to the same blocks as the page before. Other ranges are read once, and bypass the cache.
 const UNCACHED_BUCKETS_MAX: usize = 8;
+/// A long page is read in pieces of this size instead of block by block. Larger ones waste more,
+/// because a page takes only a part of its records from each file.
+const READAHEAD_BYTES: usize = 32 << 10;
+const READAHEAD_ENTRIES_MIN: usize = 256;
 
 /// A range of disk keys that is read in chunks. It holds no iterator between chunks, because each
 /// iterator pins blocks and there may be thousands of buckets.
@@ -32,6 +36,7 @@ struct Source<'a> {
     store: &'a RocksStore,
     family: Family,
     fills_cache: bool,
+    reads_ahead: bool,
 }
 
 impl RocksStore {
@@ -44,6 +49,8 @@ impl RocksStore {
             store: self,
             family,
             fills_cache: count > UNCACHED_BUCKETS_MAX,
+            reads_ahead: span.entries_max >= count * READAHEAD_ENTRIES_MIN
+                && span.bytes_max >= count * 4 * READAHEAD_BYTES,
         };
         let run = |(from, until)| Run {
             from,
@@ -106,6 +113,9 @@ impl Source<'_> {
     fn seek(&self, from: &Bytes, until: &Bytes) -> DBRawIterator<'_> {
         let mut options = ReadOptions::default();
         options.fill_cache(self.fills_cache);
+        if self.reads_ahead {
+            options.set_readahead_size(READAHEAD_BYTES);
+        }
         options.set_iterate_upper_bound(until.clone());
         let family = self.store.family(self.family);
         let mut found = self.store.db.raw_iterator_cf_opt(family, options);
