@@ -1,4 +1,4 @@
-//! Reduces the wake-up latency of request threads, and tells their waiting from their work.
+//! Reduces the wake-up latency of request threads, and measures how long they block.
 //!
 //! Linux's time slice is about 3 ms. If all CPUs are busy, with compaction, streaming or another
 //! program, a thread woken by I/O waits that long, and so does its request. Threads that ask for
@@ -6,6 +6,8 @@
 //! `sched_attr::sched_runtime` of Linux 6.12 and newer, which older kernels ignore
 //! (Documentation/scheduler/sched-eevdf.rst).
 
+use crate::clock;
+use std::io::Read;
 use std::time::Duration;
 
 /// The shortest time slice that Linux allows.
@@ -27,31 +29,38 @@ pub fn run_soon() {
     }
 }
 
-/// What a thread has used since it started.
+/// How a thread spent the time of some work. For the rest of it, the thread waited for a core.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ThreadUsage {
+pub(crate) struct Spent {
     pub(crate) cpu: Duration,
-    /// How often it has blocked, as opposed to being preempted. `None`: the system does not say.
-    pub(crate) blocks: Option<libc::c_long>,
+    pub(crate) blocked: Duration,
 }
 
-impl ThreadUsage {
-    /// The usage of the calling thread.
-    pub(crate) fn now() -> Self {
-        #[cfg(target_os = "linux")]
-        if let Some(usage) = linux::usage() {
-            let us = |time: libc::timeval| time.tv_sec as u64 * 1_000_000 + time.tv_usec as u64;
-            return Self {
-                cpu: Duration::from_micros(us(usage.ru_utime) + us(usage.ru_stime)),
-                blocks: Some(usage.ru_nvcsw),
-            };
-        }
-        let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
-        Self {
-            cpu: cpu.try_into().unwrap_or_default(),
-            blocks: None,
-        }
-    }
+/// Runs and measures some work, at the cost of eight system calls.
+pub(crate) fn measure<T>(work: impl FnOnce() -> T) -> (T, Spent) {
+    let runnable = runnable_time();
+    let began = clock::now();
+    let cpu = cpu_time();
+    let result = work();
+    let cpu = cpu_time().saturating_sub(cpu);
+    let took = clock::since(began);
+    let runnable = runnable.and_then(|before| runnable_time()?.checked_sub(before));
+    let blocked = took.saturating_sub(cpu + runnable.unwrap_or_default());
+    (result, Spent { cpu, blocked })
+}
+
+fn cpu_time() -> Duration {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    time.try_into().unwrap_or_default()
+}
+
+/// How long the calling thread has waited for a core. Only Linux reports it.
+fn runnable_time() -> Option<Duration> {
+    let mut text = [0; 64];
+    let mut file = std::fs::File::open("/proc/thread-self/schedstat").ok()?;
+    let length = file.read(&mut text).ok()?;
+    let ns = str::from_utf8(&text[..length]).ok()?.split(' ').nth(1)?;
+    ns.parse().ok().map(Duration::from_nanos)
 }
 
 #[cfg(target_os = "linux")]
@@ -66,15 +75,6 @@ mod linux {
         let size = size_of::<sched_attr>();
         // SAFETY: the kernel writes at most `size` bytes to `found`, which has as many.
         let outcome = unsafe { syscall(SYS_sched_getattr, 0, &raw mut found, size, 0) };
-        (outcome == 0).then_some(found)
-    }
-
-    /// The calling thread's resource usage, if it can be read.
-    pub(super) fn usage() -> Option<libc::rusage> {
-        // SAFETY: all fields are integers, for which zero is valid.
-        let mut found: libc::rusage = unsafe { std::mem::zeroed() };
-        // SAFETY: the kernel writes one `rusage` to `found`.
-        let outcome = unsafe { libc::getrusage(libc::RUSAGE_THREAD, &raw mut found) };
         (outcome == 0).then_some(found)
     }
 

@@ -18,7 +18,7 @@ impl DiskMetrics {
     pub(super) fn add_to(&self, registry: &mut Registry) {
         let help = "Uncached keys that reader threads read for gets and writes";
         registry.register("disk_reads", help, self.reads.clone());
-        let help = "Time that those reads waited for the disk, summed over the threads";
+        let help = "Estimated time that those reads waited for the disk, summed over the threads";
         registry.register("disk_read_wait_seconds", help, self.wait_seconds.clone());
         let help = "1 while, on average, more reads wait for the disk than limits.reader_threads";
         registry.register("disk_bound", help, self.bound.clone());

@@ -5,20 +5,20 @@
 
 mod width;
 
+use super::reply::{self, Doorbell};
 use super::{Failed, lock};
 use crate::clock;
 use crate::metrics::disk::DiskMetrics;
-use crate::scheduling::{ThreadUsage, run_soon};
+use crate::scheduling::{measure, run_soon};
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::oneshot;
 use width::Width;
 
-/// A thread that is idle for this long exits, unless it is the last.
+/// An extra thread, which is one beyond [`Settings::threads`], exits after being idle this long.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 /// The most threads that one thread wakes. Those wake more, which spares the network threads.
 const WAKES_MAX: usize = 2;
@@ -28,7 +28,8 @@ pub(super) struct Settings {
     /// The threads that run while reads do not wait, and the most that ever run.
     pub(super) threads: usize,
     pub(super) threads_max: usize,
-    /// Whether single keys are read for clients: its threads are then scheduled first.
+    /// Whether single keys are read for clients: its threads are then scheduled first. Extra ones
+    /// are not, or they would delay the network threads and so the cached keys.
     pub(super) is_urgent: bool,
     pub(super) metrics: DiskMetrics,
 }
@@ -38,6 +39,7 @@ pub(super) struct Pool {
     settings: Settings,
     state: Mutex<State>,
     exited: Condvar,
+    doorbell: Option<Doorbell>,
     is_waiting: AtomicBool,
 }
 
@@ -46,7 +48,9 @@ struct State {
     tasks: VecDeque<(Arc<dyn Job>, usize)>,
     width: Width,
     threads: usize,
-    /// The most recently used is last, so that the others can exit.
+    /// The threads that stay until the pool stops.
+    permanent: usize,
+    /// Extra threads are first, and the most recently used are last, so that the others can exit.
     idle: Vec<Arc<Idle>>,
     /// The threads that were woken or started, and have not looked at the queue yet.
     waking: usize,
@@ -55,6 +59,7 @@ struct State {
 
 #[derive(Default)]
 struct Idle {
+    is_extra: bool,
     signal: Condvar,
     is_woken: AtomicBool,
 }
@@ -70,7 +75,7 @@ struct Map<T, R, F> {
     per_chunk: usize,
     work: Option<F>,
     results: Mutex<Vec<Option<R>>>,
-    reply: Option<oneshot::Sender<Vec<Option<R>>>>,
+    reply: Option<reply::Sender<Vec<Option<R>>>>,
 }
 
 impl Pool {
@@ -81,12 +86,14 @@ impl Pool {
                 tasks: VecDeque::new(),
                 width: Width::new(settings.threads, settings.threads_max),
                 threads: 1,
+                permanent: 0,
                 idle: Vec::new(),
                 waking: 1,
                 is_closed: false,
             }),
             settings,
             exited: Condvar::new(),
+            doorbell: Doorbell::new(),
             is_waiting: AtomicBool::new(false),
         });
         pool.spawn().map(|()| pool)
@@ -111,12 +118,13 @@ impl Pool {
         T: Send + Sync + 'static,
         R: Send + 'static,
     {
-        let (reply, results) = oneshot::channel();
-        {
+        let results = {
             let mut state = lock(&self.state);
             if state.is_closed {
                 return Ok(None);
             }
+            let is_lone = items.len() == 1 && state.running() <= 1;
+            let (reply, results) = reply::channel(self.doorbell.as_ref().filter(|_| is_lone));
             let per_chunk = state.width.chunk(items.len());
             let chunks = 0..items.len().div_ceil(per_chunk);
             let job: Arc<dyn Job> = Arc::new(Map {
@@ -130,8 +138,9 @@ impl Pool {
                 .tasks
                 .extend(std::iter::repeat_n(job, chunks.len()).zip(chunks));
             self.recruit(state);
-        }
-        let results = results.await.map_err(|_| Failed)?;
+            results
+        };
+        let results = results.receive().await?;
         Option::from_iter(results).map(Some).ok_or(Failed)
     }
 
@@ -176,27 +185,30 @@ impl Pool {
     }
 
     fn work(self: Arc<Self>) {
-        if self.settings.is_urgent {
+        let mut state = lock(&self.state);
+        let is_extra = state.permanent >= self.settings.threads;
+        state.permanent += usize::from(!is_extra);
+        state.waking -= 1;
+        if self.settings.is_urgent && !is_extra {
             run_soon();
         }
-        let idle = Arc::<Idle>::default();
-        let mut state = lock(&self.state);
-        state.waking -= 1;
+        let idle = Arc::new(Idle {
+            is_extra,
+            ..Idle::default()
+        });
         loop {
             while state.running() - state.waking <= state.width.threads()
                 && let Some((job, chunk)) = state.tasks.pop_front()
             {
-                self.recruit(state);
-                let (cpu, wait) = self.run(job, chunk);
-                state = lock(&self.state);
-                state.width.record(cpu, wait);
-                self.is_waiting
-                    .store(state.width.is_waiting(), Ordering::Relaxed);
+                state = self.run(state, job, chunk);
             }
             if state.is_closed {
                 return self.exit(&mut state);
             }
-            state.idle.push(Arc::clone(&idle));
+            let place = state
+                .idle
+                .partition_point(|other| other.is_extra || !is_extra);
+            state.idle.insert(place, Arc::clone(&idle));
             let woken = idle.signal.wait_timeout(state, IDLE_MAX);
             let waited;
             (state, waited) = woken.unwrap_or_else(PoisonError::into_inner);
@@ -204,33 +216,48 @@ impl Pool {
                 state.waking -= 1;
                 continue;
             }
+            let was_next = state
+                .idle
+                .last()
+                .is_some_and(|last| Arc::ptr_eq(last, &idle));
             state.idle.retain(|other| !Arc::ptr_eq(other, &idle));
             if waited.timed_out() && state.tasks.is_empty() {
-                if state.threads - state.waking > 1 {
+                if is_extra {
                     return self.exit(&mut state);
                 }
-                self.is_waiting.store(false, Ordering::Relaxed);
+                if was_next && state.running() == 1 {
+                    self.is_waiting.store(false, Ordering::Relaxed);
+                }
             }
         }
     }
 
-    /// Returns the task's CPU time, and how long it waited.
-    fn run(&self, job: Arc<dyn Job>, chunk: usize) -> (Duration, Duration) {
-        let before = ThreadUsage::now();
+    /// Runs a task without the lock, and takes the lock again.
+    fn run<'a>(
+        self: &'a Arc<Self>,
+        mut state: MutexGuard<'a, State>,
+        job: Arc<dyn Job>,
+        chunk: usize,
+    ) -> MutexGuard<'a, State> {
+        let is_sample = state.width.starts_sample();
+        self.recruit(state);
         let began = clock::now();
         // The caller learns of a panic from the missing result.
-        let reads = catch_unwind(AssertUnwindSafe(|| job.run(chunk))).unwrap_or(0);
+        let run = || catch_unwind(AssertUnwindSafe(|| job.run(chunk))).unwrap_or(0);
+        let (reads, sample) = if is_sample {
+            let (reads, spent) = measure(run);
+            (reads, Some(spent))
+        } else {
+            (run(), None)
+        };
         let took = clock::since(began);
-        let after = ThreadUsage::now();
-        let cpu = after.cpu.saturating_sub(before.cpu);
-        // More threads do not help one that only waited for a core.
-        if after.blocks.is_some() && after.blocks == before.blocks {
-            self.settings.metrics.record(reads, Duration::ZERO);
-            return (took, Duration::ZERO);
-        }
-        let wait = took.saturating_sub(cpu);
-        self.settings.metrics.record(reads, wait);
-        (cpu, wait)
+        drop(job);
+        let mut state = lock(&self.state);
+        let blocked = state.width.record(reads, took, sample);
+        self.settings.metrics.record(reads, blocked);
+        self.is_waiting
+            .store(state.width.is_waiting(), Ordering::Relaxed);
+        state
     }
 
     fn exit(&self, state: &mut State) {
@@ -263,8 +290,7 @@ impl<T, R, F> Drop for Map<T, R, F> {
         // Its shares are released before the reply, so that the caller's next request finds room.
         self.work = None;
         if let Some(reply) = self.reply.take() {
-            // The request may have been cancelled.
-            let _ = reply.send(std::mem::take(&mut *lock(&self.results)));
+            reply.send(std::mem::take(&mut *lock(&self.results)));
         }
     }
 }

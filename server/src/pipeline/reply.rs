@@ -1,8 +1,8 @@
-//! Carries answers from a write shard back to the request's task.
+//! Carries answers from a write shard or a reader back to the request's task.
 //!
 //! When an outside thread wakes a task, an idle tokio runtime wakes one worker to run it, and that
 //! worker wakes a second one to look for more. An I/O event wakes only the worker that polls the
-//! sockets. So the reply to a lone write is announced through an eventfd, the [`Doorbell`].
+//! sockets. So the reply to a lone request is announced through an eventfd, the [`Doorbell`].
 
 use super::Failed;
 use std::os::fd::OwnedFd;
@@ -60,6 +60,11 @@ impl Doorbell {
 }
 
 impl<T> Sender<T> {
+    /// Whether the request was cancelled.
+    pub(super) fn is_closed(&self) -> bool {
+        self.value.is_closed()
+    }
+
     pub(super) fn send(self, value: T) {
         // A cancelled request needs no answer.
         let _ = self.value.send(value);
