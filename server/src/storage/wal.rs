@@ -43,6 +43,8 @@ pub(super) struct Inspection {
     pub(super) is_torn: bool,
     /// The files from the first unsynced damage on, with the lengths to keep.
     tail: Vec<(PathBuf, u64)>,
+    /// The older files that have all of their records and damaged padding, in the same form.
+    padded: Vec<(PathBuf, u64)>,
 }
 
 impl Inspection {
@@ -61,6 +63,11 @@ impl Inspection {
             let later_files = scans[index + 1..].iter().find_map(|later| later.first);
             let following = scan.after_damage.or(later_files);
             if !is_torn && (following.is_none() || following == scan.next) {
+                continue;
+            }
+            if scan.after_damage.is_none() && later_files.is_some() && later_files == scan.next {
+                let complete = (files[index].clone(), scan.complete);
+                inspection.padded.push(complete);
                 continue;
             }
             let missing = scan.next.or(following.map(|next| next.saturating_sub(1)));
@@ -86,6 +93,9 @@ impl Inspection {
 
     /// Removes the torn tail. The caller must first record durably that there was one.
     pub(super) fn drop_tail(self) -> io::Result<()> {
+        for (path, length) in self.padded {
+            File::options().write(true).open(path)?.set_len(length)?;
+        }
         // Newest first, so that the damage is found again if this is interrupted.
         for (path, length) in self.tail.into_iter().rev() {
             let file = File::options().write(true).open(&path)?;

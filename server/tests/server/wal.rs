@@ -281,6 +281,28 @@ async fn a_corrupt_last_record_of_an_older_file_is_refused() {
     assert!(error.contains("Corruption"), "{error}");
 }
 
+/// Padding can be appended to a file that RocksDB has just closed, and is then never synced.
+#[tokio::test]
+async fn lost_padding_of_an_older_file_loses_no_record() {
+    for zeros in [0..4_096, 8_192..12_288, 90_000..100_000] {
+        let mut log = log(|_| vec![3; 100]).await;
+        let store = open(&log.config.data.join("store"));
+        let later = Change::Put(Family::Notes, "test 4".into(), Bytes::new());
+        store.write(vec![later]).unwrap();
+        drop(store);
+        let mut padding = vec![PADDING; 100_000];
+        padding[zeros].fill(0);
+        log.bytes.extend(padding);
+        std::fs::write(&log.path, &log.bytes).unwrap();
+        drop(Server::bind(log.config.clone()).await.unwrap());
+        let store = open(&log.config.data.join("store"));
+        let opened = metadata::open::open(&store, NODE, None).unwrap();
+        assert!(!opened.chain.is_recovering());
+        let found = store.read(Family::Notes, &[KEYS[2].into(), "test 4".into()]);
+        assert!(found.iter().all(|entry| matches!(entry, Ok(Some(_)))));
+    }
+}
+
 #[tokio::test]
 async fn a_suspicion_survives_clean_stops_until_it_is_cleared() {
     let (_folder, config) = used().await;

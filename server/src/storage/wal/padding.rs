@@ -3,6 +3,9 @@
 //! Syncing an append also writes the file's size and extents, while syncing an overwrite writes
 //! only the data. The padding is not zero, so that zeroed pages still show as damage. RocksDB
 //! truncates a log when it closes it, and [`trim`] does so after a crash.
+//!
+//! RocksDB may close a file just before it is padded. That padding is never synced, so recovery
+//! ignores whatever follows a file's last record if the next file continues from there.
 
 use super::{files, scan};
 use std::fs::File;
