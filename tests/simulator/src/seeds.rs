@@ -25,7 +25,7 @@ pub struct Seeds {
     pub options: Options,
     /// Seeds of the long tier.
     pub count: u64,
-    /// Seeds of the quick tier. They must be enough for everything to happen once.
+    /// Seeds of the quick tier. They should be enough for all but the rarest events to happen.
     pub covered: u64,
     /// What must happen and did not.
     pub missing: fn(&Coverage) -> Vec<String>,
@@ -37,6 +37,15 @@ impl Seeds {
     /// # Panics
     /// If one of them breaks a promise, or something that must happen never did.
     pub fn run(&self) {
+        self.run_with_pins(&[]);
+    }
+
+    /// Like [`Self::run`]. `pins` are further seeds that have reached rare events. An outdated one
+    /// only costs time, because the search then continues with the seeds of the long tier.
+    ///
+    /// # Panics
+    /// As [`Self::run`] does.
+    pub fn run_with_pins(&self, pins: &[u64]) {
         if let (Some(seed), None) = (number("SEED"), number("SEEDS")) {
             return self.replay(seed);
         }
@@ -81,11 +90,27 @@ impl Seeds {
         );
         println!("{coverage}");
         if seeds >= self.covered {
-            let missing = (self.missing)(&coverage);
-            assert!(
-                missing.is_empty(),
-                "never happened in {seeds} seeds: {missing:#?}"
-            );
+            let rest = range.end..range.start.saturating_add(self.count);
+            self.complete_coverage(coverage, pins.iter().copied().chain(rest));
+        }
+    }
+
+    /// Runs more seeds until every required event has happened.
+    fn complete_coverage(&self, mut coverage: Coverage, mut more: impl Iterator<Item = u64>) {
+        let mut missing = (self.missing)(&coverage);
+        while !missing.is_empty() {
+            let Some(seed) = more.next() else {
+                panic!("never happened in {} seeds: {missing:#?}", self.count);
+            };
+            match self.attempt(seed) {
+                Ok(of_seed) => coverage.merge(&of_seed),
+                Err(why) => panic!("seed {seed}: {why}\n{}", self.how_to_replay(seed)),
+            }
+            let left = (self.missing)(&coverage);
+            for event in missing.iter().filter(|event| !left.contains(event)) {
+                println!("pin seed {seed} for {event}");
+            }
+            missing = left;
         }
     }
 

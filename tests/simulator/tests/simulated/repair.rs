@@ -24,7 +24,7 @@ const SEEDS: Seeds = Seeds {
 
 #[test]
 fn replicas_converge_recover_and_purge() {
-    SEEDS.run();
+    SEEDS.run_with_pins(&[670]);
 }
 
 #[test]

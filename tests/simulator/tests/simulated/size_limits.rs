@@ -22,7 +22,7 @@ const SEEDS: Seeds = Seeds {
 
 #[test]
 fn evicting_seeds_keep_every_promise() {
-    SEEDS.run();
+    SEEDS.run_with_pins(&[92]);
 }
 
 #[cfg(feature = "faults")]
