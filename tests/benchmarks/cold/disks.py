@@ -21,13 +21,17 @@ class Disks:
 
     def __init__(self, root: Path) -> None:
         self.root, self._delay = root, root / "delay"
-        self._delay.write_bytes(bytes(4))
+        self._delay.write_bytes(bytes(16))
         library = root / "slow_disk.so"
         run(["cc", "-O2", "-shared", "-fPIC", "-o", library, Path(__file__).parent / "slow_disk.c"])
         self.variables = {"LD_PRELOAD": str(library), "SLOW_DISK": str(self._delay)}
 
     def use(self, kind: str) -> AbstractContextManager[None]:
         return {"local": self._local, "slow": self._slow}[kind]()
+
+    def reads(self) -> int:
+        """The reads that the stores have made from their data files."""
+        return int(struct.unpack("QQ", self._delay.read_bytes())[1])
 
     @contextmanager
     def _local(self) -> Iterator[None]:
@@ -58,11 +62,11 @@ class Disks:
             while os.read(file, 1 << 20):
                 pass
         with self._delay.open("r+b") as delay:
-            os.pwrite(delay.fileno(), struct.pack("I", DELAY_US), 0)
+            os.pwrite(delay.fileno(), struct.pack("Q", DELAY_US), 0)
             try:
                 yield
             finally:
-                os.pwrite(delay.fileno(), bytes(4), 0)
+                os.pwrite(delay.fileno(), bytes(8), 0)
 
     def _data_files(self) -> Iterator[int]:
         for directory, _, names in os.walk(self.root):

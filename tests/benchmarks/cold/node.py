@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import json
+import re
 import shutil
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from statistics import median
 from subprocess import DEVNULL
 
@@ -41,6 +44,7 @@ def single(build: Build, scale: float) -> Iterator[Figure]:
         store.fill()
         store.fill("hot", keys=1)
         store.settle(SETTLE_SECONDS_MAX)
+        print_index_sizes(disks.root)
         (pid,) = store.pids()
         before = read_bytes(pid)
         time.sleep(IDLE_SECONDS)
@@ -56,6 +60,17 @@ def single(build: Build, scale: float) -> Iterator[Figure]:
                 rate = store.data.keys * store.data.value_size / (time.monotonic() - began) / 1e6
             shutil.rmtree(disks.root / "backup")
             print(f"  backup, {disk} disk: {rate:.0f} MB/s")
+
+
+def print_index_sizes(root: Path) -> None:
+    """RocksDB logs the sizes of each file that it creates."""
+    logs = "".join(path.read_text() for path in root.glob("**/store/LOG*"))
+    events = [json.loads(event) for event in re.findall(r"EVENT_LOG_v1 (.*table_file_cr.*)", logs)]
+    files = [event["table_properties"] for event in events]
+    files = [file for file in files if file["num_entries"] > 10_000]
+    keys = sum(file["num_entries"] for file in files)
+    index, filters = (sum(file[size] for file in files) for size in ("index_size", "filter_size"))
+    print(f"  for each key, {index / keys:.1f} bytes of index and {filters / keys:.1f} of filter")
 
 
 def latencies(store: ColdAnnulet) -> Iterator[Figure]:

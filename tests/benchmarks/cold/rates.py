@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from statistics import median
 from typing import NamedTuple
 
-from cold.stores import SETTLE_SECONDS_MAX, ColdAnnulet, ColdKvrocks, data_set, workspace
+from cold.stores import SECONDS, SETTLE_SECONDS_MAX, ColdAnnulet, ColdKvrocks, data_set, workspace
+from compare.stores import WARMUP_MS
 from figures import Figure, spread
 from harness import Build
 
@@ -39,10 +40,15 @@ def measure(build: Build, scale: float, value_bytes: int, loads: list[Load]) -> 
         kvrocks = ColdKvrocks(data, build, disks, stack)
         annulet.fill()
         kvrocks.fill()
+        reads_per_call: list[float] = []
 
         def rate(store: ColdAnnulet | ColdKvrocks, load: Load) -> float:
             with disks.use(load.disk):
+                before = disks.reads()
                 report = store.bench(load.workload, load.callers)
+                calls = report["ops_per_second"] * (SECONDS + WARMUP_MS / 1000)
+                if store is annulet:
+                    reads_per_call.append((disks.reads() - before) / calls)
             store.settle(SETTLE_SECONDS_MAX)
             return float(report["ops_per_second"])
 
@@ -65,7 +71,7 @@ def measure(build: Build, scale: float, value_bytes: int, loads: list[Load]) -> 
             text = (
                 f"  {load.workload}, {load.callers} at a time, {load.disk} disk: "
                 f"{median(ours):,.0f}/s against {median(theirs):,.0f}/s with {workers} workers, "
-                f"ratio {spread(ratios)}"
+                f"ratio {spread(ratios)}; {median(reads_per_call[-ROUNDS:]):.1f} reads a call"
             )
             if load.target:
                 yield Figure(text, f"at least {load.target}", median(ratios) >= load.target)

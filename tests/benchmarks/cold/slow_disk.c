@@ -1,5 +1,6 @@
 // A library for LD_PRELOAD that delays every pread, with which RocksDB reads its data files.
-// The file $SLOW_DISK holds the delay in microseconds as a native 32-bit integer, which may change.
+// The file $SLOW_DISK holds two native 64-bit integers: the delay in microseconds, which may
+// change, and the number of reads so far.
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <stdint.h>
@@ -9,20 +10,25 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-static const volatile uint32_t *delay_us;
+static volatile struct {
+    uint64_t delay_us, reads;
+} *disk;
 
 __attribute__((constructor)) static void map_delay(void) {
     const char *path = getenv("SLOW_DISK");
-    int file = path ? open(path, O_RDONLY) : -1;
-    delay_us = mmap(NULL, sizeof *delay_us, PROT_READ, MAP_SHARED, file, 0);
-    if (delay_us == MAP_FAILED) abort();
+    int file = path ? open(path, O_RDWR) : -1;
+    disk = mmap(NULL, sizeof *disk, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
+    if (disk == MAP_FAILED) abort();
     close(file);
     // Timers are otherwise up to 50 microseconds late. Threads inherit the setting.
     prctl(PR_SET_TIMERSLACK, 1);
 }
 
 ssize_t pread64(int file, void *buffer, size_t bytes, off64_t offset) {
-    if (delay_us && *delay_us) usleep(*delay_us);
+    if (disk) {
+        __atomic_fetch_add(&disk->reads, 1, __ATOMIC_RELAXED);
+        if (disk->delay_us) usleep(disk->delay_us);
+    }
     return syscall(SYS_pread64, file, buffer, bytes, offset);
 }
 
