@@ -155,7 +155,10 @@ impl Background {
 
     /// The priority of the pages that a request asks for. A stream asks for one at a time.
     pub(crate) fn priority(&self, operations: &[Operation]) -> Priority {
-        let recovers = |operation: &Operation| matches!(operation, Operation::Repair(question) if question.is_for_recovery());
+        let recovers = |operation: &Operation| match operation {
+            Operation::Repair(question) => question.is_for_recovery(),
+            _ => false,
+        };
         match operations {
             [Operation::CopyArc(asked)] => self.streamer().rebuilds.priority(asked.from),
             [Operation::Repair(_), ..] if operations.iter().any(recovers) => Priority::Rebuild,

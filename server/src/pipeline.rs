@@ -3,7 +3,7 @@
 //! | stage | threads | limit |
 //! |---|---|---|
 //! | writes | one per key shard, sharing a group commit | operations and bytes |
-//! | reads | none if the records are cached, otherwise a pool that grows as they wait | operations |
+//! | reads | none for cached records, otherwise a pool that grows as they wait | operations |
 //! | pages | a separate pool, so that slow range reads do not delay point reads | operations |
 //!
 //! Background writes also use the write stage. So does a new view, which takes effect between two
@@ -220,7 +220,7 @@ impl Pipeline {
             shards,
             in_flight: Budget::new(usize::MAX),
             service_us: AtomicU32::new(0),
-            write_requests: AtomicU32::new(0),
+            write_requests: AtomicU32::new(1),
             threads: Mutex::new(threads),
             unresponsive_after: UNRESPONSIVE_AFTER,
         })

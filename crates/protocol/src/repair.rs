@@ -330,7 +330,8 @@ impl RepairQuestion {
     pub fn is_for_recovery(&self) -> bool {
         matches!(
             self,
-            Self::List(List { recovering, .. }) | Self::Fetch(Fetch { recovering, .. }) if *recovering
+            Self::List(List { recovering, .. }) | Self::Fetch(Fetch { recovering, .. })
+                if *recovering
         )
     }
 

@@ -29,21 +29,10 @@ async fn start(options: Options) -> (Cluster, Bucket) {
 /// Runs a full repair, which scans every range, and checks that all fingerprints were correct.
 /// Returns the number of ranges that have had none since the nodes started.
 pub(crate) async fn verify_fingerprints(cluster: &Cluster) -> f64 {
-    let admin = cluster.admin_profile();
-    let profile = cluster.folder().join("profile.toml");
-    let [profile, cert, key] =
-        [&profile, &admin.cert, &admin.key].map(|path| path.to_str().unwrap());
-    annulet(&[
-        "cluster",
-        "repair",
-        "--wait",
-        "--profile",
-        profile,
-        "--cert",
-        cert,
-        "--key",
-        key,
-    ]);
+    let profile = cluster.folder().join("admin.toml");
+    cluster.admin_profile().save(&profile).unwrap();
+    let profile = profile.to_str().unwrap();
+    annulet(&["cluster", "repair", "--wait", "--profile", profile]);
     let mut indexed = 0.0;
     for node in 0..3 {
         let mismatches = metric_of(cluster, node, "annulet_fingerprint_mismatches_total").await;

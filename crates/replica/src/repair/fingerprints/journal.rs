@@ -32,7 +32,7 @@ const FIRST_RANGE: RangeId = RangeId {
 pub(super) struct Journal {
     /// The sequence number of the next entry.
     next: u64,
-    /// The sizes of the entries, and of the summaries that changed, since the last checkpoint began.
+    /// The sizes of the entries and of the changed summaries since the last checkpoint began.
     bytes: usize,
     dirty_bytes: usize,
     /// The ranges whose stored summaries have yet to be deleted.
