@@ -45,6 +45,8 @@ def single(build: Build, scale: float) -> Iterator[Figure]:
         store.fill("hot", keys=1)
         store.settle(SETTLE_SECONDS_MAX)
         print_index_sizes(disks.root)
+        # After a load, the node looks for garbage in its new files.
+        time.sleep(2 * IDLE_SECONDS)
         (pid,) = store.pids()
         before = read_bytes(pid)
         time.sleep(IDLE_SECONDS)
