@@ -10,7 +10,7 @@
 
 use super::expiry::KEPT_MS;
 use super::recency::{AHEAD_MS_MAX, KEYS_MAX, Recency};
-use super::{SEEK, Share, Usage};
+use super::{SEEK, Share, Usage, scale};
 use crate::repair::anti_entropy::Local;
 use crate::rules::{Moment, Task};
 use crate::storage::layout::{self, StoredValue};
@@ -135,8 +135,7 @@ impl Evictor {
             if self.evict_oversized(local, (bucket, usage), &mut done) {
                 return done;
             }
-            // Another replica may have evicted an oversized value since the usage was measured.
-            bytes = bytes.min(self.share.usage(local, 0).bytes);
+            bytes = bytes.min(self.bytes_without_oversized(local, usage.limit_bytes));
         }
         let excess = bytes.saturating_sub(usage.limit_bytes);
         let part = excess.div_ceil(copies as u64);
@@ -215,6 +214,21 @@ impl Evictor {
             }
         }
         done.is_cut || found > 0
+    }
+
+    /// The size of the share without the oversized values that the search has missed. The totals
+    /// count such a value before it is stored, and another replica may have evicted it since.
+    fn bytes_without_oversized<S>(&self, local: &Local<'_, S>, limit_bytes: u64) -> u64 {
+        let (mut bytes, mut indexed) = (0, 0);
+        for range in &self.share.ranges {
+            if let Some(totals) = local.totals(*range) {
+                let others = self.searched.get(range).copied().unwrap_or(0);
+                let has_oversized = totals.bytes.saturating_sub(others) > limit_bytes;
+                bytes += if has_oversized { others } else { totals.bytes };
+                indexed += 1;
+            }
+        }
+        scale(bytes, self.share.ranges.len() as u64, indexed)
     }
 
     /// Extends the sample until its oldest quarter and the earlier victims are enough for a round.

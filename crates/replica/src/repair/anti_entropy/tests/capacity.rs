@@ -206,6 +206,23 @@ fn a_value_above_the_share_is_found_after_a_peer_evicted_the_last_one_first() {
 }
 
 #[test]
+fn an_oversized_value_that_is_counted_but_not_stored_yet_evicts_nothing() {
+    let mut cluster = Cluster::limited(true);
+    cluster.fill(0..400, None);
+    let large = "v".repeat(MAX_BYTES as usize);
+    cluster.put(&[1], (LWW, "large"), Some(&large), None);
+    let mut evictor = Evictor::new(cluster.share().0, NodeId(1), 0);
+    // Node 2's store stands for that of node 1 before the batch is written.
+    let mut local = cluster.nodes[&1].local(&cluster.view, cluster.now_ms);
+    local.store = &cluster.nodes[&2].store;
+    for _ in 0..2 {
+        let evictions = evictor.step(&local, &Recency::new(1), cluster.share().1);
+        assert_eq!(evictions.count, 0);
+        evictor.handle_reads([]);
+    }
+}
+
+#[test]
 fn a_recovering_replica_of_a_cache_serves_only_what_was_written_since_its_start() {
     let mut cluster = Cluster::new();
     let features = &mut cluster.view.tip.features;
