@@ -130,7 +130,8 @@ def buckets(build: Build, scale: float) -> Iterator[Figure]:
             store.nodes.cli("bucket", "create", f"b{number}", "--mode=lww", "--max-bytes=1GiB")
         pairs = [f"key-{number}={'v' * 100}" for number in range(KEYS_PER_BUCKET)]
         for number in range(count):
-            store.nodes.cli("mput", "--bucket", f"b{number}", "--timeout=60s", *pairs)
+            mput = build.command("mput", "--bucket", f"b{number}", "--timeout=60s", *pairs)
+            run(mput, env=store.env)
         time.sleep(IDLE_SECONDS)
         before = store.cpu_seconds()
         time.sleep(2 * IDLE_SECONDS)

@@ -36,6 +36,8 @@ private let dates: [Date?] = [
     Date(timeIntervalSince1970: .infinity), Date(timeIntervalSince1970: -1),
 ]
 private let numbers: [Int?] = [nil, 0, 1, -1, 7, 255, 256, 1 << 32, .max, .min]
+/// The bucket whose settings the random calls change.
+private let ownBucket = "swift-odd"
 /// More bytes than a call takes. Only the first of them are there: who refuses them has counted
 /// them, and not looked at them.
 private let tooMany = Data(bytesNoCopy: calloc(1, 4_096), count: 3 << 30, deallocator: .none)
@@ -61,6 +63,7 @@ func oddArgumentsAtRandomHarmNobody() async throws {
     FileHandle.standardError.write(bytes("SEED=\(seed)\n"))
     var draws = Draws(seed: seed)
     let client = try await connect(profile: Scene.profile("main"))
+    _ = try await client.createBucket(ownBucket, mode: .strong)
     var (refused, done) = (0, 0)
     for _ in 0..<3_000 {
         let bucket = client.bucket(
@@ -71,6 +74,7 @@ func oddArgumentsAtRandomHarmNobody() async throws {
         if went { done += 1 } else { refused += 1 }
     }
     #expect(refused > 500 && done > 100, "\(refused) \(done)")
+    try await client.deleteBucket(ownBucket)
     let bucket = client.bucket("plain")
     try await bucket.put("swift-still", bytes("there"))
     #expect(try await bucket.get("swift-still")?.value == bytes("there"))
@@ -200,7 +204,9 @@ private struct Odd {
         case 18:
             _ = try setElements(stale ? setOf([key, value]) : value)
         default:
-            _ = try await client.setBucket(text, readLevel: level, ttl: ttl)
+            // A default TTL in the shared bucket would make the values of later tests expire.
+            let name = text == "strong" ? ownBucket : text
+            _ = try await client.setBucket(name, readLevel: level, ttl: ttl)
         }
     }
 }
