@@ -57,12 +57,17 @@ impl ClientClock {
 
     /// A timestamp for a write of this key, by the operation with this sequence number.
     pub fn mint(&mut self, key: KeyHash, sequence: u64, now: Now) -> Stamp {
-        let now_ms = self.rewound_ms(now);
-        let stamp = self.hybrid.tick_at(Stamp::within(now_ms, now.fraction_us));
         if self.recent.len() == RECENT_MAX {
             self.recent.pop_front();
         }
         self.recent.push_back((key, sequence));
+        self.mint_renewal(key, sequence, now)
+    }
+
+    /// The same for a touch. It replaces no value, so an earlier put or delete stays the latest.
+    pub fn mint_renewal(&mut self, key: KeyHash, sequence: u64, now: Now) -> Stamp {
+        let now_ms = self.rewound_ms(now);
+        let stamp = self.hybrid.tick_at(Stamp::within(now_ms, now.fraction_us));
         match self.ahead.get_mut(&key) {
             Some(ahead) if ahead.stamp >= stamp => {
                 ahead.stamp = ahead.stamp.next();
@@ -83,7 +88,7 @@ impl ClientClock {
         ahead.is_some_and(|ahead| ahead.sequence > sequence)
     }
 
-    /// Whether this operation is known to be the client's latest write of the key.
+    /// Whether this operation is known to be the client's latest put or delete of the key.
     pub(crate) fn is_latest(&self, key: KeyHash, sequence: u64) -> bool {
         let of_key = self.recent.iter().filter(|(other, _)| *other == key);
         of_key.map(|(_, sequence)| *sequence).max() == Some(sequence)

@@ -92,7 +92,11 @@ impl Bucket {
 
     /// A timestamp below that of a touch that starts now, if the bucket has a cache.
     pub(in crate::bucket) fn before_touch(&self, start: &OpContext) -> Option<Stamp> {
-        self.own_writes().map(|_| self.mint(start).0)
+        self.own_writes()?;
+        self.client.stamp_gathered();
+        let (shared, sequence) = (self.client.shared(), start.op.sequence);
+        let now = shared.clock.now();
+        Some(shared.core().clock.mint_renewal(start.hash, sequence, now))
     }
 
     /// Remembers an acknowledged touch, which the version of an `lww` record does not show.

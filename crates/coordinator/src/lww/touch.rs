@@ -94,7 +94,7 @@ impl Touching {
         if let Some(expiry) = head.expiry {
             core.clock.observe(start.hash, expiry.stamp, now);
         }
-        let stamp = core.mint_after(&start, None, now);
+        let stamp = core.clock.mint_renewal(start.hash, start.op.sequence, now);
         let at_ms = self.expires_at_ms.unwrap_or(0);
         let bucket = start.bucket().number;
         let expiry = Expiry::seal(bucket, &start.key, &head.version, at_ms, stamp);

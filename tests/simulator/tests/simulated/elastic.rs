@@ -27,6 +27,12 @@ fn members_that_come_and_go_lose_nothing() {
     SEEDS.run();
 }
 
+#[test]
+fn a_put_keeps_its_order_although_its_client_touches_the_key_meanwhile() {
+    let violation = run(108_298_320, SEEDS.options).err();
+    assert_eq!(violation.map(|violation| violation.oracle), None);
+}
+
 /// As while servers are replaced by those of the next version.
 #[test]
 fn members_of_two_versions_do_what_those_of_one_do() {

@@ -214,7 +214,10 @@ impl WriteOperation {
         }
         self.restamps.count += 1;
         self.restamps.lookup = None;
-        let stamp = core.clock.mint(hash, sequence, now);
+        let stamp = match self.change {
+            Change::Touch(_) => core.clock.mint_renewal(hash, sequence, now),
+            Change::Record(_) | Change::Merge(_) => core.clock.mint(hash, sequence, now),
+        };
         self.change.restamp(&self.start, stamp);
         (self.fallbacks, self.superseded) = (Fallbacks::default(), None);
         self.taken.clear();

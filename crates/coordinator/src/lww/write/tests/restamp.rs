@@ -133,6 +133,17 @@ fn a_write_does_not_overtake_a_later_call_of_its_own_client() {
 }
 
 #[test]
+fn a_later_touch_of_its_own_client_does_not_make_a_put_lose_to_an_earlier_write() {
+    let mut rig = put(Level::Quorum);
+    let later = begin(&mut rig.core, Side::Write, Level::Quorum);
+    rig.core
+        .clock
+        .mint_renewal(later.hash, later.op.sequence, NOW);
+    let earlier = meet(&mut rig, 5);
+    assert!(records(&rig).last().unwrap().head.version > earlier);
+}
+
+#[test]
 fn a_write_is_stamped_above_a_future_mark_a_limited_number_of_times() {
     let mut rig = put(Level::Available);
     for days in 1..=5 {
