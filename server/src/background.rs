@@ -10,7 +10,7 @@
 //! - `sweep`: removal of expired values; `size_limits`: quotas and eviction
 //! - `deleted`: removal of deleted buckets
 //! - `health`: write stalls and background errors of the store; [`space`]: compaction
-//! - `request`: operations sent to other nodes; `safe_to_stop`: whether this node can be stopped
+//! - `request`: transfers to other nodes; `safe_to_stop`: whether this node can be stopped
 
 pub(crate) mod delegate;
 mod deleted;
@@ -26,6 +26,7 @@ mod sweep;
 
 use crate::config::Limits;
 use crate::log;
+use crate::metadata::reconcile;
 use crate::state::State;
 use crate::storage::Stall;
 use crate::storage::wrap::Plain;
@@ -34,6 +35,8 @@ use annulet_protocol::hints::{ASIDE_LISTED_MAX, HintAside, HintsReport, HintsWai
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::Operation;
 use annulet_protocol::status::{DAMAGED_MAX, NodeHealth, StatusReply, StatusReport};
+use annulet_protocol::survey::NAMED_MAX;
+use annulet_protocol::view::MemberState;
 use annulet_replica::hints::replay::Replayer;
 use annulet_replica::hints::store::{self, StoredHint, Tally};
 use annulet_replica::rebalance::rate::RateMeter;
@@ -98,6 +101,7 @@ pub(crate) struct Background {
     rate_meter: Mutex<RateMeter>,
     read_budget: Mutex<ReadBudget>,
     pub(crate) throttle: rebalance::throttle::StreamThrottle,
+    wan_limit: request::WanLimit,
     /// Limits the pages being written, which bounds the work ahead of a client write.
     written: PageWrites,
     /// Wakes the streams when ranges have inherited their purge marks.
@@ -142,6 +146,7 @@ impl Background {
             rate_meter: Mutex::default(),
             read_budget: Mutex::new(ReadBudget::new(limits.sweep_ms, 0)),
             throttle: rebalance::throttle::StreamThrottle::new(limits),
+            wan_limit: request::WanLimit::new(limits.wan_bytes_per_second),
             written: PageWrites::default(),
             inherited: tokio::sync::Notify::new(),
             listing: Arc::default(),
@@ -275,15 +280,22 @@ fn node_health(state: &State) -> NodeHealth {
     health.reclaim_suspended = store.reclaim_suspended;
     let slow_sync = state.pipeline.slow_sync();
     health.slow_sync_ms = slow_sync.map_or(0, |latency| latency.as_millis() as u64);
-    let lag_ms = state
-        .pipeline
-        .forwarder()
-        .lag_ms(state.pipeline.clock().now_ms());
-    health.forwarding_lag_ms = if lag_ms > FORWARDING_LAG_MS {
-        lag_ms
-    } else {
-        0
-    };
+    health.forwarding = hints::forward::backlogs(state);
+    let lags_ms = health.forwarding.iter().map(|backlog| backlog.lag_ms);
+    health.forwarding_lag_ms = lags_ms
+        .filter(|ms| *ms > FORWARDING_LAG_MS)
+        .max()
+        .unwrap_or(0);
+    let view = state.view();
+    health.is_controller = reconcile::is_controller(state, &view);
+    if health.is_controller {
+        let is_awaited = |node: &NodeId| {
+            let member = view.member(*node);
+            member.is_some_and(|member| member.state != MemberState::Lost)
+        };
+        let unreachable = state.peers.unreachable().into_iter().filter(is_awaited);
+        health.unreachable = unreachable.take(NAMED_MAX).collect();
+    }
     health.log_lines_dropped = log::DROPPED.get();
     // Hint delivery logs the error if the counts are unreadable.
     let tally = Tally::of(&Plain(state.pipeline.engine()));

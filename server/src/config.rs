@@ -153,7 +153,7 @@ pub struct Limits {
     pub handshake_ms: u64,
     /// The timeout for a request's headers, and for its body, in milliseconds. Over HTTP/1.1 the
     /// header timeout starts at the previous reply. A client has between one and two times as long
-    /// to read each 64 KiB of a reply.
+    /// to read each 64 KiB of a reply. A peer has as long for each piece of a transfer.
     pub request_ms: u64,
     /// The idle timeout of a connection, in milliseconds. Annulet's clients close theirs after a
     /// minute. With a shorter timeout, a request may race with the close and need a retry.
@@ -184,6 +184,10 @@ pub struct Limits {
     /// effect below `copy_bytes_per_second_min`.
     #[serde(deserialize_with = "size::bytes")]
     pub rebuild_bytes_per_second_min: u64,
+    /// The limit on the background transfers that this node starts with other regions, in bytes a
+    /// second, at least 10,000. 0 means no limit.
+    #[serde(deserialize_with = "size::bytes")]
+    pub wan_bytes_per_second: u64,
     /// The interval between checks for hints to deliver, in milliseconds.
     pub deliver_ms: u64,
     /// How long a client has to replicate a `siblings` write before the coordinating node does, in
@@ -231,6 +235,7 @@ impl Default for Limits {
             hint_bytes: HINT_BYTES_MAX,
             copy_bytes_per_second_min: BYTES_PER_SECOND_MIN,
             rebuild_bytes_per_second_min: REBUILD_BYTES_PER_SECOND_MIN,
+            wan_bytes_per_second: 0,
             deliver_ms: 200,
             spread_after_ms: CLIENT_HAS_MS,
             repair_ms: anti_entropy::INTERVAL_MS,
@@ -248,6 +253,8 @@ impl Limits {
         let time = |name, ms: u64, least| (name, ms as usize, least, TIME_MS_MAX);
         let files = self.open_files;
         let files = files.map(|files| ("limits.open_files", files as usize, 64, 1 << 20));
+        let wan = Some(self.wan_bytes_per_second as usize).filter(|rate| *rate > 0);
+        let wan = wan.map(|rate| ("limits.wan_bytes_per_second", rate, 10_000, usize::MAX));
         [
             ("limits.connections", self.connections, 1, 1 << 20),
             ("limits.streams", self.streams as usize, 1, 1 << 16),
@@ -297,6 +304,7 @@ impl Limits {
         ]
         .into_iter()
         .chain(files)
+        .chain(wan)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Divides the process's file descriptors between connections and data files.
 
 use crate::config::Limits;
-use crate::peers::link::IDLE_MAX;
+use crate::peers::link::IDLE_MIN;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Reserved for the log, the listener, identity files, heartbeats and libraries.
@@ -17,6 +17,9 @@ const CACHE_BYTES_EACH: usize = 128 << 10;
 
 /// The most concurrent requests when all members are asked.
 pub(crate) const QUESTIONS_MAX: usize = 1_024;
+
+/// The most idle connections to peers.
+const IDLE_LINKS_MAX: usize = 2_048;
 
 /// The real limit on macOS, which reports no hard limit.
 const MACOS_FILES_MAX: u64 = 10_240;
@@ -50,7 +53,7 @@ pub(crate) fn data_files(limits: &Limits, cache_bytes: usize) -> u32 {
 
 /// Half of the descriptors that connections leave, bounded by the cache size.
 fn usual_data_files(most: usize, connections: usize, cache_bytes: usize) -> u32 {
-    let others = connections.saturating_add(IDLE_MAX + SPARE);
+    let others = connections.saturating_add(idle_links_of(most) + SPARE);
     let room = most.saturating_sub(others) / 2;
     let files = room
         .min(cache_bytes / CACHE_BYTES_EACH)
@@ -72,6 +75,15 @@ pub(crate) fn questions() -> usize {
     (open_files() / 16).clamp(1, QUESTIONS_MAX)
 }
 
+/// How many idle connections to peers may be kept.
+pub(crate) fn idle_links() -> usize {
+    idle_links_of(open_files())
+}
+
+fn idle_links_of(open_files: usize) -> usize {
+    (open_files / 32).clamp(IDLE_MIN, IDLE_LINKS_MAX)
+}
+
 /// The connection limit: as configured, or lower if descriptors are short. More connections would
 /// starve the store, which fails if it cannot open a file.
 pub(crate) fn connections(limits: &Limits) -> usize {
@@ -91,7 +103,7 @@ pub(crate) fn connections(limits: &Limits) -> usize {
 pub(crate) fn connection_slots(limits: &Limits) -> usize {
     // The default exceeds this minimum only with descriptors that connections do not need.
     let data_files = limits.open_files.unwrap_or(DATA_FILES_LEAST) as usize;
-    let reserved = data_files + IDLE_MAX + SPARE + questions();
+    let reserved = data_files + idle_links() + SPARE + questions();
     let room = open_files().saturating_sub(reserved).max(1);
     room.min(limits.connections)
 }

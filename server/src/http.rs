@@ -61,6 +61,7 @@ mod tasks;
 pub(crate) mod top;
 mod unread;
 
+use crate::background::hints::forward;
 use crate::clock;
 use crate::metadata::follow;
 use crate::metrics::{self, Metrics};
@@ -336,6 +337,7 @@ async fn answer(
             let (under_way, usage) = (state.pipeline.under_way(), state.pipeline.engine().usage());
             let room = state.pipeline.disk().room().unwrap_or_default();
             state.metrics.repair.note(&state.background.repair.report());
+            forward::sample_metrics(state);
             state.metrics.about.note(state.links.tls.expiry());
             let text = state.metrics.text(under_way, usage, room);
             Ok(respond::of(

@@ -3,6 +3,7 @@
 mod about;
 pub(crate) mod buckets;
 pub(crate) mod disk;
+mod forwarding;
 mod repair;
 
 use crate::disk::Room;
@@ -84,7 +85,7 @@ pub(crate) struct Metrics {
     pub(crate) about: about::About,
     pub(crate) buckets: buckets::BucketMetrics,
     hints: Hints,
-    pub(crate) forwarding: Forwarding,
+    pub(crate) forwarding: forwarding::Forwarding,
     levels: Levels,
     store: StoreHealth,
 }
@@ -103,22 +104,6 @@ struct Hints {
     waiting: Gauge,
     aside: Gauge,
     bytes: Gauge,
-}
-
-/// The state of the forwarding queues.
-#[derive(Debug, Default)]
-pub(crate) struct Forwarding {
-    lag_seconds: Gauge<f64, std::sync::atomic::AtomicU64>,
-    bytes: Gauge,
-    pub(crate) delivered: Counter,
-    pub(crate) dropped: Counter,
-}
-
-impl Forwarding {
-    pub(crate) fn note(&self, bytes: u64, lag_ms: u64) {
-        self.bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
-        self.lag_seconds.set(lag_ms as f64 / 1e3);
-    }
 }
 
 /// The gauges that are sampled at each scrape.
@@ -191,7 +176,7 @@ impl Metrics {
             about: about::About::default(),
             buckets: buckets::BucketMetrics::default(),
             hints: Hints::default(),
-            forwarding: Forwarding::default(),
+            forwarding: forwarding::Forwarding::default(),
             levels: Levels::default(),
             store: StoreHealth::default(),
         };
@@ -206,6 +191,7 @@ impl Metrics {
         metrics.register_background();
         metrics.register_levels();
         metrics.repair.add_to(&mut metrics.registry);
+        metrics.forwarding.add_to(&mut metrics.registry);
         metrics.disk.add_to(&mut metrics.registry);
         metrics.about.add_to(&mut metrics.registry);
         metrics.buckets.add_to(&mut metrics.registry);
@@ -262,19 +248,6 @@ impl Metrics {
         r.register("hints_delivered", help, self.hints_delivered.clone());
         let help = "Failed reads of stored hints";
         r.register("hints_damaged", help, self.hints_damaged.clone());
-        let forwarding = &self.forwarding;
-        let help = "Age of the oldest write that waits to be forwarded to another region";
-        r.register(
-            "forwarding_lag_seconds",
-            help,
-            forwarding.lag_seconds.clone(),
-        );
-        let help = "Bytes of stored forwarding hints";
-        r.register("forwarding_bytes", help, forwarding.bytes.clone());
-        let help = "Records forwarded to another region, or spread in this one";
-        r.register("forwarded", help, forwarding.delivered.clone());
-        let help = "Forwarding hints dropped at their limit, and left to anti-entropy";
-        r.register("forwarding_dropped", help, forwarding.dropped.clone());
         let help = "Bytes streamed to this node during rebalancing";
         r.register("copied_bytes", help, self.copied_bytes.clone());
         let help = "Siblings records sent to stale replicas by background replication";

@@ -78,6 +78,23 @@ async fn connect_probed(address: &str, after: Duration, probes: u32) -> io::Resu
     Ok(stream)
 }
 
+/// The bytes written that the peer has yet to acknowledge. 0 if that is unknown.
+#[cfg(target_os = "linux")]
+#[expect(unsafe_code, reason = "no safe library has this request")]
+pub(crate) fn unacknowledged(stream: &TcpStream) -> u64 {
+    use std::os::fd::AsRawFd;
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: the kernel writes one integer to `bytes`, and `stream` keeps the socket open.
+    unsafe { libc::ioctl(stream.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
+    u64::try_from(bytes).unwrap_or(0)
+}
+
+/// Elsewhere, the bytes count as delivered once the kernel has taken them.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn unacknowledged(_: &TcpStream) -> u64 {
+    0
+}
+
 #[cfg(all(test, target_os = "linux"))]
 #[allow(clippy::unwrap_used)] // In a test, a panic is the report.
 mod tests {

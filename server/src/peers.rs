@@ -8,12 +8,14 @@
 //! - this file: heartbeats; `time`: cluster time and safe time
 //! - [`introduce`]: the first heartbeats after startup
 //! - [`incarnation`]: the store incarnations that peers remember
-//! - [`link`]: connections to peers; [`moved`]: members whose address in the view is stale
+//! - [`link`]: connections to peers; `metered`: their progress
+//! - [`moved`]: members whose address in the view is stale
 //! - [`survey`]: questions to many nodes, through a tree of requests
 
 pub(crate) mod incarnation;
 pub(crate) mod introduce;
 pub(crate) mod link;
+mod metered;
 pub(crate) mod moved;
 pub(crate) mod survey;
 mod time;
@@ -35,7 +37,7 @@ use annulet_ring::peers::overlay::Overlay;
 use futures_util::{StreamExt, stream};
 use http::Method;
 use link::{Call, Reuse};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -68,6 +70,8 @@ pub(crate) struct Peers {
     sought_elsewhere: AtomicU64,
     /// When each member last sent a heartbeat to this node.
     greeted: Mutex<BTreeMap<NodeId, Instant>>,
+    /// The nodes that did not answer this node's last question as the controller.
+    unanswered: Mutex<Vec<NodeId>>,
     /// When this node started.
     began: Instant,
     every: Duration,
@@ -108,6 +112,7 @@ impl Peers {
             warned: Mutex::default(),
             sought_elsewhere: AtomicU64::new(0),
             greeted: Mutex::default(),
+            unanswered: Mutex::default(),
             began: clock::now(),
             every: Duration::from_millis(limits.hello_ms),
         }
@@ -145,6 +150,22 @@ impl Peers {
         let greeted = self.greeted.lock().unwrap_or_else(PoisonError::into_inner);
         let last = greeted.get(&keeper).copied().unwrap_or(self.began);
         clock::since(last) < self.every * ROUNDS_ALIVE && self.is_heard(keeper)
+    }
+
+    /// Records the nodes that do not answer the controller, which this node is or was.
+    pub(crate) fn set_unanswered(&self, nodes: Vec<NodeId>) {
+        *self
+            .unanswered
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = nodes;
+    }
+
+    /// The silent neighbors, and the nodes that do not answer the controller.
+    pub(crate) fn unreachable(&self) -> BTreeSet<NodeId> {
+        let silent = self.heartbeats().silences().into_iter().map(|one| one.node);
+        let unanswered = self.unanswered.lock();
+        let unanswered = unanswered.unwrap_or_else(PoisonError::into_inner);
+        silent.chain(unanswered.iter().copied()).collect()
     }
 
     /// The ordinal of the last epoch in which a peer had a wrong address for this node, because its

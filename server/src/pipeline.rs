@@ -572,6 +572,7 @@ impl Shared {
             started_ms: self.parts.clock.started_ms(&time, now),
             stamp: Stamp::default(),
             clock_trusted: !time.is_skewed(),
+            time_confirmed: time.was_confirmed(),
             disk_full: false,
             full_quotas: &[],
             view: &at.served.view,

@@ -15,8 +15,9 @@ use role::{Caller, Role};
 use rustls::client::{ClientSessionMemoryCache, ClientSessionStore, Resumption};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::Ticketer;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{ParsedCertificate, ServerSessionMemoryCache, WebPkiClientVerifier};
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject;
@@ -31,9 +32,6 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The ALPN id of HTTP/2.
 pub(crate) const ALPN_H2: &[u8] = b"h2";
 const ALPN_HTTP1: &[u8] = b"http/1.1";
-/// The most sessions kept for resumption, each with its client's certificates. The oldest are
-/// evicted first, and their clients make a full handshake.
-const SESSIONS_MAX: usize = 2048;
 /// The hosts of peers whose sessions are kept for resumption.
 const PEER_HOSTS_MAX: usize = 1_024;
 /// rustls divides the size of a client's session cache by this.
@@ -68,8 +66,8 @@ pub(crate) fn name_at(address: &str) -> Result<ServerName<'static>, String> {
     ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())
 }
 
-/// The certificates in use. A reload replaces all of them and drops the resumable sessions, so that
-/// certificates of a former CA stop working.
+/// The certificates in use. A reload replaces all of them and the key of the session tickets, so
+/// that certificates of a former CA stop working.
 #[derive(Debug)]
 pub(crate) struct Tls {
     settings: Settings,
@@ -343,7 +341,9 @@ impl<'a> Content<'a> {
             .with_single_cert(chain, key)
             .map_err(|error| named(&self.files.cert, error))?;
         config.alpn_protocols = vec![ALPN_H2.to_vec(), ALPN_HTTP1.to_vec()];
-        config.session_storage = ServerSessionMemoryCache::new(SESSIONS_MAX);
+        // Clients hold their own sessions, so any number of them can resume. The key is this
+        // configuration's alone.
+        config.ticketer = Ticketer::new().map_err(|error| error.to_string())?;
         Ok(config)
     }
 

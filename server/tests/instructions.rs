@@ -182,6 +182,7 @@ fn write() {
         started_ms: 0,
         stamp: Stamp::at(WALL_MS),
         clock_trusted: true,
+        time_confirmed: true,
         disk_full: false,
         full_quotas: &[],
         view: &testing::view(1),

@@ -589,7 +589,7 @@ fn disk_ok() -> DiskState {
     DiskState::Ok
 }
 
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 

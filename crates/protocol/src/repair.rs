@@ -11,8 +11,8 @@ use crate::bounded;
 use crate::clock::Stamp;
 use crate::hash::KeyHash;
 use crate::ids::NodeId;
-use crate::limits::{BUCKETS_MAX, PAGE_ENTRIES_MAX};
-use crate::message::is_false;
+use crate::limits::{BUCKETS_MAX, PAGE_ENTRIES_MAX, REGIONS_MAX};
+use crate::message::{is_default, is_false};
 use crate::names::tagged;
 use crate::rebalance::CopiedEntry;
 use bytes::Bytes;
@@ -127,6 +127,25 @@ pub struct States {
         deserialize_with = "bounded::list::<FORMERS_MAX, _, _>"
     )]
     pub formers: Vec<FormerReplica>,
+    /// The regions to which the node has writes to forward.
+    #[serde(
+        default,
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<REGIONS_MAX, _, _>"
+    )]
+    pub forwarding: Vec<Forwarding>,
+}
+
+/// The writes that a node is forwarding to one region.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Forwarding {
+    /// The region.
+    pub region: String,
+    /// When the node stored the oldest of them.
+    pub oldest: Stamp,
+    /// Its requests to that region have been failing.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub stalled: bool,
 }
 
 /// A node that has lost a token range, and may not have drained it yet.
@@ -271,6 +290,9 @@ pub struct ListedKey {
     pub digest: u64,
     /// The version's timestamp in an `lww` bucket, and otherwise zero.
     pub stamp: Stamp,
+    /// The timestamp of a later renewal, or of the newest sibling. Otherwise zero.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub changed: Stamp,
     /// The record has no value, so a replica with a full disk can still accept it.
     #[serde(default, skip_serializing_if = "is_false")]
     pub empty: bool,

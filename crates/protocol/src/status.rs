@@ -3,8 +3,10 @@
 use crate::bounded;
 use crate::codec::{self, DecodeError};
 use crate::ids::NodeId;
-use crate::limits::JOINT_MAX;
+use crate::limits::{JOINT_MAX, REGIONS_MAX};
+use crate::message::is_false;
 use crate::names::named;
+use crate::survey::NAMED_MAX;
 use serde::{Deserialize, Serialize};
 
 /// Most nodes with corrupt data in one report.
@@ -101,6 +103,34 @@ pub struct NodeHealth {
     /// region, if that is over ten seconds. Otherwise 0.
     #[serde(skip_serializing_if = "is_zero")]
     pub forwarding_lag_ms: u64,
+    /// What the node has yet to forward to each other region. Empty if that is unknown, as it is
+    /// just after a start and before 0.5.0.
+    #[serde(
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<REGIONS_MAX, _, _>"
+    )]
+    pub forwarding: Vec<RegionBacklog>,
+    /// Whether the node is the controller, which drives rebalancing.
+    #[serde(skip_serializing_if = "is_false")]
+    pub is_controller: bool,
+    /// If so, up to 64 of the nodes that it cannot reach directly, sorted by id.
+    #[serde(
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<NAMED_MAX, _, _>"
+    )]
+    pub unreachable: Vec<NodeId>,
+}
+
+/// The writes that wait to be forwarded to a region.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RegionBacklog {
+    /// The destination.
+    pub region: String,
+    /// The age of the oldest write, in milliseconds.
+    pub lag_ms: u64,
+    /// The approximate size of their keys and values.
+    pub bytes: u64,
 }
 
 /// A node's progress in streaming one moving partition.

@@ -7,9 +7,11 @@ use crate::auto_remove::Hold;
 use crate::bounded;
 use crate::codec::{self, DecodeError};
 use crate::ids::{ClusterId, NodeId};
-use crate::limits::{JOINT_MAX, MEMBERS_MAX, NAME_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
+use crate::limits::{JOINT_MAX, KEEPERS_MAX, MEMBERS_MAX, NAME_BYTES_MAX};
+use crate::limits::{REGIONS_MAX, REQUEST_OVERHEAD_BYTES};
 use crate::metadata::CopiesOver;
 use crate::names::{named, tagged};
+use crate::status::{NodeHealth, RegionBacklog};
 use serde::{Deserialize, Serialize};
 
 /// The longest reply, in bytes.
@@ -22,6 +24,8 @@ pub const SILENCES_MAX: usize = 16_384;
 pub const NAMED_MAX: usize = 64;
 /// The most groups in a list of them.
 const GROUPS_MAX: usize = 64;
+/// The most pairs of regions.
+const PAIRS_MAX: usize = REGIONS_MAX * REGIONS_MAX;
 
 /// The body of `POST /v1/peer/survey`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -129,6 +133,42 @@ pub struct ClusterSummary {
     pub repair_lag_ms: u64,
     /// The recent rate of streaming to all nodes, in bytes per second.
     pub copied_bytes_per_second: u64,
+    /// What each region has yet to forward to each other one, sorted by both.
+    #[serde(
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<PAIRS_MAX, _, _>"
+    )]
+    pub forwarding: Vec<ForwardingSummary>,
+    /// The controller, which drives rebalancing. While voters cannot reach each other, there can
+    /// be several.
+    #[serde(
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<KEEPERS_MAX, _, _>"
+    )]
+    pub controllers: Vec<ControllerSummary>,
+}
+
+/// The writes that the nodes of one region have yet to forward to another.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ForwardingSummary {
+    /// The region that has the writes.
+    pub from: String,
+    /// The destination, the longest lag, and the sum of the bytes.
+    pub to: RegionBacklog,
+    /// The number of nodes that have reported. Any others may have more.
+    pub nodes: u64,
+}
+
+/// A node that acts as the controller.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ControllerSummary {
+    /// The node.
+    pub node: NodeId,
+    /// Up to 64 of the nodes that it cannot reach directly, sorted by id.
+    #[serde(deserialize_with = "bounded::list::<NAMED_MAX, _, _>")]
+    pub unreachable: Vec<NodeId>,
 }
 
 /// The totals of the nodes of one zone that answered.
@@ -285,12 +325,45 @@ impl ClusterSummary {
         &rest[..rest.partition_point(|one| one.node == node)]
     }
 
+    /// Adds what a node of `region` reports about forwarding, and as the controller.
+    #[doc(hidden)]
+    pub fn add_health(&mut self, node: NodeId, region: &str, health: &NodeHealth) {
+        let forwarding = health.forwarding.iter().map(|to| ForwardingSummary {
+            from: region.into(),
+            to: to.clone(),
+            nodes: 1,
+        });
+        self.merge_forwarding(forwarding);
+        if health.is_controller {
+            let unreachable = health.unreachable.clone();
+            self.controllers
+                .push(ControllerSummary { node, unreachable });
+        }
+    }
+
+    fn merge_forwarding(&mut self, more: impl IntoIterator<Item = ForwardingSummary>) {
+        self.forwarding.extend(more);
+        self.forwarding.sort_by(|a, b| a.name().cmp(&b.name()));
+        self.forwarding.dedup_by(|pair, kept| {
+            let is_same = pair.name() == kept.name();
+            if is_same {
+                kept.to.lag_ms = kept.to.lag_ms.max(pair.to.lag_ms);
+                add(&mut kept.to.bytes, pair.to.bytes);
+                add(&mut kept.nodes, pair.nodes);
+            }
+            is_same
+        });
+        self.forwarding.truncate(PAIRS_MAX);
+    }
+
     /// The result does not depend on the order in which summaries are merged.
     fn merge(&mut self, other: Self) {
         merge_sorted(&mut self.unreachable, other.unreachable, MEMBERS_MAX);
         merge_sorted(&mut self.silences, other.silences, SILENCES_MAX);
         merge_groups(&mut self.problems, other.problems);
         merge_groups(&mut self.holds, other.holds);
+        merge_sorted(&mut self.controllers, other.controllers, KEEPERS_MAX);
+        self.merge_forwarding(other.forwarding);
         self.epoch = self.epoch.max(other.epoch);
         self.repair_lag_ms = self.repair_lag_ms.max(other.repair_lag_ms);
         add(
@@ -316,10 +389,20 @@ impl ClusterSummary {
         codec::no_more("zones", self.zones.len(), ZONES_MAX)?;
         codec::no_more("silences", self.silences.len(), SILENCES_MAX)?;
         let names = self.zones.iter().flat_map(|one| [&one.region, &one.zone]);
+        let regions = self.forwarding.iter();
+        let names = names.chain(regions.flat_map(|one| [&one.from, &one.to.region]));
+        codec::no_more("pairs of regions", self.forwarding.len(), PAIRS_MAX)?;
+        codec::no_more("controllers", self.controllers.len(), KEEPERS_MAX)?;
         let longest = names.map(String::len).max().unwrap_or(0);
         codec::limit("bytes in a name", longest, NAME_BYTES_MAX)?;
         check_groups(&self.problems)?;
         check_groups(&self.holds)
+    }
+}
+
+impl ForwardingSummary {
+    fn name(&self) -> (&str, &str) {
+        (&self.from, &self.to.region)
     }
 }
 

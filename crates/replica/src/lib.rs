@@ -11,6 +11,7 @@
 //! - [`hints`]: storing, delivering and quarantining hints
 //! - [`rebalance`]: streaming the token ranges that a node gains, and draining those that it loses
 //! - [`repair`]: background replication of siblings, corruption repair, and the sweep
+//! - [`transfer`]: flow control between nodes
 //! - [`capacity`]: usage against size limits, eviction, and early removal of expired values
 //! - [`metadata`]: a node's copy of the metadata log, and store incarnations
 //! - [`acceptor`]: the state of a Paxos acceptor; [`key_queue`]: turns on a hot strong key
@@ -32,3 +33,4 @@ pub mod storage;
 #[cfg(test)]
 mod testing;
 pub mod top;
+pub mod transfer;

@@ -135,6 +135,8 @@ pub struct Moment<'a> {
     pub stamp: Stamp,
     /// Whether the node's own clock agrees with the peers' clocks.
     pub clock_trusted: bool,
+    /// Whether a majority of the clocks has agreed on cluster time since the node started.
+    pub time_confirmed: bool,
     /// Whether the disk is so full that only deletes, repairs and writes that free space pass.
     pub disk_full: bool,
     /// The quotas that this node's shares have reached.
@@ -524,7 +526,11 @@ impl Replica {
     ) -> Result<Admitted<'a>, Refusal> {
         let place = match task {
             Task::Copied { since, entry } => self.admit_copied(moment, *since, entry)?,
-            Task::Repaired { since, entry } => Some(self.admit_repaired(moment, *since, entry)?),
+            Task::Repaired {
+                since,
+                merged,
+                entry,
+            } => Some(self.admit_repaired(moment, *since, *merged, entry)?),
             _ => None,
         };
         Ok(Admitted {

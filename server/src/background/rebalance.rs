@@ -17,7 +17,7 @@ use annulet_replica::rebalance::drain::{Drain, Ended, Round};
 use annulet_replica::rebalance::ownership::{OwnershipChange, RangeOwnership};
 use annulet_replica::rebalance::rebuild::PROBE_EVERY_MS;
 use annulet_replica::rebalance::stream::clear::RangeClearer;
-use annulet_replica::rebalance::stream::{PAGE_BYTES, PageRequest, Streamer};
+use annulet_replica::rebalance::stream::{PageRequest, Streamer};
 use annulet_replica::repair::inheritance::Inheritance;
 use annulet_replica::rules::Mutation;
 use std::collections::HashSet;
@@ -29,9 +29,9 @@ use tokio::task::JoinSet;
 const DISK_FULL_BACKOFF: Duration = Duration::from_secs(10);
 /// The polling interval while there is nothing to do.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The timeout of a page request.
+/// A page request fails if no byte moves for this long.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The timeout of a comparison.
+/// The same for a comparison.
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size limit of the reply to a comparison.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
@@ -179,7 +179,7 @@ impl Drop for PendingPage<'_> {
 
 /// Fetches a page and merges it.
 async fn fetch(state: &Arc<State>, mut request: PageRequest) {
-    let owner = request.owner;
+    let (owner, page_bytes) = (request.owner, request.asked.bytes_max as usize);
     let asked = PendingPage {
         state,
         request: Some(request.clone()),
@@ -190,7 +190,7 @@ async fn fetch(state: &Arc<State>, mut request: PageRequest) {
         let bytes = if rebuilds.is_dead(owner) {
             0
         } else {
-            PAGE_BYTES
+            page_bytes
         };
         (bytes, rebuilds.priority(request.asked.from))
     };
@@ -217,12 +217,18 @@ async fn fetch(state: &Arc<State>, mut request: PageRequest) {
         None => return,
     };
     let longest = request_bytes_max(state.view().value_bytes_max as usize);
-    let limits = (PAGE_TIMEOUT, longest + PAGE_BYTES);
+    let limits = (PAGE_TIMEOUT, longest + page_bytes);
     let question = vec![Operation::CopyArc(request.asked.clone())];
+    let sent = clock::now();
     let answers = ask(state, owner, question, limits).await;
     match answers.map(|mut answers| answers.pop()) {
         Ok(Some(Answer::Copied(page))) => {
-            passed.had(page.bytes());
+            let (bytes, took_ms) = (page.bytes(), clock::since(sent).as_millis() as u64);
+            passed.had(bytes);
+            let background = &state.background;
+            background
+                .streamer()
+                .handle_arrival(&request, bytes, took_ms);
             take(state, asked, &request, page).await;
         }
         Ok(Some(Answer::Refused(refusal))) if is_busy(refusal.kind) => {}
@@ -405,6 +411,7 @@ mod tests {
     use annulet_protocol::ids::NodeId;
     use annulet_protocol::rebalance::{CopiedEntry, CopyArc};
     use annulet_replica::rebalance::ownership::OwnershipChange;
+    use annulet_replica::rebalance::stream::PAGE_BYTES;
     use annulet_replica::rebalance::throttle::Priority;
     use annulet_replica::rules::Task;
     use annulet_replica::storage::{Batch, Change, Family, Slice, Span, Store, StoreError};

@@ -7,9 +7,23 @@ use crate::state::State;
 use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, Request};
+use annulet_protocol::view::View;
+use annulet_replica::transfer::{PIECE_BYTES, RateLimit};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// Sends operations to a replica. `limits` has the timeout and the reply's size limit.
+const PATH: &str = "/v1/ops";
+/// A proxy acknowledges bytes before it has passed them on. It is given time for this many of a
+/// request, at this many bytes a second.
+const PROXY_BYTES_MAX: usize = 4 << 20;
+const PROXY_RATE: f64 = 64e3;
+
+/// The limit on this node's transfers with other regions.
+#[derive(Debug)]
+pub(super) struct WanLimit(Option<Mutex<RateLimit>>);
+
+/// Transfers operations to a replica, and its answers back. `limits` has the time for which no byte
+/// may move, and the reply's size limit.
 ///
 /// # Errors
 /// If the request fails, or the reply does not match it.
@@ -17,10 +31,37 @@ pub(super) async fn ask(
     state: &State,
     owner: NodeId,
     operations: Vec<Operation>,
-    limits: (Duration, usize),
+    (stall, answer_bytes_max): (Duration, usize),
 ) -> Result<Vec<Answer>, String> {
-    let epoch = state.view().ordinal();
-    ask_under(state, owner, (epoch, operations), limits).await
+    let view = &state.view();
+    if operations.is_empty() || owner == state.node {
+        return answer(state, view.ordinal(), operations, stall).await;
+    }
+    let request = request(view, view.ordinal(), operations, stall);
+    let message = codec::encode(&request);
+    let (sent_bytes, is_far) = (message.len(), is_far(view, state.node, owner));
+    let (count, is_repair) = (
+        request.operations.len(),
+        matches!(request.operations[0], Operation::Repair(_)),
+    );
+    drop(request);
+    let limit = Some(&state.background.wan_limit).filter(|_| is_far);
+    if let Some(limit) = limit {
+        limit.admit(sent_bytes).await;
+    }
+    let in_proxy = Duration::from_secs_f64(sent_bytes.min(PROXY_BYTES_MAX) as f64 / PROXY_RATE);
+    let limits = (stall + in_proxy, answer_bytes_max);
+    let body = state.links.transfer(view, owner, (PATH, message), limits);
+    let body = body.await?;
+    let bytes = (sent_bytes + body.len()) as u64;
+    if let Some(limit) = limit {
+        state.metrics.forwarding.wan_bytes.inc_by(bytes);
+        limit.admit(body.len()).await;
+    }
+    if is_repair {
+        state.metrics.repair.bytes.inc_by(bytes);
+    }
+    answers(&body, owner, count)
 }
 
 /// Sends one operation, whose replicas were chosen in this epoch.
@@ -34,42 +75,45 @@ pub(super) async fn ask_one(
     answers.pop().ok_or_else(|| "no answer".into())
 }
 
-/// Sends operations whose replicas were chosen in this epoch.
+/// Sends operations whose replicas were chosen in this epoch. Unlike a transfer, it must end within
+/// the time in `limits`.
 pub(super) async fn ask_under(
     state: &State,
     owner: NodeId,
     (epoch, operations): (u64, Vec<Operation>),
-    (time, answer_bytes_max): (Duration, usize),
+    limits: (Duration, usize),
 ) -> Result<Vec<Answer>, String> {
-    if operations.is_empty() {
-        return Ok(Vec::new());
+    if operations.is_empty() || owner == state.node {
+        return answer(state, epoch, operations, limits.0).await;
     }
-    if owner == state.node {
-        return answer(state, epoch, operations, time).await;
-    }
-    let count = operations.len();
-    let view = &state.view();
-    let request = Request {
+    let (view, count) = (&state.view(), operations.len());
+    let message = codec::encode(&request(view, epoch, operations, limits.0));
+    let links = &state.links;
+    let body = links.post(view, owner, (PATH, message), limits, Reuse::Brief);
+    answers(&body.await?, owner, count)
+}
+
+fn request(view: &View, epoch: u64, operations: Vec<Operation>, budget: Duration) -> Request {
+    Request {
         cluster: view.cluster,
         epoch,
-        budget_ms: time.as_millis() as u32,
+        budget_ms: budget.as_millis() as u32,
         operations,
-    };
-    let message = ("/v1/ops", codec::encode(&request));
-    let (limits, sent_bytes) = ((time, answer_bytes_max), message.1.len());
-    let body = state
-        .links
-        .post(view, owner, message, limits, Reuse::Brief)
-        .await?;
-    if matches!(request.operations[0], Operation::Repair(_)) {
-        let bytes = sent_bytes + body.len();
-        state.metrics.repair.bytes.inc_by(bytes as u64);
     }
-    let reply = codec::decode_reply(&body).map_err(|error| error.to_string())?;
+}
+
+fn answers(body: &bytes::Bytes, owner: NodeId, count: usize) -> Result<Vec<Answer>, String> {
+    let reply = codec::decode_reply(body).map_err(|error| error.to_string())?;
     if reply.node != owner || reply.results.len() != count {
         return Err(format!("unexpected reply from node {}", reply.node));
     }
     Ok(reply.results)
+}
+
+fn is_far(view: &View, own: NodeId, other: NodeId) -> bool {
+    let region = |node| view.member(node).map(|member| &member.region);
+    let regions = region(own).zip(region(other));
+    regions.is_some_and(|(own, other)| own != other)
 }
 
 /// Runs the operations locally, because this node may be unable to reach its own advertised
@@ -80,10 +124,37 @@ async fn answer(
     operations: Vec<Operation>,
     time: Duration,
 ) -> Result<Vec<Answer>, String> {
+    if operations.is_empty() {
+        return Ok(Vec::new());
+    }
     let now = clock::now();
     let answered = state.pipeline.answer(epoch, operations, now, now + time);
     match answered.await {
         Ok(answered) => Ok(answered.answers),
         Err(Failed) => Err("the store failed".into()),
+    }
+}
+
+impl WanLimit {
+    /// A rate of 0 is no limit.
+    pub(super) fn new(bytes_per_second: u64) -> Self {
+        Self(RateLimit::new(bytes_per_second).map(Mutex::new))
+    }
+
+    /// Waits for this many bytes. Other transfers get their turns meanwhile.
+    async fn admit(&self, mut bytes: usize) {
+        let Some(limit) = &self.0 else { return };
+        while bytes > 0 {
+            let piece = bytes.min(PIECE_BYTES);
+            let wait_us = {
+                // It affects only the rate, so a poisoned lock is still usable.
+                let mut limit = limit.lock().unwrap_or_else(PoisonError::into_inner);
+                limit.admit(piece, clock::mono_ms() * 1_000)
+            };
+            if wait_us > 0 {
+                tokio::time::sleep(Duration::from_micros(wait_us)).await;
+            }
+            bytes -= piece;
+        }
     }
 }

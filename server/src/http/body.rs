@@ -2,6 +2,7 @@
 
 use super::respond::{Refused, overloaded, refusal};
 use crate::budget::{Budget, Share};
+use crate::clock;
 use crate::state::State;
 use annulet_protocol::codec::CONTENT_TYPE;
 use annulet_protocol::message::FailureKind;
@@ -11,6 +12,7 @@ use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::timeout_at;
 
 /// The body of an incoming request.
 #[derive(Debug)]
@@ -39,22 +41,46 @@ pub(super) async fn message(
     request: Request<Arriving>,
     most: usize,
 ) -> Result<(Bytes, Share), Refused> {
+    receive(state, request, most, Timeout::Whole).await
+}
+
+/// What `limits.request_ms` bounds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Timeout {
+    Whole,
+    /// The wait for each piece, because a peer's transfer takes as long as its link needs.
+    EachPiece,
+}
+
+/// Like [`message`], with a choice of the timeout.
+///
+/// # Errors
+/// As [`message`].
+pub(super) async fn receive(
+    state: &State,
+    request: Request<Arriving>,
+    most: usize,
+    timeout: Timeout,
+) -> Result<(Bytes, Share), Refused> {
     let (head, Arriving { body, memory }) = request.into_parts();
     let (bytes, share) = match body {
-        Source::Http(body) => read(state, &head.headers, body, most, &memory).await?,
+        Source::Http(body) => {
+            let collector = collector(&head.headers, &body, most, &memory)?;
+            let time = Duration::from_millis(state.limits.request_ms);
+            collect(body, collector, time, timeout).await?
+        }
         Source::Frame(collected) => collected?,
     };
     state.metrics.received_bytes.inc_by(bytes.len() as u64);
     Ok((bytes, share))
 }
 
-async fn read(
-    state: &State,
+fn collector(
     headers: &HeaderMap,
-    body: Incoming,
+    body: &Incoming,
     most: usize,
     memory: &Arc<Budget>,
-) -> Result<(Bytes, Share), Refused> {
+) -> Result<Collector, Refused> {
     let content_type = headers.get(header::CONTENT_TYPE);
     if content_type.is_none_or(|is| is != CONTENT_TYPE) {
         let why = format!("the request body must have content type {CONTENT_TYPE}");
@@ -65,21 +91,27 @@ async fn read(
         ));
     }
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
-    let collector = Collector::new(announced, most, memory)?;
-    let time = Duration::from_millis(state.limits.request_ms);
-    let collected = tokio::time::timeout(time, collect(body, collector)).await;
-    collected.unwrap_or_else(|_| {
-        let why = "timed out reading the request body";
-        Err(refusal(
-            StatusCode::REQUEST_TIMEOUT,
-            FailureKind::InvalidInput,
-            why,
-        ))
-    })
+    Collector::new(announced, most, memory)
 }
 
-async fn collect(mut body: Incoming, mut collector: Collector) -> Result<(Bytes, Share), Refused> {
-    while let Some(frame) = body.frame().await {
+async fn collect(
+    mut body: Incoming,
+    mut collector: Collector,
+    time: Duration,
+    timeout: Timeout,
+) -> Result<(Bytes, Share), Refused> {
+    let timed_out = |_| {
+        let why = "timed out reading the request body";
+        refusal(StatusCode::REQUEST_TIMEOUT, FailureKind::InvalidInput, why)
+    };
+    let mut deadline = clock::now() + time;
+    while let Some(frame) = timeout_at(deadline.into(), body.frame())
+        .await
+        .map_err(timed_out)?
+    {
+        if timeout == Timeout::EachPiece {
+            deadline = clock::now() + time;
+        }
         let frame = frame.map_err(|error| {
             let why = format!("failed to read the request body: {error}");
             refusal(StatusCode::BAD_REQUEST, FailureKind::InvalidInput, why)

@@ -1,6 +1,6 @@
 //! The data endpoint, `POST /v1/ops`.
 
-use super::body::{self, Arriving};
+use super::body::{self, Arriving, Timeout};
 use super::respond::{self, Refused, Response, Rest, held, overloaded, refusal};
 use super::screen;
 use crate::access::Scope;
@@ -13,12 +13,12 @@ use crate::state::State;
 use crate::tls::role::Caller;
 use annulet_protocol::batch;
 use annulet_protocol::codec::{self, Pieces};
-use annulet_protocol::limits::{BUDGET_MS_MAX, REQUEST_OVERHEAD_BYTES, VALUE_BYTES_MAX};
+use annulet_protocol::limits::{BUDGET_MS_MAX, PAGE_BYTES_MAX};
+use annulet_protocol::limits::{REQUEST_OVERHEAD_BYTES, VALUE_BYTES_MAX};
 use annulet_protocol::message::{
     self, Answer, FailureKind, Operation, Refusal, RefusalKind, Reply,
 };
 use annulet_protocol::register::message::Promise;
-use annulet_replica::rebalance::stream::PAGE_BYTES;
 use annulet_replica::rebalance::throttle::Kind;
 use annulet_replica::storage::layout::INLINE_VALUE_BYTES_MAX;
 use bytes::Bytes;
@@ -59,7 +59,7 @@ fn refuse_pages(operations: &[Operation]) -> Result<(), Refused> {
 /// The most bytes that the requested pages can have.
 fn page_bytes(operations: &[Operation]) -> usize {
     let pages = operations.iter().map(|operation| match operation {
-        Operation::CopyArc(asked) => (asked.bytes_max as usize).min(PAGE_BYTES),
+        Operation::CopyArc(asked) => asked.bytes_max.min(PAGE_BYTES_MAX) as usize,
         Operation::Repair(question) => question.cost_bytes(),
         _ => 0,
     });
@@ -164,7 +164,10 @@ pub(super) async fn answer(
     let value_bytes_max = view.value_bytes_max as usize;
     let most = codec::request_bytes_max(value_bytes_max);
     let memory = Arc::clone(&request.body().memory);
-    let (body, _share) = body::message(state, request, most).await?;
+    let timeout = [Timeout::Whole, Timeout::EachPiece][usize::from(is_peer)];
+    let (body, _share) = body::receive(state, request, most, timeout).await?;
+    // A peer's budget leaves out the time on the link.
+    let arrived = if is_peer { clock::now() } else { arrived };
     let mut request = codec::sharing(&body, |body| codec::decode_request(body, value_bytes_max))?;
     // Free the body before the pipeline runs.
     drop(body);
@@ -337,9 +340,15 @@ async fn work(
     let (pipeline, epoch, asked) = (&state.pipeline, request.epoch, request.operations);
     let answered = match is_peer {
         true => {
-            pipeline
-                .answer_peer(epoch, asked, arrived, deadline)
-                .await?
+            let answered = pipeline.answer_peer(epoch, asked, arrived, deadline);
+            let mut answered = answered.await?;
+            if let [Answer::Repair(_), ..] = answered.answers[..] {
+                let (answers, now_ms) = (&mut answered.answers, clock::mono_ms());
+                pipeline
+                    .forwarder()
+                    .annotate(answers, &state.view(), now_ms);
+            }
+            answered
         }
         false => pipeline.answer(epoch, asked, arrived, deadline).await?,
     };

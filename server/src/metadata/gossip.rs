@@ -33,9 +33,10 @@ async fn forward(state: &Arc<State>, ring: usize, mut forwarding: Forwarding) {
     loop {
         let view = state.view();
         let (newest, overlay) = (view.epoch, state.peers.overlay(&view));
+        let successor = gossip::successor(&overlay, &view, state.node, ring);
         // A large view must not stay in memory while this task waits.
         drop(view);
-        match (forwarding.next(newest), overlay.successor(state.node, ring)) {
+        match (forwarding.next(newest), successor) {
             (Some(after), Some(successor)) => {
                 let holds = send_after(state, successor, after).await;
                 forwarding.handle_reply(newest, holds);

@@ -10,10 +10,14 @@ use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, EpochRecord, Offer};
 use annulet_protocol::view::View;
 use annulet_ring::metadata::Rejection;
+use annulet_ring::peers::survey::{RegionShare, by_region};
 use annulet_ring::rebalance::controller::{
     Controller, EVERY_MS, Effect, Findings, Look, is_surveyed, leads, limits,
 };
 use annulet_ring::rebalance::reconcile::{self, Missing};
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -33,12 +37,14 @@ pub(super) async fn run(state: &Arc<State>) {
         tokio::time::sleep(pause).await;
         pause = EVERY;
         let view = state.view();
-        let is_first = leads(&view, state.node, |node| state.peers.is_in_touch(node));
-        if !is_first || controller.is_done_with(&view) {
+        if !is_controller(state, &view) || controller.is_done_with(&view) {
+            state.peers.set_unanswered(Vec::new());
             continue;
         }
         let began = clock::now();
-        match step(state, &view, &mut controller, started).await {
+        let stepped = step(state, &view, &mut controller, started).await;
+        state.peers.set_unanswered(controller.unanswered());
+        match stepped {
             Ok(found) => {
                 let took_ms = clock::since(began).as_millis() as u64;
                 pause = Duration::from_millis(controller.handle_end(&view, found, took_ms));
@@ -52,6 +58,11 @@ pub(super) async fn run(state: &Arc<State>) {
             Err(NotMade::Failed) => return,
         }
     }
+}
+
+/// Whether this node drives rebalancing.
+pub(crate) fn is_controller(state: &State, view: &View) -> bool {
+    leads(view, state.node, |node| state.peers.is_in_touch(node))
 }
 
 /// Proposes the next step. Returns whether there was one.
@@ -91,12 +102,7 @@ async fn look(
     loop {
         next = match next {
             Effect::Ask(members, question) => {
-                let answers = match question {
-                    ChainQuestion::Copies(_) if is_surveyed(view) => {
-                        survey::copies(state, members).await
-                    }
-                    _ => ask_all(state, members, &question).await,
-                };
+                let answers = ask_regions(state, view, &members, &question).await;
                 look.handle_answers(controller, answers, now_ms())
             }
             Effect::Plan(found) => {
@@ -106,6 +112,28 @@ async fn look(
             Effect::Done(record) => return Ok(record),
         };
     }
+}
+
+/// Asks members directly, and those of a region that is cut off from this one through another too.
+async fn ask_regions(
+    state: &Arc<State>,
+    view: &View,
+    members: &[NodeId],
+    question: &ChainQuestion,
+) -> Vec<(NodeId, ChainAnswer)> {
+    let shares = by_region(view, state.node, members, |node| state.peers.is_heard(node));
+    let ask = |RegionShare { nodes, detours }| async move {
+        let through = |delegate| survey::copies_through(state, delegate, nodes.clone()).boxed();
+        let mut routes: FuturesUnordered<_> = detours.into_iter().map(through).collect();
+        routes.push(match question {
+            ChainQuestion::Copies(_) if is_surveyed(view) => survey::copies(state, nodes).boxed(),
+            _ => ask_all(state, nodes, question).boxed(),
+        });
+        // One route is enough, and the cut one would take a whole timeout.
+        let mut working = routes.filter(|answers| std::future::ready(!answers.is_empty()));
+        working.next().await.unwrap_or_default()
+    };
+    join_all(shares.into_iter().map(ask)).await.concat()
 }
 
 /// Plans the next record. `None` if nothing is due or planning fails.

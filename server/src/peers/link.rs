@@ -1,10 +1,10 @@
 //! Pooled connections to peers, for heartbeats, metadata and background work.
 
+use super::metered::{Meter, Metered};
 use super::moved::Moved;
-use crate::clock;
-use crate::net;
 use crate::tls::role::{Caller, Role};
 use crate::tls::{self, Tls};
+use crate::{clock, descriptors, net};
 use annulet_protocol::codec;
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::revocation::CertificateId;
@@ -15,14 +15,15 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The most idle connections of both pools together.
-pub(crate) const IDLE_MAX: usize = BRIEF.count_max + LASTING.count_max;
+/// The idle connections that both pools together may always keep.
+pub(crate) const IDLE_MIN: usize = BRIEF.count_max + LASTING.count_max;
 /// A machine that has lost its power does not close its connections, so a request over an idle one
 /// waits for seconds before it is sent over a new one. Most connections are therefore kept briefly.
 const BRIEF: PoolLimits = PoolLimits {
@@ -56,6 +57,8 @@ pub(crate) struct Links {
     pub(crate) moved: Moved,
     brief: Pool,
     lasting: Pool,
+    /// The most connections that file descriptors allow beyond [`IDLE_MIN`].
+    extra_max: usize,
 }
 
 /// The limits of a pool.
@@ -68,7 +71,12 @@ struct PoolLimits {
 }
 
 /// Idle connections, the most recently used last.
-struct Pool(PoolLimits, Mutex<Vec<Link>>);
+struct Pool {
+    limits: PoolLimits,
+    /// How many more connections than its limits say it may keep.
+    extra: AtomicUsize,
+    idle: Mutex<Vec<Link>>,
+}
 
 /// A request. Its body is made once the connection is open, and again for a second attempt.
 pub(crate) struct Call<'a> {
@@ -85,8 +93,9 @@ impl Links {
         Self {
             tls,
             moved: Moved::default(),
-            brief: Pool(BRIEF, Mutex::default()),
-            lasting: Pool(LASTING, Mutex::default()),
+            brief: Pool::new(BRIEF),
+            lasting: Pool::new(LASTING),
+            extra_max: descriptors::idle_links() - IDLE_MIN,
         }
     }
 
@@ -114,6 +123,32 @@ impl Links {
             .await
     }
 
+    /// Like [`Self::post`], but it takes as long as the link needs: the time in `limits` is that
+    /// for which no byte may move.
+    ///
+    /// # Errors
+    /// If the node is not a member, refuses, or stalls.
+    pub(crate) async fn transfer(
+        &self,
+        view: &View,
+        to: NodeId,
+        (path, message): (&str, Vec<u8>),
+        limits: (Duration, usize),
+    ) -> Result<Bytes, String> {
+        // Forwarding can reach every member within seconds.
+        let extra = view.members.len().min(self.extra_max);
+        self.brief.extra.store(extra, Ordering::Relaxed);
+        let (message, address) = (Bytes::from(message), self.address(view, to)?);
+        let call = Call {
+            method: Method::POST,
+            path,
+            body: &mut || message.clone(),
+            limits,
+            reuse: Reuse::Brief,
+        };
+        self.send(view.cluster, &address, call).await
+    }
+
     /// The address at which to reach a member.
     ///
     /// # Errors
@@ -134,39 +169,53 @@ impl Links {
         call: Call<'_>,
     ) -> Result<Bytes, String> {
         let called = timeout(call.limits.0, self.send(cluster, address, call)).await;
-        called.unwrap_or_else(|_| {
-            // The other connections to this peer are probably dead too.
-            for pool in [&self.brief, &self.lasting] {
-                pool.idle().retain(|link| link.address != address);
+        called.unwrap_or_else(|_| Err(self.time_out(address)))
+    }
+
+    /// The other connections to a peer that has timed out are probably dead too.
+    fn time_out(&self, address: &str) -> String {
+        for pool in [&self.brief, &self.lasting] {
+            pool.idle().retain(|link| link.address != address);
+        }
+        "timed out".into()
+    }
+
+    /// Sends a request over one connection. `None`: it has stalled.
+    async fn exchange(link: &mut Link, call: &mut Call<'_>) -> Result<Option<Answer>, String> {
+        let (meter, (stall, most)) = (link.meter.clone(), call.limits);
+        tokio::select! {
+            answer = link.ask(call.method.clone(), call.path, (call.body)(), most) => {
+                answer.map(Some)
             }
-            Err("timed out".into())
-        })
+            () = meter.stalled(stall) => Ok(None),
+        }
     }
 
     async fn send(
         &self,
         cluster: ClusterId,
         address: &str,
-        call: Call<'_>,
+        mut call: Call<'_>,
     ) -> Result<Bytes, String> {
         let pool = match call.reuse {
             Reuse::Never => None,
             Reuse::Brief => Some(&self.brief),
             Reuse::Lasting => Some(&self.lasting),
         };
-        let (method, path, most) = (call.method, call.path, call.limits.1);
         // A failure on an idle connection is retried, because the peer may have restarted. A
         // refusal is not.
         if let Some(pool) = pool
             && let Some(mut link) = pool.take(address, &self.tls)
-            && let Ok(answer) = link.ask(method.clone(), path, (call.body)(), most).await
+            && let Ok(answer) = Self::exchange(&mut link, &mut call).await
         {
+            let answer = answer.ok_or_else(|| self.time_out(address))?;
             pool.keep(link);
             return answer;
         }
         let opened = timeout(CONNECT_TIMEOUT, Link::open(cluster, &self.tls, address)).await;
         let mut link = opened.map_err(|_| "timed out connecting")??;
-        let answer = link.ask(method, path, (call.body)(), most).await?;
+        let answer = Self::exchange(&mut link, &mut call).await?;
+        let answer = answer.ok_or_else(|| self.time_out(address))?;
         if let Some(pool) = pool {
             pool.keep(link);
         }
@@ -175,23 +224,36 @@ impl Links {
 }
 
 impl Pool {
+    fn new(limits: PoolLimits) -> Self {
+        Self {
+            limits,
+            extra: AtomicUsize::new(0),
+            idle: Mutex::default(),
+        }
+    }
+
     fn take(&self, address: &str, tls: &Tls) -> Option<Link> {
         let (mut idle, now, credentials) = (self.idle(), clock::now(), tls.client());
-        idle.retain(|link| {
-            now.saturating_duration_since(link.opened) < self.0.age_max
-                && now.saturating_duration_since(link.idle_since) < self.0.idle_max
+        let is_within = |since, most| now.saturating_duration_since(since) < most;
+        let expired = idle.partition_point(|l| !is_within(l.idle_since, self.limits.idle_max));
+        idle.drain(..expired);
+        loop {
+            let last = idle.iter().rposition(|link| link.address == address)?;
+            let link = idle.remove(last);
+            if is_within(link.opened, self.limits.age_max)
                 && !link.sender.is_closed()
                 && Arc::ptr_eq(&link.credentials, &credentials)
                 && !tls.is_revoked(&link.certificate)
-        });
-        let last = idle.iter().rposition(|link| link.address == address)?;
-        Some(idle.remove(last))
+            {
+                return Some(link);
+            }
+        }
     }
 
     fn keep(&self, mut link: Link) {
-        link.idle_since = clock::now();
         let mut idle = self.idle();
-        if idle.len() >= self.0.count_max {
+        link.idle_since = clock::now();
+        if idle.len() >= self.limits.count_max + self.extra.load(Ordering::Relaxed) {
             idle.remove(0);
         }
         idle.push(link);
@@ -199,7 +261,7 @@ impl Pool {
 
     /// Updates are atomic, so a poisoned lock is still usable.
     fn idle(&self) -> MutexGuard<'_, Vec<Link>> {
-        self.1.lock().unwrap_or_else(PoisonError::into_inner)
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -212,6 +274,7 @@ pub(crate) struct Link {
     credentials: Arc<ClientConfig>,
     certificate: CertificateId,
     sender: SendRequest<Full<Bytes>>,
+    meter: Meter,
     _connection: AbortOnDrop<Result<(), hyper::Error>>,
 }
 
@@ -225,6 +288,7 @@ impl Link {
         let stream = net::connect(address)
             .await
             .map_err(|error| error.to_string())?;
+        let (stream, meter) = Metered::new(stream);
         let credentials = tls.client();
         let connector = TlsConnector::from(Arc::clone(&credentials));
         let stream = connector.connect(name, stream).await;
@@ -252,6 +316,7 @@ impl Link {
             credentials,
             certificate,
             sender,
+            meter,
             _connection: AbortOnDrop(tokio::spawn(connection)),
         })
     }
@@ -328,7 +393,6 @@ mod tests {
     use hyper::body::Incoming;
     use hyper::server::conn::http1::Builder;
     use hyper::service::service_fn;
-    use std::sync::atomic::{AtomicUsize, Ordering};
     use tokio::net::TcpListener;
     use tokio_rustls::TlsAcceptor;
 

@@ -51,7 +51,20 @@ pub(crate) async fn summary(state: &Arc<State>) -> ClusterSummary {
 
 /// The streaming progress of these nodes, as far as they answer.
 pub(crate) async fn copies(state: &Arc<State>, nodes: Vec<NodeId>) -> Vec<(NodeId, ChainAnswer)> {
-    let reply = run(state, Topic::Copies(NodeList { nodes }), BUDGET_MS).await;
+    answers(run(state, Topic::Copies(NodeList { nodes }), BUDGET_MS).await)
+}
+
+/// The same, collected by a node in another region.
+pub(crate) async fn copies_through(
+    state: &State,
+    delegate: NodeId,
+    nodes: Vec<NodeId>,
+) -> Vec<(NodeId, ChainAnswer)> {
+    let (_, reply) = send(state, Request::detour(delegate, nodes)).await;
+    answers(reply.unwrap_or_default())
+}
+
+fn answers(reply: SurveyReply) -> Vec<(NodeId, ChainAnswer)> {
     let answer = |one: NodeCopies| (one.node, ChainAnswer::Copied(one.copies));
     reply.copies.into_iter().map(answer).collect()
 }
@@ -147,6 +160,7 @@ async fn own_summary(state: &Arc<State>) -> Option<ClusterSummary> {
         zone.spare_bytes = state.pipeline.disk().spare_bytes();
     }
     summary.zones = vec![zone];
+    summary.add_health(state.node, &member.region, &health);
     summary.silences = state.peers.heartbeats().silences();
     summary.silences.retain(|one| is_removable(&view, one.node));
     summary.holds = state.metadata.holds.groups();

@@ -17,6 +17,7 @@
 //! | `reported` | a node that reaches its peers reports true time, whatever its own clock says |
 //! | `closed` | no range is closed in the future |
 //! | `restored` | repair restores a value that one replica dropped too early |
+//! | `autonomous` | the safe time of a minority that restarts while it is cut off keeps advancing |
 //! | `reclaimed` | in the end, expired values are purged |
 
 mod client;
@@ -167,7 +168,21 @@ impl World {
             self.cluster.nodes[*node].is_cut_off = true;
             self.cluster.start(*node);
         }
+        let safe_ms =
+            |world: &Self| Vec::from_iter(minority.iter().map(|n| world.cluster.safe_ms(*n)));
+        let (before, began_ms) = (safe_ms(self), self.cluster.true_ms);
         self.wait_up_to(25 * MINUTE_MS);
+        let (after, waited_ms) = (safe_ms(self), self.cluster.true_ms - began_ms);
+        if before
+            .iter()
+            .zip(&after)
+            .any(|(old, new)| old + waited_ms != *new)
+        {
+            return Err((
+                "autonomous",
+                format!("{before:?} is {after:?} after {waited_ms} ms"),
+            ));
+        }
         all.for_each(|node| self.cluster.start(node));
         self.work(KEYS, false)
     }

@@ -6,6 +6,7 @@
 //! - [`sim`]: simulates whole clusters, with the real coordinators and replica rules
 //! - [`clocks`]: simulates wrong clocks on nodes and clients, over hours
 //! - [`control`]: simulates heartbeats, gossip, surveys and automatic removal, at any size
+//! - [`wan`]: simulates forwarding over a thin or lossy link, and checks its progress
 //! - [`rounds`]: simulates clients that contend for one key of a strong bucket
 //! - [`recoveries`]: simulates forced reconfigurations of the metadata log
 //! - [`ring_model`]: model of one key during a rebalance
@@ -33,3 +34,4 @@ pub mod siblings_model;
 pub mod sim;
 pub mod tier;
 pub mod versions;
+pub mod wan;

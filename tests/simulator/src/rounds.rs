@@ -525,6 +525,7 @@ impl World {
             started_ms: 0,
             stamp: Stamp::default(),
             clock_trusted: true,
+            time_confirmed: true,
             disk_full: false,
             full_quotas: &[],
             view: &self.view,

@@ -38,9 +38,10 @@ impl NodeTime {
         overruling.map_or(now.wall_ms, |ms| now.mono_ms.saturating_add_signed(ms))
     }
 
-    /// Safe time. It is 0 until peers have confirmed the time once.
+    /// Safe time, or 0 if the node has none yet. Until peers confirm the time, it rests on the
+    /// stored one and the monotonic clock alone.
     pub fn safe_ms(&self, now: Now) -> u64 {
-        self.cluster_ms.and(self.reported_safe_ms(now)).unwrap_or(0)
+        self.reported_safe_ms(now).unwrap_or(0)
     }
 
     /// The safe time to tell peers.

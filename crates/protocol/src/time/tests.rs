@@ -161,10 +161,15 @@ fn no_reported_time_causes_an_overflow() {
 }
 
 #[test]
-fn a_node_that_starts_alone_has_no_safe_time() {
-    let mut clock = NodeClock::new(Some(START_MS), at(0, DAY));
+fn a_node_that_starts_alone_takes_no_safe_time_from_its_clock() {
+    let mut clock = NodeClock::new(None, at(0, DAY));
     assert_eq!(round(&mut clock, at(0, DAY), &[]), (DAY, None));
-    assert_eq!(round(&mut clock, at(STEADY_MS * 9, DAY), &[0]), (DAY, None));
+    let mut clock = NodeClock::new(Some(START_MS), at(0, DAY));
+    assert_eq!(round(&mut clock, at(0, DAY), &[]), (DAY, Some(0)));
+    assert_eq!(
+        round(&mut clock, at(STEADY_MS * 9, DAY), &[0]),
+        (DAY, Some(0))
+    );
     assert!(!clock.trust(at(STEADY_MS * 9, DAY)));
 }
 
@@ -218,6 +223,20 @@ fn a_stop_counts_only_on_the_word_of_a_peer_or_the_operator() {
     assert_eq!(round(&mut trusted, now, &[]), (0, Some(0)));
     clock.handle_sample(NodeId(0), sample(now, 0), Some(START_MS - 7), now);
     assert_eq!(round(&mut clock, now, &[]), (0, Some(-7)));
+}
+
+#[test]
+fn a_restarted_minority_counts_on_from_its_stored_safe_time_whatever_its_clocks_say() {
+    let mut clock = NodeClock::new(Some(START_MS - 7), at(0, DAY));
+    for mono_ms in [0, 60_000, 3_600_000] {
+        let now = at(mono_ms, DAY);
+        for peer in [1, 2].map(NodeId) {
+            clock.handle_sample(peer, sample(now, DAY), Some(now.wall_ms), now);
+        }
+        clock.judge(6, now);
+        assert!(!clock.time().was_confirmed() && !clock.trust(now));
+        assert_eq!(clock.time().safe_ms(now), START_MS - 7 + mono_ms);
+    }
 }
 
 #[test]

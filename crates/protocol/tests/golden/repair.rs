@@ -88,6 +88,7 @@ fn messages_about_pending_writes_never_change() {
          03",
     );
     let states = States {
+        forwarding: Vec::new(),
         time_ms: 40,
         states: Vec::new(),
         formers: vec![FormerReplica {
@@ -136,6 +137,7 @@ fn answers_never_change() {
         recovering: true,
     };
     let states = States {
+        forwarding: Vec::new(),
         time_ms: 40,
         states: vec![Some(state), None],
         formers: Vec::new(),
@@ -150,6 +152,7 @@ fn answers_never_change() {
          010101010101010101",
     );
     let key = ListedKey {
+        changed: Stamp::default(),
         key: "k".into(),
         digest: 4,
         stamp: Stamp(5),

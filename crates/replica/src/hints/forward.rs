@@ -8,209 +8,168 @@
 //! to drop: anti-entropy still delivers the record, and purging waits until it has. The oldest
 //! hints of the longest queue are dropped once all queues together exceed their limit.
 //!
+//! The caller takes a [`Turn`] from [`Forwarder::next`], reads its batch, and passes that to
+//! [`Forwarder::start`]. It sends the resulting requests concurrently, and reports the [`Outcome`]
+//! of each as soon as it ends.
+//!
 //! # Layout
-//! - this file: when each destination is served, and what follows from the replies
+//! - this file: which destination is served next, and the reports on the queues
+//! - `route`: one destination's window, and the hints that have stepped aside
+//! - `batch`: reads the records, and groups them into requests; `outcome`: interprets a reply
 //! - [`queue`]: the storage format
-//! - `batch`: reads the records, and groups them into requests
 
 mod batch;
+mod outcome;
 pub mod queue;
+mod route;
 #[cfg(test)]
 mod tests;
 
-pub use batch::{ForwardBatch, Turn};
+pub use batch::{ForwardBatch, ForwardRequest, Turn};
+pub use outcome::Outcome;
 
-use crate::rules::Task;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::message::{Answer, RefusalKind};
+use annulet_protocol::message::Answer;
+use annulet_protocol::repair::{Forwarding, RepairAnswer};
+use annulet_protocol::status::RegionBacklog;
+use annulet_protocol::view::View;
+use outcome::Health;
 use queue::{Destination, Queued};
+use route::Route;
 use std::collections::BTreeMap;
 
-/// The most hints in a batch, and in one for a destination whose last batch has failed.
-const BATCH_HINTS: usize = 8_192;
-const PROBE_HINTS: usize = 8;
-/// The shortest pause between two batches, which lets them grow under load.
-const PAUSE_MS: u64 = 10;
-/// The longest pause after failures.
-const PAUSE_MS_MAX: u64 = 2_000;
-/// How long a region's other replicas are preferred to one that has failed and stays silent.
+/// No turn starts while all destinations together have this many bytes, or requests, in flight.
+const IN_FLIGHT_BYTES_MAX: usize = 128 << 20;
+const IN_FLIGHT_REQUESTS_MAX: usize = 1_024;
+/// How long a region's other replicas are preferred to one that has failed.
 const AVOIDED_MS: u64 = 60_000;
 
 /// The state of a node's forwarding queues. Times are monotonic milliseconds.
 #[derive(Debug, Default)]
 pub struct Forwarder {
     routes: BTreeMap<Destination, Route>,
-    failed_ms: BTreeMap<NodeId, u64>,
-}
-
-#[derive(Debug, Default)]
-struct Route {
-    /// The oldest timestamp that may be waiting, and that of the batch in flight.
-    waiting: Option<Stamp>,
-    in_flight: Option<Stamp>,
-    /// It is negative while a hint that is already delivered has yet to be reported as stored.
-    bytes: i64,
-    /// Consecutive batches of which nothing was accepted.
-    failures: u32,
-    due_ms: u64,
-}
-
-/// What became of a batch.
-#[derive(Debug)]
-pub struct Outcome {
-    batch: ForwardBatch,
-    /// For each request, whether each operation needs no further attempt.
-    settled: Vec<Vec<bool>>,
-    /// The number of records that were accepted.
-    pub delivered: u64,
-}
-
-impl Outcome {
-    /// Takes the replies to a batch's requests, in order. A request that failed has no answers.
-    pub fn of(batch: ForwardBatch, replies: &[Vec<Answer>]) -> Self {
-        let all = replies.iter().flatten();
-        let settled = |answers: &Vec<Answer>| answers.iter().map(is_settled).collect();
-        Self {
-            batch,
-            settled: replies.iter().map(settled).collect(),
-            delivered: all.filter(|one| matches!(one, Answer::Written(_))).count() as u64,
-        }
-    }
-
-    /// Deletes the hints that are done. It must be applied before [`Forwarder::finish`].
-    pub fn task(&self) -> Option<Task> {
-        let done = self.batch.hints.iter().filter(|hint| self.is_done(hint));
-        let hints: Vec<_> = done.map(|hint| hint.key.clone()).collect();
-        (!hints.is_empty()).then_some(Task::Forwarded { hints })
-    }
-
-    fn is_done(&self, hint: &batch::Hint) -> bool {
-        hint.position.is_none_or(|(request, operation)| {
-            let settled = self.settled.get(request);
-            settled.and_then(|settled| settled.get(operation)) == Some(&true)
-        })
-    }
+    /// When each unreliable node last failed, and how.
+    avoided: BTreeMap<NodeId, (u64, Health)>,
+    is_loaded: bool,
 }
 
 impl Forwarder {
+    /// Takes the hints that were stored before this start: see [`queue::backlog`].
+    pub fn handle_backlog(&mut self, hints: &[Queued]) {
+        self.handle_queued(hints);
+        self.is_loaded = true;
+    }
+
     /// Takes hints that have been stored.
     pub fn handle_queued(&mut self, hints: &[Queued]) {
         for hint in hints {
-            let route = self.routes.entry(hint.destination).or_default();
-            route.waiting = oldest([route.waiting, Some(hint.stamp)]);
-            route.bytes += hint.bytes as i64;
+            self.routes.entry(hint.destination).or_default().add(hint);
         }
     }
 
-    /// Starts the next batch, if one is due. `bytes_max` limits all queues together.
+    /// Starts the next turn, if one is due. `bytes_max` limits all queues together.
     pub fn next(&mut self, bytes_max: u64, now_ms: u64) -> Option<Turn> {
-        self.failed_ms.retain(|_, ms| now_ms < *ms + AVOIDED_MS);
+        self.avoided.retain(|_, (ms, _)| now_ms < *ms + AVOIDED_MS);
+        self.routes.retain(|_, route| route.is_needed(now_ms));
         let excess_bytes = self.bytes().saturating_sub(bytes_max);
-        let longest = self.routes.iter().max_by_key(|(_, route)| route.bytes);
-        let overfull = longest.map(|(to, _)| *to).filter(|_| excess_bytes > 0);
-        let due = self.routes.iter_mut().filter(|(to, route)| {
-            route.is_ready() && (route.due_ms <= now_ms || overfull == Some(**to))
-        });
-        let (&destination, route) = due.min_by_key(|(_, route)| (route.failures, route.due_ms))?;
-        route.in_flight = route.waiting.take();
-        let drops = overfull == Some(destination);
-        Some(Turn {
-            destination,
-            from: route.in_flight?,
-            hints_max: match route.failures > 0 && !drops {
-                true => PROBE_HINTS,
-                false => BATCH_HINTS,
-            },
-            excess_bytes: if drops { excess_bytes } else { 0 },
-            failed_ms: self.failed_ms.clone(),
-        })
+        let longest = self
+            .routes
+            .iter_mut()
+            .max_by_key(|(_, route)| route.bytes());
+        if let Some((to, route)) = longest.filter(|_| excess_bytes > 0)
+            && let Some(turn) = route.drop_oldest(*to, excess_bytes)
+        {
+            return Some(turn);
+        }
+        if self.is_full() {
+            return None;
+        }
+        let routes = self.routes.iter_mut();
+        let due = routes.filter(|(_, route)| route.next_turn_ms().is_some_and(|ms| ms <= now_ms));
+        let (to, route) = due.min_by_key(|(_, route)| (route.failures, route.next_turn_ms()))?;
+        let avoided = self.avoided.iter().map(|(node, (ms, _))| (*node, *ms));
+        Some(route.turn(*to, avoided.collect(), now_ms))
     }
 
-    /// Ends a batch.
-    pub fn finish(&mut self, outcome: &Outcome, now_ms: u64) {
-        let batch = &outcome.batch;
-        let mut has_progress = batch.requests.is_empty() && batch.error.is_none();
-        for (at, (node, _)) in batch.requests.iter().enumerate() {
-            if outcome
-                .settled
-                .get(at)
-                .is_some_and(|all| all.contains(&true))
-            {
-                has_progress = true;
-                self.failed_ms.remove(node);
-            } else {
-                self.failed_ms.insert(*node, now_ms);
-            }
-        }
+    /// Ends a turn, and returns the requests to send.
+    pub fn start(&mut self, batch: ForwardBatch, now_ms: u64) -> Vec<ForwardRequest> {
         let route = self.routes.entry(batch.destination).or_default();
-        (route.waiting, route.in_flight) = (oldest([route.waiting, batch.rest]), None);
-        for hint in &batch.hints {
-            match outcome.is_done(hint) {
-                true => route.bytes -= hint.queued.bytes as i64,
-                false => route.waiting = oldest([route.waiting, Some(hint.queued.stamp)]),
+        route.start(batch, now_ms)
+    }
+
+    /// Ends a request. Its [`Outcome::task`] must have been applied.
+    pub fn finish(&mut self, outcome: Outcome, now_ms: u64) {
+        if let Some(node) = outcome.request.target {
+            match outcome.health {
+                // Other requests may succeed while the node still refuses new values.
+                Health::Accepting => self.handle_sign_of_life(node),
+                failure => drop(self.avoided.insert(node, (now_ms, failure))),
             }
         }
-        if batch.dropped == 0 {
-            route.failures = if has_progress { 0 } else { route.failures + 1 };
-            route.due_ms = now_ms + (PAUSE_MS << route.failures.min(10)).min(PAUSE_MS_MAX);
-        }
-        // The latest route stays, so that its pause applies to the next hints.
-        let is_needed =
-            |route: &Route| route.oldest().is_some() || route.bytes != 0 || now_ms < route.due_ms;
-        self.routes.retain(|_, route| is_needed(route));
+        let route = self.routes.entry(outcome.request.destination);
+        route.or_default().finish(outcome, now_ms);
     }
 
-    /// A node has been heard from, so it may be sent records again.
+    /// A node has been heard from, so it may be sent records again, unless it has refused some.
     pub fn handle_sign_of_life(&mut self, node: NodeId) {
-        self.failed_ms.remove(&node);
+        if let Some((_, Health::Silent)) = self.avoided.get(&node) {
+            self.avoided.remove(&node);
+        }
     }
 
-    /// When the next batch is due.
+    /// When the next turn is due, unless a request ends first.
     pub fn next_wake_ms(&self) -> Option<u64> {
-        let ready = self.routes.values().filter(|route| route.is_ready());
-        ready.map(|route| route.due_ms).min()
+        let due = self.routes.values().filter_map(Route::next_turn_ms);
+        due.min().filter(|_| !self.is_full())
     }
 
     /// The size of all queues.
     pub fn bytes(&self) -> u64 {
-        self.routes
-            .values()
-            .map(|route| route.bytes.max(0) as u64)
-            .sum()
+        self.routes.values().map(Route::bytes).sum()
     }
 
-    /// The age of the oldest write that has yet to reach another region, at this cluster time.
-    pub fn lag_ms(&self, now_ms: u64) -> u64 {
-        let routes = self.routes.iter();
-        let remote = routes.filter(|(to, _)| matches!(to, Destination::Region(_)));
-        let stamp = oldest(remote.map(|(_, route)| route.oldest()));
-        stamp.map_or(0, |stamp| now_ms.saturating_sub(stamp.millis()))
+    /// What this node has yet to send to each other region, at a cluster time. `None` until the
+    /// stored hints have been loaded.
+    pub fn backlogs(&self, view: &View, own: NodeId, now_ms: u64) -> Option<Vec<RegionBacklog>> {
+        let own = &view.member(own).filter(|_| self.is_loaded)?.region;
+        let regions = view.table.regions.iter().map(|table| &table.region);
+        let backlog = |region: &String| {
+            let mut backlog = RegionBacklog::default();
+            backlog.region.clone_from(region);
+            if let Some(route) = self.routes.get(&Destination::region(region)) {
+                let oldest_ms = route.oldest().map_or(now_ms, |stamp| stamp.millis());
+                backlog.lag_ms = now_ms.saturating_sub(oldest_ms);
+                backlog.bytes = route.record_bytes();
+            }
+            backlog
+        };
+        Some(regions.filter(|name| *name != own).map(backlog).collect())
     }
-}
 
-impl Route {
-    fn is_ready(&self) -> bool {
-        self.waiting.is_some() && self.in_flight.is_none()
+    /// Tells a peer's anti-entropy, in the answers to its questions, which writes are on their way.
+    pub fn annotate(&self, answers: &mut [Answer], view: &View, now_ms: u64) {
+        let forwarding = |region: &String| {
+            let route = self.routes.get(&Destination::region(region))?;
+            Some(Forwarding {
+                region: region.clone(),
+                oldest: route.oldest_deliverable()?,
+                stalled: route.is_stalled(now_ms),
+            })
+        };
+        for answer in answers {
+            if let Answer::Repair(RepairAnswer::States(states)) = answer {
+                let regions = view.table.regions.iter().map(|table| &table.region);
+                states.forwarding = regions.filter_map(forwarding).collect();
+            }
+        }
     }
 
-    fn oldest(&self) -> Option<Stamp> {
-        oldest([self.waiting, self.in_flight])
+    fn is_full(&self) -> bool {
+        let (mut bytes, mut requests) = (0, 0);
+        for route in self.routes.values() {
+            bytes += route.bytes_in_flight();
+            requests += route.requests_in_flight();
+        }
+        bytes >= IN_FLIGHT_BYTES_MAX || requests >= IN_FLIGHT_REQUESTS_MAX
     }
-}
-
-fn oldest(stamps: impl IntoIterator<Item = Option<Stamp>>) -> Option<Stamp> {
-    stamps.into_iter().flatten().min()
-}
-
-/// Whether a record was accepted, or would be refused again and is left to anti-entropy.
-fn is_settled(answer: &Answer) -> bool {
-    use RefusalKind::{Behind, NotOwner, Overloaded, StaleEpoch, Stopping, TooLate};
-    let Answer::Refused(refusal) = answer else {
-        return true;
-    };
-    !matches!(
-        refusal.kind,
-        Behind | NotOwner | Overloaded | StaleEpoch | Stopping | TooLate
-    )
 }

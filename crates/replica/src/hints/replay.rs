@@ -300,7 +300,7 @@ fn is_owner(view: &View, node: NodeId, key: &[u8]) -> bool {
     owned.unwrap_or(false)
 }
 
-pub(super) fn value_bytes(operation: &Operation) -> usize {
+fn value_bytes(operation: &Operation) -> usize {
     match operation {
         Operation::Write(write) => write.record.value.len(),
         Operation::Merge(merge) => merge.record.len(),

@@ -281,7 +281,7 @@ pub fn stored(
 
 /// Adds an entry's separately stored value, from `found` or from the store. If the record was
 /// replaced between the two reads, both are repeated. Returns `None` if the record is gone.
-fn complete(
+pub(crate) fn complete(
     (store, view): (&impl Store, &View),
     (key, mut entry): (Bytes, Bytes),
     mut found: Option<Found>,

@@ -35,6 +35,7 @@ use crate::rebalance::rebuild::Rebuilds;
 use crate::repair::fingerprints::Fingerprints;
 use crate::rules::{Task, is_damage};
 use crate::storage::{Store, StoreError};
+use crate::transfer::Window;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::PAGE_ENTRIES_MAX;
@@ -54,10 +55,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// Default for [`Streamer::under_way_max`].
 const UNDER_WAY_MAX: usize = 16;
-/// Maximum page requests in flight to one source.
+/// Maximum page requests in flight to one source in this region.
 const PAGES_PER_SOURCE_MAX: usize = 8;
-/// Page size, unless a single record is larger. It is small enough not to delay client requests,
-/// and large enough to amortise the overhead per page.
+/// Page size within a region, unless a single record is larger. It is small enough not to delay
+/// client requests, and large enough to amortise the overhead per page.
 pub const PAGE_BYTES: usize = 256 << 10;
 /// Default for [`Streamer::pause_ms`].
 const PAUSE_MS: u64 = 500;
@@ -79,12 +80,14 @@ pub struct Streamer {
     /// The token ranges that are streamed first.
     pub rebuilds: Rebuilds,
     jobs: BTreeMap<Job, Progress>,
-    /// The sources in other regions.
-    far: BTreeSet<NodeId>,
+    /// The sources in other regions, whose windows set the size and number of their pages.
+    far: BTreeMap<NodeId, Window>,
     /// For each local move by its first position, the sets of replicas of which a majority is read.
     majorities: BTreeMap<KeyHash, Vec<Nodes>>,
     /// The sources whose last request has failed.
     failing: BTreeSet<NodeId>,
+    /// The sources whose loss was accepted.
+    lost: BTreeSet<NodeId>,
     /// A deliberate fault, for tests.
     #[cfg(feature = "faults")]
     pub fault: Option<Fault>,
@@ -131,9 +134,10 @@ impl Default for Streamer {
             failures_max: FAILURES_MAX,
             rebuilds: Rebuilds::default(),
             jobs: BTreeMap::new(),
-            far: BTreeSet::new(),
+            far: BTreeMap::new(),
             majorities: BTreeMap::new(),
             failing: BTreeSet::new(),
+            lost: BTreeSet::new(),
             #[cfg(feature = "faults")]
             fault: None,
         }
@@ -192,10 +196,17 @@ impl Streamer {
             }
         }
         let region = |node| view.member(node).map(|member| &member.region);
-        let sources = self.jobs.keys().map(|job| job.source);
-        self.far = sources
-            .filter(|source| region(*source) != region(own))
-            .collect();
+        // Windows outlast the pause between two groups of moves.
+        self.far.retain(|node, _| view.member(*node).is_some());
+        self.lost.clear();
+        for source in self.jobs.keys().map(|job| job.source) {
+            if region(source) != region(own) {
+                self.far.entry(source).or_default();
+            }
+            if is_lost(view, source) {
+                self.lost.insert(source);
+            }
+        }
         let gone = before.keys().filter(|job| !self.jobs.contains_key(job));
         gone.map(|job| Task::Note {
             key: progress::key(job),
@@ -250,13 +261,19 @@ impl Streamer {
             return None;
         }
         // A slow source must not take all the request slots.
-        let is_free = |source| asked.get(&source).is_none_or(|n| *n < PAGES_PER_SOURCE_MAX);
+        let pages_max = |source| match self.far.get(&source) {
+            _ if self.is_gone(source) => 1,
+            Some(window) => window.requests(),
+            None => PAGES_PER_SOURCE_MAX,
+        };
+        let is_free = |source| asked.get(&source).is_none_or(|n| *n < pages_max(source));
         let is_ready = |job: &Job| !unready.iter().any(|h| h.meets(job.from, job.until));
         let due = self.jobs.iter().filter(|(job, progress)| {
             let idle = !progress.over && !busy.contains(&(job.from, job.until));
             let idle = idle
                 && is_free(job.source)
                 && !self.waits_for_local_source(job)
+                && !self.waits_for_live_source(job)
                 && self.is_needed(job);
             idle && progress.is_due(now_ms, self.pause_ms) && is_ready(job)
         });
@@ -267,7 +284,7 @@ impl Streamer {
                 progress.failures,
                 self.majorities.contains_key(&job.from) && self.failing.contains(&job.source),
                 self.rebuilds.priority(job.from),
-                self.far.contains(&job.source),
+                self.far.contains_key(&job.source),
                 progress.after.is_empty(),
                 xxh3_64(&bytes),
             )
@@ -278,7 +295,7 @@ impl Streamer {
     /// Whether a source is in this region, or a majority that it belongs to is still incomplete.
     fn is_needed(&self, job: &Job) -> bool {
         let sets = self.majorities.get(&job.from);
-        let Some(sets) = sets.filter(|_| self.far.contains(&job.source)) else {
+        let Some(sets) = sets.filter(|_| self.far.contains_key(&job.source)) else {
             return true;
         };
         let is_read = |source: &&NodeId| {
@@ -295,7 +312,7 @@ impl Streamer {
     /// Whether a source in another region should wait, because one in this region is streaming the
     /// same range or is about to. A local source that fails does not block it.
     fn waits_for_local_source(&self, job: &Job) -> bool {
-        let is_near = |job: &Job| !self.far.contains(&job.source);
+        let is_near = |job: &Job| !self.far.contains_key(&job.source);
         let of = |source| Job {
             source: NodeId(source),
             ..*job
@@ -306,6 +323,23 @@ impl Streamer {
         let is_advancing =
             |p: &Progress| p.is_advancing() || is_local && !p.over && p.failures == 0;
         !is_near(job) && same_arc.any(|(other, progress)| is_near(other) && is_advancing(progress))
+    }
+
+    /// Whether a source was given up, and has failed since. No stream waits for it.
+    fn is_gone(&self, source: NodeId) -> bool {
+        self.lost.contains(&source) && self.failing.contains(&source)
+    }
+
+    /// Whether a source that is gone should wait, so that its timeout does not delay the others.
+    fn waits_for_live_source(&self, job: &Job) -> bool {
+        let of = |source| Job {
+            source: NodeId(source),
+            ..*job
+        };
+        let is_live = |(other, progress): (&Job, &Progress)| {
+            !self.is_gone(other.source) && !progress.over && progress.failures == 0
+        };
+        self.is_gone(job.source) && self.jobs.range(of(0)..=of(u64::MAX)).any(is_live)
     }
 
     /// Returns the next page request, if one is due. Call [`PageRequest::compare`] before sending
@@ -321,6 +355,7 @@ impl Streamer {
         let progress = self.jobs.get_mut(&job)?;
         progress.due_ms = now_ms + pause_ms;
         progress.busy = true;
+        let window = self.far.get(&job.source);
         Some(PageRequest {
             owner: job.source,
             asked: CopyArc {
@@ -332,9 +367,19 @@ impl Streamer {
                 last: Bytes::new(),
                 digest: None,
                 fingerprint: None,
-                bytes_max: PAGE_BYTES as u32,
+                bytes_max: window.map_or(PAGE_BYTES, |window| window.request_bytes()) as u32,
             },
         })
+    }
+
+    /// Takes the size of a page that has arrived, and the time that its request took.
+    pub fn handle_arrival(&mut self, request: &PageRequest, bytes: usize, took_ms: u64) {
+        if let Some(window) = self.far.get_mut(&request.owner) {
+            let jobs = self.jobs.iter();
+            let busy = jobs.filter(|(job, progress)| job.source == request.owner && progress.busy);
+            let in_flight = busy.count() * request.asked.bytes_max as usize;
+            window.handle_ack(bytes, in_flight, took_ms);
+        }
     }
 
     /// Turns a page into tasks, to be applied as one batch and followed by
@@ -407,6 +452,9 @@ impl Streamer {
         progress.busy = false;
         progress.failures += 1;
         self.failing.insert(request.owner);
+        self.far
+            .entry(request.owner)
+            .and_modify(Window::handle_failure);
         let before = std::mem::replace(&mut progress.damaged, damaged);
         damaged.is_some() && damaged != before
     }
@@ -468,7 +516,8 @@ impl Streamer {
             true => 1,
             false => self.failures_max,
         };
-        let away = |owner: &NodeId| progress(*owner).is_some_and(|p| p.failures >= most(*owner));
+        let has_failed = |owner| progress(owner).is_some_and(|p| p.failures >= most(owner));
+        let away = |owner: &NodeId| has_failed(*owner) || self.is_gone(*owner);
         let is_local = sources::is_local(view, joint);
         let is_optional = |owner: &NodeId| is_local && !is_in(view, *owner, &joint.region);
         if !owners.iter().all(|o| has(o) || away(o) || is_optional(o)) {
@@ -592,7 +641,7 @@ impl PageRequest {
         };
         asked.fingerprint = between.fingerprint(fingerprints, (asked.from, asked.until));
         let within = (&asked.after, &Bytes::new());
-        let most = (PAGE_ENTRIES_MAX as usize, PAGE_BYTES);
+        let most = (PAGE_ENTRIES_MAX as usize, asked.bytes_max as usize);
         let held = between.gather(store, (asked.from, asked.until), within, most);
         let held = held.and_then(|held| match held.entries.is_empty() {
             true => Ok(None),

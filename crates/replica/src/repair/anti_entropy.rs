@@ -5,16 +5,22 @@
 //! crash. Between passes, the node scans the ranges that have no fingerprints yet or have records
 //! to purge.
 //!
-//! The caller loops: it carries out the [`Action`] of [`AntiEntropy::next`], and reports the
+//! The caller runs one loop for each [`Scope`], so that a slow link to another region does not
+//! delay this one. A loop carries out the [`Action`] of [`AntiEntropy::next`], and reports the
 //! outcome with the method that the action names.
 //!
 //! # Layout
-//! - this file: scheduling passes and scans
+//! - this file: the pauses between cycles, and the scans in them
+//! - `cycle`: one comparison of all ranges; `full`: a repair that an operator requested
 //! - `pass`: one pass over a group of ranges; `pull`: finds the differences from one replica
 //! - `outcome`: the marks that follow from a pass; `lag`: the state of each peer
 //! - `holders`: asks other members for their hints and undrained records before a range is closed
 //! - `idle`: skips the buckets in which nothing has changed
+//! - `forwarded`: skips the writes that another region is still forwarding
 
+mod cycle;
+mod forwarded;
+mod full;
 mod holders;
 mod idle;
 mod lag;
@@ -32,13 +38,11 @@ use crate::storage::Store;
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation};
-use annulet_protocol::repair::status::{BucketShare, FullRepair, LISTED_MAX};
-use annulet_protocol::repair::status::{PurgeDelay, RepairReport};
-use annulet_protocol::repair::{RANGES_MAX, RangeId};
-use holders::{Holders, Waiting};
-use idle::IdleBuckets;
-use lag::Peers;
-use pass::Pass;
+use annulet_protocol::repair::RangeId;
+use annulet_protocol::repair::status::{BucketShare, FullRepair, LISTED_MAX, RepairReport};
+use cycle::{Cycles, Findings, Shared};
+use full::Full;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The default pause between two passes, in milliseconds.
@@ -50,8 +54,6 @@ const HURRY: u64 = 5;
 const HURRY_RECOVERY: u64 = 20;
 /// The ranges that are submitted for scanning at a time.
 const SCANS_AT_ONCE: usize = 128;
-/// A full repair gives up after this many passes with failures.
-const FULL_PASSES_MAX: u32 = 10;
 /// A range that a replica has not indexed after this many milliseconds is taken to be unreadable.
 const STALL_MS: u64 = 120_000;
 
@@ -67,6 +69,8 @@ pub struct Timing {
     pub grace_ms_max: u64,
     /// With this many buckets, a cycle spends a round trip on finding those that it can skip.
     pub skips_from_buckets: usize,
+    /// A write from another region is probably still being forwarded for this long.
+    pub forwarding_ms: u64,
 }
 
 impl Timing {
@@ -84,6 +88,7 @@ impl Default for Timing {
             settle_ms_max: 300_000,
             grace_ms_max: u64::MAX,
             skips_from_buckets: 8,
+            forwarding_ms: 15_000,
         }
     }
 }
@@ -112,6 +117,17 @@ impl<S> Local<'_, S> {
 
     pub(crate) fn totals(&self, range: RangeId) -> Option<Totals> {
         self.fingerprints.totals(self.partitions(), range)
+    }
+
+    /// Whether the cluster has several regions.
+    fn has_regions(&self) -> bool {
+        self.moment.view.table.regions.len() > 1
+    }
+
+    /// Whether a member is in another region.
+    fn is_far(&self, node: NodeId) -> bool {
+        let region = |node| self.moment.view.member(node).map(|member| &member.region);
+        self.has_regions() && region(node) != region(self.replica.node)
     }
 
     /// The ranges of which the node is a current replica, with their floors.
@@ -148,67 +164,37 @@ pub enum Action {
     Sleep(u64),
 }
 
+/// One of the two loops of anti-entropy. Only one of them changes the marks of a range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// Compares every range with the replicas in this region, and does all scans. It proves and
+    /// recovers the ranges that have no other replicas.
+    Region,
+    /// Compares the other ranges with all their replicas, and proves and recovers them. It only
+    /// sleeps in a cluster of one region.
+    Wan,
+}
+
+impl Scope {
+    /// Both loops.
+    pub const ALL: [Self; 2] = [Self::Region, Self::Wan];
+}
+
 /// The state of one node's anti-entropy.
 #[derive(Debug, Default)]
 pub struct AntiEntropy {
     /// Paces purging. The caller keeps it up to date.
     pub budget: ReadBudget,
     timing: Timing,
-    peers: Peers,
-    idle: IdleBuckets,
+    /// By scope.
+    loops: [Cycles; 2],
     /// The epoch under which the ranges were last tidied.
     tidied_epoch: u64,
-    holders: Holders,
-    cycle: Option<Cycle>,
-    /// When the last cycle ended. `None`: before the first one.
-    ended_ms: Option<u64>,
-    pause_ms: u64,
-    /// Work that must be finished before anything else is done.
-    maintenance: VecDeque<Maintenance>,
     scans: Scans,
     full: Option<Full>,
-    delays: BTreeSet<PurgeDelay>,
     /// The ranges whose next pass restores values that were dropped before they expired.
     dropped_early: BTreeSet<RangeId>,
     repaired: u64,
-}
-
-/// One comparison of all ranges, in passes of at most [`RANGES_MAX`].
-#[derive(Debug)]
-struct Cycle {
-    partitions: u32,
-    stage: Stage,
-    ranges: VecDeque<RangeId>,
-    /// The least time between two purge rounds, by bucket.
-    spacing_ms: BTreeMap<u32, u64>,
-    pass: Option<Pass>,
-    /// The number of the full repair that this cycle concludes.
-    full: Option<u64>,
-    findings: Findings,
-}
-
-/// What a cycle is asking for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    PendingWrites,
-    Versions,
-    Ranges,
-}
-
-/// The findings of one cycle's passes.
-#[derive(Debug, Default)]
-struct Findings {
-    began_ms: u64,
-    /// For each peer, the ranges that could not be pulled from it.
-    unpulled: BTreeMap<NodeId, Vec<RangeId>>,
-    /// Peers that did not answer, and are not asked again in this cycle.
-    silent: BTreeSet<NodeId>,
-    /// Peers whose version has no anti-entropy.
-    outdated: BTreeSet<NodeId>,
-    delays: BTreeSet<PurgeDelay>,
-    waiting: Waiting,
-    /// Whether the next cycle can complete work in progress, and so should start early.
-    hurry: bool,
 }
 
 /// The ranges that wait to be scanned.
@@ -220,30 +206,6 @@ struct Scans {
     submitted: Option<bool>,
 }
 
-/// A full repair that an operator requested.
-#[derive(Debug)]
-struct Full {
-    report: FullRepair,
-    /// `None`: all buckets.
-    buckets: Option<BTreeSet<u32>>,
-    /// The ranges that are still to be scanned. `None`: they have not been listed yet.
-    scans: Option<VecDeque<RangeId>>,
-    passes: u32,
-    /// The fewest ranges that failed in a pass, and when that pass ended.
-    best: Option<(usize, u64)>,
-}
-
-impl Full {
-    fn includes(&self, range: RangeId) -> bool {
-        let buckets = self.buckets.as_ref();
-        buckets.is_none_or(|buckets| buckets.contains(&range.bucket))
-    }
-
-    fn is_scanned(&self) -> bool {
-        !self.report.finished && self.scans.as_ref().is_some_and(VecDeque::is_empty)
-    }
-}
-
 impl AntiEntropy {
     /// The state at the start of a node.
     pub fn new(timing: Timing) -> Self {
@@ -253,63 +215,34 @@ impl AntiEntropy {
         }
     }
 
-    /// The next action.
-    pub fn next(&mut self, local: &Local<'_, impl Store>) -> Action {
+    /// The next action of a loop.
+    pub fn next(&mut self, scope: Scope, local: &Local<'_, impl Store>) -> Action {
         loop {
-            if let Some(work) = self.maintenance.pop_front() {
+            let peers = self.peer_count();
+            let cycles = &mut self.loops[scope as usize];
+            if let Some(work) = cycles.maintenance.pop_front() {
                 return Action::Maintain(work);
             }
-            let Some(cycle) = &mut self.cycle else {
-                match self.between_cycles(local) {
-                    Some(action) => return action,
-                    None => continue,
-                }
-            };
-            if cycle.partitions != local.partitions() {
-                self.cycle = None;
-            } else if cycle.stage == Stage::PendingWrites {
-                cycle.stage = Stage::Versions;
-                if let Some(action) = self.idle.ask(local, self.peers.nodes(), self.timing) {
-                    return action;
-                }
-            } else if cycle.stage == Stage::Versions {
-                let restored: BTreeSet<_> = self.dropped_early.iter().map(|r| r.bucket).collect();
-                let is_wanted = |bucket| cycle.full.is_some() || restored.contains(&bucket);
-                self.idle
-                    .select(local, &mut cycle.findings, self.timing, is_wanted);
-                let ranges = local.current_ranges_in(|bucket| !self.idle.contains(local, bucket));
-                let ranges: Vec<_> = ranges.map(|(range, _)| range).collect();
-                cycle.spacing_ms = outcome::spacing_ms(local, &ranges, self.budget);
-                cycle.ranges = ranges.into();
-                cycle.stage = Stage::Ranges;
-            } else if let Some(pass) = &mut cycle.pass {
-                if let Some(action) = pass.next(local, &mut cycle.findings, &self.peers) {
-                    return action;
-                }
-                let policy = outcome::Policy {
-                    holders: &self.holders,
+            let action = if cycles.is_finished() {
+                self.end_cycle(scope, local);
+                None
+            } else if cycles.is_running() {
+                let shared = Shared {
                     timing: self.timing,
-                    peers: &self.peers,
-                    spacing_ms: &cycle.spacing_ms,
+                    budget: self.budget,
+                    pause_ms: self.timing.pause_ms(peers),
+                    dropped_early: &mut self.dropped_early,
                 };
-                self.idle.handle_pass(local, pass);
-                let changes = policy.conclude(local, pass, &mut cycle.findings);
-                if !changes.is_empty() {
-                    let work = Maintenance::mark(cycle.partitions, changes);
-                    self.maintenance.push_back(work);
-                }
-                self.dropped_early.extend(pass.unrestored());
-                cycle.pass = None;
-            } else if cycle.ranges.is_empty() {
-                self.end_cycle(local);
+                cycles.step(local, shared)
             } else {
-                let ranges = cycle.ranges.drain(..cycle.ranges.len().min(RANGES_MAX));
-                // A full repair postpones nothing.
-                let patience_ms = cycle
-                    .full
-                    .map_or(4 * self.timing.pause_ms(self.peers.count()), |_| 0);
-                let pass = cycle.pass.insert(Pass::new(local, ranges, patience_ms));
-                pass.restore(&mut self.dropped_early);
+                let waiting = match scope {
+                    Scope::Region => self.scan_or_sleep(local),
+                    Scope::Wan => self.sleep(local),
+                };
+                waiting.or_else(|| self.begin_cycle(scope, local))
+            };
+            if let Some(action) = action {
+                return action;
             }
         }
     }
@@ -317,36 +250,30 @@ impl AntiEntropy {
     /// Handles a peer's answers to an [`Action::Ask`]. `None`: the request failed.
     pub fn handle_answers(
         &mut self,
+        scope: Scope,
         local: &Local<'_, impl Store>,
         peer: NodeId,
         answers: Option<Vec<Answer>>,
     ) {
-        let Some(cycle) = &mut self.cycle else { return };
-        match (cycle.stage, &mut cycle.pass) {
-            (Stage::PendingWrites, _) => {
-                self.holders.handle_answers(peer, cycle.partitions, answers)
-            }
-            (Stage::Versions, _) => self.idle.handle_answers(&mut cycle.findings, peer, answers),
-            (Stage::Ranges, Some(pass)) => {
-                pass.handle_answers(local, &mut cycle.findings, peer, answers)
-            }
-            (Stage::Ranges, None) => {}
-        }
+        self.loops[scope as usize].handle_answers(local, peer, answers);
     }
 
     /// Handles the answers to the tasks of an [`Action::Merge`]. `None`: they were not decided.
-    pub fn handle_merged(&mut self, answers: Option<&[Answer]>) {
-        let pass = self.cycle.as_mut().and_then(|cycle| cycle.pass.as_mut());
+    /// Returns the number of records that were merged.
+    pub fn handle_merged(&mut self, scope: Scope, answers: Option<&[Answer]>) -> u64 {
+        let pass = self.loops[scope as usize].pass();
         let merged = pass.map_or(0, |pass| pass.handle_merged(answers.unwrap_or_default()));
         self.repaired += merged;
         if let Some(full) = self.full.as_mut().filter(|full| !full.report.finished) {
             full.report.records += merged;
         }
+        merged
     }
 
     /// Handles the outcome of an [`Action::Maintain`].
-    pub fn handle_progress(&mut self, progress: Progress) {
-        let of_full = self.scans.submitted.take();
+    pub fn handle_progress(&mut self, scope: Scope, progress: Progress) {
+        let of_full = self.scans.submitted.take_if(|_| scope == Scope::Region);
+        let cycles = &mut self.loops[scope as usize];
         self.dropped_early.extend(progress.dropped_early);
         match progress.rest {
             Some(Maintenance::Scan { mut ranges, .. }) => {
@@ -361,36 +288,19 @@ impl AntiEntropy {
                     }
                 }
             }
-            Some(rest) => self.maintenance.push_front(rest),
+            Some(rest) => cycles.maintenance.push_front(rest),
             None => {}
         }
-        let pass = self.cycle.as_mut().and_then(|cycle| cycle.pass.as_mut());
-        if let Some(pass) = pass {
+        if let Some(pass) = cycles.pass() {
             pass.abandon(progress.unreadable.iter().map(|(range, _)| *range));
         }
     }
 
     /// Starts a full repair of one bucket or of all: their ranges are scanned again and then
-    /// compared. It includes the buckets of an unfinished one.
+    /// compared. It includes the buckets of an unfinished one. Both loops should then be woken.
     pub fn start_full_repair(&mut self, bucket: Option<u32>) -> FullRepair {
-        let mut report = FullRepair::default();
-        let mut buckets = bucket.map(|bucket| BTreeSet::from([bucket]));
-        report.number = 1;
-        if let Some(earlier) = self.full.take() {
-            report.number += earlier.report.number;
-            if !earlier.report.finished {
-                let both = buckets.zip(earlier.buckets);
-                buckets = both.map(|(one, other)| &one | &other);
-            }
-        }
-        self.full = Some(Full {
-            report,
-            buckets,
-            scans: None,
-            passes: 0,
-            best: None,
-        });
-        report
+        let full = Full::after(self.full.take(), bucket);
+        self.full.insert(full).report
     }
 
     /// Indexes new ranges without waiting for the end of the next cycle.
@@ -408,67 +318,84 @@ impl AntiEntropy {
     /// The node's repair status, without the sizes of the buckets.
     pub fn report(&self, node: NodeId, mono_ms: u64) -> RepairReport {
         let mut report = RepairReport::default();
+        let [region, wan] = &self.loops;
+        // Both loops compare with the peers in this region, but the first is not held up.
+        let lags = wan.peers.lags(mono_ms).chain(region.peers.lags(mono_ms));
+        let lags: BTreeMap<_, _> = lags.map(|lag| (lag.peer, lag)).collect();
         report.node = node;
-        report.lags = self.peers.lags(mono_ms);
-        let pause_ms = self.timing.pause_ms(self.peers.count());
+        report.lags = lags.into_values().collect();
+        let lags = &mut report.lags;
+        lags.sort_by_key(|lag| (lag.compared, Reverse(lag.lag_ms)));
+        lags.truncate(LISTED_MAX);
+        let pause_ms = self.timing.pause_ms(self.peer_count());
         if pause_ms > self.timing.interval_ms {
-            report
-                .lags
-                .iter_mut()
-                .for_each(|lag| lag.interval_ms = pause_ms);
+            lags.iter_mut().for_each(|lag| lag.interval_ms = pause_ms);
         }
-        report.purge_delays = self.delays.iter().copied().take(LISTED_MAX).collect();
-        report.full_repair = self.full.as_ref().map(|full| {
-            let left = full.scans.as_ref().map_or(0, VecDeque::len) as u64;
-            let mut report = full.report;
-            report.scanned = report.ranges.saturating_sub(left);
-            report
-        });
+        let delays = region.delays.union(&wan.delays);
+        report.purge_delays = delays.copied().take(LISTED_MAX).collect();
+        report.full_repair = self.full.as_ref().map(Full::progress);
         report
     }
 
-    /// Scans until the next cycle is due, and then begins it. Scans get at most one pause
-    /// between two cycles, so that a long scan does not delay repairs.
-    fn between_cycles(&mut self, local: &Local<'_, impl Store>) -> Option<Action> {
+    /// The larger number of peers paces both loops.
+    fn peer_count(&self) -> usize {
+        let [region, wan] = &self.loops;
+        region.peers.count().max(wan.peers.count())
+    }
+
+    /// Scans until the next cycle in this region is due. Scans get at most one pause between two
+    /// cycles, so that a long scan does not delay repairs.
+    fn scan_or_sleep(&mut self, local: &Local<'_, impl Store>) -> Option<Action> {
         let partitions = local.partitions();
-        let ended_ms = *self.ended_ms.get_or_insert(local.mono_ms);
         if self.scans.partitions != partitions {
             self.list_scans(local);
-            self.peers.expect(local);
+            for (scope, cycles) in Scope::ALL.into_iter().zip(&mut self.loops) {
+                cycles.peers.expect(scope, local);
+            }
         }
+        let cycles = &mut self.loops[Scope::Region as usize];
         if let Some(full) = self.full.as_mut().filter(|full| full.scans.is_none()) {
-            let ranges = local.current_ranges().map(|(range, _)| range);
-            let ranges: VecDeque<_> = ranges.filter(|range| full.includes(*range)).collect();
-            full.report.ranges = ranges.len() as u64;
-            full.scans = Some(ranges);
-            self.pause_ms = 0;
+            full.list_scans(local.current_ranges().map(|(range, _)| range));
+            cycles.pause_ms = 0;
         }
-        let waited_ms = local.mono_ms.saturating_sub(ended_ms);
+        let waited_ms = cycles.waited_ms(local.mono_ms);
         let full = self.full.as_mut().and_then(|full| full.scans.as_mut());
         let of_full = self.scans.ranges.is_empty();
         let queue = full.filter(|_| of_full).unwrap_or(&mut self.scans.ranges);
-        if !queue.is_empty() && waited_ms < self.pause_ms.max(self.timing.interval_ms) {
+        if !queue.is_empty() && waited_ms < cycles.pause_ms.max(self.timing.interval_ms) {
             let ranges = queue.drain(..queue.len().min(SCANS_AT_ONCE)).collect();
             self.scans.submitted = Some(of_full);
             return Some(Action::Maintain(Maintenance::Scan { partitions, ranges }));
         }
-        if waited_ms < self.pause_ms {
-            return Some(Action::Sleep(self.pause_ms - waited_ms));
+        (waited_ms < cycles.pause_ms).then(|| Action::Sleep(cycles.pause_ms - waited_ms))
+    }
+
+    /// Sleeps until the next cycle between regions is due.
+    fn sleep(&mut self, local: &Local<'_, impl Store>) -> Option<Action> {
+        let cycles = &mut self.loops[Scope::Wan as usize];
+        let short_ms = self.timing.interval_ms.min(INTERVAL_MS);
+        if !local.has_regions() {
+            *cycles = Cycles::default();
+            return Some(Action::Sleep(short_ms));
         }
-        let full = self.full.as_ref().filter(|full| full.is_scanned());
-        self.cycle = Some(Cycle {
-            partitions,
-            stage: Stage::PendingWrites,
-            ranges: VecDeque::new(),
-            spacing_ms: BTreeMap::new(),
-            pass: None,
-            full: full.map(|full| full.report.number),
-            findings: Findings {
-                began_ms: local.mono_ms,
-                ..Findings::default()
-            },
-        });
-        self.holders.ask(local, self.peers.count())
+        let mut left_ms = cycles
+            .pause_ms
+            .saturating_sub(cycles.waited_ms(local.mono_ms));
+        // A full repair is compared as soon as the other loop has scanned it.
+        if let Some(full) = self
+            .full
+            .as_ref()
+            .filter(|full| full.is_untried(Scope::Wan))
+        {
+            let poll_ms = short_ms.div_ceil(HURRY_RECOVERY);
+            left_ms = left_ms.min(if full.is_scanned() { 0 } else { poll_ms });
+        }
+        (left_ms > 0).then_some(Action::Sleep(left_ms))
+    }
+
+    fn begin_cycle(&mut self, scope: Scope, local: &Local<'_, impl Store>) -> Option<Action> {
+        let full = self.full.as_ref().filter(|full| full.is_due(scope));
+        self.loops[scope as usize].begin(scope, local, full.map(|full| full.report.number))
     }
 
     /// Lists the ranges without fingerprints, those to recover first, and then those to purge.
@@ -483,55 +410,36 @@ impl AntiEntropy {
             None => Some((!is_unrecovered((view, marks), range), None, range)),
             Some(totals) => (totals.due <= floor).then_some((true, Some(totals.due), range)),
         };
-        let ranges = local.current_ranges_in(|bucket| !self.idle.contains(local, bucket));
+        let idle = &self.loops[Scope::Region as usize].idle;
+        let ranges = local.current_ranges_in(|bucket| !idle.contains(local, bucket));
         let mut ranges: Vec<_> = ranges.filter_map(urgency).collect();
         ranges.sort_unstable();
         self.scans.partitions = local.partitions();
         self.scans.ranges = ranges.into_iter().map(|(.., range)| range).collect();
     }
 
-    fn end_cycle(&mut self, local: &Local<'_, impl Store>) {
-        let Some(Cycle { findings, full, .. }) = self.cycle.take() else {
+    fn end_cycle(&mut self, scope: Scope, local: &Local<'_, impl Store>) {
+        let Some((findings, number)) = self.loops[scope as usize].end(local) else {
             return;
         };
         let concluded = self.full.as_mut();
-        let (hurry, mut is_awaited) = (findings.hurry, false);
-        if let Some(full) = concluded.filter(|own| Some(own.report.number) == full) {
-            let unpulled = findings.unpulled.values().flatten();
-            let failed: BTreeSet<_> = unpulled.filter(|range| full.includes(**range)).collect();
-            // Ranges that peers are still indexing will succeed later.
-            full.passes += u32::from(!findings.hurry || !findings.silent.is_empty());
-            full.report.failed = failed.len() as u64;
-            let best = full
-                .best
-                .take()
-                .filter(|(fewest, _)| *fewest <= failed.len());
-            let (_, progressed_ms) = *full
-                .best
-                .insert(best.unwrap_or((failed.len(), local.mono_ms)));
-            let is_stalled = progressed_ms + STALL_MS <= local.mono_ms;
-            full.report.finished =
-                failed.is_empty() || full.passes >= FULL_PASSES_MAX || is_stalled;
-            is_awaited = !full.report.finished;
-        }
-        self.peers.end_cycle(&findings);
-        self.delays = findings.delays;
-        let drained = self.holders.end_cycle(findings.waiting, local.partitions());
-        self.maintenance.extend(drained);
-        self.idle.end_cycle();
-        self.list_scans(local);
-        let epoch = local.moment.view.ordinal();
-        let is_new_epoch = std::mem::replace(&mut self.tidied_epoch, epoch) != epoch;
+        let concluded = concluded.filter(|full| Some(full.report.number) == number);
+        let is_awaited = concluded.is_some_and(|full| !full.conclude(scope, local, &findings));
         let recovering_ranges = local.recovering_ranges();
-        if is_new_epoch || local.moment.marks.loss().is_some() && recovering_ranges == 0 {
-            self.maintenance.push_back(Maintenance::Tidy);
+        if scope == Scope::Region {
+            self.list_scans(local);
+            let epoch = local.moment.view.ordinal();
+            let is_new_epoch = std::mem::replace(&mut self.tidied_epoch, epoch) != epoch;
+            if is_new_epoch || local.moment.marks.loss().is_some() && recovering_ranges == 0 {
+                let maintenance = &mut self.loops[scope as usize].maintenance;
+                maintenance.push_back(Maintenance::Tidy);
+            }
         }
-        self.ended_ms = Some(local.mono_ms);
         // A long interval must not hold up a recovery, or the operator's full repair.
         let short_ms = self.timing.interval_ms.min(INTERVAL_MS);
         let is_requested = self.full.as_ref().is_some_and(|full| !full.report.finished);
-        let peers = if is_requested { 0 } else { self.peers.count() };
-        self.pause_ms = match (recovering_ranges > 0, hurry) {
+        let peers = if is_requested { 0 } else { self.peer_count() };
+        self.loops[scope as usize].pause_ms = match (recovering_ranges > 0, findings.hurry) {
             (true, _) => short_ms / HURRY_RECOVERY,
             (false, _) if is_awaited => short_ms / HURRY,
             (false, true) => self.timing.pause_ms(peers) / HURRY,

@@ -21,6 +21,8 @@ pub struct Digest {
     pub fingerprint: u64,
     /// The version's timestamp in an `lww` bucket, and otherwise zero.
     pub stamp: Stamp,
+    /// The timestamp of a later renewal, or of the newest sibling. Otherwise zero.
+    pub changed: Stamp,
     /// The lowest floor at which a purge changes the record.
     pub due: Stamp,
     /// The lowest floor at which a purge removes the record.
@@ -56,6 +58,7 @@ impl Digest {
         Self::of(key, entry).unwrap_or_else(|_| Self {
             fingerprint: xxh3_64_with_seed(entry, xxh3_64_with_seed(key, 0)),
             stamp: Stamp::default(),
+            changed: Stamp::default(),
             due: NEVER,
             dead: NEVER,
             value_bytes: None,
@@ -125,9 +128,11 @@ fn of_record(key: &[u8], stored: &Stored) -> Digest {
     }
     let has_value = head.kind == Kind::Value && stored.value != StoredValue::Gone;
     let dead = record_dead_at(head);
+    let renewed = Some(head.newest()).filter(|newest| *newest > head.version.stamp);
     Digest {
         fingerprint: hasher.0,
         stamp: head.version.stamp,
+        changed: renewed.unwrap_or_default(),
         due: dead,
         dead,
         value_bytes: has_value.then(|| stored.value_bytes()),
@@ -147,6 +152,7 @@ fn of_register(key: &[u8], acceptor: &Acceptor) -> Digest {
     Digest {
         fingerprint: hasher.0,
         stamp: Stamp::default(),
+        changed: Stamp::default(),
         due: dead,
         dead,
         value_bytes: value.map(|head| u64::from(head.length)),
@@ -189,6 +195,7 @@ fn of_siblings(key: &[u8], stored: &StoredSiblings) -> Digest {
             false => 0,
         },
         stamp: Stamp::default(),
+        changed: record.newest(),
         due: record
             .iter()
             .map(expiry)

@@ -20,7 +20,7 @@ pub struct Report {
     /// The state that the replica reported first. `None`: it did not answer.
     pub state: Option<RangeState>,
     /// This replica now has every record that the other held when it reported that state.
-    /// Outside a round and a recovery, the latest writes of another region may be missing.
+    /// Outside a recovery, writes above `closed` that are still being forwarded may be missing.
     pub pulled: bool,
 }
 

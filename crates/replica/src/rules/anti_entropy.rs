@@ -131,6 +131,7 @@ impl Replica {
             time_ms: at.0.safe_ms,
             states: ranges.iter().map(state).collect(),
             formers: formers_of_moving(store, at.0.view, ranges).map_err(refusal)?,
+            forwarding: Vec::new(),
         }))
     }
 
@@ -179,6 +180,7 @@ impl Replica {
             key,
             digest: digest.fingerprint,
             stamp: digest.stamp,
+            changed: digest.changed,
             empty: digest.value_bytes.is_none(),
         });
         Ok(RepairAnswer::Listed(Listed {
@@ -228,11 +230,13 @@ impl Replica {
         Ok(RepairAnswer::Fetched(fetched))
     }
 
-    /// Checks a record that was pulled under the preference lists of epoch `since`.
+    /// Checks a record that was pulled under the preference lists of epoch `since`, from a replica
+    /// that had merged this timestamp.
     pub(super) fn admit_repaired<'a>(
         &self,
         moment: Moment<'a>,
         since: u64,
+        merged: Stamp,
         entry: &CopiedEntry,
     ) -> Result<KeyLocation<'a>, Refusal> {
         let (hash, bucket) = super::rebalance::check_key(moment.view, &entry.key)?;
@@ -242,7 +246,13 @@ impl Replica {
             let why = "the replicas of the key have changed";
             return Err(Refusal::new(RefusalKind::StaleEpoch, why));
         }
-        self.place_range((moment, moment.view.ordinal()), bucket, (hash, hash))
+        let place = self.place_range((moment, moment.view.ordinal()), bucket, (hash, hash))?;
+        // The floor can rise during a slow transfer, past a delete that the source had not seen.
+        if merged < place.standing.floor() && !self.ignores_source_mark() {
+            let why = "the range was purged while the record was in flight";
+            return Err(Refusal::new(RefusalKind::Closed, why));
+        }
+        Ok(place)
     }
 
     /// Merges a record from a replica that has merged this one's floor.

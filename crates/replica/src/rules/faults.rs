@@ -79,6 +79,8 @@ pub enum Fault {
     UnrecoveredServes,
     /// One other replica is enough for a recovery.
     RecoveredFromOne,
+    /// A pulled record is merged although the floor has passed its source's `merged` mark.
+    SourceMarkIgnored,
 }
 
 impl Replica {
@@ -195,6 +197,9 @@ impl Replica {
     }
     pub(crate) fn recovers_from_one(&self) -> bool {
         breaks!(self, RecoveredFromOne)
+    }
+    pub(super) fn ignores_source_mark(&self) -> bool {
+        breaks!(self, SourceMarkIgnored)
     }
     pub(super) fn forgive(&self, damage: Damage) -> Result<(), Damage> {
         if breaks!(self, ChecksumIgnored) {

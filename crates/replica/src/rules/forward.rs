@@ -2,17 +2,17 @@
 
 use super::draft::Draft;
 use super::{Admitted, Moment, Mutation, Replica};
-use crate::hints::forward::queue::{Destination, Queued};
+use crate::hints::forward::queue::{Destination, HEADER_BYTES, Queued};
 use annulet_protocol::message::Source;
 use annulet_ring::placement::replicas::ReplicaSet;
 
 impl Replica {
     /// Adds the hints for a write that has been accepted.
     pub(super) fn forward(&self, moment: Moment<'_>, admitted: &Admitted<'_>, draft: &mut Draft) {
-        let source = match admitted.mutation {
-            Mutation::Write(write) if write.forward => write.source,
-            Mutation::Merge(merge) if merge.forward => merge.source,
-            Mutation::Touch(touch) if touch.forward => Source::FirstHand,
+        let (source, value_bytes) = match admitted.mutation {
+            Mutation::Write(write) if write.forward => (write.source, write.record.value.len()),
+            Mutation::Merge(merge) if merge.forward => (merge.source, merge.record.len()),
+            Mutation::Touch(touch) if touch.forward => (Source::FirstHand, 0),
             _ => return,
         };
         let Some(place) = admitted.place else { return };
@@ -20,7 +20,10 @@ impl Replica {
         let replicas = ReplicaSet::of(view, place.bucket, place.hash);
         let own = replicas.region_of(self.node);
         let mut add = |destination| {
-            let hint = Queued::new(destination, moment.stamp, key);
+            let hint = Queued {
+                record_bytes: (key.len() + HEADER_BYTES + value_bytes) as u64,
+                ..Queued::new(destination, moment.stamp, key)
+            };
             draft.put_note(
                 &hint.key(self.incarnation),
                 Some(key),

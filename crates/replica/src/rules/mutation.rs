@@ -133,6 +133,8 @@ pub enum Task {
     Repaired {
         /// The epoch that set the lists.
         since: u64,
+        /// That replica's `merged` mark, from before the record was read.
+        merged: Stamp,
         /// The record.
         entry: CopiedEntry,
     },

@@ -74,6 +74,7 @@ impl Rig {
             started_ms: 0,
             stamp: self.stamp,
             clock_trusted: self.clock_trusted,
+            time_confirmed: true,
             disk_full: self.disk_full,
             full_quotas: &[],
             view: &self.view,

@@ -6,6 +6,7 @@
 
 use super::overlay::{Overlay, SMALL_MAX};
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::view::View;
 
 /// The number of successors to which a node forwards epochs.
 pub const FANOUT: usize = 4;
@@ -61,6 +62,25 @@ pub fn announced_to(members: &[NodeId], voters: &[NodeId], own: NodeId) -> Vec<N
     all.iter().copied().filter(|node| *node != own).collect()
 }
 
+/// One of the [`FANOUT`] nodes to which a node forwards epochs. A small cluster needs that only
+/// with three or more regions, where the proposer may reach a region only through another. Each
+/// node then gets them from one node of each other region.
+pub fn successor(overlay: &Overlay, view: &View, own: NodeId, ring: usize) -> Option<NodeId> {
+    if view.members.len() > SMALL_MAX || view.table.regions.len() < 3 {
+        return overlay.successor(own, ring);
+    }
+    let nodes_in = |region: &str| {
+        let members = view.members.iter().filter(|m| m.region == region);
+        members.map(|member| member.id).collect::<Vec<_>>()
+    };
+    let home = &view.member(own)?.region;
+    let near = nodes_in(home);
+    let index = near.iter().position(|node| *node == own)?;
+    let others = view.table.regions.iter().filter(|t| t.region != *home);
+    let share = |region| nodes_in(region).into_iter().skip(index).step_by(near.len());
+    others.flat_map(|table| share(&table.region)).nth(ring)
+}
+
 /// Whether a node may ask the voters for epochs. In a large cluster, that would overload them.
 pub fn asks_voters(members: &[NodeId], voters: &[NodeId], own: NodeId) -> bool {
     members.len() <= SMALL_MAX || voters.contains(&own)
@@ -85,6 +105,40 @@ pub fn sources(overlay: &Overlay, voters: &[NodeId], own: NodeId, random: u64) -
 mod tests {
     use super::*;
     use crate::peers::overlay::tests::overlay;
+
+    #[test]
+    fn in_three_small_regions_each_node_gets_epochs_from_both_others() {
+        let region = |node: NodeId| ["ap", "eu", "us"][node.0 as usize % 3];
+        let member = |id| annulet_protocol::view::Member {
+            id: NodeId(id),
+            address: format!("kv-{id}:7400"),
+            capacity: 1,
+            zone: String::new(),
+            region: region(NodeId(id)).into(),
+            state: annulet_protocol::view::MemberState::Active,
+        };
+        let plan = crate::cluster::Plan {
+            cluster: Default::default(),
+            name: "test".into(),
+            seed: 1,
+            epoch: 1,
+            value_bytes_max: 1_000,
+            partitions: 2,
+            list_length: 3,
+            members: (1..=10).map(member).collect(),
+            buckets: Vec::new(),
+        };
+        let view = plan.view().unwrap();
+        let (nodes, mut reached) = (view.members.ids(), std::collections::BTreeSet::new());
+        for (node, ring) in nodes
+            .iter()
+            .flat_map(|n| (0..FANOUT).map(|ring| (*n, ring)))
+        {
+            let next = successor(&Overlay::new(nodes), &view, node, ring);
+            reached.extend(next.map(|next| (region(node), next)));
+        }
+        assert_eq!(reached.len(), 2 * nodes.len());
+    }
 
     #[test]
     fn a_successor_that_is_behind_gets_the_earlier_epochs_too() {

@@ -5,6 +5,8 @@
 
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::survey::{NodeList, NodeRange, SurveyReply, Topic};
+use annulet_protocol::view::View;
+use std::collections::BTreeMap;
 
 /// The time for a whole survey, in milliseconds. Only a failing delegate can use it up.
 pub const BUDGET_MS: u64 = 30_000;
@@ -16,6 +18,9 @@ const HOP_MS: u64 = 3_000;
 const LEFT_MS_MIN: u64 = 500;
 /// The most requests that a node sends in one survey.
 const REQUESTS_MAX: usize = 256;
+
+/// The most other regions through which a region is asked.
+const DETOURS_MAX: usize = 3;
 
 /// The state of one node's part.
 #[derive(Debug)]
@@ -63,6 +68,65 @@ pub fn is_asked(topic: &Topic, node: NodeId) -> bool {
         Topic::Summary(range) => (range.from..=range.until).contains(&node),
         Topic::Copies(list) => list.nodes.contains(&node),
         Topic::Unknown => false,
+    }
+}
+
+/// The nodes of one region that a question is for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RegionShare {
+    /// The nodes.
+    pub nodes: Vec<NodeId>,
+    /// The delegates in third regions through which to ask them too.
+    pub detours: Vec<NodeId>,
+}
+
+/// Divides nodes by region, because a delegate may be cut off from other regions. A region of which
+/// node `own` hears no member is also asked through the regions that it does hear.
+pub fn by_region(
+    view: &View,
+    own: NodeId,
+    nodes: &[NodeId],
+    is_heard: impl Fn(NodeId) -> bool,
+) -> Vec<RegionShare> {
+    let region = |node| view.member(node).map_or("", |member| &member.region);
+    let mut shares = BTreeMap::<&str, Vec<NodeId>>::new();
+    for node in nodes {
+        shares.entry(region(*node)).or_default().push(*node);
+    }
+    let mut heard = BTreeMap::new();
+    if shares.keys().any(|name| *name != region(own)) {
+        let others = view.members.iter().filter(|one| one.region != region(own));
+        heard.extend(
+            others
+                .filter(|m| is_heard(m.id))
+                .map(|m| (&*m.region, m.id)),
+        );
+    }
+    let share = |(name, nodes)| {
+        let is_cut = name != region(own) && !heard.contains_key(name);
+        let detours = heard.values().copied().filter(|_| is_cut);
+        let detours = detours.take(DETOURS_MAX).collect();
+        RegionShare { nodes, detours }
+    };
+    shares.into_iter().map(share).collect()
+}
+
+impl Request {
+    /// A request that has a delegate in another region ask these nodes for their progress.
+    pub fn detour(to: NodeId, nodes: Vec<NodeId>) -> Self {
+        let budget_ms = if nodes.len() > FANOUT {
+            BUDGET_MS
+        } else {
+            HOP_MS
+        };
+        Self {
+            to,
+            topic: Topic::Copies(NodeList { nodes }),
+            timeout_ms: budget_ms + HOP_MS,
+            budget_ms,
+            share: Vec::new(),
+            is_retry: true,
+        }
     }
 }
 
@@ -228,6 +292,37 @@ mod tests {
         let all: Vec<_> = (1..=5_000).map(NodeId).collect();
         let requests = check(whole_cluster(), &all, |node| node.0 != 1_001);
         assert_eq!(requests, REQUESTS_MAX);
+    }
+
+    #[test]
+    fn only_a_region_that_is_not_heard_is_asked_through_another() {
+        let member = |id: u64| annulet_protocol::view::Member {
+            id: NodeId(id),
+            address: format!("kv-{id}:7400"),
+            capacity: 1,
+            zone: String::new(),
+            region: ["ap", "eu", "us"][(id as usize - 1) / 2].into(),
+            state: annulet_protocol::view::MemberState::Active,
+        };
+        let plan = crate::cluster::Plan {
+            cluster: Default::default(),
+            name: "test".into(),
+            seed: 1,
+            epoch: 1,
+            value_bytes_max: 1_000,
+            partitions: 2,
+            list_length: 2,
+            members: (1..=6).map(member).collect(),
+            buckets: Vec::new(),
+        };
+        let (view, all) = (plan.view().unwrap(), [1, 2, 4, 5, 6].map(NodeId));
+        let detours = |heard: &[u64]| {
+            let shares = by_region(&view, NodeId(3), &all, |node| heard.contains(&node.0));
+            Vec::from_iter(shares.into_iter().map(|share| share.detours))
+        };
+        assert_eq!(detours(&[2, 5]), [[], [], []]);
+        assert_eq!(detours(&[4, 5]), [vec![NodeId(5)], vec![], vec![]]);
+        assert_eq!(detours(&[4]), [[], [], []]);
     }
 
     #[test]

@@ -202,6 +202,11 @@ impl Controller {
         self.filling.is_empty() && self.is_still(view)
     }
 
+    /// The nodes that did not answer their last request.
+    pub fn unanswered(&self) -> Vec<NodeId> {
+        self.silent.keys().copied().collect()
+    }
+
     /// Whether an earlier pass found nothing to do, with this view and the same nodes short of
     /// space.
     fn is_still(&self, view: &View) -> bool {
@@ -329,7 +334,7 @@ impl Controller {
             done: look.done.clone(),
             handed: look.handed.clone(),
             lost: lost.map(|(node, _)| *node).collect(),
-            silent: self.silent.keys().copied().collect(),
+            silent: self.unanswered(),
             filling: self.filling.keys().copied().collect(),
         }
     }
@@ -520,6 +525,8 @@ fn is_under_way(view: &View) -> bool {
 fn ready(view: &View, answers: &[(NodeId, ChainAnswer)]) -> Vec<NodeId> {
     let holds = |answer: &ChainAnswer| match answer {
         ChainAnswer::Holds(point) => point.ordinal() >= view.ordinal(),
+        // It was asked through another region.
+        ChainAnswer::Copied(copies) => copies.epoch >= view.ordinal(),
         _ => false,
     };
     let ready = answers.iter().filter(|(_, answer)| holds(answer));
@@ -539,6 +546,11 @@ fn owners_moved(view: &View, record: &EpochRecord) -> BTreeSet<NodeId> {
             owners.extend(comes.map(|member| member.id));
         }
     }
+    // No move waits for a node that was given up, so neither does its start.
+    owners.retain(|node| {
+        view.member(*node)
+            .is_none_or(|m| m.state != MemberState::Lost)
+    });
     owners
 }
 

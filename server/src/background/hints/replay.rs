@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 
 /// The most replicas that hints are delivered to at a time.
 const REPLICAS_MAX: usize = 8;
-/// The timeout of one batch of hints.
+/// A batch fails if no byte moves for this long.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size limit of the reply to a batch.
 const ANSWER_BYTES_MAX: usize = 1 << 20;

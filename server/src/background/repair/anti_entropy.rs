@@ -11,7 +11,7 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::PAGE_BYTES_MAX;
 use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::repair::status::{FullRepair, LISTED_MAX, RepairLag, RepairReport};
-use annulet_replica::repair::anti_entropy::{Action, AntiEntropy, Local, Timing};
+use annulet_replica::repair::anti_entropy::{Action, AntiEntropy, Local, Scope, Timing};
 use annulet_replica::repair::maintenance::{Maintenance, Progress, STEP_BYTES};
 use annulet_replica::rules::{Moment, Mutation};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-/// The time that a peer has to answer from memory, and to answer from disk under its throttle.
+/// The time that a peer has to begin an answer from memory, and from disk under its throttle.
 const QUICK_ANSWER: Duration = Duration::from_secs(5);
 const SLOW_ANSWER: Duration = Duration::from_secs(30);
 /// The most peers that are asked at a time.
@@ -33,7 +33,8 @@ const LOG_EVERY: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
     inner: Mutex<Inner>,
-    wake: Notify,
+    /// By scope.
+    wake: [Notify; 2],
 }
 
 #[derive(Debug, Default)]
@@ -90,14 +91,14 @@ impl Shared {
             }
             false => inner.requests[0] = None,
         }
-        self.wake.notify_one();
+        self.wake.iter().for_each(Notify::notify_one);
         inner.latest_request()
     }
 
     /// Has new ranges indexed at once, because a size limit depends on their totals.
     pub(crate) fn index_now(&self) {
         self.lock().wants_index = true;
-        self.wake.notify_one();
+        self.wake[Scope::Region as usize].notify_one();
     }
 
     /// Every update is complete when the lock is released, so poisoning needs no handling.
@@ -120,6 +121,7 @@ pub(in crate::background) fn with_local<T>(
         started_ms: state.pipeline.clock().started_ms(&time, now),
         stamp: Stamp::default(),
         clock_trusted: state.pipeline.trusts_clock(),
+        time_confirmed: time.was_confirmed(),
         disk_full: false,
         full_quotas: &[],
         view: &served.view,
@@ -156,7 +158,7 @@ pub(crate) async fn report(state: &Arc<State>) -> Option<RepairReport> {
     .await
 }
 
-/// The task's own state, which moves to a blocking thread for each decision.
+/// The state of both loops.
 struct Runner {
     logic: AntiEntropy,
     started: Instant,
@@ -171,63 +173,110 @@ pub(crate) async fn run(state: &Arc<State>) {
         interval_ms: state.limits.repair_ms,
         ..Timing::default()
     };
-    let mut runner = Some(Runner {
+    let runner = Arc::new(Mutex::new(Runner {
         logic: AntiEntropy::new(timing),
         started: clock::now(),
         published: None,
         logged: None,
         recovering: 0,
-    });
+    }));
     // Marks must not change, and a recovery must not end, under a view that is out of date.
     while !state.metadata.begun(clock::now() + QUICK_ANSWER).await {}
-    while let Some(next) = runner {
-        runner = next.step(state).await;
+    let run = async |scope| {
+        let one = Loop {
+            state,
+            runner: &runner,
+            scope,
+        };
+        while one.step().await.is_some() {}
+    };
+    tokio::select! {
+        () = run(Scope::Region) => {}
+        () = run(Scope::Wan) => {}
+    }
+}
+
+/// Carries out the actions of one scope.
+struct Loop<'a> {
+    state: &'a Arc<State>,
+    runner: &'a Arc<Mutex<Runner>>,
+    scope: Scope,
+}
+
+impl Loop<'_> {
+    /// Calls the logic on a thread that may wait for the disk, or for the other loop's call.
+    async fn decide<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Runner, &State, &Local<'_, Plain<'_>>) -> T + Send + 'static,
+    ) -> Option<T> {
+        let runner = Arc::clone(self.runner);
+        let decided = in_store(self.state, move |state| {
+            // After a panic the node stops.
+            let mut runner = runner.lock().ok()?;
+            let mono_ms = clock::since(runner.started).as_millis() as u64;
+            Some(with_local(state, mono_ms, |local| {
+                work(&mut runner, state, local)
+            }))
+        });
+        decided.await?
+    }
+
+    /// `None`: the store failed, or the node is shutting down.
+    async fn step(&self) -> Option<()> {
+        let Self { state, scope, .. } = *self;
+        let next = self.decide(move |runner, state, local| runner.next(scope, state, local));
+        match next.await? {
+            Action::Ask(requests) => self.ask(requests).await,
+            Action::Merge(tasks) => {
+                let mutations = tasks.into_iter().map(Mutation::Task).collect();
+                let has_clients = state.background.throttle.has_clients();
+                let turn = state.background.written.turn(has_clients).await;
+                let answers = state.pipeline.note(mutations).await.ok()?;
+                drop(turn);
+                let merged = self.decide(move |runner, state, _| {
+                    let merged = runner.logic.handle_merged(scope, answers.as_deref());
+                    state.metrics.repair.records.inc_by(merged);
+                });
+                merged.await
+            }
+            Action::Maintain(work) => {
+                let progress = maintain(state, work).await?;
+                let handled = self.decide(move |runner, _, _| {
+                    runner.log_unreadable(&progress);
+                    runner.logic.handle_progress(scope, progress);
+                });
+                handled.await
+            }
+            Action::Sleep(ms) => {
+                let woken = state.background.repair.wake[scope as usize].notified();
+                drop(tokio::time::timeout(Duration::from_millis(ms), woken).await);
+                Some(())
+            }
+        }
+    }
+
+    /// Sends the requests, and hands each reply to the logic as it arrives.
+    async fn ask(&self, requests: Vec<(NodeId, Vec<Operation>)>) -> Option<()> {
+        let (mut asked, mut requests, scope) = (JoinSet::new(), requests.into_iter(), self.scope);
+        loop {
+            for (peer, operations) in requests.by_ref().take(ASKED_MAX - asked.len()) {
+                let state = Arc::clone(self.state);
+                asked.spawn(async move { (peer, ask_peer(&state, peer, operations).await) });
+            }
+            let Some(answered) = asked.join_next().await else {
+                return Some(());
+            };
+            let (peer, answers) = answered.ok()?;
+            let handled = self.decide(move |runner, _, local| {
+                runner.logic.handle_answers(scope, local, peer, answers);
+            });
+            handled.await?;
+        }
     }
 }
 
 impl Runner {
-    /// Calls the logic on a thread that may wait for the disk.
-    async fn decide<T: Send + 'static>(
-        mut self,
-        state: &Arc<State>,
-        work: impl FnOnce(&mut Self, &State, &Local<'_, Plain<'_>>) -> T + Send + 'static,
-    ) -> Option<(Self, T)> {
-        in_store(state, move |state| {
-            let mono_ms = clock::since(self.started).as_millis() as u64;
-            let result = with_local(state, mono_ms, |local| work(&mut self, state, local));
-            (self, result)
-        })
-        .await
-    }
-
-    async fn step(self, state: &Arc<State>) -> Option<Self> {
-        let (mut runner, action) = self.decide(state, Self::next).await?;
-        match action {
-            Action::Ask(requests) => return runner.ask(state, requests).await,
-            Action::Merge(tasks) => {
-                let mutations = tasks.into_iter().map(Mutation::Task).collect();
-                let has_clients = state.background.throttle.has_clients();
-                let _turn = state.background.written.turn(has_clients).await;
-                let answers = state.pipeline.note(mutations).await.ok()?;
-                let before = runner.logic.repaired();
-                runner.logic.handle_merged(answers.as_deref());
-                let metrics = &state.metrics.repair;
-                metrics.records.inc_by(runner.logic.repaired() - before);
-            }
-            Action::Maintain(work) => {
-                let progress = maintain(state, work).await?;
-                runner.log_unreadable(&progress);
-                runner.logic.handle_progress(progress);
-            }
-            Action::Sleep(ms) => {
-                let woken = state.background.repair.wake.notified();
-                drop(tokio::time::timeout(Duration::from_millis(ms), woken).await);
-            }
-        }
-        Some(runner)
-    }
-
-    fn next(&mut self, state: &State, local: &Local<'_, Plain<'_>>) -> Action {
+    fn next(&mut self, scope: Scope, state: &State, local: &Local<'_, Plain<'_>>) -> Action {
         let requests = std::mem::take(&mut state.background.repair.lock().requests);
         for bucket in requests {
             self.logic.start_full_repair(bucket);
@@ -236,7 +285,7 @@ impl Runner {
             self.logic.index_now(local);
         }
         self.logic.budget = *state.background.read_budget();
-        let action = self.logic.next(local);
+        let action = self.logic.next(scope, local);
         let is_due = self
             .published
             .is_none_or(|at| clock::since(at) >= PUBLISH_EVERY);
@@ -274,29 +323,6 @@ impl Runner {
                 %error,
                 "cannot scan a range, so it is neither repaired nor purged; check this node's disk"
             );
-        }
-    }
-
-    /// Sends the requests, and hands each reply to the logic as it arrives.
-    async fn ask(
-        mut self,
-        state: &Arc<State>,
-        requests: Vec<(NodeId, Vec<Operation>)>,
-    ) -> Option<Self> {
-        let (mut asked, mut requests) = (JoinSet::new(), requests.into_iter());
-        loop {
-            for (peer, operations) in requests.by_ref().take(ASKED_MAX - asked.len()) {
-                let state = Arc::clone(state);
-                asked.spawn(async move { (peer, ask_peer(&state, peer, operations).await) });
-            }
-            let Some(answered) = asked.join_next().await else {
-                return Some(self);
-            };
-            let (peer, answers) = answered.ok()?;
-            let take = move |runner: &mut Self, _: &State, local: &Local<'_, Plain<'_>>| {
-                runner.logic.handle_answers(local, peer, answers);
-            };
-            (self, ()) = self.decide(state, take).await?;
         }
     }
 }

@@ -165,6 +165,7 @@ fn repair(view: &View, key: &'static str, stamp: u64) -> Mutation {
     let hash = view.hash(GROUP, key.as_bytes());
     Mutation::Task(Task::Repaired {
         since: ReplicaSet::of(view, view.bucket(GROUP).unwrap(), hash).epoch,
+        merged: Default::default(),
         entry: CopiedEntry {
             key: storage_key(hash, GROUP, key.as_bytes()),
             entry: encode_whole(&write.record),

@@ -11,7 +11,7 @@ use annulet_protocol::message::{Answer, Operation, Written};
 use annulet_protocol::time::node::NodeClock;
 use annulet_protocol::time::{Now, Sample};
 use annulet_protocol::view::View;
-use annulet_replica::repair::anti_entropy::{Action, AntiEntropy, Local};
+use annulet_replica::repair::anti_entropy::{Action, AntiEntropy, Local, Scope};
 use annulet_replica::repair::fingerprints::Fingerprints;
 use annulet_replica::repair::marks::RangeMarks;
 use annulet_replica::repair::sweep::{Found, Sweep};
@@ -133,6 +133,10 @@ impl Cluster {
         }
     }
 
+    pub(super) fn safe_ms(&self, node: usize) -> u64 {
+        self.moment(node).safe_ms
+    }
+
     /// A node's answer. `None`: it is down.
     pub(super) fn answer(&self, id: NodeId, operation: Operation) -> Option<Answer> {
         let node = self.index(id);
@@ -199,6 +203,7 @@ impl Cluster {
             started_ms: 0,
             stamp: Stamp::at(now_ms),
             clock_trusted: !time.is_skewed(),
+            time_confirmed: time.was_confirmed(),
             disk_full: false,
             full_quotas: &[],
             view: &self.view,
@@ -276,16 +281,18 @@ impl Cluster {
                 takes_values: true,
                 mono_ms: self.now(node).mono_ms,
             };
-            match logic.next(&local) {
+            match logic.next(Scope::Region, &local) {
                 Action::Ask(requests) => {
                     for (peer, operations) in requests {
                         let answers = operations.into_iter().map(|one| self.answer(peer, one));
                         let is_reached = self.reaches(node, self.index(peer));
                         let answers = if is_reached { answers.collect() } else { None };
-                        logic.handle_answers(&local, peer, answers);
+                        logic.handle_answers(Scope::Region, &local, peer, answers);
                     }
                 }
-                Action::Merge(tasks) => logic.handle_merged(Some(&self.apply(node, tasks))),
+                Action::Merge(tasks) => {
+                    logic.handle_merged(Scope::Region, Some(&self.apply(node, tasks)));
+                }
                 Action::Maintain(work) => {
                     let done = at
                         .replica
@@ -298,7 +305,7 @@ impl Cluster {
                     if self.fault == Some(Fault::DroppedValueIgnored) {
                         done.progress.dropped_early.clear();
                     }
-                    logic.handle_progress(done.progress);
+                    logic.handle_progress(Scope::Region, done.progress);
                 }
                 Action::Sleep(_) => break,
             }

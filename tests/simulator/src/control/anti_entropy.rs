@@ -80,6 +80,7 @@ fn comparison_bytes(view: &View, count: usize) -> u64 {
         operations: vec![Operation::Repair(question)],
     };
     let answer = RepairAnswer::States(States {
+        forwarding: Vec::new(),
         time_ms,
         states,
         formers: Vec::new(),

@@ -12,7 +12,7 @@ use annulet_protocol::ids::{ClusterId, Incarnation, NodeId};
 use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::repair::{RangeId, RangeState, Ranges, RepairAnswer, RepairQuestion};
 use annulet_protocol::view::{Member, MemberState, View};
-use annulet_replica::repair::anti_entropy::{Action, AntiEntropy, Local};
+use annulet_replica::repair::anti_entropy::{Action, AntiEntropy, Local, Scope};
 use annulet_replica::repair::corruption::CorruptionRepair;
 use annulet_replica::repair::fingerprints::Fingerprints;
 use annulet_replica::repair::maintenance::{Maintenance, Progress};
@@ -256,6 +256,7 @@ impl Replicas {
             started_ms: 0,
             stamp: Stamp::at(NOW_MS),
             clock_trusted: true,
+            time_confirmed: true,
             disk_full: false,
             full_quotas: &[],
             view: &self.view,
@@ -314,23 +315,23 @@ impl Replicas {
         };
         let mut logic = AntiEntropy::default();
         loop {
-            match logic.next(&local) {
+            match logic.next(Scope::Region, &local) {
                 Action::Ask(requests) => {
                     for (node, operations) in requests {
                         let answer = |operation: Operation| self.answer(peer, operation.into());
                         let answers = operations.into_iter().map(answer).collect();
-                        logic.handle_answers(&local, node, Some(answers));
+                        logic.handle_answers(Scope::Region, &local, node, Some(answers));
                     }
                 }
                 Action::Merge(tasks) => {
                     let merge = |task| self.answer(own, Demand::Change(Mutation::Task(task)));
                     let answers: Vec<_> = tasks.into_iter().map(merge).collect();
-                    logic.handle_merged(Some(&answers));
+                    logic.handle_merged(Scope::Region, Some(&answers));
                 }
                 Action::Maintain(Maintenance::Mark { changes, .. }) => {
                     return changes[0].marks.merged;
                 }
-                Action::Maintain(_) => logic.handle_progress(Progress::default()),
+                Action::Maintain(_) => logic.handle_progress(Scope::Region, Progress::default()),
                 Action::Sleep(_) => return Stamp::default(),
             }
         }

@@ -15,12 +15,13 @@ use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, Request};
 use annulet_protocol::siblings::message::Spread;
-use annulet_replica::hints::forward::{ForwardBatch, Forwarder};
+use annulet_replica::hints::forward::{ForwardRequest, Forwarder};
 use annulet_replica::hints::replay::{HintBatch, Replayer};
 use annulet_replica::hints::store::{Tally, waiting_for};
 use annulet_replica::rebalance::drain::{self, Drain};
 use annulet_replica::rebalance::stream::clear::RangeClearer;
 use annulet_replica::rebalance::stream::{PageRequest, Streamer};
+use annulet_replica::repair::anti_entropy::Scope;
 use annulet_replica::repair::corruption::{CorruptionRepair, Inquiry};
 use annulet_replica::repair::deleted::BucketRemover;
 use annulet_replica::repair::siblings::confirmed::Confirmed;
@@ -58,6 +59,8 @@ pub(crate) struct Upkeep {
     /// again only once there is more.
     pub(crate) has_lost_nothing: Option<Mark>,
     pub(crate) asked: BTreeMap<u64, Asked>,
+    /// When the replies on a thin link arrive. Their requests do not time out earlier.
+    arriving_us: BTreeMap<u64, Micros>,
     /// Storage keys of records that were found damaged.
     pub(crate) damaged: Vec<Bytes>,
 }
@@ -66,15 +69,12 @@ pub(crate) struct Upkeep {
 #[derive(Debug)]
 pub(crate) enum Asked {
     HintBatch(HintBatch),
-    /// With the reply to each request, which is empty until it arrives.
-    Forward(ForwardBatch, Vec<Vec<Answer>>),
-    /// One request of that: the number of the batch, and the position in it.
-    ForwardRequest(u64, usize),
+    Forward(ForwardRequest),
     Inquiry(Inquiry, Vec<(NodeId, Answer)>),
     Round(Round),
     Page(PageRequest),
     Drain(drain::Round),
-    Comparison(NodeId),
+    Comparison(Scope, NodeId),
     Marks(NodeId),
 }
 
@@ -113,6 +113,7 @@ impl Upkeep {
             spreader: SiblingRepair::new(CLIENT_HAS_MS),
             confirmed: Confirmed::default(),
             asked: BTreeMap::new(),
+            arriving_us: BTreeMap::new(),
             damaged: Vec::new(),
         }
     }
@@ -302,7 +303,9 @@ impl World {
         let life = at.life;
         let bytes = self.said(server, &request);
         let target = self.server_of(to);
-        for delay_us in self.network.fate(Link::Peer(server, target)).copies {
+        let link = Link::Peer(server, target);
+        let (copies, transfer_us) = self.network.transfer(link, bytes.len(), self.now_us);
+        for delay_us in copies {
             let from = Return::Peer(server, life, number);
             let event = Event::RequestArrives {
                 server: target,
@@ -316,7 +319,33 @@ impl World {
             life,
             number,
         };
-        self.schedule(patience_us, event);
+        self.schedule(patience_us + transfer_us, event);
+    }
+
+    /// Sends a server's reply to the request of this number.
+    pub(crate) fn reply_to_peer(
+        &mut self,
+        from: usize,
+        server: usize,
+        life: u32,
+        number: u64,
+        bytes: &Bytes,
+    ) {
+        let link = Link::Peer(from, server);
+        let (copies, transfer_us) = self.network.transfer(link, bytes.len(), self.now_us);
+        for delay_us in copies {
+            let upkeep = &mut self.servers[server].upkeep;
+            if transfer_us > 0 && upkeep.asked.contains_key(&number) {
+                upkeep.arriving_us.insert(number, self.now_us + delay_us);
+            }
+            let event = Event::PeerAnswers {
+                server,
+                life,
+                number,
+                bytes: bytes.clone(),
+            };
+            self.schedule(delay_us, event);
+        }
     }
 
     /// A peer's answer arrives.
@@ -348,10 +377,10 @@ impl World {
             Some(Asked::HintBatch(parcel)) => {
                 self.settle_parcel(server, &parcel, Some(&reply.results));
             }
-            Some(Asked::ForwardRequest(batch, at)) => {
-                self.forward_request_ends(server, (batch, at), reply.results);
+            Some(Asked::Forward(request)) => self.forward_ends(server, request, &reply.results),
+            Some(Asked::Comparison(scope, peer)) => {
+                self.compared(server, scope, peer, Some(reply.results));
             }
-            Some(Asked::Comparison(peer)) => self.compared(server, peer, Some(reply.results)),
             Some(Asked::Marks(peer)) => self.marks_arrive(server, peer, &reply.results),
             _ => {}
         }
@@ -364,13 +393,23 @@ impl World {
         if at.life != life || at.state != State::Up {
             return;
         }
+        let arriving_us = at.upkeep.arriving_us.remove(&number);
+        if let Some(at_us) = arriving_us.filter(|at_us| *at_us >= self.now_us) {
+            self.coverage.hit("regions", "slow_transfer");
+            return self.schedule_at(
+                at_us + 1,
+                Event::PeerOver {
+                    server,
+                    life,
+                    number,
+                },
+            );
+        }
         match at.upkeep.asked.remove(&number) {
-            None | Some(Asked::Forward(..)) => {}
-            Some(Asked::ForwardRequest(batch, at)) => {
-                self.forward_request_ends(server, (batch, at), Vec::new());
-            }
+            None => {}
+            Some(Asked::Forward(request)) => self.forward_ends(server, request, &[]),
             Some(Asked::HintBatch(parcel)) => self.settle_parcel(server, &parcel, None),
-            Some(Asked::Comparison(peer)) => self.compared(server, peer, None),
+            Some(Asked::Comparison(scope, peer)) => self.compared(server, scope, peer, None),
             Some(Asked::Marks(peer)) => self.marks_arrive(server, peer, &[]),
             Some(Asked::Page(errand)) => at.upkeep.copier.handle_failure(&errand),
             Some(Asked::Drain(round)) => self.handover_ends(server, round),

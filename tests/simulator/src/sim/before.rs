@@ -241,6 +241,7 @@ impl World {
             started_ms: 0,
             stamp: Stamp::at(now_ms),
             clock_trusted: true,
+            time_confirmed: true,
             disk_full: false,
             full_quotas: &[],
             view: &at.view,

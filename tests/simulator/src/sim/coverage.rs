@@ -601,6 +601,8 @@ impl Coverage {
     pub fn missing_of_regions(&self) -> Vec<String> {
         const REGIONS: &[&str] = &[
             "cut",
+            "link_cut",
+            "slow_transfer",
             "forwarded",
             "spread",
             "dropped",

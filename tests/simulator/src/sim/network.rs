@@ -4,7 +4,10 @@
 use super::scenario::{Micros, Rates};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A link between regions drops the messages that would wait longer than this.
+const QUEUE_US_MAX: Micros = 1_500_000;
 
 /// A direction between two of them, by their numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,6 +25,15 @@ pub(crate) struct Network {
     rates: Rates,
     /// Links that are cut, with the number of the partition that did it.
     cut: BTreeSet<(Link, u64)>,
+    /// When the link from one region to another has sent what it was given.
+    idle_at_us: BTreeMap<(usize, usize), Micros>,
+}
+
+/// The rate of the links between regions, for the messages between servers.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ThinLinks {
+    pub(crate) regions: usize,
+    pub(crate) bytes_per_ms: u64,
 }
 
 /// When each copy of a message arrives, from now; none: it is lost.
@@ -33,8 +45,36 @@ pub(crate) struct Fate {
 
 impl Network {
     pub(crate) fn new(rng: ChaCha8Rng, rates: Rates) -> Self {
-        let cut = BTreeSet::new();
-        Self { rng, rates, cut }
+        Self {
+            rng,
+            rates,
+            cut: BTreeSet::new(),
+            idle_at_us: BTreeMap::new(),
+        }
+    }
+
+    /// When each copy of a message of this size arrives, and how much of that a thin link adds.
+    pub(crate) fn transfer(
+        &mut self,
+        link: Link,
+        bytes: usize,
+        now_us: Micros,
+    ) -> (Vec<Micros>, Micros) {
+        let copies = self.fate(link).copies;
+        let (Link::Peer(from, to), Some(thin)) = (link, self.rates.thin_links) else {
+            return (copies, 0);
+        };
+        let (from, to) = (from % thin.regions, to % thin.regions);
+        if from == to || copies.is_empty() {
+            return (copies, 0);
+        }
+        let idle_at_us = self.idle_at_us.entry((from, to)).or_default();
+        if *idle_at_us > now_us + QUEUE_US_MAX {
+            return (Vec::new(), 0);
+        }
+        *idle_at_us = now_us.max(*idle_at_us) + bytes as u64 * 1_000 / thin.bytes_per_ms;
+        let added_us = *idle_at_us - now_us;
+        (copies.iter().map(|us| us + added_us).collect(), added_us)
     }
 
     /// What becomes of one message.
@@ -81,6 +121,7 @@ impl Network {
     /// From now on nothing is lost, doubled or late.
     pub(crate) fn calm(&mut self) {
         self.cut.clear();
+        self.rates.thin_links = None;
         self.rates.lost = 0.0;
         self.rates.duplicated = 0.0;
         self.rates.spike = 0.0;

@@ -49,6 +49,7 @@ pub(crate) enum Trouble {
     Throttle,
     Isolate,
     CutRegion,
+    CutLink,
 }
 
 impl Trouble {
@@ -176,7 +177,7 @@ impl World {
             Trouble::CopyDisk => self.copy_disk(),
             Trouble::Throttle => self.servers[server].throttled_until_us = until_us,
             Trouble::Isolate => self.isolate(server, until_us),
-            Trouble::CutRegion => self.cut_region(server),
+            Trouble::CutRegion | Trouble::CutLink => self.cut_region(server, trouble),
             Trouble::SetCapacity => self.set_capacity(),
         }
     }

@@ -1,7 +1,7 @@
 //! Clusters of several regions: homed buckets, forwarding, and cuts between regions.
 
 use super::background::Asked;
-use super::network::Link;
+use super::network::{Link, ThinLinks};
 use super::operator::Trouble;
 use super::scenario::Scenario;
 use super::server::{Server, State};
@@ -12,7 +12,7 @@ use annulet_protocol::level::Level;
 use annulet_protocol::message::Answer;
 use annulet_protocol::view::View;
 use annulet_replica::hints::forward::queue::{self, Queued};
-use annulet_replica::hints::forward::{ForwardBatch, Outcome};
+use annulet_replica::hints::forward::{ForwardRequest, Outcome};
 use annulet_replica::storage::Family;
 use annulet_ring::rebalance::sources::is_local;
 use rand::Rng;
@@ -24,7 +24,7 @@ use std::sync::Arc;
 const SMALL_QUEUE_BYTES: u64 = 400;
 
 impl Scenario {
-    /// Spreads the cluster over two or three regions, which are cut off now and then.
+    /// Spreads the cluster over two or three regions, whose links are thin, or cut now and then.
     pub(crate) fn add_regions(&mut self, rng: &mut ChaCha8Rng) {
         self.regions = if rng.random_bool(0.7) { 3 } else { 2 };
         (self.nodes, self.list_length) = (if self.moves_lists() { 4 } else { 3 }, 3);
@@ -33,7 +33,13 @@ impl Scenario {
         let levels = [None, Some(Level::LocalQuorum), Some(Level::Quorum)];
         self.only_level = *levels.choose(rng).expect("not empty");
         let cuts = self.troubles.len().div_ceil(6);
-        self.troubles.extend([Trouble::CutRegion].repeat(cuts));
+        self.troubles
+            .extend([Trouble::CutRegion, Trouble::CutLink].repeat(cuts));
+        let rate = *[None, Some(500), Some(50)].choose(rng).expect("not empty");
+        self.network.thin_links = rate.map(|bytes_per_ms| ThinLinks {
+            regions: self.regions,
+            bytes_per_ms,
+        });
     }
 }
 
@@ -50,12 +56,15 @@ pub(crate) fn set_homes(view: &mut View, rng: &mut ChaCha8Rng) {
 }
 
 impl World {
-    /// Cuts the nodes and clients of a server's region off from all others.
-    pub(crate) fn cut_region(&mut self, server: usize) {
+    /// Cuts the nodes and clients of a server's region off from all others, or from the next one.
+    pub(crate) fn cut_region(&mut self, server: usize, trouble: Trouble) {
         let (regions, number) = (self.scenario.regions, self.next_number());
         let is_inside = |index: usize| index % regions == server % regions;
-        for to in 0..self.servers.len() {
-            let crosses = |from: &usize| is_inside(*from) != is_inside(to);
+        let is_spared = |index: usize| {
+            trouble == Trouble::CutLink && !is_inside(index) && !is_inside(index + 1)
+        };
+        for to in (0..self.servers.len()).filter(|to| !is_spared(*to)) {
+            let crosses = |from: &usize| is_inside(*from) != is_inside(to) && !is_spared(*from);
             for from in (0..self.servers.len()).filter(crosses) {
                 self.network.cut(Link::Peer(from, to), number);
             }
@@ -64,10 +73,12 @@ impl World {
                 self.network.cut(Link::Reply(client, to), number);
             }
         }
+        let is_partial = (0..regions).any(is_spared);
+        self.coverage
+            .hit("regions", if is_partial { "link_cut" } else { "cut" });
         let duration_us = self.operator.rng.random_range(50_000..1_500_000);
         let trouble = Trouble::Partition;
         self.schedule(duration_us, Event::TroubleEnds { trouble, number });
-        self.coverage.hit("regions", "cut");
     }
 
     /// Loads the forwarding hints that a server had before it started.
@@ -75,7 +86,7 @@ impl World {
         let at = &mut self.servers[server];
         let hints = queue::backlog(&at.store, at.replica.incarnation);
         let hints = hints.expect("notes are never damaged here");
-        at.upkeep.forwarder.handle_queued(&hints);
+        at.upkeep.forwarder.handle_backlog(&hints);
     }
 
     /// Sends the batches that are due.
@@ -87,54 +98,41 @@ impl World {
             .forwarder
             .next(bytes_max, now_ms)
         {
-            let at = &self.servers[server];
+            let at = &mut self.servers[server];
             let batch = turn.read(&at.store, &at.view);
-            if batch.dropped > 0 {
-                self.coverage.hit("regions", "dropped");
+            for request in at.upkeep.forwarder.start(batch, now_ms) {
+                self.send_forwarded(server, request);
             }
-            if batch.requests.is_empty() {
-                self.forward_ends(server, batch, &[]);
-                continue;
-            }
-            let (whole, regions) = (self.next_number(), self.scenario.regions);
-            for (at, (node, operations)) in batch.requests.iter().cloned().enumerate() {
-                let is_near = self.server_of(node) % regions == server % regions;
-                let name = if is_near { "spread" } else { "forwarded" };
-                self.coverage.hit("regions", name);
-                let (number, asked) = (self.next_number(), Asked::ForwardRequest(whole, at));
-                self.servers[server].upkeep.asked.insert(number, asked);
-                self.ask_peer(server, number, node, operations);
-            }
-            let replies = vec![Vec::new(); batch.requests.len()];
-            let asked = Asked::Forward(batch, replies);
-            self.servers[server].upkeep.asked.insert(whole, asked);
         }
     }
 
-    /// Takes the reply to a request of a batch, or no answers if it has timed out.
-    pub(crate) fn forward_request_ends(
+    fn send_forwarded(&mut self, server: usize, request: ForwardRequest) {
+        let Some(node) = request.target else {
+            return self.forward_ends(server, request, &[]);
+        };
+        let (number, regions) = (self.next_number(), self.scenario.regions);
+        let is_near = self.server_of(node) % regions == server % regions;
+        let name = if is_near { "spread" } else { "forwarded" };
+        self.coverage.hit("regions", name);
+        self.ask_peer(server, number, node, request.operations.clone());
+        let asked = &mut self.servers[server].upkeep.asked;
+        asked.insert(number, Asked::Forward(request));
+    }
+
+    /// Takes the reply to a request, or no answers if it has timed out.
+    pub(crate) fn forward_ends(
         &mut self,
         server: usize,
-        (whole, at): (u64, usize),
-        answers: Vec<Answer>,
+        request: ForwardRequest,
+        answers: &[Answer],
     ) {
-        let asked = &mut self.servers[server].upkeep.asked;
-        if let Some(Asked::Forward(_, replies)) = asked.get_mut(&whole) {
-            replies[at] = answers;
+        let outcome = Outcome::of(request, answers);
+        if outcome.dropped() > 0 {
+            self.coverage.hit("regions", "dropped");
         }
-        let is_open = |one: &Asked| matches!(one, Asked::ForwardRequest(of, _) if *of == whole);
-        if !asked.values().any(is_open)
-            && let Some(Asked::Forward(batch, replies)) = asked.remove(&whole)
-        {
-            self.forward_ends(server, batch, &replies);
-        }
-    }
-
-    fn forward_ends(&mut self, server: usize, batch: ForwardBatch, replies: &[Vec<Answer>]) {
-        let outcome = Outcome::of(batch, replies);
         self.note_tasks(server, Vec::from_iter(outcome.task()));
         let forwarder = &mut self.servers[server].upkeep.forwarder;
-        forwarder.finish(&outcome, self.now_us / 1_000);
+        forwarder.finish(outcome, self.now_us / 1_000);
     }
 
     /// No entry of a server mentions a key of a bucket whose home is elsewhere.

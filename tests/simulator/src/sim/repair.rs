@@ -9,7 +9,7 @@ use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation};
 use annulet_replica::rebalance::ownership::OwnershipChange;
-use annulet_replica::repair::anti_entropy::{Action, AntiEntropy, Local};
+use annulet_replica::repair::anti_entropy::{Action, AntiEntropy, Local, Scope};
 use annulet_replica::repair::digest::Digest;
 use annulet_replica::repair::fingerprints::Fingerprints;
 use annulet_replica::repair::inheritance::Inheritance;
@@ -30,8 +30,8 @@ const SKEW_MS: u64 = 1_000;
 pub(crate) struct Tasks {
     logic: AntiEntropy,
     started_us: Micros,
-    /// The requests of the current comparison that are neither answered nor timed out.
-    unanswered: usize,
+    /// The requests of each loop's comparison that are neither answered nor timed out.
+    unanswered: [usize; 2],
     /// The attempt to inherit marks that is waiting for answers, and for how many.
     inheritance: Option<(Inheritance, usize)>,
     /// Set from the start of an attempt until its marks are written.
@@ -41,9 +41,9 @@ pub(crate) struct Tasks {
 /// The next step of a task. Other events can come between a decision and its write.
 #[derive(Debug)]
 pub(crate) enum RepairStep {
-    Decide,
-    Merge(Vec<Task>),
-    Maintain(Maintenance),
+    Decide(Scope),
+    Merge(Scope, Vec<Task>),
+    Maintain(Scope, Maintenance),
     Inherit(Maintenance),
 }
 
@@ -110,7 +110,10 @@ impl World {
             Some(Loss::Synced) => self.scenario.timeout_ms_max + 1,
             Some(Loss::Async) | None => 0,
         };
-        self.step_after(wait_ms * 1_000, server, RepairStep::Decide);
+        // In one region, the second loop only sleeps.
+        for scope in Scope::ALL.into_iter().take(self.scenario.regions) {
+            self.step_after(wait_ms * 1_000, server, RepairStep::Decide(scope));
+        }
     }
 
     fn step_after(&mut self, least_us: Micros, server: usize, step: RepairStep) {
@@ -127,9 +130,9 @@ impl World {
         if at.stalled_until_us.max(at.throttled_until_us) > self.now_us || !at.has_begun() {
             return self.step_after(POLL_US, server, step);
         }
-        match step {
-            RepairStep::Decide => {}
-            RepairStep::Merge(tasks) => {
+        let scope = match step {
+            RepairStep::Decide(scope) => scope,
+            RepairStep::Merge(scope, tasks) => {
                 tasks.iter().for_each(|task| self.note_task(task));
                 let epoch = self.servers[server].view.ordinal();
                 let tasks = tasks.into_iter().map(|task| (epoch, Mutation::Task(task)));
@@ -137,11 +140,16 @@ impl World {
                 let (answers, _) = self.decide_writes(server, &tasks);
                 self.log(|| format!("s{server} merges {tasks:?}: {answers:?}"));
                 let logic = &mut self.servers[server].tasks.logic;
-                logic.handle_merged(Some(&answers));
+                logic.handle_merged(scope, Some(&answers));
+                scope
             }
-            RepairStep::Maintain(work) => {
+            RepairStep::Maintain(scope, work) => {
                 let progress = self.maintain(server, work);
-                self.servers[server].tasks.logic.handle_progress(progress);
+                self.servers[server]
+                    .tasks
+                    .logic
+                    .handle_progress(scope, progress);
+                scope
             }
             RepairStep::Inherit(work) => {
                 match self.maintain(server, work).rest {
@@ -153,20 +161,22 @@ impl World {
                 }
                 return;
             }
-        }
-        self.decide_repair(server);
+        };
+        self.decide_repair(server, scope);
     }
 
-    fn decide_repair(&mut self, server: usize) {
-        match self.with_local(server, |logic, local| logic.next(local)) {
+    fn decide_repair(&mut self, server: usize, scope: Scope) {
+        let (wait_ms, step) = match self.with_local(server, |logic, local| logic.next(scope, local))
+        {
             Action::Ask(requests) => {
-                self.servers[server].tasks.unanswered = requests.len();
-                self.ask_replicas(server, requests, Asked::Comparison);
+                self.servers[server].tasks.unanswered[scope as usize] = requests.len();
+                return self.ask_replicas(server, requests, |peer| Asked::Comparison(scope, peer));
             }
-            Action::Merge(tasks) => self.step_after(0, server, RepairStep::Merge(tasks)),
-            Action::Maintain(work) => self.step_after(0, server, RepairStep::Maintain(work)),
-            Action::Sleep(ms) => self.step_after(ms * 1_000, server, RepairStep::Decide),
-        }
+            Action::Merge(tasks) => (0, RepairStep::Merge(scope, tasks)),
+            Action::Maintain(work) => (0, RepairStep::Maintain(scope, work)),
+            Action::Sleep(ms) => (ms, RepairStep::Decide(scope)),
+        };
+        self.step_after(wait_ms * 1_000, server, step);
     }
 
     pub(crate) fn with_local<T>(
@@ -197,7 +207,7 @@ impl World {
         &mut self,
         server: usize,
         requests: Vec<(NodeId, Vec<Operation>)>,
-        asked: fn(NodeId) -> Asked,
+        asked: impl Fn(NodeId) -> Asked,
     ) {
         let patience_us = self.scenario.repair.map_or(0, |repair| repair.patience_us);
         for (peer, operations) in requests {
@@ -209,14 +219,20 @@ impl World {
     }
 
     /// A replica has answered a comparison. `None`: the request timed out.
-    pub(crate) fn compared(&mut self, server: usize, peer: NodeId, answers: Option<Vec<Answer>>) {
+    pub(crate) fn compared(
+        &mut self,
+        server: usize,
+        scope: Scope,
+        peer: NodeId,
+        answers: Option<Vec<Answer>>,
+    ) {
         self.with_local(server, |logic, local| {
-            logic.handle_answers(local, peer, answers);
+            logic.handle_answers(scope, local, peer, answers);
         });
-        let tasks = &mut self.servers[server].tasks;
-        tasks.unanswered -= 1;
-        if tasks.unanswered == 0 {
-            self.step_after(0, server, RepairStep::Decide);
+        let unanswered = &mut self.servers[server].tasks.unanswered[scope as usize];
+        *unanswered -= 1;
+        if *unanswered == 0 {
+            self.step_after(0, server, RepairStep::Decide(scope));
         }
     }
 

@@ -42,6 +42,7 @@ impl Scenario {
                 grace_ms_max: one_of(rng, &[20, 100, 400]),
                 // Half of the runs skip idle buckets.
                 skips_from_buckets: [0, usize::MAX][self.keys % 2],
+                forwarding_ms: 300,
             },
             patience_us: one_of(rng, &[100_000, 400_000]),
             tears: 0.0,
@@ -121,6 +122,7 @@ impl Scenario {
                 settle_ms_max: 0,
                 grace_ms_max: 50,
                 skips_from_buckets: 0,
+                forwarding_ms: 300,
             },
             patience_us: 100_000,
             tears: 1.0,

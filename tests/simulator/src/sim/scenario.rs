@@ -124,6 +124,7 @@ pub(crate) struct Rates {
     pub(crate) spike_us_max: Micros,
     /// Messages between servers are neither lost nor late, unless their link is cut.
     pub(crate) spares_peers: bool,
+    pub(crate) thin_links: Option<super::network::ThinLinks>,
 }
 
 /// By how much clocks of clients may be off where they are off by some seconds.

@@ -211,6 +211,7 @@ impl Server {
             started_ms: self.started_ms,
             stamp: Stamp::default(),
             clock_trusted: self.clock_trusted,
+            time_confirmed: true,
             disk_full: self.disk_full,
             full_quotas: &self.full_quotas,
             view: &self.view,
@@ -623,8 +624,17 @@ impl World {
         self.answer(server, from, epoch, results);
     }
 
-    pub(crate) fn answer(&mut self, server: usize, from: Return, epoch: u64, results: Vec<Answer>) {
-        let now_us = self.now_us;
+    pub(crate) fn answer(
+        &mut self,
+        server: usize,
+        from: Return,
+        epoch: u64,
+        mut results: Vec<Answer>,
+    ) {
+        let (now_us, at) = (self.now_us, &self.servers[server]);
+        at.upkeep
+            .forwarder
+            .annotate(&mut results, &at.view, now_us / 1_000);
         for answer in &results {
             self.trace
                 .line(now_us, || format!("s{server} answers {from:?} {answer:?}"));
@@ -663,16 +673,7 @@ impl World {
             Return::Peer(peer, life, number) => {
                 // A request that is rejected as a whole is as good as lost.
                 let Ok(bytes) = bytes else { return };
-                for delay_us in self.network.fate(Link::Peer(server, peer)).copies {
-                    let event = Event::PeerAnswers {
-                        server: peer,
-                        life,
-                        number,
-                        bytes: bytes.clone(),
-                    };
-                    self.schedule(delay_us, event);
-                }
-                return;
+                return self.reply_to_peer(server, peer, life, number, &bytes);
             }
             Return::Client(client, life, call) => (client, life, call),
         };

@@ -2,6 +2,7 @@
 
 use annulet_simulator::seeds::Seeds;
 use annulet_simulator::sim::{Coverage, Fault, Options};
+use annulet_simulator::{tier, wan};
 
 const SEEDS: Seeds = Seeds {
     test: "regions::several_regions_keep_every_promise",
@@ -23,4 +24,11 @@ const SEEDS: Seeds = Seeds {
 #[test]
 fn several_regions_keep_every_promise() {
     SEEDS.run();
+}
+
+#[test]
+fn a_backlog_drains_once_a_thin_link_has_room() {
+    let failed = tier::seeds(12, 300).filter_map(|seed| Some((seed, wan::run(seed).err()?)));
+    let failed: Vec<_> = failed.take(10).collect();
+    assert!(failed.is_empty(), "replay one with SEED=n: {failed:#?}");
 }

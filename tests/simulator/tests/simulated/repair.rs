@@ -46,6 +46,7 @@ fn directed_scenarios_keep_every_promise() {
         recovery::a_tombstone_is_purged_during_its_restore,
         recovery::a_vote_is_torn,
         purging::a_tombstone_is_written_back_before_the_merge,
+        purging::a_transfer_outlasts_a_purge,
     ];
     let mut failed = Vec::new();
     for (index, script) in scripts.into_iter().enumerate() {

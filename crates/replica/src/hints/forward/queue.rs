@@ -6,6 +6,7 @@
 //!
 //! [`Notes`]: crate::storage::Family::Notes
 
+use crate::repair::digest::Digest;
 use crate::storage::{Family, Slice, Span, Store, StoreError};
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{Incarnation, NodeId};
@@ -20,8 +21,12 @@ const NODE: u8 = 1;
 /// The lengths of a key, and of its part that names the destination.
 const KEY_BYTES: usize = 26;
 const PREFIX_BYTES: usize = 10;
+/// About the size of a record without its key and value.
+pub(crate) const HEADER_BYTES: usize = 64;
 /// The most entries, and bytes, that [`backlog`] reads at a time.
 const SLICE: (usize, usize) = (4_096, 1 << 20);
+/// [`backlog`] estimates the size of a destination's records from this many.
+const SAMPLES: u64 = 256;
 
 /// Where a forwarding hint sends its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,8 +44,12 @@ pub struct Queued {
     pub destination: Destination,
     /// The timestamp of the oldest.
     pub stamp: Stamp,
+    /// Their number.
+    pub count: u64,
     /// Their size.
     pub bytes: u64,
+    /// The approximate size of the records that they name.
+    pub record_bytes: u64,
 }
 
 impl Destination {
@@ -53,6 +62,13 @@ impl Destination {
     pub fn region_in(self, view: &View) -> Option<usize> {
         let mut tables = view.table.regions.iter();
         tables.position(|table| Self::region(&table.region) == self)
+    }
+
+    /// A key that precedes its entries from a timestamp on, and follows the earlier ones.
+    pub(super) fn first_key(self, from: Stamp) -> Bytes {
+        let mut key = self.prefix();
+        key.extend(from.0.to_be_bytes());
+        key.into()
     }
 
     fn prefix(self) -> Vec<u8> {
@@ -70,7 +86,9 @@ impl Queued {
         Self {
             destination,
             stamp,
+            count: 1,
             bytes: (KEY_BYTES + storage_key.len()) as u64,
+            record_bytes: 0,
         }
     }
 
@@ -99,13 +117,12 @@ impl Queued {
 /// Reads a destination's entries from a timestamp on.
 pub(super) fn read(
     store: &impl Store,
-    (destination, from): (Destination, Stamp),
+    destination: Destination,
+    from: Stamp,
     entries_max: usize,
 ) -> Result<Slice, StoreError> {
-    let mut prefix = destination.prefix();
-    let mut span = Span::prefix(&prefix, entries_max, SLICE.1);
-    prefix.extend(from.0.to_be_bytes());
-    span.from = prefix.into();
+    let mut span = Span::prefix(&destination.prefix(), entries_max, SLICE.1);
+    span.from = destination.first_key(from);
     store.range(Family::Notes, &span)
 }
 
@@ -121,14 +138,33 @@ pub fn backlog(store: &impl Store, incarnation: Incarnation) -> Result<Vec<Queue
         let earlier = entries.iter();
         let earlier =
             earlier.filter(|(key, _)| key.get(PREFIX_BYTES + 8..) != Some(&incarnation.0[..8]));
-        for hint in earlier.filter_map(|(key, value)| Queued::of(key, value)) {
-            let sum = sums.entry(hint.destination);
-            sum.and_modify(|sum| sum.bytes += hint.bytes)
-                .or_insert(hint);
+        for (key, storage_key) in earlier {
+            let Some(mut hint) = Queued::of(key, storage_key) else {
+                continue;
+            };
+            let sum = sums.get(&hint.destination);
+            hint.record_bytes = match sum.filter(|sum| sum.count >= SAMPLES) {
+                Some(sum) => sum.record_bytes / sum.count,
+                None => record_bytes(store, storage_key).unwrap_or(0),
+            };
+            let add = |sum: &mut Queued| {
+                sum.count += 1;
+                sum.bytes += hint.bytes;
+                sum.record_bytes += hint.record_bytes;
+            };
+            sums.entry(hint.destination).and_modify(add).or_insert(hint);
         }
         match entries.last() {
             Some((last, _)) if cut => span = span.after(last),
             _ => return Ok(sums.into_values().collect()),
         }
     }
+}
+
+fn record_bytes(store: &impl Store, key: &Bytes) -> Option<u64> {
+    let entry = store
+        .read(Family::Records, std::slice::from_ref(key))
+        .pop()?;
+    let value_bytes = Digest::of(key, &entry.ok()??).ok()?.value_bytes;
+    Some((key.len() + HEADER_BYTES) as u64 + value_bytes.unwrap_or(0))
 }

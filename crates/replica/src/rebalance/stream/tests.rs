@@ -76,6 +76,7 @@ impl Cluster {
             started_ms: 0,
             stamp: Stamp::at(NOW_MS),
             clock_trusted: true,
+            time_confirmed: true,
             disk_full: false,
             full_quotas: &[],
             view: &self.view,

@@ -9,7 +9,7 @@
 //! the other. A replica therefore has every write that it closes.
 
 use super::pass::Compared;
-use super::{Action, Findings, Local};
+use super::{Action, Findings, Local, Scope};
 use crate::repair::former;
 use crate::repair::maintenance::Maintenance;
 use crate::storage::{Batch, Store};
@@ -56,7 +56,12 @@ struct Clearance {
 
 impl Holders {
     /// Begins a cycle. It asks about as many nodes as the cycle has `peers`, so ranges take turns.
-    pub(super) fn ask(&mut self, local: &Local<'_, impl Store>, peers: usize) -> Option<Action> {
+    pub(super) fn ask(
+        &mut self,
+        scope: Scope,
+        local: &Local<'_, impl Store>,
+        peers: usize,
+    ) -> Option<Action> {
         let (view, own) = (local.moment.view, local.replica.node);
         (self.asked, self.clearances) = Default::default();
         let Ok(mut formers) = former::load(local.store) else {
@@ -73,7 +78,8 @@ impl Holders {
         let nodes_max = peers.max(2 * ALL_MEMBERS_MAX);
         // A former replica that is down must not slow a recovery.
         if local.recovering_ranges() == 0 {
-            let nodes: BTreeSet<_> = self.formers.iter().map(|former| former.node).collect();
+            let mut nodes: BTreeSet<_> = self.formers.iter().map(|former| former.node).collect();
+            nodes.retain(|node| local.is_far(*node) == (scope == Scope::Wan));
             for node in in_turn(nodes, self.last_former).take(nodes_max / 2) {
                 self.asked.insert(node, Vec::new());
                 self.last_former = Some(node);

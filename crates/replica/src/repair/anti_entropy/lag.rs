@@ -1,11 +1,10 @@
 //! For each peer: since when it has been reachable, and how far this node may be behind it.
 
-use super::{Findings, Local};
+use super::{Findings, Local, Scope};
 use crate::repair::maintenance::standing_in;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::repair::RangeId;
-use annulet_protocol::repair::status::{LISTED_MAX, RepairLag};
-use std::cmp::Reverse;
+use annulet_protocol::repair::status::RepairLag;
 use std::collections::BTreeMap;
 
 /// The nodes that share a range with this one. All times are monotonic milliseconds.
@@ -48,20 +47,19 @@ impl Peers {
     }
 
     /// Adds the peers that no cycle has tried yet, so that their lag counts from the start.
-    pub(super) fn expect<S>(&mut self, local: &Local<'_, S>) {
+    pub(super) fn expect<S>(&mut self, scope: Scope, local: &Local<'_, S>) {
         let (view, node) = (local.moment.view, local.replica.node);
         let ranges = local.current_ranges();
         let owners =
             ranges.filter_map(|(range, _)| standing_in((view, local.moment.marks), node, range));
         for (_, owners) in owners {
-            for peer in owners.regions.iter().flat_map(|list| &list.nodes) {
-                self.0.entry(*peer).or_insert_with(|| Peer {
+            for peer in scope.peers(node, &owners).into_iter().flatten() {
+                self.0.entry(peer).or_insert_with(|| Peer {
                     first_tried_ms: local.mono_ms,
                     ..Peer::default()
                 });
             }
         }
-        self.0.remove(&node);
     }
 
     pub(super) fn end_cycle(&mut self, findings: &Findings) {
@@ -84,9 +82,9 @@ impl Peers {
         }
     }
 
-    /// The lag behind each peer, longest first.
-    pub(super) fn lags(&self, mono_ms: u64) -> Vec<RepairLag> {
-        let lag = |(node, peer): (&NodeId, &Peer)| {
+    /// The lag behind each peer.
+    pub(super) fn lags(&self, mono_ms: u64) -> impl Iterator<Item = RepairLag> {
+        self.0.iter().map(move |(node, peer)| {
             let oldest = peer
                 .unpulled
                 .values()
@@ -96,10 +94,6 @@ impl Peers {
             lag.lag_ms = mono_ms.saturating_sub(oldest.unwrap_or(peer.first_tried_ms));
             lag.compared = oldest.is_some();
             lag
-        };
-        let mut lags: Vec<_> = self.0.iter().map(lag).collect();
-        lags.sort_by_key(|lag| (lag.compared, Reverse(lag.lag_ms)));
-        lags.truncate(LISTED_MAX);
-        lags
+        })
     }
 }

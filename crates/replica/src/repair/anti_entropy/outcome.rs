@@ -85,6 +85,10 @@ impl Policy<'_> {
                 let unpulled = findings.unpulled.entry(*peer).or_default();
                 unpulled.extend((!report.pulled).then_some(compared.range));
             }
+            if !compared.sets_marks {
+                findings.hurry |= compared.postponed;
+                continue;
+            }
             let own = compared.standing.marks;
             let marks = match compared.standing.loss.is_some() || own.stale {
                 true => recovered(local, compared),
@@ -221,7 +225,7 @@ fn within_safe_time(own: Marks, mut marks: Marks, reports: &[Report], safe_ms: u
 
 /// Whether a mark is ahead of a time that peers have confirmed.
 fn is_in_future(moment: Moment<'_>, mark: Stamp) -> bool {
-    moment.safe_ms > 0 && moment.clock_trusted && mark.millis() > moment.now_ms + SKEW_MS_MAX
+    moment.time_confirmed && moment.clock_trusted && mark.millis() > moment.now_ms + SKEW_MS_MAX
 }
 
 /// The clock fault that holds up the purging of a range whose next record is `due`.

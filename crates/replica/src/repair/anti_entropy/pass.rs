@@ -1,9 +1,10 @@
 //! One pass over a group of ranges: asks every other replica for its state, then pulls from those
 //! that differ. A range pulls from one replica at a time, so a missing record is fetched once.
 
+use super::forwarded::{Forwarded, Skipped};
 use super::lag::Peers;
 use super::pull::{Probe, Pull, Wanted};
-use super::{Action, Findings, Local};
+use super::{Action, Findings, Local, Scope};
 use crate::rebalance::stream::PAGE_BYTES;
 use crate::repair::maintenance::{Maintenance, MarkChange, standing_in};
 use crate::repair::marks::{Marks, Standing};
@@ -23,8 +24,6 @@ const LISTS_MAX: usize = 16;
 const FETCHED_MAX: usize = 512;
 /// The most peers that are asked for keys or records at a time.
 const READERS_MAX: usize = 4;
-/// The first pull in each such period skips nothing, so that keys that keep changing are repaired.
-const COMPLETE_PULL_MS: u64 = 120_000;
 
 /// One range in a pass.
 #[derive(Debug)]
@@ -32,8 +31,10 @@ pub(super) struct Compared {
     pub(super) range: RangeId,
     pub(super) standing: Standing,
     pub(super) owners: ReplicaSet,
-    /// The other current replicas, those of this node's region first.
+    /// The other current replicas in the pass's scope, those of this node's region first.
     pub(super) peers: Vec<(NodeId, Report)>,
+    /// Whether those are all of them. Otherwise the pass only pulls.
+    pub(super) sets_marks: bool,
     /// A peer's floor that is above this replica's `merged` mark. The records at or below it were
     /// discarded.
     pub(super) outrun: Option<Stamp>,
@@ -68,6 +69,8 @@ pub(super) struct Pass {
     pub(super) time_ms: u64,
     /// How long a comparison may be put off for a purge.
     patience_ms: u64,
+    /// `None`: the pass skips nothing.
+    forwarded: Option<Forwarded>,
     phase: Phase,
     asked: BTreeMap<NodeId, Vec<InFlight>>,
     /// Fetched records, and the ranges of those that were submitted.
@@ -130,24 +133,38 @@ impl Request {
     }
 }
 
+impl Scope {
+    /// The replicas that a node compares a range with, those of its region first. `None`: the loop
+    /// leaves the range out.
+    pub(super) fn peers(self, node: NodeId, owners: &ReplicaSet) -> Option<Vec<NodeId>> {
+        let own = owners.region_of(node);
+        let lists = owners.regions.iter();
+        let (mut lists, far): (Vec<_>, Vec<_>) = lists.partition(|list| Some(list.region) == own);
+        match self {
+            Self::Region => {}
+            Self::Wan if far.is_empty() => return None,
+            Self::Wan => lists.extend(far),
+        }
+        let nodes = lists.into_iter().flat_map(|list| &list.nodes);
+        Some(nodes.copied().filter(|peer| *peer != node).collect())
+    }
+}
+
 impl Pass {
     pub(super) fn new(
+        scope: Scope,
         local: &Local<'_, impl Store>,
         ranges: impl Iterator<Item = RangeId>,
         patience_ms: u64,
+        forwarded: Option<Forwarded>,
     ) -> Self {
         let (Moment { view, marks, .. }, node) = (local.moment, local.replica.node);
         let compared = |range| {
             let (standing, owners) = standing_in((view, marks), node, range)?;
-            let own = owners.region_of(node);
-            let (near, far): (Vec<_>, Vec<_>) = owners
-                .regions
-                .iter()
-                .partition(|list| Some(list.region) == own);
-            let current = near.into_iter().chain(far).flat_map(|list| &list.nodes);
-            let peers = current.filter(|peer| **peer != node);
-            let peers = peers.map(|peer| (*peer, Report::default())).collect();
+            let peers = scope.peers(node, &owners)?.into_iter();
+            let peers = peers.map(|peer| (peer, Report::default())).collect();
             standing.complete.then_some(Compared {
+                sets_marks: scope == Scope::Wan || owners.regions.len() == 1,
                 range,
                 standing,
                 owners,
@@ -163,6 +180,7 @@ impl Pass {
             ranges: ranges.filter_map(compared).collect(),
             time_ms: u64::MAX,
             patience_ms,
+            forwarded,
             phase: Phase::States,
             asked: BTreeMap::new(),
             fetched: Vec::new(),
@@ -186,6 +204,8 @@ impl Pass {
         }
         if self.phase == Phase::Discard {
             self.phase = Phase::Pull;
+            self.forwarded.take_if(|known| !known.settle(local, peers));
+            findings.is_partial |= self.forwarded.is_some();
             if let Some(work) = self.discard(local) {
                 return Some(Action::Maintain(work));
             }
@@ -199,7 +219,8 @@ impl Pass {
             let mut requests = BTreeMap::<NodeId, Request>::new();
             let mut readers = 0;
             for (index, compared) in self.ranges.iter_mut().enumerate() {
-                compared.advance(local, (findings, peers), self.patience_ms);
+                let forwarded = self.forwarded.as_ref();
+                compared.advance(local, (findings, peers), self.patience_ms, forwarded);
                 let Some(pull) = &mut compared.pull else {
                     continue;
                 };
@@ -261,7 +282,13 @@ impl Pass {
         for compared in &mut self.ranges {
             let floors = compared.peers.iter().filter_map(|(_, report)| report.state);
             let floor = floors.map(|state| state.floor).max().unwrap_or_default();
-            if floor <= compared.standing.marks.merged || local.replica.keeps_old_records() {
+            let Standing { marks, loss, .. } = compared.standing;
+            let is_outrun = floor > marks.merged && !local.replica.keeps_old_records();
+            if !compared.sets_marks && (is_outrun || marks.stale || loss.is_some()) {
+                // A pull could bring back what the other loop discards for the recovery.
+                compared.at = compared.peers.len();
+            }
+            if !compared.sets_marks || !is_outrun {
                 continue;
             }
             compared.outrun = Some(floor);
@@ -287,7 +314,7 @@ impl Pass {
     /// Moves this pass's ranges out of the set, and marks them for restoring values that were
     /// dropped too early.
     pub(super) fn restore(&mut self, dropped_early: &mut BTreeSet<RangeId>) {
-        for compared in &mut self.ranges {
+        for compared in self.ranges.iter_mut().filter(|one| one.sets_marks) {
             compared.restores = dropped_early.remove(&compared.range);
         }
     }
@@ -334,6 +361,9 @@ impl Pass {
             match (asked, answer) {
                 (InFlight::States(indices), RepairAnswer::States(states)) => {
                     self.time_ms = self.time_ms.min(states.time_ms);
+                    if let Some(forwarded) = &mut self.forwarded {
+                        forwarded.handle_report(local, peer, states.forwarding);
+                    }
                     for (index, state) in indices.into_iter().zip(states.states) {
                         let peers = self.ranges[index].peers.iter_mut();
                         let reports = peers.filter(|(node, _)| *node == peer);
@@ -369,8 +399,14 @@ impl Pass {
         }
         for entry in fetched.entries {
             if let Some(&index) = indices.get(&entry.key) {
-                let since = self.ranges[index].owners.epoch;
-                self.fetched.push((index, Task::Repaired { since, entry }));
+                let compared = &self.ranges[index];
+                let source = compared.peers.get(compared.at).and_then(|(_, it)| it.state);
+                let task = Task::Repaired {
+                    since: compared.owners.epoch,
+                    merged: source.unwrap_or_default().merged,
+                    entry,
+                };
+                self.fetched.push((index, task));
             }
         }
     }
@@ -401,6 +437,7 @@ impl Compared {
         local: &Local<'_, impl Store>,
         (findings, peers): (&Findings, &Peers),
         patience_ms: u64,
+        forwarded: Option<&Forwarded>,
     ) {
         while let Some((peer, report)) = self.peers.get_mut(self.at) {
             let is_silent = findings.silent.contains(peer);
@@ -423,6 +460,7 @@ impl Compared {
                     }
                     // The peer may lack tombstones that this replica has purged.
                     Some(_) if state.merged < self.outrun.unwrap_or(floor) => {}
+                    Some(_) if state.recovering && !self.sets_marks => {}
                     // Most of the difference is then records that one side has yet to purge.
                     Some((own, _))
                         if is_patient
@@ -434,10 +472,9 @@ impl Compared {
                         let restores_at_ms = self.restores.then_some(local.moment.now_ms);
                         let mut pull =
                             Pull::new(local.partitions(), self.range, own.entries, restores_at_ms);
-                        let peer = *peer;
-                        let skips = is_patient && self.may_skip_recent(local, peer, pulled_ms);
-                        pull.skips_recent_at_ms = skips.then_some(local.moment.now_ms);
                         pull.recovering = self.standing.loss.is_some() || self.outrun.is_some();
+                        let (peer, forwarded) = (*peer, forwarded.filter(|_| !pull.recovering));
+                        pull.skipped = forwarded.and_then(|known| self.skipped(local, peer, known));
                         self.pull = Some(pull);
                         return;
                     }
@@ -447,21 +484,15 @@ impl Compared {
         }
     }
 
-    /// Whether a remote peer's recent writes can be left to forwarding, so that they cross the WAN
-    /// once. A recovery and an open purge round need every record.
-    fn may_skip_recent<S>(
-        &self,
-        local: &Local<'_, S>,
-        peer: NodeId,
-        pulled_ms: Option<u64>,
-    ) -> bool {
+    /// The records of a remote peer that are left to forwarding.
+    fn skipped<S>(&self, local: &Local<'_, S>, peer: NodeId, known: &Forwarded) -> Option<Skipped> {
         let marks = self.standing.marks;
-        let period = local.mono_ms / COMPLETE_PULL_MS;
-        self.owners.region_of(peer) != self.owners.region_of(local.replica.node)
-            && marks.closed <= marks.merged
-            && !marks.stale
-            && !self.restores
-            && pulled_ms.is_some_and(|ms| ms / COMPLETE_PULL_MS == period)
+        let is_far = self.owners.region_of(peer) != self.owners.region_of(local.replica.node);
+        (is_far && !marks.stale && !self.restores).then(|| {
+            let grace_ms = local.moment.view.grace_ms(self.range.bucket);
+            let closed = Some(marks.closed).filter(|closed| *closed > marks.merged);
+            known.skipped(self.owners.all(), grace_ms, closed)
+        })
     }
 
     fn take_probed(&mut self, local: &Local<'_, impl Store>, probe: Probe, answer: RepairAnswer) {

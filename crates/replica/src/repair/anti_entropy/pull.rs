@@ -4,6 +4,7 @@
 //! differences are writes in flight, so a part is compared twice before its keys are listed.
 
 use super::Local;
+use super::forwarded::Skipped;
 use crate::repair::digest::Digest;
 use crate::repair::fingerprints::LEAVES;
 use crate::storage::{Family, Span, Store};
@@ -18,8 +19,6 @@ const LISTED_ENTRIES: u64 = 32;
 const PAGE: (usize, usize) = (256, 256 << 10);
 /// If this many parts differ, their parent is listed as a whole.
 const MOSTLY: u32 = 24;
-/// A write from another region is probably still being forwarded for this long.
-const FORWARDING_MS: u64 = 15_000;
 
 type Arc = (KeyHash, KeyHash);
 
@@ -68,8 +67,8 @@ pub(super) struct Pull {
     pub(super) failed: bool,
     /// If set, it also fetches the dropped values that have not expired at this time.
     restores_at_ms: Option<u64>,
-    /// If set, it skips the records that were written within [`FORWARDING_MS`] of this time.
-    pub(super) skips_recent_at_ms: Option<u64>,
+    /// The records that are left to forwarding.
+    pub(super) skipped: Option<Skipped>,
     /// The range is not served until it has been pulled.
     pub(super) recovering: bool,
 }
@@ -97,7 +96,7 @@ impl Pull {
             wanted: VecDeque::new(),
             failed: false,
             restores_at_ms,
-            skips_recent_at_ms: None,
+            skipped: None,
             recovering: false,
         }
     }
@@ -224,8 +223,9 @@ impl Pull {
                 Some(own) => own.fingerprint == theirs.digest || is_older(own),
                 None => theirs.digest == 0,
             };
-            let is_recent = |now_ms: u64| now_ms.abs_diff(theirs.stamp.millis()) < FORWARDING_MS;
-            let is_skipped = held || self.skips_recent_at_ms.is_some_and(is_recent);
+            let version = own.get(&theirs.key).map(|own| own.stamp);
+            let is_forwarded = |skipped: Skipped| skipped.contains(&theirs, version);
+            let is_skipped = held || self.skipped.is_some_and(is_forwarded);
             match (is_skipped, takes_values || theirs.empty) {
                 (true, _) => {}
                 (false, true) => self.wanted.push_back(Wanted {

@@ -25,7 +25,7 @@ use annulet_protocol::message::{Read, RefusalKind, Source, Write};
 use annulet_protocol::record::{Origin, Record};
 use annulet_protocol::register::message::{Accept, Prepare, Promise, ReadRegister};
 use annulet_protocol::register::{Change, Condition, NewValue, Register, Turn};
-use annulet_protocol::repair::RepairQuestion;
+use annulet_protocol::repair::{Forwarding, RepairAnswer, RepairQuestion};
 use annulet_protocol::siblings::message::{Merge, Mint};
 use annulet_protocol::siblings::{self, Siblings};
 use annulet_protocol::view::View;
@@ -51,6 +51,10 @@ struct Node {
     takes_values: bool,
     full_quotas: Vec<FullQuota>,
     started_ms: u64,
+    /// What it says that it has yet to forward.
+    forwarding: Vec<Forwarding>,
+    /// Its loop between regions waits for a transfer.
+    is_wan_busy: bool,
 }
 
 struct Cluster {
@@ -78,6 +82,8 @@ impl Node {
             takes_values: true,
             full_quotas: Vec::new(),
             started_ms: 0,
+            forwarding: Vec::new(),
+            is_wan_busy: false,
         }
     }
 
@@ -88,6 +94,7 @@ impl Node {
             started_ms: self.started_ms,
             stamp: Stamp::at(now_ms),
             clock_trusted: true,
+            time_confirmed: true,
             disk_full: false,
             full_quotas: &self.full_quotas,
             view,
@@ -184,7 +191,11 @@ impl Cluster {
             }
             other => panic!("unexpected {other:?}"),
         };
-        answers.pop().unwrap()
+        let mut answer = answers.pop().unwrap();
+        if let Answer::Repair(RepairAnswer::States(states)) = &mut answer {
+            states.forwarding.clone_from(&node.forwarding);
+        }
+        answer
     }
 
     fn ask(&mut self, id: u64, operations: Vec<Operation>) -> Option<Vec<Answer>> {
@@ -218,21 +229,28 @@ impl Cluster {
 
     /// Lets one node work until it sleeps.
     fn work(&mut self, id: u64) {
+        self.work_in(Scope::Region, id);
+        if !self.nodes[&id].is_wan_busy {
+            self.work_in(Scope::Wan, id);
+        }
+    }
+
+    fn work_in(&mut self, scope: Scope, id: u64) {
         let mut logic = std::mem::take(&mut self.node(id).logic);
         loop {
-            match logic.next(&self.nodes[&id].local(&self.view, self.now_ms)) {
+            match logic.next(scope, &self.nodes[&id].local(&self.view, self.now_ms)) {
                 Action::Ask(requests) => {
                     for (peer, operations) in requests {
                         let answers = self.ask(peer.0, operations);
                         let local = self.nodes[&id].local(&self.view, self.now_ms);
-                        logic.handle_answers(&local, peer, answers);
+                        logic.handle_answers(scope, &local, peer, answers);
                     }
                 }
                 Action::Merge(tasks) => {
                     let mutations: Vec<_> = tasks.into_iter().map(Mutation::Task).collect();
-                    logic.handle_merged(Some(&self.decide(id, &mutations)));
+                    logic.handle_merged(scope, Some(&self.decide(id, &mutations)));
                 }
-                Action::Maintain(work) => logic.handle_progress(self.maintain(id, work)),
+                Action::Maintain(work) => logic.handle_progress(scope, self.maintain(id, work)),
                 Action::Sleep(_) => break,
             }
         }

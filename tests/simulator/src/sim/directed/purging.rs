@@ -8,8 +8,9 @@ use crate::sim::world::Event;
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Hint, Source, Touch, Write};
+use annulet_protocol::rebalance::CopiedEntry;
 use annulet_replica::rebalance::ownership::RangeOwnership;
-use annulet_replica::rules::Mutation;
+use annulet_replica::rules::{Mutation, Task};
 use annulet_replica::storage::{Batch, Change, Family, Store};
 
 const RELIABLE: &str = "a store in memory does not fail";
@@ -254,4 +255,25 @@ pub fn a_range_is_regained_before_its_drain(stage: &mut Stage) -> Step {
     stage.cut(&[], &[]);
     stage.world.schedule(1_000_000, Event::ListsClose);
     stage.wait(1_000)
+}
+
+/// A record that one replica pulls from another arrives after its delete and purge.
+pub fn a_transfer_outlasts_a_purge(stage: &mut Stage) -> Step {
+    let [a, b, _] = stage.replicas;
+    let value = stage.value();
+    stage.send_to_all(&value);
+    let source = &stage.world.servers[b];
+    let (key, entry) = source.store.entries(Family::Records).remove(0);
+    let pulled = Task::Repaired {
+        since: source.view.table.epoch,
+        merged: stage.marks(b).merged,
+        entry: CopiedEntry {
+            key,
+            entry,
+            value: None,
+        },
+    };
+    stage.delete_and_purge()?;
+    stage.world.note_tasks(a, vec![pulled]);
+    stage.wait(300)
 }

@@ -79,6 +79,12 @@ fn a_late_write_that_is_merged_into_a_present_key_is_noticed() {
 }
 
 #[test]
+fn a_slow_transfer_that_undoes_a_delete_is_noticed() {
+    let fault = Fault::Replica(Replica::SourceMarkIgnored);
+    noticed_in(purging::a_transfer_outlasts_a_purge, fault, "resurrected");
+}
+
+#[test]
 fn a_closed_mark_that_a_crash_loses_is_noticed() {
     let fault = Fault::Replica(Replica::ClosedVolatile);
     noticed_in(

@@ -66,11 +66,13 @@ fn answers() -> [(&'static str, RepairAnswer); 6] {
         ..RangeState::default()
     };
     let states = States {
+        forwarding: Vec::new(),
         time_ms: 40,
         states: vec![Some(state), None],
         formers: Vec::new(),
     };
     let key = ListedKey {
+        changed: Stamp::default(),
         key: KEY,
         digest: 4,
         stamp: Stamp::at(5),
@@ -86,6 +88,7 @@ fn answers() -> [(&'static str, RepairAnswer); 6] {
         failed: vec![KEY],
     };
     let moving = States {
+        forwarding: Vec::new(),
         formers: vec![FormerReplica {
             node: NodeId(1),
             from: KeyHash(2),
@@ -166,6 +169,7 @@ pub(super) fn add_crowded(seeds: &mut Seeds) {
         crowded(&ranges, b"\x91\x92\x01\x05", b"\x92\x01\x05"),
     );
     let states = States {
+        forwarding: Vec::new(),
         time_ms: 40,
         states: vec![None],
         formers: Vec::new(),

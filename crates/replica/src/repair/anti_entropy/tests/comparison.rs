@@ -1,6 +1,7 @@
 //! Replicas find and exchange their differences.
 
 use super::*;
+use annulet_protocol::repair::status::PurgeDelay;
 
 fn filled(count: usize) -> Cluster {
     let mut cluster = Cluster::new();
@@ -18,9 +19,10 @@ fn a_record_that_arrives_during_a_comparison_is_not_fetched() {
     let write = cluster.put(&[1], (LWW, "k"), Some(&long), None);
     (cluster.now_ms, cluster.traffic) = (cluster.now_ms + INTERVAL_MS, 0);
     let (mut logic, mut lists) = (std::mem::take(&mut cluster.node(2).logic), 0);
-    while let Action::Ask(requests) =
-        logic.next(&cluster.nodes[&2].local(&cluster.view, cluster.now_ms))
-    {
+    while let Action::Ask(requests) = logic.next(
+        Scope::Region,
+        &cluster.nodes[&2].local(&cluster.view, cluster.now_ms),
+    ) {
         for (peer, operations) in requests {
             use annulet_protocol::repair::RepairQuestion::List;
             if matches!(operations[..], [Operation::Repair(List(_)), ..]) {
@@ -29,7 +31,7 @@ fn a_record_that_arrives_during_a_comparison_is_not_fetched() {
             }
             let answers = cluster.ask(peer.0, operations);
             let local = cluster.nodes[&2].local(&cluster.view, cluster.now_ms);
-            logic.handle_answers(&local, peer, answers);
+            logic.handle_answers(Scope::Region, &local, peer, answers);
         }
     }
     assert!(lists > 0);

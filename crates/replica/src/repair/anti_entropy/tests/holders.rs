@@ -4,6 +4,7 @@ use super::*;
 use crate::hints::replay::Replayer;
 use crate::hints::store::Tally;
 use crate::rebalance::ownership::RangeOwnership;
+use crate::repair::anti_entropy::holders::Holders;
 use crate::repair::former;
 use crate::storage::Change::Delete;
 use crate::testing::{many, opened};
@@ -241,7 +242,8 @@ fn a_cycle_of_a_large_cluster_asks_a_bounded_number_of_nodes_and_ranges_take_tur
     holders.end_cycle(ranges.map(|range| (range, None)).collect(), 1_024);
     let mut asked = BTreeMap::<RangeId, BTreeSet<NodeId>>::new();
     for _ in 0..100 {
-        let Some(Action::Ask(requests)) = holders.ask(&node.local(&view, 0), 40) else {
+        let Some(Action::Ask(requests)) = holders.ask(Scope::Region, &node.local(&view, 0), 40)
+        else {
             panic!("ranges are waiting");
         };
         assert!(requests.len() < 40 + 3 + 8);

@@ -7,13 +7,15 @@ use crate::testing::many;
 fn pause_ms(cluster: &mut Cluster, logic: &mut AntiEntropy) -> u64 {
     loop {
         let local = cluster.nodes[&1].local(&cluster.view, cluster.now_ms);
-        match logic.next(&local) {
+        match logic.next(Scope::Region, &local) {
             Action::Ask(requests) => {
                 for (peer, _) in requests {
-                    logic.handle_answers(&local, peer, None);
+                    logic.handle_answers(Scope::Region, &local, peer, None);
                 }
             }
-            Action::Maintain(work) => logic.handle_progress(cluster.maintain(1, work)),
+            Action::Maintain(work) => {
+                logic.handle_progress(Scope::Region, cluster.maintain(1, work))
+            }
             Action::Merge(_) => panic!("no peer has answered"),
             Action::Sleep(ms) => return ms,
         }

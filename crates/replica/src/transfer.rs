@@ -1,0 +1,129 @@
+//! Flow control for transfers between nodes, whatever the speed of the link.
+//!
+//! No transfer has a deadline: it fails only when no byte moves. A sender with one request in
+//! flight therefore needs nothing else. One with several keeps them within a [`Window`], and the
+//! operator can bound all traffic to other regions with a [`RateLimit`].
+
+/// A window holds what the link delivers in about this many milliseconds.
+const TARGET_MS: u64 = 2_000;
+/// The limits of a window, and its size at first, in bytes.
+const WINDOW_MIN: usize = 128 << 10;
+const WINDOW_MAX: usize = 16 << 20;
+const WINDOW_INITIAL: usize = 1 << 20;
+/// The most requests in a window. Each has its own connection, which packet loss slows separately.
+pub const REQUESTS_MAX: usize = 16;
+/// A rate limit admits this many bytes at a time, so that transfers take turns.
+pub const PIECE_BYTES: usize = 64 << 10;
+/// An idle sender saves up its rate for this many microseconds.
+const BURST_US: u64 = 100_000;
+
+/// The bytes that may be in flight to one destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Window(usize);
+
+impl Default for Window {
+    fn default() -> Self {
+        Self(WINDOW_INITIAL)
+    }
+}
+
+impl Window {
+    /// Its size.
+    pub fn bytes(self) -> usize {
+        self.0
+    }
+
+    /// The number of requests to divide it into.
+    pub fn requests(self) -> usize {
+        (self.0 / WINDOW_MIN).clamp(2, REQUESTS_MAX)
+    }
+
+    /// The size of each.
+    pub fn request_bytes(self) -> usize {
+        self.0 / self.requests()
+    }
+
+    /// Takes the acknowledgement of a request, which was one of `in_flight` bytes. A whole window
+    /// of them scales it towards [`TARGET_MS`], and at most doubles it.
+    pub fn handle_ack(&mut self, bytes: usize, in_flight: usize, took_ms: u64) {
+        let bytes = bytes.min(self.0 / 2) as u64;
+        let scaled = (bytes * TARGET_MS / took_ms.max(1)).min(2 * bytes);
+        // A window that is not used has proved nothing about the link.
+        if scaled < bytes || 2 * in_flight >= self.0 {
+            self.0 = (self.0 + scaled as usize - bytes as usize).clamp(WINDOW_MIN, WINDOW_MAX);
+        }
+    }
+
+    /// Takes a request that made no progress.
+    pub fn handle_failure(&mut self) {
+        self.0 = (self.0 / 2).max(WINDOW_MIN);
+    }
+}
+
+/// A limit on the mean rate of several transfers.
+#[derive(Clone, Copy, Debug)]
+pub struct RateLimit {
+    bytes_per_second: u64,
+    /// When the bytes admitted so far are paid for.
+    paid_us: u64,
+}
+
+impl RateLimit {
+    /// `None` for a rate of 0, which means no limit.
+    pub fn new(bytes_per_second: u64) -> Option<Self> {
+        (bytes_per_second > 0).then_some(Self {
+            bytes_per_second,
+            paid_us: 0,
+        })
+    }
+
+    /// Admits bytes, and returns the microseconds to wait first. `now_us` is monotonic.
+    pub fn admit(&mut self, bytes: usize, now_us: u64) -> u64 {
+        let cost_us = bytes as u64 * 1_000_000 / self.bytes_per_second;
+        self.paid_us = self.paid_us.max(now_us.saturating_sub(BURST_US)) + cost_us;
+        self.paid_us.saturating_sub(now_us)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The window after many rounds over a link of this rate.
+    fn settled(mut window: Window, bytes_per_second: usize) -> Window {
+        for _ in 0..40 {
+            let sent = window;
+            let took_ms = 70 + (sent.bytes() * 1_000 / bytes_per_second) as u64;
+            for _ in 0..sent.requests() {
+                window.handle_ack(sent.request_bytes(), sent.bytes(), took_ms);
+            }
+        }
+        window
+    }
+
+    #[test]
+    fn a_window_follows_the_rate_of_the_link_in_both_directions() {
+        let fast = settled(Window::default(), 100_000_000);
+        assert_eq!(fast.bytes(), WINDOW_MAX);
+        let thin = settled(fast, 400_000);
+        assert!((700_000..900_000).contains(&thin.bytes()), "{thin:?}");
+        assert_eq!(settled(thin, 1_000).bytes(), WINDOW_MIN);
+    }
+
+    #[test]
+    fn an_unused_window_does_not_grow() {
+        let mut window = Window::default();
+        window.handle_ack(1_000, 1_000, 1);
+        assert_eq!(window, Window::default());
+    }
+
+    #[test]
+    fn a_rate_limit_saves_up_only_a_short_burst() {
+        let mut limit = RateLimit::new(1_000_000).unwrap();
+        let idle_us = 60_000_000;
+        assert_eq!(limit.admit(100_000, idle_us), 0);
+        assert_eq!(limit.admit(500_000, idle_us), 500_000);
+        assert_eq!(limit.admit(500_000, idle_us + 500_000), 500_000);
+        assert!(RateLimit::new(0).is_none());
+    }
+}
