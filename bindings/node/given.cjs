@@ -234,6 +234,7 @@ const TAKERS = {
   // Omitting it is not the same as `false`.
   evict: (name, given) => (given === undefined ? undefined : flag(name, given)),
   expiresAtMs: moment,
+  failover: flag,
   graceMs: number,
   idleAfterMs: number,
   key: text,
@@ -310,6 +311,7 @@ const connecting = options(
   'idleAfterMs',
   'checkOneIn',
   'circuitBreaker',
+  'failover',
   'signal',
 )
 

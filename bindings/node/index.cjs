@@ -19,6 +19,7 @@ const touching = options('ttlMs', 'expiresAtMs', 'level', 'timeoutMs', 'signal')
 const condition = options('ttlMs', 'expiresAtMs', 'timeoutMs', 'signal')
 const plain = options('timeoutMs', 'signal')
 const scanning = options('prefix', 'pageEntries', 'cursor', 'level', 'timeoutMs', 'signal')
+const watching = options('level', 'signal')
 const aborting = options('signal')
 const creating = options(
   'mode',
@@ -188,8 +189,8 @@ class Bucket {
   }
 
   watch(of, options) {
-    const { signal } = aborting(options)
-    return new Watch(given(this.#native.watch(key(of)), read.handle), signal)
+    const { level, signal } = watching(options)
+    return new Watch(given(this.#native.watch(key(of), level), read.handle), signal)
   }
 
   async getMerged(of, resolve, given_) {

@@ -210,6 +210,11 @@ export interface CallOptions {
   signal?: AbortSignal | undefined
 }
 
+export interface WatchOptions extends CallOptions {
+  /** `quorum`, the default, or `local_quorum`, which uses only the client's region. */
+  level?: Level | undefined
+}
+
 export interface TimedOptions extends CallOptions {
   /**
    * The deadline of the whole call, 1 to 600,000. Without it, a call in a burst can queue before
@@ -377,6 +382,11 @@ export interface ConnectOptions extends CallOptions {
   checkOneIn?: number | undefined
   /** Fail calls at once after their replicas have been unreachable for `timeoutMs`. */
   circuitBreaker?: boolean | undefined
+  /**
+   * Send calls at `local_quorum` to another region while this one has no majority.
+   * Reads can then miss acknowledged writes.
+   */
+  failover?: boolean | undefined
 }
 
 /**
@@ -634,7 +644,7 @@ export declare class Bucket {
    * Iterates over the current state of a key and then later ones. It may skip states, but never
    * returns to an older one. Aborting the signal closes the watch, and the loop throws its reason.
    */
-  watch(key: Key, options?: CallOptions): Watch
+  watch(key: Key, options?: WatchOptions): Watch
 }
 
 /**

@@ -99,10 +99,13 @@ pub use annulet_protocol::revocation::{CertificateId, RevokedCertificate};
 pub use annulet_protocol::size_limit::SizeLimit;
 #[doc(inline)]
 pub use annulet_protocol::status::{
-    CompactReply, CopyState, NodeHealth, StatusReport, StopReason, StopReasonKind, StopReply,
+    CompactReply, CopyState, NodeHealth, RegionBacklog, StatusReport, StopReason, StopReasonKind,
+    StopReply,
 };
 #[doc(inline)]
-pub use annulet_protocol::survey::{ClusterSummary, NodeGroup, Problem, Silence, ZoneSummary};
+pub use annulet_protocol::survey::{
+    ClusterSummary, ControllerSummary, ForwardingSummary, NodeGroup, Problem, Silence, ZoneSummary,
+};
 #[doc(inline)]
 pub use annulet_protocol::top::{KeyUsage, TopKeys};
 #[doc(inline)]

@@ -311,8 +311,8 @@ impl Bucket {
             Access::Write => Side::Write,
         };
         let start = self.begin(timeout_ms, |core, now| {
-            let start = core.begin(now, side, call.clone())?;
-            self.check_breaker(&start, access)?;
+            let mut start = core.begin(now, side, call.clone())?;
+            self.admit_call(&mut start, access)?;
             Ok(start)
         });
         start.await

@@ -54,6 +54,7 @@ const PROBES_AT_ONCE: usize = 512;
 pub struct Client {
     inner: Arc<Inner>,
     has_breaker: bool,
+    fails_over: bool,
 }
 
 /// The state that the clones of a client share.
@@ -196,6 +197,7 @@ impl Client {
         Self {
             inner,
             has_breaker: false,
+            fails_over: false,
         }
     }
 
@@ -224,6 +226,19 @@ impl Client {
         }
         self.has_breaker = enabled;
         self
+    }
+
+    /// See [`ConnectOptions::failover`]. The circuit breaker finds the nodes that are down.
+    pub(crate) fn with_failover(mut self, enabled: bool) -> Self {
+        if enabled {
+            self.shared().enable_breaker();
+        }
+        self.fails_over = enabled;
+        self
+    }
+
+    pub(crate) fn fails_over(&self) -> bool {
+        self.fails_over
     }
 
     /// The circuit breaker, if this handle uses it.
@@ -547,6 +562,12 @@ impl Client {
             (StatusCode::SERVICE_UNAVAILABLE, NOT_READY_STARTING) => {
                 Ok(("starting", Some(String::from(STARTING))))
             }
+            (StatusCode::SERVICE_UNAVAILABLE, NOT_READY_JOINING) => {
+                Ok(("starting", Some(String::from(JOINING))))
+            }
+            (StatusCode::SERVICE_UNAVAILABLE, NOT_READY_RECOVERING) => {
+                Ok(("starting", Some(String::from(RECOVERING))))
+            }
             (StatusCode::SERVICE_UNAVAILABLE, NOT_READY_STOPPING) => {
                 Ok(("stopping", Some(String::from(STOPPING))))
             }
@@ -602,11 +623,15 @@ impl Client {
 
 /// Response bodies of `/readyz`.
 const NOT_READY_STARTING: &[u8] = b"starting\n";
+const NOT_READY_JOINING: &[u8] = b"no member\n";
+const NOT_READY_RECOVERING: &[u8] = b"recovering\n";
 const NOT_READY_STOPPING: &[u8] = b"stopping\n";
 const NOT_READY_DISK: &[u8] = b"disk does not answer\n";
 const READY_FULL: &[u8] = b"ready, disk full\n";
 const READY_FILLING: &[u8] = b"ready, disk filling\n";
 const STARTING: &str = "the node is starting and catching up with its peers";
+const JOINING: &str = "the node is not a member in its own view, as before it has joined";
+const RECOVERING: &str = "the node is recovering its data from other replicas";
 const STOPPING: &str = "the node is shutting down";
 const STUCK: &str = "its disk is not responding";
 const FULL: &str = "its disk is full: it accepts deletes but no new values";

@@ -103,6 +103,10 @@ pub struct ConnectOptions {
     /// Fail calls at once after their replicas have been unreachable for the client's timeout: see
     /// [`Client::with_circuit_breaker`]. A URL or profile cannot set it.
     pub circuit_breaker: bool,
+    /// Once a majority of a key's local replicas has been unreachable for the client's timeout,
+    /// send calls at `local_quorum` to another region. Reads can then miss acknowledged writes,
+    /// both there and after the return.
+    pub failover: bool,
 }
 
 impl ConnectOptions {
@@ -184,6 +188,7 @@ impl ConnectOptions {
             lazy: self.lazy,
             connect_timeout: self.connect_timeout,
             circuit_breaker: self.circuit_breaker,
+            failover: self.failover,
         })
     }
 
@@ -257,6 +262,7 @@ pub(crate) struct Prepared {
     lazy: bool,
     connect_timeout: Option<Duration>,
     circuit_breaker: bool,
+    failover: bool,
 }
 
 impl Prepared {
@@ -287,7 +293,8 @@ impl Prepared {
             (false, Some(limit)) => shared.connect_within(limit).await?,
             (false, None) => shared.connect_once().await?,
         }
-        Ok(Client::of(shared).with_circuit_breaker(self.circuit_breaker))
+        let client = Client::of(shared).with_failover(self.failover);
+        Ok(client.with_circuit_breaker(self.circuit_breaker))
     }
 }
 

@@ -174,7 +174,7 @@ pub use profile::{PROFILE_VARIABLE, Profile};
 pub use scan::{Scan, ScanEntry, ScanOptions, ScanPage};
 pub use session::Session;
 pub use statistics::Statistics;
-pub use watch::{Watch, WatchEvent};
+pub use watch::{Watch, WatchEvent, WatchOptions};
 
 // The released paths of the administration types. They are re-exports rather than type aliases,
 // because an alias supports neither `NodeId(..)` nor `use MemberState::*`.

@@ -92,6 +92,8 @@ counters! {
     scans,
     /// Operations that failed.
     errors,
+    /// Operations at `local_quorum` that used another region, because of the option `failover`.
+    failovers,
     /// Messages sent to nodes, one per operation and replica.
     messages,
     /// Read repair messages.

@@ -1,14 +1,15 @@
 //! Watches of single keys, and the change notices that the near cache shares with them.
 //!
-//! One [`task`] per bucket serves all of them, and carries out the decisions of
+//! One [`task`] per bucket and level serves all of them, and carries out the decisions of
 //! [`annulet_coordinator::watch`].
 
 mod task;
 
 use crate::client::Client;
 use crate::options::Entry;
-use annulet_coordinator::{Error, Result};
+use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::hash::KeyHash;
+use annulet_protocol::level::Level;
 use bytes::Bytes;
 use futures_util::Stream;
 use std::fmt;
@@ -42,6 +43,23 @@ pub struct Watch {
     subscription: Mutex<Option<Subscription>>,
     /// Wakes the consumer of the stream.
     notified: Option<Pin<Box<OwnedNotified>>>,
+}
+
+/// Options of a watch.
+///
+/// ```
+/// use annulet::{Level, WatchOptions};
+///
+/// let options = WatchOptions {
+///     level: Some(Level::LocalQuorum),
+///     ..WatchOptions::default()
+/// };
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WatchOptions {
+    /// `Quorum`, which is the default whatever the client's and the bucket's levels, or
+    /// `LocalQuorum` in a bucket that is not strong.
+    pub level: Option<Level>,
 }
 
 /// The state of a watched key.
@@ -91,9 +109,9 @@ impl Watch {
     /// ```
     ///
     /// # Errors
-    /// An error ends the watch: `InvalidInput` for an invalid key or a missing or deleted bucket,
-    /// `Unauthorized` if the certificate may not read the bucket, `Closed` if the client is closed,
-    /// and `Overloaded` if the client already has 100,000 watches in the bucket.
+    /// An error ends the watch: `InvalidInput` for an invalid key or level or a missing or deleted
+    /// bucket, `Unauthorized` if the certificate may not read the bucket, `Closed` if the client is
+    /// closed, and `Overloaded` if the client already has 100,000 watches in the bucket.
     pub async fn next(&self) -> Option<Result<WatchEvent>> {
         loop {
             let notified = self.mailbox.changed.notified();
@@ -126,12 +144,19 @@ impl Watch {
         *lock(&self.subscription) = None;
     }
 
-    pub(crate) fn start(key: Bytes, bucket: &str, client: &Client) -> Self {
+    pub(crate) fn start(key: Bytes, bucket: &str, level: Level, client: &Client) -> Self {
         let mailbox = Arc::new(Mailbox::default());
-        let subscriber = Subscriber::Watch(key, Arc::clone(&mailbox));
+        let subscription = if matches!(level, Level::Quorum | Level::LocalQuorum) {
+            let subscriber = Subscriber::Watch(key, Arc::clone(&mailbox));
+            Some(Subscription::new(subscriber, bucket, level, client))
+        } else {
+            let why = format!("a watch takes level `quorum` or `local_quorum`, not `{level}`");
+            mailbox.put(Err(Error::new(ErrorKind::InvalidInput, why)));
+            None
+        };
         Self {
             mailbox,
-            subscription: Mutex::new(Some(Subscription::new(subscriber, bucket, client))),
+            subscription: Mutex::new(subscription),
             notified: None,
         }
     }
@@ -177,7 +202,8 @@ impl Client {
         bucket: &str,
         on_change: impl Fn(Changed<'_>) + Send + Sync + 'static,
     ) -> Subscription {
-        Subscription::new(Subscriber::Cache(Box::new(on_change)), bucket, self)
+        let subscriber = Subscriber::Cache(Box::new(on_change));
+        Subscription::new(subscriber, bucket, Level::Quorum, self)
     }
 }
 

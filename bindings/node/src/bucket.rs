@@ -454,8 +454,15 @@ impl Bucket {
     }
 
     #[napi]
-    pub fn watch<'env>(&self, env: &'env Env, key: Key<'_>) -> Result<Vec<Unknown<'env>>> {
-        encoded(env, self.bucket.watch(&bytes_of(key)))
+    pub fn watch<'env>(
+        &self,
+        env: &'env Env,
+        key: Key<'_>,
+        level: Option<String>,
+    ) -> Result<Vec<Unknown<'env>>> {
+        let level = level.as_deref();
+        let options = facade::WatchOptions { level };
+        encoded(env, self.bucket.watch(&bytes_of(key), options))
     }
 }
 

@@ -40,6 +40,7 @@ pub(crate) struct Settings {
     pub idle_after_ms: Option<f64>,
     pub check_one_in: Option<i64>,
     pub circuit_breaker: bool,
+    pub failover: bool,
 }
 
 /// Starts an operation that connects a client.
@@ -63,6 +64,7 @@ pub(crate) fn connect(port: &Port, id: u32, settings: Settings, variables: Vec<(
         idle_after_ms: settings.idle_after_ms,
         check_one_in: settings.check_one_in,
         circuit_breaker: settings.circuit_breaker,
+        failover: settings.failover,
     };
     port.begin(id, facade::connect_with(options, variables));
 }

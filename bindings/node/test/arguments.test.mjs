@@ -258,7 +258,7 @@ const OPTIONS = [
 const SETTINGS = [
   'profile', 'timeoutMs', 'level', 'zone', 'region', 'connectionsMax', 'idleAfterMs', 'checkOneIn',
   'signal', 'url', 'seeds', 'ca', 'cert', 'key', 'addressMap', 'lazy', 'connectTimeoutMs',
-  'circuitBreaker',
+  'circuitBreaker', 'failover',
 ]
 const POLICIES = [
   'mode', 'replicas', 'durability', 'readLevel', 'writeLevel', 'ttlMs', 'merge', 'graceMs',

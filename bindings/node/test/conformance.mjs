@@ -151,7 +151,7 @@ class Runner {
 
   connect(step) {
     const names = ['timeout_ms', 'level', 'zone', 'region', 'connections_max', 'idle_after_ms']
-    names.push('check_one_in', 'lazy', 'connect_timeout_ms', 'circuit_breaker')
+    names.push('check_one_in', 'lazy', 'connect_timeout_ms', 'circuit_breaker', 'failover')
     const options = this.options(step, ...names)
     const expand = (given) =>
       Array.isArray(given)
@@ -274,7 +274,7 @@ class Runner {
         this.caches.set(step.name, bucket.cached(step.max_stale_ms, step.max_bytes))
         return null
       case 'watch':
-        this.watches.set(step.watch, bucket.watch(key))
+        this.watches.set(step.watch, bucket.watch(key, options))
         return null
       case 'delete_prefix':
         return { deleted: await bucket.deletePrefix(this.key(step, step.prefix), options) }

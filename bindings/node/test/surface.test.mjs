@@ -95,7 +95,7 @@ test('options that are not given are left to the core', () => {
   assert.ok(all.size > 15, `${all.size}`)
   const made = Object.entries(options(...all)()).filter(([, value]) => value !== undefined)
   const flags = { circuitBreaker: false, lazy: false, mustExist: false, stale: false }
-  assert.deepEqual(Object.fromEntries(made), { ...flags, throwOnError: false })
+  assert.deepEqual(Object.fromEntries(made), { ...flags, failover: false, throwOnError: false })
 })
 
 test('what the types need is named for whoever compiles, and asked of nobody else', () => {

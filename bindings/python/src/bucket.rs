@@ -342,8 +342,8 @@ impl Bucket {
         Some((origin.cluster, origin.host, origin.port))
     }
 
-    fn watch(&self, py: Python<'_>, key: Key) -> PyResult<Watch> {
-        let watch = self.bucket.watch(&key.0);
+    fn watch(&self, py: Python<'_>, key: Key, level: Option<&str>) -> PyResult<Watch> {
+        let watch = self.bucket.watch(&key.0, facade::WatchOptions { level });
         watch.map(Watch).map_err(|error| py_error(py, &error))
     }
 }

@@ -47,6 +47,7 @@ pub(crate) fn connect(
     idle_after: Option<Milliseconds>,
     check_one_in: Option<SaturatingInt>,
     circuit_breaker: bool,
+    failover: bool,
 ) -> Operation {
     Operation::new(facade::Client::connect(ConnectOptions {
         url,
@@ -66,6 +67,7 @@ pub(crate) fn connect(
         idle_after_ms: idle_after.map(|ms| ms.0),
         check_one_in: check_one_in.map(|one_in| one_in.0),
         circuit_breaker,
+        failover,
     }))
 }
 

@@ -179,7 +179,7 @@ class Runner:
         return f"{self.run}/{self.case}/".encode()
 
     async def connect(self, step: Step) -> Any:
-        names = ("level", "zone", "region", "connections_max", "check_one_in", "lazy")
+        names = ("level", "zone", "region", "connections_max", "check_one_in", "lazy", "failover")
         options = {name: step[name] for name in (*names, "circuit_breaker") if name in step}
         for name in ("url", "seeds", "ca", "cert", "key", "address_map"):
             if name in step:
@@ -281,7 +281,8 @@ class Runner:
             self.caches[step["name"]] = bucket.cached(max_stale, step["max_bytes"])
             return None
         if do == "watch":
-            self.watches[step["watch"]] = bucket.watch(self.key(step, step["key"]))
+            key = self.key(step, step["key"])
+            self.watches[step["watch"]] = bucket.watch(key, level=step.get("level"))
             return None
         names = ("level", "stale", "by", "must_exist")
         options: dict[str, Any] = {name: step[name] for name in names if name in step}

@@ -148,7 +148,7 @@ OPTIONS = (
 SETTINGS = (
     "profile", "timeout", "level", "zone", "region", "connections_max", "idle_after",
     "check_one_in", "url", "seeds", "ca", "cert", "key", "address_map", "lazy", "connect_timeout",
-    "circuit_breaker",
+    "circuit_breaker", "failover",
 )  # fmt: skip
 
 POLICIES = (

@@ -274,7 +274,9 @@ impl Bucket {
         Some(Ok(get.hit()?).into())
     }
 
-    fn watch(&self, key: &[u8]) -> Result<Arc<Watch>, Failure> {
-        Ok(Arc::new(Watch(self.get_bucket()?.watch(key)?)))
+    fn watch(&self, key: &[u8], level: Option<String>) -> Result<Arc<Watch>, Failure> {
+        let level = level.as_deref();
+        let options = facade::WatchOptions { level };
+        Ok(Arc::new(Watch(self.get_bucket()?.watch(key, options)?)))
     }
 }

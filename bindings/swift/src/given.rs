@@ -24,6 +24,7 @@ pub(crate) struct ConnectOptions {
     is_lazy: bool,
     connect_timeout_ms: Option<f64>,
     circuit_breaker: bool,
+    failover: bool,
 }
 
 /// See [`facade::ReadOptions`].
@@ -123,6 +124,7 @@ impl From<ConnectOptions> for facade::ConnectOptions {
             idle_after_ms: options.idle_after_ms,
             check_one_in: options.check_one_in,
             circuit_breaker: options.circuit_breaker,
+            failover: options.failover,
             url: options.url,
             seeds: options.seeds,
             ca: options.ca,

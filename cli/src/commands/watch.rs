@@ -4,7 +4,7 @@ use super::data::{bytes_of, entry_json};
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
 use crate::{connect, output};
-use annulet::{Watch, WatchEvent};
+use annulet::{Level, Watch, WatchEvent, WatchOptions};
 use clap::Args;
 use serde_json::Value;
 use std::ffi::OsString;
@@ -17,6 +17,9 @@ pub(crate) struct WatchArgs {
     /// Bucket to use. Defaults to the profile's bucket, then `default`
     #[arg(long, value_name = "NAME")]
     bucket: Option<String>,
+    /// Consistency level: quorum or local_quorum [default: quorum]
+    #[arg(long, value_name = "LEVEL")]
+    level: Option<Level>,
     /// Exit after N states, including the current one. Outages do not count
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
@@ -25,7 +28,7 @@ pub(crate) struct WatchArgs {
 pub(crate) async fn run(args: WatchArgs, common: &Common) -> Result<Exit, Failure> {
     let client = connect::client(common).await?;
     let bucket = client.bucket(args.bucket.as_deref().unwrap_or(client.default_bucket()));
-    let watch = bucket.watch(bytes_of(args.key));
+    let watch = bucket.watch_with(bytes_of(args.key), &WatchOptions { level: args.level });
     let printed = tokio::select! {
         printed = print(&watch, args.count.unwrap_or(u64::MAX), common) => printed,
         () = output::reader_gone() => Ok(()),

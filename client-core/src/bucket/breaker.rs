@@ -7,6 +7,7 @@ use super::Bucket;
 use super::route::Kind;
 use crate::net::host::Host;
 use crate::options::ReadOptions;
+use crate::statistics::add;
 use annulet_coordinator::Result;
 use annulet_coordinator::client::OpContext;
 use annulet_coordinator::policy::admission::Class;
@@ -20,17 +21,30 @@ impl Bucket {
         self
     }
 
-    pub(super) fn check_breaker(&self, start: &OpContext, access: Access) -> Result<()> {
+    /// Chooses the region of a call that has sent nothing yet, and checks it.
+    pub(super) fn admit_call(&self, start: &mut OpContext, access: Access) -> Result<()> {
+        if self.fail_over(start) {
+            add(&self.client.shared().counters.failovers, 1);
+        }
+        self.check_breaker(start, access)
+    }
+
+    fn fail_over(&self, start: &mut OpContext) -> bool {
+        let shared = self.client.shared();
+        let breaker = self.client.fails_over().then(|| shared.breaker()).flatten();
+        breaker.is_some_and(|breaker| breaker.fail_over(start, shared.clock.mono_ms()))
+    }
+
+    fn check_breaker(&self, start: &OpContext, access: Access) -> Result<()> {
         self.client.breaker().map_or(Ok(()), |mut breaker| {
             breaker.check(start, access, self.client.shared().clock.mono_ms())
         })
     }
 
-    /// Whether the breaker rejects any of these requests, which then cannot run as one batch.
-    pub(super) fn rejects_any<K: Kind>(&self, kind: &K, requests: &[K::Request]) -> bool {
+    /// Whether any of these requests is rejected or fails over. They then cannot run as one batch.
+    pub(super) fn diverts_any<K: Kind>(&self, kind: &K, requests: &[K::Request]) -> bool {
         let shared = self.client.shared();
-        if !self
-            .client
+        if !shared
             .breaker()
             .is_some_and(|b| b.has_down(shared.clock.mono_ms()))
         {
@@ -44,7 +58,7 @@ impl Bucket {
         first.is_some_and(|mut start| {
             keys.any(|key| {
                 start.hash = start.view.hash(start.bucket().number, key);
-                self.check_breaker(&start, K::SIDE.into()).is_err()
+                self.fail_over(&mut start) || self.check_breaker(&start, K::SIDE.into()).is_err()
             })
         })
     }

@@ -174,7 +174,7 @@ impl Bucket {
     ) {
         // Checked for each chunk: the bucket may have become known, or been replaced, meanwhile.
         let is_batch = (2..=KEYS_MAX).contains(&requests.len()) && self.can_batch(kind);
-        if !is_batch || self.rejects_any(kind, &requests) || !self.knows_time(kind.timeout()).await
+        if !is_batch || self.diverts_any(kind, &requests) || !self.knows_time(kind.timeout()).await
         {
             return Box::pin(self.run_unbatched(kind, requests, end_ms, tell, cancelled)).await;
         }

@@ -76,7 +76,7 @@ impl Bucket {
             .begin(timeout_ms, |core, now| {
                 let mut start = core.begin_scan(now, &self.name, level, timeout_ms)?;
                 start.hash = position(&after);
-                self.check_breaker(&start, Side::Read.into())?;
+                self.admit_call(&mut start, Side::Read.into())?;
                 Ok(start)
             })
             .await?;

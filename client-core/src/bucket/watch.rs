@@ -3,13 +3,13 @@
 use super::{Bucket, Live, Read, entry, found, siblings};
 use crate::driver::run::run;
 use crate::options::Entry;
-use crate::watch::Watch;
-use annulet_coordinator::Result;
+use crate::watch::{Watch, WatchOptions};
 use annulet_coordinator::client::OpContext;
 use annulet_coordinator::read::ReadOperation;
 use annulet_coordinator::siblings::read::{SiblingsDone, SiblingsRead};
 use annulet_coordinator::strong::{StrongOperation, Task};
 use annulet_coordinator::watch::{Observed, Reread, State};
+use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::level::Level;
 use annulet_ring::quorum::Side;
@@ -43,18 +43,44 @@ impl Bucket {
     /// ```
     #[must_use = "dropping a watch ends it"]
     pub fn watch(&self, key: impl AsRef<[u8]>) -> Watch {
-        Watch::start(
-            Bytes::copy_from_slice(key.as_ref()),
-            &self.name,
-            &self.client,
-        )
+        self.watch_with(key, &WatchOptions::default())
+    }
+
+    /// [`Bucket::watch`] with options. At `LocalQuorum` it reads and polls only the client's
+    /// region, so it continues while that is cut off. A write appears once it has arrived there.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let flags = client.bucket("default");
+    /// use annulet::{Level, WatchEvent, WatchOptions};
+    ///
+    /// let options = WatchOptions {
+    ///     level: Some(Level::LocalQuorum),
+    ///     ..WatchOptions::default()
+    /// };
+    /// let watch = flags.watch_with("flag:local", &options);
+    /// assert_eq!(watch.next().await.transpose()?, Some(WatchEvent::Absent));
+    /// # Ok(()) }
+    /// ```
+    #[must_use = "dropping a watch ends it"]
+    pub fn watch_with(&self, key: impl AsRef<[u8]>, options: &WatchOptions) -> Watch {
+        let key = Bytes::copy_from_slice(key.as_ref());
+        let level = options.level.unwrap_or(Level::Quorum);
+        Watch::start(key, &self.name, level, &self.client)
     }
 
     /// The entry is meaningless after a read of the header alone.
-    pub(crate) async fn reread(&self, read: &Reread) -> Result<(Observed, Option<Entry>)> {
+    pub(crate) async fn reread(
+        &self,
+        read: &Reread,
+        level: Level,
+    ) -> Result<(Observed, Option<Entry>)> {
         let attempt = |timeout| async move {
             self.client.shared().check_open()?;
-            let call = self.call(read.key.clone(), Some(Level::Quorum), timeout);
+            let call = self.call(read.key.clone(), Some(level), timeout);
             let mut start = self.begin_key(Side::Read, call).await?;
             let paced = self.pace_read(&mut start, timeout, 1).await?;
             let bucket = start.bucket().number;
@@ -95,6 +121,10 @@ impl Bucket {
                     done = SiblingsDone::of(done.record, &start, self.judged_ms(), true);
                 }
                 Ok((State::of_siblings(&done), siblings::entry(done)))
+            }
+            Mode::Strong if start.level != Level::Quorum => {
+                let why = "a strong bucket has no local level: omit the level of the watch";
+                Err(Error::new(ErrorKind::InvalidInput, why))
             }
             Mode::Strong => {
                 let task = Task::Read {

@@ -158,6 +158,7 @@ impl ConnectOptions {
             idle_after: self.idle_after.or(other.idle_after),
             check_one_in: self.check_one_in.or(other.check_one_in),
             circuit_breaker: self.circuit_breaker || other.circuit_breaker,
+            failover: self.failover || other.failover,
         }
     }
 }

@@ -113,6 +113,7 @@ fn variables_do_not_change_a_program_that_has_its_profile() {
 #[test]
 fn a_url_carries_every_setting() {
     let url = "annulet://a:1,[::1]:2/my%20carts?ca=c+a&cert=c%2Bb&key=k&address_map=a:1=b:2,c:3=d:4\
+               &failover=true\
                &lazy=true&connect_timeout_ms=9&zone=z&region=r&view_cache=v&timeout_ms=8\
                &level=r=1,w=3&connections_max=7&idle_after_ms=6000&check_one_in=0";
     let pair = |advertised: &str, dial: &str| (advertised.to_owned(), dial.to_owned());
@@ -136,6 +137,7 @@ fn a_url_carries_every_setting() {
         idle_after: Some(Duration::from_secs(6)),
         check_one_in: Some(0),
         circuit_breaker: false,
+        failover: true,
     };
     assert_eq!(resolve(with_url(url), &Fake(&[], false)), Ok(expected));
 }

@@ -132,6 +132,7 @@ fn set(options: &mut ConnectOptions, name: &str, value: &str) -> Result<()> {
         "cert" => options.cert = Some(value.into()),
         "key" => options.key = Some(value.into()),
         "address_map" => options.address_map = Some(parse_map(value)?),
+        "failover" => options.failover = typed(value, "`true` or `false`")?,
         "lazy" => options.lazy = typed(value, "`true` or `false`")?,
         "connect_timeout_ms" => options.connect_timeout = Some(duration()?),
         "zone" => options.zone = Some(value.into()),
@@ -172,5 +173,5 @@ const URL_BYTES_MAX: usize = 4 << 20;
 /// Most seeds, and most entries of an address map.
 const ADDRESSES_MAX: usize = 16_384;
 const PARAMETERS: &str = "ca, cert, key, address_map, lazy, connect_timeout_ms, zone, region, \
-                          view_cache, timeout_ms, level, connections_max, idle_after_ms or \
-                          check_one_in";
+                          view_cache, timeout_ms, level, connections_max, idle_after_ms, \
+                          check_one_in or failover";

@@ -4,7 +4,7 @@ use super::auto_batch::{Get, Put};
 use super::client::Owned;
 use super::lock::Lock;
 use super::options::{IncrementOptions, LockOptions, ReadOptions, ScanOptions, WriteOptions};
-use super::options::{duration, size};
+use super::options::{WatchOptions, duration, parsed, size};
 use super::steps::{Merging, Scan, Update};
 use super::watch::Watch;
 use crate::bucket::route::Kind;
@@ -411,9 +411,13 @@ impl Bucket {
     /// See [`crate::Bucket::watch`].
     ///
     /// # Errors
-    /// `Closed` in a forked process. [`Watch::next`] reports every other error.
-    pub fn watch(&self, key: &[u8]) -> Result<Watch> {
-        Ok(Watch::new(self.ours()?.watch(key)))
+    /// `Closed` in a forked process, and `InvalidInput` for an unknown level. [`Watch::next`]
+    /// reports every other error.
+    pub fn watch(&self, key: &[u8], options: WatchOptions<'_>) -> Result<Watch> {
+        let options = crate::WatchOptions {
+            level: parsed(options.level)?,
+        };
+        Ok(Watch::new(self.ours()?.watch_with(key, &options)))
     }
 }
 

@@ -36,6 +36,7 @@ impl ConnectOptions {
             idle_after: time("idle time", self.idle_after_ms)?,
             check_one_in: self.check_one_in.map(chance).transpose()?,
             circuit_breaker: self.circuit_breaker,
+            failover: self.failover,
             // The packages set these two in the URL or the profile.
             bucket: None,
             view_cache: None,

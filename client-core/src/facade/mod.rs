@@ -46,7 +46,7 @@ pub use lock::Lock;
 pub use merges::{counter_add, counter_total, set_elements, set_of};
 pub use options::{
     BucketChanges, BucketOptions, BucketPolicy, ConnectOptions, IncrementOptions, LockOptions,
-    ReadOptions, ScanOptions, WriteOptions, op_id,
+    ReadOptions, ScanOptions, WatchOptions, WriteOptions, op_id,
 };
 pub use origin::Origin;
 pub use process::{count_forks, forked, process};

@@ -51,6 +51,15 @@ pub struct ConnectOptions {
     pub check_one_in: Option<i64>,
     /// See [`crate::Client::with_circuit_breaker`].
     pub circuit_breaker: bool,
+    /// See [`crate::ConnectOptions::failover`].
+    pub failover: bool,
+}
+
+/// Options of a watch, see [`crate::WatchOptions`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WatchOptions<'a> {
+    /// `quorum` or `local_quorum`.
+    pub level: Option<&'a str>,
 }
 
 /// Options of a read, see [`crate::ReadOptions`].

@@ -1,4 +1,5 @@
-//! The task that reads and polls for all subscribers of one bucket. It exits with the last of them.
+//! The task that reads and polls for all subscribers of one bucket at one level. It exits with the
+//! last of them.
 
 use super::{Changed, Mailbox, WatchEvent, lock};
 use crate::bucket::Bucket;
@@ -10,9 +11,10 @@ use annulet_coordinator::policy::admission::Class;
 use annulet_coordinator::watch::{
     Observed, PollId, Reread, WATCHES_MAX, Watches, Yield, feeds_max,
 };
-use annulet_coordinator::{Error, ErrorKind, Result};
+use annulet_coordinator::{Error, ErrorKind, Result, SendFailure};
 use annulet_protocol::changes::{ChangePoll, Notices};
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::level::Level;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::abortable;
@@ -23,10 +25,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
-/// The running tasks of one client, by bucket name.
+/// The running tasks of one client, by bucket name and by whether their level is local.
 #[derive(Default)]
 pub(crate) struct WatchTasks {
-    inboxes: Mutex<HashMap<String, Arc<Inbox>>>,
+    inboxes: Mutex<HashMap<(String, bool), Arc<Inbox>>>,
     next_id: AtomicU64,
 }
 
@@ -48,17 +50,20 @@ struct Inbox {
     /// The subscribers that have come, or gone (`None`), since the task last looked.
     changes: Mutex<BTreeMap<u64, Option<Subscriber>>>,
     wake: Notify,
+    /// The near caches, which the bucket's local task invalidates too.
+    caches: Mutex<HashMap<u64, OnChange>>,
 }
 
 struct Task {
     name: String,
+    level: Level,
     shared: Arc<Shared>,
     inbox: Arc<Inbox>,
     watches: Watches,
     mailboxes: HashMap<u64, (Bytes, Arc<Mailbox>)>,
-    caches: HashMap<u64, OnChange>,
 }
 
+type PollReply = std::result::Result<Notices, SendFailure>;
 type ReadResult = (Bytes, Result<(Observed, Option<Entry>)>);
 
 impl WatchTasks {
@@ -71,25 +76,30 @@ impl WatchTasks {
 }
 
 impl Subscription {
-    pub(super) fn new(subscriber: Subscriber, bucket: &str, client: &Client) -> Self {
+    pub(super) fn new(subscriber: Subscriber, bucket: &str, level: Level, client: &Client) -> Self {
         let shared = client.shared();
         let id = shared.watches.next_id.fetch_add(1, Ordering::Relaxed);
         // A task unregisters under this lock, so it cannot miss the subscriber.
         let mut inboxes = lock(&shared.watches.inboxes);
-        let is_running = inboxes.contains_key(bucket);
-        let inbox = Arc::clone(inboxes.entry(bucket.into()).or_default());
+        let is_local = level == Level::LocalQuorum;
+        let is_running = inboxes.contains_key(&(bucket.into(), is_local));
+        let inbox = Arc::clone(inboxes.entry((bucket.into(), is_local)).or_default());
         lock(&inbox.changes).insert(id, Some(subscriber));
         drop(inboxes);
         if is_running {
             inbox.wake.notify_one();
         } else {
+            let mut watches = Watches::new(bucket, shared.view(), shared.jitter(NodeId(id)));
+            if is_local {
+                watches = watches.local_to(shared.core().home().clone());
+            }
             let task = Task {
                 name: bucket.into(),
+                level,
                 shared: Arc::clone(shared),
                 inbox: Arc::clone(&inbox),
-                watches: Watches::new(bucket, shared.view(), shared.jitter(NodeId(id))),
+                watches,
                 mailboxes: HashMap::new(),
-                caches: HashMap::new(),
             };
             // This handle has no session, near cache or circuit breaker.
             let bucket = client.clone().with_circuit_breaker(false).bucket(bucket);
@@ -123,7 +133,10 @@ impl Task {
                 self.invalidate(Changed::Unknown);
             }
             let due = self.watches.start_reads(now_ms);
-            reads.extend(due.into_iter().map(|reread| read(reread, &bucket)));
+            reads.extend(
+                due.into_iter()
+                    .map(|reread| read(reread, self.level, &bucket)),
+            );
             for (id, request) in self.watches.start_polls(now_ms) {
                 let (reply, abort) = abortable(poll(id, request, &shared));
                 polls.push(reply.map(move |reply| (id, reply.ok().flatten())));
@@ -140,7 +153,7 @@ impl Task {
                         self.handle_read(result);
                     }
                 }
-                Some((id, reply)) = polls.next() => self.handle_poll(id, reply.as_ref()),
+                Some((id, reply)) = polls.next() => self.handle_poll(id, reply),
                 () = inbox.wake.notified() => {}
                 () = timer, if wake_ms.is_some() => {}
             }
@@ -157,15 +170,16 @@ impl Task {
                 None => self.remove(id),
             }
         }
+        let has_caches = !lock(&self.inbox.caches).is_empty();
         let mut inboxes = lock(&self.shared.watches.inboxes);
-        let is_unused = self.mailboxes.is_empty() && self.caches.is_empty();
+        let is_unused = self.mailboxes.is_empty() && !has_caches;
         if is_unused && lock(&self.inbox.changes).is_empty() {
-            inboxes.remove(&self.name);
+            inboxes.retain(|_, inbox| !Arc::ptr_eq(inbox, &self.inbox));
             return false;
         }
         let feeds_max = feeds_max(inboxes.len(), self.shared.config.connections_max);
         drop(inboxes);
-        self.watches.want_all(!self.caches.is_empty());
+        self.watches.want_all(has_caches);
         self.watches
             .handle_view(self.shared.view(), feeds_max, now_ms);
         true
@@ -184,12 +198,12 @@ impl Task {
                 self.watches.add(id, &key, now_ms);
                 self.mailboxes.insert(id, (key, mailbox));
             }
-            Subscriber::Cache(on_change) => drop(self.caches.insert(id, on_change)),
+            Subscriber::Cache(on_change) => drop(lock(&self.inbox.caches).insert(id, on_change)),
         }
     }
 
     fn remove(&mut self, id: u64) {
-        self.caches.remove(&id);
+        lock(&self.inbox.caches).remove(&id);
         if let Some((key, _)) = self.mailboxes.remove(&id) {
             self.watches.remove(id, &key);
         }
@@ -223,18 +237,33 @@ impl Task {
         }
     }
 
-    fn handle_poll(&mut self, id: PollId, reply: Option<&Notices>) {
-        if let Some(notices) = reply.filter(|notices| !notices.keys.is_empty()) {
-            self.invalidate(Changed::Keys(&notices.keys));
+    fn handle_poll(&mut self, id: PollId, reply: Option<PollReply>) {
+        let now_ms = self.shared.clock.mono_ms();
+        match reply {
+            Some(Ok(notices)) => {
+                if !notices.keys.is_empty() {
+                    self.invalidate(Changed::Keys(&notices.keys));
+                }
+                self.watches.handle_poll(id, Some(&notices), now_ms);
+            }
+            Some(Err(SendFailure::Rejected(error, _))) if error.kind() == ErrorKind::Overloaded => {
+                self.watches.handle_refusal(id, now_ms);
+            }
+            Some(Err(_)) | None => self.watches.handle_poll(id, None, now_ms),
         }
-        self.watches
-            .handle_poll(id, reply, self.shared.clock.mono_ms());
     }
 
     fn invalidate(&self, changed: Changed<'_>) {
-        self.caches
-            .values()
-            .for_each(|on_change| on_change(changed));
+        let inbox = if self.level == Level::LocalQuorum {
+            let inboxes = lock(&self.shared.watches.inboxes);
+            inboxes.get(&(self.name.clone(), false)).cloned()
+        } else {
+            Some(Arc::clone(&self.inbox))
+        };
+        if let Some(inbox) = inbox {
+            let caches = lock(&inbox.caches);
+            caches.values().for_each(|on_change| on_change(changed));
+        }
     }
 }
 
@@ -243,6 +272,7 @@ impl Drop for Task {
     fn drop(&mut self) {
         lock(&self.shared.watches.inboxes).retain(|_, inbox| !Arc::ptr_eq(inbox, &self.inbox));
         self.shared.watches.wake();
+        lock(&self.inbox.caches).clear();
         let why = "the tokio runtime of this client has shut down: connect a new one";
         let error = self.shared.check_open().err();
         let error = error.unwrap_or_else(|| Error::new(ErrorKind::Closed, why));
@@ -258,17 +288,18 @@ impl Drop for Task {
     }
 }
 
-async fn read(reread: Reread, bucket: &Bucket) -> ReadResult {
-    let result = bucket.reread(&reread).await;
+async fn read(reread: Reread, level: Level, bucket: &Bucket) -> ReadResult {
+    let result = bucket.reread(&reread, level).await;
     (reread.key, result)
 }
 
-async fn poll(id: PollId, poll: ChangePoll, shared: &Arc<Shared>) -> Option<Notices> {
+async fn poll(id: PollId, poll: ChangePoll, shared: &Arc<Shared>) -> Option<PollReply> {
     let channel = shared.pool.channel(shared, id.node, Class::Queue)?;
     let reply = channel.poll_changes(shared, &poll).await;
-    reply
-        .inspect_err(|why| tracing::debug!(node = %id.node, ?why, "failed to poll for changes"))
-        .ok()
+    if let Err(why) = &reply {
+        tracing::debug!(node = %id.node, ?why, "failed to poll for changes");
+    }
+    Some(reply)
 }
 
 impl fmt::Debug for WatchTasks {

@@ -68,7 +68,7 @@ impl Home {
     }
 
     /// The region that local levels use in a bucket, and whether writes can stay within it.
-    fn region_for(&self, view: &View, bucket: u32) -> (Option<usize>, bool) {
+    pub(crate) fn region_for(&self, view: &View, bucket: u32) -> (Option<usize>, bool) {
         let (own, tables) = (self.region_of(view), &view.table.regions);
         if tables.len() == 1 {
             return (own, false);
@@ -382,6 +382,7 @@ impl Core {
             is_admitted: false,
             home,
             can_stay_local,
+            has_failed_over: false,
             unknown_region: self.home.unknown_region(&self.view),
             timeout_ms,
             deadline_ms: now.mono_ms + timeout_ms,

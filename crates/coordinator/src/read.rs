@@ -486,7 +486,7 @@ impl<S: Replies> Reading<S> {
             TOO_FEW
         };
         let error = self.owners.timeout(what);
-        self.fail(error, effects);
+        self.fail(self.start.advise(error), effects);
     }
 
     fn fail(&mut self, error: Error, effects: &mut Effects<S::Done>) {

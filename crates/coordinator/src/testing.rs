@@ -6,6 +6,7 @@
 //! joint view        epoch 2: bucket `b`, moving from replicas 1, 2, 3 to 1, 2, 4
 //! grown view        epoch 2: as in epoch 1, plus another bucket
 //! wide view         bucket `b`, replicas 1, 2, 3; fallbacks 4, 5, 6
+//! regional view     bucket `b`, replicas 1, 2, 3 in the north and 4, 5, 6 in the south
 //! wide joint view   epoch 2: as the wide view, moving to replicas 1, 2, 4
 //! ```
 
@@ -60,6 +61,24 @@ pub fn view(epoch: u64) -> Arc<View> {
     };
     view.validate().expect("a sound view");
     Arc::new(view)
+}
+
+/// The regional view, in which the bucket has these home regions.
+pub fn regional_view(homes: &[&str]) -> View {
+    let mut view = View::clone(&view(1));
+    let member = |id| Member {
+        id: NodeId(id),
+        region: if id <= 3 { "north" } else { "south" }.into(),
+        ..view.members[0].clone()
+    };
+    view.members = (1..=6).map(member).collect();
+    view.table.regions = vec![
+        RegionTable::new("north", 3, 6, [0, 1, 2]),
+        RegionTable::new("south", 3, 6, [3, 4, 5]),
+    ];
+    let homes = homes.iter().map(ToString::to_string).collect();
+    view.tip.features.set_bucket_regions(BUCKET, homes);
+    view
 }
 
 /// The view of epoch 1 with one owner about to be another.

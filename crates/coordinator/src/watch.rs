@@ -3,11 +3,13 @@
 //! Every yielded state comes from a quorum read, and a key has one read in flight at a time. Change
 //! notices only move the next read forward. A key is *covered* while a majority of its replicas
 //! answers polls: one of them then reports each quorum write, so periodic reads can be rare.
+//! Watches at `local_quorum` count only the replicas of one region.
 
 mod feed;
 mod gaps;
 mod progress;
 
+use crate::client::Home;
 use crate::error::{ErrorKind, Result};
 use crate::policy::retry::mix;
 use annulet_protocol::bucket::{Bucket, Mode};
@@ -33,7 +35,7 @@ pub const COVERED_INTERVAL_MS: u64 = 30_000;
 /// The most watches of one client in one bucket.
 pub const WATCHES_MAX: usize = 100_000;
 
-/// A read that the driver must make at quorum, and pass to [`Watches::handle_read`].
+/// A read for the driver to make at the watches' level, and pass to [`Watches::handle_read`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reread {
     /// The key.
@@ -72,6 +74,10 @@ pub struct Watches {
     name: String,
     view: Arc<View>,
     bucket: Option<Bucket>,
+    /// The client's location, if the watches are at `local_quorum`.
+    home: Option<Home>,
+    /// The nodes that may store the bucket, up to one more than can be polled.
+    nodes: Vec<NodeId>,
     keys: BTreeMap<Bytes, Key>,
     /// The keys without a read in flight, by the time of their next one.
     queue: BTreeSet<(u64, Bytes)>,
@@ -98,6 +104,8 @@ struct Key {
     /// The last state, if its values are large and every watch has it.
     large: Option<Box<Observed>>,
     has_failed: bool,
+    /// The periodic reads in a row while replicas had no room for its polls.
+    refused_reads: u32,
     /// The rate limit: the earliest time of the next read.
     allowed_ms: u64,
 }
@@ -113,6 +121,8 @@ impl Watches {
         Self {
             name: name.into(),
             bucket: view.bucket_named(name).cloned(),
+            home: None,
+            nodes: nodes_of(&view, name),
             view,
             keys: BTreeMap::new(),
             queue: BTreeSet::new(),
@@ -127,6 +137,13 @@ impl Watches {
                 ..OpId::default()
             },
         }
+    }
+
+    /// Makes them watches at `local_quorum`, of a client in this place.
+    #[must_use]
+    pub fn local_to(mut self, home: Home) -> Self {
+        self.home = Some(home);
+        self
     }
 
     /// Starts a watch with a unique id.
@@ -174,13 +191,14 @@ impl Watches {
         self.feeds
             .retain(|node, _| kept.is_some() && view.member(*node).is_some());
         let has_moved = |(hash, replicas): &(KeyHash, ReplicaSet)| {
-            kept.is_none_or(|bucket| ReplicaSet::of(&view, bucket, *hash) != *replicas)
+            kept.is_none_or(|bucket| self.replicas(&view, bucket, *hash) != *replicas)
         };
         let moved = self
             .keys
             .iter()
             .filter(|(_, watched)| watched.attached.as_ref().is_some_and(has_moved));
         let moved: Vec<_> = moved.map(|(key, _)| key.clone()).collect();
+        self.nodes = nodes_of(&view, &self.name);
         self.view = view;
         moved.iter().for_each(|key| self.detach(key));
         self.read_soon(&moved, now_ms);
@@ -225,9 +243,9 @@ impl Watches {
         let Some(bucket) = &self.bucket else {
             return Vec::new();
         };
-        if self.wants_all && self.view.members.len() <= self.feeds_max {
-            for member in self.view.members.iter() {
-                self.feeds.entry(member.id).or_default();
+        if self.wants_all && self.nodes.len() <= self.feeds_max {
+            for node in &self.nodes {
+                self.feeds.entry(*node).or_default();
             }
         } else {
             self.feeds.retain(|_, feed| feed.keys().next().is_some());
@@ -272,6 +290,7 @@ impl Watches {
         now_ms: u64,
     ) -> Vec<(u64, Yield)> {
         let (is_covered, draw) = (self.is_covered(key), self.draw());
+        let is_refused = self.is_refused(key);
         let Some(watched) = self.keys.get_mut(key) else {
             return Vec::new();
         };
@@ -281,11 +300,14 @@ impl Watches {
         self.reads -= 1;
         let (events, again_ms) = watched.handle_result(&read, result, &self.name);
         // A read can pass over a slow notifier, so one more follows it.
-        let is_quiet = is_covered && read.notifier.is_none() && watched.is_current();
-        let wait_ms = if is_quiet {
-            COVERED_INTERVAL_MS - draw % (COVERED_INTERVAL_MS / 4)
-        } else {
-            INTERVAL_MS
+        let is_quiet = read.notifier.is_none() && watched.is_current();
+        // Nodes that have too many watchers must not get a read from each of them every second.
+        watched.refused_reads = (watched.refused_reads + 1).min(16) * u32::from(is_refused);
+        let longest_ms = COVERED_INTERVAL_MS - draw % (COVERED_INTERVAL_MS / 4);
+        let wait_ms = match (is_quiet, is_covered) {
+            (true, true) => longest_ms,
+            (true, false) => longest_ms.min(INTERVAL_MS << watched.refused_reads),
+            (false, _) => INTERVAL_MS,
         };
         // Periodic reads start on whole intervals, so that they share requests.
         let periodic_ms = (now_ms + wait_ms) / INTERVAL_MS * INTERVAL_MS;
@@ -330,6 +352,14 @@ impl Watches {
         self.read_soon(&unknown, now_ms);
     }
 
+    /// Takes a poll that the node had no room for.
+    pub fn handle_refusal(&mut self, poll: PollId, now_ms: u64) {
+        if self.awaits(poll) {
+            self.handle_poll(poll, None, now_ms);
+            self.feeds.entry(poll.node).and_modify(Feed::refuse);
+        }
+    }
+
     fn next_read_ms(&self) -> Option<u64> {
         let (at_ms, _) = self.queue.first()?;
         (self.reads < READS_MAX).then_some(*at_ms)
@@ -362,19 +392,35 @@ impl Watches {
         })
     }
 
+    fn is_refused(&self, key: &Bytes) -> bool {
+        let attached = self.keys.get(key).and_then(|key| key.attached.as_ref());
+        let is_refused = |node| self.feeds.get(&node).is_some_and(Feed::is_refused);
+        attached.is_some_and(|(_, replicas)| replicas.all().any(is_refused))
+    }
+
+    /// The replicas that reads count.
+    fn replicas(&self, view: &View, bucket: &Bucket, hash: KeyHash) -> ReplicaSet {
+        let all = ReplicaSet::of(view, bucket, hash);
+        let home = self.home.as_ref();
+        let region = home.and_then(|home| home.region_for(view, bucket.number).0);
+        region.and_then(|region| all.only(region)).unwrap_or(all)
+    }
+
     /// Adds a key to the feeds of its current and future replicas, if the limit allows all of them.
     fn attach(&mut self, key: &Bytes) {
-        let watched = self.keys.get_mut(key).filter(|key| key.attached.is_none());
-        let (Some(watched), Some(bucket)) = (watched, &self.bucket) else {
+        let is_detached = self.keys.get(key).is_some_and(|key| key.attached.is_none());
+        let Some(bucket) = self.bucket.as_ref().filter(|_| is_detached) else {
             return;
         };
         let hash = self.view.hash(bucket.number, key);
-        let replicas = ReplicaSet::of(&self.view, bucket, hash);
+        let replicas = self.replicas(&self.view, bucket, hash);
         let new = replicas
             .all()
             .filter(|node| !self.feeds.contains_key(node))
             .count();
-        if self.feeds.len() + new <= self.feeds_max {
+        if self.feeds.len() + new <= self.feeds_max
+            && let Some(watched) = self.keys.get_mut(key)
+        {
             for node in replicas.all() {
                 self.feeds.entry(node).or_default().add(hash, key);
             }
@@ -460,6 +506,13 @@ impl Key {
     fn is_current(&self) -> bool {
         self.watches.values().all(Progress::is_current)
     }
+}
+
+fn nodes_of(view: &View, name: &str) -> Vec<NodeId> {
+    let bucket = view.bucket_named(name);
+    let may_store = |node: &NodeId| bucket.is_some_and(|b| view.may_store(b.number, *node));
+    let nodes = view.members.iter().map(|member| member.id);
+    nodes.filter(may_store).take(FEEDS_MAX + 1).collect()
 }
 
 fn is_final(kind: ErrorKind) -> bool {

@@ -662,10 +662,11 @@ class Bucket:
         ago, but always reflect this client's completed writes. Raises `InvalidInput` unless
         `max_stale` is 1 ms to 24 hours and `max_bytes`, the cache's size, is at least 1,024.
         """
-    def watch(self, key: _Key) -> Watch:
+    def watch(self, key: _Key, *, level: _Level | None = None) -> Watch:
         """Iterates over the current state of a key and then later ones, as `WatchEvent`s.
 
-        A watch may skip states, but never returns to an older one.
+        A watch may skip states, but never returns to an older one. `level` is `quorum`, the
+        default, or `local_quorum`, which uses only the client's region.
         """
 
 class Watch:
@@ -727,6 +728,7 @@ def connect(
     idle_after: _Duration | None = None,
     check_one_in: int | None = None,
     circuit_breaker: bool = False,
+    failover: bool = False,
 ) -> Connecting:
     """Connects to a cluster. Connect once per process and share the client.
 
@@ -744,6 +746,8 @@ def connect(
     - `idle_after`: how long an unused connection stays open, by default a minute.
     - `check_one_in`: one read at level `one` in this many triggers read repair; 0 disables that.
     - `circuit_breaker`: fail calls at once after their replicas have been down for `timeout`.
+    - `failover`: send calls at `local_quorum` to another region while this one has no majority.
+      Reads can then miss acknowledged writes.
 
     Raises `InvalidInput` if a setting is invalid, `Unavailable` if no node answers in time, and
     `Unauthorized` if the certificate is refused.

@@ -48,6 +48,7 @@ def connect(
     idle_after: Any = None,
     check_one_in: Any = None,
     circuit_breaker: bool = False,
+    failover: bool = False,
 ) -> Any:
     """Connects to a cluster. Connect once per process and share the client.
 
@@ -65,6 +66,8 @@ def connect(
     - `idle_after`: how long an unused connection stays open, by default a minute.
     - `check_one_in`: one read at level `one` in this many triggers read repair; 0 disables that.
     - `circuit_breaker`: fail calls at once after their replicas have been down for `timeout`.
+    - `failover`: send calls at `local_quorum` to another region while this one has no majority.
+      Reads can then miss acknowledged writes.
 
     Raises `InvalidInput` if a setting is invalid, `Unavailable` if no node answers in time, and
     `Unauthorized` if the certificate is refused.
@@ -87,6 +90,7 @@ def connect(
         idle_after,
         check_one_in,
         circuit_breaker,
+        failover,
     )
 
 
@@ -326,12 +330,13 @@ class BucketCalls:
         """
         return type(self)(self._native.cached(max_stale, max_bytes), self._name)
 
-    def watch(self, key: Any) -> Any:
+    def watch(self, key: Any, *, level: Any = None) -> Any:
         """Iterates over the current state of a key and then later ones, as `WatchEvent`s.
 
-        A watch may skip states, but never returns to an older one.
+        A watch may skip states, but never returns to an older one. `level` is `quorum`, the
+        default, or `local_quorum`, which uses only the client's region.
         """
-        return self._watch(self._native.watch(key))
+        return self._watch(self._native.watch(key, level))
 
 
 class LockCalls:

@@ -482,8 +482,10 @@ public final class Bucket: Sendable {
     }
 
     /// Starts a ``Watch`` of a key. Any error is thrown by the loop over it.
-    public func watch(_ key: some Key) -> Watch {
-        Watch(native, key: key.keyBytes)
+    ///
+    /// `level` is `quorum`, the default, or `localQuorum`, which uses only the client's region.
+    public func watch(_ key: some Key, level: Level? = nil) -> Watch {
+        Watch(native, key: key.keyBytes, level: level)
     }
 }
 

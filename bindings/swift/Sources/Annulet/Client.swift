@@ -32,6 +32,8 @@ import Foundation
 ///   - lazy: Contact no node until the first call.
 ///   - connectTimeout: How long to retry, at most 10 minutes. By default there is one attempt.
 ///   - circuitBreaker: Fail calls at once after their replicas have been unreachable for `timeout`.
+///   - failover: Send calls at `localQuorum` to another region while this one has no majority.
+///     Reads can then miss acknowledged writes.
 /// - Throws: ``AnnuletError`` of kind `invalidInput` if a setting is invalid, `timeout` if the
 ///   files cannot be read within 5 seconds, `unavailable` if no node answers within 5 more or
 ///   within `connectTimeout`, and `unauthorized` if the certificate is refused.
@@ -40,14 +42,16 @@ public func connect(
     region: String? = nil, connectionsMax: Int? = nil, idleAfter: Duration? = nil,
     checkOneIn: Int? = nil, url: String? = nil, seeds: [String]? = nil, ca: String? = nil,
     cert: String? = nil, key: String? = nil, addressMap: [String: String]? = nil,
-    lazy: Bool = false, connectTimeout: Duration? = nil, circuitBreaker: Bool = false
+    lazy: Bool = false, connectTimeout: Duration? = nil, circuitBreaker: Bool = false,
+    failover: Bool = false
 ) async throws -> Client {
     let options = ConnectOptions(
         profile: profile, timeoutMs: timeout?.milliseconds, level: level?.rawValue, zone: zone,
         region: region, connectionsMax: connectionsMax.map(Int64.init),
         idleAfterMs: idleAfter?.milliseconds, checkOneIn: checkOneIn.map(Int64.init), url: url,
         seeds: seeds, ca: ca, cert: cert, key: key, addressMap: addressMap, isLazy: lazy,
-        connectTimeoutMs: connectTimeout?.milliseconds, circuitBreaker: circuitBreaker)
+        connectTimeoutMs: connectTimeout?.milliseconds, circuitBreaker: circuitBreaker,
+        failover: failover)
     return Client(try await run { try await AnnuletCore.connect(token: $0, options: options) })
 }
 

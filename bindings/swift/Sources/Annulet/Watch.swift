@@ -25,10 +25,10 @@ public final class Watch: AsyncSequence, Sendable {
     /// The number of the latest event that an iterator returned.
     private let seen = Locked<UInt64>(0)
 
-    init(_ bucket: AnnuletCore.Bucket, key: Data) {
+    init(_ bucket: AnnuletCore.Bucket, key: Data, level: Level?) {
         native = Result {
             try checkFits([key.count])
-            return try runSync { try bucket.watch(key: key) }
+            return try runSync { try bucket.watch(key: key, level: level?.rawValue) }
         }
     }
 

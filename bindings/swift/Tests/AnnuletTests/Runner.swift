@@ -189,7 +189,8 @@ actor Runner {
             ca: setting(step["ca"]), cert: setting(step["cert"]), key: setting(step["key"]),
             addressMap: pairs.map { Dictionary(uniqueKeysWithValues: $0) },
             lazy: step["lazy"] == .flag(true), connectTimeout: duration(step, "connect_timeout_ms"),
-            circuitBreaker: step["circuit_breaker"] == .flag(true))
+            circuitBreaker: step["circuit_breaker"] == .flag(true),
+            failover: step["failover"] == .flag(true))
     }
 
     private func act(_ step: Json) async throws -> Shown {
@@ -398,7 +399,7 @@ actor Runner {
                 maxBytes: whole(step, "max_bytes") ?? 0)
             return .nothing
         case "watch":
-            let watch = try bucket.watch(key(step))
+            let watch = try bucket.watch(key(step), level: level)
             watches[try text(step["watch"])] = watch
             return .nothing
         case "remove":

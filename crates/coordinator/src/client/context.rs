@@ -37,6 +37,8 @@ pub struct OpContext {
     pub home: Option<usize>,
     /// The client is in that region, and nodes forward its writes to the others.
     pub(super) can_stay_local: bool,
+    /// `home` is another region, because the usual one had no majority.
+    pub(super) has_failed_over: bool,
     /// The client's region if the view lacks it, for the error message.
     pub(super) unknown_region: Option<Box<str>>,
     /// The level.
@@ -75,6 +77,11 @@ impl OpContext {
         owners
             .only(region)
             .filter(|local| local.count() < owners.count())
+    }
+
+    /// Makes local levels use another region until the operation ends.
+    pub(crate) fn fail_over_to(&mut self, region: usize) {
+        (self.home, self.can_stay_local, self.has_failed_over) = (Some(region), false, true);
     }
 
     /// The quorum of these replicas at the operation's level.
@@ -120,6 +127,16 @@ impl OpContext {
             regions.join(", ")
         );
         Error::new(ErrorKind::InvalidInput, why)
+    }
+
+    /// Adds the ways out to the error of a local quorum that other regions could replace.
+    pub(crate) fn advise(&self, error: Error) -> Error {
+        let is_outage = matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Timeout);
+        let is_local = is_outage && self.level == Level::LocalQuorum;
+        if !is_local || self.owners().regions.len() == 1 {
+            return error;
+        }
+        error.with_advice("level `quorum` and the option `failover` can use other regions")
     }
 
     /// Addresses a message of this operation to a node.
@@ -247,7 +264,17 @@ impl OpContext {
             return false;
         };
         self.place = place;
-        (self.home, self.can_stay_local) = home.region_for(view, number);
+        let chosen = self.home.filter(|_| self.has_failed_over);
+        let name = chosen.map(|index| &self.view.table.regions[index].region);
+        let mut tables = view.table.regions.iter();
+        // Replies from two regions must not add up to one local quorum.
+        let kept = name.and_then(|name| tables.position(|table| table.region == *name));
+        self.has_failed_over = kept.is_some();
+        if kept.is_some() {
+            self.home = kept;
+        } else {
+            (self.home, self.can_stay_local) = home.region_for(view, number);
+        }
         self.unknown_region = home.unknown_region(view);
         self.view = Arc::clone(view);
         true

@@ -423,7 +423,7 @@ impl WriteOperation {
     fn expire(&mut self, effects: &mut Effects<WriteDone>) {
         self.uncertain |= self.owners.any_in_flight() || self.fallbacks.any_asked();
         let error = self.owners.timeout(TOO_FEW);
-        self.fail(error, effects);
+        self.fail(self.start.advise(error), effects);
     }
 
     /// Stops the operation and its background work. Sending more could falsify the reported

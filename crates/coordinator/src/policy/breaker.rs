@@ -3,6 +3,8 @@
 //! A node is a suspect from a request until its next response of any kind. A suspect is probed,
 //! and is down once it has answered neither requests nor probes for most of the client's timeout.
 //! The results of calls play no part, so contention and overload cannot open the breaker.
+//!
+//! The same knowledge lets a call at `local_quorum` fail over to another region.
 
 use crate::client::OpContext;
 use crate::error::{Error, ErrorKind, Result};
@@ -10,7 +12,7 @@ use annulet_protocol::bucket::Mode;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use annulet_protocol::view::View;
-use annulet_ring::quorum::Side;
+use annulet_ring::quorum::{Quorum, Side};
 use std::collections::BTreeMap;
 
 /// The recipient of a request or a probe.
@@ -210,6 +212,26 @@ impl Breaker {
         Err(self.reject(&format!(
             "level `{level}` cannot be met with {down} of the key's {all} replicas unreachable"
         )))
+    }
+
+    /// If the region of an unsent call at `local_quorum` has no majority left, gives it the first
+    /// region by name that has one. Returns whether it did.
+    pub fn fail_over(&self, start: &mut OpContext, now_ms: u64) -> bool {
+        let is_local = start.level == Level::LocalQuorum && start.bucket().mode != Mode::Strong;
+        let Some(home) = start.home.filter(|_| is_local && self.has_down(now_ms)) else {
+            return false;
+        };
+        let (replicas, tables) = (start.owners(), &start.view.table.regions);
+        let has_majority = |region: &usize| {
+            let quorum = Quorum::of(Level::LocalQuorum, Side::Read, &replicas, Some(*region));
+            quorum.is_ok_and(|quorum| quorum.is_possible(|node| self.is_down(node)))
+        };
+        if has_majority(&home) {
+            return false;
+        }
+        let others = (0..tables.len()).filter(has_majority);
+        let other = others.min_by_key(|region| &tables[*region].region);
+        other.map(|region| start.fail_over_to(region)).is_some()
     }
 
     /// Checks a call whose replicas are not known.

@@ -22,6 +22,8 @@ pub(super) struct Feed {
     is_hurried: bool,
     /// Failed polls in a row.
     failures: u32,
+    /// The last one failed because the node has too many watchers.
+    was_refused: bool,
     was_reset: bool,
 }
 
@@ -67,6 +69,16 @@ impl Feed {
     /// Whether the node answered the last poll.
     pub(super) fn is_live(&self) -> bool {
         self.cursor.is_some() && self.failures == 0
+    }
+
+    /// Whether the node had no room for the last poll.
+    pub(super) fn is_refused(&self) -> bool {
+        self.was_refused && self.failures > 0
+    }
+
+    /// Gives that as the reason for the last failure.
+    pub(super) fn refuse(&mut self) {
+        self.was_refused = true;
     }
 
     /// Whether a reply leaves out changes since the previous one.
@@ -151,6 +163,7 @@ impl Feed {
         let backoff_ms = (BACKOFF_MS_MIN << self.failures.min(16)).min(BACKOFF_MS_MAX);
         self.next_ms = now_ms + upper_half(backoff_ms, draw);
         self.failures = self.failures.saturating_add(1);
+        self.was_refused = false;
         self.open = None;
     }
 }

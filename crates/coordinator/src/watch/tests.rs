@@ -5,7 +5,7 @@ mod order;
 use super::*;
 use crate::error::Error;
 use crate::read::ReadDone;
-use crate::testing::{BUCKET, joint_view, record, view, wide_view};
+use crate::testing::{BUCKET, joint_view, record, regional_view, view, wide_view};
 use annulet_protocol::changes::{Cursor, KEYS_MAX};
 use proptest::prelude::*;
 
@@ -23,6 +23,8 @@ struct World {
     logs: [(u64, Vec<KeyHash>); 7],
     /// The nodes that fail polls.
     failing: BTreeSet<u64>,
+    /// They do so because they have too many watchers.
+    are_full: bool,
     polls: Vec<(PollId, ChangePoll, u64)>,
     replies: Vec<(PollId, Option<Notices>)>,
     results: Vec<(Bytes, u64, Result<Observed>)>,
@@ -47,6 +49,7 @@ impl World {
             error: None,
             logs: Default::default(),
             failing: BTreeSet::new(),
+            are_full: false,
             polls: Vec::new(),
             replies: Vec::new(),
             results: Vec::new(),
@@ -87,7 +90,10 @@ impl World {
             self.now_ms += TICK_MS;
             let now_ms = self.now_ms;
             for (id, reply) in self.replies.drain(..) {
-                self.watches.handle_poll(id, reply.as_ref(), now_ms);
+                match reply {
+                    None if self.are_full => self.watches.handle_refusal(id, now_ms),
+                    reply => self.watches.handle_poll(id, reply.as_ref(), now_ms),
+                }
             }
             for (key, version, result) in self.results.drain(..) {
                 for (id, event) in self.watches.handle_read(&key, &result, now_ms) {
@@ -191,6 +197,52 @@ fn idle_keys_are_read_rarely_and_together_while_a_majority_sends_notices() {
     check(&[], 1..=1);
     check(&[1], 1..=1);
     check(&[1, 2], 29..=30);
+}
+
+#[test]
+fn a_refused_client_reads_less_and_less_often_until_it_is_admitted() {
+    let mut world = World::new(1, 0);
+    (world.failing, world.are_full) = ([1, 2, 3].into(), true);
+    world.pass(4 * COVERED_INTERVAL_MS);
+    assert!((6..=10).contains(&world.reads.len()), "{:?}", world.reads);
+    world.write(0, 0);
+    world.pass(COVERED_INTERVAL_MS);
+    assert_eq!(world.seen(0), [1, 2]);
+    world.failing.clear();
+    world.pass(COVERED_INTERVAL_MS);
+    world.write(0, 0);
+    world.pass(10 * TICK_MS);
+    assert_eq!(world.seen(0), [1, 2, 3]);
+}
+
+/// The nodes that get the first polls.
+fn polled(watches: &mut Watches, feeds_max: usize) -> Vec<u64> {
+    watches.handle_view(Arc::clone(&watches.view), feeds_max, 0);
+    watches.start_reads(0);
+    let polls = watches.start_polls(0).into_iter();
+    polls.map(|(id, _)| id.node.0).collect()
+}
+
+#[test]
+fn a_local_watch_polls_only_the_region_that_it_reads() {
+    for (homes, expected) in [(&[][..], [4, 5, 6]), (&["north"], [1, 2, 3])] {
+        let home = Home {
+            region: "south".into(),
+            ..Home::default()
+        };
+        let mut watches = Watches::new("b", Arc::new(regional_view(homes)), 0).local_to(home);
+        watches.add(0, &key(0), 0);
+        assert_eq!(polled(&mut watches, FEEDS_MAX), expected);
+    }
+}
+
+#[test]
+fn a_near_cache_gets_notices_if_the_nodes_of_its_bucket_are_few_enough() {
+    for (homes, expected) in [(&["south"][..], &[4, 5, 6][..]), (&[], &[])] {
+        let mut watches = Watches::new("b", Arc::new(regional_view(homes)), 0);
+        watches.want_all(true);
+        assert_eq!(polled(&mut watches, 3), expected);
+    }
 }
 
 #[test]

@@ -196,6 +196,7 @@ impl Runner<'_> {
             idle_after_ms: float(step, "idle_after_ms"),
             check_one_in: whole("check_one_in"),
             circuit_breaker: flag(step, "circuit_breaker"),
+            failover: flag(step, "failover"),
         };
         let client = wait(Client::connect(options))?;
         let name = text(step, "client").unwrap_or_default().to_owned();

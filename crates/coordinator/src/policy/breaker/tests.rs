@@ -1,5 +1,7 @@
 use super::*;
-use crate::testing::{TIMEOUT_MS, begin, core_of, joint_view, view};
+use crate::client::{Core, Home};
+use crate::testing::{TIMEOUT_MS, begin, core_of, joint_view, regional_view, view};
+use annulet_protocol::ids::Incarnation;
 use std::sync::Arc;
 
 /// Nodes 1 to 3 are the replicas of the one key.
@@ -164,4 +166,33 @@ fn the_seeds_count_only_until_there_is_a_view() {
     rig.breaker.handle_request(node(9), rig.now_ms);
     assert_eq!(rig.breaker.handle_tick(&view(1), 1, rig.now_ms), None);
     assert!(!rig.breaker.is_open());
+}
+
+#[test]
+fn a_local_call_fails_over_only_from_a_region_without_a_majority_and_then_stays_there() {
+    let (south, north) = (Some(1), Some(0));
+    for (down, homes, level, expected) in [
+        (&[1, 2][..], &[][..], Level::LocalQuorum, south),
+        (&[1], &[], Level::LocalQuorum, north),
+        (&[1, 2, 4, 5], &[], Level::LocalQuorum, north),
+        (&[1, 2], &["north"], Level::LocalQuorum, north),
+        (&[1, 2], &[], Level::Quorum, north),
+    ] {
+        let mut rig = Rig::asking(down);
+        rig.view = regional_view(homes);
+        rig.pass(TIMEOUT_MS, usize::MAX);
+        let home = Home {
+            region: "north".into(),
+            ..Home::default()
+        };
+        let view = Arc::new(rig.view.clone());
+        let mut core = Core::new(Incarnation([7; 16]), Arc::clone(&view), home);
+        let mut start = begin(&mut core, Side::Write, level);
+        assert_eq!(
+            rig.breaker.fail_over(&mut start, rig.now_ms),
+            expected == south
+        );
+        assert!(start.move_to(&view, core.home()));
+        assert_eq!(start.home, expected, "{down:?}");
+    }
 }

@@ -3,7 +3,7 @@
 use super::{Done, Runner, float, text};
 use crate::conformance::shown::{Item, Items, Shown};
 use annulet::WatchEvent;
-use annulet::facade::Watch;
+use annulet::facade::{Watch, WatchOptions};
 use serde_json::Value;
 
 impl Runner<'_> {
@@ -19,7 +19,8 @@ impl Runner<'_> {
         let name = self.name(step, "watch");
         match text(step, "do").unwrap_or_default() {
             "watch" => {
-                let watch = self.bucket(step)?.watch(&self.key(step, &step["key"]))?;
+                let (key, level) = (self.key(step, &step["key"]), text(step, "level"));
+                let watch = self.bucket(step)?.watch(&key, WatchOptions { level })?;
                 self.watches.insert(name, (watch, 0));
             }
             "close_watch" => self.watches[&name].0.close(),

@@ -2,24 +2,13 @@
 
 use super::*;
 use crate::client::Home;
+use crate::testing::regional_view;
 use annulet_protocol::features::{REGIONS, SIZE_LIMIT};
 use annulet_protocol::ids::Incarnation;
 
 fn core_in(region: &str, feature_level: u32, homes: &[&str]) -> Core {
-    let mut view = View::clone(&view(1));
-    let member = |id| Member {
-        id: NodeId(id),
-        region: if id <= 3 { "north" } else { "south" }.into(),
-        ..view.members[0].clone()
-    };
-    view.members = (1..=6).map(member).collect();
-    view.table.regions = vec![
-        RegionTable::new("north", 3, 6, [0, 1, 2]),
-        RegionTable::new("south", 3, 6, [3, 4, 5]),
-    ];
+    let mut view = regional_view(homes);
     view.tip.features.set_level(feature_level);
-    let homes = homes.iter().map(ToString::to_string).collect();
-    view.tip.features.set_bucket_regions(BUCKET, homes);
     let home = Home {
         region: region.into(),
         ..Home::default()
