@@ -208,6 +208,12 @@ tests:
         values: 0+60x20
       - series: annulet_forwarding_lag_seconds{job="annulet",instance="kv-2"}
         values: 0 60 120 0x20
+      - series: annulet_forwarding_lag_seconds{job="annulet",instance="kv-3"}
+        values: 0+60x20
+      - series: annulet_region_lag_seconds{job="annulet",instance="kv-3",to_region="us"}
+        values: 0+60x20
+      - series: annulet_region_lag_seconds{job="annulet",instance="kv-3",to_region="ap"}
+        values: 0x20
     alert_rule_test:
       - { alertname: AnnuletForwardingLag, eval_time: 6m, exp_alerts: [] }
       - alertname: AnnuletForwardingLag
@@ -216,6 +222,10 @@ tests:
           - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
             exp_annotations:
               summary: kv-1 is over a minute behind with writes for another region.
+              runbook: docs/operations/regions.md#forwarding
+          - exp_labels: { severity: warning, job: annulet, instance: kv-3, to_region: us }
+            exp_annotations:
+              summary: kv-3 is over a minute behind with writes for us.
               runbook: docs/operations/regions.md#forwarding
 
   - interval: 1m

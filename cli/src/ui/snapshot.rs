@@ -3,7 +3,7 @@
 use super::metrics::Metrics;
 use super::traffic::Traffic;
 use crate::commands::bucket;
-use crate::commands::cluster::status::{counted, problems};
+use crate::commands::cluster::status::{counted, problems, regions};
 use annulet::BucketPolicy;
 use annulet::admin::{MemberStatus, MoveProgress, NodeId, Progress, RepairStatus, View};
 use bytes::Bytes;
@@ -50,7 +50,7 @@ impl Timeline {
         let view = &poll.view;
         let progress = Progress::of(view, &poll.members);
         let warnings = problems::warnings(view, &poll.members, &poll.repairs, &progress);
-        let status = json!({
+        let mut status = json!({
             "sequence": sequence,
             "interval_ms": poll.interval.as_millis() as u64,
             "name": view.name,
@@ -64,6 +64,7 @@ impl Timeline {
             "rebalance": self.rebalance(view, &progress),
             "history": self.traffic.history,
         });
+        regions::add_json(&mut status, view, &regions::summary_of(&poll.members));
         Snapshot {
             sequence,
             time_ms: poll.time_ms,

@@ -5,6 +5,7 @@ mod features;
 mod health;
 mod held_up;
 pub(crate) mod problems;
+pub(crate) mod regions;
 mod repair;
 mod summary;
 mod unavailable;
@@ -134,6 +135,7 @@ async fn show_all(client: &Client, json: bool) -> Result<Condition, Failure> {
         is_degraded: members.iter().any(is_unwell)
             || !problems::warnings(&view, &members, &repairs, &progress).is_empty(),
     };
+    let reported = regions::summary_of(&members);
     if json {
         let mut json = to_json(&view, &members, &repairs, &progress, &lacking);
         json["unavailable"] = unavailable.to_json(&view);
@@ -141,10 +143,12 @@ async fn show_all(client: &Client, json: bool) -> Result<Condition, Failure> {
         json["purge_delays"] = repair::delays_json(&view, &repairs);
         json["features"] = features::to_json(&features);
         json["auto_remove"] = auto_remove::to_json(&view, &holds);
+        regions::add_json(&mut json, &view, &reported);
         return output::json(&json).map(|()| condition);
     }
     let (level, lag) = (features.level, repair::summary(&repairs));
     let mut notes = vec![format!("feature level {level}, {lag}")];
+    notes.extend(regions::lines(&view, &reported));
     notes.extend(features::holdouts(&features));
     notes.extend(repair::problems(&view, &repairs));
     notes.extend(auto_remove::lines(&view, &holds));

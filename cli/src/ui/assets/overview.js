@@ -1,6 +1,6 @@
 // The cluster's health, its problems, its headline figures and the rebalance.
 
-/** @import { Member, Rebalance, Status } from './types.js' */
+/** @import { Backlog, Member, Rebalance, Status } from './types.js' */
 import { byId, html, update, withCode } from './dom.js'
 import * as format from './format.js'
 import { diskUsed } from './nodes.js'
@@ -66,7 +66,7 @@ function listed(nodes) {
 }
 
 /** @param {Status} status */
-function tiles({ nodes, history }) {
+function tiles({ nodes, history, forwarding }) {
   const rates = history.at(-1)?.rates ?? null
   const up = nodes.filter((node) => node.state === 'up').length
   const zones = new Set(nodes.filter((node) => node.zone).map((node) => node.zone)).size
@@ -101,7 +101,15 @@ function tiles({ nodes, history }) {
       format.duration(max(lags)),
       unknown > 0 ? `unknown for ${format.counted(unknown, 'node')}` : 'longest of any node',
     ),
+    ...forwarding.map(forwardingTile),
   ]
+}
+
+/** @param {Backlog} backlog */
+function forwardingTile({ region, lag_ms, waiting_bytes, unreported_nodes }) {
+  const unknown = `unknown for ${format.counted(unreported_nodes, 'node')}`
+  const detail = waiting_bytes === null ? unknown : `${format.bytes(waiting_bytes)} waiting`
+  return tile(`Lag to ${format.visible(region)}`, format.duration(lag_ms), detail)
 }
 
 /**

@@ -12,7 +12,16 @@ export interface Status {
   nodes: Member[]
   rings: Ring[]
   rebalance: Rebalance | null
+  forwarding: Backlog[]
   history: { time_ms: number; rates: Rates | null }[]
+}
+
+/** The writes that wait to be forwarded to a region. */
+export interface Backlog {
+  region: string
+  lag_ms: number | null
+  waiting_bytes: number | null
+  unreported_nodes: number
 }
 
 export interface Member {

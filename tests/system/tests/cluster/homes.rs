@@ -1,7 +1,7 @@
 //! Home regions, forwarding, local moves and cached views, on real nodes without a WAN delay.
 
 use annulet::admin::BucketSpec;
-use annulet::{Client, ErrorKind, Level, Mode};
+use annulet::{Client, ConnectOptions, ErrorKind, Level, Mode, WatchEvent, WatchOptions};
 use annulet_protocol::features::REGIONS;
 use annulet_tests::cluster::calls::{read_at, until, until_within, write_at};
 use annulet_tests::cluster::wire::{metric_of, repair_report};
@@ -99,6 +99,77 @@ async fn nodes_forward_a_local_write_after_its_client_and_they_themselves_were_g
         })
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_local_watch_sees_forwarded_writes_and_goes_on_without_the_other_region() {
+    let (mut cluster, eu) = start(&["eu", "us"]).await;
+    let (us, local) = (client(&cluster, "us").await, write_at(Level::LocalQuorum));
+    let options = WatchOptions {
+        level: Some(Level::LocalQuorum),
+    };
+    let watch = eu.bucket("default").watch_with("k", &options);
+    let next = async || match watch.next().await.unwrap().unwrap() {
+        WatchEvent::Value(entry) => Some(entry.value),
+        WatchEvent::Absent => None,
+        WatchEvent::Unavailable(error) => panic!("{error}"),
+    };
+    assert_eq!(next().await, None);
+    us.bucket("default")
+        .put_with("k", "far", &local)
+        .await
+        .unwrap();
+    assert_eq!(next().await.unwrap(), "far");
+    (3..6).for_each(|node| cluster.kill(node));
+    eu.bucket("default")
+        .put_with("k", "near", &local)
+        .await
+        .unwrap();
+    assert_eq!(next().await.unwrap(), "near");
+
+    let (_, status) = cluster.status(&[]);
+    for line in [
+        "forwarding to eu: unknown for 3 nodes",
+        "forwarding to us: lag ",
+    ] {
+        assert!(status.contains(line), "{status}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_client_that_asks_for_it_fails_over_and_it_returns_with_its_region() {
+    let (mut cluster, plain) = start(&["eu", "us"]).await;
+    let options = ConnectOptions {
+        region: Some("eu".into()),
+        level: Some(Level::LocalQuorum),
+        failover: true,
+        ..cluster.profile().into()
+    };
+    let client = options.connect().await.unwrap();
+    let bucket = client.bucket("default");
+    (0..2).for_each(|node| cluster.kill(node));
+    until("it has failed over", async || {
+        bucket.put("k", "v").await.is_ok()
+    })
+    .await;
+    for found in bucket.get_many(["k", "k"]).await {
+        assert_eq!(found.unwrap().unwrap().value, "v");
+    }
+    assert!(client.statistics().failovers >= 2);
+    let options = read_at(Level::LocalQuorum);
+    let refused = plain.bucket("default").get_with("k", &options).await;
+    let error = refused.unwrap_err();
+    assert!(error.message().contains("`failover`"), "{error}");
+
+    for node in 0..2 {
+        cluster.restart(node).await;
+    }
+    until("it reads the write in its own region", async || {
+        let before = client.statistics().failovers;
+        let found = bucket.get("k").await;
+        matches!(found, Ok(Some(_))) && client.statistics().failovers == before
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

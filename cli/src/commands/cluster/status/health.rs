@@ -1,5 +1,6 @@
 //! The problems that nodes report about themselves.
 
+use crate::output;
 use annulet::admin::NodeHealth;
 use serde_json::{Value, json};
 
@@ -27,8 +28,11 @@ pub(super) fn problems(health: &NodeHealth) -> Vec<String> {
         ));
     }
     if health.forwarding_lag_ms > 0 {
+        let longest = health.forwarding.iter().max_by_key(|to| to.lag_ms);
+        let region = longest.map(|to| output::readable(to.region.as_bytes()));
         lines.push(format!(
-            "forwarding to another region is {} s behind; check that region and the link to it",
+            "forwarding to {} is {} s behind; check that region and the link to it",
+            region.as_deref().unwrap_or("another region"),
             health.forwarding_lag_ms / 1_000
         ));
     }

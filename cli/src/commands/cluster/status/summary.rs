@@ -3,7 +3,8 @@
 use super::held_up::HeldUp;
 use super::unavailable::Unavailable;
 use super::{
-    Condition, Lacking, addresses, auto_remove, counted, heading, named, repair, under_replicated,
+    Condition, Lacking, addresses, auto_remove, counted, heading, named, regions, repair,
+    under_replicated,
 };
 use crate::commands::cluster::plan;
 use crate::failure::Failure;
@@ -48,6 +49,7 @@ pub(super) async fn show(client: &Client, json: bool) -> Result<Condition, Failu
         let mut json = to_json(&view, &summary, &progress);
         json["unavailable"] = unavailable.to_json(&view);
         json["held_up"] = json!(held_up.as_ref().map(HeldUp::to_json));
+        regions::add_json(&mut json, &view, &summary);
         return output::json(&json).map(|()| condition);
     }
     let (nodes, down) = (view.members.len(), summary.unreachable.len());
@@ -119,6 +121,7 @@ fn lines(view: &View, summary: &ClusterSummary, progress: &Progress) -> Vec<Stri
         repair::duration(summary.repair_lag_ms),
     );
     let mut lines = vec![format!("feature level {level}, repair lag at most {lag}")];
+    lines.extend(regions::lines(view, summary));
     lines.extend(under_replicated(view).iter().map(Lacking::text));
     let down = &summary.unreachable;
     if !down.is_empty() {

@@ -1,0 +1,149 @@
+//! The writes that wait to be forwarded to each region, and the controller.
+
+use super::{addresses, counted, named, repair};
+use crate::output;
+use annulet::admin::{ClusterSummary, MemberState, MemberStatus, View};
+use indicatif::BinaryBytes;
+use serde_json::{Value, json};
+
+/// What the other regions have yet to forward to one region.
+#[derive(Debug, Default)]
+struct Backlog<'a> {
+    region: &'a str,
+    /// Of the nodes that have reported.
+    lag_ms: u64,
+    bytes: u64,
+    /// The number of the others, which may have more.
+    unreported: u64,
+}
+
+/// Summarises the nodes' own reports.
+pub(crate) fn summary_of(members: &[MemberStatus]) -> ClusterSummary {
+    let mut summary = ClusterSummary::default();
+    for member in members {
+        if let Some(health) = &member.health {
+            summary.add_health(member.id, &member.region, health);
+        }
+    }
+    summary
+}
+
+pub(super) fn lines(view: &View, summary: &ClusterSummary) -> Vec<String> {
+    let controllers = summary.controllers.iter().map(|controller| {
+        let (address, cut) = (
+            repair::address(view, controller.node),
+            &controller.unreachable,
+        );
+        if cut.is_empty() {
+            return format!("controller: {address}");
+        }
+        let cut = named(view, cut, cut.len() as u64);
+        format!("controller: {address}, which cannot reach {cut}")
+    });
+    let backlogs = backlogs(view, summary);
+    controllers
+        .chain(backlogs.iter().map(Backlog::text))
+        .collect()
+}
+
+/// Adds the fields `forwarding` and `controllers` to a status.
+pub(crate) fn add_json(status: &mut Value, view: &View, summary: &ClusterSummary) {
+    let backlogs = backlogs(view, summary);
+    status["forwarding"] = backlogs.iter().map(Backlog::to_json).collect();
+    let controllers = summary.controllers.iter().map(|controller| {
+        let mut node = addresses(view, &[controller.node]).swap_remove(0);
+        node["unreachable"] = addresses(view, &controller.unreachable).into();
+        node
+    });
+    status["controllers"] = controllers.collect();
+}
+
+/// One for each region, if there are several. Nodes and regions that were given up do not count.
+fn backlogs<'a>(view: &'a View, summary: &ClusterSummary) -> Vec<Backlog<'a>> {
+    let members = || view.members.iter().filter(|m| m.state != MemberState::Lost);
+    let backlog = |region: &'a str| {
+        let senders = members().filter(|member| member.region != region).count() as u64;
+        let mut backlog = Backlog {
+            region,
+            unreported: senders,
+            ..Backlog::default()
+        };
+        for pair in summary.forwarding.iter().filter(|p| p.to.region == region) {
+            backlog.lag_ms = backlog.lag_ms.max(pair.to.lag_ms);
+            backlog.bytes = backlog.bytes.saturating_add(pair.to.bytes);
+            backlog.unreported = backlog.unreported.saturating_sub(pair.nodes);
+        }
+        (senders > 0 && members().any(|member| member.region == region)).then_some(backlog)
+    };
+    let regions = view.table.regions.iter();
+    regions.filter_map(|table| backlog(&table.region)).collect()
+}
+
+impl Backlog<'_> {
+    fn text(&self) -> String {
+        let region = output::readable(self.region.as_bytes());
+        let (lag, bytes) = (repair::duration(self.lag_ms), BinaryBytes(self.bytes));
+        let known = format!("lag {lag}, {bytes} waiting");
+        if self.unreported == 0 {
+            return format!("forwarding to {region}: {known}");
+        }
+        let nodes = counted(self.unreported, "node");
+        format!("forwarding to {region}: unknown for {nodes}; from the others {known}")
+    }
+
+    fn to_json(&self) -> Value {
+        let if_known = |value: u64| (self.unreported == 0).then_some(value);
+        json!({
+            "region": self.region,
+            "lag_ms": if_known(self.lag_ms),
+            "waiting_bytes": if_known(self.bytes),
+            "unreported_nodes": self.unreported,
+            "reported_lag_ms": self.lag_ms,
+            "reported_bytes": self.bytes,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use annulet::admin::{NodeHealth, NodeId, RegionBacklog};
+    use annulet_protocol::ids::ClusterId;
+    use annulet_server::cluster_file::{ClusterFile, MemberEntry};
+
+    #[test]
+    fn a_backlog_is_unknown_while_a_sender_is_down_unless_it_was_given_up() {
+        let member = |(id, region): (u64, &str)| MemberEntry {
+            id: NodeId(id),
+            address: format!("kv-{id}:7400"),
+            capacity: 1,
+            zone: String::new(),
+            region: region.into(),
+        };
+        let members = (1..).zip(["eu", "eu", "us"]).map(member).collect();
+        let view = ClusterFile::new(ClusterId([1; 16]), "test", members).view();
+        let (mut view, mut summary) = (view.unwrap(), ClusterSummary::default());
+        for (id, from, to, lag_ms) in [(1, "eu", "us", 12_000), (3, "us", "eu", 0)] {
+            let (mut health, mut backlog) = (NodeHealth::default(), RegionBacklog::default());
+            (backlog.region, backlog.lag_ms, backlog.bytes) = (to.into(), lag_ms, lag_ms);
+            (health.forwarding, health.is_controller) = (vec![backlog], id == 1);
+            health.unreachable = vec![NodeId(2)];
+            summary.add_health(NodeId(id), from, &health);
+        }
+        let shown = lines(&view, &summary);
+        assert_eq!(
+            shown[0],
+            "controller: kv-1:7400, which cannot reach kv-2:7400"
+        );
+        assert!(shown[1].starts_with("forwarding to eu: lag 0"), "{shown:?}");
+        assert!(shown[2].starts_with("forwarding to us: unknown for 1 node; "));
+        let lag_ms = |view: &View| {
+            let mut status = json!({});
+            add_json(&mut status, view, &summary);
+            status["forwarding"][1]["lag_ms"].clone()
+        };
+        assert_eq!(lag_ms(&view), Value::Null);
+        view.members[1].state = MemberState::Lost;
+        assert_eq!(lag_ms(&view), 12_000);
+    }
+}
