@@ -50,10 +50,17 @@ pub(crate) enum NodeCommand {
         /// Node id or address, as shown by `annulet cluster status`
         node: String,
     },
-    /// Check whether a node is safe to stop now. If not, print the reasons and exit with 1
+    /// Check whether a node or zone is safe to stop now. If not, print the reasons and exit with 1
     SafeToStop {
         /// Node id or address, as shown by `annulet cluster status`
-        node: String,
+        #[arg(required_unless_present = "zone", conflicts_with = "zone")]
+        node: Option<String>,
+        /// Check whether all nodes of this zone can be stopped together
+        #[arg(long)]
+        zone: Option<String>,
+        /// The region of the zone, if several have one of that name
+        #[arg(long, conflicts_with = "node")]
+        region: Option<String>,
     },
 }
 
@@ -103,9 +110,13 @@ pub(crate) async fn run(command: NodeCommand, common: &Common) -> Result<Exit, F
             set_maintenance(&client, &node, state == Switch::On, common).await
         }
         NodeCommand::Compact { node } => compact::run(&client, &node, common).await,
-        NodeCommand::SafeToStop { node } => safe_to_stop::run(&client, &node, common)
-            .await
-            .map_err(Failure::cut_off),
+        NodeCommand::SafeToStop { node, zone, region } => {
+            let checked = match zone {
+                Some(zone) => safe_to_stop::run_zone(&client, &zone, region, common).await,
+                None => safe_to_stop::run(&client, &node.unwrap_or_default(), common).await,
+            };
+            checked.map_err(Failure::cut_off)
+        }
     };
     client.close().await;
     result

@@ -49,8 +49,17 @@ const REPLICAS_PER_NODE: usize = 32;
 /// An empty slot in a list.
 const NONE: u32 = u32::MAX;
 
-/// The number of partitions for a cluster of this size: a power of two. Partitions are never
-/// merged, so a cluster that shrinks keeps its number.
+/// The number of nodes in the largest region, given the region of each node.
+pub(crate) fn largest_region<'a>(regions: impl Iterator<Item = &'a str>) -> usize {
+    let mut sizes = std::collections::BTreeMap::<&str, usize>::new();
+    for region in regions {
+        *sizes.entry(region).or_default() += 1;
+    }
+    sizes.into_values().max().unwrap_or(0)
+}
+
+/// The number of partitions for a cluster whose largest region has this size: a power of two.
+/// Partitions are never merged, so a cluster that shrinks keeps its number.
 #[must_use]
 pub fn partitions_for(members: usize, list_length: usize) -> u32 {
     let least = members

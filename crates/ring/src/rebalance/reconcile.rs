@@ -132,13 +132,14 @@ pub fn lacks_keepers(view: &View) -> bool {
     voters::follow(&view.members, keepers, &[]) != *keepers
 }
 
-/// Whether the active nodes hold too few partition replicas each.
+/// Whether the active nodes of some region hold too few partition replicas each.
 fn should_double(view: &View) -> bool {
     let active = view
         .members
         .iter()
         .filter(|m| m.state == MemberState::Active);
-    let wanted = planner::partitions_for(active.count(), list_length(view));
+    let nodes = planner::largest_region(active.map(|member| &*member.region));
+    let wanted = planner::partitions_for(nodes, list_length(view));
     view.table.partitions < wanted && view.table.joint.len() <= JOINT_MAX / 2
 }
 

@@ -11,6 +11,10 @@
 //! Partitions that the node does not replicate are ignored, because stopping it does not affect
 //! them. A replica that is reachable but rejects writes does not count towards write quorums.
 
+mod group;
+
+pub use group::group_reasons;
+
 use crate::placement::layout::Layout;
 use crate::placement::replicas::{Nodes, current_lists, next_lists};
 use crate::quorum::majority;

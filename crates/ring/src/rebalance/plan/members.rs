@@ -68,9 +68,10 @@ impl Candidates {
         regions::check_homes(view, &staying.map(|one| one.then.region.as_str()).collect())
     }
 
-    /// The number of nodes that will hold data.
+    /// The number of nodes that will hold data in the largest region.
     pub(super) fn staying(&self) -> usize {
-        self.0.iter().filter(|one| one.stays).count()
+        let staying = self.0.iter().filter(|one| one.stays);
+        crate::placement::planner::largest_region(staying.map(|one| &*one.then.region))
     }
 
     /// The planner's input, in which a leaving node is `None`.
