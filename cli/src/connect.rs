@@ -14,6 +14,8 @@ pub(crate) struct Session {
     pub(crate) client: Client,
     pub(crate) bucket: Bucket,
     pub(crate) bucket_name: String,
+    /// Whether the profile names a region.
+    pub(crate) has_region: bool,
     target: Target,
     profile_level: Option<Level>,
     /// The read-your-writes session of `--session`, and its file.
@@ -44,6 +46,7 @@ pub(crate) fn options(common: &Common) -> Result<ConnectOptions, Failure> {
 pub(crate) async fn session(common: &Common, target: &Target) -> Result<Session, Failure> {
     let options = options(common)?;
     let profile_level = options.level;
+    let has_region = options.region.as_ref().is_some_and(|name| !name.is_empty());
     let client = options.connect().await?;
     let named = target.bucket.as_deref();
     let bucket_name = named.unwrap_or(client.default_bucket()).to_owned();
@@ -51,6 +54,7 @@ pub(crate) async fn session(common: &Common, target: &Target) -> Result<Session,
         bucket: client.bucket(&bucket_name),
         client,
         bucket_name,
+        has_region,
         target: target.clone(),
         profile_level,
         causal: None,

@@ -14,7 +14,7 @@ use crate::pages::Pages;
 use crate::progress::Progress;
 use crate::transfer::PROBLEMS_SHOWN;
 use annulet::admin::View;
-use annulet::{BucketPolicy, Client, Level, Mode, ScanEntry, ScanOptions};
+use annulet::{BucketPolicy, Client, Level, ScanEntry, ScanOptions};
 use annulet_protocol::hash::storage_key;
 use annulet_protocol::limits::PAGE_ENTRIES_MAX;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -211,12 +211,16 @@ impl Backup<'_> {
         Ok(receipt)
     }
 
+    fn level(&self, bucket: &BucketPolicy) -> Option<Level> {
+        self.requests.level(bucket.mode, read_level(bucket))
+    }
+
     fn reader(&self, range: &Range<'_>) -> Result<Reader, Failure> {
         let bucket = range.bucket;
         let options = ScanOptions {
             page_entries: PAGE_ENTRIES_MAX,
             cursor: range.cursor.clone(),
-            level: self.requests.level(bucket.mode, read_level(bucket)),
+            level: self.level(bucket),
             timeout: Some(self.requests.timeout),
             ..ScanOptions::default()
         };
@@ -239,7 +243,8 @@ impl Backup<'_> {
                 let name = output::readable(range.bucket.name.as_bytes());
                 let say = |text: &str| self.progress.say(&format!("{text} (bucket {name})"));
                 let page = reader.pages.next(say).await;
-                match page.map_err(|failure| unreadable(failure, range.bucket))? {
+                let level = self.level(range.bucket);
+                match page.map_err(|failure| unreadable(failure, range.bucket, level))? {
                     Some(page) => reader.entries = page.entries.into(),
                     None => return Ok((builder, None)),
                 }
@@ -280,12 +285,15 @@ impl Backup<'_> {
 }
 
 /// Names the bucket that could not be read, and the ways to complete the backup.
-fn unreadable(failure: Failure, bucket: &BucketPolicy) -> Failure {
+fn unreadable(failure: Failure, bucket: &BucketPolicy, level: Option<Level>) -> Failure {
     let name = output::readable(bucket.name.as_bytes());
-    let level = if bucket.mode != Mode::Strong && bucket.replicas > 1 {
-        "; --level one needs fewer replicas, but can miss writes"
-    } else {
-        ""
+    let level = match level {
+        Some(Level::EachQuorum) => {
+            "; while one of three regions is down, --level quorum works, and while one of two is, \
+             --level one; both can miss writes that were acknowledged at local_quorum"
+        }
+        Some(_) if bucket.replicas > 1 => "; --level one needs fewer replicas, but can miss writes",
+        _ => "",
     };
     failure.advise(format!(
         "bucket {name} cannot be read; correct the cause and {RESUME}, or complete the backup \

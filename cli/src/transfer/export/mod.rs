@@ -45,7 +45,7 @@ const HELP: &str = "\
 An export is not a snapshot. A key that exists throughout appears exactly once; a key that is \
 written or deleted meanwhile may or may not appear. `annulet import` reads the output.
 Unless --level is given, the export reads from a quorum even if the default level is `one` or \
-`available`.
+`available`. If that is `local_quorum` and the profile has no region, it reads at `each_quorum`.
 
 JSON Lines: one object per record, with key, value and, if it expires, expires_at_ms. Data that is \
 not UTF-8 is in key_base64 or value_base64 instead.
@@ -147,16 +147,17 @@ fn open_state(
 }
 
 /// Raises the default read level to quorum if it reads only one replica. Otherwise the export could
-/// silently omit writes that this replica lacks.
+/// silently omit writes that this replica lacks. Without a region, it reads all of them.
 fn raised_level(session: &Session) -> Option<Level> {
     let view = session.client.view();
     let bucket = view.bucket_named(&session.bucket_name)?;
-    let reads_one_replica = matches!(
-        session.level_in_effect(false),
-        Some(Level::One | Level::Available)
-    );
+    let raised = match session.level_in_effect(false)? {
+        Level::One | Level::Available => Level::Quorum,
+        Level::LocalQuorum if !session.has_region => Level::EachQuorum,
+        _ => return None,
+    };
     // A strong bucket accepts no consistency level.
-    (reads_one_replica && bucket.mode != Mode::Strong).then_some(Level::Quorum)
+    (bucket.mode != Mode::Strong).then_some(raised)
 }
 
 /// A running export.

@@ -78,6 +78,11 @@ pub(super) async fn plan<'a>(
 fn regions(view: &View, saved: &Policy, given: &[String]) -> Result<Vec<String>, Failure> {
     let known: BTreeSet<_> = view.members.iter().map(|m| m.region.clone()).collect();
     let regions: BTreeSet<_> = match given {
+        // A bucket keeps the name of a home region that has left.
+        [] if saved.regions.iter().any(|home| known.contains(home)) => {
+            let homes = saved.regions.iter().filter(|home| known.contains(*home));
+            homes.cloned().collect()
+        }
         [] => saved.regions.iter().cloned().collect(),
         [only] if only == ALL => BTreeSet::new(),
         [only] if only == CURRENT => known.clone(),
@@ -208,6 +213,18 @@ impl Target<'_> {
             format!("bucket {name} keeps {field} {actual} instead of {wanted}")
         };
         let mut warnings: Vec<_> = differing.map(warning).collect();
+        let is_gone = |home: &&String| view.members.iter().all(|member| member.region != **home);
+        warnings.extend(
+            self.saved
+                .policy
+                .regions
+                .iter()
+                .filter(is_gone)
+                .map(|home| {
+                    let home = output::readable(home.as_bytes());
+                    format!("bucket {name} was saved for region `{home}`, which the cluster lacks")
+                }),
+        );
         let mut regions = std::collections::HashMap::<_, usize>::new();
         for member in view
             .members

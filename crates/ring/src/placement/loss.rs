@@ -4,7 +4,9 @@
 
 use super::layout::Layout;
 use crate::quorum::majority;
+use annulet_protocol::bucket::Mode;
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::level::Level;
 use annulet_protocol::view::View;
 use std::collections::BTreeMap;
 
@@ -21,6 +23,28 @@ pub struct BucketLoss {
     pub partitions: Vec<u32>,
     /// The subset of `partitions` with no replica left in any region. All their data is lost.
     pub without_owner: Vec<u32>,
+    /// The subset of `partitions` that have no majority left of the replicas of all regions
+    /// together. The others keep every write that was acknowledged at `quorum`.
+    pub without_majority: Vec<u32>,
+    /// The bucket's default level for writes, which is `quorum` in a strong bucket.
+    pub write_level: Level,
+}
+
+impl BucketLoss {
+    /// Whether writes that were acknowledged at the bucket's default level can be lost.
+    pub fn can_lose_writes(&self) -> bool {
+        let level = self.write_level;
+        let is_global = matches!(level, Level::Quorum | Level::EachQuorum | Level::All);
+        !is_global || !self.without_majority.is_empty()
+    }
+}
+
+/// The partitions of a layout that are affected: see [`BucketLoss`].
+#[derive(Clone, Default)]
+struct Affected {
+    partitions: Vec<u32>,
+    without_owner: Vec<u32>,
+    without_majority: Vec<u32>,
 }
 
 /// What each bucket can lose if these members are gone. Unaffected buckets are omitted.
@@ -28,44 +52,49 @@ pub fn losses(view: &View, is_gone: impl Fn(NodeId) -> bool) -> Vec<BucketLoss> 
     let gone: Vec<_> = view.members.iter().map(|m| is_gone(m.id)).collect();
     let mut by_layout = BTreeMap::new();
     let losses = view.buckets.iter().map(|bucket| {
-        let (replicas, layout) = (bucket.replicas, Layout::of(view, bucket));
-        let lost = || in_partitions(view, &gone, layout);
-        let (partitions, without_owner) = by_layout.entry(layout).or_insert_with(lost);
+        let layout = Layout::of(view, bucket);
+        let find = || affected(view, &gone, layout);
+        let affected = by_layout.entry(layout).or_insert_with(find).clone();
         BucketLoss {
             bucket: bucket.name.clone(),
-            replicas,
-            partitions: partitions.clone(),
-            without_owner: without_owner.clone(),
+            replicas: bucket.replicas,
+            partitions: affected.partitions,
+            without_owner: affected.without_owner,
+            without_majority: affected.without_majority,
+            write_level: match bucket.mode {
+                Mode::Strong => Level::Quorum,
+                Mode::Lww | Mode::Siblings => bucket.write_level,
+            },
         }
     });
     losses.filter(|loss| !loss.partitions.is_empty()).collect()
 }
 
-/// The partitions in which buckets of a layout can lose writes, and those in which they lose all.
-fn in_partitions(view: &View, gone: &[bool], layout: Layout<'_>) -> (Vec<u32>, Vec<u32>) {
-    let (mut lost, mut all_lost) = (Vec::new(), Vec::new());
+fn affected(view: &View, gone: &[bool], layout: Layout<'_>) -> Affected {
+    let mut affected = Affected::default();
     for partition in 0..view.table.partitions {
-        let (mut lacks, mut left_in_all) = (false, 0);
-        for table in view
-            .table
-            .regions
-            .iter()
-            .filter(|t| layout.covers(&t.region))
-        {
+        let (mut lacks, mut all, mut left_in_all) = (false, 0, 0);
+        let tables = view.table.regions.iter();
+        for table in tables.filter(|table| layout.covers(&table.region)) {
             let owners = table.list(partition).take(layout.replicas.into());
             let gone: Vec<_> = owners.map(|at| gone.get(at) == Some(&true)).collect();
             let left = gone.iter().filter(|gone| !**gone).count();
+            all += gone.len();
             left_in_all += left;
             lacks |= !gone.is_empty() && left < majority(gone.len());
         }
-        if lacks {
-            lost.push(partition);
+        if !lacks {
+            continue;
         }
-        if lacks && left_in_all == 0 {
-            all_lost.push(partition);
+        affected.partitions.push(partition);
+        if left_in_all < majority(all) {
+            affected.without_majority.push(partition);
+        }
+        if left_in_all == 0 {
+            affected.without_owner.push(partition);
         }
     }
-    (lost, all_lost)
+    affected
 }
 
 #[cfg(test)]
@@ -124,6 +153,17 @@ mod tests {
             (3, vec![0, 1], vec![]),
         ];
         assert_eq!(lost(&view, &[1, 2]), of_two);
+    }
+
+    #[test]
+    fn one_lost_region_of_three_endangers_only_local_writes_and_buckets_with_few_homes() {
+        let mut view = view(&["a", "b", "c"]);
+        view.buckets[1].write_level = Level::LocalQuorum;
+        let homes = vec!["b".into(), "c".into()];
+        view.tip.features.set_bucket_regions(3, homes);
+        let losses = losses(&view, |id| id == NodeId(2));
+        let at_risk: Vec<_> = losses.iter().map(BucketLoss::can_lose_writes).collect();
+        assert_eq!(at_risk, [false, true, true]);
     }
 
     #[test]

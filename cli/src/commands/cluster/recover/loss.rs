@@ -49,6 +49,12 @@ impl Loss {
         for loss in &self.buckets {
             output::line(&described(loss, view.table.partitions))?;
         }
+        let at_risk = self.buckets.iter().filter(|loss| loss.can_lose_writes());
+        let at_risk: Vec<_> = at_risk.map(|loss| loss.bucket.as_str()).collect();
+        if !at_risk.is_empty() {
+            let names = at_risk.join(", ");
+            output::line(&format!("Acknowledged writes can be lost in: {names}."))?;
+        }
         Ok(())
     }
 
@@ -97,6 +103,8 @@ pub(in crate::commands::cluster) fn to_json(loss: &BucketLoss) -> Value {
         "replicas": loss.replicas,
         "partitions": loss.partitions,
         "without_owner": loss.without_owner,
+        "without_majority": loss.without_majority,
+        "can_lose_writes": loss.can_lose_writes(),
     })
 }
 
@@ -105,10 +113,23 @@ pub(in crate::commands::cluster) fn described(loss: &BucketLoss, partitions: u32
     let BucketLoss {
         bucket,
         replicas,
-        partitions: lost,
+        without_majority: lost,
         without_owner,
+        write_level: level,
         ..
     } = loss;
+    if lost.is_empty() {
+        let fate = if loss.can_lose_writes() {
+            format!("writes at {level} that had not reached those can be lost")
+        } else {
+            format!("no write that was acknowledged at {level} is lost")
+        };
+        return format!(
+            "bucket {bucket} (replicas {replicas}): {} of {partitions} partitions depend on the \
+             other regions, which have a majority of the replicas; {fate}",
+            loss.partitions.len()
+        );
+    }
     let all_gone = match without_owner.len() {
         0 => String::new(),
         count => format!("; {count} of them have NO REPLICA left"),
