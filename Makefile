@@ -58,7 +58,8 @@ test: setup test-unit test-cluster test-python test-node test-compat test-bench 
 test: ## The quick tier: what every change must pass
 
 SIMULATION := test-simulator
-PROCESSES := test-unit test-cluster test-python test-node test-compat test-openapi test-redis
+PROCESSES := test-unit test-cluster test-python test-node test-compat test-openapi test-redis \
+    test-regions
 PACKAGING := test-packages test-deploy test-swift test-adapters-python test-adapters-node test-doc \
     test-semver test-bench lint-doc docs
 .PHONY: test-long test-long-simulation test-long-processes test-long-packaging
@@ -135,6 +136,10 @@ test-compat: python-module node-module ## Compatibility with released data, name
 	$(call by_tier,,$(STAGE) released scripts/released.sh)
 	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest tests/compat \
 	    $(call by_tier,-m 'not long',)
+
+.PHONY: test-regions
+test-regions: python-module ## Regions over thin, lossy and cut links, as root
+	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest -rs tests/regions
 
 .PHONY: test-bench
 test-bench: setup ## The calculations and reports of the benchmark runner

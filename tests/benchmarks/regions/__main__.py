@@ -5,7 +5,6 @@ Fails if a target is missed. ANNULET_BIN names the binary. See tests/benchmarks/
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Iterator
 from concurrent.futures.process import BrokenProcessPool
@@ -14,11 +13,11 @@ from functools import partial
 from compare.processes import run_main
 from figures import Case, Figure, run_cases
 from harness import Build
-from regions import clients
+from regions import clients, links
 from regions.clients import await_keys, fill, names
+from regions.links import VALUE
 from regions.sites import REGIONS, ROUND_TRIP, SETTLE_SECONDS, sites
 
-VALUE = 10 << 10
 FAR = 0.2
 # How long a new client process may take to start and connect.
 START_SECONDS = 4
@@ -38,7 +37,7 @@ def session(build: Build, scale: float) -> Iterator[Figure]:
 def rebuild(build: Build, scale: float) -> Iterator[Figure]:
     with sites(build) as cluster:
         cluster.submit("eu", fill, names("k", int(2000 * scale)), VALUE, "all").result()
-        before = json.loads(cluster.cli("--json cluster status"))
+        before = cluster.status()
         local = [node for node in before["members"] if node["region"] == "eu"]
         # A cut and the loss of a second voter would leave no majority for metadata changes.
         dead = next(node["address"] for node in local if node["id"] not in before["keepers"])
@@ -81,7 +80,7 @@ def new_region(build: Build, scale: float) -> Iterator[Figure]:
         crossed, seconds = cluster.wan.bytes - before, time.monotonic() - start
     rate = crossed / seconds / 1e6
     text = f"The first node of a new region gets {crossed / 1e6:.0f} MB at {rate:.0f} MB/s"
-    yield Figure(text, "more than 10 MB/s", rate > 10)
+    yield Figure(text, "30 MB/s", rate >= 30)
 
 
 def copies(build: Build, scale: float) -> Iterator[Figure]:
@@ -142,6 +141,23 @@ def heal(build: Build, scale: float) -> Iterator[Figure]:
     yield Figure(text, "at most twice", ratio <= 2)
 
 
+def thin(build: Build, scale: float) -> Iterator[Figure]:
+    cut = 30 * scale
+    with sites(build, REGIONS[:2]) as cluster:
+        found = links.catch_up(cluster, cut)
+    text = f"At half of 10 Mbit/s, a region catches up {found.seconds:.0f} s after a cut"
+    yield Figure(text, f"twice the {cut:.0f} s that the link allows", found.seconds <= 2 * cut)
+    text = f"Each byte crosses the link {found.crossings:.2f} times"
+    yield Figure(text, "1.3 times", found.crossings <= 1.3)
+
+
+def lossy(build: Build, scale: float) -> Iterator[Figure]:
+    with sites(build, REGIONS[:2]) as cluster:
+        large, small = links.large_value(cluster, int(12e6 * scale))
+    text = f"At 2% loss, a large value takes {large:.0f} s, and later small ones {small:.1f} s"
+    yield Figure(text, "the small ones arrive first", small < large)
+
+
 def contend(build: Build, scale: float) -> Iterator[Figure]:
     with sites(build, round_trip=FAR) as cluster:
         cluster.cli("bucket create counters --mode strong")
@@ -152,10 +168,8 @@ def contend(build: Build, scale: float) -> Iterator[Figure]:
     yield Figure(text, "none", failures == 0)
 
 
-CASES: dict[str, Case] = {
-    case.__name__: case
-    for case in (session, rebuild, join, new_region, copies, killed, sustain, heal, contend)
-}
+PERFECT_LINKS = (session, rebuild, join, new_region, copies, killed, sustain, heal, contend)
+CASES: dict[str, Case] = {case.__name__: case for case in (*PERFECT_LINKS, thin, lossy)}
 
 if __name__ == "__main__":
     run_main(partial(run_cases, CASES, __doc__))

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import http.client
 import os
 import random
+import re
 import signal
+import ssl
 import statistics
 import time
+from contextlib import closing
+from pathlib import Path
 
 from annulet import sync
 
@@ -36,6 +41,39 @@ def put_for(prefix: str, size: int, seconds: float) -> int:
             assert all(isinstance(result, sync.Written) for result in results), results
             count += BATCH
     return count
+
+
+def put_at_rate(size: int, bytes_per_second: float, stop: Path) -> int:
+    """Writes the keys `k-0`, `k-1`, ... until the file exists, and returns their number."""
+    count = 0
+    with sync.connect(timeout=20) as client:
+        start = time.monotonic()
+        while not stop.exists():
+            client.bucket("default").put(f"k-{count}", os.urandom(size))
+            count += 1
+            time.sleep(max(0, start + count * size / bytes_per_second - time.monotonic()))
+    return count
+
+
+def put_sessions(bucket: str, count: int) -> None:
+    """Writes ten values of 2 kB a second, each of which expires after three seconds."""
+    with sync.connect(timeout=20) as client:
+        for key in names("session", count):
+            client.bucket(bucket).put(key, os.urandom(2000), ttl=3)
+            time.sleep(0.1)
+
+
+def metric(addresses: list[str], certs: Path, client: str, name: str) -> float:
+    tls = ssl.create_default_context(cafile=certs / "ca.pem")
+    tls.load_cert_chain(certs / f"{client}.pem", certs / f"{client}.key")
+    total = 0.0
+    for address in addresses:
+        with closing(http.client.HTTPSConnection(address, context=tls, timeout=20)) as connection:
+            connection.request("GET", "/metrics")
+            text = connection.getresponse().read().decode()
+        (value,) = re.findall(rf"(?m)^annulet_{name} (\S+)$", text)
+        total += float(value)
+    return total
 
 
 def await_keys(keys: list[str], pause: float = 0.2) -> float:

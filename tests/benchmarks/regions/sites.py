@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import multiprocessing
 import os
 import subprocess
@@ -11,9 +12,10 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ProcessPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import ParamSpec, TypeVar
+from typing import Any, ParamSpec, TypeVar
 
 from harness import ROOT, Build, execute, running
+from regions import clients
 from regions.wan import Wan, enter
 
 REGIONS = ("eu", "us", "ap")
@@ -31,12 +33,12 @@ def become_client(namespace: str, profile: Path) -> None:
 
 
 class Sites:
-    """The operator works in the first region."""
-
     def __init__(self, build: Build, wan: Wan, root: Path, stack: ExitStack) -> None:
         self.build = build
         self.wan = wan
         self.root = root
+        # The region in which the operator works.
+        self.operator = wan.regions[0]
         self._stack = stack
         self._nodes: dict[str, subprocess.Popen[bytes]] = {}
 
@@ -46,21 +48,44 @@ class Sites:
     def _command(self, region: str, *args: object) -> list[str]:
         return ["ip", "netns", "exec", self.wan.namespace(region), *self.build.command(*args)]
 
-    def cli(self, line: str, code: int | None = 0) -> str:
-        command = self._command(self.wan.regions[0], *line.split())
+    def run(self, line: str, code: int | None = 0) -> subprocess.CompletedProcess[str]:
+        command = self._command(self.operator, *line.split())
         env = self.build.env(self.root / "cluster/admin.toml")
-        return execute(command, env, code, cwd=self.root, timeout=2 * SETTLE_SECONDS).stdout
+        return execute(command, env, code, cwd=self.root, timeout=2 * SETTLE_SECONDS)
+
+    def cli(self, line: str, code: int | None = 0) -> str:
+        return self.run(line, code).stdout
+
+    def status(self) -> Any:
+        return json.loads(self.cli("--json cluster status"))
+
+    def metric(self, region: str, name: str) -> float:
+        """The sum over the running nodes of a region."""
+        nodes = [at for at in self._nodes if at.startswith(f"{self.wan.host(region)}:")]
+        certs = self.root / "cluster/certs"
+        return self.submit(region, clients.metric, nodes, certs, region, name).result()
 
     def start(self, nodes: Sequence[tuple[str, int]]) -> None:
         """Configures and starts these nodes, without waiting for them."""
         regions = {self.address(region, node): region for region, node in nodes}
         hosts = " ".join(f"{at} --region {at}={region}" for at, region in regions.items())
         self.cli(f"init --data data {'--add' if self._nodes else ''} {hosts}")
-        env = self.build.env() | {"ANNULET_SERVER_LIMITS_DISK_BALLAST_BYTES": "0"}
-        for address, region in regions.items():
-            config = self.root / "cluster/servers" / address.replace(":", "-") / "server.toml"
-            command = self._command(region, "serve", "--config", config)
-            self._nodes[address] = self._stack.enter_context(running(command, config, env))
+        for region, node in nodes:
+            self._launch(region, node, {})
+
+    def restart(self, region: str, node: int, **variables: str) -> None:
+        """Stops a node cleanly and starts it again, without waiting for it."""
+        process = self._nodes[self.address(region, node)]
+        process.terminate()
+        process.wait()
+        self._launch(region, node, variables)
+
+    def _launch(self, region: str, node: int, variables: dict[str, str]) -> None:
+        address = self.address(region, node)
+        env = self.build.env() | {"ANNULET_SERVER_LIMITS_DISK_BALLAST_BYTES": "0"} | variables
+        config = self.root / "cluster/servers" / address.replace(":", "-") / "server.toml"
+        command = self._command(region, "serve", "--config", config)
+        self._nodes[address] = self._stack.enter_context(running(command, config, env))
 
     def kill(self, address: str) -> None:
         self._nodes.pop(address).kill()
