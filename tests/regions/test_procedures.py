@@ -45,7 +45,7 @@ def test_an_evacuated_region_leaves_a_cluster_that_restores_its_own_backup(build
         assert "`ap`, which the cluster lacks" in cluster.run("restore saved").stderr
         check(cluster, "pair")
         # The admin profile has no region, and the bucket reads at `local_quorum`.
-        assert len(cluster.cli("export").splitlines()) == len(KEYS)
+        assert len(cluster.cli("export -").splitlines()) == len(KEYS)
 
 
 def test_a_lost_region_is_given_up_and_its_bucket_restored_elsewhere(build):
@@ -65,7 +65,8 @@ def test_a_lost_region_is_given_up_and_its_bucket_restored_elsewhere(build):
         for node in nodes:
             cluster.cli(f"node leave {node} --yes")
         given_up = cluster.cli(f"--json cluster recover --accept-loss {','.join(nodes)} --yes")
-        at_risk = {one["bucket"]: one["can_lose_writes"] for one in json.loads(given_up)["buckets"]}
+        buckets = json.loads(given_up)["accepted_loss"]["buckets"]
+        at_risk = {one["bucket"]: one["can_lose_writes"] for one in buckets}
         assert at_risk == {"default": True, "global": False, "pair": True}
         cluster.settle()
         check(cluster, *BUCKETS)

@@ -271,13 +271,14 @@ fn a_server_can_be_stopped_while_the_others_are_there() {
 
     let (pid, away) = &dev.servers[1];
     signal(*pid, "KILL");
-    wait_until(|| ask(&[]).code == 1);
-    let not = ask(&["--json"]).expect(1).object();
-    let reasons = not["reasons"].as_array().unwrap().iter();
-    let kinds: Vec<_> = reasons
-        .map(|reason| reason["kind"].as_str().unwrap())
-        .collect();
-    assert_eq!(kinds, ["quorum", "keepers"], "{not}");
+    // A peer that has only just started can add a reason until it has compared.
+    wait_until(|| {
+        let checked = ask(&["--json"]).object();
+        let reasons = checked["reasons"].as_array().unwrap().iter();
+        reasons
+            .map(|reason| &reason["kind"])
+            .eq(["quorum", "keepers"].map(|kind| json!(kind)).iter())
+    });
     let text = ask(&[]).expect(1);
     assert!(
         text.text().contains(&format!("wait for {away} to be up")),
@@ -285,6 +286,15 @@ fn a_server_can_be_stopped_while_the_others_are_there() {
     );
     dev.run(&["node", "safe-to-stop", away]).expect(3);
     dev.run(&["node", "safe-to-stop", "nowhere"]).expect(2);
+    let zone = |name| dev.run(&["node", "safe-to-stop", "--zone", name]);
+    zone("nowhere").expect(2);
+    // All three are in the zone without a name.
+    assert!(
+        zone("")
+            .expect(1)
+            .text()
+            .contains("voters would lose their majority")
+    );
 
     // Whoever stops it all the same learns what that means.
     signal(dev.servers[0].0, "KILL");

@@ -124,7 +124,7 @@ async fn ask_regions(
     let shares = by_region(view, state.node, members, |node| state.peers.is_heard(node));
     let ask = |RegionShare { nodes, detours }| async move {
         let through = |delegate| survey::copies_through(state, delegate, nodes.clone()).boxed();
-        let mut routes: FuturesUnordered<_> = detours.into_iter().map(through).collect();
+        let routes: FuturesUnordered<_> = detours.into_iter().map(through).collect();
         routes.push(match question {
             ChainQuestion::Copies(_) if is_surveyed(view) => survey::copies(state, nodes).boxed(),
             _ => ask_all(state, nodes, question).boxed(),

@@ -322,7 +322,9 @@ impl Streamer {
         let is_local = self.majorities.contains_key(&job.from);
         let is_advancing =
             |p: &Progress| p.is_advancing() || is_local && !p.over && p.failures == 0;
-        !is_near(job) && same_arc.any(|(other, progress)| is_near(other) && is_advancing(progress))
+        // A source that is gone waits for this one instead.
+        let is_awaited = |other: &Job| is_near(other) && !self.is_gone(other.source);
+        !is_near(job) && same_arc.any(|(other, p)| is_awaited(other) && is_advancing(p))
     }
 
     /// Whether a source was given up, and has failed since. No stream waits for it.
