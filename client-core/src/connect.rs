@@ -15,7 +15,7 @@ use crate::driver::bootstrap::{Bootstrap, empty_view};
 use crate::driver::shared::{Parts, Shared};
 use crate::net::dialer::Dialer;
 use crate::net::tls::Credentials;
-use crate::net::views;
+use crate::net::view_cache::ViewCache;
 use crate::pem::Pem;
 use crate::system;
 use annulet_coordinator::client::{Core, Home, IN_A_ROW};
@@ -174,6 +174,10 @@ impl ConnectOptions {
         };
         let credentials = Credentials::read(ca, cert, key)?;
         let dialer = Dialer::new(credentials, self.address_map.unwrap_or_default())?;
+        // As given, because an address map can lead to another cluster with the same addresses.
+        let view_cache = self
+            .view_cache
+            .map(|path| ViewCache::new(path, seeds.as_slice()));
         Ok(Prepared {
             config,
             seeds: seeds.iter().map(|s| dialer.advertised(s.clone())).collect(),
@@ -183,8 +187,8 @@ impl ConnectOptions {
                 region: self.region.unwrap_or_default(),
             },
             bucket: self.bucket.unwrap_or_else(|| DEFAULT_BUCKET.into()),
-            cached: self.view_cache.as_deref().and_then(views::load),
-            view_cache: self.view_cache,
+            cached: view_cache.as_ref().and_then(ViewCache::load),
+            view_cache,
             lazy: self.lazy,
             connect_timeout: self.connect_timeout,
             circuit_breaker: self.circuit_breaker,
@@ -256,7 +260,7 @@ pub(crate) struct Prepared {
     dialer: Dialer,
     home: Home,
     bucket: String,
-    view_cache: Option<PathBuf>,
+    view_cache: Option<ViewCache>,
     /// The view cached by an earlier run.
     cached: Option<View>,
     lazy: bool,

@@ -68,7 +68,8 @@ pub struct Profile {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
     /// The file that caches the view between runs, so that the client can connect even if every
-    /// seed is gone; `view.cache` beside the profile if absent.
+    /// seed is gone. The default is `NAME.view.cache` beside the profile `NAME.toml`, or
+    /// `view.cache` beside `profile.toml`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub view_cache: Option<PathBuf>,
 }
@@ -157,7 +158,12 @@ impl Profile {
         for file in [&mut profile.ca, &mut profile.cert, &mut profile.key] {
             *file = folder.join(&*file);
         }
-        let cache = profile.view_cache.unwrap_or_else(|| "view.cache".into());
+        // Neighbouring profiles can name different clusters.
+        let default = match path.file_stem() {
+            Some(name) if name != "profile" => path.with_extension("view.cache"),
+            _ => "view.cache".into(),
+        };
+        let cache = profile.view_cache.unwrap_or(default);
         profile.view_cache = Some(folder.join(cache));
         Ok(profile)
     }

@@ -13,7 +13,8 @@ use crate::net::dialer::Dialer;
 use crate::net::host::{ConnectionSlot, Host};
 use crate::net::pool::Pool;
 use crate::net::target::{Out, Sent, Sleeper, Target};
-use crate::net::views::{self, FetchedView};
+use crate::net::view_cache::ViewCache;
+use crate::net::views::FetchedView;
 use crate::statistics::Counters;
 use crate::system::Clock;
 use crate::watch::WatchTasks;
@@ -32,7 +33,6 @@ use annulet_protocol::view::View;
 use arc_swap::ArcSwap;
 use smallvec::SmallVec;
 use std::collections::HashMap;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
@@ -58,7 +58,7 @@ pub(crate) struct Shared {
     pub(crate) dialer: Arc<Dialer>,
     pub(super) bootstrap: Bootstrap,
     pub(crate) default_bucket: String,
-    view_cache: Option<PathBuf>,
+    view_cache: Option<ViewCache>,
     pub(crate) runtime: Handle,
     pub(crate) counters: Counters,
     pub(crate) pool: Pool,
@@ -134,7 +134,7 @@ pub(crate) struct Parts {
     pub(crate) default_bucket: String,
     pub(crate) core: Core,
     pub(crate) seeds: Vec<String>,
-    pub(crate) view_cache: Option<PathBuf>,
+    pub(crate) view_cache: Option<ViewCache>,
     pub(crate) incarnation: Incarnation,
 }
 
@@ -212,11 +212,11 @@ impl Shared {
             let _ = self.cluster.set(view.cluster);
         }
         self.watches.wake();
-        if let Some(path) = self.view_cache.clone() {
+        if let Some(cache) = self.view_cache.clone() {
             let held = Arc::downgrade(self);
             let newest = move || held.upgrade().map(|shared| shared.view());
             self.runtime
-                .spawn(views::keep_saved(path, view, SAVE_AGAIN, newest));
+                .spawn(cache.keep_saved(view, SAVE_AGAIN, newest));
         }
     }
 

@@ -26,4 +26,5 @@ pub(crate) mod target;
 pub(crate) mod tls;
 pub(crate) mod transport;
 mod under_way;
+pub(crate) mod view_cache;
 pub(crate) mod views;

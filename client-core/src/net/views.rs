@@ -1,10 +1,9 @@
-//! Fetches the view from any node, and caches it in a file. A client that has a view asks for the
-//! epochs after it, and falls back to fetching the whole view.
+//! Fetches the view from any node. A client that has a view asks for the epochs after it, and
+//! falls back to fetching the whole view.
 
 use super::connection::Frames;
 use super::dialer::Dialer;
 use super::transport::Transport;
-use crate::files;
 use crate::system::Clock;
 use annulet_coordinator::SendFailure;
 use annulet_coordinator::{Error, ErrorKind, Result};
@@ -12,7 +11,6 @@ use annulet_protocol::codec;
 use annulet_protocol::metadata::{EpochId, EpochRecord};
 use annulet_protocol::view::{Member, View};
 use annulet_ring::metadata;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -230,14 +228,6 @@ fn is_near(view: &View, newest: EpochId) -> bool {
     newest.number.saturating_sub(view.epoch) <= STEPS_MAX
 }
 
-/// Loads the view cache. An unreadable one is ignored.
-pub(crate) fn load(path: &Path) -> Option<View> {
-    let bytes = std::fs::read(path).ok()?;
-    codec::decode_view(&bytes)
-        .inspect_err(|why| tracing::debug!(%why, "ignoring an invalid view cache"))
-        .ok()
-}
-
 /// Samples [`ASKED_MAX`] addresses evenly from the members. The first members may be gone, and all
 /// clients that start together would ask them.
 pub(crate) fn some_of(members: &[Member], seed: u64) -> impl Iterator<Item = String> {
@@ -248,39 +238,6 @@ pub(crate) fn some_of(members: &[Member], seed: u64) -> impl Iterator<Item = Str
     some.map(|member| member.address.clone())
 }
 
-/// Writes the view cache, and rewrites it every `pause` if the view has changed, until `newest`
-/// returns `None`. It does not write every epoch, because a large cluster's view has megabytes and
-/// can keep changing for hours.
-pub(crate) async fn keep_saved(
-    path: PathBuf,
-    mut view: Arc<View>,
-    pause: Duration,
-    mut newest: impl FnMut() -> Option<Arc<View>>,
-) {
-    loop {
-        let (path, saved) = (path.clone(), view.point());
-        let written = tokio::task::spawn_blocking(move || save(&path, &view));
-        if written.await.is_err() {
-            return;
-        }
-        view = loop {
-            tokio::time::sleep(pause).await;
-            match newest() {
-                Some(newer) if newer.point() != saved => break newer,
-                Some(_) => {}
-                None => return,
-            }
-        };
-    }
-}
-
-/// Writes the view cache. It is optional, so a failure is only logged.
-fn save(path: &Path, view: &View) {
-    if let Err(why) = files::replace(path, &codec::encode(view), false) {
-        tracing::debug!(%why, path = %path.display(), "failed to write the view cache");
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -289,33 +246,6 @@ mod tests {
     use bytes::Bytes;
     use http::Response;
     use tokio::io::AsyncWriteExt;
-
-    #[test]
-    fn a_view_that_cannot_be_kept_leaves_no_file() {
-        let folder = tempfile::tempdir().unwrap();
-        // Nothing takes the place of a folder.
-        let path = folder.path().join("view.cache");
-        std::fs::create_dir(&path).unwrap();
-        save(&path, &annulet_coordinator::testing::view(1));
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
-    }
-
-    #[tokio::test]
-    async fn of_views_that_follow_one_another_the_newest_is_written_now_and_then() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("view.cache");
-        // Epoch 2 comes and goes between two looks, and nothing comes after 3.
-        let mut views = [3, 3].into_iter().map(annulet_coordinator::testing::view);
-        let mut written = Vec::new();
-        let newest = || {
-            written.push(load(&path).map(|view| view.epoch));
-            std::fs::remove_file(&path).ok();
-            views.next()
-        };
-        let first = annulet_coordinator::testing::view(1);
-        keep_saved(path.clone(), first, Duration::ZERO, newest).await;
-        assert_eq!(written, [Some(1), Some(3), None]);
-    }
 
     #[test]
     fn a_client_finds_other_servers_of_a_cached_view_than_its_first_ones() {

@@ -288,7 +288,10 @@ pub(crate) fn no_more(what: &str, kept: usize, most: usize) -> Result<(), Decode
 
 /// Decodes one message and rejects trailing bytes. It borrows from the slice, because a reader
 /// would copy every string, including field names, through its buffer.
-pub(crate) fn decode<'a, M: Deserialize<'a>>(bytes: &'a [u8]) -> Result<M, DecodeError> {
+///
+/// # Errors
+/// If the message is malformed.
+pub fn decode<'a, M: Deserialize<'a>>(bytes: &'a [u8]) -> Result<M, DecodeError> {
     let mut decoder = rmp_serde::Deserializer::from_read_ref(bytes);
     decoder.set_max_depth(DEPTH_MAX);
     let message =

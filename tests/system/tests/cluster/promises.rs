@@ -344,17 +344,18 @@ async fn an_idle_connection_makes_room_for_another_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_cached_view_finds_the_cluster_when_the_seeds_are_gone() {
-    let cluster = Cluster::start(2).await;
+async fn the_cached_view_finds_the_cluster_when_the_seeds_are_gone_unless_they_were_changed() {
+    let mut cluster = Cluster::start(3).await;
     let cache = cluster.folder().join("view.cache");
     let mut profile = cluster.profile();
     profile.view_cache = Some(cache.clone());
+    profile.seeds = vec![cluster.address(0), "127.0.0.1:1".into()];
     drop(Client::connect(profile.clone()).await.unwrap());
     until("the view is cached", async || cache.is_file()).await;
-    profile.seeds = vec!["127.0.0.1:1".into()];
+    cluster.kill(0);
     let client = Client::connect(profile.clone()).await.unwrap();
     client.bucket("default").put("k", "v").await.unwrap();
-    profile.view_cache = None;
+    profile.seeds.remove(0);
     let error = Client::connect(profile).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
 }
