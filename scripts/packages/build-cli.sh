@@ -30,7 +30,7 @@ C
 "${build[@]}" -- -L "native=$libraries" -C "link-arg=$libraries/arc4random.o"
 
 readelf --wide --dynamic --dyn-syms "$built/annulet" >"$work/imports"
-if grep -E 'NEEDED.*libstdc\+\+|arc4random@' "$work/imports" >&2; then
+if grep -E 'NEEDED.*libstdc\+\+|@GLIBC_2\.(3[5-9]|[4-9][0-9])' "$work/imports" >&2; then
     echo "build-cli.sh: the binary needs the above, which older systems do not have" >&2
     exit 1
 fi

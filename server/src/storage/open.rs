@@ -34,7 +34,10 @@ pub(crate) fn open(
         background_jobs: config.limits.background_jobs,
     };
     let create = !folder.identity().complete;
-    let log = Inspection::of(&folder.store()).map_err(failed)?;
+    let mut log = Inspection::of(&folder.store()).map_err(failed)?;
+    if folder.identity().running && !create {
+        log.expect_records().map_err(failed)?;
+    }
     if folder.identity().format < FORMAT && !create {
         check_migration(config, &folder, &disk, sizes)?;
     }

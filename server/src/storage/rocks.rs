@@ -59,7 +59,8 @@ pub struct RocksStore {
     db: DB,
     /// The sequence number up to which the write-ahead log is known to be durable.
     synced: AtomicU64,
-    padder: Mutex<Padder>,
+    /// `None` if padding does not pay on this file system.
+    padder: Option<Mutex<Padder>>,
     /// The buckets that may have records. Each also has a note, so that listing them reads no
     /// record, which could be corrupt or lie behind many deleted ones.
     buckets: RwLock<BTreeSet<u32>>,
@@ -130,8 +131,8 @@ impl RocksStore {
         in_memory.set_read_tier(ReadTier::BlockCache);
         let store = Self {
             synced: AtomicU64::new(db.latest_sequence_number()),
+            padder: (!options::FileSystem::of(db.path()).copies_on_write).then(Mutex::default),
             db,
-            padder: Mutex::default(),
             buckets: RwLock::default(),
             records: RecordCache::new(sizes.cache / 2),
             cache,
@@ -309,12 +310,13 @@ impl Store for RocksStore {
 
     fn sync(&self) -> Result<(), StoreError> {
         let sequence = self.db.latest_sequence_number();
-        // A panic leaves at worst a wrong length, which the next call corrects.
-        let mut padder = self.padder.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Err(error) = padder.pad(self.db.path()) {
-            tracing::debug!(%error, "failed to pad the write-ahead log");
+        if let Some(padder) = &self.padder {
+            // A panic leaves at worst a wrong length, which the next call corrects.
+            let mut padder = padder.lock().unwrap_or_else(PoisonError::into_inner);
+            if let Err(error) = padder.pad(self.db.path()) {
+                tracing::debug!(%error, "failed to pad the write-ahead log");
+            }
         }
-        drop(padder);
         self.db.flush_wal(true).map_err(failed)?;
         self.synced.fetch_max(sequence, Ordering::Relaxed);
         Ok(())

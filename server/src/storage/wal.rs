@@ -41,6 +41,9 @@ pub(super) struct Inspection {
     /// Whether any record is incomplete or missing. It may have been synced, if no later record
     /// says otherwise.
     pub(super) is_torn: bool,
+    /// Whether there is any log file, and any complete record.
+    has_files: bool,
+    has_records: bool,
     /// The files from the first unsynced damage on, with the lengths to keep.
     tail: Vec<(PathBuf, u64)>,
     /// The older files that have all of their records and damaged padding, in the same form.
@@ -57,7 +60,11 @@ impl Inspection {
         let files = files(path).map_err(unreadable)?;
         let scans = files.iter().map(|file| File::open(file).and_then(scan));
         let scans: Vec<_> = scans.collect::<Result<_, _>>().map_err(unreadable)?;
-        let mut inspection = Self::default();
+        let mut inspection = Self {
+            has_files: !files.is_empty(),
+            has_records: scans.iter().any(|scan| scan.next.is_some()),
+            ..Self::default()
+        };
         for (index, scan) in scans.iter().enumerate() {
             let is_torn = scan.is_torn();
             let later_files = scans[index + 1..].iter().find_map(|later| later.first);
@@ -86,9 +93,30 @@ impl Inspection {
                 ));
             }
             // The end of a synced file is left to RocksDB, which refuses a checksum mismatch.
-            inspection.is_torn |= is_torn;
+            // A gap is not refused, because a power cut can bring back a file that was obsolete.
+            inspection.is_torn |= is_torn || scan.next.is_some_and(|next| Some(next) < following);
         }
         Ok(inspection)
+    }
+
+    /// Checks the log of a run that did not stop cleanly. Every start syncs a record, so a log
+    /// without any was emptied, unless the run ended just after a flush. It counts as torn.
+    ///
+    /// # Errors
+    /// If there is no file. RocksDB creates the next one before it deletes the last.
+    pub(super) fn expect_records(&mut self) -> Result<(), String> {
+        if !self.has_files {
+            return Err(
+                "the write-ahead log, `store/*.log`, is missing after a crash, and with it \
+                        the last writes; if the files were moved or rotated, put them back"
+                    .into(),
+            );
+        }
+        if !self.has_records {
+            tracing::warn!("the write-ahead log is empty after a crash, so writes may be missing");
+            self.is_torn = true;
+        }
+        Ok(())
     }
 
     /// Removes the torn tail. The caller must first record durably that there was one.

@@ -304,6 +304,23 @@ async fn lost_padding_of_an_older_file_loses_no_record() {
 }
 
 #[tokio::test]
+async fn after_a_crash_a_missing_log_is_refused_and_an_emptied_one_counts_as_torn() {
+    let (_folder, config) = used().await;
+    drop(Server::bind(config.clone()).await.unwrap());
+    let logs = logs(&config);
+    logs.iter()
+        .for_each(|log| std::fs::remove_file(log).unwrap());
+    let why = refusal(&config).await.to_string();
+    assert!(why.contains("`store/*.log`, is missing"), "{why}");
+
+    std::fs::write(logs.last().unwrap(), []).unwrap();
+    drop(Server::bind(config.clone()).await.unwrap());
+    let store = open(&config.data.join("store"));
+    let opened = metadata::open::open(&store, NODE, None).unwrap();
+    assert!(opened.chain.is_recovering());
+}
+
+#[tokio::test]
 async fn a_suspicion_survives_clean_stops_until_it_is_cleared() {
     let (_folder, config) = used().await;
     let mut first = folder(&config);

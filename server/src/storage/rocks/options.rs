@@ -48,9 +48,11 @@ pub(super) fn of(family: Family, sizes: Sizes, cache: &Cache) -> Options {
 /// error stops writes until the next start.
 pub(super) fn database(path: &Path, sizes: Sizes, create: bool) -> Result<Options, Error> {
     // The store must open on a full disk, so recovery does not flush.
+    let file_system = FileSystem::of(path);
     let text = format!(
-        "max_bgerror_resume_count=0;avoid_flush_during_recovery=true;strict_bytes_per_sync={}",
-        has_range_sync(path)
+        "max_bgerror_resume_count=0;avoid_flush_during_recovery=true;strict_bytes_per_sync={};\
+         allow_fallocate={}",
+        file_system.has_range_sync, !file_system.copies_on_write
     );
     let mut options = Options::default().get_options_from_string(text)?;
     options.create_if_missing(create);
@@ -79,17 +81,32 @@ pub(super) fn database(path: &Path, sizes: Sizes, create: bool) -> Result<Option
     Ok(options)
 }
 
-/// Whether RocksDB uses `sync_file_range` here. Elsewhere, `strict_bytes_per_sync` would make it
-/// sync the whole file after every [`BYTES_PER_SYNC`].
-#[cfg(target_os = "linux")]
-fn has_range_sync(path: &Path) -> bool {
-    const ZFS: rustix::fs::FsWord = 0x2fc1_2fc1;
-    rustix::fs::statfs(path).is_ok_and(|filesystem| filesystem.f_type != ZFS)
+/// The properties of a store's file system.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct FileSystem {
+    /// RocksDB uses `sync_file_range`. Otherwise `strict_bytes_per_sync` would make it sync the
+    /// whole file after every [`BYTES_PER_SYNC`].
+    has_range_sync: bool,
+    /// It never overwrites in place, so allocating or padding a file ahead only costs.
+    pub(super) copies_on_write: bool,
 }
 
-#[cfg(not(target_os = "linux"))]
-fn has_range_sync(_: &Path) -> bool {
-    false
+impl FileSystem {
+    #[cfg(target_os = "linux")]
+    pub(super) fn of(path: &Path) -> Self {
+        const ZFS: rustix::fs::FsWord = 0x2fc1_2fc1;
+        const BTRFS: rustix::fs::FsWord = 0x9123_683e;
+        let kind = rustix::fs::statfs(path).ok().map(|found| found.f_type);
+        Self {
+            has_range_sync: kind.is_some_and(|kind| kind != ZFS),
+            copies_on_write: matches!(kind, Some(ZFS | BTRFS)),
+        }
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(super) fn of(_: &Path) -> Self {
+        Self::default()
+    }
 }
 
 pub(super) fn compression_type(compression: Compression) -> DBCompressionType {

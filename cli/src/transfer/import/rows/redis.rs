@@ -192,6 +192,12 @@ impl RedisRows {
                     shape: Shape::String,
                     bytes,
                 }),
+                // Without this command, no string could be imported.
+                None if length.problem().starts_with("NOPERM")
+                    && length.problem().contains("strlen") =>
+                {
+                    return Err(self.connection.unexpected("STRLEN", &length));
+                }
                 None => others.push(key),
             }
         }
