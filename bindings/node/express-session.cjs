@@ -8,6 +8,7 @@ const { Connection, asObject, prefixOf, storedKey } = require('./store.cjs')
 
 /** @import { Bucket, ExpiryOptions, Mode } from './index.js' */
 /** @typedef {{ cookie?: { expires?: Date | string | null }, save?: unknown }} Data */
+/** @typedef {{ id: string, version: string | undefined, user: string | undefined }} Stored */
 /** @typedef {{ createSession(request: object, data: Data): Data }} Store */
 /** @typedef {(error: unknown, result?: unknown) => void} Callback */
 
@@ -24,12 +25,13 @@ function sessionStore(session, options = {}) {
   if (typeof session?.Store !== 'function') {
     throw new TypeError('the first argument must be the express-session module')
   }
-  const { namespace, ttlMs = DAY_MS, ...rest } = asObject(options)
+  const { namespace, ttlMs = DAY_MS, userOf = usualUser, ...rest } = asObject(options)
+  if (typeof userOf !== 'function') throw new TypeError('userOf must be a function')
   if (typeof ttlMs !== 'number') throw new TypeError('ttlMs must be a number')
   if (!(ttlMs >= 1)) throw new RangeError(`ttlMs must be at least 1, not ${ttlMs}`)
   const prefix = prefixOf('session', namespace)
   const [store, connection] = [new session.Store(), new Connection(rest)]
-  const methods = sessionMethods(store, connection, prefix, ttlMs)
+  const methods = sessionMethods(store, connection, prefix, ttlMs, userOf)
   return Object.assign(store, methods, namespaceMethods(connection, prefix))
 }
 
@@ -38,17 +40,20 @@ function sessionStore(session, options = {}) {
  * @param {InstanceType<typeof Connection>} connection
  * @param {string} prefix
  * @param {number} ttlMs
+ * @param {(data: any) => unknown} userOf
  */
-function sessionMethods(store, connection, prefix, ttlMs) {
-  const call = caller(connection)
+function sessionMethods(store, connection, prefix, ttlMs, userOf) {
+  const [call, inTurn] = [caller(connection), orderedCaller(connection)]
   const { createSession } = store
   /**
-   * The ids and versions of the session objects that were loaded or saved. express-session calls
-   * `set` for both new and existing sessions, and only a new one may create its key.
+   * The session objects that were loaded or saved. express-session calls `set` for both new and
+   * existing sessions, and only a new one may create its key.
    *
-   * @type {WeakMap<Data, { id: string, version: string | undefined } | undefined>}
+   * @type {WeakMap<Data, Stored | undefined>}
    */
   const storedAs = new WeakMap()
+  /** @param {unknown} value A session as JSON text. */
+  const userIn = (value) => JSON.stringify(userOf(JSON.parse(String(value))))
   /** @param {string} id */
   const key = (id) => storedKey(prefix, id)
   /** @param {Data} data */
@@ -66,7 +71,7 @@ function sessionMethods(store, connection, prefix, ttlMs) {
         if (data.cookie?.expires && entry.expiresAtMs !== null) {
           data.cookie.expires = new Date(entry.expiresAtMs).toISOString()
         }
-        storedAs.set(data, { id, version: entry.version })
+        storedAs.set(data, { id, version: entry.version, user: JSON.stringify(userOf(data)) })
         return data
       }),
 
@@ -79,22 +84,29 @@ function sessionMethods(store, connection, prefix, ttlMs) {
 
     /** @type {(id: string, data: Data, callback?: Callback) => unknown} */
     set: (id, data, callback) =>
-      call(callback, async (bucket, mode) => {
-        const stored = storedAs.get(data)
-        const written = await (stored?.id === id
-          ? replace(key(id), data, stored.version, expiry(data), bucket, mode)
-          : bucket.putJson(key(id), data, expiry(data)))
-        // A request can save its new session again, after a logout.
-        if (typeof data.save === 'function') storedAs.set(data, { id, version: written?.version })
+      inTurn(id, callback, () => {
+        const [value, until] = [json(data), expiry(data)]
+        return async (bucket, mode) => {
+          const stored = storedAs.get(data)
+          /** @param {Buffer | null} old */
+          const isOurs = (old) => old !== null && userIn(old) === stored?.user
+          const written = await (stored?.id === id
+            ? replace(key(id), value, stored.version, isOurs, until, bucket, mode)
+            : bucket.put(key(id), value, until))
+          // A request can save its new session again, after a logout.
+          if (written !== null && (stored?.id === id || typeof data.save === 'function')) {
+            storedAs.set(data, { id, version: written.version, user: userIn(value) })
+          }
+        }
       }),
 
     /** @type {(id: string, data: Data, callback?: Callback) => unknown} */
     touch: (id, data, callback) =>
-      call(callback, async (bucket) => void (await bucket.touch(key(id), expiry(data)))),
+      inTurn(id, callback, () => async (bucket) => void (await bucket.touch(key(id), expiry(data)))),
 
     /** @type {(id: string, callback?: Callback) => unknown} */
     destroy: (id, callback) =>
-      call(callback, async (bucket) => void (await bucket.delete(key(id)))),
+      inTurn(id, callback, () => async (bucket) => void (await bucket.delete(key(id)))),
   }
 }
 
@@ -132,44 +144,101 @@ function namespaceMethods(connection, prefix) {
 }
 
 /**
- * Overwrites a session unless it is gone. Only a strong bucket checks and writes atomically.
+ * Who is logged in, by the fields of Passport and the usual others.
+ *
+ * @param {any} data
+ */
+function usualUser(data) {
+  const users = [data?.passport?.user, data?.user, data?.userId, data?.user_id]
+  // The other fields of a user can change without a login.
+  return users.map((user) => (user instanceof Object ? (user.id ?? user._id ?? true) : user))
+}
+
+/** Ends an update without a write. */
+class Superseded extends Error {}
+
+/**
+ * Overwrites a session unless it is gone, or its user has changed. Only a strong bucket checks and
+ * writes atomically.
  *
  * @param {string | Buffer} key
- * @param {Data} data
+ * @param {ReturnType<typeof json>} value
  * @param {string | undefined} version While this is the session's version, no read is needed.
+ * @param {(old: Buffer | null) => boolean} isOurs
  * @param {ExpiryOptions} expiry
  * @param {Bucket} bucket
  * @param {Mode} mode
  */
-async function replace(key, data, version, expiry, bucket, mode) {
-  const value = json(data)
-  if (mode !== 'strong') return (await bucket.exists(key)) ? bucket.put(key, value, expiry) : null
+async function replace(key, value, version, isOurs, expiry, bucket, mode) {
+  if (mode !== 'strong') {
+    const old = await bucket.get(key)
+    return isOurs(old?.value ?? null) ? bucket.put(key, value, expiry) : null
+  }
   try {
     if (version !== undefined) return await bucket.putIfVersion(key, value, version, expiry)
   } catch (error) {
     if (!(error instanceof AnnuletError && error.code === 'Conflict')) throw error
   }
-  return bucket.update(key, (old) => (old === null ? null : value), expiry)
+  /** @param {Buffer | null} old */
+  const change = (old) => {
+    if (!isOurs(old)) throw new Superseded()
+    return value
+  }
+  return bucket.update(key, change, expiry).catch((error) => {
+    if (error instanceof Superseded) return null
+    throw error
+  })
 }
+
+/** @typedef {(bucket: Bucket, mode: Mode) => Promise<unknown>} Action */
 
 /** @param {InstanceType<typeof Connection>} connection */
 function caller(connection) {
-  /**
-   * Runs `act` and passes its result to the callback. Without a callback, returns a promise.
-   *
-   * @param {Callback | undefined} callback
-   * @param {(bucket: Bucket, mode: Mode) => Promise<unknown>} act
-   */
-  return (callback, act) => {
-    const result = connection.open().then(({ bucket, mode }) => act(bucket, mode))
-    if (callback === undefined) return result
-    // Outside the promise, so that an exception in the callback is an ordinary uncaught one.
-    result.then(
-      (value) => process.nextTick(callback, null, value),
-      (error) => process.nextTick(callback, error),
-    )
-    return undefined
+  /** @type {(callback: Callback | undefined, act: Action) => unknown} */
+  return (callback, act) =>
+    report(callback, connection.open().then(({ bucket, mode }) => act(bucket, mode)))
+}
+
+/**
+ * Like `caller`, but the actions on one session run in the order of the calls.
+ *
+ * @param {InstanceType<typeof Connection>} connection
+ */
+function orderedCaller(connection) {
+  /** @type {Map<string, Promise<unknown>>} */
+  const last = new Map()
+  /** @type {(id: string, callback: Callback | undefined, prepare: () => Action) => unknown} */
+  return (id, callback, prepare) => {
+    const previous = last.get(id)
+    const run = async () => {
+      const act = prepare()
+      await previous
+      const { bucket, mode } = await connection.open()
+      return act(bucket, mode)
+    }
+    const result = run()
+    const ended = Promise.allSettled([previous, result]).then(() => {
+      if (last.get(id) === ended) last.delete(id)
+    })
+    last.set(id, ended)
+    return report(callback, result)
   }
+}
+
+/**
+ * Passes a result to the callback. Without a callback, returns it.
+ *
+ * @param {Callback | undefined} callback
+ * @param {Promise<unknown>} result
+ */
+function report(callback, result) {
+  if (callback === undefined) return result
+  // Outside the promise, so that an exception in the callback is an ordinary uncaught one.
+  result.then(
+    (value) => process.nextTick(callback, null, value),
+    (error) => process.nextTick(callback, error),
+  )
+  return undefined
 }
 
 module.exports = { sessionStore }

@@ -5,6 +5,11 @@ export interface SessionStoreOptions extends StoreOptions {
   namespace?: string | undefined
   /** How long a session without a cookie expiry outlives its last request. The default is a day. */
   ttlMs?: number | undefined
+  /**
+   * Returns who is logged in, as a JSON value. By default that is the fields `passport.user`,
+   * `user`, `userId` and `user_id`, or their `id` if they are objects.
+   */
+  userOf?: ((session: any) => unknown) | undefined
 }
 
 /** The optional methods of an express-session store, which this one has, and `close`. */
@@ -17,8 +22,8 @@ export type SessionStore<Store> = Store &
 /**
  * Creates a store for express-session, whose module is the first argument.
  *
- * Saving a loaded session does nothing if it has been destroyed or has expired. In an `lww` bucket,
- * a logout between that check and the write can still be undone.
+ * Saving a loaded session does nothing if it has been destroyed or has expired, or if its user has
+ * changed. In an `lww` bucket, a logout between that check and the write can still be undone.
  *
  * ```js
  * app.use(session({ store: sessionStore(session), secret }))

@@ -5,8 +5,9 @@
 use crate::{Bucket, Error, ErrorKind, Mode, Ttl, WriteOptions};
 use async_trait::async_trait;
 use bytes::Bytes;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::OwnedMutexGuard;
 use tower_sessions_core::session::{Id, Record};
 use tower_sessions_core::session_store::{self, SessionStore};
 
@@ -18,16 +19,17 @@ use tower_sessions_core::session_store::{self, SessionStore};
 /// `save` does not recreate a session that this store has loaded or created, so a slow request does
 /// not undo a logout. That is exact in a strong bucket. In an `lww` bucket, `save` reads before it
 /// writes, and a logout between the two can still be undone. The store remembers at least its
-/// 50,000 most recent sessions for this.
+/// 50,000 most recent sessions for this. It applies the saves of one session in call order.
 #[derive(Clone, Debug)]
 pub struct Store {
     bucket: Bucket,
     seen: Arc<Mutex<Seen>>,
 }
 
-/// The ids of recently loaded or created sessions, in two generations.
+/// The ids of recently loaded or created sessions, in two generations, and the queues of those that
+/// are being written.
 #[derive(Default)]
-struct Seen([HashSet<Id>; 2]);
+struct Seen([HashSet<Id>; 2], HashMap<Id, Arc<tokio::sync::Mutex<()>>>);
 
 const GENERATION_MAX: usize = 50_000;
 
@@ -89,6 +91,18 @@ impl Store {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Waits for the earlier writes of a session.
+    async fn turn(&self, id: Id) -> OwnedMutexGuard<()> {
+        let queue = {
+            let queues = &mut self.seen().1;
+            if queues.len() == queues.capacity() {
+                queues.retain(|_, queue| Arc::strong_count(queue) > 1);
+            }
+            Arc::clone(queues.entry(id).or_default())
+        };
+        queue.lock_owned().await
+    }
+
     /// Writes a session unless it has been deleted. `Conflict` if it is new, the bucket is
     /// strong, and the id is taken.
     async fn write(&self, record: &Record, is_new: bool) -> crate::Result<()> {
@@ -142,6 +156,7 @@ impl SessionStore for Store {
     }
 
     async fn save(&self, record: &Record) -> session_store::Result<()> {
+        let _turn = self.turn(record.id).await;
         self.write(record, false).await.map_err(backend)
     }
 
@@ -155,6 +170,7 @@ impl SessionStore for Store {
     }
 
     async fn delete(&self, id: &Id) -> session_store::Result<()> {
+        let _turn = self.turn(*id).await;
         self.bucket.delete(key(id)).await.map(drop).map_err(backend)
     }
 }

@@ -194,6 +194,38 @@ for (const bucket of ['plain', 'strong']) {
     await store.set('another id', first)
     assert.deepEqual(await store.get('another id'), { step: 1 })
   })
+
+  test(`overlapping saves in bucket ${bucket} are stored in call order`, async () => {
+    const store = sessionStore(session, { client, bucket, namespace: 'order' })
+    const round = async (_, id) => {
+      await store.set(id, { step: 0 })
+      const [data, saves] = [await store.get(id), []]
+      for (let step = 1; step <= 10; step++) {
+        saves.push(store.set(id, Object.assign(data, { step })))
+        await new Promise(setImmediate)
+      }
+      await Promise.all(saves)
+      assert.deepEqual(await store.get(id), { step: 10 })
+    }
+    await Promise.all(Array.from({ length: 20 }, round))
+  })
+
+  test(`a save in bucket ${bucket} is dropped only if the user has changed`, async () => {
+    const cases = [
+      [{ passport: { user: 1 } }, { passport: {} }, false],
+      [{ user: { id: 1 } }, { user: { id: 2 } }, false],
+      [{ user: { id: 1 } }, { user: { id: 1, seen: true } }, true],
+      [{ account: 1 }, {}, false, (data) => data.account],
+    ]
+    for (const [loaded, meanwhile, isSaved, userOf] of cases) {
+      const store = sessionStore(session, { client, bucket, namespace: 'users', userOf })
+      await store.set('id', loaded)
+      const slow = await store.get('id')
+      await store.set('id', meanwhile)
+      for (const step of [1, 2]) await store.set('id', Object.assign(slow, { step }))
+      assert.deepEqual(await store.get('id'), isSaved ? slow : meanwhile)
+    }
+  })
 }
 
 test('a logout in a strong bucket wins over a concurrent save', async () => {

@@ -347,7 +347,8 @@ def test_a_logout_between_the_read_and_the_write_of_a_save_holds_in_a_strong_buc
 
 @both_modes
 @pytest.mark.parametrize(
-    ("logout", "changes"), [("/logout", False), ("/logout", True), ("/forget", False)]
+    ("logout", "changes"),
+    [(path, flag) for path in ("/logout", "/forget") for flag in (False, True)],
 )
 def test_a_slow_flask_request_does_not_undo_a_logout(url: str, logout: str, changes: bool) -> None:
     app = flask_site(url)
@@ -361,8 +362,48 @@ def test_a_slow_flask_request_does_not_undo_a_logout(url: str, logout: str, chan
         return str(flask.session["user"])
 
     cookie = visit(app, "/login")[1]
-    assert visit(app, "/slow", cookie) == ("Ada", "" if logout == "/logout" else cookie)
+    assert visit(app, "/slow", cookie) == ("Ada", "" if logout == "/logout" or changes else cookie)
     assert visit(app, "/user", cookie)[0] == "None"
+
+
+@both_modes
+def test_flask_stores_the_last_of_two_saves_in_one_request(url: str) -> None:
+    app = flask_site(url)
+
+    @app.get("/twice")
+    def twice() -> str:
+        flask.session["user"] = "Grace"
+        app.session_interface.save_session(app, flask.session, flask.Response())
+        flask.session["user"] = "Ada"
+        return ""
+
+    cookie = visit(app, "/login")[1]
+    visit(app, "/twice", cookie)
+    assert visit(app, "/user", cookie)[0] == "Ada"
+
+
+@both_modes
+def test_django_stores_overlapping_saves_in_order_unless_the_user_has_changed(
+    url: str, prefix: str
+) -> None:
+    async def save_steps(session: Any) -> None:
+        saves = []
+        for step in range(10):
+            await session.aset("step", step)
+            saves.append(asyncio.create_task(session.asave()))
+            await asyncio.sleep(0)
+        await asyncio.gather(*saves)
+
+    with django_site(url, prefix):
+        key = log_in()
+        slow, other = SessionStore(key), SessionStore(key)
+        asyncio.run(save_steps(slow))
+        assert other["step"] == 9
+        other["_auth_user_id"] = "another"
+        other.save()
+        with pytest.raises(UpdateError):
+            slow.save()
+        assert SessionStore(key)["_auth_user_id"] == "another"
 
 
 @both_modes

@@ -15,7 +15,7 @@ from hashlib import sha256
 from typing import Any, NamedTuple, TypeVar, cast
 from urllib.parse import quote
 
-from . import DELETE, Bucket, Conflict, Entry, Error, InvalidInput, Written, _annulet, _calls, sync
+from . import Bucket, Conflict, Entry, Error, InvalidInput, Written, _annulet, _calls, sync
 from ._blocking import wait
 
 _T = TypeVar("_T")
@@ -59,6 +59,10 @@ def finish(operation: Coroutine[Any, Any, _T]) -> _T:
         result: _T = done.value
         return result
     raise RuntimeError("an operation of a blocking store was suspended")
+
+
+class _Superseded(Exception):
+    """Ends an update without a write."""
 
 
 @dataclass(frozen=True)
@@ -127,12 +131,20 @@ class Store:
         await self._put(key, value, ttl)
         return True
 
-    async def replace(self, key: str, value: bytes, ttl: float, version: str) -> str | None:
-        """Stores a value only if the key has one, and returns its version, or else `None`.
+    async def replace(
+        self, key: str, value: bytes, ttl: float, version: str, is_ours: Callable[[bytes], bool]
+    ) -> str | None:
+        """Stores a value only over one that `is_ours`, and returns its version, or else `None`.
 
         `version` is the one that the caller has last seen, or empty. While it is current, no read
-        is needed. Outside a strong bucket, this undoes a delete between its read and its write.
+        is needed. Outside a strong bucket, this undoes a change between its read and its write.
         """
+
+        def change(old: bytes | None) -> bytes:
+            if old is None or not is_ours(old):
+                raise _Superseded
+            return value
+
         if ttl <= 0:
             return "" if await self.remove(key) else None
         ttl, stored_key = max(ttl, _TTL_MIN), self._key(key)
@@ -143,17 +155,18 @@ class Store:
                 return (await put).version
         if self._connection.is_strong is not False:
             try:
-                update = self._bucket().update(
-                    stored_key, lambda old: DELETE if old is None else value, ttl=ttl
-                )
+                update = self._bucket().update(stored_key, change, ttl=ttl)
                 written = await _probe(update, has_fallback=True)
                 self._connection.is_strong = True
                 return None if written is None else written.version
+            except _Superseded:
+                return None
             except InvalidInput as error:
                 if _NOT_STRONG not in error.message:
                     raise
                 self._connection.is_strong = False
-        return "" if await self.exists(key) and await self.set(key, value, ttl) else None
+        entry = await self.get(key)
+        return "" if entry and is_ours(entry.value) and await self.set(key, value, ttl) else None
 
     async def touch(self, key: str, ttl: float) -> bool:
         if ttl <= 0:

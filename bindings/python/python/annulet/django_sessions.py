@@ -8,6 +8,7 @@ Sessions are in the cache that `SESSION_CACHE_ALIAS` names, under the same keys 
 
 from __future__ import annotations
 
+import pickle
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -21,9 +22,13 @@ from django.utils.crypto import get_random_string
 from . import Entry
 from ._lenient import LOG
 from ._store import Store, finish
+from ._turns import async_turn, turn
 from .django import AnnuletCache, _dumps, _from_async, _loads
 
 __all__ = ["SessionStore"]
+
+# `django.contrib.auth.SESSION_KEY`, whose module needs its app to be installed.
+_USER = "_auth_user_id"
 
 
 class SessionStore(cache.SessionStore):
@@ -32,8 +37,8 @@ class SessionStore(cache.SessionStore):
     # Read by `AnnuletCache.clear`.
     _survives_clear = True
 
-    # The session key that this object has last read or written, and that value's version.
-    _seen: tuple[str | None, str] = (None, "")
+    # The session key that this object has last read or written, and that value's version and user.
+    _seen: tuple[str | None, str, object] = (None, "", None)
 
     # The base classes have these, but their type stubs do not.
     _cache: AnnuletCache
@@ -72,16 +77,20 @@ class SessionStore(cache.SessionStore):
         if self.session_key is None:
             self.create()
             return
-        value = _dumps(self._get_session(no_load=must_create))
-        finish(self._write(self._cache._strict_sync, value, self.get_expiry_age(), must_create))
+        with turn(self.session_key):
+            contents = self._get_session(no_load=must_create)
+            saved = (_dumps(contents), contents.get(_USER))
+            finish(self._write(self._cache._strict_sync, saved, self.get_expiry_age(), must_create))
 
     async def asave(self, must_create: bool = False) -> None:
         if self.session_key is None:
             await self.acreate()
             return
-        value = await _from_async(_dumps, await self._aget_session(no_load=must_create))
-        ttl = await self.aget_expiry_age()
-        await self._write(self._cache._strict_async, value, ttl, must_create)
+        async with async_turn(self.session_key):
+            contents = dict(await self._aget_session(no_load=must_create))
+            saved = (await _from_async(_dumps, contents), contents.get(_USER))
+            ttl = await self.aget_expiry_age()
+            await self._write(self._cache._strict_async, saved, ttl, must_create)
 
     def delete(self, session_key: str | None = None) -> None:
         finish(self._delete(self._cache._strict_sync, session_key))
@@ -112,17 +121,28 @@ class SessionStore(cache.SessionStore):
     async def _exists(self, store: Store, session_key: str | None) -> bool:
         return await store.exists(self._key(session_key)) if session_key else False
 
-    async def _write(self, store: Store, value: bytes, ttl: float, must_create: bool) -> None:
-        session_key, version = self.session_key, None
+    async def _write(
+        self, store: Store, saved: tuple[bytes, object], ttl: float, must_create: bool
+    ) -> None:
+        (value, user), session_key, version = saved, self.session_key, None
+        seen_key, seen_version, seen_user = self._seen
+
+        def has_same_user(old: bytes) -> bool:
+            try:
+                return seen_key != session_key or bool(pickle.loads(old).get(_USER) == seen_user)
+            except Exception:
+                # A session that cannot be unpickled is no later login.
+                return True
+
         # Loading a deleted session has reset its key.
         if session_key and must_create:
             version = await store.insert(self._key(session_key), value, ttl)
         elif session_key:
-            seen = self._seen[1] if self._seen[0] == session_key else ""
-            version = await store.replace(self._key(session_key), value, ttl, seen)
+            seen = seen_version if seen_key == session_key else ""
+            version = await store.replace(self._key(session_key), value, ttl, seen, has_same_user)
         if version is None:
             raise CreateError if must_create else UpdateError
-        self._seen = (session_key, version)
+        self._seen = (session_key, version, user)
 
     async def _delete(self, store: Store, session_key: str | None) -> None:
         if session_key := self.session_key if session_key is None else session_key:
@@ -134,9 +154,10 @@ class SessionStore(cache.SessionStore):
 
     def _contents(self, entry: Entry | None) -> dict[str, Any]:
         if entry is not None:
-            self._seen = (self.session_key, entry.version)
             try:
-                return dict(_loads(entry))
+                contents = dict(_loads(entry))
+                self._seen = (self.session_key, entry.version, contents.get(_USER))
+                return contents
             except SynchronousOnlyOperation:
                 raise
             except Exception as error:

@@ -9,6 +9,7 @@ The settings and the stored sessions are those of `flask_session.Session`.
 from __future__ import annotations
 
 from abc import ABC
+from collections.abc import Mapping
 from contextlib import suppress
 from contextvars import ContextVar
 from datetime import timedelta
@@ -21,12 +22,15 @@ from flask_session.cachelib import CacheLibSessionInterface  # type: ignore[impo
 
 from . import Error
 from ._store import finish
+from ._turns import turn
 from .cachelib import AnnuletCache
 
 __all__ = ["Session"]
 
 # The version of the session that was just read. Flask-Session passes on only its contents.
 _version = ContextVar("annulet_session_version", default="")
+# The fields that say who is logged in: that of Flask-Login, and the usual others.
+_USER_FIELDS = ("_user_id", "user_id", "user", "username")
 
 
 class Session(flask_session.Session):  # type: ignore[misc]
@@ -41,14 +45,16 @@ class Session(flask_session.Session):  # type: ignore[misc]
                 "SESSION_CACHELIB to an annulet.cachelib.AnnuletCache"
             )
         super().init_app(app)
-        app.session_interface = _Interface(app.session_interface)
+        fields = app.config.get("SESSION_USER_FIELDS", _USER_FIELDS)
+        app.session_interface = _Interface(app.session_interface, fields)
 
 
 class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
     cache: AnnuletCache
 
-    def __init__(self, configured: object) -> None:
+    def __init__(self, configured: object, user_fields: str | tuple[str, ...]) -> None:
         self.__dict__.update(vars(configured))
+        self._user_fields = (user_fields,) if isinstance(user_fields, str) else tuple(user_fields)
 
     def open_session(self, app: Flask, request: Request) -> Any:
         try:
@@ -57,7 +63,12 @@ class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
             return _Unreadable(error)
         # Empty sessions are never stored, so an empty one is new.
         if session:
-            session._loaded = (session.sid, self._dumps(session), _version.get())
+            session._loaded = (
+                session.sid,
+                self._dumps(session),
+                _version.get(),
+                self._user(session),
+            )
         return session
 
     def save_session(self, app: Flask, session: Any, response: Response) -> None:
@@ -75,18 +86,30 @@ class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
         finish(self.cache._strict.remove(store_id))
 
     def _upsert_session(self, session_lifetime: timedelta, session: Any, store_id: str) -> None:
-        store, ttl = self.cache._strict, self.cache._ttl(session_lifetime)
-        value = self._dumps(session)
-        loaded_id, loaded_value, version = getattr(session, "_loaded", (None, None, ""))
+        with turn(store_id):
+            self._write(session, store_id, self.cache._ttl(session_lifetime))
+
+    def _write(self, session: Any, store_id: str, ttl: float) -> None:
+        store, contents = self.cache._strict, dict(session)
+        value = self._dumps(contents)
+        loaded_id, loaded_value, version, user = getattr(session, "_loaded", (None, None, "", None))
+
+        def has_same_user(old: bytes) -> bool:
+            return bool(self._user(self.cache.serializer.loads(old) or {}) == user)
+
         if session.sid != loaded_id:
-            is_saved = finish(store.set(store_id, value, ttl))
+            version = "" if finish(store.set(store_id, value, ttl)) else None
         elif value == loaded_value:
-            # Writing the old contents would undo a logout that only removed the user from them.
-            is_saved = finish(store.touch(store_id, ttl))
+            # Writing the old contents would undo another request's changes.
+            version = version if finish(store.touch(store_id, ttl)) else None
         else:
-            is_saved = finish(store.replace(store_id, value, ttl, version)) is not None
-        if not is_saved:
+            version = finish(store.replace(store_id, value, ttl, version, has_same_user))
+        if version is None:
             raise _Deleted
+        session._loaded = (session.sid, value, version, self._user(contents))
+
+    def _user(self, contents: Mapping[str, object]) -> list[object]:
+        return [_identity(contents.get(field)) for field in self._user_fields]
 
     def _dumps(self, session: Any) -> bytes:
         value = self.cache.serializer.dumps(dict(session))
@@ -95,8 +118,15 @@ class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
         return value
 
 
+def _identity(user: object) -> object:
+    """What identifies a user. Its other fields can change without a login."""
+    if isinstance(user, Mapping):
+        return user.get("id", True)
+    return user if user is None or isinstance(user, str | int) else getattr(user, "id", True)
+
+
 class _Deleted(Exception):
-    """The session was deleted after this request loaded it."""
+    """The session was deleted, or its user has changed, after this request loaded it."""
 
 
 class _Unreadable(SessionMixin):
