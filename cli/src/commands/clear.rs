@@ -6,7 +6,8 @@ use crate::confirm::confirm_deletion;
 use crate::connect::{self, Session};
 use crate::failure::{Exit, Failure};
 use crate::output;
-use annulet::{ErrorKind, Outcome};
+use crate::pages::Pages;
+use annulet::{Bytes, ErrorKind, Outcome, ScanOptions};
 use clap::Args;
 use serde_json::json;
 use std::ffi::OsString;
@@ -27,6 +28,9 @@ pub(crate) struct ClearArgs {
     /// Do not ask for confirmation. Without a terminal, or with --json, there is no prompt
     #[arg(long)]
     yes: bool,
+    /// Count the keys that would be deleted, and delete nothing
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     target: Target,
 }
@@ -52,6 +56,19 @@ pub(crate) async fn clear(args: ClearArgs, common: &Common) -> Result<Exit, Fail
 
 async fn run(prefix: Option<&[u8]>, flags: &ClearArgs, common: &Common) -> Result<Exit, Failure> {
     let session = connect::session(common, &flags.target).await?;
+    if flags.dry_run {
+        let counted = count(prefix, &session).await;
+        session.client.close().await;
+        let (keys, bucket) = (counted?, &session.bucket_name);
+        if common.json {
+            output::json(&json!({ "deleted": 0, "would_delete": keys }))?;
+        } else {
+            output::line(&format!(
+                "keys that would be deleted from bucket {bucket}: {keys}"
+            ))?;
+        }
+        return Ok(Exit::Done);
+    }
     let asks = !flags.yes && !common.json && std::io::stdin().is_terminal();
     let deleted = delete(prefix, &session, asks).await;
     session.client.close().await;
@@ -62,6 +79,23 @@ async fn run(prefix: Option<&[u8]>, flags: &ClearArgs, common: &Common) -> Resul
         output::line(&format!("keys deleted from bucket {bucket}: {deleted}"))?;
     }
     Ok(Exit::Done)
+}
+
+async fn count(prefix: Option<&[u8]>, session: &Session) -> Result<usize, Failure> {
+    session.check_bucket().await?;
+    let reading = session.reading();
+    let options = ScanOptions {
+        keys_only: true,
+        prefix: prefix.map(Bytes::copy_from_slice).unwrap_or_default(),
+        level: reading.level,
+        timeout: reading.timeout,
+        ..ScanOptions::default()
+    };
+    let (mut pages, mut keys) = (Pages::of(session.bucket.clone(), options, None)?, 0);
+    while let Some(page) = pages.next(|_| ()).await? {
+        keys += page.entries.len();
+    }
+    Ok(keys)
 }
 
 async fn delete(prefix: Option<&[u8]>, session: &Session, asks: bool) -> Result<u64, Failure> {

@@ -2,10 +2,12 @@
 
 mod journal;
 mod quota;
+mod selection;
 mod target;
 mod writer;
 
 use self::journal::{Journal, Tally};
+use self::selection::KeySelection;
 use self::target::Target;
 use self::writer::Writer;
 use super::backup::chunk::{Chunk, Record};
@@ -46,6 +48,11 @@ pub(crate) struct RestoreArgs {
     /// Skip and report keys that exceed the cluster's limits, instead of refusing to restore
     #[arg(long)]
     skip_oversized: bool,
+    /// Check the backup and the cluster, and count the keys that would be restored
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    keys: KeySelection,
     #[command(flatten)]
     requests: RequestArgs,
     #[command(flatten)]
@@ -57,6 +64,8 @@ The backup is verified before anything is written. Missing buckets are created w
 policies, and a bucket that holds data is refused without --overwrite. Values keep their expiry \
 times and get new versions. A restore requires an admin certificate.
 A quota is suspended until the restore is complete.
+With --key or --prefix, it brings back deleted keys in a bucket that is in use, and leaves the \
+existing keys, the policy and the quota alone.
 If a restore is interrupted, run the same command to resume it.";
 
 pub(crate) async fn run(args: RestoreArgs, common: &Common) -> Result<Exit, Failure> {
@@ -71,6 +80,7 @@ pub(crate) async fn run(args: RestoreArgs, common: &Common) -> Result<Exit, Fail
         let why = "--as applies to a single bucket";
         return Err(Failure::usage(why).advise("select one with --bucket"));
     }
+    args.keys.check(buckets.len())?;
     let client = connect::client(common).await?;
     let restore = Restore {
         client: &client,
@@ -94,6 +104,7 @@ struct Restore<'a> {
 struct Summary {
     buckets: Vec<(String, Tally)>,
     is_resumed: bool,
+    is_dry_run: bool,
     warnings: Vec<String>,
 }
 
@@ -102,6 +113,9 @@ impl Restore<'_> {
         let (client, args) = (self.client, self.args);
         let mut journal = Journal::load(client, manifest, buckets, args).await?;
         let targets = target::plan(client, buckets, &journal, args).await?;
+        for target in targets.iter().filter(|_| !args.dry_run) {
+            args.keys.confirm(target, self.json)?;
+        }
         let mut warnings = self.verify(&targets, &journal).await?;
         // Verification can take hours, in which the buckets may have changed.
         let mut targets = target::plan(client, buckets, &journal, args).await?;
@@ -109,16 +123,48 @@ impl Restore<'_> {
         if is_resumed && !self.json {
             output::note("note: resuming an interrupted restore");
         }
-        journal.create(&targets, &mut warnings).await?;
-        for target in &mut targets {
-            let number = target.prepare(client, &mut warnings).await?;
+        if !args.dry_run {
+            journal.create(&targets, &mut warnings).await?;
+            self.prepare(&mut targets, &journal, &mut warnings).await?;
+        }
+        let tallies = self.write(&targets, &journal).await?;
+        if !args.dry_run {
+            for (target, tally) in targets.iter().zip(&tallies) {
+                warnings.extend(quota::reinstate(client, target, tally.bytes).await?);
+            }
+            warnings.extend(journal.remove().await);
+        }
+        if args.keys.is_partial() && tallies == [Tally::default()] {
+            warnings.push("the backup has none of the selected keys".into());
+        }
+        let names = targets.into_iter().map(|target| target.policy.name);
+        Ok(Summary {
+            buckets: names.zip(tallies).collect(),
+            is_resumed,
+            is_dry_run: args.dry_run,
+            warnings,
+        })
+    }
+
+    /// Creates and claims the buckets, and suspends their quotas.
+    async fn prepare(
+        &self,
+        targets: &mut [Target<'_>],
+        journal: &Journal<'_>,
+        warnings: &mut Vec<String>,
+    ) -> Result<(), Failure> {
+        let client = self.client;
+        for target in targets {
+            let number = target.prepare(client, warnings).await?;
             if target.saved.chunks.is_empty() {
                 continue;
             }
             if target.claim.is_none() {
                 target.claim = Some(journal.claim(number).await?);
             }
-            quota::suspend(client, target, number, &journal).await?;
+            if !self.args.keys.is_partial() {
+                quota::suspend(client, target, number, journal).await?;
+            }
             if let Some(bytes) = target.suspended_quota.filter(|_| !self.json) {
                 output::note(&format!(
                     "note: the quota of bucket {} ({}) is suspended until the restore is complete",
@@ -127,17 +173,7 @@ impl Restore<'_> {
                 ));
             }
         }
-        let tallies = self.write(&targets, &journal).await?;
-        for (target, tally) in targets.iter().zip(&tallies) {
-            warnings.extend(quota::reinstate(client, target, tally.bytes).await?);
-        }
-        warnings.extend(journal.remove().await);
-        let names = targets.into_iter().map(|target| target.policy.name);
-        Ok(Summary {
-            buckets: names.zip(tallies).collect(),
-            is_resumed,
-            warnings,
-        })
+        Ok(())
     }
 
     /// Checks the chunks that remain to be restored. Returns warnings about oversized keys.
@@ -155,7 +191,10 @@ impl Restore<'_> {
         let (mut count, mut oversized) = (0, Vec::new());
         let inspect = |policy: &Policy, records: Vec<Record>| {
             let now_ms = now_ms();
-            let live = records.into_iter().filter_map(|record| record.live(now_ms));
+            let selected = records
+                .into_iter()
+                .filter(|one| self.args.keys.contains(&one.key));
+            let live = selected.filter_map(|record| record.live(now_ms));
             for record in live.filter(|record| !record.fits(limit)) {
                 count += 1;
                 if oversized.len() < PROBLEMS_SHOWN {
@@ -197,14 +236,22 @@ impl Restore<'_> {
             }
         }
         let length = remaining.iter().map(|(_, chunk)| chunk.raw_bytes).sum();
-        let progress = Progress::start("keys restored", Some(length), self.json);
-        let writer = &Writer::new(self.client, self.args.requests, &progress);
+        let what = if self.args.dry_run {
+            "keys counted"
+        } else {
+            "keys restored"
+        };
+        let progress = Progress::start(what, Some(length), self.json);
+        let writer = &Writer::new(self.client, self.args, &progress);
         let writes = stream::iter(remaining).map(|(index, chunk)| async move {
             let target = &targets[index];
             // This checks the chunk again, in case it changed after the verification.
-            let records = verify::read(self.store, &target.saved.policy, chunk).await?;
+            let mut records = verify::read(self.store, &target.saved.policy, chunk).await?;
+            records.retain(|record| self.args.keys.contains(&record.key));
             let tally = writer.write(target, records).await?;
-            journal.record(target, chunk, tally).await?;
+            if !self.args.dry_run {
+                journal.record(target, chunk, tally).await?;
+            }
             Ok::<_, Failure>((index, chunk, tally))
         });
         let mut writes = writes.buffer_unordered(self.args.transfer.parallel.into());
@@ -231,7 +278,7 @@ impl Summary {
                 object
             };
             let mut object = json!(total);
-            object["restored"] = true.into();
+            object["restored"] = (!self.is_dry_run).into();
             object["resumed"] = self.is_resumed.into();
             object["location"] = store.to_string().into();
             object["sha256"] = manifest.sha256.to_string().into();
@@ -255,6 +302,15 @@ impl Summary {
         }));
         output::table(&rows)?;
         let (keys, bytes) = (counted(total.keys, "key"), BinaryBytes(total.bytes));
-        output::line(&format!("restored {store}: {keys}, {bytes}"))
+        let verb = if self.is_dry_run {
+            "would restore"
+        } else {
+            "restored"
+        };
+        let kept = match total.existing {
+            0 => String::new(),
+            count => format!("; left alone because they exist: {}", counted(count, "key")),
+        };
+        output::line(&format!("{verb} {store}: {keys}, {bytes}{kept}"))
     }
 }

@@ -3,6 +3,7 @@
 
 mod regions;
 mod s3;
+mod selection;
 mod size_limits;
 
 use crate::support::{Dev, Done, Place, signal};

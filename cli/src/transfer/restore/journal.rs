@@ -32,7 +32,7 @@ pub(super) struct Journal<'a> {
 }
 
 /// The outcome of restoring some keys.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Tally {
     /// The keys that were written, and their size with their values.
     pub(super) keys: u64,
@@ -40,10 +40,13 @@ pub(super) struct Tally {
     pub(super) expired: u64,
     /// The keys that exceed the cluster's limits.
     pub(super) skipped: u64,
+    /// The selected keys that were left alone because they exist.
+    #[serde(default)]
+    pub(super) existing: u64,
 }
 
 impl<'a> Journal<'a> {
-    /// Reads the journal of an interrupted restore of the same buckets, if there is one.
+    /// Reads the journal of an interrupted restore of the same buckets and keys, if there is one.
     pub(super) async fn load(
         client: &'a Client,
         manifest: &Manifest,
@@ -51,7 +54,10 @@ impl<'a> Journal<'a> {
         args: &RestoreArgs,
     ) -> Result<Self, Failure> {
         let names: Vec<_> = buckets.iter().map(|bucket| &bucket.policy.name).collect();
-        let identity = json!([manifest.sha256, names, args.rename]).to_string();
+        let mut identity = json!([manifest.sha256, names, args.rename]).to_string();
+        if args.keys.is_partial() {
+            identity += &json!([args.keys.identity(), args.overwrite]).to_string();
+        }
         let name = format!("annulet-restore-{:.16}", Sha256::of(identity.as_bytes()));
         let mut journal = Self {
             client,
@@ -169,6 +175,7 @@ impl AddAssign for Tally {
         self.bytes += other.bytes;
         self.expired += other.expired;
         self.skipped += other.skipped;
+        self.existing += other.existing;
     }
 }
 

@@ -21,7 +21,10 @@ pub(super) struct Target<'a> {
     /// The saved policy, with `--as`, `--replicas` and `--regions` applied.
     pub(super) policy: Policy,
     pub(super) existing: Option<BucketPolicy>,
+    /// A bucket counts as holding data whenever only some keys are restored into it.
     pub(super) holds_data: bool,
+    /// Only the keys that do not exist are written.
+    pub(super) keeps_existing: bool,
     /// Identifies this restore's work on the bucket in the journal.
     pub(super) claim: Option<String>,
     /// The quota to reinstate when the restore is complete, in bytes.
@@ -50,11 +53,14 @@ pub(super) async fn plan<'a>(
             existing: view.bucket_named(&policy.name).cloned(),
             policy,
             holds_data: false,
+            keeps_existing: false,
             claim: None,
             suspended_quota: None,
         };
         if let Some(existing) = &target.existing {
-            target.holds_data = holds_data(client, existing, args).await?;
+            let is_partial = args.keys.is_partial();
+            target.keeps_existing = is_partial && !args.overwrite;
+            target.holds_data = is_partial || holds_data(client, existing, args).await?;
             // A bucket that was cleared since an earlier run needs all of its chunks again.
             let claim = journal.earlier_claim(existing.number);
             target.claim = claim.filter(|_| target.holds_data);
@@ -63,7 +69,7 @@ pub(super) async fn plan<'a>(
                 target.suspended_quota = journal.earlier_quota(existing.number);
             }
         }
-        target.check(&view, args.overwrite)?;
+        target.check(&view, args.overwrite || args.keys.is_partial())?;
         targets.push(target);
     }
     let new = targets.iter().filter(|target| target.existing.is_none());

@@ -1,5 +1,6 @@
 //! Writing records, so that writing them again after a failure gives the same result.
 
+use super::RestoreArgs;
 use super::journal::Tally;
 use super::target::Target;
 use crate::failure::Failure;
@@ -8,7 +9,7 @@ use crate::progress::Progress;
 use crate::transfer::backup::chunk::Record;
 use crate::transfer::backup::{RESUME, RequestArgs, now_ms};
 use crate::transfer::is_over_quota;
-use annulet::{Bucket, Client, Context, Level, Mode, ReadOptions, Ttl, WriteOptions};
+use annulet::{Bucket, Client, Context, ErrorKind, Level, Mode, ReadOptions, Ttl, WriteOptions};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::cell::Cell;
@@ -18,16 +19,18 @@ use std::time::Duration;
 pub(super) struct Writer<'a> {
     client: &'a Client,
     requests: RequestArgs,
+    is_dry_run: bool,
     progress: &'a Progress,
     /// Set after a read from all replicas has failed, so that later reads do not wait again.
     is_replica_down: Cell<bool>,
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(client: &'a Client, requests: RequestArgs, progress: &'a Progress) -> Self {
+    pub(super) fn new(client: &'a Client, args: &RestoreArgs, progress: &'a Progress) -> Self {
         Self {
             client,
-            requests,
+            requests: args.requests,
+            is_dry_run: args.dry_run,
             progress,
             is_replica_down: Cell::new(false),
         }
@@ -58,12 +61,33 @@ impl<'a> Writer<'a> {
                     }
                 }
             }
-            let attempt = |is_retry| self.write_batch(target, &batch, is_retry);
-            retry(attempt, |text| self.progress.say(text)).await?;
+            let (count, say) = (batch.len(), |text: &str| self.progress.say(text));
+            if target.keeps_existing {
+                batch = retry(|_| self.absent(target, &batch), say).await?;
+            }
+            tally.existing += (count - batch.len()) as u64;
             tally.keys += batch.len() as u64;
-            tally.bytes += bytes as u64;
+            tally.bytes += batch.iter().map(|one| one.bytes() as u64).sum::<u64>();
+            if !self.is_dry_run {
+                retry(|is_retry| self.write_batch(target, &batch, is_retry), say).await?;
+            }
         }
         Ok(tally)
+    }
+
+    /// The records whose keys have no value in the cluster.
+    async fn absent(&self, target: &Target<'_>, batch: &[Record]) -> annulet::Result<Vec<Record>> {
+        let (bucket, mode) = (&self.client.bucket(&target.policy.name), target.policy.mode);
+        let reads = batch.iter().map(|record| async move {
+            let exists = |options| async move { bucket.exists_with(&record.key, &options).await };
+            let exists = self.read_all(mode, exists).await?;
+            annulet::Result::Ok((!exists).then(|| record.clone()))
+        });
+        join_all(reads)
+            .await
+            .into_iter()
+            .filter_map(Result::transpose)
+            .collect()
     }
 
     /// Waits for every write even if one fails, so that none is in flight during the retry.
@@ -75,9 +99,25 @@ impl<'a> Writer<'a> {
     ) -> annulet::Result<()> {
         let (bucket, mode) = (&self.client.bucket(&target.policy.name), target.policy.mode);
         if mode == Mode::Siblings {
-            let replace = is_retry || target.holds_data;
+            let replace = is_retry || target.holds_data && !target.keeps_existing;
             let writes = batch.iter();
             let writes = writes.map(|record| self.write_siblings(bucket, record, replace));
+            return join_all(writes).await.into_iter().collect();
+        }
+        if mode == Mode::Strong && target.keeps_existing {
+            let values = batch
+                .iter()
+                .flat_map(|one| one.values.iter().map(|value| (&one.key, value)));
+            let writes = values.map(|(key, value)| async move {
+                let options = self.options(mode, value.expires_at_ms);
+                match bucket
+                    .put_if_absent_with(key, value.bytes.clone(), &options)
+                    .await
+                {
+                    Err(error) if error.kind() != ErrorKind::Conflict => Err(error),
+                    Ok(_) | Err(_) => Ok(()),
+                }
+            });
             return join_all(writes).await.into_iter().collect();
         }
         // The keys of one call share an expiry time.
@@ -119,24 +159,30 @@ impl<'a> Writer<'a> {
     }
 
     async fn context(&self, bucket: &Bucket, key: &[u8]) -> annulet::Result<Option<Context>> {
-        let read = |level, timeout| async move {
-            let options = ReadOptions {
-                level,
-                timeout: Some(timeout),
-                ..ReadOptions::default()
-            };
-            let entry = bucket.get_with(key, &options).await?;
-            annulet::Result::Ok(entry.map(|entry| entry.context))
+        let get = |options| async move { bucket.get_with(key, &options).await };
+        let entry = self.read_all(Mode::Siblings, get).await?;
+        Ok(entry.map(|entry| entry.context))
+    }
+
+    /// Reads from all replicas if it can, because a write may have reached only one.
+    async fn read_all<T, F: Future<Output = annulet::Result<T>>>(
+        &self,
+        mode: Mode,
+        read: impl Fn(ReadOptions) -> F,
+    ) -> annulet::Result<T> {
+        let options = |level, timeout| ReadOptions {
+            level,
+            timeout: Some(timeout),
+            ..ReadOptions::default()
         };
-        // An interrupted write may have reached only one replica.
-        if !self.is_replica_down.get() {
-            match read(Some(Level::All), self.requests.timeout.min(ALL_TIMEOUT)).await {
+        let timeout = self.requests.timeout;
+        if mode != Mode::Strong && !self.is_replica_down.get() {
+            match read(options(Some(Level::All), timeout.min(ALL_TIMEOUT))).await {
                 Err(error) if error.is_retryable() => self.is_replica_down.set(true),
-                context => return context,
+                result => return result,
             }
         }
-        let level = self.requests.level(Mode::Siblings, Level::Quorum);
-        read(level, self.requests.timeout).await
+        read(options(self.requests.level(mode, Level::Quorum), timeout)).await
     }
 
     fn options(&self, mode: Mode, expires_at_ms: Option<u64>) -> WriteOptions {
@@ -166,7 +212,7 @@ pub(super) async fn retry<T, F: Future<Output = annulet::Result<T>>>(
     }
     result.map_err(|error| {
         let cause = if is_over_quota(&error) {
-            "a quota was set while it ran, so"
+            "the bucket's quota is in force; raise it if you restore selected keys, then"
         } else {
             "check `annulet cluster status`, then"
         };
