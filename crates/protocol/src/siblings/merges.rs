@@ -199,10 +199,11 @@ impl Counter {
     /// update a counter concurrently, use [`Writers::add`], which picks a safe writer.
     ///
     /// # Errors
-    /// If the counter would have more than 256 writers. It is then unchanged.
+    /// If the writer is new, and the counter has 256 or more. It is then unchanged.
     pub fn add(&mut self, writer: Incarnation, amount: i64) -> Result<(), MergeError> {
-        let count = self.0.len() + usize::from(!self.0.contains_key(&writer));
-        no_more(Merge::Counter, "writers", count, WRITERS_MAX)?;
+        if !self.0.contains_key(&writer) {
+            no_more(Merge::Counter, "writers", self.0.len() + 1, WRITERS_MAX)?;
+        }
         let (sequence, sum) = self.0.entry(writer).or_default();
         (*sequence, *sum) = (sequence.saturating_add(1), sum.saturating_add(amount));
         Ok(())
@@ -355,6 +356,9 @@ mod tests {
         // Who joined at the same time as others is counted.
         let merged = Merge::Counter.apply(&parts[..20]).unwrap().unwrap();
         assert_eq!(Counter::decode(&merged).unwrap().total(), 4_000);
+        let mut crowded = Counter::decode(&merged).unwrap();
+        let known = *crowded.0.keys().next().unwrap();
+        assert!(crowded.add(known, 1).is_ok() && crowded.add(Incarnation([0xff; 16]), 1).is_err());
     }
 
     fn value(kind: Merge) -> BoxedStrategy<Bytes> {

@@ -23,6 +23,12 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Repairs corrupt records until the node stops.
 pub(crate) async fn run(state: &Arc<State>) {
+    if state.limits.damage_wait_ms < annulet_protocol::limits::BUDGET_MS_MAX.into() {
+        tracing::warn!(
+            "`limits.damage_wait_ms` is below the longest client timeout of 10 minutes; with a \
+             longer timeout than this setting, the last write of a corrupt record can be lost"
+        );
+    }
     let mut repair = CorruptionRepair::new(state.limits.damage_wait_ms);
     let start = clock::now();
     let now_ms = || clock::since(start).as_millis() as u64;
