@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Who may read a file.
 #[derive(Clone, Copy)]
@@ -22,39 +22,104 @@ pub(crate) fn write_new(
     access: Access,
     force: bool,
 ) -> Result<(), Failure> {
-    let written = match force {
-        true => replace(path, contents.as_bytes(), access),
-        false => create(path, contents.as_bytes(), access),
-    };
-    written.map_err(|error| match error.kind() {
+    write_together(&[(path, contents, access)], force)
+}
+
+/// Like [`write_new`], but it replaces no file until all new contents are on the disk.
+pub(crate) fn write_together(files: &[(&Path, &str, Access)], force: bool) -> Result<(), Failure> {
+    let failed = |path, error: std::io::Error| match error.kind() {
         ErrorKind::AlreadyExists if !force => already_there(path),
         _ => Failure::unwritable(path, &error),
+    };
+    let mut replacements = Vec::new();
+    for &(path, contents, access) in files {
+        let written = if force {
+            let prepared = Replacement::prepare(path, contents.as_bytes(), access);
+            prepared.map(|replacement| replacements.push((path, replacement)))
+        } else {
+            create(path, contents.as_bytes(), access)
+        };
+        written.map_err(|error| failed(path, error))?;
+    }
+    for (path, replacement) in replacements {
+        replacement.install().map_err(|error| failed(path, error))?;
+    }
+    let sync =
+        |&(path, ..): &(&Path, _, _)| sync_name(path).map_err(|e| Failure::unwritable(path, &e));
+    files.iter().try_for_each(sync)
+}
+
+/// Replaces a file atomically and durably. A symbolic link is kept, and its target is replaced.
+pub(crate) fn replace(path: &Path, contents: &[u8], access: Access) -> std::io::Result<()> {
+    Replacement::prepare(path, contents, access)?.install()?;
+    sync_name(path)
+}
+
+/// Makes the directory entry of a new or renamed file survive a power cut.
+pub(crate) fn sync_name(path: &Path) -> std::io::Result<()> {
+    let path = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let Some(directory) = path.parent().filter(|_| path.is_file()) else {
+        return Ok(());
+    };
+    let synced = std::fs::File::open(directory).and_then(|directory| directory.sync_all());
+    // Some directories can be written but not opened or synced.
+    let impossible = [
+        ErrorKind::PermissionDenied,
+        ErrorKind::InvalidInput,
+        ErrorKind::Unsupported,
+    ];
+    synced.or_else(|error| {
+        impossible
+            .contains(&error.kind())
+            .then_some(())
+            .ok_or(error)
     })
 }
 
-/// Replaces a file atomically, after syncing the new contents. A symbolic link is kept, and its
-/// target is replaced.
-pub(crate) fn replace(path: &Path, contents: &[u8], access: Access) -> std::io::Result<()> {
-    let path = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-    if path.metadata().is_ok_and(|old| !old.is_file()) {
-        // A special file such as `/dev/null` must not be replaced.
-        return std::fs::write(path, contents);
-    }
-    // Take the first free temporary name. A process id would not be unique, because containers can
-    // share a directory.
-    let mut number = 0u64;
-    let new = loop {
-        let mut new = path.clone().into_os_string();
-        new.push(format!(".{number}.new"));
-        match create(Path::new(&new), contents, access) {
-            // Another process is writing this file, or crashed while writing it.
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => number += 1,
-            created => break created.map(|()| new)?,
+/// A file's new contents, synced under a temporary name. Dropping it removes them.
+struct Replacement {
+    path: PathBuf,
+    new: Option<PathBuf>,
+}
+
+impl Replacement {
+    fn prepare(path: &Path, contents: &[u8], access: Access) -> std::io::Result<Self> {
+        let path = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+        if path.metadata().is_ok_and(|old| !old.is_file()) {
+            // A special file such as `/dev/null` must not be replaced.
+            std::fs::write(&path, contents)?;
+            return Ok(Self { path, new: None });
         }
-    };
-    std::fs::rename(&new, path).inspect_err(|_| {
-        std::fs::remove_file(&new).ok();
-    })
+        // Take the first free temporary name. A process id would not be unique, because containers
+        // can share a directory.
+        let mut number = 0u64;
+        let new = loop {
+            let mut new = path.clone().into_os_string();
+            new.push(format!(".{number}.new"));
+            match create(Path::new(&new), contents, access) {
+                // Another process is writing this file, or crashed while writing it.
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => number += 1,
+                created => break created.map(|()| Some(new.into()))?,
+            }
+        };
+        Ok(Self { path, new })
+    }
+
+    fn install(mut self) -> std::io::Result<()> {
+        if let Some(new) = &self.new {
+            std::fs::rename(new, &self.path)?;
+        }
+        self.new = None;
+        Ok(())
+    }
+}
+
+impl Drop for Replacement {
+    fn drop(&mut self) {
+        if let Some(new) = &self.new {
+            std::fs::remove_file(new).ok();
+        }
+    }
 }
 
 /// Creates and syncs a new file, and removes it if that fails.

@@ -40,12 +40,16 @@ pub(crate) struct Request<'a> {
 pub(crate) struct Issued {
     pub(crate) certificate: String,
     pub(crate) key: String,
+    /// The certificate's expiry since the Unix epoch.
+    pub(crate) valid_until: Duration,
 }
 
 /// A cluster's CA, with its private key.
 pub(crate) struct Authority {
     cluster: ClusterId,
     issuer: Issuer<'static, KeyPair>,
+    /// Its certificate, in DER.
+    certificate: Vec<u8>,
     /// The CA's expiry since the Unix epoch. No certificate that it issues expires later.
     valid_until: Duration,
 }
@@ -60,35 +64,51 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.subject_alt_names = vec![uri(&format!("annulet://{cluster}/ca"))?];
         let valid_until = set_validity(&mut params, days, None);
-        let certificate = params.self_signed(&key).map_err(creation_failed)?.pem();
+        let certificate = params.self_signed(&key).map_err(creation_failed)?;
         let issued = Issued {
-            certificate,
+            certificate: certificate.pem(),
             key: key.serialize_pem(),
+            valid_until,
         };
         let authority = Self {
             cluster,
             issuer: Issuer::new(params, key),
+            certificate: certificate.der().to_vec(),
             valid_until,
         };
         Ok((authority, issued))
     }
 
-    /// Loads a CA from its certificate and key, both as PEM.
+    /// Loads a CA from its certificate and key, both as PEM. There may be other CAs' certificates.
     pub(crate) fn load(certificate: &str, key: &str) -> Result<Self, Failure> {
         let not_ours = |why: &str| {
             Failure::usage(format!("not a valid Annulet CA: {why}"))
                 .advise("set --dir to the directory that `annulet cert ca` wrote")
         };
-        let (_, pem) = x509_parser::pem::parse_x509_pem(certificate.as_bytes())
-            .map_err(|_| not_ours("its certificate is not PEM"))?;
-        let (cluster, valid_until) =
-            read_authority(&pem).ok_or_else(|| not_ours("its certificate has no cluster id"))?;
+        let all: Vec<_> = Pem::iter_from_buffer(certificate.as_bytes())
+            .map_while(Result::ok)
+            .collect();
+        let first = all
+            .first()
+            .ok_or_else(|| not_ours("its certificate is not PEM"))?;
+        let no_cluster = || not_ours("its certificate has no cluster id");
+        read_authority(first).ok_or_else(no_cluster)?;
         let key = KeyPair::from_pem(key).map_err(|_| not_ours("its key cannot be read"))?;
-        let issuer = Issuer::from_ca_cert_pem(certificate, key)
+        let has_key = |pem: &Pem| {
+            let parsed = pem.parse_x509();
+            parsed.is_ok_and(|ca| *ca.public_key().subject_public_key.data == *key.public_key_raw())
+        };
+        let pem = all.into_iter().find(has_key).ok_or_else(|| {
+            Failure::usage("ca.key is not the key of ca.pem, so its certificates would be invalid")
+                .advise("after a rotation, set --dir to the directory of the new CA")
+        })?;
+        let (cluster, valid_until) = read_authority(&pem).ok_or_else(no_cluster)?;
+        let issuer = Issuer::from_ca_cert_der(&pem.contents.as_slice().into(), key)
             .map_err(|_| not_ours("its certificate cannot be used for signing"))?;
         Ok(Self {
             cluster,
             issuer,
+            certificate: pem.contents,
             valid_until,
         })
     }
@@ -136,16 +156,42 @@ impl Authority {
             ],
             Role::Admin | Role::Client => vec![ExtendedKeyUsagePurpose::ClientAuth],
         };
-        set_validity(&mut params, days, Some(self.valid_until));
-        let certificate = params
-            .signed_by(&key, &self.issuer)
-            .map_err(creation_failed)?
-            .pem();
+        let valid_until = set_validity(&mut params, days, Some(self.valid_until));
+        if valid_until <= clock::since_epoch() {
+            let why = format!("the CA expired on {}", date(valid_until));
+            return Err(Failure::usage(why).advise("create a new one with `annulet cert ca`"));
+        }
+        let certificate = params.signed_by(&key, &self.issuer);
+        let certificate = certificate.map_err(creation_failed)?;
+        if !self.has_signed(certificate.der()) {
+            return Err(Failure::failed(
+                "the new certificate does not verify against the CA",
+            ));
+        }
         Ok(Issued {
-            certificate,
+            certificate: certificate.pem(),
             key: key.serialize_pem(),
+            valid_until,
         })
     }
+
+    /// The CA's expiry since the Unix epoch.
+    pub(crate) fn valid_until(&self) -> Duration {
+        self.valid_until
+    }
+
+    fn has_signed(&self, certificate: &[u8]) -> bool {
+        let parse = |der| x509_parser::parse_x509_certificate(der).ok();
+        let both = parse(certificate).zip(parse(&self.certificate));
+        both.is_some_and(|((_, leaf), (_, ca))| {
+            leaf.verify_signature(Some(ca.public_key())).is_ok()
+        })
+    }
+}
+
+/// The UTC date of a time since the Unix epoch.
+pub(crate) fn date(time: Duration) -> impl fmt::Display {
+    (date_time_ymd(1970, 1, 1) + time).date()
 }
 
 impl fmt::Display for Role {

@@ -296,6 +296,11 @@ fn node_health(state: &State) -> NodeHealth {
         let unreachable = state.peers.unreachable().into_iter().filter(is_awaited);
         health.unreachable = unreachable.take(NAMED_MAX).collect();
     }
+    health.certificate_expires_at_ms = state
+        .links
+        .tls()
+        .expiry()
+        .imminent_ms(crate::clock::now_ms());
     health.log_lines_dropped = log::DROPPED.get();
     // Hint delivery logs the error if the counts are unreadable.
     let tally = Tally::of(&Plain(state.pipeline.engine()));

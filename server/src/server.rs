@@ -528,7 +528,25 @@ async fn follow_revocations(state: &State, tls: &Tls) {
 async fn reload_certificates(state: &State, tls: &Arc<Tls>) {
     let mut hangup = Hangup::new();
     let every = Duration::from_millis(state.limits.certificates_ms);
+    let mut warned = None;
     loop {
+        let now_ms = clock::now_ms();
+        let expiry_ms = tls.expiry().imminent_ms(now_ms);
+        // Once a day, and at the expiry.
+        let warning = expiry_ms.map(|ms| (ms, now_ms / 86_400_000, ms <= now_ms));
+        if let Some((ms, _, has_expired)) = warning.filter(|_| warning != warned) {
+            let seconds_left = ms.saturating_sub(now_ms) / 1_000;
+            let when = if has_expired {
+                "has expired"
+            } else {
+                "expires soon"
+            };
+            tracing::warn!(
+                seconds_left,
+                "this node's certificate or a CA {when}; renew it"
+            );
+        }
+        warned = warning;
         tokio::select! {
             () = tokio::time::sleep(every) => {}
             () = hangup.received() => tracing::info!("SIGHUP: checking the certificates"),

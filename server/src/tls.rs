@@ -96,6 +96,16 @@ pub(crate) struct Expiry {
     pub(crate) node_ms: u64,
     /// The first of the trusted CAs.
     pub(crate) ca_ms: u64,
+    /// When the first warning is due, and the expiry that it is about.
+    warning_ms: (u64, u64),
+}
+
+impl Expiry {
+    /// The expiry of a certificate that should be renewed by now.
+    pub(crate) fn imminent_ms(self, now_ms: u64) -> Option<u64> {
+        let (from_ms, expiry_ms) = self.warning_ms;
+        (from_ms <= now_ms).then_some(expiry_ms)
+    }
 }
 
 /// The result of checking the certificate files.
@@ -249,11 +259,13 @@ impl<'a> Content<'a> {
     }
 
     fn expiry(&self) -> Expiry {
-        let first_ms =
-            |path, pem| role::first_expiry_ms(&certificates(path, pem).unwrap_or_default());
+        let own = certificates(&self.files.cert, &self.cert).unwrap_or_default();
+        let trusted = certificates(&self.files.ca, &self.ca).unwrap_or_default();
+        let warnings = own.iter().chain(&trusted).filter_map(role::warning_ms);
         Expiry {
-            node_ms: first_ms(&self.files.cert, &self.cert),
-            ca_ms: first_ms(&self.files.ca, &self.ca),
+            node_ms: role::first_expiry_ms(&own),
+            ca_ms: role::first_expiry_ms(&trusted),
+            warning_ms: warnings.min().unwrap_or((u64::MAX, 0)),
         }
     }
 

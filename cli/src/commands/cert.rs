@@ -230,6 +230,13 @@ fn leaf(args: &LeafArgs, holder: &Holder<'_>, common: &Common) -> Result<Exit, F
         None => None,
     };
     let written = write_pair(dir, &args.name, &issued, *force)?;
+    if issued.valid_until == authority.valid_until() {
+        output::warning(&format!(
+            "the certificate expires with the CA on {}, so it is not valid for {} days",
+            pki::date(issued.valid_until),
+            args.days
+        ));
+    }
     let profile = profile.map(profile::Prepared::write).transpose()?;
     let role = match holder.scope {
         Some(_) => "scoped".into(),
@@ -258,6 +265,7 @@ pub(crate) fn load_authority(dir: &Path) -> Result<Authority, Failure> {
 pub(crate) struct Pair {
     pub(crate) certificate: PathBuf,
     pub(crate) key: PathBuf,
+    valid_until: std::time::Duration,
 }
 
 /// Writes NAME.pem and NAME.key. Only the file's owner can read the key.
@@ -270,18 +278,15 @@ pub(crate) fn write_pair(
     let pair = Pair {
         certificate: dir.join(format!("{name}.pem")),
         key: dir.join(format!("{name}.key")),
+        valid_until: issued.valid_until,
     };
     files::ensure_folder(dir)?;
     if !force {
         files::refuse_existing(&[&pair.certificate, &pair.key])?;
     }
-    files::write_new(&pair.key, &issued.key, Access::Private, force)?;
-    files::write_new(
-        &pair.certificate,
-        &issued.certificate,
-        Access::Public,
-        force,
-    )?;
+    let key = (pair.key.as_path(), issued.key.as_str(), Access::Private);
+    let certificate = (&*pair.certificate, &*issued.certificate, Access::Public);
+    files::write_together(&[key, certificate], force)?;
     Ok(pair)
 }
 
@@ -299,6 +304,7 @@ fn report(
             "name": name,
             "certificate": written.certificate,
             "key": written.key,
+            "expires_at_ms": written.valid_until.as_secs() * 1_000,
         });
         if let Some(profile) = profile {
             object["profile"] = json!(profile);
@@ -314,6 +320,7 @@ fn report(
             written.certificate.display(),
             written.key.display()
         ))?;
+        output::line(&format!("valid until {}", pki::date(written.valid_until)))?;
         if let Some(profile) = profile {
             output::line(&format!("profile: {}", profile.display()))?;
         }

@@ -202,3 +202,35 @@ fn json_says_where_the_files_are() {
         "each cluster has an id of its own"
     );
 }
+
+#[test]
+fn the_key_of_another_ca_issues_nothing_and_a_bundle_is_searched_for_its_own() {
+    let place = place_with_authority();
+    let next = [
+        "cert",
+        "ca",
+        "--cluster",
+        CLUSTER,
+        "--dir",
+        "next",
+        "--days",
+        "2",
+    ];
+    place.run(&next).expect(0);
+    let read = |name| std::fs::read_to_string(place.path(name)).unwrap();
+    let (old, new) = (read("certs/ca.pem"), read("next/ca.pem"));
+    std::fs::write(place.path("certs/ca.pem"), &new).unwrap();
+    let refused = place.run(&["cert", "client", "shop"]).expect(2);
+    assert!(format!("{refused:?}").contains("ca.key is not the key of ca.pem"));
+    assert!(!place.path("certs/shop.pem").exists());
+
+    std::fs::write(place.path("certs/own.pem"), &new).unwrap();
+    std::fs::write(place.path("next/ca.pem"), old + &new).unwrap();
+    let issued = place.run(&["cert", "client", "shop", "--dir", "next"]);
+    assert!(format!("{:?}", issued.expect(0)).contains("expires with the CA"));
+    with_certificate(&place, "certs/own.pem", |ca| {
+        with_certificate(&place, "next/shop.pem", |leaf| {
+            leaf.verify_signature(Some(ca.public_key())).unwrap();
+        });
+    });
+}

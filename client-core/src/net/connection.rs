@@ -460,11 +460,22 @@ pub(super) fn unauthenticated(address: &str, why: &str) -> SendFailure {
     ))
 }
 
-/// One side does not accept the other's certificate.
+/// One side does not accept the other's certificate. `why` ends in the TLS error.
 fn unauthorized(why: &str) -> SendFailure {
-    let why = format!(
-        "{why}: the profile's `ca`, `cert` and `key` must be valid and belong to this cluster"
-    );
+    const PROFILE: &str =
+        "the profile's `ca`, `cert` and `key` must be valid and belong to this cluster";
+    let is_foreign =
+        |cause: &str| cause.contains("UnknownIssuer") || cause.contains("BadSignature");
+    let why = match why.split_once("invalid peer certificate") {
+        Some((_, cause)) if is_foreign(cause) => {
+            format!("{why}: the client's CA did not issue the node's certificate; {PROFILE}")
+        }
+        Some(_) => format!(
+            "{why}: the node's certificate is at fault, not the client's; renew it on that node, \
+             or check this machine's clock and the node's address"
+        ),
+        None => format!("{why}: the node refused the client's certificate; {PROFILE}"),
+    };
     SendFailure::Rejected(Error::new(ErrorKind::Unauthorized, why), None)
 }
 

@@ -119,6 +119,10 @@ pub struct NodeHealth {
         deserialize_with = "bounded::list::<NAMED_MAX, _, _>"
     )]
     pub unreachable: Vec<NodeId>,
+    /// When the node's certificate or a CA expires, in milliseconds since the Unix epoch, if it is
+    /// in the last tenth of its lifetime and within 30 days of that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate_expires_at_ms: Option<u64>,
 }
 
 /// The writes that wait to be forwarded to a region.

@@ -259,6 +259,8 @@ named! {
         ExpiryDelayed = "expiry_delayed",
         /// It is behind with forwarding writes to another region.
         ForwardingLag = "forwarding_lag",
+        /// Its certificate or a CA expires soon.
+        CertificateExpiry = "certificate_expiry",
     }
     else Other
 }

@@ -123,6 +123,10 @@ impl Links {
             .await
     }
 
+    pub(crate) fn tls(&self) -> &Tls {
+        &self.tls
+    }
+
     /// Like [`Self::post`], but it takes as long as the link needs: the time in `limits` is that
     /// for which no byte may move.
     ///

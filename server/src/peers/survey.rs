@@ -185,6 +185,10 @@ async fn own_summary(state: &Arc<State>) -> Option<ClusterSummary> {
         (Problem::QuarantinedHints, health.quarantined_hints > 0),
         (Problem::SlowDisk, health.slow_sync_ms > 0),
         (Problem::ForwardingLag, health.forwarding_lag_ms > 0),
+        (
+            Problem::CertificateExpiry,
+            health.certificate_expires_at_ms.is_some(),
+        ),
         (Problem::ExpiryDelayed, !delays.is_empty()),
     ];
     let found = checks.into_iter().filter(|(_, is_found)| *is_found);

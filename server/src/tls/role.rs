@@ -122,6 +122,20 @@ pub(crate) fn first_expiry_ms(certificates: &[CertificateDer<'_>]) -> u64 {
     decoded.map(|one| until_ms(&one)).min().unwrap_or(0)
 }
 
+/// When a certificate should have been renewed, and when it expires. Tools that renew short-lived
+/// ones do so before the last tenth of their lifetime.
+pub(crate) fn warning_ms(certificate: &CertificateDer<'_>) -> Option<(u64, u64)> {
+    const WARNING_MS_MAX: u64 = 30 * 86_400_000;
+    let certificate = decode(certificate).ok()?;
+    let from_s = u64::try_from(certificate.validity().not_before.timestamp()).unwrap_or(0);
+    let expiry_ms = until_ms(&certificate);
+    let lifetime_ms = expiry_ms.saturating_sub(from_s * 1_000);
+    Some((
+        expiry_ms - (lifetime_ms / 10).min(WARNING_MS_MAX),
+        expiry_ms,
+    ))
+}
+
 fn read(
     leaf: &CertificateDer<'_>,
     cluster: ClusterId,

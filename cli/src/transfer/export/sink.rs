@@ -213,7 +213,8 @@ impl Sink {
             .map_err(|error| {
                 let to_do = format!("use {}, which contains the complete export", new.display());
                 Failure::unwritable(&old, &error).advise(to_do)
-            })
+            })?;
+        crate::files::sync_name(&old).map_err(|error| Failure::unwritable(&old, &error))
     }
 
     /// The file's current length; 0 for a directory.

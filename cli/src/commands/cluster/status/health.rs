@@ -1,8 +1,9 @@
 //! The problems that nodes report about themselves.
 
-use crate::output;
+use crate::{clock, output, units};
 use annulet::admin::NodeHealth;
 use serde_json::{Value, json};
+use std::time::Duration;
 
 pub(super) fn to_json(health: &NodeHealth) -> Value {
     json!({
@@ -14,6 +15,7 @@ pub(super) fn to_json(health: &NodeHealth) -> Value {
         "quarantined_hints": health.quarantined_hints,
         "slow_sync_ms": health.slow_sync_ms,
         "forwarding_lag_ms": health.forwarding_lag_ms,
+        "certificate_expires_at_ms": health.certificate_expires_at_ms,
     })
 }
 
@@ -34,6 +36,13 @@ pub(super) fn problems(health: &NodeHealth) -> Vec<String> {
             "forwarding to {} is {} s behind; check that region and the link to it",
             region.as_deref().unwrap_or("another region"),
             health.forwarding_lag_ms / 1_000
+        ));
+    }
+    if let Some(expiry_ms) = health.certificate_expires_at_ms {
+        let left_s = (expiry_ms / 1_000).saturating_sub(clock::since_epoch().as_secs());
+        let left = units::format_duration(Duration::from_secs(left_s));
+        lines.push(format!(
+            "its certificate or a CA expires in {left}; renew it"
         ));
     }
     if health.writes_stopped || health.writes_delayed {

@@ -155,6 +155,7 @@ fn described(problem: Problem) -> &'static str {
         Problem::MoveBlocked => "waiting for data that is corrupt",
         Problem::QuarantinedHints => "quarantined hints (run `annulet cluster hints`)",
         Problem::ForwardingLag => "behind with forwarding to another region",
+        Problem::CertificateExpiry => "a certificate or CA that expires soon",
         Problem::SlowDisk => "slow disk (syncs take over a second)",
         Problem::ExpiryDelayed => {
             "expired values fill a quota while safe time is behind (check the clocks, then run \
