@@ -286,7 +286,7 @@ impl<S: Replies> Reading<S> {
                 Phase::Fetch => "no replica returned the newest value",
                 Phase::Repair | Phase::Over => "too few replicas acknowledged the read repair",
             });
-            self.fail(error, effects);
+            self.fail(self.start.advise(error), effects);
         }
     }
 

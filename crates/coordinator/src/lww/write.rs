@@ -416,7 +416,7 @@ impl WriteOperation {
         let waits = self.owners.any_in_flight() || self.fallbacks.any_asked();
         if !self.quorum.is_possible(lost) && !waits {
             let error = self.owners.failure(TOO_FEW);
-            self.fail(error, effects);
+            self.fail(self.start.advise(error), effects);
         }
     }
 

@@ -2,6 +2,7 @@
 //! comes back.
 
 use annulet::{Bucket, Client, Level};
+use annulet_replica::storage::{Change, Family, Store};
 use annulet_server::storage::Engine;
 use annulet_server::storage::rocks::{RocksStore, Sizes};
 use annulet_tests::cluster::calls::{MOVES, read_at, until, until_within, write_at};
@@ -83,10 +84,12 @@ fn settle(store: &Path) {
         open_files: 64,
         background_jobs: 2,
     };
-    RocksStore::open(store, sizes, false)
-        .unwrap()
-        .settle()
-        .unwrap();
+    let store = RocksStore::open(store, sizes, false).unwrap();
+    store.settle().unwrap();
+    // After a crash, a log without any record would count as emptied.
+    let record = Change::Delete(Family::Notes, "absent".into());
+    store.write(vec![record]).unwrap();
+    store.sync().unwrap();
 }
 
 fn flip(path: &Path, at: impl Fn(usize) -> usize) {

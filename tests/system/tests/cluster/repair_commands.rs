@@ -122,7 +122,12 @@ async fn a_full_repair_restores_missed_writes_and_buckets_show_their_size() {
     }
     expect(&run(&cluster, "bucket list", 0), "100   800 B\n");
     let status = run(&cluster, "cluster status", 0);
-    let last = status.lines().last().unwrap();
+    let mut lines = status.lines().rev();
+    assert!(
+        lines.next().unwrap().starts_with("controller: "),
+        "{status}"
+    );
+    let last = lines.next().unwrap();
     assert!(
         last.starts_with(&format!("feature level {SUPPORTED}, repair lag at most")),
         "{status}"
