@@ -16,7 +16,8 @@ def test_a_downgrade_leaves_no_stale_fingerprints(current, version, tmp_path):
     with Cluster(old, tmp_path / "cluster") as cluster:
 
         def write(value):
-            cluster.cli("mput", "--level", "all", *(f"{n}={value}" for n in range(64)))
+            pairs = [f"{n}={value}" for n in range(64)]
+            old.run("mput", "--level", "all", *pairs, profile=cluster.profile)
             cluster.cli("put", value, value, "--level", "all", "--ttl", "1h")
             cluster.cli("cluster", "repair", "--wait")
 
