@@ -63,8 +63,11 @@ def cluster(current, tmp_path_factory):
     # Node 3 takes its disk for full, because the refusal metric appears with the first refusal.
     substitute(root / "node-3/server.toml", r"(disk_reserve_bytes =) \d+", rf"\1 {2**50}")
     # Only a cluster of several regions has the metrics of each.
-    substitute(root / "cluster.toml", r"(?m)^id = .*[12]\"?$", r'\g<0>\nregion = "eu"')
-    substitute(root / "cluster.toml", r"(?m)^id = .*3\"?$", r'\g<0>\nregion = "us"')
+    head, *members = (root / "cluster.toml").read_text().split("[[member]]\n")
+    placed = [
+        f'region = "{region}"\n{member}' for region, member in zip("aab", members, strict=True)
+    ]
+    (root / "cluster.toml").write_text("[[member]]\n".join([head, *placed]))
     with Cluster(current, root) as cluster:
         cluster.start(*NODES)
         current.run("cert", "client", "prometheus", "--read", "none", "--dir", root / "certs")

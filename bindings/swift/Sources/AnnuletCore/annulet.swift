@@ -669,7 +669,7 @@ public protocol BucketProtocol: AnyObject, Sendable {
     
     func touch(token: Token, key: Data, options: WriteOptions) async throws  -> Written?
     
-    func watch(key: Data) throws  -> Watch
+    func watch(key: Data, level: String?) throws  -> Watch
     
 }
 /**
@@ -1067,13 +1067,14 @@ open func touch(token: Token, key: Data, options: WriteOptions)async throws  -> 
         )
 }
     
-open func watch(key: Data)throws  -> Watch  {
+open func watch(key: Data, level: String?)throws  -> Watch  {
     return try  FfiConverterTypeWatch_lift(try rustCallWithError(FfiConverterTypeFailure_lift) {
         uniffiCallStatus in
         FfiConverterByRefBytes.lower(key) { keyFb in
     uniffi_annulet_swift_fn_method_bucket_watch(
             self.uniffiCloneHandle(),
-        keyFb,uniffiCallStatus
+        keyFb,
+        FfiConverterOptionString.lower(level),uniffiCallStatus
     )
         }
 })
@@ -2697,10 +2698,11 @@ public struct ConnectOptions: Equatable, Hashable {
     public var isLazy: Bool
     public var connectTimeoutMs: Double?
     public var circuitBreaker: Bool
+    public var failover: Bool
 
     // Default memberwise initializers are never public by default, so we
     // declare one manually.
-    public init(profile: String?, timeoutMs: Double?, level: String?, zone: String?, region: String?, connectionsMax: Int64?, idleAfterMs: Double?, checkOneIn: Int64?, url: String?, seeds: [String]?, ca: String?, cert: String?, key: String?, addressMap: [String: String]?, isLazy: Bool, connectTimeoutMs: Double?, circuitBreaker: Bool) {
+    public init(profile: String?, timeoutMs: Double?, level: String?, zone: String?, region: String?, connectionsMax: Int64?, idleAfterMs: Double?, checkOneIn: Int64?, url: String?, seeds: [String]?, ca: String?, cert: String?, key: String?, addressMap: [String: String]?, isLazy: Bool, connectTimeoutMs: Double?, circuitBreaker: Bool, failover: Bool) {
         self.profile = profile
         self.timeoutMs = timeoutMs
         self.level = level
@@ -2718,6 +2720,7 @@ public struct ConnectOptions: Equatable, Hashable {
         self.isLazy = isLazy
         self.connectTimeoutMs = connectTimeoutMs
         self.circuitBreaker = circuitBreaker
+        self.failover = failover
     }
 
     
@@ -2752,7 +2755,8 @@ public struct FfiConverterTypeConnectOptions: FfiConverterRustBuffer {
                 addressMap: FfiConverterOptionDictionaryStringString.read(from: &buf), 
                 isLazy: FfiConverterBool.read(from: &buf), 
                 connectTimeoutMs: FfiConverterOptionDouble.read(from: &buf), 
-                circuitBreaker: FfiConverterBool.read(from: &buf)
+                circuitBreaker: FfiConverterBool.read(from: &buf), 
+                failover: FfiConverterBool.read(from: &buf)
         )
     }
 
@@ -2774,6 +2778,7 @@ public struct FfiConverterTypeConnectOptions: FfiConverterRustBuffer {
         FfiConverterBool.write(value.isLazy, into: &buf)
         FfiConverterOptionDouble.write(value.connectTimeoutMs, into: &buf)
         FfiConverterBool.write(value.circuitBreaker, into: &buf)
+        FfiConverterBool.write(value.failover, into: &buf)
     }
 }
 
@@ -4717,7 +4722,7 @@ private let initializationResult: InitializationResult = {
     if (uniffi_annulet_swift_checksum_method_bucket_touch() != 6312) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_watch() != 58879) {
+    if (uniffi_annulet_swift_checksum_method_bucket_watch() != 40187) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_client_bucket() != 40802) {

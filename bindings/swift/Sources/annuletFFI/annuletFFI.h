@@ -365,7 +365,7 @@ uint64_t uniffi_annulet_swift_fn_method_bucket_touch(uint64_t ptr, uint64_t toke
 #endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_WATCH
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_WATCH
-uint64_t uniffi_annulet_swift_fn_method_bucket_watch(uint64_t ptr, ForeignBytes key, RustCallStatus *_Nonnull out_status
+uint64_t uniffi_annulet_swift_fn_method_bucket_watch(uint64_t ptr, ForeignBytes key, RustBuffer level, RustCallStatus *_Nonnull out_status
 );
 #endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_CLONE_CLIENT
