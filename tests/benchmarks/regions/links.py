@@ -20,13 +20,13 @@ CAUGHT_UP_MS = 2_000
 class CatchUp:
     # From the end of the cut.
     seconds: float
-    # The WAN bytes of the whole run, relative to those of the values.
+    # The bytes towards `us` in the whole run, relative to those of the values.
     crossings: float
 
 
 def catch_up(cluster: Sites, cut_seconds: float) -> CatchUp:
     """Cuts a thin link, while a client writes at half of its rate."""
-    cluster.wan.rate, before, stop = THIN, cluster.wan.bytes, cluster.root / "stop"
+    cluster.wan.rate, before, stop = THIN, cluster.wan.bytes_on["eu", "us"], cluster.root / "stop"
     writer = cluster.submit("eu", clients.put_at_rate, VALUE, THIN / 2, stop)
     try:
         cluster.submit("us", await_keys, ["k-0"]).result()
@@ -41,7 +41,7 @@ def catch_up(cluster: Sites, cut_seconds: float) -> CatchUp:
         stop.touch()
     count = writer.result()
     cluster.submit("us", await_keys, names("k", count)).result()
-    return CatchUp(seconds, (cluster.wan.bytes - before) / (count * VALUE))
+    return CatchUp(seconds, (cluster.wan.bytes_on["eu", "us"] - before) / (count * VALUE))
 
 
 def lag_to(cluster: Sites, region: str) -> int | None:

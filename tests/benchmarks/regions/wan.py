@@ -57,8 +57,9 @@ class Wan:
         # The bytes per second of each link in each direction, and the share of packets it loses.
         self.rate = float("inf")
         self.loss = 0.0
-        # The IP bytes that have crossed the link.
+        # The IP bytes that have crossed all links, and each in each direction.
         self.bytes = 0
+        self.bytes_on: dict[tuple[str, str], int] = defaultdict(int)
         self._idle_at: dict[tuple[str, str], float] = defaultdict(float)
         self._random = random.Random(1)
         self._devices = [self._create(region, stack) for region in regions]
@@ -98,6 +99,7 @@ class Wan:
             return None
         self._idle_at[link] = max(now, self._idle_at[link]) + size / self.rate
         self.bytes += size
+        self.bytes_on[link] += size
         return self._idle_at[link] + self.round_trip / 2
 
     def _carry(self) -> None:
