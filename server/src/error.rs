@@ -93,6 +93,18 @@ pub enum ServerError {
         /// The address of that peer.
         by: String,
     },
+    /// Another process runs as this node.
+    #[error(
+        "node {node} is already running at {address}, so this data directory is a clone. To add \
+         this machine as a new node, start it with an empty data directory and its own address. \
+         To move the node, stop it and copy its data directory again"
+    )]
+    Duplicate {
+        /// This node's id.
+        node: NodeId,
+        /// Where the other process answers.
+        address: String,
+    },
     /// A write or sync failed while serving. Nothing was acknowledged after it.
     #[error(
         "the store failed: {0}; no write was acknowledged after the failure. Check the disk (free \

@@ -358,6 +358,8 @@ fn readiness(state: &State) -> Response {
         () if state.serves_nothing() => (not_ready, "recovering\n"),
         () if !state.metadata.has_begun() => (not_ready, "starting\n"),
         () if !state.is_member() => (not_ready, "no member\n"),
+        // Released clients know this word, and would show any other as `stopping`.
+        () if state.is_rebuilding() => (not_ready, "recovering\n"),
         () if state.pipeline.is_stuck() => (not_ready, "disk does not answer\n"),
         () if state.background.repair.report().recovering_ranges > 0 => {
             (ready, "ready, recovering\n")
@@ -454,6 +456,17 @@ async fn hello(state: &Arc<State>, request: Request<Arriving>) -> Result<Respons
     if theirs.cluster != cluster {
         return Err(respond::wrong_cluster(theirs.cluster, cluster));
     }
+    let reply = |ours: &_| {
+        respond::of(
+            StatusCode::OK,
+            codec::CONTENT_TYPE,
+            codec::encode(ours).into(),
+        )
+    };
+    if theirs.node == state.node {
+        // This is a check for duplicates, by this process or by a clone.
+        return Ok(reply(&state.hello(clock::now_ms(), state.node)));
+    }
     incarnation::hear(state, &theirs).await.map_err(|Failed| {
         let (status, kind) = (StatusCode::INTERNAL_SERVER_ERROR, FailureKind::Internal);
         refusal(status, kind, "this node is shutting down")
@@ -465,16 +478,13 @@ async fn hello(state: &Arc<State>, request: Request<Arriving>) -> Result<Respons
     }
     if state.view().member(theirs.node).is_some() {
         state.peers.note_greeting(theirs.node);
+        state.peers.own_address.set_reached();
     }
     let ours = state.hello(clock::now_ms(), theirs.node);
     state.peers.compare(&theirs, &ours);
     state.heard_of(theirs.node);
     follow::heard(state, &theirs);
-    Ok(respond::of(
-        StatusCode::OK,
-        codec::CONTENT_TYPE,
-        codec::encode(&ours).into(),
-    ))
+    Ok(reply(&ours))
 }
 
 #[cfg(test)]

@@ -58,6 +58,8 @@ pub(crate) enum Ended {
     Refused(String),
     /// It was removed from the cluster.
     Left,
+    /// Another process answers under its id at this address.
+    Duplicate { address: String },
     /// Its store was lost or rolled back, according to a peer.
     Lost {
         why: Objection,

@@ -8,10 +8,12 @@
 //! - this file: heartbeats; `time`: cluster time and safe time
 //! - [`introduce`]: the first heartbeats after startup
 //! - [`incarnation`]: the store incarnations that peers remember
+//! - [`duplicate`]: other processes that run as this node
 //! - [`link`]: connections to peers; `metered`: their progress
 //! - [`moved`]: members whose address in the view is stale
 //! - [`survey`]: questions to many nodes, through a tree of requests
 
+pub(crate) mod duplicate;
 pub(crate) mod incarnation;
 pub(crate) mod introduce;
 pub(crate) mod link;
@@ -34,7 +36,7 @@ use annulet_protocol::time::Sample;
 use annulet_protocol::view::View;
 use annulet_ring::peers::heartbeat::{self, Heartbeats};
 use annulet_ring::peers::overlay::Overlay;
-use futures_util::{StreamExt, stream};
+use futures_util::{Stream, StreamExt, stream};
 use http::Method;
 use link::{Call, Reuse};
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,6 +70,7 @@ pub(crate) struct Peers {
     warned: Mutex<Option<Instant>>,
     /// See [`Self::sought_elsewhere`].
     sought_elsewhere: AtomicU64,
+    pub(crate) own_address: duplicate::OwnAddress,
     /// When each member last sent a heartbeat to this node.
     greeted: Mutex<BTreeMap<NodeId, Instant>>,
     /// The nodes that did not answer this node's last question as the controller.
@@ -111,6 +114,7 @@ impl Peers {
             summary: survey::Latest::default(),
             warned: Mutex::default(),
             sought_elsewhere: AtomicU64::new(0),
+            own_address: duplicate::OwnAddress::default(),
             greeted: Mutex::default(),
             unanswered: Mutex::default(),
             began: clock::now(),
@@ -314,14 +318,17 @@ async fn greet(state: &Arc<State>, peer: &Peer) -> Result<Heard, String> {
 /// Fresh heartbeats from those of these members that answer. The requests carry no store
 /// incarnations, so peers need not write anything.
 pub(crate) async fn hellos(state: &State, nodes: Vec<NodeId>) -> Vec<Hello> {
-    let view = &state.view();
-    let ask = |node| async move {
-        let ours = Hello {
-            store: None,
-            known: None,
-            ..state.hello(clock::now_ms(), node)
-        };
-        let message = (HELLO_PATH, codec::encode(&ours));
+    hello_stream(state, &state.view(), nodes).collect().await
+}
+
+/// Like [`hellos`], in the order of their arrival.
+pub(crate) fn hello_stream(
+    state: &State,
+    view: &View,
+    nodes: Vec<NodeId>,
+) -> impl Stream<Item = Hello> {
+    let ask = move |node| async move {
+        let message = (HELLO_PATH, bare_hello(state, node));
         let limits = (HEARTBEAT_TIMEOUT, REQUEST_OVERHEAD_BYTES);
         let body = state
             .links
@@ -334,7 +341,16 @@ pub(crate) async fn hellos(state: &State, nodes: Vec<NodeId>) -> Vec<Hello> {
         Some(theirs)
     };
     let asked = stream::iter(nodes).map(ask).buffer_unordered(ASKED_MAX);
-    asked.filter_map(std::future::ready).collect().await
+    asked.filter_map(std::future::ready)
+}
+
+/// An encoded heartbeat without store incarnations.
+fn bare_hello(state: &State, to: NodeId) -> Vec<u8> {
+    codec::encode(&Hello {
+        store: None,
+        known: None,
+        ..state.hello(clock::now_ms(), to)
+    })
 }
 
 /// Both sides of a heartbeat exchange.
@@ -375,6 +391,9 @@ async fn say_hello(state: &Arc<State>, peer: &Peer) -> Result<Greeted, String> {
         if !state.pipeline.clock().time().was_confirmed() {
             time::judge(state);
         }
+    }
+    if theirs.node == peer.node {
+        state.peers.own_address.note_sought(state, &theirs);
     }
     features::heard(state, &theirs);
     let heard = incarnation::hear(state, &theirs).await;

@@ -144,6 +144,7 @@ impl Server {
         };
         let state = State {
             node,
+            start: folder.start(),
             open_data: config.open_data,
             frames: config.frames,
             pipeline: Pipeline::start(parts, &config.limits)?,
@@ -228,6 +229,9 @@ impl Server {
             Some(Ended::Refused(why)) => return Err(ServerError::Refused(why)),
             Some(Ended::Left) => return Err(ServerError::Left { node }),
             Some(Ended::Lost { why, by }) => return Err(ServerError::Lost { node, why, by }),
+            Some(Ended::Duplicate { address }) => {
+                return Err(ServerError::Duplicate { node, address });
+            }
             None => {}
         }
         // Tasks also return when the store fails, which is then the cause.

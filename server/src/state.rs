@@ -13,16 +13,19 @@ use crate::peers::Peers;
 use crate::peers::incarnation::KnownIncarnations;
 use crate::peers::link::Links;
 use crate::pipeline::Pipeline;
-use annulet_protocol::ids::NodeId;
+use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::message::{Hello, KnownStore};
 use annulet_protocol::view::{MemberState, View};
 use annulet_replica::repair::marks::Loss;
+use annulet_ring::rebalance::replacement;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 /// The subsystems and settings of a running node.
 pub(crate) struct State {
     pub(crate) node: NodeId,
+    /// The random id of this start.
+    pub(crate) start: Incarnation,
     pub(crate) metadata: Metadata,
     pub(crate) open_data: bool,
     pub(crate) frames: bool,
@@ -57,12 +60,18 @@ impl State {
         let served = self.served();
         let peer = served.view.member(to);
         let (repair_lag, recovering) = self.background.repair.standing_with(to);
+        let own = self.known.of(self.node);
+        let mut replaces = self.membership.replaced();
+        replaces.retain(|node| served.view.member(*node).is_some());
         Hello {
+            start: Some(self.start).filter(|_| to == self.node),
+            replaces,
             repair_lag,
             recovering,
             safe_ms: self.pipeline.clock().time().reported_safe_ms(clock::read()),
             clock_off: !self.pipeline.trusts_clock(),
-            store: self.known.of(self.node),
+            // A clone's store can have a greater age than the original's, after a torn log.
+            store: own.filter(|own| own.age <= 1 || self.peers.own_address.is_reached()),
             known: known.map(|mark| KnownStore { node: to, mark }),
             peer_address: peer.map(|peer| peer.address.clone()),
             feature_level: self.metadata.levels.own,
@@ -80,6 +89,11 @@ impl State {
         let view = self.view();
         let member = view.member(self.node);
         member.is_some_and(|member| member.state != MemberState::Joining)
+    }
+
+    /// Whether this node replaces a member whose data has not been rebuilt yet.
+    pub(crate) fn is_rebuilding(&self) -> bool {
+        replacement::is_unfinished(&self.view(), self.node, &self.membership.replaced())
     }
 
     /// The view in effect.

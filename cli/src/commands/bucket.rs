@@ -244,8 +244,15 @@ async fn delete(client: &Client, name: &str, yes: bool, common: &Common) -> Resu
         return missing(name, common);
     }
     // Scripts get no prompt.
-    if !yes && !common.json && std::io::stdin().is_terminal() {
-        confirm_deletion(name, &format!("bucket {name} and all its data"))?;
+    if !yes && !common.json {
+        if std::io::stdin().is_terminal() {
+            confirm_deletion(name, &format!("bucket {name} and all its data"))?;
+        } else {
+            output::note(&format!(
+                "warning: deleting bucket {name} without confirmation, because standard input is \
+                 not a terminal; pass --yes to omit this warning"
+            ));
+        }
     }
     client.delete_bucket(name).await.map_err(refused)?;
     match common.json {

@@ -40,7 +40,7 @@ pub(super) fn find<'a>(view: &'a View, node: &str) -> Result<&'a Member, Failure
 /// Like [`not_made`], but an invalid change is a usage error.
 pub(super) fn refused(error: Error) -> Failure {
     match error.kind() {
-        ErrorKind::InvalidInput | ErrorKind::Conflict => Failure::usage(error.to_string()),
+        ErrorKind::InvalidInput | ErrorKind::Conflict => Failure::usage(error.message()),
         _ => not_made(error),
     }
 }

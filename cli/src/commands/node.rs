@@ -77,6 +77,9 @@ pub(crate) struct LeaveArgs {
     /// Wait until the node has left the cluster and can be stopped
     #[arg(long)]
     wait: bool,
+    /// Cancel the node's decommission, so that it gets its share of the data back
+    #[arg(long, conflicts_with = "wait")]
+    cancel: bool,
     #[command(flatten)]
     redundancy: RedundancyArgs,
 }
@@ -102,6 +105,7 @@ pub(crate) async fn run(command: NodeCommand, common: &Common) -> Result<Exit, F
     let result = match command {
         NodeCommand::Join { node } => join(&client, &node, common).await,
         NodeCommand::Replace(args) => replace(&client, &args, common).await,
+        NodeCommand::Leave(args) if args.cancel => cancel_leave(&client, &args.node, common).await,
         NodeCommand::Leave(args) => leave(&client, &args, common).await,
         NodeCommand::Capacity { node, capacity } => {
             set_capacity(&client, &node, capacity, common).await
@@ -169,6 +173,7 @@ async fn replace(client: &Client, args: &ReplaceArgs, common: &Common) -> Result
     let leave = LeaveArgs {
         node: args.old.clone(),
         wait: args.wait,
+        cancel: false,
         redundancy: args.redundancy,
     };
     self::leave(client, &leave, common).await
@@ -203,6 +208,17 @@ async fn leave(client: &Client, args: &LeaveArgs, common: &Common) -> Result<Exi
         tokio::time::sleep(POLL_EVERY).await;
     }
     report(None, "has left", "has left")?;
+    Ok(Exit::Done)
+}
+
+async fn cancel_leave(client: &Client, node: &str, common: &Common) -> Result<Exit, Failure> {
+    let view = newest(client).await?;
+    let member = find(&view, node)?;
+    // The command may have been repeated.
+    if member.state.is_to_go() {
+        client.cancel_removal(member.id).await.map_err(refused)?;
+    }
+    show(Some(member), member.id, "stays", common)?;
     Ok(Exit::Done)
 }
 
@@ -248,7 +264,8 @@ async fn set_maintenance(
     show(member, id, result, common)?;
     if on && member.is_none_or(|member| member.state.is_to_go()) {
         output::note(
-            "the node is already being decommissioned, and maintenance does not stop that",
+            "the node is already being decommissioned: to stop that, run `annulet node leave \
+             --cancel`",
         );
     }
     Ok(Exit::Done)

@@ -99,6 +99,25 @@ impl Client {
         self.change_member(leave).await
     }
 
+    /// Cancels a node's decommission. The partitions that it has given up return to it by an
+    /// ordinary rebalance.
+    ///
+    /// ```no_run
+    /// # async fn example(client: annulet::Client) -> annulet::Result<()> {
+    /// let node = client.view().members[0].id;
+    /// client.remove_member(node).await?;
+    /// client.cancel_removal(node).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// The same as [`Client::set_member`]. Also `Conflict` if the node is not leaving, if its loss
+    /// was accepted, or if another member replaces it or has its address.
+    pub async fn cancel_removal(&self, id: NodeId) -> Result<Option<Member>> {
+        let cancel = MemberCommand::CancelLeave(LeaveMember { id });
+        self.change_member(cancel).await
+    }
+
     /// Declares a node **permanently lost**, which **can lose data**: anything stored only on that
     /// node is abandoned.
     ///

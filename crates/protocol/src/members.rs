@@ -28,6 +28,8 @@ tagged! {
         Set(SetMember) = "set",
         /// Decommissions a node. It is removed once it holds no partitions.
         Leave(LeaveMember) = "leave",
+        /// Cancels a node's decommission.
+        CancelLeave(LeaveMember) = "cancel_leave",
         /// Marks a node as permanently lost, with any data that only it had.
         AcceptLoss(LeaveMember) = "accept_loss",
         /// Sets the maximum replication factor.
@@ -62,7 +64,7 @@ pub struct SetMember {
     pub zone: Option<String>,
 }
 
-/// The node to decommission or to mark as lost.
+/// The node to decommission, to keep or to mark as lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaveMember {
     /// The member.

@@ -538,6 +538,13 @@ pub struct Hello {
     /// The sender's safe time, in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub safe_ms: Option<u64>,
+    /// The random id of the sender's start. Only a reply to the same node id has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start: Option<Incarnation>,
+    /// The members that the sender replaces.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "crate::bounded::list::<2, _, _>")]
+    pub replaces: Vec<NodeId>,
 }
 
 /// A store incarnation, by which peers detect a wiped disk or a rollback to an old copy.

@@ -7,10 +7,12 @@
 //! - [`plan`]: a dry run of a rebalance
 //! - [`safe_to_stop`]: whether a node can be stopped without affecting availability
 //! - [`auto_remove`]: which dead nodes to decommission without an operator
+//! - [`replacement`]: when a node may replace a member by itself, and when it has finished
 
 pub mod auto_remove;
 pub mod controller;
 pub mod plan;
 pub mod reconcile;
+pub mod replacement;
 pub mod safe_to_stop;
 pub mod sources;

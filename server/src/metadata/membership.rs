@@ -6,8 +6,9 @@
 //! peer has a different one for it.
 
 use super::propose::{self, NotMade};
-use super::{Ended, State};
+use super::{Ended, State, follow};
 use crate::config::Config;
+use crate::peers::{self, duplicate};
 use crate::random;
 use crate::storage::identity::Identity;
 use crate::storage::wrap::Plain;
@@ -16,7 +17,8 @@ use annulet_protocol::members::{LeaveMember, MemberCommand, SetMember};
 use annulet_protocol::view::{Member, MemberState, View};
 use annulet_replica::hints::quarantine;
 use annulet_ring::metadata::{self, Rejection};
-use std::sync::Arc;
+use annulet_ring::rebalance::replacement;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The interval between checks of the view.
@@ -46,6 +48,8 @@ pub(crate) struct JoinRequest {
     predecessor: Option<NodeId>,
     /// Whether it was a member in the view that was stored at startup.
     was_member: bool,
+    /// The generation of that view. A later one shows a forced reconfiguration.
+    generation: u64,
 }
 
 impl Membership {
@@ -68,6 +72,7 @@ impl Membership {
             takes_address: !config.peers.is_empty(),
             predecessor: identity.predecessor,
             was_member: stored.member(identity.node).is_some(),
+            generation: stored.tip.generation,
         })
     }
 
@@ -75,9 +80,37 @@ impl Membership {
     pub(crate) fn has_peers(&self) -> bool {
         matches!(self, Self::Joins(request) if request.takes_address)
     }
+
+    /// The address in this node's configuration.
+    pub(crate) fn address(&self) -> &str {
+        match self {
+            Self::Listed(address) => address,
+            Self::Joins(request) => &request.member.address,
+        }
+    }
+
+    /// The nodes that this node replaces, whether or not they are still members.
+    pub(crate) fn replaced(&self) -> Vec<NodeId> {
+        match self {
+            Self::Listed(_) => Vec::new(),
+            Self::Joins(request) => [request.predecessor, request.replaces]
+                .into_iter()
+                .flatten()
+                .collect(),
+        }
+    }
 }
 
 impl JoinRequest {
+    /// Why it must not take the place of the member at its address yet, if no operator asked for
+    /// that. `silent` is the decommissioning members that do not answer.
+    fn hold(&self, view: &View, silent: &[NodeId]) -> Option<(NodeId, replacement::Hold)> {
+        let is_forced = view.tip.generation > self.generation;
+        let old = self.replaced(view).filter(|_| !is_forced);
+        let old = old.filter(|old| Some(*old) != self.replaces)?;
+        replacement::hold(view, old, silent).map(|hold| (old, hold))
+    }
+
     /// The member that its join names as replaced.
     fn replaced(&self, view: &View) -> Option<NodeId> {
         let there = predecessor(view, self.member.id, &self.member.address);
@@ -145,7 +178,10 @@ fn next(view: &View, request: &JoinRequest) -> Next {
 pub(super) async fn run(state: &Arc<State>) {
     match &state.membership {
         Membership::Listed(address) => announce_address(state, address).await,
-        Membership::Joins(request) => become_member(state, request).await,
+        Membership::Joins(request) => {
+            become_member(state, request).await;
+            keep_address(state, request).await;
+        }
     }
 }
 
@@ -166,6 +202,9 @@ async fn announce_address(state: &Arc<State>, address: &str) {
             None => return,
         };
         if !is_known {
+            if duplicate::check(state).await.is_err() {
+                return;
+            }
             let set = set_address(state.node, address);
             match change(state, MemberCommand::Set(set)).await {
                 Ok(()) => {
@@ -185,9 +224,20 @@ async fn announce_address(state: &Arc<State>, address: &str) {
     }
 }
 
+/// Stops this node if a copy of it registers another address, as one can that does not reach it.
+async fn keep_address(state: &Arc<State>, request: &JoinRequest) {
+    while let Some(own) = state.view().member(state.node).cloned() {
+        if own.address != request.member.address && duplicate::check(state).await.is_err() {
+            return;
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
 /// Proposes changes until this node's membership matches its configuration.
 async fn become_member(state: &Arc<State>, request: &JoinRequest) {
     let mut was_member = request.was_member;
+    let mut hold_logged = None;
     loop {
         let view = state.view();
         let is_member = view.member(state.node).is_some();
@@ -205,7 +255,17 @@ async fn become_member(state: &Arc<State>, request: &JoinRequest) {
                 warn_of_differences(&view, request);
                 return;
             }
-            Next::Join => join(state, request).await,
+            Next::Join => match join(state, request).await {
+                Ok(made) => made,
+                Err((old, hold)) => {
+                    if hold_logged.replace(hold.gone.clone()).as_ref() != Some(&hold.gone) {
+                        warn_of_hold(old, &hold);
+                    }
+                    tokio::time::sleep(RETRY_DELAY).await;
+                    continue;
+                }
+            },
+            Next::Move(_) if duplicate::check(state).await.is_err() => return,
             Next::Move(set) => change(state, MemberCommand::Set(set.clone())).await,
             Next::Replace(leave) => change(state, MemberCommand::Leave(*leave)).await,
         };
@@ -239,16 +299,44 @@ async fn become_member(state: &Arc<State>, request: &JoinRequest) {
     }
 }
 
-async fn join(state: &Arc<State>, request: &JoinRequest) -> Result<(), NotMade> {
+/// Proposes the join. The outer error is a replacement that must wait.
+async fn join(
+    state: &Arc<State>,
+    request: &JoinRequest,
+) -> Result<Result<(), NotMade>, (NodeId, replacement::Hold)> {
+    let view = state.view();
+    let mut silent = Vec::new();
+    if request.replaced(&view).is_some() {
+        let leaving = view.members.iter().filter(|one| one.state.is_to_go());
+        silent.extend(leaving.map(|one| one.id));
+        // No node sends new epochs to one that is not a member.
+        for theirs in peers::hellos(state, [&silent[..], &view.tip.keepers].concat()).await {
+            silent.retain(|node| *node != theirs.node);
+            follow::heard(state, &theirs);
+        }
+    }
+    // It is checked on the view that the join follows, so two replacements cannot both pass.
+    let held = OnceLock::new();
     let own = |view: &View| {
-        metadata::propose_join(
-            view,
-            request.change,
-            &request.member,
-            request.replaced(view),
-        )
+        if let Some(hold) = request.hold(view, &silent) {
+            return Err(Rejection::Conflict(held.get_or_init(|| hold).1.to_string()));
+        }
+        let replaced = request.replaced(view);
+        metadata::propose_join(view, request.change, &request.member, replaced)
     };
-    propose::make(state, request.change, own).await.map(drop)
+    let made = propose::make(state, request.change, own).await.map(drop);
+    match held.into_inner() {
+        Some(hold) if made.is_err() => Err(hold),
+        _ => Ok(made),
+    }
+}
+
+fn warn_of_hold(old: NodeId, hold: &replacement::Hold) {
+    tracing::warn!(
+        "this node has no data, and waits before it replaces node {old}: {hold}. If its data \
+         directory is the wrong one, restart it with the right one. If the data of node {old} is \
+         lost and the rebuild cannot finish, restart it with `--replace {old}`"
+    );
 }
 
 async fn change(state: &Arc<State>, command: MemberCommand) -> Result<(), NotMade> {
@@ -361,6 +449,7 @@ mod tests {
             takes_address: false,
             predecessor: None,
             was_member: false,
+            generation: 0,
         }
     }
 

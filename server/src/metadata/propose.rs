@@ -3,7 +3,7 @@
 
 use super::{answer, features, follow, gossip, in_chain, offer_after};
 use crate::clock;
-use crate::peers::link::Reuse;
+use crate::peers::{self, link::Reuse};
 use crate::pipeline::Failed;
 use crate::random;
 use crate::state::State;
@@ -24,7 +24,9 @@ use annulet_ring::metadata::proposer::{Effect, Outcome, Proposer, Question};
 use annulet_ring::metadata::{self, Rejection};
 use annulet_ring::rebalance::controller::QUESTION_MS;
 use bytes::Bytes;
+use futures_util::{StreamExt, future};
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::MutexGuard;
@@ -116,6 +118,9 @@ pub(crate) async fn change_member(
     if let MemberCommand::AcceptLoss(LeaveMember { id }) = command {
         check_silent(state, *id).await?;
     }
+    if let MemberCommand::CancelLeave(LeaveMember { id }) = command {
+        check_not_replaced(state, *id).await?;
+    }
     if let MemberCommand::Revoke(_) = command {
         features::reach(state, REVOCATION, Some("revoking a certificate")).await?;
     }
@@ -136,7 +141,9 @@ pub(crate) async fn change_member(
     let id = match command {
         MemberCommand::Join(member) => Some(member.id),
         MemberCommand::Set(set) => Some(set.id),
-        MemberCommand::Leave(leave) | MemberCommand::AcceptLoss(leave) => Some(leave.id),
+        MemberCommand::Leave(leave)
+        | MemberCommand::CancelLeave(leave)
+        | MemberCommand::AcceptLoss(leave) => Some(leave.id),
         MemberCommand::Maintenance(set) => Some(set.id),
         MemberCommand::ListLength(_)
         | MemberCommand::Revoke(_)
@@ -165,6 +172,24 @@ async fn check_silent(state: &Arc<State>, node: NodeId) -> Result<(), NotMade> {
          leave`"
     );
     Err(NotMade::Rejection(Rejection::Conflict(why)))
+}
+
+/// A replacement would decommission the node again at its next start. Only the replacement knows
+/// that it is one, so one that is down goes unnoticed.
+async fn check_not_replaced(state: &Arc<State>, node: NodeId) -> Result<(), NotMade> {
+    let view = state.view();
+    let staying = view.members.iter().filter(|one| !one.state.is_to_go());
+    let hellos = peers::hello_stream(state, &view, staying.map(|one| one.id).collect());
+    let mut replacements =
+        pin!(hellos.filter(|theirs| future::ready(theirs.replaces.contains(&node))));
+    let Ok(Some(theirs)) = timeout(CHANGE_TIMEOUT, replacements.next()).await else {
+        return Ok(());
+    };
+    Err(NotMade::Rejection(Rejection::Conflict(format!(
+        "cannot cancel the decommission of node {node}: node {} replaces it; decommission that \
+         node first",
+        theirs.node
+    ))))
 }
 
 /// The members without a recent heartbeat, sorted by id. They are not made voters.

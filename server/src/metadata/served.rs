@@ -87,6 +87,8 @@ impl ServedView {
             safe_ms: None,
             repair_lag: None,
             recovering: false,
+            start: None,
+            replaces: Vec::new(),
         }
     }
 }

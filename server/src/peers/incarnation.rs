@@ -175,7 +175,8 @@ pub(crate) async fn keep_up(state: &Arc<State>) {
     let since_ms = clock::since(*state.known.turn.lock().await).as_millis() as u64;
     let heard = state.peers.lock().len();
     let own = state.known.of(state.node);
-    if own.is_some_and(|own| incarnation::ages(own, heard, since_ms)) {
+    let is_due = own.is_some_and(|own| incarnation::ages(own, heard, since_ms));
+    if is_due && state.peers.own_address.is_reached() {
         // A failure stops the node by itself.
         let _ = age(state).await;
     }

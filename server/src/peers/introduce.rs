@@ -1,8 +1,9 @@
 //! The first heartbeats after startup, in which a peer may report that this node's store was lost
 //! or rolled back. [`may_answer`] decides how many peers must reply before this node serves.
 
-use super::{HEARTBEAT_TIMEOUT, Peer, incarnation, peers_at_start, say_hello};
+use super::{HEARTBEAT_TIMEOUT, Peer, duplicate, incarnation, peers_at_start, say_hello};
 use crate::clock;
+use crate::pipeline::Failed;
 use crate::state::State;
 use annulet_replica::metadata::incarnation::{Greetings, ages_at_start, may_answer};
 use std::sync::Arc;
@@ -17,26 +18,29 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Returns once this node may serve. Never returns if it must not.
 pub(crate) async fn run(state: &Arc<State>) {
-    let ages = match state.known.is_new() {
-        true => {
-            wait(state).await;
-            true
-        }
+    if introduce(state).await.is_err() || state.metadata.ended().is_some() {
+        std::future::pending::<()>().await;
+    }
+}
+
+async fn introduce(state: &Arc<State>) -> Result<(), Failed> {
+    let ages = if state.known.is_new() {
+        wait(state).await;
+        true
+    } else {
         // Heartbeats continue, so a peer that detects a rollback later still stops this node.
-        false => {
-            let greetings = round(state).await;
-            greetings.is_some_and(ages_at_start)
-        }
+        let (checked, greetings) = tokio::join!(duplicate::check(state), round(state));
+        checked?;
+        duplicate::check_sought(state).await?;
+        greetings.is_some_and(ages_at_start) && state.peers.own_address.is_reached()
     };
-    // Age the store before serving, because older snapshots lack all later writes.
-    let failed = ages && incarnation::age(state).await.is_err();
-    if ages && !failed {
+    if ages {
+        // Age the store before serving, because older snapshots lack all later writes.
+        incarnation::age(state).await?;
         // Tell the peers first, because such a snapshot may be restored a moment later.
         let _ = timeout(ANNOUNCE_TIMEOUT, super::round(state, peers_at_start(state))).await;
     }
-    if failed || state.metadata.ended().is_some() {
-        std::future::pending::<()>().await;
-    }
+    Ok(())
 }
 
 /// Waits until enough peers confirm that this node had no earlier store.

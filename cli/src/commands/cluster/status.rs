@@ -52,6 +52,8 @@ pub(crate) struct StatusArgs {
     pub(super) until: super::wait::WaitArgs,
 }
 
+/// The longest wait for a newer view, so that silent nodes do not delay the status.
+const REFRESH_MAX: Duration = Duration::from_millis(500);
 /// The largest cluster whose nodes are all listed for people by default.
 const NODES_LISTED: usize = 50;
 /// The most nodes in a line of a summary.
@@ -66,6 +68,8 @@ const ASKED_TOGETHER_MAX: usize = 170;
 
 pub(super) async fn run(client: &Client, args: &StatusArgs, json: bool) -> Result<Exit, Failure> {
     let Some(pause) = args.watch else {
+        // The first view may come from the cache, or from a node that is behind.
+        let _ = tokio::time::timeout(REFRESH_MAX, client.newest_view()).await;
         return show(client, args, json).await;
     };
     let mut signals = StopSignals::catch()?;

@@ -37,6 +37,8 @@ fn greetings_never_change() {
         safe_ms: None,
         repair_lag: None,
         recovering: false,
+        start: None,
+        replaces: Vec::new(),
     };
     let off = Hello {
         clock_off: true,

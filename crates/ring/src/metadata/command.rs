@@ -258,6 +258,7 @@ fn member_record(
             check_left(view, *id)?;
             MemberChange::Set(settings(member, MemberState::Leaving))
         }
+        MemberCommand::CancelLeave(LeaveMember { id }) => kept(view, known(*id)?)?,
         MemberCommand::AcceptLoss(LeaveMember { id }) => {
             let member = known(*id)?;
             if member.state == MemberState::Lost {
@@ -295,6 +296,26 @@ fn member_record(
     };
     record.members.push(change);
     Ok(record)
+}
+
+/// The change that makes a decommissioning member active again.
+fn kept(view: &View, member: &Member) -> Result<MemberChange, Rejection> {
+    let Member { id, address, .. } = member;
+    let mut members = view.members.iter();
+    let other = members.find(|other| other.address == *address && other.id != *id);
+    let why = match (member.state, other) {
+        (MemberState::Leaving, None) => {
+            return Ok(MemberChange::Set(settings(member, MemberState::Active)));
+        }
+        (MemberState::Leaving, Some(other)) => {
+            format!("node {} has its address {address}", other.id)
+        }
+        (MemberState::Lost, _) => "its loss was accepted".into(),
+        (MemberState::Joining | MemberState::Active, _) => "it is not leaving".into(),
+    };
+    Err(Rejection::Conflict(format!(
+        "cannot cancel the decommission of node {id}: {why}"
+    )))
 }
 
 fn with_auto_remove(record: EpochRecord, change: AutoRemoveChange) -> EpochRecord {

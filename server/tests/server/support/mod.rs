@@ -56,6 +56,8 @@ pub(crate) fn hello(node: NodeId) -> Hello {
         safe_ms: None,
         repair_lag: None,
         recovering: false,
+        start: None,
+        replaces: Vec::new(),
     }
 }
 

@@ -159,6 +159,7 @@ const RUST_ONLY: [(&str, &[&str]); 4] = [
         "Client",
         &[
             "accept_loss",
+            "cancel_removal",
             "compact",
             "top_keys",
             "trust_clocks",

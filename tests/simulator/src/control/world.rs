@@ -319,5 +319,7 @@ fn hello(view: &View) -> Hello {
         safe_ms: None,
         repair_lag: None,
         recovering: false,
+        start: None,
+        replaces: Vec::new(),
     }
 }

@@ -46,6 +46,32 @@ fn who_leaves_is_no_keeper_and_owns_what_it_owned_for_now() {
 }
 
 #[test]
+fn a_decommission_can_be_cancelled_unless_the_node_is_lost_or_its_address_is_taken() {
+    let view = first(4);
+    let member = view.members[0].clone();
+    let id = member.id;
+    let cancel = MemberCommand::CancelLeave(LeaveMember { id });
+    let leaving = made(&view, &leave(id));
+    assert_eq!(made(&leaving, &cancel).member(id), Some(&member));
+
+    let lost = made(&leaving, &MemberCommand::AcceptLoss(LeaveMember { id }));
+    let successor = Member {
+        address: member.address,
+        ..newcomer(9)
+    };
+    let join = propose_join(&leaving, CHANGE, &successor, Some(id)).unwrap();
+    let replaced = apply(&leaving, &join).unwrap();
+    for (view, expected) in [
+        (view, "not leaving"),
+        (lost, "loss was accepted"),
+        (replaced, "has its address"),
+    ] {
+        let refused = propose_member(&view, CHANGE, &cancel, &[]).unwrap_err();
+        assert!(refused.to_string().contains(expected), "{refused}");
+    }
+}
+
+#[test]
 fn somebody_stays_to_own_everything() {
     let mut view = first(4);
     let ids: Vec<_> = view.members.iter().map(|member| member.id).collect();

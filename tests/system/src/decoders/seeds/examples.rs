@@ -158,6 +158,8 @@ pub(super) fn hello() -> Hello {
         safe_ms: None,
         repair_lag: None,
         recovering: false,
+        start: None,
+        replaces: Vec::new(),
     }
 }
 
