@@ -218,6 +218,53 @@ def test_tls_verifies_the_server(importer: Importer, tmp_path: Path) -> None:
             assert importer.report(url, *identity, SSL_CERT_FILE=str(ca[1]))["stored"] == 1
 
 
+@pytest.mark.parametrize("protocol", ["TLSv1.2", "TLSv1.3"])
+def test_any_name_accepts_version_1_and_self_signed_certificates(
+    importer: Importer, tmp_path: Path, protocol: str
+) -> None:
+    def openssl(arguments: str) -> None:
+        execute(["openssl", *arguments.replace("@", f"{tmp_path}/").split()])
+
+    new = "req -newkey rsa:2048 -nodes -subj /CN=cache"
+    openssl(f"{new} -x509 -keyout @own.key -out @own.pem")
+    openssl(f"{new} -x509 -keyout @other.key -out @other.pem")
+    openssl(f"{new} -keyout @v1.key -out @v1.csr -subj /CN=server")
+    openssl("x509 -req -in @v1.csr -CA @own.pem -CAkey @own.key -out @v1.pem")
+    for name in ["own", "v1"]:
+        with ExitStack() as stack:
+            port = reserve_port(stack)
+            flags = ["--tls-port", port, "--tls-auth-clients", "no", "--tls-protocols", protocol]
+            flags += ["--tls-cert-file", tmp_path / f"{name}.pem"]
+            flags += ["--tls-key-file", tmp_path / f"{name}.key"]
+            call(stack.enter_context(run_valkey(tmp_path, *flags)), "SET", "k", "v")
+            args = [f"rediss://{HOST}:{port}", "--redis-any-name", "--redis-ca"]
+            assert importer.report(*args, tmp_path / "own.pem")["stored"] == 1
+            assert "invalid peer" in importer.text(*args, tmp_path / "other.pem", code=3)
+
+
+@pytest.mark.parametrize(
+    "limit", [("maxmemory-clients", "5%"), ("client-output-buffer-limit", "normal 8mb 0 0")]
+)
+def test_a_limit_on_client_buffers_slows_the_import_but_skips_no_key(
+    importer: Importer, valkey: Server, limit: tuple[str, str]
+) -> None:
+    call(valkey, "EVAL", "for i = 1, 600 do redis.call('set', i, ('x'):rep(60000)) end", 0)
+    call(valkey, "CONFIG", "SET", "maxmemory", "256mb", *limit)
+    report = importer.report(valkey.url)
+    assert (report["stored"], report["warnings"]) == (600, [])
+    before = call(valkey, "INFO", "stats")["total_connections_received"]
+    assert importer.report(valkey.url, "--redis-buffer", "1MiB")["stored"] == 600
+    assert call(valkey, "INFO", "stats")["total_connections_received"] == before + 2
+
+
+def test_an_acl_without_strlen_stops_the_import_with_the_reason(
+    importer: Importer, valkey: Server
+) -> None:
+    call(valkey, "SET", "k", "v")
+    call(valkey, "ACL", "SETUSER", "default", "-strlen")
+    assert "STRLEN failed: NOPERM" in importer.text(valkey.url, code=3)
+
+
 def test_a_cluster_node_needs_a_flag_even_without_info(importer: Importer, tmp_path: Path) -> None:
     with ExitStack() as stack:
         flags = ["--cluster-enabled", "yes", "--cluster-port", reserve_port(stack)]

@@ -10,7 +10,7 @@ mod warnings;
 
 use self::reach::Reach;
 use self::rows::redis::{RedisArgs, RedisRows};
-use self::rows::{Broken, Fields, Layout, Row, Rows, Shape};
+use self::rows::{Broken, Fields, JsonLayout, Layout, Row, Rows, Shape, dumps};
 use self::silent::Silent;
 use self::store::{Destination, Outcome};
 use self::summary::{Done, RowResult, RowStatus, Summary};
@@ -68,6 +68,8 @@ pub(crate) struct ImportArgs {
     #[command(flatten)]
     layout: Layout,
     #[command(flatten)]
+    json_layout: JsonLayout,
+    #[command(flatten)]
     redis: RedisArgs,
     #[command(flatten)]
     target: Target,
@@ -76,6 +78,7 @@ pub(crate) struct ImportArgs {
 const HELP: &str = "\
 A file written by `annulet export` needs no --key. Its records keep their expiry: records without \
 one never expire, and expired records are skipped and counted.
+The JSON of `consul kv export` and `etcdctl get -w json` needs no --key either, and is decoded.
 Names given to --key and --value match regardless of case and surrounding spaces. Blank rows are \
 skipped.
 For a directory, each file below it becomes a value, with its relative path as the key. Symbolic \
@@ -92,7 +95,7 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
     if let Some(note) = source.rows.note().filter(|_| !common.json) {
         output::note(&format!("note: {note}"));
     }
-    let input_warning = args.backup_warning();
+    let input_warning = args.directory_warning();
     confirm_intent(input_warning.as_deref(), common.json)?;
     let session = connect::session(common, &args.target).await?;
     session.check_bucket().await?;
@@ -177,8 +180,12 @@ impl Source {
         let format = format_of(args)?;
         if format != Format::Csv && args.layout != Layout::default() {
             return Err(Failure::usage(
-                "--delimiter, --header-line, --keep-spaces and --no-quoting apply only to CSV",
+                "--delimiter, --header-line, --no-header, --columns, --escape, --keep-spaces and \
+                 --no-quoting apply only to CSV",
             ));
+        }
+        if format != Format::Jsonl && args.json_layout != JsonLayout::default() {
+            return Err(Failure::usage("--map and --base64 apply only to JSON"));
         }
         if args.is_standard_input() {
             return Self::of_stream(std::io::stdin(), "standard input", format, args);
@@ -257,9 +264,10 @@ impl ImportArgs {
             let has_file_flags = self.format.is_some()
                 || self.key.is_some()
                 || self.resume.is_some()
-                || self.layout != Layout::default();
+                || self.layout != Layout::default()
+                || self.json_layout != JsonLayout::default();
             if has_file_flags {
-                let why = "--format, --key, --resume and the CSV flags do not apply to a URL";
+                let why = "--format, --key, --resume and the flags for files do not apply to a URL";
                 return Err(Failure::usage(why));
             }
         } else if self.redis != RedisArgs::default() {
@@ -284,7 +292,16 @@ impl ImportArgs {
         self.path.as_os_str() == "-"
     }
 
-    fn backup_warning(&self) -> Option<String> {
+    /// Warns of a directory whose files are not meant to be values.
+    fn directory_warning(&self) -> Option<String> {
+        if self.format.is_none() && dumps::is_dynamodb_export(&self.path) {
+            return Some(format!(
+                "{} is a DynamoDB export, and import stores each of its files as one value; to \
+                 import its items, decompress the files in `data`, and {}",
+                self.path.display(),
+                dumps::CONVERT_DYNAMODB
+            ));
+        }
         (self.format.is_none() && manifest::is_backup(&self.path)).then(|| {
             format!(
                 "{0} is a backup, and import stores its files as keys; to restore its data, run \
@@ -302,7 +319,8 @@ impl ImportArgs {
                 None => Fields::Exported,
             },
             prefix: self.prefix.clone(),
-            layout: self.layout,
+            layout: self.layout.clone(),
+            json: self.json_layout,
         }
     }
 }
@@ -324,6 +342,9 @@ fn format_of(args: &ImportArgs) -> Result<Format, Failure> {
             Err(Failure::usage(why).advise("save the sheet as CSV, and import that file"))
         }
         None => Format::of_name(path).ok_or_else(|| {
+            if let Some(why) = dumps::why_file_is_unreadable(path) {
+                return Failure::usage(format!("{}: {why}", path.display()));
+            }
             Failure::usage(format!(
                 "{} does not end in .csv, .tsv, .json or .jsonl",
                 path.display()
@@ -361,8 +382,19 @@ fn open_state(
         add("header_line", args.layout.header_line.into());
         add("keep_spaces", args.layout.keep_spaces.into());
     }
-    if args.layout.no_quoting {
-        add("no_quoting", true.into());
+    for (name, is_set) in [
+        ("no_quoting", args.layout.no_quoting),
+        ("no_header", args.layout.no_header),
+        ("escape", args.layout.escape),
+        ("map", args.json_layout.map),
+        ("base64", args.json_layout.base64),
+    ] {
+        if is_set {
+            add(name, true.into());
+        }
+    }
+    if !args.layout.columns.is_empty() {
+        add("columns", args.layout.columns.as_slice().into());
     }
     let (state, done) = StateFile::open_alone(path, of)?;
     Ok((Some(state), done))

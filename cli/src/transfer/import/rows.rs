@@ -1,5 +1,6 @@
 //! The rows of a file, a directory or a Redis database. An invalid row has a position and a reason.
 
+pub(super) mod dumps;
 mod folder;
 mod lines;
 pub(super) mod redis;
@@ -31,10 +32,22 @@ pub(super) struct Shape {
     /// The prefix to add to every key.
     pub(super) prefix: String,
     pub(super) layout: Layout,
+    pub(super) json: JsonLayout,
+}
+
+/// Flags for JSON files.
+#[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct JsonLayout {
+    /// Read one JSON object, and store each of its fields under the field's name
+    #[arg(long, conflicts_with = "key")]
+    pub(super) map: bool,
+    /// Decode the values of a JSON file from base64
+    #[arg(long)]
+    pub(super) base64: bool,
 }
 
 /// Flags that override what is detected in a CSV file.
-#[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Layout {
     /// CSV delimiter: one character, or `tab`. By default, a comma, semicolon, tab or `|` is
     /// detected
@@ -49,9 +62,27 @@ pub(super) struct Layout {
     /// Read quotes in a CSV or TSV file as ordinary text, so that each line is one row
     #[arg(long)]
     pub(super) no_quoting: bool,
+    /// Read a CSV file without a header row. Its columns are named 1, 2, 3 and so on
+    #[arg(long, conflicts_with_all = ["header_line", "columns"])]
+    pub(super) no_header: bool,
+    /// Read a CSV file without a header row, and give its columns these names
+    #[arg(
+        long,
+        value_name = "NAME,...",
+        value_delimiter = ',',
+        conflicts_with = "header_line"
+    )]
+    pub(super) columns: Vec<String>,
+    /// In a CSV file, a backslash escapes a following quote, backslash, delimiter or line break
+    #[arg(long)]
+    pub(super) escape: bool,
 }
 
 impl Layout {
+    fn has_header(&self) -> bool {
+        !self.no_header && self.columns.is_empty()
+    }
+
     fn parse_delimiter(text: &str) -> Result<u8, &'static str> {
         match text.as_bytes() {
             b"tab" | b"\\t" => Ok(b'\t'),
@@ -182,7 +213,7 @@ impl Position {
 /// The rows of one source.
 pub(super) enum Rows {
     Csv(Box<CsvRows>),
-    Jsonl(JsonRows),
+    Jsonl(Box<JsonRows>),
     Folder(FolderRows),
     Redis(Box<RedisRows>),
 }
@@ -195,7 +226,7 @@ impl Rows {
 
     /// Rows of JSON objects, one per line or in an array.
     pub(super) fn jsonl(file: impl Read + Send + 'static, shape: Shape) -> Result<Self, String> {
-        JsonRows::new(Source::open(file)?, shape).map(Self::Jsonl)
+        JsonRows::new(Source::open(file)?, shape).map(|rows| Self::Jsonl(Box::new(rows)))
     }
 
     /// The files below a directory, sorted by path.
@@ -208,7 +239,8 @@ impl Rows {
         match self {
             Self::Csv(rows) => rows.note.as_deref(),
             Self::Redis(rows) => rows.note.as_deref(),
-            Self::Jsonl(_) | Self::Folder(_) => None,
+            Self::Jsonl(rows) => rows.note.as_deref(),
+            Self::Folder(_) => None,
         }
     }
 
@@ -216,7 +248,8 @@ impl Rows {
     pub(super) fn take_warnings(&mut self) -> Warnings {
         match self {
             Self::Csv(rows) => std::mem::take(&mut rows.warnings),
-            Self::Jsonl(_) | Self::Folder(_) | Self::Redis(_) => Warnings::default(),
+            Self::Jsonl(rows) => std::mem::take(&mut rows.warnings),
+            Self::Folder(_) | Self::Redis(_) => Warnings::default(),
         }
     }
 

@@ -13,6 +13,9 @@ pub(super) enum Warning {
     PaddedKey,
     ReplacedValue,
     AddedSibling,
+    UndecodedDump,
+    ResemblesBase64,
+    DroppedLease,
 }
 
 /// The number of rows with each warning, and the first of those rows.
@@ -67,6 +70,17 @@ impl Warning {
             Self::PaddedKey => format!("stored {rows} with spaces around the key, which were kept"),
             Self::ReplacedValue => format!("{rows} repeated an earlier key; the last row wins"),
             Self::AddedSibling => format!("{rows} repeated an earlier key and added a sibling"),
+            Self::UndecodedDump => format!(
+                "{rows} of a Consul or etcd dump are still base64; to decode them, import again \
+                 without --key and --value"
+            ),
+            Self::ResemblesBase64 => format!(
+                "every value looks like base64, in {rows}; to decode them, import again with \
+                 --base64"
+            ),
+            Self::DroppedLease => {
+                format!("{rows} had an etcd lease, whose TTL is not in the dump; --ttl sets one")
+            }
         }
     }
 }

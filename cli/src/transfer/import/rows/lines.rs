@@ -1,12 +1,14 @@
-//! Rows of JSON objects: one per line, or the elements of an array.
+//! Rows of JSON objects: one per line, the elements of an array, or the fields of a map.
 
 mod values;
 
-use self::values::Values;
+use self::values::{Container, Values};
+use super::dumps::{self, Entry};
 use super::source::{self, LineCounter, Source, Text};
 use super::{Broken, Fields, Lifetime, NAME_THE_KEY, Position, Row, Shape, TOO_LONG};
 use super::{find_name, list_names, prefixed};
 use crate::output;
+use crate::transfer::import::warnings::{Warning, Warnings};
 use crate::transfer::record::{self, ROW_BYTES_MAX};
 use bytes::Bytes;
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
@@ -23,23 +25,56 @@ pub(in crate::transfer::import) struct JsonRows {
     shape: Shape,
     line: u64,
     pub(super) bytes_read: Arc<AtomicU64>,
+    pub(super) note: Option<String>,
+    pub(super) warnings: Warnings,
+    /// The rows so far, while all their values resemble base64.
+    encoded: Option<Warnings>,
 }
 
 impl JsonRows {
-    pub(super) fn new(source: Source, shape: Shape) -> Result<Self, String> {
+    pub(super) fn new(mut source: Source, shape: Shape) -> Result<Self, String> {
         if let Some(why) = source::why_not_text(&source.sample) {
             return Err(why.to_owned());
         }
+        let is_exported = matches!(shape.fields, Fields::Exported);
+        let etcd_start = dumps::etcd_entries_start(&source.sample).filter(|_| is_exported);
+        let (values, note) = if shape.json.map {
+            (Some(Values::of(Container::Map)), None)
+        } else if let Some(start) = etcd_start {
+            let mut values = Values::of(Container::InnerArray);
+            values.skip(&mut source.text, start)?;
+            (
+                Some(values),
+                Some("reading the file as an etcd dump".into()),
+            )
+        } else {
+            let is_needed = values::is_needed_for(&source.sample);
+            (is_needed.then(Values::default), None)
+        };
+        // An export has one record per line, and marks its own base64.
+        let may_be_encoded = !shape.json.base64 && (values.is_some() || !is_exported);
         Ok(Self {
-            values: values::is_needed_for(&source.sample).then(Values::default),
+            values,
             text: source.text,
             bytes_read: source.bytes_read,
             shape,
             line: 0,
+            note,
+            warnings: Warnings::default(),
+            encoded: may_be_encoded.then(Warnings::default),
         })
     }
 
     pub(super) fn next(&mut self) -> Option<Result<Row, Broken>> {
+        let next = self.next_value();
+        if next.is_none() {
+            self.warnings
+                .append(self.encoded.take().unwrap_or_default());
+        }
+        next
+    }
+
+    fn next_value(&mut self) -> Option<Result<Row, Broken>> {
         let Some(values) = &mut self.values else {
             return self.next_line();
         };
@@ -53,6 +88,9 @@ impl JsonRows {
             lines.advance(*byte, false);
         }
         let position = Position::lines(self.line, self.line + lines.line() - 1);
+        if self.shape.json.map {
+            json = [b"{", &json[..], b"}"].concat();
+        }
         // Removing spaces could make invalid JSON valid.
         if serde_json::from_slice::<IgnoredAny>(&json).is_ok() {
             values::compact(&mut json);
@@ -80,29 +118,93 @@ impl JsonRows {
         }
     }
 
-    fn row(&self, text: &[u8], position: Position) -> Result<Row, Broken> {
-        let broken = |why: String| Broken::at(position.clone(), why);
-        if values::is_remark(text) {
-            return Err(broken(
-                "a comment or code fence is not JSON: delete the line".into(),
-            ));
-        }
-        let prefix = &self.shape.prefix;
-        let (key, value) = match &self.shape.fields {
-            Fields::Exported => {
-                let record = record::read_json(text)
-                    .map_err(|why| broken(format!("{why}; for other files, {NAME_THE_KEY}")))?;
-                return Ok(record.into_row(position, prefix));
+    fn row(&mut self, text: &[u8], position: Position) -> Result<Row, Broken> {
+        let row = self.parse(text, position.clone());
+        row.map_err(|why| {
+            if dumps::is_dynamodb(text) {
+                let why = format!("the row is from DynamoDB: {}", dumps::CONVERT_DYNAMODB);
+                return Broken::at(position, why);
             }
-            Fields::Named { key, value } => named(text, key, value.as_deref()).map_err(broken)?,
-        };
-        Ok(Row {
-            position,
-            key: prefixed(prefix, key.as_bytes()),
-            value,
-            lifetime: Lifetime::Unspecified,
+            Broken::at(position, why)
         })
     }
+
+    fn parse(&mut self, text: &[u8], position: Position) -> Result<Row, String> {
+        if values::is_remark(text) {
+            return Err("a comment or code fence is not JSON: delete the line".into());
+        }
+        let prefix = &self.shape.prefix;
+        let row = |key: &[u8], value| Row {
+            position: position.clone(),
+            key: prefixed(prefix, key),
+            value,
+            lifetime: Lifetime::Unspecified,
+        };
+        let mut row = match &self.shape.fields {
+            Fields::Exported if self.shape.json.map => {
+                let (key, value) = map_entry(text)?;
+                row(key.as_bytes(), value)
+            }
+            Fields::Exported => match record::read_json(text) {
+                Ok(record) => record.into_row(position.clone(), prefix),
+                Err(why) => {
+                    let entry = Entry::parse(text).ok_or_else(|| {
+                        format!("{why}; for other files, {NAME_THE_KEY}, or use --map")
+                    })?;
+                    if entry.has_lease() {
+                        self.warnings.add(Warning::DroppedLease, position.clone());
+                    }
+                    return entry.decode().map(|(key, value)| row(&key, value));
+                }
+            },
+            Fields::Named { key, value } => {
+                let (key, value) = named(text, key, value.as_deref())?;
+                row(key.as_bytes(), value)
+            }
+        };
+        if self.shape.json.base64 {
+            row.value = dumps::decode("value", &row.value)?;
+        } else {
+            self.check_encoding(text, &row);
+        }
+        Ok(row)
+    }
+
+    /// Notes a value that is stored as it is, but probably encoded.
+    fn check_encoding(&mut self, text: &[u8], row: &Row) {
+        let Some(encoded) = &mut self.encoded else {
+            return;
+        };
+        let is_empty = matches!(&row.value[..], b"" | b"null");
+        if !is_empty && dumps::decode("value", &row.value).is_ok() && Entry::parse(text).is_some() {
+            self.warnings
+                .add(Warning::UndecodedDump, row.position.clone());
+        } else if !is_empty && dumps::resembles_base64(&row.value) {
+            encoded.add(Warning::ResemblesBase64, row.position.clone());
+        } else if !is_empty {
+            self.encoded = None;
+        }
+    }
+}
+
+/// The key and the value of an object with one field.
+fn map_entry(text: &[u8]) -> Result<(String, Bytes), String> {
+    let Members(mut fields) = serde_json::from_slice(text)
+        .map_err(|error| format!("not a field of an object: {}", record::json_error(&error)))?;
+    let (key, json) = fields
+        .pop()
+        .filter(|(key, _)| !key.is_empty())
+        .ok_or("the key is empty")?;
+    let value = value_of(&key, json.get())?;
+    Ok((key, value))
+}
+
+/// The content of a string, and otherwise the JSON itself.
+fn value_of(name: &str, json: &str) -> Result<Bytes, String> {
+    if json.starts_with('"') {
+        return unquoted(name, json).map(Bytes::from);
+    }
+    Ok(Bytes::copy_from_slice(json.as_bytes()))
 }
 
 /// Extracts the key and the value from the named fields. Numbers are kept as text, because parsing
@@ -122,11 +224,7 @@ fn named(text: &[u8], key: &str, value: Option<&str>) -> Result<(String, Bytes),
     let Some(name) = value else {
         return Ok((found, Bytes::copy_from_slice(text)));
     };
-    let value = match field(name)? {
-        string if string.starts_with('"') => Bytes::from(unquoted(name, string)?),
-        json => Bytes::copy_from_slice(json.as_bytes()),
-    };
-    Ok((found, value))
+    Ok((found, value_of(name, field(name)?)?))
 }
 
 fn field<'a>(fields: &[(String, &'a RawValue)], name: &str) -> Result<&'a str, String> {

@@ -19,8 +19,8 @@ use self::reply::Reply;
 use self::url::Url;
 use self::value::{Measured, Shape};
 use super::{Broken, Position, Row, prefixed};
-use crate::clock;
 use crate::failure::Failure;
+use crate::{clock, units};
 use annulet_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use annulet_redis::value::Kind;
 use bytes::Bytes;
@@ -31,7 +31,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-#[derive(Args, Debug, Default, PartialEq, Eq)]
+#[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RedisArgs {
     /// Import only the Redis keys that match this glob pattern
     #[arg(long, value_name = "PATTERN")]
@@ -39,6 +39,10 @@ pub(crate) struct RedisArgs {
     /// Import the keys of one primary of a Redis Cluster. Repeat the command for every primary
     #[arg(long)]
     redis_shard: bool,
+    /// The most that Redis may have to buffer for the import, such as 1MiB. Defaults to half of its
+    /// free memory, up to 32MiB
+    #[arg(long, value_name = "SIZE", value_parser = units::size)]
+    redis_buffer: Option<u64>,
     /// CA certificates of a rediss:// server (PEM). Defaults to the system's CAs
     #[arg(long, value_name = "F")]
     redis_ca: Option<PathBuf>,
@@ -67,12 +71,18 @@ pub(crate) struct Losses {
 
 pub(crate) struct RedisRows {
     connection: Connection,
+    url: Url,
+    args: RedisArgs,
+    /// Identifies the server's process, to which the cursor belongs.
+    run_id: Option<String>,
     pattern: String,
     prefix: String,
     /// `None` after the last page.
     cursor: Option<Vec<u8>>,
     /// The bytes of commands and replies that the server may have to buffer.
     budget_bytes: usize,
+    /// Lowered whenever the server closes the connection.
+    budget_bytes_max: usize,
     skipped: VecDeque<Broken>,
     measured: VecDeque<Measured>,
     /// Keys whose replies are next on the connection.
@@ -101,10 +111,14 @@ impl RedisRows {
         let found = server::prepare(&mut connection, url.database, args)?;
         Ok(Self {
             connection,
+            url,
+            args: args.clone(),
+            run_id: found.run_id,
             pattern: args.redis_match.as_deref().unwrap_or("*").to_owned(),
             prefix: prefix.to_owned(),
             cursor: Some(b"0".to_vec()),
             budget_bytes: 0,
+            budget_bytes_max: usize::MAX,
             skipped: VecDeque::new(),
             measured: VecDeque::new(),
             requested: VecDeque::new(),
@@ -121,32 +135,69 @@ impl RedisRows {
 
     pub(super) fn next(&mut self) -> Option<Result<Row, Broken>> {
         self.keys_read.fetch_add(1, Ordering::Relaxed);
-        self.try_next().unwrap_or_else(|failure| {
-            self.failure = Some(failure.advise("fix the cause, and run the import again"));
-            None
-        })
+        loop {
+            match self.try_next() {
+                Ok(next) => return next,
+                Err(_) if self.reconnect() => {}
+                Err(failure) => {
+                    self.failure = Some(failure.advise("fix the cause, and run the import again"));
+                    return None;
+                }
+            }
+        }
+    }
+
+    /// A server closes the connection if the replies exceed its limit for a client's buffers, which
+    /// few users may read. Returns whether the import can continue with half the budget.
+    fn reconnect(&mut self) -> bool {
+        if !self.connection.is_closed || self.budget_bytes <= server::BUDGET_BYTES_MIN as usize {
+            return false;
+        }
+        let Ok(mut connection) = Connection::open(&self.url, &self.args) else {
+            return false;
+        };
+        let found = server::prepare(&mut connection, self.url.database, &self.args);
+        if !found.is_ok_and(|found| found.run_id.is_some() && found.run_id == self.run_id) {
+            return false;
+        }
+        self.connection = connection;
+        self.budget_bytes /= 2;
+        self.budget_bytes_max = self.budget_bytes;
+        self.measured.extend(self.requested.drain(..));
+        true
     }
 
     fn try_next(&mut self) -> Result<Option<Result<Row, Broken>>, Failure> {
         loop {
             if let Some(skipped) = self.skipped.pop_front() {
                 return Ok(Some(Err(skipped)));
-            } else if let Some(measured) = self.requested.pop_front() {
-                if let Some(row) = self.receive(measured)? {
+            } else if !self.requested.is_empty() {
+                if let Some(row) = self.receive()? {
                     return Ok(Some(Ok(row)));
                 }
             } else if !self.measured.is_empty() {
                 self.request();
             } else if let Some(cursor) = self.cursor.take() {
-                self.budget_bytes = server::budget_bytes(&mut self.connection)?;
-                let keys = self.scan(&cursor)?;
-                self.measure(keys)?;
+                let losses = self.losses;
+                if let Err(failure) = self.read_page(&cursor) {
+                    (self.cursor, self.losses) = (Some(cursor), losses);
+                    self.skipped.clear();
+                    self.measured.clear();
+                    return Err(failure);
+                }
             } else {
                 let evicted = server::evicted(&mut self.connection)?.zip(self.evicted_before);
                 self.losses.evicted = evicted.map_or(0, |(now, then)| now.saturating_sub(then));
                 return Ok(None);
             }
         }
+    }
+
+    fn read_page(&mut self, cursor: &[u8]) -> Result<(), Failure> {
+        let budget_bytes = server::budget_bytes(&mut self.connection, self.args.redis_buffer)?;
+        self.budget_bytes = budget_bytes.min(self.budget_bytes_max);
+        let keys = self.scan(cursor)?;
+        self.measure(keys)
     }
 
     /// The keys of the next page, except those of an invalid length.
@@ -266,14 +317,15 @@ impl RedisRows {
         self.requested_at_ms = u64::try_from(clock::since_epoch().as_millis()).unwrap_or(u64::MAX);
     }
 
-    /// Returns `None` if the key is skipped or gone.
-    fn receive(&mut self, measured: Measured) -> Result<Option<Row>, Failure> {
-        let read = measured.receive(
+    /// Reads the first requested key. Returns `None` if it is skipped or gone.
+    fn receive(&mut self) -> Result<Option<Row>, Failure> {
+        let read = self.requested[0].receive(
             &mut self.connection,
             self.value_bytes_max,
             self.requested_at_ms,
         )?;
-        let key = measured.key;
+        let key = self.requested[0].key.clone();
+        self.requested.pop_front();
         match read {
             Ok(Some((value, lifetime))) if value.len() <= self.value_bytes_max => {
                 return Ok(Some(Row {

@@ -43,6 +43,9 @@ impl Source {
 
 /// Explains why a sample cannot be the start of a text file.
 pub(super) fn why_not_text(sample: &[u8]) -> Option<&'static str> {
+    if let Some(why) = super::dumps::why_unreadable(sample) {
+        return Some(why);
+    }
     match sample {
         [b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..] => {
             Some("the file is a workbook or a ZIP archive; save the sheet as CSV, or unpack it")

@@ -19,6 +19,7 @@ use std::sync::atomic::AtomicU64;
 pub(in crate::transfer::import) struct CsvRows {
     records: Records<Text>,
     columns: Columns,
+    has_header: bool,
     delimiter: u8,
     pub(super) warnings: Warnings,
     prefix: String,
@@ -33,22 +34,18 @@ impl CsvRows {
         let Source { sample, .. } = &source;
         let not_text = source::why_not_text(sample);
         let explain = |why: String| not_text.map_or(why, str::to_owned);
-        let dialect = dialect::detect(sample, &shape.fields, shape.layout).map_err(explain)?;
+        let dialect = dialect::detect(sample, &shape.fields, &shape.layout).map_err(explain)?;
         let trim = !shape.layout.keep_spaces && !names_padding(&shape.fields);
         let padding = if trim {
             dialect.padding
         } else {
             Padding::default()
         };
-        let mut records = Records::new(
-            source.text,
-            dialect.delimiter,
-            padding,
-            !shape.layout.no_quoting,
-        );
-        let mut header = Record::default();
+        let mut records = Records::new(source.text, dialect.delimiter, padding, &shape.layout);
+        let has_header = dialect.names.is_none();
+        let mut header = Record::of_names(&dialect.names.unwrap_or_default());
         let found = records.skip_to(dialect.header_line);
-        let found = found.and_then(|()| records.read(&mut header));
+        let found = found.and_then(|()| Ok(!has_header || records.read(&mut header)?));
         let unreadable = |broken: Broken| format!("cannot read the header row: {}", broken.why);
         if !found.map_err(unreadable).map_err(explain)? {
             return Err(match shape.layout.header_line {
@@ -56,7 +53,14 @@ impl CsvRows {
                 None => "the file is empty; its first line must name the columns".to_owned(),
             });
         }
-        let mut columns = Columns::find(&header, &shape.fields, trim).map_err(explain)?;
+        let advise = |why: String| {
+            if has_header {
+                return format!("{why}; if the file has no header, use --no-header or --columns");
+            }
+            why
+        };
+        let columns = Columns::find(&header, &shape.fields, trim);
+        let mut columns = columns.map_err(advise).map_err(explain)?;
         columns.has_longer_rows = dialect.has_longer_rows;
         if header.has_stray_quote {
             return Err(format!(
@@ -79,6 +83,7 @@ impl CsvRows {
         Ok(Self {
             records,
             columns,
+            has_header,
             delimiter: dialect.delimiter,
             warnings,
             prefix: shape.prefix,
@@ -127,7 +132,8 @@ impl CsvRows {
     fn repeats_header(&self) -> bool {
         let (names, row) = (&self.columns.names, &self.record);
         let is_same = |(at, name): (usize, &String)| bare(row.field(at)) == bare(name.as_bytes());
-        self.columns.required > 1
+        self.has_header
+            && self.columns.required > 1
             && names.iter().enumerate().all(is_same)
             && self.columns.check(row).is_ok()
     }
@@ -141,10 +147,7 @@ impl CsvRows {
         if self.may_be_merged() {
             return Some(Warning::MergedRows);
         }
-        names
-            .iter()
-            .all(is_present)
-            .then_some(Warning::ResemblesHeader)
+        (self.has_header && names.iter().all(is_present)).then_some(Warning::ResemblesHeader)
     }
 
     /// Two stray quotes can merge rows into one valid record. Its quotes then enclose both a line
@@ -240,7 +243,8 @@ fn bare(field: &[u8]) -> &[u8] {
 }
 
 const STRAY_QUOTE: &str = "text follows a closing quote; close each quoted field and write a quote \
-                           inside it as \"\", or use --no-quoting to read quotes as text";
+                           inside it as \"\", or use --escape to read \\\" as a quote, or \
+                           --no-quoting to read quotes as text";
 
 #[cfg(test)]
 mod tests;

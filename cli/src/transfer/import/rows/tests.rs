@@ -13,6 +13,7 @@ pub(super) fn shape(key: &str, value: Option<&str>) -> Shape {
         fields,
         prefix: "p:".into(),
         layout: Layout::default(),
+        json: JsonLayout::default(),
     }
 }
 
@@ -269,6 +270,7 @@ pub(super) fn exported(prefix: &str) -> Shape {
         fields: Fields::Exported,
         prefix: prefix.to_owned(),
         layout: Layout::default(),
+        json: JsonLayout::default(),
     }
 }
 

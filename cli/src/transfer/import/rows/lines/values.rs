@@ -4,7 +4,7 @@ use crate::transfer::import::rows::source::{LineCounter, Text};
 use crate::transfer::import::rows::{Broken, TOO_LONG};
 use crate::transfer::record::ROW_BYTES_MAX;
 use serde::de::IgnoredAny;
-use std::io::BufRead;
+use std::io::{BufRead, Read};
 
 /// Whether a file that starts with this sample has to be split by brackets, and not by lines.
 pub(super) fn is_needed_for(sample: &[u8]) -> bool {
@@ -39,10 +39,24 @@ pub(super) fn compact(json: &mut Vec<u8>) {
     });
 }
 
+/// What holds the elements.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Container {
+    /// Arrays, or the file itself.
+    #[default]
+    Sequence,
+    /// One array. The text after it is ignored.
+    InnerArray,
+    /// An object. Each element is a name with its value.
+    Map,
+}
+
 #[derive(Default)]
 pub(super) struct Values {
+    container: Container,
+    is_finished: bool,
     lines: LineCounter,
-    /// Whether the outer array is open.
+    /// Whether the container is open.
     in_array: bool,
     /// Open brackets of the current element.
     depth: u64,
@@ -50,6 +64,22 @@ pub(super) struct Values {
 }
 
 impl Values {
+    pub(super) fn of(container: Container) -> Self {
+        Self {
+            container,
+            ..Self::default()
+        }
+    }
+
+    /// Discards the bytes before the container.
+    pub(super) fn skip(&mut self, text: &mut Text, bytes: usize) -> Result<(), String> {
+        for byte in text.bytes().take(bytes) {
+            self.lines
+                .advance(byte.map_err(|error| error.to_string())?, false);
+        }
+        Ok(())
+    }
+
     /// Appends the next element to `json`, and returns the line on which it starts.
     pub(super) fn read(
         &mut self,
@@ -94,6 +124,9 @@ impl Values {
     /// Takes one byte, and returns whether the element ends with it.
     fn step(&mut self, byte: u8, json: &mut Vec<u8>) -> bool {
         self.lines.advance(byte, false);
+        if self.is_finished {
+            return false;
+        }
         if is_remark(json) {
             json.push(byte);
             return matches!(byte, b'\r' | b'\n');
@@ -105,13 +138,20 @@ impl Values {
             // After an unclosed string, no later bracket could be trusted.
             return byte == b'\n';
         }
+        let is_map = self.container == Container::Map;
+        let [open, close] = *if is_map { b"{}" } else { b"[]" };
+        let is_outside = self.depth == 0;
         match byte {
-            b'[' if self.depth == 0 && !self.in_array && json.is_empty() => self.in_array = true,
-            b']' if self.depth == 0 && self.in_array => {
+            _ if byte == open && is_outside && !self.in_array && json.is_empty() => {
+                self.in_array = true;
+            }
+            _ if byte == close && is_outside && self.in_array => {
                 self.in_array = false;
+                self.is_finished = self.container == Container::InnerArray;
                 return !json.is_empty();
             }
-            b',' | b' ' | b'\t' | b'\r' | b'\n' if self.depth == 0 => return !json.is_empty(),
+            b' ' | b'\t' | b'\r' | b'\n' if is_map && !json.is_empty() => json.push(byte),
+            b',' | b' ' | b'\t' | b'\r' | b'\n' if is_outside => return !json.is_empty(),
             b'{' | b'[' => {
                 json.push(byte);
                 self.depth += 1;
@@ -119,7 +159,7 @@ impl Values {
             b'}' | b']' => {
                 json.push(byte);
                 self.depth = self.depth.saturating_sub(1);
-                return self.depth == 0;
+                return self.depth == 0 && !is_map;
             }
             _ => json.push(byte),
         }

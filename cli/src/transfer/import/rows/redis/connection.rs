@@ -18,6 +18,8 @@ pub(super) struct Connection {
     /// Commands that the next `receive` sends.
     pipeline: Vec<u8>,
     address: String,
+    /// Whether the server has closed it.
+    pub(super) is_closed: bool,
 }
 
 trait Stream: Read + Write + Send {}
@@ -48,6 +50,7 @@ impl Connection {
             stream: BufReader::new(stream),
             pipeline: Vec::new(),
             address,
+            is_closed: false,
         };
         connection.authenticate(&url.credentials)?;
         Ok(connection)
@@ -74,8 +77,10 @@ impl Connection {
         let sent = self.flush();
         let reply = sent.and_then(|()| Reply::read(&mut self.stream, bytes_max + STATUS_BYTES_MAX));
         reply.map_err(|error| {
+            use ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+            self.is_closed = matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof);
             self.failure(&match error.kind() {
-                ErrorKind::UnexpectedEof => "the server closed the connection".to_owned(),
+                UnexpectedEof => "the server closed the connection".to_owned(),
                 ErrorKind::WouldBlock | ErrorKind::TimedOut => {
                     format!("no reply in {} s", TIMEOUT.as_secs())
                 }

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 
 /// The state before the import. An ACL can deny `INFO`, and then little is known.
 pub(super) struct Found {
+    pub(super) run_id: Option<String>,
     pub(super) keys: Option<u64>,
     pub(super) evicted: Option<u64>,
     /// About data that is not copied, and commands that the gateway lacks.
@@ -61,6 +62,7 @@ pub(super) fn prepare(
     }
     let Some(info) = info else {
         return Ok(Found {
+            run_id: None,
             keys: None,
             evicted: None,
             note: Some(NO_INFO.to_owned()),
@@ -70,6 +72,7 @@ pub(super) fn prepare(
     let mut notes = Vec::from_iter(commands.as_ref().and_then(commands_note));
     notes.extend(keyspace_notes(&info, database));
     Ok(Found {
+        run_id: info.get("run_id").map(str::to_owned),
         keys: info
             .get(&format!("db{database}"))
             .and_then(|counts| count(counts, "keys")),
@@ -79,7 +82,13 @@ pub(super) fn prepare(
 }
 
 /// The bytes of commands and replies that the server can buffer without evicting.
-pub(super) fn budget_bytes(connection: &mut Connection) -> Result<usize, Failure> {
+pub(super) fn budget_bytes(
+    connection: &mut Connection,
+    given: Option<u64>,
+) -> Result<usize, Failure> {
+    if let Some(given) = given {
+        return Ok(given.clamp(BUDGET_BYTES_MIN, BUDGET_BYTES_MAX) as usize);
+    }
     let info = Info::ask(connection, "memory")?;
     let free = info.and_then(|info| match info.number("maxmemory")? {
         0 => Some(u64::MAX),
@@ -166,5 +175,5 @@ const NO_INFO: &str = "the server refused INFO, so the import reads slowly, and 
 /// The names in Redis and in Valkey.
 const FIELD_TTL_COUNTS: [&str; 2] = ["subexpiry", "keys_with_volatile_items"];
 /// This fits into the buffers that every connection has.
-const BUDGET_BYTES_MIN: u64 = 8 << 10;
+pub(super) const BUDGET_BYTES_MIN: u64 = 8 << 10;
 const BUDGET_BYTES_MAX: u64 = 32 << 20;

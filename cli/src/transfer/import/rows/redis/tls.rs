@@ -4,9 +4,10 @@ use super::RedisArgs;
 use super::url::Url;
 use crate::failure::Failure;
 use crate::files;
-use rustls::CertificateError::{NotValidForName, NotValidForNameContext};
+use rustls::CertificateError::{BadSignature, NotValidForName, NotValidForNameContext};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::{
     ClientConfig, ClientConnection, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
@@ -15,6 +16,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls_platform_verifier::BuilderVerifierExt;
 use std::path::Path;
 use std::sync::Arc;
+use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate, X509Version};
 
 pub(super) fn client(url: &Url, args: &RedisArgs) -> Result<ClientConnection, Failure> {
     let invalid = |error: rustls::Error| {
@@ -29,7 +31,9 @@ pub(super) fn client(url: &Url, args: &RedisArgs) -> Result<ClientConnection, Fa
     let builder = match &args.redis_ca {
         Some(path) => {
             let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(certificates(path)?);
+            let trusted = certificates(path)?;
+            roots.add_parsable_certificates(trusted.iter().cloned());
+            let algorithms = provider.signature_verification_algorithms;
             let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
             let verifier = verifier
                 .build()
@@ -37,7 +41,11 @@ pub(super) fn client(url: &Url, args: &RedisArgs) -> Result<ClientConnection, Fa
             if args.redis_any_name {
                 builder
                     .dangerous()
-                    .with_custom_certificate_verifier(Arc::new(AnyName(verifier)))
+                    .with_custom_certificate_verifier(Arc::new(AnyName {
+                        verifier,
+                        trusted,
+                        algorithms,
+                    }))
             } else {
                 builder.with_webpki_verifier(verifier)
             }
@@ -76,9 +84,62 @@ fn not_pem(path: &Path, expected: &str) -> Failure {
     ))
 }
 
-/// Checks everything but the name, which the inner verifier checks last.
+/// Checks everything but the name, which the inner verifier checks last. Like OpenSSL, it also
+/// accepts a trusted certificate itself, and one of X.509 version 1.
 #[derive(Debug)]
-struct AnyName(Arc<WebPkiServerVerifier>);
+struct AnyName {
+    verifier: Arc<WebPkiServerVerifier>,
+    trusted: Vec<CertificateDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl AnyName {
+    /// Whether a certificate is valid now, and either trusted or of version 1 and issued by a
+    /// trusted CA.
+    fn accepts(&self, der: &CertificateDer<'_>, now: UnixTime) -> bool {
+        let now = ASN1Time::from_timestamp(now.as_secs() as i64);
+        let is_current =
+            |one: &X509Certificate<'_>| now.is_ok_and(|now| one.validity().is_valid_at(now));
+        let Some(certificate) = parse(der).filter(is_current) else {
+            return false;
+        };
+        let is_issuer = |ca: X509Certificate<'_>| {
+            ca.is_ca() && certificate.verify_signature(Some(ca.public_key())).is_ok()
+        };
+        self.trusted.iter().any(|one| one[..] == der[..])
+            || is_version_1(&certificate) && self.trusted.iter().filter_map(parse).any(is_issuer)
+    }
+
+    /// Checks a handshake signature of a version 1 certificate, which the inner verifier cannot
+    /// parse. `None` for other versions.
+    fn verify_version_1(
+        &self,
+        message: &[u8],
+        der: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Option<Result<HandshakeSignatureValid, Error>> {
+        let certificate = parse(der).filter(is_version_1)?;
+        let key = &certificate.public_key().subject_public_key.data;
+        let schemes = self.algorithms.mapping.iter();
+        let matching = schemes.filter(|(scheme, _)| *scheme == signed.scheme);
+        let is_valid = matching.flat_map(|(_, algorithms)| *algorithms).any(|one| {
+            one.verify_signature(key, message, signed.signature())
+                .is_ok()
+        });
+        let valid = is_valid.then(HandshakeSignatureValid::assertion);
+        Some(valid.ok_or(Error::InvalidCertificate(BadSignature)))
+    }
+}
+
+fn parse<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
+    X509Certificate::from_der(der)
+        .ok()
+        .map(|(_, parsed)| parsed)
+}
+
+fn is_version_1(certificate: &X509Certificate<'_>) -> bool {
+    certificate.version() == X509Version::V1
+}
 
 impl ServerCertVerifier for AnyName {
     fn verify_server_cert(
@@ -90,12 +151,13 @@ impl ServerCertVerifier for AnyName {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         match self
-            .0
+            .verifier
             .verify_server_cert(certificate, intermediates, name, ocsp, now)
         {
             Err(Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {
                 Ok(ServerCertVerified::assertion())
             }
+            Err(_) if self.accepts(certificate, now) => Ok(ServerCertVerified::assertion()),
             verified => verified,
         }
     }
@@ -106,7 +168,11 @@ impl ServerCertVerifier for AnyName {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, certificate, signed)
+        self.verify_version_1(message, certificate, signed)
+            .unwrap_or_else(|| {
+                self.verifier
+                    .verify_tls12_signature(message, certificate, signed)
+            })
     }
 
     fn verify_tls13_signature(
@@ -115,10 +181,14 @@ impl ServerCertVerifier for AnyName {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, certificate, signed)
+        self.verify_version_1(message, certificate, signed)
+            .unwrap_or_else(|| {
+                self.verifier
+                    .verify_tls13_signature(message, certificate, signed)
+            })
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
+        self.verifier.supported_verify_schemes()
     }
 }

@@ -17,10 +17,12 @@ pub(super) struct Dialect {
     pub(super) padding: Padding,
     /// Whether rows end in a delimiter that the header lacks.
     pub(super) has_longer_rows: bool,
+    /// The columns of a file without a header.
+    pub(super) names: Option<Vec<String>>,
 }
 
 /// If no row has the requested columns, returns the likeliest header, which the caller reports.
-pub(super) fn detect(sample: &[u8], fields: &Fields, layout: Layout) -> Result<Dialect, String> {
+pub(super) fn detect(sample: &[u8], fields: &Fields, layout: &Layout) -> Result<Dialect, String> {
     let declared = declared_delimiter(sample);
     let first_line = 1 + u64::from(declared.is_some());
     let delimiters = layout.delimiter.or(declared).map(|one| vec![one]);
@@ -28,7 +30,7 @@ pub(super) fn detect(sample: &[u8], fields: &Fields, layout: Layout) -> Result<D
     let from = layout.header_line.unwrap_or(first_line);
     let tables = delimiters
         .iter()
-        .map(|one| Table::read(sample, *one, from, !layout.no_quoting));
+        .map(|one| Table::read(sample, *one, from, layout));
     let tables: Vec<Table> = tables.collect();
     let searched = layout.header_line.map_or(HEADER_ROWS_MAX, |_| 1);
     let mut candidates: Vec<Candidate<'_>> = tables
@@ -42,7 +44,16 @@ pub(super) fn detect(sample: &[u8], fields: &Fields, layout: Layout) -> Result<D
         first_line,
         padding: Padding::default(),
         has_longer_rows: false,
+        names: None,
     };
+    if !layout.has_header() {
+        let table = likeliest_table(&tables, layout.columns.len())?;
+        let numbers = (1..=table.width()).map(|number| number.to_string());
+        let names = Some(layout.columns.clone()).filter(|names| !names.is_empty());
+        dialect.delimiter = table.delimiter;
+        dialect.names = Some(names.unwrap_or_else(|| numbers.collect()));
+        return Ok(dialect);
+    }
     if let [best, others @ ..] = &candidates[..] {
         best.check(others)?;
         dialect.delimiter = best.table.delimiter;
@@ -78,6 +89,29 @@ fn likeliest_header(tables: &[Table], searched: usize) -> Option<(&Table, &Recor
     headers.min_by_key(|(_, row)| (row.filled() == 1, row.line, usize::MAX - row.filled()))
 }
 
+/// The table in which most rows have `width` fields, or if that is 0, the same number above one.
+fn likeliest_table(tables: &[Table], width: usize) -> Result<&Table, String> {
+    let fitting = |table: &Table| {
+        let width = if width == 0 { table.width() } else { width };
+        let is_fit = |row: &&Record| row.len() == width && width > 1 && !row.has_stray_quote;
+        table.rows.iter().filter(is_fit).count()
+    };
+    let most = tables.iter().map(fitting).max().unwrap_or(0);
+    let mut best = tables.iter().filter(|table| fitting(table) == most);
+    match (best.next(), best.next()) {
+        (Some(one), Some(other)) if most > 0 => Err(ambiguous(one, other)),
+        (one, _) => Ok(one.unwrap_or(&tables[0])),
+    }
+}
+
+fn ambiguous(one: &Table, other: &Table) -> String {
+    format!(
+        "the delimiter could be {:?} or {:?}; choose one with --delimiter",
+        char::from(one.delimiter),
+        char::from(other.delimiter)
+    )
+}
+
 /// The first rows of the sample that are not blank, as one delimiter splits them.
 struct Table {
     delimiter: u8,
@@ -85,9 +119,9 @@ struct Table {
 }
 
 impl Table {
-    fn read(sample: &[u8], delimiter: u8, from: u64, quoting: bool) -> Self {
+    fn read(sample: &[u8], delimiter: u8, from: u64, layout: &Layout) -> Self {
         let (before, after) = (true, true);
-        let mut records = Records::new(sample, delimiter, Padding { before, after }, quoting);
+        let mut records = Records::new(sample, delimiter, Padding { before, after }, layout);
         let (mut rows, mut row) = (Vec::new(), Record::default());
         // Errors are reported when the file itself is read.
         records.skip_to(from).ok();
@@ -104,6 +138,11 @@ impl Table {
             }
         }
         Self { delimiter, rows }
+    }
+
+    /// The number of fields in its first row.
+    fn width(&self) -> usize {
+        self.rows.first().map_or(1, Record::len)
     }
 
     fn candidate(&self, at: usize, fields: &Fields) -> Option<Candidate<'_>> {
@@ -182,11 +221,7 @@ impl Candidate<'_> {
             other.rank() == self.rank() && !other.header().fields().eq(self.header().fields())
         };
         match others.iter().find(is_rival) {
-            Some(rival) => Err(format!(
-                "the delimiter could be {:?} or {:?}; choose one with --delimiter",
-                char::from(self.table.delimiter),
-                char::from(rival.table.delimiter)
-            )),
+            Some(rival) => Err(ambiguous(self.table, rival.table)),
             None => Ok(()),
         }
     }

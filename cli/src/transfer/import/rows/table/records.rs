@@ -4,7 +4,7 @@
 //! before a quote, does not report misplaced quotes, and numbers the lines of CRLF files wrongly.
 
 use crate::transfer::import::rows::source::LineCounter;
-use crate::transfer::import::rows::{Broken, Position, TOO_LONG};
+use crate::transfer::import::rows::{Broken, Layout, Position, TOO_LONG};
 use crate::transfer::record::ROW_BYTES_MAX;
 use std::io::BufRead;
 
@@ -36,6 +36,19 @@ struct Cell {
 }
 
 impl Record {
+    /// A header that is not in the file.
+    pub(super) fn of_names(names: &[String]) -> Self {
+        let mut record = Self::default();
+        for name in names {
+            record.bytes.extend(name.bytes());
+            record.cells.push(Cell {
+                end: record.bytes.len() as u32,
+                ..Cell::default()
+            });
+        }
+        record
+    }
+
     pub(super) fn position(&self) -> Position {
         Position::lines(self.line, self.last_line)
     }
@@ -85,11 +98,12 @@ pub(super) struct Records<R> {
 
 impl<R: BufRead> Records<R> {
     /// `remove`: the padding that is not part of the fields.
-    pub(super) fn new(text: R, delimiter: u8, remove: Padding, quoting: bool) -> Self {
+    pub(super) fn new(text: R, delimiter: u8, remove: Padding, layout: &Layout) -> Self {
         let parser = Parser {
             delimiter,
             remove,
-            quoting,
+            quoting: !layout.no_quoting,
+            escapes: layout.escape,
             ..Parser::default()
         };
         Self { text, parser }
@@ -145,6 +159,10 @@ struct Parser {
     remove: Padding,
     /// Whether quotes can enclose a field.
     quoting: bool,
+    /// Whether a backslash can escape the next byte.
+    escapes: bool,
+    /// Whether the record's last byte is such a backslash.
+    is_escaping: bool,
     lines: LineCounter,
     state: State,
     cell: Cell,
@@ -170,6 +188,13 @@ impl Parser {
         self.lines.advance(byte, self.state == State::Quoted);
         let is_line_end = matches!(byte, b'\n' | b'\r');
         let is_start = matches!(self.state, State::RecordStart | State::FieldStart);
+        let is_special = is_line_end || [b'"', b'\\', self.delimiter].contains(&byte);
+        if std::mem::take(&mut self.is_escaping) && is_special {
+            record.bytes.pop();
+            record.bytes.push(byte);
+            return false;
+        }
+        self.is_escaping = self.escapes && byte == b'\\';
         match self.state {
             State::RecordStart if is_line_end => record.line = self.lines.line(),
             State::Quoted if byte == b'"' => {
@@ -255,7 +280,7 @@ mod tests {
             let start = std::io::SeekFrom::Start(0);
             theirs.seek_raw(start, csv::Position::new()).unwrap();
             let (mut record, mut expected) = (Record::default(), csv::ByteRecord::new());
-            let mut ours = Records::new(&text[..], b',', Padding::default(), true);
+            let mut ours = Records::new(&text[..], b',', Padding::default(), &Layout::default());
             // An unclosed quote is an error only for us.
             while let Ok(found) = ours.read(&mut record) {
                 assert_eq!(found, theirs.read_byte_record(&mut expected).unwrap());

@@ -158,13 +158,12 @@ fn a_field_without_a_column_is_never_dropped() {
 
 #[test]
 fn an_ambiguous_table_is_refused_until_a_flag_decides() {
-    let layout = Layout::default();
     let late = "a,b\nsku,c\n1,2\n";
     refused(late, whole(), "use --header-line 2");
     let header_line = |line| {
         with(Layout {
             header_line: Some(line),
-            ..layout
+            ..Layout::default()
         })
     };
     assert_eq!(stored(late, header_line(2)), [r#"p:1={"sku":"1","c":"2"}"#]);
@@ -173,7 +172,7 @@ fn an_ambiguous_table_is_refused_until_a_flag_decides() {
     refused(mixed, whole(), "could be ';' or '|'");
     let delimiter = with(Layout {
         delimiter: Some(b'|'),
-        ..layout
+        ..Layout::default()
     });
     assert_eq!(
         stored(mixed, delimiter),
@@ -256,4 +255,48 @@ fn only_suspicious_rows_get_a_warning() {
         assert!(warnings.contains(warning), "{file}: {warnings}");
         assert_eq!(warnings.is_empty(), warning.is_empty(), "{warnings}");
     }
+}
+
+#[test]
+fn a_file_without_a_header_gets_numbered_or_given_names() {
+    let no_header = Layout {
+        no_header: true,
+        ..Layout::default()
+    };
+    let numbered = Shape {
+        layout: no_header,
+        ..shape("1", Some("2"))
+    };
+    let rows = read(open("1;2\na;x, y\nb\n", numbered.clone()).unwrap());
+    assert_eq!(
+        rows,
+        ["1 p:1=2", "2 p:a=x, y", "3! expected 2 fields, found 1"]
+    );
+    refused("a,b;c\n", numbered, "--delimiter");
+    let named = with(Layout {
+        columns: vec!["sku".into(), "item".into()],
+        ..Layout::default()
+    });
+    assert_eq!(
+        stored("a1\tnut\n", named),
+        [r#"p:a1={"sku":"a1","item":"nut"}"#]
+    );
+    refused("a1,nut\n", whole(), "--no-header");
+}
+
+#[test]
+fn backslashes_escape_only_with_the_flag() {
+    let file = "sku,item\na,\"say \\\"hi\\\"\"\nb,x\\,y\\\nz\nc,\"C:\\dir\\\\\"\n";
+    let escaped = Shape {
+        layout: Layout {
+            escape: true,
+            ..Layout::default()
+        },
+        ..shape("sku", Some("item"))
+    };
+    assert_eq!(
+        stored(file, escaped),
+        ["p:a=say \"hi\"", "p:b=x,y\nz", "p:c=C:\\dir\\"]
+    );
+    assert!(stored(file, whole())[0].contains("--escape"));
 }
