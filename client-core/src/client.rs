@@ -31,6 +31,8 @@ use std::time::Duration;
 const PROBE_MAX: Duration = Duration::from_secs(2);
 /// How long `close` waits for requests in flight, and how often it polls.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
+/// The part of that which a single silent replica gets.
+const DRAIN_ONE_NODE_MS: u64 = 200;
 const DRAIN_POLL: Duration = Duration::from_millis(1);
 /// The most nodes that are queried concurrently.
 const PROBES_AT_ONCE: usize = 512;
@@ -447,7 +449,8 @@ impl Client {
     ///
     /// Writes that a quorum has acknowledged, and read repairs, may still be in flight to other
     /// replicas. This waits up to a second until they are delivered or stored as hints, and then
-    /// closes the connections. A busy connection closes a few seconds after it becomes idle.
+    /// closes the connections. In a cluster of one region, it waits only 200 ms for a single silent
+    /// replica. A busy connection closes a few seconds after it becomes idle.
     ///
     /// Within the same second it finishes releases of locks. A held lock is no longer renewed.
     ///
@@ -470,13 +473,13 @@ impl Client {
         self.start_gathered();
         self.shared()
             .close("this client was closed: connect a new one");
+        let began_ms = self.shared().clock.mono_ms();
         let drained = async {
             loop {
+                let is_late = self.shared().clock.mono_ms() - began_ms >= DRAIN_ONE_NODE_MS;
                 self.shared().hurry();
-                let channels = self.shared().pool.channels();
-                if !self.shared().writes.leases.is_busy()
-                    && !channels.iter().any(|channel| channel.is_busy())
-                {
+                // Writes to several regions wait longer before they leave hints.
+                if self.is_drained(is_late && self.view().table.regions.len() == 1) {
                     break;
                 }
                 tokio::time::sleep(DRAIN_POLL).await;
@@ -488,6 +491,17 @@ impl Client {
         for link in self.shared().pool.links() {
             link.close_if_idle();
         }
+    }
+
+    /// Whether nothing is in flight, or if `is_late`, only messages to one replica. The other nodes
+    /// have then stored the hints for it.
+    fn is_drained(&self, is_late: bool) -> bool {
+        let channels = self.shared().pool.channels();
+        let busy = channels.iter().filter(|channel| channel.is_busy());
+        let mut nodes = busy.map(|channel| channel.plain_replica());
+        let first = nodes.next();
+        let is_spared = |first: Option<_>| is_late && first.is_some() && nodes.all(|n| n == first);
+        !self.shared().writes.leases.is_busy() && first.is_none_or(is_spared)
     }
 
     /// The view for calls that cannot fail. It is empty if a lazy client cannot connect.

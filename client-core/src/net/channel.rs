@@ -83,6 +83,7 @@ pub(crate) struct NodeChannel {
     is_quick: AtomicBool,
     /// The shortest round trip to a node of another region, which load does not inflate. Else 0.
     distance_us: AtomicU64,
+    has_carried_hints: AtomicBool,
 }
 
 impl std::fmt::Debug for NodeChannel {
@@ -106,6 +107,7 @@ impl NodeChannel {
             reply_bytes: AtomicU64::new(0),
             is_quick: AtomicBool::new(false),
             distance_us: AtomicU64::new(0),
+            has_carried_hints: AtomicBool::new(false),
         }
     }
 
@@ -126,6 +128,9 @@ impl NodeChannel {
                 host.deliver(vec![(pending.into(), None, Err(full))], |_, _| {});
             });
             return;
+        }
+        if matches!(pending.send.operation, Operation::Hint(_)) {
+            self.has_carried_hints.store(true, Ordering::Relaxed);
         }
         queue.push(host.clock().mono_ms(), pending);
         self.start_worker(host, queue);
@@ -167,6 +172,11 @@ impl NodeChannel {
     pub(crate) fn is_busy(&self) -> bool {
         let queue = self.lock();
         queue.workers > 0 || queue.count() > 0
+    }
+
+    /// Its node, unless this channel has sent it a hint.
+    pub(crate) fn plain_replica(&self) -> Option<NodeId> {
+        Some(self.node).filter(|_| !self.has_carried_hints.load(Ordering::Relaxed))
     }
 
     /// Marks the response to a message as no longer needed.

@@ -44,6 +44,8 @@ use std::sync::Arc;
 
 /// How long a successful write waits for a replica before storing a hint, plus transfer time.
 const HINT_AFTER_MS: u64 = 500;
+/// As `HINT_AFTER_MS`, for a finished write of a client that is closing.
+const CLOSING_HINT_AFTER_MS: u64 = 100;
 /// As `HINT_AFTER_MS`, with replicas in other regions, where connecting takes three long round
 /// trips.
 const FAR_HINT_AFTER_MS: u64 = 1_000;
@@ -636,6 +638,9 @@ impl Coordinator for WriteOperation {
     fn hurry(&mut self, core: &mut Core, now: Now) -> Effects<WriteDone> {
         let mut effects = Effects::new();
         self.hurried = true;
+        if self.completed && !self.has_far_owners {
+            self.owners.mark_slow(now.mono_ms, CLOSING_HINT_AFTER_MS);
+        }
         self.leave_hints(core, now, &mut effects);
         effects
     }

@@ -65,6 +65,16 @@ async fn a_client_that_closes_at_once_leaves_its_hints_first() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_stops_waiting_for_a_silent_replica_has_stored_its_hint() {
+    let cluster = Cluster::start(3).await;
+    let (client, other) = (cluster.client().await, cluster.client().await);
+    cluster.signal(1, "STOP");
+    client.bucket("default").put("k", "v").await.unwrap();
+    client.close().await;
+    assert_eq!(waiting(&other).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_was_away_is_given_what_it_missed() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client().await;
