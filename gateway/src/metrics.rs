@@ -9,6 +9,8 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use std::collections::{HashMap, HashSet};
+use std::sync::{Mutex, PoisonError};
 
 pub(crate) const MEDIA_TYPE: &str = "text/plain; version=0.0.4";
 
@@ -77,10 +79,13 @@ pub(crate) struct RedisMetrics {
     pub(crate) accepted: Counter,
     pub(crate) commands: Counter,
     pub(crate) large_collections: Counter,
+    pub(crate) abandoned_scripts: Gauge,
     errors: Counter,
     unknown: Counter,
     refusals: Labelled<2>,
     closed: Labelled<1>,
+    /// The refusals that were logged, by their labels.
+    logged: Mutex<HashMap<[&'static str; 2], HashSet<String>>>,
 }
 
 /// Why the gateway closed a Redis connection, in the order of [`CLOSE_REASONS`].
@@ -94,7 +99,7 @@ pub(crate) enum Closed {
 }
 
 impl RedisMetrics {
-    /// Also logs the first refusal of each kind, because many libraries hide them.
+    /// Also logs the first refusal with each message, because many libraries hide them.
     pub(crate) fn count(&self, counts: Counts) {
         for (total, count) in [
             (&self.commands, counts.replies),
@@ -108,12 +113,19 @@ impl RedisMetrics {
         for (command, reason, reply) in counts.refusals {
             let reason = reason.as_str();
             let labels = [("command", command), ("reason", reason)];
-            if self.refusals.get_or_create(&labels).inc() == 0 {
+            self.refusals.get_or_create(&labels).inc();
+            if self.is_new([command, reason], &reply) {
                 text::warn(&format!(
                     "refused the Redis command `{command}`, and will only count repeats: {reply}"
                 ));
             }
         }
+    }
+
+    fn is_new(&self, labels: [&'static str; 2], message: &str) -> bool {
+        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let logged = logged.entry(labels).or_default();
+        logged.len() < MESSAGES_LOGGED_MAX && logged.insert(message.to_owned())
     }
 
     pub(crate) fn count_closed(&self, why: Closed) {
@@ -133,6 +145,8 @@ impl RedisMetrics {
             "Open Redis connections",
             self.connections.clone(),
         );
+        let help = "Threads that still run a script which was refused at its time limit";
+        registry.register("abandoned_scripts", help, self.abandoned_scripts.clone());
         let help = "Commands that Redis would accept and the gateway has refused";
         registry.register("refusals", help, self.refusals.clone());
         for (name, help, counter) in [
@@ -163,6 +177,8 @@ impl RedisMetrics {
     }
 }
 
+/// For each command and reason.
+const MESSAGES_LOGGED_MAX: usize = 64;
 const CLOSE_REASONS: [&str; 5] = ["limit", "memory", "protocol", "revoked", "timeout"];
 /// Each series starts at zero, or `rate` would miss its first burst.
 const STATUSES: [u16; 19] = [

@@ -161,7 +161,7 @@ impl Host for Redis {
 
     fn status(&self) -> Status {
         Status {
-            since_epoch: clock::since_epoch(),
+            since_epoch: self.store.cluster_time(),
             uptime: clock::now() - self.started,
             connections: self.metrics.connections.get() as u64,
             accepted: self.metrics.accepted.get(),

@@ -45,6 +45,17 @@ return {string.len(1/3), string.sub(1e15, 1), string.match(2/3, '%d+$'), ('a'):g
 return {table.concat({1/3, 'a', 1e15}, 0.1), table.concat({1, 2, 3}, ',', 2), unpack({1, 2})}
 local t = {3, 1, 2} table.sort(t) table.insert(t, 1, table.getn(t)) return t
 local o = setmetatable({}, {__concat = function(a, b) return a .. '!' end}) return 'a' .. 'b' .. o
+math.randomseed(1798714800123) return {math.random(1e9), math.random(-5, 9999999999)}
+math.randomseed(-7.5) return {math.random(9), tostring(math.random()), pcall(math.random, 0) or 0}
+return {string.sub('hello', 2, 2^32), string.find('ab', 'b', -2^40), string.byte('ab', 1, 2^32)}
+return {'a\x41', 'a\z b', '\u{41}', 'C:\users\xavier', '\\x41'}
+return {(('a.b'):gsub('%.', '%-%%%0')), (('a'):gsub('a', {a = 1e15}))}
+return (('a'):gsub('a', function() return 1/3 end))
+local n = 0 table.foreach({1, 2}, function(_, v) n = n + v end) return n
+return {table.foreachi({4, 5}, math.max), string.gfind('a b', '%a')()}
+return {_G.KEYS[1], rawget(_G, 'ARGV')[1], type(rawget(_G, 'redis'))}
+local __concat = 'mine' return 'a' .. 'b'
+return redis.call('select', 0)
 """.strip().splitlines()
 CONVERT = """
 local x = tonumber(ARGV[1]) * ARGV[2]
@@ -115,6 +126,34 @@ def test_a_slow_script_delays_only_its_own_key(gateway: Server) -> None:
             # In turns with the slow scripts, each would have waited for one.
             assert len(slow) < 10
     assert "processor time" in slow[0][1]
+
+
+def test_scripts_that_cannot_be_interrupted_are_refused_and_free_their_threads(
+    gateway: Server,
+) -> None:
+    unchecked = "redis.call('set', KEYS[1], 1) local s, x = ('1'):rep(1e6) " + "x=-s " * 12_000
+
+    def run(key: str) -> Any:
+        with connect(gateway) as pipeline:
+            return pipeline([["EVAL", unchecked, "1", key], ["EXISTS", key]])
+
+    with ThreadPoolExecutor(8) as pool, gateway.client() as client:
+        for (_, error), exists in pool.map(run, "abcdefgh"):
+            assert ("processor time" in error, exists) == (True, (":", "0"))
+        assert client.eval(LIMITER, 1, "fast") == 1
+    assert gateway.metric("abandoned_scripts") >= 8
+    gateway.process.kill()
+
+
+def test_each_missing_feature_and_unwatched_key_is_logged_and_counted(gateway: Server) -> None:
+    names = ["lindex", "zcard", "xlen"]
+    scripts = [["EVAL", f"return redis.call('{name}', KEYS[1])", "1", "k"] for name in names]
+    with connect(gateway) as pipeline:
+        pipeline([*scripts, *scripts, ["WATCH", "a"], ["MULTI"], ["INCR", "b"], ["EXEC"], ["PING"]])
+        pipeline([["PING"]])
+    assert gateway.metric("refusals_total{.*}") == 7
+    log = gateway.log.with_suffix(".err").read_text()
+    assert [log.count(text) for text in [*names, "watched key"]] == [1, 1, 1, 1]
 
 
 @pytest.mark.parametrize("kind", ["transaction", "script", "mixed"])

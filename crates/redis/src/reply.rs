@@ -73,6 +73,12 @@ impl Reply {
         Self::Refusal(reason, format!("UNSUPPORTED {message}"))
     }
 
+    /// The refusal of a transaction that uses another key than the watched one.
+    pub fn unwatched_key() -> Self {
+        let why = "EXECABORT Transaction discarded because it may use only the watched key";
+        Self::Refusal(Reason::Keys, why.into())
+    }
+
     pub fn wrong_arity(command: &str) -> Self {
         Self::error(format!(
             "ERR wrong number of arguments for '{command}' command"

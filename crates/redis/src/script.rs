@@ -23,6 +23,7 @@ pub trait Interpreter {
 pub struct Call {
     pub script: Arc<Script>,
     pub purpose: Purpose,
+    pub database: u32,
     /// None, or the same key once or several times.
     pub keys: Vec<Bytes>,
     pub arguments: Vec<Bytes>,

@@ -109,11 +109,11 @@ impl Counts {
             Reply::Array(replies) if command == "exec" => replies,
             reply => std::slice::from_ref(reply),
         };
-        let refusal = replies.iter().find_map(|reply| match reply {
+        let refusals = replies.iter().filter_map(|reply| match reply {
             Reply::Refusal(reason, text) => Some((command, *reason, text.clone())),
             _ => None,
         });
-        self.refusals.extend(refusal);
+        self.refusals.extend(refusals);
     }
 }
 

@@ -19,6 +19,7 @@ use self::keyspace::Flushes;
 use self::queue::Queues;
 use super::lua::Threads;
 use crate::budget::{Budget, Reservation, UNCOUNTED_BYTES_MAX};
+use crate::clock;
 use crate::metrics::RedisMetrics;
 use crate::reads::Reads;
 use annulet::{Bucket, BucketOptions, Client, Entry, Error, ErrorKind, Mode};
@@ -143,10 +144,21 @@ impl Store {
             budget,
             fan_out: Semaphore::new(FAN_OUT_MAX),
             queues: Queues::default(),
-            script_threads: Threads::new(),
+            script_threads: Threads::new(metrics.abandoned_scripts.clone()),
             metrics,
             wait,
         })
+    }
+
+    /// The time that expiry follows, with the resolution of the gateway's own clock.
+    pub(super) fn cluster_time(&self) -> Duration {
+        let own = clock::since_epoch();
+        let any = self.databases.values().next();
+        let cluster_ms = any.map(|opened| opened.bucket.now_ms());
+        match cluster_ms.filter(|ms| own.as_millis().abs_diff((*ms).into()) > 1) {
+            Some(ms) => Duration::from_micros(ms * 1_000 + u64::from(own.subsec_micros() % 1_000)),
+            None => own,
+        }
     }
 
     pub(super) async fn execute(&self, db: u32, command: Command, departure: Departure) -> Answer {

@@ -216,6 +216,9 @@ fn set(value: &Bytes, options: &[Bytes]) -> Result<Set> {
             && expiry.is_none_or(|(earlier, _)| earlier == format)
         {
             expiry = Some((format, time));
+        } else if is(option, "ifeq") {
+            let why = "Annulet does not support SET with IFEQ: use a script, or WATCH";
+            return Err(Reply::refusal(Reason::Command, why));
         } else {
             return Err(syntax_error());
         }
@@ -333,6 +336,10 @@ fn integer(text: &[u8]) -> Result<i64> {
 }
 
 fn float(text: &[u8]) -> Result<Float> {
+    if let [b'0', b'x' | b'X', ..] | [b'-' | b'+', b'0', b'x' | b'X', ..] = text {
+        let why = "Annulet does not support hexadecimal numbers";
+        return Err(Reply::refusal(Reason::Command, why));
+    }
     Float::parse(text).ok_or_else(|| Reply::error(NOT_A_FLOAT))
 }
 

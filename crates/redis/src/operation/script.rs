@@ -3,7 +3,7 @@
 use super::{Access, Key, Operation};
 use crate::command::{self, Combine, Command};
 use crate::script::{Call, Interpreter, Purpose};
-use crate::{Reason, Reply, resp};
+use crate::{Reason, Reply, number, resp};
 use bytes::Bytes;
 
 impl Key {
@@ -24,7 +24,7 @@ impl Key {
         let missing = || Reply::error("ERR Please specify at least one argument for this call");
         let (name, arguments) = request.split_first().ok_or_else(missing)?;
         let Some(spec) = command::lookup(name) else {
-            return self.call_without_key(name, arguments);
+            return self.call_without_key(call, name, arguments);
         };
         let command = Command::parse(request).map_err(|error| match error {
             Reply::Refusal(..) => error,
@@ -48,8 +48,9 @@ impl Key {
             self.check_in_script(call, key, operation)?;
             replies.push(self.apply(operation)?);
         }
-        self.check_output(self.work_bytes)?;
-        Ok(combine.replies(replies))
+        let reply = combine.replies(replies);
+        self.check_output(self.work_bytes.max(reply.size()))?;
+        Ok(reply)
     }
 
     fn check_in_script(
@@ -71,7 +72,12 @@ impl Key {
             .map(drop)
     }
 
-    fn call_without_key(&self, name: &[u8], arguments: &[Bytes]) -> Result<Reply, Reply> {
+    fn call_without_key(
+        &self,
+        call: &Call,
+        name: &[u8],
+        arguments: &[Bytes],
+    ) -> Result<Reply, Reply> {
         let now_ms = self.context.now_ms;
         match (command::name(name), arguments) {
             ("time", []) => {
@@ -79,6 +85,13 @@ impl Key {
                 Ok(Reply::Array(
                     parts.map(|part| Reply::bulk(part.to_string())).into(),
                 ))
+            }
+            ("select", [number]) if number::integer(number) == Some(call.database.into()) => {
+                Ok(Reply::OK)
+            }
+            ("select", [_]) => {
+                let why = "a script cannot SELECT another database";
+                Err(Reply::refusal(Reason::Database, why))
             }
             ("ping", []) => Ok(Reply::Status("PONG")),
             ("ping" | "echo", [message]) => Ok(Reply::Bulk(message.clone())),

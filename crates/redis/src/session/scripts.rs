@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// # Errors
 /// A refusal, which aborts a transaction. Other errors are the command's reply.
-pub(super) fn parse(request: &[Bytes], host: &impl Host) -> Result<Command, Reply> {
+pub(super) fn parse(request: &[Bytes], database: u32, host: &impl Host) -> Result<Command, Reply> {
     let (name, arguments) = (command::name(&request[0]), &request[1..]);
     let parsed = match (name, host.scripts().as_deref_mut()) {
         ("script", None) if is(&arguments[0], "flush") => Ok(Command::Reply(Reply::OK)),
@@ -19,13 +19,18 @@ pub(super) fn parse(request: &[Bytes], host: &impl Host) -> Result<Command, Repl
             &request[0],
             "Lua scripts with --no-redis-scripts",
         )),
-        ("script", Some(cache)) => manage(arguments, cache),
-        (_, Some(cache)) => eval(name, arguments, cache),
+        ("script", Some(cache)) => manage(arguments, database, cache),
+        (_, Some(cache)) => eval(name, arguments, database, cache),
     };
     Command::deferring_errors(parsed)
 }
 
-fn eval(name: &str, arguments: &[Bytes], cache: &mut Cache) -> Result<Command, Reply> {
+fn eval(
+    name: &str,
+    arguments: &[Bytes],
+    database: u32,
+    cache: &mut Cache,
+) -> Result<Command, Reply> {
     let [source, count, rest @ ..] = arguments else {
         return Err(Reply::wrong_arity(name));
     };
@@ -51,10 +56,10 @@ fn eval(name: &str, arguments: &[Bytes], cache: &mut Cache) -> Result<Command, R
     } else {
         Purpose::Run
     };
-    Ok(call(script, purpose, keys, arguments))
+    Ok(call(script, purpose, database, keys, arguments))
 }
 
-fn manage(arguments: &[Bytes], cache: &mut Cache) -> Result<Command, Reply> {
+fn manage(arguments: &[Bytes], database: u32, cache: &mut Cache) -> Result<Command, Reply> {
     let mut known = ["exists", "flush", "kill", "load"].into_iter();
     let Some(subcommand) = known.find(|name| is(&arguments[0], name)) else {
         return Err(unknown_subcommand(
@@ -63,7 +68,15 @@ fn manage(arguments: &[Bytes], cache: &mut Cache) -> Result<Command, Reply> {
         ));
     };
     Ok(Command::Reply(match (subcommand, &arguments[1..]) {
-        ("load", [source]) => return Ok(call(cache.insert(source)?, Purpose::Load, &[], &[])),
+        ("load", [source]) => {
+            return Ok(call(
+                cache.insert(source)?,
+                Purpose::Load,
+                database,
+                &[],
+                &[],
+            ));
+        }
         ("exists", shas @ [_, ..]) => {
             let exists = |sha: &Bytes| Reply::Integer(cache.find(sha).is_some().into());
             Reply::Array(shas.iter().map(exists).collect())
@@ -82,10 +95,17 @@ fn manage(arguments: &[Bytes], cache: &mut Cache) -> Result<Command, Reply> {
 }
 
 /// A script without a key runs on the empty key, which cannot exist.
-fn call(script: Arc<Script>, purpose: Purpose, keys: &[Bytes], arguments: &[Bytes]) -> Command {
+fn call(
+    script: Arc<Script>,
+    purpose: Purpose,
+    database: u32,
+    keys: &[Bytes],
+    arguments: &[Bytes],
+) -> Command {
     let call = Call {
         script,
         purpose,
+        database,
         keys: keys.to_vec(),
         arguments: arguments.to_vec(),
     };

@@ -127,7 +127,8 @@ impl<W> State<W> {
                 return self.submit(Command::Reply(Reply::OK), bytes, settings);
             }
             Local::Script => {
-                return self.submit_data(scripts::parse(request, host)?, bytes, settings);
+                let command = scripts::parse(request, self.database, host)?;
+                return self.submit_data(command, bytes, settings);
             }
             Auth | Client | Hello if is_queuing => {
                 return Err(Reply::error("ERR Command not allowed inside a transaction"));
@@ -196,6 +197,17 @@ impl<W> State<W> {
         };
         if open.commands.len() == QUEUED_MAX || open.bytes + bytes > settings.request_bytes_max {
             return Err(too_large(settings));
+        }
+        // Refused here, because phpredis 5 does not notice an error from `EXEC`.
+        if let Some(Watched {
+            key: (database, watched),
+            ..
+        }) = &self.watched
+            && command
+                .keys()
+                .any(|key| (*database, watched) != (self.database, key))
+        {
+            return Err(Reply::unwatched_key());
         }
         if !open.is_aborted {
             open.commands.push(command);

@@ -1,14 +1,17 @@
 //! Compiles scripts. Clients can send only source text, so all bytecode comes from here.
 
-use annulet_redis::Reply;
+use annulet_redis::{Reason, Reply};
 use mlua::chunk::Compiler;
 
 pub(super) fn script(source: &[u8]) -> Result<Vec<u8>, Reply> {
-    bytecode(&with_lua_concatenation(source)).map_err(|error| {
+    bytecode(&in_luau(source)).map_err(|error| {
         let message = match error {
             mlua::Error::SyntaxError { message, .. } => message,
             other => other.to_string(),
         };
+        if message.contains("xceeded") {
+            return Reply::refusal(Reason::Limit, format!("user_script:{message}"));
+        }
         Reply::error(format!(
             "ERR Error compiling script (new function): user_script:{message}"
         ))
@@ -20,21 +23,55 @@ pub(super) fn bytecode(source: &[u8]) -> mlua::Result<Vec<u8>> {
     Compiler::new().set_optimization_level(0).compile(source)
 }
 
-/// Rewrites `a .. b` as `a .. __concat .. b`. Luau would convert a number with up to 17 digits,
-/// whereas the prelude's `__concat` gives it Lua 5.1's 14.
-fn with_lua_concatenation(mut source: &[u8]) -> Vec<u8> {
+/// Rewrites the tokens that Luau would read differently from Lua 5.1.
+///
+/// `a .. b` becomes `a .. __join__ .. b`. Luau would convert a number with up to 17 digits, whereas
+/// the prelude's `__join__` gives it Lua 5.1's 14.
+fn in_luau(mut source: &[u8]) -> Vec<u8> {
     let mut rewritten = Vec::with_capacity(source.len());
     while let Some(token) = source
         .split_off(..token_length(source))
         .filter(|t| !t.is_empty())
     {
-        rewritten.extend(if token == b".." {
-            b" ..__concat.. "
-        } else {
-            token
-        });
+        match token {
+            b".." => rewritten.extend(b" ..__join__.. "),
+            [b'"' | b'\'', ..] => rewritten.extend(without_new_escapes(token)),
+            [b'[', ..] => rewritten.extend(with_line_feeds(token)),
+            _ => rewritten.extend(token),
+        }
     }
     rewritten
+}
+
+/// In Lua 5.1, `\x`, `\u` and `\z` are just those letters.
+fn without_new_escapes(mut string: &[u8]) -> Vec<u8> {
+    let mut rewritten = Vec::with_capacity(string.len());
+    loop {
+        let (kept, rest) = match string {
+            [] => return rewritten,
+            [b'\\', b'x' | b'u' | b'z', rest @ ..] => (&string[1..2], rest),
+            [b'\\', _, ..] => string.split_at(2),
+            _ => string.split_at(1),
+        };
+        rewritten.extend(kept);
+        string = rest;
+    }
+}
+
+/// In Lua 5.1, every kind of line break in a long string is a line feed.
+fn with_line_feeds(mut string: &[u8]) -> Vec<u8> {
+    let mut rewritten = Vec::with_capacity(string.len());
+    loop {
+        let (byte, rest) = match string {
+            [] => return rewritten,
+            [b'\r', b'\n', rest @ ..] | [b'\n', b'\r', rest @ ..] | [b'\r', rest @ ..] => {
+                (b'\n', rest)
+            }
+            [byte, rest @ ..] => (*byte, rest),
+        };
+        rewritten.push(byte);
+        string = rest;
+    }
 }
 
 /// The length of the comment, string or run of dots at the start, and otherwise of one byte.

@@ -1,8 +1,9 @@
 //! The virtual machine of one batch. Its scripts share only read-only tables.
 
 use super::convert::{Abort, Extractor, InLua};
-use super::{Limits, compile};
-use crate::clock;
+use super::threads::{Running, Shared, lock};
+use super::{FULL, Limits, compile};
+use crate::clock::{self, ThreadClock};
 use annulet_redis::script::{Call, Interpreter, Purpose, sha1_hex};
 use annulet_redis::{Reason, Reply};
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use mlua::chunk::ChunkMode;
 use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Value, Variadic, VmState};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 pub(in crate::redis) struct Luau {
@@ -19,6 +20,11 @@ pub(in crate::redis) struct Luau {
     /// Created for the first script.
     machine: Option<Machine>,
     has_exceeded_limits: bool,
+    watched: Option<Arc<Mutex<Shared>>>,
+    /// The number of scripts that have started.
+    count: usize,
+    /// The indexes of the scripts that are known to exceed the time limit.
+    refused: Vec<usize>,
 }
 
 impl Luau {
@@ -28,6 +34,23 @@ impl Luau {
             started: clock::now(),
             machine: None,
             has_exceeded_limits: false,
+            watched: None,
+            count: 0,
+            refused: Vec::new(),
+        }
+    }
+
+    pub(super) fn watched(limits: Limits, shared: Arc<Mutex<Shared>>, refused: Vec<usize>) -> Self {
+        Self {
+            watched: Some(shared),
+            refused,
+            ..Self::new(limits)
+        }
+    }
+
+    fn report(&self, running: Option<Running>) {
+        if let Some(shared) = &self.watched {
+            lock(shared).running = running;
         }
     }
 
@@ -55,22 +78,44 @@ impl Interpreter for Luau {
             Ok(_) if call.purpose == Purpose::Load => return Reply::bulk(script.sha.clone()),
             Ok(bytecode) => bytecode,
         };
+        let index = self.count;
+        self.count += 1;
+        if self.refused.contains(&index) {
+            return over_limit(&Abort::Time, FULL);
+        }
+        let used = clock::thread_time();
+        let time_max = used + self.limits.time;
+        let clock = ThreadClock::current(used);
+        self.report(Some(Running {
+            index,
+            clock,
+            time_max,
+        }));
         let ran = self
             .machine()
             .and_then(|machine| machine.run(bytecode, call, seed, command));
-        let limit = match ran {
-            Ok(reply) | Err(Abort::Refused(reply)) => return reply,
-            Err(Abort::Time) => format!("{} ms of processor time", self.limits.time.as_millis()),
-            Err(Abort::Memory) => format!("{} MiB of memory", self.limits.memory_bytes >> 20),
-        };
-        (self.machine, self.has_exceeded_limits) = (None, true);
-        let why = format!("the script needs more than {limit}, and has changed nothing");
-        Reply::refusal(Reason::Limit, why)
+        self.report(None);
+        match ran {
+            Ok(reply) | Err(Abort::Refused(reply)) => reply,
+            Err(abort) => {
+                (self.machine, self.has_exceeded_limits) = (None, true);
+                over_limit(&abort, self.limits)
+            }
+        }
     }
 
     fn is_batch_due(&self) -> bool {
         self.has_exceeded_limits || clock::now() - self.started > BATCH_TIME
     }
+}
+
+fn over_limit(abort: &Abort, limits: Limits) -> Reply {
+    let limit = match abort {
+        Abort::Time => format!("{} ms of processor time", limits.time.as_millis()),
+        _ => format!("{} MiB of memory", limits.memory_bytes >> 20),
+    };
+    let why = format!("the script needs more than {limit}, and has changed nothing");
+    Reply::refusal(Reason::Limit, why)
 }
 
 struct Machine {

@@ -5,6 +5,8 @@ use annulet_redis::operation::{self, Applied, Context, Member, Operation, Write}
 use annulet_redis::plan::{Consistency, Rules};
 use annulet_redis::script::{Cache, Call, Purpose};
 use annulet_redis::{Reason, Reply};
+use prometheus_client::metrics::gauge::Gauge;
+use std::sync::Arc;
 
 /// Runs scripts on the absent key `k`, as one transaction.
 async fn run_in(consistency: Consistency, sources: &[&str]) -> (Vec<Reply>, Option<Write>) {
@@ -14,6 +16,7 @@ async fn run_in(consistency: Consistency, sources: &[&str]) -> (Vec<Reply>, Opti
         Operation::Script(Arc::new(Call {
             script,
             purpose: Purpose::Run,
+            database: 0,
             keys,
             arguments,
         }))
@@ -37,7 +40,7 @@ async fn run_in(consistency: Consistency, sources: &[&str]) -> (Vec<Reply>, Opti
         };
         operation::apply(&[member], None, context, luau)
     };
-    let Applied { mut results, write } = Threads::new().run(batch).await.unwrap();
+    let Applied { mut results, write } = Threads::new(Gauge::default()).run(batch).await.unwrap();
     (results.remove(0).unwrap(), write)
 }
 
@@ -66,6 +69,12 @@ async fn a_refusal_cannot_be_caught_and_undoes_the_scripts_writes() {
         ("redis.pcall('eval', 'return 1', 0)", Reason::Command),
         ("cjson.encode({})", Reason::Command),
         ("loadstring('')", Reason::Command),
+        ("redis.pcall('select', 1)", Reason::Database),
+        ("local function f() return 1 + f() end f()", Reason::Command),
+        (
+            "local function f() string.gsub('a', 'a', f) end f()",
+            Reason::Command,
+        ),
         ("redis.pcall('setrange', KEYS[1], 2^24, 'x')", Reason::Limit),
     ] {
         check_refused(code, reason).await;
@@ -86,10 +95,32 @@ async fn the_time_limit_ends_loops_and_library_calls() {
 }
 
 #[tokio::test]
+async fn a_script_that_reaches_no_check_is_refused_and_the_rest_of_its_batch_runs() {
+    let unchecked = format!(
+        "redis.call('set', KEYS[1], 7) local s, x = ('1'):rep(1e6) {}",
+        "x=-s ".repeat(12_000)
+    );
+    let increment = "return redis.call('incr', KEYS[1])";
+    let (replies, _) = run_in(Consistency::Strong, &[increment, &unchecked, increment]).await;
+    let expected = matches!(
+        replies[..],
+        [
+            Reply::Integer(1),
+            Reply::Refusal(Reason::Limit, _),
+            Reply::Integer(2)
+        ]
+    );
+    assert!(expected, "{replies:?}");
+}
+
+#[tokio::test]
 async fn the_memory_limit_covers_the_script_its_commands_and_its_reply() {
     for code in [
         "string.rep('x', 2^27)",
         "xpcall(function() string.rep('x', 2^27) end, type)",
+        "xpcall(error, function() string.rep('x', 2^27) end)",
+        "redis.call('del', KEYS[1]) redis.call('sadd', KEYS[1], ('x'):rep(1e6)) \
+         redis.call('srandmember', KEYS[1], -100000)",
         "local s = 'x' while true do s = s .. s end",
         "local s = ('x'):rep(2^24) redis.pcall('hmget', KEYS[1], s, s, s, s, s)",
     ] {
@@ -151,7 +182,7 @@ async fn deep_nesting_is_an_error() {
 #[tokio::test]
 async fn scripts_can_reach_no_table_that_a_later_one_shares() {
     let walk = "
-        local seen, count = {}, 0
+        local seen, count = {[KEYS] = true, [ARGV] = true}, 0
         local function visit(t)
             if type(t) ~= 'table' or seen[t] then return end
             seen[t], count = true, count + 1

@@ -75,9 +75,7 @@ impl Target<'_> {
         let is_confined = watch.db == self.db && commands.iter().all(is_on_key);
         let steps = <[Step; 1]>::try_from(self.rules.steps(commands)?);
         let (true, Ok([Step::Batch(mut batch)])) = (is_confined, steps) else {
-            return Err(Failure::refused(
-                "EXECABORT Transaction discarded because it may use only the watched key",
-            ));
+            return Err(Reply::unwatched_key().into());
         };
         // The caller may have read a value that was created and deleted since the `WATCH`. It
         // cannot have read a later one, so from here on it is enough that the key is absent.
