@@ -46,7 +46,7 @@ cli: rocksdb ## Build the server and CLI into target/quick/annulet
 
 # rustdoc gets its own target directory, so that the site has no pages left by `lint-doc`.
 .PHONY: docs
-docs: quick-python ## Build the searchable manual and the API references into target/docs/site
+docs: setup-node quick-python ## Build the searchable manual and the API references into target/docs/site
 	$(STAGE) $@-rust cargo doc --target-dir target/docs/rust --no-deps -p annulet \
 	    --features tower-sessions
 	$(STAGE) $@ scripts/docs.sh $(BUILT)/annulet target/docs/rust/doc
@@ -73,7 +73,7 @@ test-long-packaging: ## Packages, source installs, deployments, Swift, adapters 
 	@scripts/long.sh $(PACKAGING)
 
 .PHONY: built
-built: setup-rust rocksdb
+built: setup-build rocksdb
 	$(STAGE) $@ cargo build --profile $(PROFILE) $(EVERYTHING) --lib --bins --tests
 
 # .config/nextest.toml selects the tests of each tier.
@@ -81,12 +81,12 @@ NEXTEST = cargo nextest run --cargo-profile $(PROFILE) $(EVERYTHING) --profile $
 # ONLY narrows a stage with a nextest filter. Make must not expand the `$` of a regular expression.
 SELECTED = $(if $(value ONLY),& ($(value ONLY)))
 .PHONY: test-unit test-simulator test-cluster
-test-unit: built ## Unit and integration tests of the crates, and the repository checks
+test-unit: setup-rust built ## Unit and integration tests of the crates, and the repository checks
 	$(STAGE) $@ $(NEXTEST) \
 	    -E 'not (package(=annulet-simulator) | binary_id(=annulet-tests::cluster)) $(SELECTED)'
 # The long tier runs the simulator without the fault hooks, as the code ships, and then the faults.
 # Full optimisation doubles its speed, which repays another build only there.
-test-simulator: built ## Simulated clusters, models and deliberate faults; SEEDS=n runs n seeds
+test-simulator: setup-rust built ## Simulated clusters, models and deliberate faults; SEEDS=n runs n seeds
 ifeq ($(TIER),long)
 	$(STAGE) $@ cargo nextest run --cargo-profile checked --profile long -p annulet-simulator \
 	    -E 'all() $(SELECTED)'
@@ -98,18 +98,18 @@ else
 endif
 # A user namespace has no network, so `fetch` downloads what nextest reads.
 # The long tests mostly wait for timeouts and rebalances, so two of them share a core.
-test-cluster: built fetch ## Real server processes
+test-cluster: setup-rust built fetch ## Real server processes
 	$(STAGE) $@ $(call by_tier,,scripts/as-root.sh) $(NEXTEST) \
 	    $(call by_tier,,--test-threads $$((2 * $$(getconf _NPROCESSORS_ONLN)))) \
 	    -E 'binary_id(=annulet-tests::cluster) $(SELECTED)'
 
 # The long tier tests the real wheel, whose module has no fault hooks.
 .PHONY: python-module
-python-module: setup built
+python-module: setup-python built
 	$(STAGE) $@ scripts/python.sh $(call by_tier,copy,install) $(PROFILE)
 
 .PHONY: node-module
-node-module: setup built
+node-module: setup-node built
 	$(STAGE) $@ scripts/node.sh copy $(PROFILE)
 
 .PHONY: test-python
@@ -138,19 +138,19 @@ test-compat: python-module node-module ## Compatibility with released data, name
 	    $(call by_tier,-m 'not long',)
 
 .PHONY: test-regions
-test-regions: python-module ## Regions over thin, lossy and cut links, as root
+test-regions: setup-rust python-module ## Regions over thin, lossy and cut links, as root
 	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest -rs tests/regions
 
 .PHONY: test-bench
-test-bench: setup ## The calculations and reports of the benchmark runner
+test-bench: setup-python ## The calculations and reports of the benchmark runner
 	$(STAGE) $@ scripts/python.sh run pytest -rs tests/benchmarks
 
 .PHONY: test-semver
-test-semver: setup-rust ## The Rust API against those of the releases
+test-semver: setup-build ## The Rust API against those of the releases
 	$(STAGE) $@ scripts/semver.sh
 
 .PHONY: test-openapi
-test-openapi: built ## The gateway against its OpenAPI document, with schemathesis
+test-openapi: setup-python built ## The gateway against its OpenAPI document, with schemathesis
 	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/openapi.sh
 
 .PHONY: test-redis
@@ -170,6 +170,29 @@ test-packages: export ANNULET_DIST := $(BUILT)/packages
 test-packages: setup built ## The packages, installs from git, and a new user's walk-through
 	PACKAGE_PROFILE=$(PROFILE) PREBUILT_CLI=$(BUILT)/annulet $(STAGE) $@-build scripts/packages.sh
 	$(STAGE) $@ scripts/python.sh run pytest $(PACKAGE_TESTS)
+
+CROSS := aarch64-unknown-linux-gnu x86_64-unknown-linux-musl x86_64-pc-windows-gnu
+CLIENTS := -p annulet -p annulet-python -p annulet-node
+SERVER := -p annulet-cli --no-default-features
+EMULATED := arm64-python arm64-node musl-node windows-python windows-node
+PLATFORMS := test-platforms-check test-platforms-build $(addprefix test-platforms-,$(EMULATED))
+.PHONY: test-platforms $(PLATFORMS)
+test-platforms: $(PLATFORMS) ## Other platforms: type checks, and conformance under emulation, as root
+test-platforms-check: setup-python rocksdb
+	$(STAGE) $@-linux scripts/cross.sh check aarch64-unknown-linux-gnu $(SERVER)
+	$(STAGE) $@-macos scripts/cross.sh check aarch64-apple-darwin --target x86_64-apple-darwin \
+	    $(CLIENTS) -p annulet-swift $(SERVER)
+	$(STAGE) $@-musl scripts/cross.sh check aarch64-unknown-linux-musl $(CLIENTS)
+	$(STAGE) $@-msvc scripts/cross.sh check x86_64-pc-windows-msvc $(CLIENTS)
+test-platforms-build: setup-python setup-node
+	rm -rf $(BUILT)/cross-packages
+	ANNULET_DIST=$(BUILT)/cross-packages PACKAGE_PROFILE=$(PROFILE) \
+	    $(STAGE) $@ scripts/packages/cross.sh $(CROSS)
+# The nodes and their client get a network with nothing but loopback.
+$(addprefix test-platforms-,$(EMULATED)): test-platforms-%: test-platforms-build built
+	tests/platforms/system.sh install $(firstword $(subst -, ,$*))
+	$(STAGE) $@ tests/platforms/system.sh isolate $(SCENE) scripts/python.sh run \
+	    python tests/platforms/run.py $(BUILT)/cross-packages $(subst -, ,$*)
 
 .PHONY: test-swift
 test-swift: built ## The Swift package, against real servers
@@ -208,11 +231,11 @@ lint: lint-format lint-shell lint-lua lint-javascript lint-python lint-deny lint
 lint: ## Formatting, linters, types and dependencies
 
 .PHONY: lint-format lint-shell lint-lua lint-javascript lint-python lint-deny lint-clippy lint-doc
-lint-format: setup-lint
+lint-format: setup-build
 	$(STAGE) $@ cargo fmt --all --check
 # Everything but what needs protoc, with all that only tests turn on. Lints link nothing, so
 # libFuzzer need not be built: it is said to be elsewhere.
-lint-clippy: setup-lint rocksdb
+lint-clippy: setup-build rocksdb
 	CUSTOM_LIBFUZZER_PATH=elsewhere/libfuzzer.a $(STAGE) $@ cargo clippy --profile $(PROFILE) \
 	    --workspace --exclude annulet-bench-peers --lib --bins --tests --benches --examples \
 	    --all-features -- -D warnings
@@ -220,10 +243,10 @@ lint-shell: setup-lint
 	$(STAGE) $@ scripts/lint.sh shell
 lint-lua: setup-lint
 	$(STAGE) $@ luacheck --quiet --std lua51 --max-line-length 100 gateway/src
-lint-javascript: setup
+lint-javascript: setup-node
 	$(STAGE) $@ scripts/lint.sh javascript
 PYTHON := bindings/python examples scripts/docs scripts/packages scripts/pgo tests
-lint-python: setup-lint
+lint-python: setup-python
 	$(STAGE) $@ scripts/python.sh run ruff check $(PYTHON)
 	$(STAGE) $@-format scripts/python.sh run ruff format --check $(PYTHON)
 	$(STAGE) $@-types scripts/python.sh run mypy --config-file tests/compat/pyproject.toml
@@ -255,11 +278,11 @@ packages: ## Build the packages into dist/, then install and use each one
 	    $(addprefix --ignore $(PACKAGE_TESTS)/,test_sources.py test_walkthrough.py)
 
 .PHONY: optimised
-optimised: setup dist-cli ## Only the packages' binary, as target/dist/annulet, and wheel, in dist/
+optimised: setup-python dist-cli ## Only the packages' binary, as target/dist/annulet, and wheel, in dist/
 	$(STAGE) $@ scripts/packages/python.sh
 
 .PHONY: quick-python
-quick-python: setup cli ## Build the CLI, and install the Python client in target/python/venv
+quick-python: setup-python cli ## Build the CLI, and install the Python client in target/python/venv
 	scripts/python.sh install $(PROFILE)
 
 PREFIX ?= /usr/local
@@ -275,13 +298,17 @@ rocksdb: setup-build ## Download or compile RocksDB, once per machine; NATIVE=fu
 fetch: ## Download the dependencies; fails if Cargo.lock is out of date
 	$(STAGE) $@ cargo fetch --locked
 
-.PHONY: setup setup-build setup-rust setup-lint
+.PHONY: setup setup-build setup-rust setup-lint setup-python setup-node
 setup: ## Install missing system packages as root, or list them
 	@$(STAGE) $@ scripts/setup.sh
 setup-build:
 	@$(STAGE) $@ scripts/setup.sh --build
 setup-rust:
 	@$(STAGE) $@ scripts/setup.sh --rust
+setup-python:
+	@$(STAGE) $@ scripts/setup.sh --python
+setup-node:
+	@$(STAGE) $@ scripts/setup.sh --node
 setup-lint:
 	@$(STAGE) $@ scripts/setup.sh --lint
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Prints what a package of the workspace, as `annulet-cli`, links on this system, with the
-licences that go with it."""
+"""Prints what a package of the workspace, as `annulet-cli`, links on this system or on a
+given target, with the licences that go with it."""
 
 import json
 import re
@@ -23,8 +23,8 @@ without a text of its own is under the licence that is named beside it.
 """
 
 
-def main(package):
-    crates = linked(package)
+def main(package, target=None):
+    crates = linked(package, ["--target", target] if target else [])
     texts = {}
     for crate in crates:
         for text in licenses(Path(crate["manifest_path"]).parent):
@@ -40,10 +40,10 @@ def main(package):
         print(text.strip("\n"))
 
 
-def linked(package):
+def linked(package, target):
     """The crates from elsewhere that end up in it: no macros, nothing that only builds need."""
     edges = "normal,no-proc-macro"
-    tree = cargo("tree", "--package", package, "--edges", edges, "--prefix", "none")
+    tree = cargo("tree", "--package", package, "--edges", edges, "--prefix", "none", *target)
     names = {tuple(line.split()[:2]) for line in tree.splitlines()}
     crates = json.loads(cargo("metadata", "--format-version", "1"))["packages"]
     # mlua-sys links the sources of this crate, which only its build script depends on.

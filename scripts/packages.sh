@@ -6,7 +6,8 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/packages/common.sh"
 
 packages=(tarball cli-wheel cli-npm python npm swift)
-[[ $os != linux ]] || packages+=(deb image)
+# Both take files and tools from Debian or Ubuntu.
+[[ ! -e /etc/debian_version ]] || packages+=(deb image)
 
 rm -f "$dist"/annulet[-_]* "$dist/SHA256SUMS"
 for package in "${packages[@]}" checksums; do

@@ -50,7 +50,8 @@ link_rocksdb() { # [--instrumented|--optimised]
     [[ $("${CXX:-c++}" --version) == *'Free Software Foundation'* ]] || set --
     ROCKSDB_LIB_DIR=$("$root/scripts/rocksdb.sh" "$@")
     export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1
-    [[ ${1:-} != --instrumented ]] || add_flags -Clink-arg=-lgcov
+    # On arm64 the profiler needs libgcc, and GNU ld does not search earlier libraries again.
+    [[ ${1:-} != --instrumented ]] || add_flags -Clink-arg=-lgcov -Clink-arg=-lgcc
 }
 
 train() (

@@ -2,16 +2,23 @@
 # Installs what building, testing and linting need beyond Rust itself. Does nothing when all of
 # it is there. As root on Debian or Ubuntu it installs; elsewhere it says what to install.
 #
-#   scripts/setup.sh --build  what building the program needs
-#   scripts/setup.sh --lint   that, Python, ShellCheck, Luacheck and cargo-deny
-#   scripts/setup.sh --rust   what building and the tests of the crates need
-#   scripts/setup.sh          that, and what the packages of other languages need
-#   scripts/setup.sh --bench  that, and the stores from Debian that the benchmarks compare with
+#   scripts/setup.sh --build   what building the program needs, which every other mode includes
+#   scripts/setup.sh --python  Python
+#   scripts/setup.sh --node    Node
+#   scripts/setup.sh --lint    Python, ShellCheck, Luacheck and cargo-deny
+#   scripts/setup.sh --rust    what the tests of the crates need
+#   scripts/setup.sh           what the tests of all languages need
+#   scripts/setup.sh --bench   that, and the stores from Debian that the benchmarks compare with
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 deny_version=0.20.2
 nextest_version=0.9.143
+
+mode=${1:---all}
+is_mode() { # name...
+    [[ " $* " == *" ${mode#--} "* ]]
+}
 
 # Prints the package's name when the command is missing.
 need() { # command package
@@ -33,35 +40,34 @@ missing_packages() {
         ! compgen -G '/usr/lib*/libclang.so*' >/dev/null; then
         echo libclang-dev
     fi
-    [[ $1 != --build ]] || return 0
     # The long tier puts regions into network namespaces, and cuts the link between them.
-    if [[ $1 != --lint && ${TIER:-} == long && $(uname -s) == Linux ]]; then
+    if is_mode rust all bench && [[ ${TIER:-} == long && $(uname -s) == Linux ]]; then
         need ip iproute2
         need nft nftables
         # It also counts instructions.
         need valgrind valgrind
     fi
-    [[ $1 != --rust ]] || return 0
-    # The Python package is built, checked and tested in an environment of its own.
-    need python3 python3
-    python3 -c 'import ensurepip, venv' 2>/dev/null || echo python3-venv
-    if [[ $1 == --lint ]]; then
+    if is_mode python lint all bench; then
+        # The Python package is built, checked and tested in an environment of its own.
+        need python3 python3
+        python3 -c 'import ensurepip, venv' 2>/dev/null || echo python3-venv
+    fi
+    if is_mode lint; then
         need shellcheck shellcheck
         need luacheck lua-check
-        return 0
     fi
     # The long tier runs servers and clients with wrong clocks.
-    if [[ ${TIER:-} == long && $(uname -s) == Linux ]] &&
+    if is_mode python all bench && [[ ${TIER:-} == long && $(uname -s) == Linux ]] &&
         ! compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null &&
         ! compgen -G '/usr/lib*/faketime/libfaketimeMT.so.1' >/dev/null; then
         echo libfaketime
     fi
     # Debian 12 has Node 18, which would be installed only to be refused below.
-    if command -v node >/dev/null || [[ $(offered nodejs) != 1[0-9].* ]]; then
+    if is_mode node all bench && { command -v node >/dev/null || [[ $(offered nodejs) != 1[0-9].* ]]; }; then
         need node nodejs
         need npm npm
     fi
-    if [[ $1 == --bench ]]; then
+    if is_mode bench; then
         need etcd etcd-server
         need redis-server redis-server
         # The client of etcd is generated from etcd's definitions and protobuf's own ones.
@@ -110,7 +116,7 @@ provide() { # subcommand version
     CARGO_PROFILE_DEV_DEBUG=false cargo install --locked --debug "$program@$2"
 }
 
-missing=$(missing_packages "${1:-}")
+missing=$(missing_packages)
 if [[ -n $missing ]]; then
     # shellcheck disable=SC2086 # One package a word.
     install_packages $missing
@@ -120,16 +126,17 @@ fi
 rust=$(cargo --version 2>/dev/null | cut -d ' ' -f 2) || true
 needed=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' "$root/Cargo.toml")
 demand Rust "$rust" "$needed" https://rustup.rs
-[[ ${1:-} != --build ]] || exit 0
-[[ ${1:-} == --lint ]] || provide nextest "$nextest_version"
-[[ ${1:-} != --rust ]] || exit 0
-
-python=$(python3 -c 'import platform; print(platform.python_version())')
-demand Python "$python" 3.11 https://www.python.org
-if [[ ${1:-} == --lint ]]; then
-    provide deny "$deny_version"
-    exit 0
+if is_mode rust all bench; then
+    provide nextest "$nextest_version"
 fi
-
-# The package is for 20.4 and newer; its tests take an option that came later.
-demand Node "$(node -p process.versions.node 2>/dev/null)" 20.10 https://nodejs.org
+if is_mode python lint all bench; then
+    python=$(python3 -c 'import platform; print(platform.python_version())')
+    demand Python "$python" 3.11 https://www.python.org
+fi
+if is_mode lint; then
+    provide deny "$deny_version"
+fi
+if is_mode node all bench; then
+    # The package is for 20.4 and newer; its tests take an option that came later.
+    demand Node "$(node -p process.versions.node 2>/dev/null)" 20.10 https://nodejs.org
+fi

@@ -20,8 +20,14 @@ libraries=() probe=()
 own=false
 
 case $program in
-buildah | chromium | lintian) source=debian package=$program ;;
+buildah | chromium | lintian | mmdebstrap) source=debian package=$program ;;
+aarch64-linux-gnu-gcc)
+    source=debian package=gcc-aarch64-linux-gnu libraries=(libc6-dev-arm64-cross)
+    ;;
+ip) source=debian package=iproute2 ;;
 etcd) source=debian package=etcd-server ;;
+# Installing this package would register an emulator with the kernel.
+qemu-aarch64-static) source=unpacked package=qemu-user-static ;;
 # Installing this package would start a system service.
 prometheus | promtool) source=unpacked package=prometheus ;;
 actionlint | cargo-deny | cargo-nextest | docker-compose) source=conda package=$program ;;

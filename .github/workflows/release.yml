@@ -6,6 +6,10 @@ on:
     tags: ["v[0-9]*"]
   # A run from a branch builds the packages and creates no release.
   workflow_dispatch:
+    inputs:
+      without-pgo:
+        description: Runners that build without a profile, such as "macos-15 ubuntu-24.04-arm"
+        type: string
 
 permissions:
   contents: read
@@ -43,6 +47,8 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 240
+    env:
+      PGO: ${{ contains(format(' {0} ', inputs.without-pgo || vars.WITHOUT_PGO), format(' {0} ', matrix.runner)) && 'no' || 'yes' }}
     # Debian 12 determines the oldest supported glibc. The tests of the .deb, the image and the
     # Swift package mount file systems.
     container:
@@ -75,6 +81,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 240
     env:
+      PGO: ${{ contains(format(' {0} ', inputs.without-pgo || vars.WITHOUT_PGO), format(' {0} ', matrix.runner)) && 'no' || 'yes' }}
       MACOSX_DEPLOYMENT_TARGET: "13.0"
       RUSTUP_TOOLCHAIN: ${{ needs.version.outputs.rust }}
     steps:
@@ -95,9 +102,41 @@ jobs:
           path: dist/annulet*
           if-no-files-found: error
 
+  # The clients for Alpine and Windows, compiled as `make test-platforms` compiles them.
+  cross:
+    needs: version
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container: rust:${{ needs.version.outputs.rust }}-bookworm
+    env:
+      TARGETS: x86_64-unknown-linux-musl aarch64-unknown-linux-musl x86_64-pc-windows-gnu
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+          package-manager-cache: false
+      - run: make setup-python
+      - run: xargs rustup target add <<<"$TARGETS"
+      - run: xargs scripts/packages/cross.sh <<<"$TARGETS"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: cross
+          path: dist/annulet*
+          if-no-files-found: error
+
+  advisories:
+    needs: version
+    runs-on: ubuntu-24.04
+    container: rust:${{ needs.version.outputs.rust }}-bookworm
+    steps:
+      - uses: actions/checkout@v5
+      - run: make setup-lint
+      - run: cargo deny --all-features check advisories
+
   release:
     if: github.ref_type == 'tag'
-    needs: [linux, macos]
+    needs: [linux, macos, cross, advisories]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

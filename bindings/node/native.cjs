@@ -11,7 +11,9 @@ const local = join(__dirname, `annulet.${name}.node`)
 
 /** Why the package of this platform was not loaded, and what to do. */
 function reason({ code, message }) {
-  if (!['darwin', 'linux'].includes(process.platform)) return `needs Linux or macOS, not ${name}`
+  if (!['darwin', 'linux', 'win32'].includes(process.platform)) {
+    return `needs Linux, macOS or Windows, not ${name}`
+  }
   if (code !== 'MODULE_NOT_FOUND') return `cannot load its native module for ${name}: ${message}`
   // Files, and no name that somebody might ask the registry for: there it may be anybody's.
   return (
@@ -34,6 +36,7 @@ if (existsSync(local)) {
     else if (name === 'linux-arm64-musl') module.exports = require('annulet-linux-arm64-musl')
     else if (name === 'linux-x64-gnu') module.exports = require('annulet-linux-x64-gnu')
     else if (name === 'linux-x64-musl') module.exports = require('annulet-linux-x64-musl')
+    else if (name === 'win32-x64') module.exports = require('annulet-win32-x64')
     else module.exports = require(`annulet-${name}`)
   } catch (cause) {
     throw new Error(`annulet ${reason(cause)}`, { cause })

@@ -1,24 +1,28 @@
 'use strict'
 
-const { closeSync, openSync, readSync } = require('node:fs')
+const { readFileSync, readdirSync } = require('node:fs')
 
 /**
- * Whether Node runs with musl, whose loader it names at its beginning. Its own report says it too,
- * but may stop the process for seconds: it looks up the names of all open sockets.
+ * Whether Node runs with musl. Its own report says that too, but may stop the process for seconds,
+ * because it looks up the names of all open sockets.
  */
 function isMusl() {
-  const beginning = Buffer.alloc(4096)
   try {
-    const file = openSync(process.execPath)
-    try {
-      readSync(file, beginning)
-    } finally {
-      closeSync(file)
-    }
+    return /\/ld-musl-|-musl\/libc\.so/.test(readFileSync('/proc/self/maps', 'latin1'))
   } catch {
-    // It cannot be read, and most have glibc.
+    // Without /proc, the system's loader is the best guess.
+    return hasOnlyMuslLoader()
   }
-  return beginning.includes('/ld-musl-')
+}
+
+function hasOnlyMuslLoader() {
+  try {
+    const names = readdirSync('/lib')
+    const has = (pattern) => names.some((name) => pattern.test(name))
+    return has(/^ld-musl-/) && !has(/-linux-gnu$/)
+  } catch {
+    return false
+  }
 }
 
 /** The platform as npm packages name it: system, processor, and on Linux the C library. */

@@ -31,6 +31,12 @@ async function startCluster(options = {}) {
   }
   checkRange('nodes', nodes, NODES_MAX)
   checkRange('timeoutMs', timeoutMs, TIMEOUT_MS_MAX)
+  if (process.platform === 'win32') {
+    throw new Error(
+      'the Annulet server does not run on Windows: run the tests in WSL, or start a cluster in ' +
+        'WSL or a container and connect to it (see docs/platforms.md)',
+    )
+  }
   const dev = new DevCommand(findBinary(), nodes)
   try {
     const ready = await dev.ready(timeoutMs)

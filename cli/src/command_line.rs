@@ -13,6 +13,7 @@ use crate::commands::data::{
 use crate::commands::dev::DevArgs;
 use crate::commands::gateway::GatewayArgs;
 use crate::commands::generate::GenerateCommand;
+use crate::commands::health::HealthArgs;
 use crate::commands::init::InitArgs;
 use crate::commands::many::{MgetArgs, MputArgs};
 use crate::commands::node::NodeCommand;
@@ -50,6 +51,8 @@ pub(crate) enum Command {
     Serve(ServeArgs),
     /// Serve keys and values over HTTP or the Redis protocol
     Gateway(GatewayArgs),
+    /// Check whether a node or gateway is ready, as a health check of a container
+    Health(HealthArgs),
     /// Serve a web dashboard of the cluster on this machine
     Ui(UiArgs),
     /// Store a value

@@ -19,6 +19,8 @@ pub(crate) enum Exit {
     Usage = 2,
     /// The operation failed.
     Failed = 3,
+    /// A node cannot run until an operator acts. Only on request, for service managers.
+    Permanent = 78,
 }
 
 impl From<Exit> for ExitCode {
@@ -61,6 +63,14 @@ impl Failure {
             exit: Exit::Failed,
             kind: "Failed",
             ..Self::usage(message)
+        }
+    }
+
+    /// A failure of a node that a restart cannot cure.
+    pub(crate) fn permanent(message: impl Into<String>) -> Self {
+        Self {
+            exit: Exit::Permanent,
+            ..Self::failed(message)
         }
     }
 

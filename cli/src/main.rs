@@ -110,7 +110,7 @@ fn run_server(
 
 async fn dispatch(command: Command, common: Common) -> Result<Exit, Failure> {
     use commands::{bench, bucket, cert, check, clear, cluster, data, dev};
-    use commands::{gateway, many, node, scan, top, watch};
+    use commands::{gateway, health, many, node, scan, top, watch};
     use transfer::{backup, export, import, restore};
     match command {
         Command::Dev(args) => dev::run(args, &common).await,
@@ -119,6 +119,7 @@ async fn dispatch(command: Command, common: Common) -> Result<Exit, Failure> {
         }
         Command::Ui(args) => ui::run(args, &common).await,
         Command::Gateway(args) => gateway::run(args, &common).await,
+        Command::Health(args) => health::run(args, &common).await,
         Command::Put(args) => data::put(args, &common).await,
         Command::Get(args) => data::get(args, &common).await,
         Command::Delete(args) => data::delete(args, &common).await,

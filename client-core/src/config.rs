@@ -51,7 +51,7 @@ impl Default for Config {
         Self {
             timeout: TIMEOUT_DEFAULT,
             level: None,
-            connections_max: connections_max(crate::system::files_max()),
+            connections_max: connections_max(crate::platform::files_max()),
             idle_after: Duration::from_secs(60),
             check_one_in: 10,
         }

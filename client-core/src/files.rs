@@ -51,10 +51,11 @@ fn write(mut file: File, contents: &[u8], old: Option<Metadata>, sync: bool) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::fs::{PermissionsExt, symlink};
 
     #[test]
+    #[cfg(unix)]
     fn a_file_is_replaced_behind_its_link_and_stays_as_private_as_it_was() {
+        use std::os::unix::fs::{PermissionsExt, symlink};
         let folder = tempfile::tempdir().unwrap();
         let [path, link] = ["profile.toml", "link"].map(|name| folder.path().join(name));
         fs::write(&path, "old").unwrap();

@@ -135,6 +135,7 @@ mod files;
 mod net;
 mod options;
 mod pem;
+mod platform;
 mod profile;
 mod scan;
 mod session;

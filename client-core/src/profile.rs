@@ -2,6 +2,7 @@
 
 use crate::files;
 use crate::pem::redacted;
+use crate::platform::{PLANTED, may_be_planted};
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::BUDGET_MS_MAX;
@@ -115,8 +116,8 @@ impl Profile {
             .map(|folders| folders.config_dir().join("profile.toml"));
         match local.chain(user).find(|path| path.is_file()) {
             Some(path) if may_be_planted(&path) => Err(invalid(format!(
-                "the profile {} belongs to another user and is in a world-writable directory: if \
-                 you trust it, pass its path explicitly or set {PROFILE_VARIABLE} to it",
+                "the profile {} {PLANTED}: if you trust it, pass its path explicitly or set \
+                 {PROFILE_VARIABLE} to it",
                 path.display()
             ))),
             Some(path) => Self::load(&path).map(Some),
@@ -238,35 +239,6 @@ impl Profile {
     }
 }
 
-/// Whether a profile found by searching may have been planted by another user.
-#[cfg(unix)]
-fn may_be_planted(profile: &Path) -> bool {
-    use std::os::unix::fs::MetadataExt;
-    let look = |path: Option<&Path>| path?.symlink_metadata().ok();
-    let folder = profile.parent();
-    match (look(folder), look(folder.and_then(Path::parent))) {
-        (Some(folder), Some(place)) => {
-            let user = nix::unistd::geteuid().as_raw();
-            is_untrusted(folder.uid(), place.mode(), user)
-        }
-        _ => false,
-    }
-}
-
-/// On other systems, no directory above a user's own is world-writable.
-#[cfg(not(unix))]
-fn may_be_planted(_: &Path) -> bool {
-    false
-}
-
-/// Whether `user` should distrust what `owner` has put in a directory with this mode. In a
-/// world-writable directory, any user can plant a profile that programs in its subdirectories find.
-/// That profile would choose where their data goes, and which file the view overwrites.
-#[cfg(unix)]
-fn is_untrusted(owner: u32, mode: u32, user: u32) -> bool {
-    mode & 0o002 != 0 && owner != user && owner != 0
-}
-
 /// Reads a file, unless it is too large to be a profile.
 fn read(path: &Path) -> io::Result<String> {
     let mut file = File::open(path)?.take(PROFILE_BYTES_MAX);
@@ -330,21 +302,6 @@ mod tests {
         let error = Profile::load(&path).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidInput);
         assert!(error.message().contains("timeuot_ms"), "{error}");
-    }
-
-    #[test]
-    #[cfg(unix)]
-    fn what_somebody_else_has_left_where_everybody_can_write_is_a_trap() {
-        let (root, us, other) = (0, 1_000, 1_001);
-        let (temporary, own) = (0o41777, 0o40755);
-        assert!(is_untrusted(other, temporary, us));
-        assert!(is_untrusted(other, temporary, root));
-        assert!(!is_untrusted(us, temporary, us));
-        assert!(!is_untrusted(root, temporary, us));
-        assert!(
-            !is_untrusted(other, own, us),
-            "a folder that is shared on purpose"
-        );
     }
 
     #[test]

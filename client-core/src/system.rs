@@ -4,6 +4,7 @@
     reason = "this is the client's clock and randomness module"
 )]
 
+use crate::platform::boot_us;
 use annulet_coordinator::client::Now;
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::ids::{ChangeId, Incarnation};
@@ -60,39 +61,6 @@ impl Clock {
     }
 }
 
-/// Microseconds on a monotonic clock that, unlike [`Clock`], runs while the machine is suspended.
-#[cfg(unix)]
-pub(crate) fn boot_us() -> u64 {
-    use rustix::time::{ClockId, clock_gettime};
-    #[cfg(any(target_os = "linux", target_os = "android"))]
-    let now = clock_gettime(ClockId::Boottime);
-    // On Apple's systems this clock counts sleep, and the one behind `Instant` does not.
-    #[cfg(not(any(target_os = "linux", target_os = "android")))]
-    let now = clock_gettime(ClockId::Monotonic);
-    now.tv_sec as u64 * 1_000_000 + now.tv_nsec as u64 / 1_000
-}
-
-/// On Windows, `Instant` counts suspension.
-#[cfg(not(unix))]
-pub(crate) fn boot_us() -> u64 {
-    use std::{sync::LazyLock, time::Instant};
-    static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
-    STARTED.elapsed().as_micros() as u64
-}
-
-/// The process's soft limit on open files.
-#[cfg(unix)]
-pub(crate) fn files_max() -> u64 {
-    use rustix::process::{Resource, getrlimit};
-    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
-}
-
-/// Windows has no such limit for sockets.
-#[cfg(not(unix))]
-pub(crate) fn files_max() -> u64 {
-    u64::MAX
-}
-
 /// A fresh incarnation.
 pub(crate) fn incarnation() -> Result<Incarnation> {
     let mut bytes = [0; 16];
@@ -126,14 +94,5 @@ mod tests {
         let mut clock = super::Clock::start();
         clock.started_boot_us = clock.started_boot_us.wrapping_sub(3_600_000_000);
         assert!(clock.mono_ms() < 3_600_000 && clock.boot_ms() >= 3_600_000);
-    }
-
-    /// The uptime includes suspension, and has a resolution of 10 ms.
-    #[test]
-    #[cfg(target_os = "linux")]
-    fn the_near_cache_clock_is_not_behind_the_uptime() {
-        let uptime = std::fs::read_to_string("/proc/uptime").unwrap();
-        let seconds: f64 = uptime.split(' ').next().unwrap().parse().unwrap();
-        assert!(super::boot_us() + 10_000 >= (seconds * 1e6) as u64);
     }
 }

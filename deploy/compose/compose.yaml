@@ -1,20 +1,27 @@
 # Three nodes on one Docker host. Before the first start, run these commands in this directory:
 #
 #   annulet init kv-1 kv-2 kv-3
-#   chmod 700 cluster && chmod 644 cluster/servers/*/node.key
+#   chmod 700 cluster && chmod -R a+rX cluster/servers
+#   echo "ANNULET_VERSION=$(annulet --version | cut -d ' ' -f 2)" >.env
 #
 # See docs/operations/containers.md.
 name: annulet
 
 x-container: &container
-  image: annulet:${ANNULET_VERSION:-0.5.0}
+  # A default would downgrade all nodes at once in a shell that lacks the variable.
+  image: annulet:${ANNULET_VERSION:?write the version that the nodes run into .env, as in ANNULET_VERSION=0.5.0}
   restart: unless-stopped
   stop_grace_period: 30s
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  ulimits:
-    nofile: 65536
+
+# Docker would otherwise create a missing directory, owned by root.
+x-bundle: &bundle
+  type: bind
+  target: /etc/annulet
+  read_only: true
+  bind: {create_host_path: false}
 
 x-node: &node
   <<: *container
@@ -27,22 +34,22 @@ services:
   kv-1:
     <<: *node
     ports: ["127.0.0.1:7401:7400"]
-    volumes: ["./cluster/servers/kv-1:/etc/annulet:ro", "kv-1:/var/lib/annulet"]
+    volumes: [{<<: *bundle, source: ./cluster/servers/kv-1}, "kv-1:/var/lib/annulet"]
   kv-2:
     <<: *node
     ports: ["127.0.0.1:7402:7400"]
-    volumes: ["./cluster/servers/kv-2:/etc/annulet:ro", "kv-2:/var/lib/annulet"]
+    volumes: [{<<: *bundle, source: ./cluster/servers/kv-2}, "kv-2:/var/lib/annulet"]
   kv-3:
     <<: *node
     ports: ["127.0.0.1:7403:7400"]
-    volumes: ["./cluster/servers/kv-3:/etc/annulet:ro", "kv-3:/var/lib/annulet"]
-  # Started only by name, after `annulet init --add kv-4`.
+    volumes: [{<<: *bundle, source: ./cluster/servers/kv-3}, "kv-3:/var/lib/annulet"]
+  # Started only with its profile, after `annulet init --add kv-4`.
   kv-4:
     <<: *node
     profiles: [scale-out]
     ports: ["127.0.0.1:7404:7400"]
-    volumes: ["./cluster/servers/kv-4:/etc/annulet:ro", "kv-4:/var/lib/annulet"]
-  # HTTP and the Redis protocol. Started only by name: see docs/operations/gateway-containers.md.
+    volumes: [{<<: *bundle, source: ./cluster/servers/kv-4}, "kv-4:/var/lib/annulet"]
+  # HTTP and the Redis protocol. It has a profile too: see docs/operations/gateway-containers.md.
   gateway:
     <<: *container
     profiles: [gateway]
@@ -59,8 +66,10 @@ services:
       ANNULET_CA: /etc/annulet/ca.pem
       ANNULET_CERT: /etc/annulet/gateway.pem
       ANNULET_KEY: /etc/annulet/gateway.key
+    healthcheck:
+      test: [CMD, annulet, health, "127.0.0.1:7480"]
     ports: ["127.0.0.1:7480:7480", "127.0.0.1:${ANNULET_REDIS_PORT:-6379}:6379"]
-    volumes: ["./cluster/gateway:/etc/annulet:ro"]
+    volumes: [{<<: *bundle, source: ./cluster/gateway}]
 
 volumes:
   kv-1:

@@ -5,15 +5,13 @@ Usage: cli_wheel.py VERSION SOURCE DESTINATION
 maturin would link the binary again; this way every package has the same one.
 """
 
-import base64
-import hashlib
 import platform
 import re
-import stat
 import subprocess
 import sys
 from pathlib import Path
-from zipfile import ZIP_DEFLATED, ZipFile, ZipInfo
+
+from pack_wheel import pack
 
 METADATA = """\
 Metadata-Version: 2.4
@@ -45,20 +43,13 @@ def main(version: str, source: Path, destination: Path) -> None:
     name = f"annulet_cli-{version}"
     tag = f"py3-none-{platform_tag(source / 'annulet')}"
     info = f"{name}.dist-info"
-    script = f"{name}.data/scripts/annulet"
     files = {
-        script: (source / "annulet").read_bytes(),
+        f"{name}.data/scripts/annulet": (source / "annulet").read_bytes(),
         **{f"{info}/licenses/{path.name}": path.read_bytes() for path in source.glob("LICENSE*")},
         f"{info}/METADATA": METADATA.format(version=version).encode(),
         f"{info}/WHEEL": WHEEL.format(tag=tag).encode(),
     }
-    record = [f"{path},sha256={digest(data)},{len(data)}\n" for path, data in files.items()]
-    files[f"{info}/RECORD"] = "".join([*record, f"{info}/RECORD,,\n"]).encode()
-    with ZipFile(destination / f"{name}-{tag}.whl", "w") as wheel:
-        for path, data in files.items():
-            entry = ZipInfo(path)
-            entry.external_attr = (stat.S_IFREG | (0o755 if path == script else 0o644)) << 16
-            wheel.writestr(entry, data, ZIP_DEFLATED)
+    pack(files, destination)
 
 
 def platform_tag(binary: Path) -> str:
@@ -71,10 +62,6 @@ def platform_tag(binary: Path) -> str:
     versions = subprocess.check_output(["readelf", "--version-info", binary], text=True)
     glibc = [int(minor) for minor in re.findall(r"GLIBC_2\.(\d+)", versions)]
     return f"{f'manylinux_2_{max(glibc)}' if glibc else 'linux'}_{platform.machine()}"
-
-
-def digest(data: bytes) -> str:
-    return base64.urlsafe_b64encode(hashlib.sha256(data).digest()).rstrip(b"=").decode()
 
 
 if __name__ == "__main__":

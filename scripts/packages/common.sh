@@ -42,13 +42,13 @@ copy_cli() { # destination [strip-option...]
 }
 
 # Writes LICENSE, and LICENSE-THIRD-PARTY for the libraries that a crate links.
-copy_licenses() { # crate directory
+copy_licenses() { # crate directory [target]
     mkdir -p "$2"
     install -m 644 "$root/LICENSE" "$2/"
     {
         [[ $1 != annulet-cli || $os != linux ]] || printf '%s\n' \
             "The binary includes GCC's C++ library (GPL-3.0 with the GCC Runtime Library Exception)." ""
-        "$root/scripts/licenses.py" "$1"
+        "$root/scripts/licenses.py" "$1" "${@:3}"
         if [[ $1 == annulet-cli ]]; then
             printf '\n%s\nuPlot, in the dashboard:\n\n' "$(printf '=%.0s' {1..80})"
             cat "$root/cli/src/ui/assets/vendor/uPlot.LICENSE"
@@ -65,7 +65,7 @@ pack_tarball() { # name
 }
 
 # Writes the manifest of an npm package into its directory, and packs it.
-pack_npm() { # main|native|cli directory
-    node "$root/scripts/packages/npm-manifest.mjs" "$1" >"$2/package.json"
+pack_npm() { # main|native|cli directory [platform]
+    node "$root/scripts/packages/npm-manifest.mjs" "$1" "${@:3}" >"$2/package.json"
     (cd "$2" && npm pack --loglevel=error --pack-destination "$dist" >/dev/null)
 }

@@ -1,4 +1,5 @@
 // Prints the package.json of a released npm package: `node npm-manifest.mjs main|native|cli`.
+// A second argument names another platform than this one.
 
 import { readFileSync } from 'node:fs'
 import { platform } from '../../bindings/node/platform.cjs'
@@ -10,6 +11,7 @@ const PLATFORMS = [
   'linux-arm64-musl',
   'linux-x64-gnu',
   'linux-x64-musl',
+  'win32-x64',
 ]
 
 const source = new URL('../../bindings/node/package.json', import.meta.url)
@@ -19,10 +21,12 @@ delete main.devDependencies
 // npm install whatever the registry has under these names, so they appear only here.
 for (const name of PLATFORMS) {
   main.peerDependenciesMeta[`annulet-${name}`] = { optional: true }
+  // The server needs glibc or macOS.
+  if (/musl|win32/.test(name)) continue
   main.peerDependenciesMeta[`annulet-cli-${name}`] = { optional: true }
 }
 
-const here = platform()
+const here = process.argv[3] ?? platform()
 const [os, cpu, libc] = here.split('-')
 const shared = {
   version: main.version,

@@ -4,4 +4,6 @@ set -euo pipefail
 # shellcheck source=scripts/packages/common.sh
 source "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 
-rm "$dist/annulet-$version".{tar.gz,tgz} "$dist/annulet-swift-$version.tar.gz"
+# Cargo's 1.0.0-rc.1 is Python's 1.0.0rc1.
+sdist=annulet-$(sed -E 's/-([a-z]+)\.?/\1/' <<<"$version").tar.gz
+rm "$dist/$sdist" "$dist/annulet-$version.tgz" "$dist/annulet-swift-$version.tar.gz"

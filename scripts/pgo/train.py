@@ -131,11 +131,13 @@ def train_gateway(cluster: Cluster) -> None:
 
 def train_client(cluster: Cluster, language: str) -> None:
     # The linker drops the profiler from a static library unless it is named.
-    profiler = f"-u{'_' * (sys.platform == 'darwin')}__llvm_profile_runtime"
+    symbol = f"{'_' * (sys.platform == 'darwin')}__llvm_profile_runtime"
+    # Apple's linker needs the option and its value as separate words.
+    profiler = ["-Xlinker", "-u", "-Xlinker", symbol]
     command = {
         "python": [ROOT / "scripts/python.sh", "run", "python", HERE / "client.py"],
         "node": ["node", HERE / "client.mjs"],
-        "swift": [ROOT / "scripts/swift.sh", "run", "-Xlinker", profiler, "train"],
+        "swift": [ROOT / "scripts/swift.sh", "run", *profiler, "train"],
     }[language]
     env = cluster.build.env() | {"SWIFT_PACKAGE": str(HERE / "swift-client")}
     execute([*map(str, command), str(cluster.profile)], env, timeout=TIMEOUT_SECONDS)

@@ -11,11 +11,13 @@
 //! - `deleted`: removal of deleted buckets
 //! - `health`: write stalls and background errors of the store; [`space`]: compaction
 //! - `request`: transfers to other nodes; `safe_to_stop`: whether this node can be stopped
+//! - `prepare_stop`: orders simultaneous stops
 
 pub(crate) mod delegate;
 mod deleted;
 mod health;
 pub(crate) mod hints;
+pub(crate) mod prepare_stop;
 mod rebalance;
 pub(crate) mod repair;
 mod request;
@@ -112,6 +114,7 @@ pub(crate) struct Background {
     compacting: Arc<tokio::sync::Mutex<()>>,
     /// The cached result of the last safe-to-stop check.
     pub(crate) stop: safe_to_stop::Last,
+    pub(crate) stop_intent: prepare_stop::Intent,
     pub(crate) repair: repair::anti_entropy::Shared,
     pub(crate) delegate: delegate::Delegate,
     pub(crate) meters: size_limits::Meters,
@@ -154,6 +157,7 @@ impl Background {
             delegate: delegate::Delegate::new(),
             meters: size_limits::Meters::default(),
             stop: safe_to_stop::Last::default(),
+            stop_intent: prepare_stop::Intent::default(),
             repair: repair::anti_entropy::Shared::default(),
         }
     }

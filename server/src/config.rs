@@ -406,8 +406,14 @@ impl Config {
                 *file = folder.join(&file);
             }
         }
+        let is_valid_without_flags = config.validate().is_ok();
         let config = flags(config);
-        config.validate().map_err(named)?;
+        config.validate().map_err(|why| {
+            if is_valid_without_flags {
+                return why;
+            }
+            environment.blame(&why).unwrap_or_else(|| named(why))
+        })?;
         Ok(config)
     }
 

@@ -9,6 +9,7 @@
 //! | `GET /v1/chain?after=N&hash=H` | the same | the records that follow an epoch |
 //! | `POST /v1/buckets` | admin | the created, changed or deleted bucket |
 //! | `POST /v1/members` | admin; a peer that joins | the admitted or changed member |
+//! | `POST /v1/prepare-stop` | admin, peer | the reasons for which this node must wait to stop |
 //! | `POST /v1/recover` | admin | the report of a forced reconfiguration |
 //! | `POST /v1/compact` | admin | the space in use before and after a full compaction |
 //! | `POST /v1/hints/quarantine` | admin | a page of quarantined hints, after discarding some |
@@ -99,6 +100,7 @@ enum Endpoint {
     Members,
     Recover,
     Compact,
+    PrepareStop,
     TrustClocks,
     Top,
     Hello,
@@ -122,6 +124,7 @@ impl Endpoint {
             "/v1/status" => Self::Status,
             "/v1/summary" => Self::Summary,
             "/v1/safe-to-stop" => Self::Stop,
+            "/v1/prepare-stop" => Self::PrepareStop,
             "/v1/repair" => Self::Repair,
             "/v1/repair/start" => Self::StartRepair,
             "/v1/chain" => Self::Chain,
@@ -151,6 +154,7 @@ impl Endpoint {
             Self::View | Self::Chain | Self::Hints | Self::Status | Self::Stop => Method::GET,
             Self::StartRepair | Self::Survey | Self::Quarantine | Self::Changes => Method::POST,
             Self::Repair | Self::Summary | Self::Top | Self::Frames => Method::GET,
+            Self::PrepareStop => Method::POST,
             Self::Metrics | Self::Health | Self::Ready => Method::GET,
         }
     }
@@ -174,6 +178,7 @@ impl Endpoint {
             Self::Survey => "peer_survey",
             Self::Reads => "peer_reads",
             Self::Stop => "safe_to_stop",
+            Self::PrepareStop => "prepare_stop",
             Self::Repair => "repair",
             Self::StartRepair => "repair_start",
             Self::Chain => "chain",
@@ -199,7 +204,7 @@ impl Endpoint {
             Self::Repair | Self::StartRepair | Self::Summary | Self::Survey => false,
             Self::Quarantine | Self::Changes | Self::Frames => false,
             Self::Hello | Self::Metrics | Self::Health | Self::Ready | Self::Compact => false,
-            Self::TrustClocks | Self::Top | Self::Reads => false,
+            Self::TrustClocks | Self::Top | Self::Reads | Self::PrepareStop => false,
         }
     }
 
@@ -219,8 +224,8 @@ impl Endpoint {
             Self::Repair | Self::Summary => Self::Status.roles(open_data),
             Self::Changes | Self::Frames => Self::Ops.roles(open_data),
             Self::TrustClocks | Self::Top => Some(&[Role::Admin]),
-            // A joining node sends its own request.
-            Self::Members => Some(&[Role::Admin, Role::Peer]),
+            // A node sends its own request when it joins, and before it stops.
+            Self::Members | Self::PrepareStop => Some(&[Role::Admin, Role::Peer]),
             Self::Hello | Self::Propose | Self::Survey | Self::Reads => Some(&[Role::Peer]),
         }
     }
@@ -322,6 +327,7 @@ async fn answer(
         Endpoint::Survey => survey::delegate(state, request).await,
         Endpoint::Reads => reads::answer(state, request).await,
         Endpoint::Stop => status::safe_to_stop(state).await,
+        Endpoint::PrepareStop => status::prepare_stop(state, request).await,
         Endpoint::Repair => repair::status(state).await,
         Endpoint::StartRepair => repair::start(state, request).await,
         Endpoint::Chain => metadata::deltas(state, request.uri(), &request.body().memory).await,
@@ -347,13 +353,16 @@ async fn answer(
             ))
         }
         Endpoint::Health => Ok(plain(StatusCode::OK, "ok\n")),
-        Endpoint::Ready => Ok(readiness(state)),
+        Endpoint::Ready => {
+            let (status, text) = readiness(state);
+            Ok(plain(status, text))
+        }
     }
 }
 
-fn readiness(state: &State) -> Response {
+pub(crate) fn readiness(state: &State) -> (StatusCode, &'static str) {
     let (not_ready, ready) = (StatusCode::SERVICE_UNAVAILABLE, StatusCode::OK);
-    let (status, text) = match () {
+    match () {
         () if state.stopping.load(Ordering::Acquire) => (not_ready, "stopping\n"),
         () if state.serves_nothing() => (not_ready, "recovering\n"),
         () if !state.metadata.has_begun() => (not_ready, "starting\n"),
@@ -369,8 +378,7 @@ fn readiness(state: &State) -> Response {
             DiskState::Filling => (ready, "ready, disk filling\n"),
             DiskState::Ok | DiskState::Other => (ready, "ready\n"),
         },
-    };
-    plain(status, text)
+    }
 }
 
 fn is_peer(caller: &Caller) -> bool {

@@ -122,6 +122,12 @@ impl Peers {
         }
     }
 
+    /// The seconds since this node started, during its first hour.
+    pub(crate) fn early_uptime_s(&self) -> Option<u16> {
+        let uptime_s = u16::try_from(clock::since(self.began).as_secs()).ok();
+        uptime_s.filter(|seconds| *seconds < 3_600)
+    }
+
     /// The overlay of a view. It is computed again only when the members have changed.
     pub(crate) fn overlay(&self, view: &View) -> Arc<Overlay> {
         let mut overlay = self.overlay.lock().unwrap_or_else(PoisonError::into_inner);

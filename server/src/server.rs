@@ -184,6 +184,16 @@ impl Server {
         self.state.node
     }
 
+    /// A function that tells whether the node is ready, and its state, as `/readyz` does. It
+    /// returns `None` once the server is gone.
+    pub fn readiness(&self) -> impl Fn() -> Option<(bool, &'static str)> + Send + Sync + use<> {
+        let state = Arc::downgrade(&self.state);
+        move || {
+            let (status, text) = crate::http::readiness(&*state.upgrade()?);
+            Some((status.is_success(), text.trim_end()))
+        }
+    }
+
     /// The longest time that the server needs to stop if its disk responds. A thread that is
     /// blocked on the disk cannot be interrupted, so the process should exit after this time.
     pub fn stop_limit(&self) -> Duration {

@@ -66,6 +66,8 @@ impl State {
         Hello {
             start: Some(self.start).filter(|_| to == self.node),
             replaces,
+            stop: self.background.stop_intent.current(),
+            uptime_s: self.peers.early_uptime_s(),
             repair_lag,
             recovering,
             safe_ms: self.pipeline.clock().time().reported_safe_ms(clock::read()),

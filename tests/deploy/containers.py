@@ -90,6 +90,10 @@ class Engine:
         """Runs the binary in a container's environment, and returns its output."""
         return execute(*self._command(container, list(args))).stdout
 
+    def hook(self, container: Container, args: list[str], grace_seconds: float) -> int:
+        """Like `exec`, but returns the exit code."""
+        return execute(*self._command(container, args), code=None, timeout=grace_seconds).returncode
+
     def get(self, container: Container, path: str, timeout_seconds: float) -> int | None:
         """The status of a request without a certificate, or None if there is no answer."""
         assert self.processes[container.address].poll() is None, self.log(container).read_text()
@@ -107,13 +111,17 @@ class Engine:
             return None
 
 
-def follow_gateway_manual(engine: Engine, section: str, prelude: str = "") -> None:
+def follow_manual(build: Build, cwd: Path, page: str, section: str, prelude: str = "") -> None:
     """Runs the first block of commands in a section of the manual, after `prelude`."""
-    page = (ROOT / "docs/operations/gateway-containers.md").read_text()
-    block = re.findall(r"(?s)```sh\n(.*?)```", page.split(f"## {section}\n")[1])[0]
-    env = engine.build.env()
-    env["PATH"] = f"{engine.build.binary.parent}{os.pathsep}{env['PATH']}"
-    execute(["bash", "-euc", prelude + block], env, cwd=engine.root)
+    text = (ROOT / "docs/operations" / page).read_text()
+    block = re.findall(r"(?s)```sh\n(.*?)```", text.split(f"## {section}\n")[1])[0]
+    env = build.env()
+    env["PATH"] = f"{build.binary.parent}{os.pathsep}{env['PATH']}"
+    execute(["bash", "-euc", prelude + block], env, cwd=cwd)
+
+
+def follow_gateway_manual(engine: Engine, section: str, prelude: str = "") -> None:
+    follow_manual(engine.build, engine.root, "gateway-containers.md", section, prelude)
 
 
 def check_redis(engine: Engine, address: str, ca: Path, tokens: Path) -> None:

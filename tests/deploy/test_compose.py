@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from containers import (
     Engine,
     check_redis,
     follow_gateway_manual,
+    follow_manual,
     member_ids,
     wait_arguments,
 )
@@ -27,6 +29,7 @@ def container(service, name, engine):
     for volume in service["volumes"]:
         made.mounts[volume["target"]] = engine.root / "mounts" / name / volume["type"]
         if volume["type"] == "bind":
+            assert not volume.get("bind", {}).get("create_host_path")
             shutil.copytree(volume["source"], made.mounts[volume["target"]])
     bundle, certs = made.mounts["/etc/annulet"], engine.root / "cluster/certs"
     config = bundle / "server.toml"
@@ -49,6 +52,9 @@ def check_gateway(service, engine, cli):
     gateway = Container("gateway:7480", service["command"], service["environment"], mounts)
     engine.start(gateway)
     wait_for("readiness", lambda: engine.get(gateway, "/readyz", 5) == 200)
+    _, _, *health = service["healthcheck"]["test"]
+    local = [word.replace("127.0.0.1", "gateway") for word in health]
+    assert engine.exec(gateway, *local) == "ready\n"
     check_redis(engine, "gateway:6379", engine.root / "cluster/web/ca.pem", files / "tokens")
     assert cli("get", "r", "--bucket", "sessions") == "v"
     engine.stop(gateway, int(service["stop_grace_period"].removesuffix("s")))
@@ -61,11 +67,17 @@ def test_the_services_start_restart_scale_out_and_serve_redis(current, tool, tmp
         command = [tool("docker-compose"), "--file", file, *flags, "config", "--format", "json"]
         return json.loads(execute(command).stdout)["services"]
 
+    without_version = execute([tool("docker-compose"), "--file", file, "config"], code=None)
+    assert without_version.returncode and ".env" in without_version.stderr
+    # The manual's first step, on a machine whose files are private by default.
+    follow_manual(current, tmp_path, "containers.md", "Docker Compose", "umask 027\n")
+    for path in (tmp_path / "cluster/servers").rglob("*"):
+        assert path.stat().st_mode & 0o004, path
+
     first, every = services(), services("--profile", "scale-out")
     version = current.run("--version").stdout.split()[1]
     assert {service["image"] for service in every.values()} == {f"annulet:{version}"}
     assert len({service["ports"][0]["published"] for service in every.values()}) == 4
-    current.run("init", *first, "--dir", tmp_path / "cluster")
 
     addresses = [*(f"{name}:7400" for name in every), "gateway:7480", "gateway:6379"]
     with Engine(current, tmp_path, addresses) as engine:
@@ -96,4 +108,8 @@ def test_the_services_start_restart_scale_out_and_serve_redis(current, tool, tmp
         assert member_ids(cli(*wait_arguments(4))) > ids
         assert cli("get", "k", "--level", "all") == "v"
 
-        check_gateway(services("--profile", "gateway")["gateway"], engine, cli)
+        for page in ["containers.md", "gateway-containers.md"]:
+            text = (ROOT / "docs/operations" / page).read_text()
+            execute(["sh", "-c", re.findall("echo 'COMPOSE_PROFILES.*", text)[0]], cwd=tmp_path)
+        assert services().keys() == {*every, "gateway"}
+        check_gateway(services()["gateway"], engine, cli)

@@ -8,6 +8,7 @@ import os
 import re
 import shutil
 import sys
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
 import pytest
@@ -110,6 +111,10 @@ def readiness_delay(manifests):
     return pod_spec(manifests)["containers"][0]["readinessProbe"].get("initialDelaySeconds", 0)
 
 
+def stop_hook(manifests):
+    return pod_spec(manifests)["containers"][0]["lifecycle"]["preStop"]["exec"]["command"]
+
+
 def test_the_manifests_are_valid_and_no_pod_waits_for_another(render, current):
     manifests = render({})
     stateful, service = manifests["StatefulSet"]["spec"], manifests["Service"]
@@ -154,6 +159,13 @@ def test_the_gateway_is_optional_and_never_counts_as_a_node(render):
 
 def test_values_of_an_older_chart_get_the_default_readiness_delay(render):
     assert readiness_delay(render({"readinessDelaySeconds": None})) == readiness_delay(render({}))
+
+
+def test_values_of_an_older_chart_get_the_stop_hook_and_time_for_it(render):
+    manifests = render({"stopWaitSeconds": None})
+    assert manifests == render({})
+    assert "--max-wait=120s" in stop_hook(manifests)
+    assert pod_spec(manifests)["terminationGracePeriodSeconds"] == 150
 
 
 def test_a_larger_volume_changes_only_the_claim_template(render):
@@ -253,6 +265,15 @@ class Kubelet:
         assert self.passes(number, "livenessProbe")
         assert not self.passes(number, "readinessProbe")
 
+    def delete(self, number):
+        """Stops a pod after its hook, and returns whether the hook succeeded."""
+        program, *args = stop_hook(self.manifests)
+        assert program == "annulet"
+        grace_seconds = pod_spec(self.manifests)["terminationGracePeriodSeconds"]
+        code = self.engine.hook(self.pod(number), args, grace_seconds)
+        self.engine.stop(self.pod(number), grace_seconds)
+        return code == 0
+
     def exec(self, *args):
         return self.engine.exec(self.pod(0), *args)
 
@@ -350,6 +371,29 @@ def test_successive_evictions_keep_the_quorum_for_a_client_with_a_dns_cache(kube
         now += readiness_delay(kubelet.manifests)
         kubelet.await_ready(number)
     assert kubelet.exec("get", "k", "--timeout", "20s") == "0"
+
+
+def test_overlapping_rollouts_stop_one_pod_at_a_time_with_the_default_values(kubelet):
+    kubelet.start(0, 1, 2)
+    kubelet.exec(*wait_arguments(3))
+    with ThreadPoolExecutor() as pool:
+        deletions = {pool.submit(kubelet.delete, number): number for number in [1, 2]}
+        for deletion in as_completed(deletions):
+            assert deletion.result()
+            assert len(kubelet.engine.processes) == 2
+            kubelet.exec("put", "k", "v", "--level", "quorum")
+            kubelet.start(deletions[deletion])
+    kubelet.exec(*wait_arguments(3))
+
+
+def test_an_uninstall_ends_when_the_hooks_have_waited_their_time(kubelet, render):
+    short = {"stopWaitSeconds": 8, "readinessDelaySeconds": 1}
+    kubelet.manifests = render(short | {"settings": {"limits": SMALL_DISK}})
+    kubelet.start(0, 1, 2)
+    kubelet.exec(*wait_arguments(3))
+    with ThreadPoolExecutor() as pool:
+        assert sorted(pool.map(kubelet.delete, range(3))) == [False, False, True]
+    assert kubelet.engine.processes == {}
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="sets the CPU affinity")

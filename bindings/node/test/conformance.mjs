@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { AnnuletError, connect, counterAdd, counterTotal, setElements, setOf } from 'annulet'
-import { send } from './scene.mjs'
+import { sendOrRelay } from './scene.mjs'
 
 /** Bytes as a case writes them. */
 function written(value) {
@@ -90,6 +90,8 @@ class Runner {
     else if (step.each !== undefined) {
       assert.equal(shown.length, step.each.length)
       step.each.forEach((expected, at) => this.expect(expected, shown[at]))
+    } else if (step.do.startsWith('multi_')) {
+      assert.ifError(shown.find((one) => one instanceof AnnuletError))
     }
     for (const [part, name] of Object.entries(step.save ?? {})) {
       this.saved.set(name, item(shown, part))
@@ -185,7 +187,7 @@ class Runner {
       case 'close_watch':
         return this.watches.get(step.watch).close()
       case 'signal':
-        send(this.scene.servers[step.server], step.signal)
+        await sendOrRelay(this.scene.servers[step.server], step.signal)
         return undefined
       case 'session':
         this.sessions.set(step.session, client.session())

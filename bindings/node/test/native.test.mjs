@@ -16,7 +16,7 @@ test('whoever has no native module is told where one comes from', async () => {
       await import('annulet').catch(({ message }) => console.log(message))`,
       profile,
     )
-  assert.match(await said('platform', 'sunos'), /needs Linux or macOS, not sunos-/)
+  assert.match(await said('platform', 'sunos'), /needs Linux, macOS or Windows, not sunos-/)
   // A file: of the packages' names the registry has none, and anybody may take them.
   assert.match(await said('arch', 'mips'), /no native module .* install annulet-\w+-mips\S*\.tgz /)
 })
@@ -31,7 +31,7 @@ test('what copies only the files that a program needs finds the native module', 
   for (const [, name, required] of found) assert.equal(required, name)
   const names = found.map(([, name]) => name)
   const linux = ['arm64-gnu', 'arm64-musl', 'x64-gnu', 'x64-musl'].map((name) => `linux-${name}`)
-  assert.deepEqual(names, ['darwin-arm64', 'darwin-x64', ...linux])
+  assert.deepEqual(names, ['darwin-arm64', 'darwin-x64', ...linux, 'win32-x64'])
   const { platform } = createRequire(import.meta.url)('../platform.cjs')
   assert.ok(names.includes(platform()), platform())
 })

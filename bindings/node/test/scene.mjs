@@ -1,7 +1,9 @@
 // The clusters that `annulet-scene` has started: `make test-node`.
 
 import { execFile } from 'node:child_process'
+import { once } from 'node:events'
 import { readFileSync, readdirSync } from 'node:fs'
+import { createConnection } from 'node:net'
 import { promisify } from 'node:util'
 
 export const scene = JSON.parse(readFileSync(process.env.ANNULET_SCENE, 'utf8'))
@@ -18,6 +20,15 @@ export function send(process_, name) {
   // Behind the name, which may have anything in it.
   const state = (thread) => readFileSync(`${threads}/${thread}/stat`, 'utf8').split(') ').at(-1)[0]
   while (name === 'STOP' && !readdirSync(threads).every((thread) => state(thread) === 'T'));
+}
+
+/** Like `send`, also from a system that cannot reach the process. See tests/platforms. */
+export async function sendOrRelay(process_, name) {
+  if (scene.signal_relay === undefined) return send(process_, name)
+  const relay = createConnection(scene.signal_relay, '127.0.0.1')
+  relay.write(`${process_} ${name}\n`)
+  await once(relay, 'data')
+  relay.destroy()
 }
 
 /** Does something while the server that is by itself does not answer. */

@@ -6,7 +6,7 @@
 //! - [`merges`]: counters and sets for the built-in merges
 //! - [`operation`]: a pending call, which runs either blocking or on an event loop
 //! - [`port`]: delivers results to an event loop in batches
-//! - [`forks`]: fork detection
+//! - [`platform`]: fork detection, and the socket that wakes an event loop
 //! - [`convert`], [`values`], [`errors`]: conversion of arguments, results and errors
 
 /// For Rust's allocations only; the interpreter keeps its own allocator.
@@ -17,10 +17,10 @@ mod bucket;
 mod client;
 mod convert;
 mod errors;
-mod forks;
 mod lock;
 mod merges;
 mod operation;
+mod platform;
 mod port;
 mod values;
 mod watch;
@@ -36,13 +36,13 @@ mod _annulet {
     #[pymodule_export]
     use crate::client::{Client, Session, connect};
     #[pymodule_export]
-    use crate::forks::process;
-    #[pymodule_export]
     use crate::lock::Lock;
     #[pymodule_export]
     use crate::merges::{counter_add, counter_total, set_elements, set_of};
     #[pymodule_export]
     use crate::operation::Operation;
+    #[pymodule_export]
+    use crate::platform::process;
     #[pymodule_export]
     use crate::port::{Port, forked};
     #[pymodule_export]
@@ -53,6 +53,6 @@ mod _annulet {
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
         module.add("__version__", env!("CARGO_PKG_VERSION"))?;
-        Ok(crate::forks::register_handler()?)
+        Ok(crate::platform::register_fork_handler()?)
     }
 }

@@ -4,6 +4,7 @@
 
 use crate::errors::py_error;
 use crate::operation::{Answer, Work};
+use crate::platform::WakeReader;
 use annulet::facade::{self, Call, Completions};
 use pyo3::exceptions::PyMemoryError;
 use pyo3::intern;
@@ -12,9 +13,7 @@ use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyWeakrefMethods, PyWeakrefReference};
 use pyo3::{PyTraverseError, PyVisit};
 use slab::Slab;
-use std::io::{Read, Write};
-use std::os::fd::AsRawFd;
-use std::os::unix::net::UnixStream;
+use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -39,8 +38,7 @@ pub(crate) struct Port {
     /// objects.
     waiting: Mutex<Slab<Py<PyAny>>>,
     completions: Arc<Completions<Vec<Completed>>>,
-    /// The end of the wake-up socket that the loop watches.
-    wake_reader: UnixStream,
+    wake_reader: WakeReader,
     /// Whether a call of `go` is scheduled on the loop.
     is_go_scheduled: AtomicBool,
 }
@@ -117,9 +115,7 @@ impl Port {
     }
 
     fn open<'py>(py: Python<'py>, event_loop: &Bound<'py, PyAny>) -> PyResult<Bound<'py, Self>> {
-        let (wake_reader, wake_writer) = UnixStream::pair()?;
-        wake_reader.set_nonblocking(true)?;
-        wake_writer.set_nonblocking(true)?;
+        let (wake_reader, wake_writer) = WakeReader::pair()?;
         let wake = move || {
             // Errors are harmless: a closed loop has no waiters, and a full socket is readable.
             let _ = (&wake_writer).write(&[1]);
@@ -133,12 +129,12 @@ impl Port {
             is_go_scheduled: AtomicBool::new(false),
         };
         let port = Bound::new(py, port)?;
-        let descriptor = port.get().wake_reader.as_raw_fd();
         // Use a new context, or the loop would keep the first caller's context alive.
         let context = CONTEXT.import(py, "contextvars", "Context")?.call0()?;
-        let add_reader = event_loop.getattr(intern!(py, "add_reader"))?;
         let deliver = port.getattr(intern!(py, "deliver"))?;
-        context.call_method1(intern!(py, "run"), (add_reader, descriptor, deliver))?;
+        port.get()
+            .wake_reader
+            .watch(event_loop, &context, deliver)?;
         Ok(port)
     }
 
@@ -277,12 +273,7 @@ impl Port {
             return Ok(());
         }
         // Read the socket before draining the queue, so that any later result wakes the loop again.
-        let mut buffer = [0; 16];
-        match (&self.wake_reader).read(&mut buffer) {
-            Ok(_) => {}
-            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
-            Err(error) => return Err(error.into()),
-        }
+        self.wake_reader.clear()?;
         let completed = self.completions.take(Vec::new());
         let mut result = Ok(());
         for one in completed {

@@ -9,7 +9,7 @@ from typing import Any
 
 import annulet
 import annulet.sync
-from servers import send
+from servers import relay_signal, send
 
 Step = dict[str, Any]
 
@@ -92,6 +92,8 @@ class Runner:
             assert len(step["each"]) == len(shown)
             for expected, one in zip(step["each"], shown, strict=True):
                 self.expect(expected, one)
+        elif step["do"].startswith("multi_"):
+            assert [one for one in shown if isinstance(one, annulet.Error)] == []
         for item, name in step.get("save", {}).items():
             self.saved[name] = self.item(shown, item)
 
@@ -219,7 +221,11 @@ class Runner:
         if do in ("next", "close_watch"):
             return await self.in_watch(do, self.watches[step["watch"]])
         if do == "signal":
-            send(self.scene["servers"][step["server"]], step["signal"])
+            process = self.scene["servers"][step["server"]]
+            if relay := self.scene.get("signal_relay"):
+                relay_signal(relay, process, step["signal"])
+            else:
+                send(process, step["signal"])
             return None
         if do.startswith("session"):
             return await self.session(step, client)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -18,6 +19,13 @@ def send(process: int, name: str) -> None:
     os.kill(process, getattr(signal, f"SIG{name}"))
     while name == "STOP" and not all(map(has_stopped, Path(f"/proc/{process}/task").iterdir())):
         pass
+
+
+def relay_signal(port: int, process: int, name: str) -> None:
+    """Like `send`, from a system that cannot reach the process. See tests/platforms."""
+    with socket.create_connection(("127.0.0.1", port)) as relay:
+        relay.sendall(f"{process} {name}\n".encode())
+        assert relay.recv(1)
 
 
 def has_stopped(thread: Path) -> bool:

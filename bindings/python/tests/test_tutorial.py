@@ -80,6 +80,12 @@ def test_the_tutorial_prints_what_it_shows() -> None:
             assert re.fullmatch(pattern, printed.strip(), re.DOTALL), f"{command}: {printed}"
 
 
+def test_the_example_of_the_readme_runs() -> None:
+    (program,) = blocks(DOCS.parent / "README.md", "python")
+    with dev():
+        assert run(program, ".annulet/profile.toml") == "Ada Lovelace\n"
+
+
 def test_every_recipe_prints_what_it_shows() -> None:
     recipes = sorted(DOCS.glob("recipes/*.md"))
     assert len(recipes) >= 5

@@ -10,6 +10,7 @@ pub(crate) mod data;
 pub(crate) mod dev;
 pub(crate) mod gateway;
 pub(crate) mod generate;
+pub(crate) mod health;
 pub(crate) mod init;
 pub(crate) mod many;
 mod membership;

@@ -1,6 +1,7 @@
 //! `annulet node`: joins, decommissions, replaces and maintains single nodes.
 
 mod compact;
+mod prepare_stop;
 mod safe_to_stop;
 
 use super::cluster::status;
@@ -62,6 +63,9 @@ pub(crate) enum NodeCommand {
         #[arg(long, conflicts_with = "node")]
         region: Option<String>,
     },
+    /// Wait until a node can stop without costing a quorum, taking turns with other nodes that are
+    /// asked the same. Exit with 1 after --max-wait (requires an admin or peer certificate)
+    PrepareStop(prepare_stop::PrepareStopArgs),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -114,6 +118,7 @@ pub(crate) async fn run(command: NodeCommand, common: &Common) -> Result<Exit, F
             set_maintenance(&client, &node, state == Switch::On, common).await
         }
         NodeCommand::Compact { node } => compact::run(&client, &node, common).await,
+        NodeCommand::PrepareStop(args) => prepare_stop::run(&client, &args, common).await,
         NodeCommand::SafeToStop { node, zone, region } => {
             let checked = match zone {
                 Some(zone) => safe_to_stop::run_zone(&client, &zone, region, common).await,

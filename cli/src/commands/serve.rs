@@ -1,6 +1,7 @@
 //! `annulet serve`: runs a node until it is asked to stop.
 
 mod supervisor;
+mod systemd;
 
 pub(crate) use supervisor::Supervisor;
 
@@ -9,12 +10,12 @@ use crate::failure::{Exit, Failure};
 use crate::{output, units};
 use annulet::admin::NodeId;
 use annulet_server::config::environment::{Environment, PREFIX};
-use annulet_server::log::LogQueue;
+use annulet_server::error::FolderError;
 use annulet_server::{Config, Server, ServerError};
 use clap::{Args, ValueEnum};
 use serde_json::json;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::oneshot;
 use tracing_subscriber::EnvFilter;
 
@@ -81,6 +82,10 @@ pub(crate) struct ServeArgs {
     /// Log level, or a filter such as `info,annulet_server=debug`
     #[arg(long, env = "RUST_LOG", default_value = "info", value_name = "FILTER")]
     log: String,
+    /// Exit with 78 instead of 3 if a restart cannot help, as with unusable data or after a
+    /// decommission. Invalid settings exit with 2 in either case
+    #[arg(long, env = "ANNULET_DISTINCT_EXIT_CODE")]
+    distinct_exit_code: bool,
     /// Exit when standard input closes, so that the node stops when its parent process dies
     #[arg(long, hide = true)]
     exit_with_stdin: bool,
@@ -108,7 +113,18 @@ pub(crate) async fn run(
     mut stop: oneshot::Receiver<()>,
 ) -> Result<Exit, Failure> {
     annulet_server::raise_open_files();
+    let is_distinct = args.distinct_exit_code;
+    let refused = |error: &ServerError| refused(error, is_distinct);
     let config = config(args)?;
+    if is_unreachable_in_container(&config.listen) {
+        tracing::warn!(
+            listen = config.listen,
+            "nothing outside this container can reach a loopback address; set `listen` to \
+             0.0.0.0 with the same port, and `advertise` to the address that clients use"
+        );
+    }
+    static READINESS: OnceLock<systemd::Readiness> = OnceLock::new();
+    systemd::report_start(&READINESS);
     let advertised = config.advertised().to_owned();
     let server = tokio::select! {
         bound = Server::bind(config) => bound.map_err(|error| refused(&error))?,
@@ -116,6 +132,7 @@ pub(crate) async fn run(
         _ = &mut stop => return Ok(Exit::Done),
     };
     supervisor.serving(server.stop_limit());
+    READINESS.get_or_init(|| Box::new(server.readiness()));
     let node = server.node();
     announce(match common.json {
         true => json!({ "address": advertised, "node": node.to_string() }).to_string(),
@@ -124,6 +141,14 @@ pub(crate) async fn run(
     let stopped = server.run(async move { stop.await.unwrap_or_default() });
     stopped.await.map_err(|error| refused(&error))?;
     Ok(Exit::Done)
+}
+
+/// The image sets the variable `container`, as Podman and systemd do.
+pub(crate) fn is_unreachable_in_container(listen: &str) -> bool {
+    let host = listen.rsplit_once(':').map_or(listen, |(host, _)| host);
+    let ip = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
+    let is_loopback = host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback());
+    is_loopback && std::env::var_os("container").is_some()
 }
 
 /// Prints a line from another thread, because standard output may be blocked or closed.
@@ -163,7 +188,8 @@ fn config(args: ServeArgs) -> Result<Config, Failure> {
     }
     let config = with_flags(args, environment.over_defaults().map_err(Failure::usage)?);
     check_required(&config)?;
-    config.validate().map_err(Failure::usage)?;
+    let blamed = |why: String| environment.blame(&why).unwrap_or(why);
+    config.validate().map_err(blamed).map_err(Failure::usage)?;
     Ok(config)
 }
 
@@ -216,14 +242,14 @@ fn check_required(config: &Config) -> Result<(), Failure> {
     }
 }
 
-fn start_log(args: &ServeArgs, queue: LogQueue) -> Result<(), Failure> {
+fn start_log(args: &ServeArgs, writer: systemd::Log) -> Result<(), Failure> {
     let filter = EnvFilter::try_new(&args.log)
         .map_err(|error| Failure::usage(format!("--log {}: {error}", args.log)))?;
     // Internal errors would be written directly to standard error.
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .log_internal_errors(false)
-        .with_writer(move || queue.clone());
+        .with_writer(writer);
     match args.log_format {
         LogFormat::Text => log.with_ansi(false).init(),
         LogFormat::Json => log.json().init(),
@@ -232,14 +258,34 @@ fn start_log(args: &ServeArgs, queue: LogQueue) -> Result<(), Failure> {
 }
 
 /// Reports invalid settings as a usage error, and anything else as a failure.
-fn refused(error: &ServerError) -> Failure {
+fn refused(error: &ServerError, is_distinct: bool) -> Failure {
     match error {
         ServerError::Config(_)
         | ServerError::ClusterFile(_)
         | ServerError::NotAMember { .. }
         | ServerError::Refused(_)
         | ServerError::Tls(_) => Failure::usage(error.to_string()),
+        _ if is_distinct && needs_operator(error) => Failure::permanent(error.to_string()),
         _ => Failure::failed(error.to_string()),
+    }
+}
+
+/// Whether the node would fail again, or must not run until its disk has been checked.
+fn needs_operator(error: &ServerError) -> bool {
+    match error {
+        ServerError::Folder(FolderError::Locked { .. }) => false,
+        ServerError::Folder(FolderError::Io { source, .. }) => matches!(
+            source.kind(),
+            std::io::ErrorKind::PermissionDenied | std::io::ErrorKind::ReadOnlyFilesystem
+        ),
+        ServerError::Folder(_)
+        | ServerError::Chain(_)
+        | ServerError::Forked(_)
+        | ServerError::Left { .. }
+        | ServerError::Lost { .. }
+        | ServerError::Duplicate { .. }
+        | ServerError::StoreFailed(_) => true,
+        _ => false,
     }
 }
 

@@ -3,6 +3,7 @@
 mod expiry;
 mod lost_disks;
 mod regions;
+mod service;
 
 use crate::support::{Done, Place, Running, reserve_addresses, wait_until};
 use serde_json::Value;

@@ -178,6 +178,17 @@ impl Client {
         };
         codec::decode_stop_reply(&body).map_err(unreadable)
     }
+
+    /// Announces that the node at this address wants to stop. The reply has no reasons once it is
+    /// that node's turn. Not a stable API.
+    #[doc(hidden)]
+    pub async fn prepare_stop(&self, address: &str, settle_s: u16) -> Result<StopReply> {
+        let request = codec::encode(&annulet_protocol::status::PrepareStop { settle_s });
+        let mut connection = accepted(self.connect_to(address).await)?;
+        let body = accepted(connection.post("/v1/prepare-stop", request.into()).await)?;
+        let why = |error| format!("{address}: invalid response: {error}");
+        codec::decode_stop_reply(&body).map_err(|error| Error::new(ErrorKind::Internal, why(error)))
+    }
 }
 
 /// The timeout of the safe-to-stop check, in which the node waits up to two seconds for its peers.

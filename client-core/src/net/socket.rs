@@ -4,6 +4,7 @@
 //! and Node programs ignore it, but Swift programs do not. The standard library suppresses the
 //! signal for plain writes, but not for vectored ones.
 
+use crate::platform::send;
 use std::io::{ErrorKind, IoSlice, Result};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -13,24 +14,6 @@ use tokio::net::TcpStream;
 /// A TCP stream whose vectored writes suppress SIGPIPE.
 #[derive(Debug)]
 pub(super) struct Socket(pub(super) TcpStream);
-
-/// A non-blocking vectored write.
-#[cfg(target_os = "linux")]
-fn send(socket: &TcpStream, buffers: &[IoSlice<'_>]) -> Result<usize> {
-    use nix::sys::socket::{MsgFlags, sendmsg};
-    use std::os::fd::AsRawFd;
-    socket.try_io(tokio::io::Interest::WRITABLE, || {
-        let descriptor = socket.as_raw_fd();
-        let sent = sendmsg::<()>(descriptor, buffers, &[], MsgFlags::MSG_NOSIGNAL, None);
-        Ok(sent?)
-    })
-}
-
-/// On other systems, the runtime disables SIGPIPE on its sockets, or there are no signals.
-#[cfg(not(target_os = "linux"))]
-fn send(socket: &TcpStream, buffers: &[IoSlice<'_>]) -> Result<usize> {
-    socket.try_write_vectored(buffers)
-}
 
 impl AsyncRead for Socket {
     fn poll_read(

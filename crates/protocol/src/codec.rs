@@ -121,6 +121,15 @@ pub fn decode_status(bytes: &[u8]) -> Result<StatusReport, DecodeError> {
     Ok(report)
 }
 
+/// Decodes a request to prepare a stop.
+///
+/// # Errors
+/// If it is malformed or too long.
+pub fn decode_prepare_stop(bytes: &[u8]) -> Result<crate::status::PrepareStop, DecodeError> {
+    limit("bytes", bytes.len(), REQUEST_OVERHEAD_BYTES)?;
+    decode(bytes)
+}
+
 /// Decodes the result of a safe-to-stop check.
 ///
 /// # Errors

@@ -545,6 +545,23 @@ pub struct Hello {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(deserialize_with = "crate::bounded::list::<2, _, _>")]
     pub replaces: Vec<NodeId>,
+    /// Whether the sender is about to stop.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop: Option<StopIntent>,
+    /// The seconds since the sender started, during its first hour.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uptime_s: Option<u16>,
+}
+
+named! {
+    /// How far a node is with a stop that it coordinates with its peers.
+    pub enum StopIntent {
+        /// It waits for its turn.
+        Waiting = "waiting",
+        /// It may stop at any moment.
+        Claimed = "claimed",
+    }
+    else Claimed
 }
 
 /// A store incarnation, by which peers detect a wiped disk or a rollback to an old copy.

@@ -191,6 +191,13 @@ pub struct StopReply {
     pub reasons: Vec<StopReason>,
 }
 
+/// The body of `POST /v1/prepare-stop`, whose reply is a [`StopReply`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrepareStop {
+    /// For how many seconds after its start a peer does not count as up. At most an hour counts.
+    pub settle_s: u16,
+}
+
 /// A reason not to stop a node yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StopReason {

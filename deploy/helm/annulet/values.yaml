@@ -57,7 +57,10 @@ readinessDelaySeconds: 35
 # A further pause in a rolling update, in which a node receives the writes that it missed.
 # Kubernetes before 1.34 ignores it for this StatefulSet.
 minReadySeconds: 15
-# Keep this at least 5 seconds above limits.stop_ms.
+# The longest that a pod delays its stop while another is down or has just started. Keep it above
+# twice the time from a pod's stop until the end of its readinessDelaySeconds.
+stopWaitSeconds: 120
+# The time for the stop itself, after that wait. Keep it at least 5 seconds above limits.stop_ms.
 terminationGracePeriodSeconds: 30
 
 # The gateway, as the Service NAME-gateway. See docs/operations/gateway-containers.md.

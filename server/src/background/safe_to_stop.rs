@@ -11,6 +11,7 @@ use crate::storage::wrap::Plain;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::Hello;
 use annulet_protocol::status::{STOP_REASONS_MAX, StopReason, StopReasonKind, StopReply};
+use annulet_protocol::view::View;
 use annulet_replica::hints::store::Tally;
 use annulet_replica::rebalance::ownership::RangeOwnership;
 use annulet_replica::repair::siblings;
@@ -84,20 +85,24 @@ async fn look(state: &Arc<State>) -> Result<StopReply, StoreError> {
             undecided,
             lags: &lags,
         };
-        let reasons = safe_to_stop::reasons(&known)
-            .into_iter()
-            .take(STOP_REASONS_MAX);
-        let reasons = reasons.map(|reason| StopReason {
-            kind: kind(&reason),
-            message: reason.describe(&view),
-        });
-        Ok(StopReply {
-            node: state.node,
-            epoch: view.epoch,
-            reasons: reasons.collect(),
-        })
+        Ok(reply(state.node, &view, safe_to_stop::reasons(&known)))
     });
     looked.await.unwrap_or_else(|| Err(stops()))
+}
+
+pub(super) fn reply(node: NodeId, view: &View, reasons: Vec<Reason>) -> StopReply {
+    let reasons = reasons
+        .iter()
+        .take(STOP_REASONS_MAX)
+        .map(|reason| StopReason {
+            kind: kind(reason),
+            message: reason.describe(view),
+        });
+    StopReply {
+        node,
+        epoch: view.epoch,
+        reasons: reasons.collect(),
+    }
 }
 
 /// The nodes that refuse writes, among these peers and this node.

@@ -15,6 +15,8 @@ pub const PREFIX: &str = "ANNULET_SERVER_";
 #[derive(Debug, Default)]
 pub struct Environment {
     settings: Table,
+    /// The variables that gave those settings.
+    names: Vec<String>,
     unknown: Vec<String>,
 }
 
@@ -38,7 +40,10 @@ impl Environment {
                 .to_str()
                 .ok_or_else(|| named("the value is not UTF-8"))?;
             match read(&defaults, &setting.to_lowercase(), text).map_err(|why| named(&why))? {
-                Some(setting) => merge(&mut environment.settings, setting),
+                Some(setting) => {
+                    merge(&mut environment.settings, setting);
+                    environment.names.push(name.into_owned());
+                }
                 None => environment.unknown.push(name.into_owned()),
             }
         }
@@ -49,6 +54,24 @@ impl Environment {
     /// Kubernetes sets such variables for a Service named `annulet-server`.
     pub fn unknown(&self) -> &[String] {
         &self.unknown
+    }
+
+    /// A validation error with the name of the variable that it is about, if there is one.
+    pub fn blame(&self, why: &str) -> Option<String> {
+        let is_separator = |c: char| !c.is_ascii_alphanumeric() && !"_.".contains(c);
+        let setting = why.split(is_separator).find(|word| !word.is_empty())?;
+        let exact = format!("{PREFIX}{}", setting.replace('.', "_").to_uppercase());
+        let in_table = setting.split_once('.').filter(|(table, key)| {
+            self.settings
+                .get(*table)
+                .is_some_and(|table| table.get(key).is_some())
+        });
+        let whole = in_table.map(|(table, _)| format!("{PREFIX}{}", table.to_uppercase()));
+        let name = [Some(exact), whole]
+            .into_iter()
+            .flatten()
+            .find(|name| self.names.contains(name))?;
+        Some(format!("environment variable {name}: {why}"))
     }
 
     /// Lets the file omit this required setting, because the caller sets it afterwards.

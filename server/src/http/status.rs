@@ -4,7 +4,9 @@ use super::respond::{self, Refused, Response, refusal};
 use crate::background::{self, safe_to_stop, space};
 use crate::state::State;
 use annulet_protocol::codec;
+use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
 use annulet_protocol::message::FailureKind;
+use annulet_protocol::status::PrepareStop;
 use annulet_replica::storage::StoreError;
 use http::StatusCode;
 use serde::Serialize;
@@ -33,6 +35,17 @@ pub(super) async fn safe_to_stop(state: &Arc<State>) -> Result<Response, Refused
         false => StatusCode::CONFLICT,
     };
     Ok(message(status, &reply))
+}
+
+/// Announces that this node wants to stop, and reports why it must wait.
+pub(super) async fn prepare_stop(
+    state: &Arc<State>,
+    request: http::Request<super::Arriving>,
+) -> Result<Response, Refused> {
+    let (body, _share) = super::body::message(state, request, REQUEST_OVERHEAD_BYTES).await?;
+    let PrepareStop { settle_s } = codec::decode_prepare_stop(&body).map_err(Refused::from)?;
+    let reply = background::prepare_stop::ask(state, settle_s).await;
+    Ok(message(StatusCode::OK, &reply))
 }
 
 /// Compacts the store, and answers when that is done.

@@ -89,6 +89,8 @@ impl ServedView {
             recovering: false,
             start: None,
             replaces: Vec::new(),
+            stop: None,
+            uptime_s: None,
         }
     }
 }

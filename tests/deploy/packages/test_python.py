@@ -11,6 +11,8 @@ from harness import ROOT
 from installs import PYTHON_PROGRAM, VERSION, check_licenses, documented, package
 
 WHEEL = "annulet-*-cp310-abi3-*.whl"
+# Cargo's 1.0.0-rc.1 is Python's 1.0.0rc1.
+SDIST = "annulet-{}.tar.gz".format(re.sub(r"-([a-z]+)\.?", r"\1", VERSION))
 # Fails for an interpreter that cannot create environments, or that needs another wheel.
 PROBE = """
 import ensurepip, sys, sysconfig, venv
@@ -63,6 +65,6 @@ def test_both_wheels_give_a_project_the_pytest_fixtures(project):
 
 def test_the_sdist_builds_and_installs(project, stored):
     project.run(sys.executable, "-m", "venv", ".venv")
-    project.run(".venv/bin/pip", "install", package(f"annulet-{VERSION}.tar.gz"))
+    project.run(".venv/bin/pip", "install", package(SDIST))
     project.run(".venv/bin/python", "-c", PYTHON_PROGRAM)
     assert stored() == "python"

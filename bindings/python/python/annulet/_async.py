@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Coroutine
 from contextlib import nullcontext, suppress
 from functools import wraps
 from inspect import isawaitable
-from os import register_at_fork
 
 from . import _annulet, _calls
 from ._calls import BucketCalls, ClientCalls, LockCalls, ScanCalls, ScanIterator, SessionCalls
@@ -15,8 +15,9 @@ from ._errors import Error
 from ._watch import WatchCalls, WatchEvent
 
 _Operation = _annulet.Operation
-# A forked child never receives the results that the parent's event loops wait for.
-register_at_fork(after_in_child=_annulet.forked)
+if hasattr(os, "register_at_fork"):
+    # A forked child never receives the results that the parent's event loops wait for.
+    os.register_at_fork(after_in_child=_annulet.forked)
 
 
 async def _run(operation):

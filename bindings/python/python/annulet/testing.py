@@ -98,6 +98,11 @@ def local_cluster(*, nodes: int = 3, timeout: float = 120) -> Iterator[LocalClus
 
 
 def _find_binary() -> str:
+    if os.name == "nt":
+        raise StartError(
+            "the Annulet server does not run on Windows: run the tests in WSL, or start a cluster "
+            "in WSL or a container and connect to it (see docs/platforms.md)"
+        )
     if given := os.environ.get("ANNULET_BIN"):
         if found := shutil.which(given):
             return os.path.abspath(found)
@@ -166,7 +171,8 @@ def _close_lifelines() -> None:
 
 
 _lifelines: set[IO[bytes]] = set()
-os.register_at_fork(after_in_child=_close_lifelines)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_close_lifelines)
 
 _NODES_MAX = 64
 _TIMEOUT_MAX = 3600

@@ -52,6 +52,8 @@ actor Runner {
                 throw Unexpected("expected \(each.count) results, got \(shown)")
             }
             for (expected, one) in zip(each, all) { try expect(expected, one) }
+        } else if case .each(let all) = shown {
+            for case .failed(let error) in all { throw error }
         }
         for (part, name) in step["save"]?.fields ?? [:] {
             saved[try text(name)] = try shown.part(part)

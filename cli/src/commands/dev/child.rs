@@ -7,6 +7,7 @@ use annulet_server::ServerError;
 use annulet_server::config::environment::PREFIX;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -41,7 +42,11 @@ pub(super) enum Event {
 
 impl Server {
     /// Starts a server, and sends its events to `events` with its node number.
-    pub(super) fn start(node: Node, events: mpsc::Sender<(usize, Event)>) -> Result<Self, Failure> {
+    pub(super) fn start(
+        node: Node,
+        listen: Option<IpAddr>,
+        events: mpsc::Sender<(usize, Event)>,
+    ) -> Result<Self, Failure> {
         let Node {
             number,
             id,
@@ -59,9 +64,14 @@ impl Server {
                 command.env_remove(name);
             }
         }
-        let mut child = command
+        command
             .args(["serve", "--exit-with-stdin", "--config"])
-            .arg(&config)
+            .arg(&config);
+        if let Some((ip, own)) = listen.zip(address.parse::<SocketAddr>().ok()) {
+            let listen = SocketAddr::new(ip, own.port()).to_string();
+            command.args(["--listen", &listen, "--advertise", &address]);
+        }
+        let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(log_file)

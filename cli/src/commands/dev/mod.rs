@@ -16,6 +16,7 @@ use annulet_gateway::connections::Listener;
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -43,6 +44,10 @@ pub(crate) struct DevArgs {
     /// ports of the previous run]
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
+    /// IP address that the nodes listen on, such as 0.0.0.0 in a container whose ports are
+    /// published. Clients still connect to 127.0.0.1 [default: 127.0.0.1]
+    #[arg(long, value_name = "IP")]
+    listen: Option<IpAddr>,
     /// Also serve the Redis protocol on loopback, without a password. Database 0 is the strong
     /// bucket `redis`, and 1 to 15 get `redis-N` at their first use
     /// [default address: 127.0.0.1:6379]
@@ -60,6 +65,12 @@ pub(crate) async fn run(args: DevArgs, common: &Common) -> Result<Exit, Failure>
     let mut signals = StopSignals::catch()?;
     if args.exit_with_stdin {
         signals.watch_stdin()?;
+    }
+    if args.listen.is_none()
+        && !common.json
+        && super::serve::is_unreachable_in_container("localhost")
+    {
+        output::note("warning: add --listen 0.0.0.0 to serve clients outside this container");
     }
     let redis = match &args.redis {
         Some(address) => Some(LocalRedis::bind(address).await?),
@@ -80,6 +91,7 @@ pub(crate) async fn run(args: DevArgs, common: &Common) -> Result<Exit, Failure>
             (args.nodes.map(usize::from), &args.regions),
             args.port,
         )?,
+        listen: args.listen,
         servers: Vec::new(),
     };
     let ended = cluster.serve(args.port, redis, common, &mut signals).await;
@@ -92,6 +104,7 @@ pub(crate) async fn run(args: DevArgs, common: &Common) -> Result<Exit, Failure>
 struct Cluster {
     /// Holds the directory's lock.
     layout: Layout,
+    listen: Option<IpAddr>,
     /// The servers that were started and not yet stopped, by node number.
     servers: Vec<Server>,
 }
@@ -156,7 +169,8 @@ impl Cluster {
         // Each server sends at most two events.
         let (sender, mut events) = mpsc::channel(nodes.len() * 2);
         for node in nodes {
-            self.servers.push(Server::start(node, sender.clone())?);
+            self.servers
+                .push(Server::start(node, self.listen, sender.clone())?);
         }
         drop(sender);
         let mut starting: BTreeSet<_> = (1..=self.servers.len()).collect();

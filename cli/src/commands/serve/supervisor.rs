@@ -3,6 +3,7 @@
 //! The supervisor has its own thread and runtime, so it works while the server's threads are
 //! blocked on the disk.
 
+use super::systemd::Log;
 use crate::clock;
 use crate::failure::{Exit, Failure};
 use crate::signals::StopSignals;
@@ -14,7 +15,7 @@ use tokio::sync::{Notify, oneshot};
 
 /// The process-wide state of `annulet serve`.
 pub(crate) struct Supervisor {
-    log: LogQueue,
+    log: Log,
     json: bool,
     /// Set once the server has opened its store.
     stop_limit: OnceLock<Duration>,
@@ -27,7 +28,7 @@ impl Supervisor {
     /// Routes standard error, panics included, through a queue that never blocks.
     pub(crate) fn new(json: bool) -> Result<Arc<Self>, Failure> {
         Ok(Arc::new(Self {
-            log: LogQueue::start(std::io::stderr()).map_err(no_thread)?,
+            log: Log::new(LogQueue::start(std::io::stderr()).map_err(no_thread)?),
             json,
             stop_limit: OnceLock::new(),
             panic: OnceLock::new(),
@@ -35,7 +36,7 @@ impl Supervisor {
         }))
     }
 
-    pub(super) fn log(&self) -> LogQueue {
+    pub(super) fn log(&self) -> Log {
         self.log.clone()
     }
 
@@ -95,11 +96,12 @@ impl Supervisor {
         };
         let exit = outcome.unwrap_or_else(|failure| {
             if let Some(report) = failure.report(self.json) {
-                self.log.push(format!("{report}\n").as_bytes());
+                self.log
+                    .push(tracing::Level::ERROR, format!("{report}\n").as_bytes());
             }
             failure.exit()
         });
-        self.log.drain(LOG_DRAIN_MAX);
+        self.log.queue().drain(LOG_DRAIN_MAX);
         exit
     }
 

@@ -1,4 +1,5 @@
 //! What an operator learns about a node's certificate that expires.
+#![expect(clippy::disallowed_methods, reason = "real nodes read the real clock")]
 
 use super::Servers;
 use rcgen::{CertificateParams, Issuer, KeyPair, SanType, date_time_ymd};

@@ -39,6 +39,8 @@ fn greetings_never_change() {
         recovering: false,
         start: None,
         replaces: Vec::new(),
+        stop: None,
+        uptime_s: None,
     };
     let off = Hello {
         clock_off: true,

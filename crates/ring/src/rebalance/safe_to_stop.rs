@@ -12,8 +12,10 @@
 //! them. A replica that is reachable but rejects writes does not count towards write quorums.
 
 mod group;
+mod turn;
 
 pub use group::group_reasons;
+pub use turn::{Turn, reasons_to_wait};
 
 use crate::placement::layout::Layout;
 use crate::placement::replicas::{Nodes, current_lists, next_lists};
@@ -151,7 +153,7 @@ pub fn reasons(input: &StopInput<'_>) -> Vec<Reason> {
     };
     reasons.extend(lost.into_iter().map(reason));
     reasons.extend(lost_writes(input));
-    reasons.extend(lost_voter_majority(input));
+    reasons.extend(lost_voter_majority(input.view, input.own, input.peers));
     let hints = input.hints.iter().filter(|(_, records)| **records > 0);
     reasons.extend(hints.map(|(owner, records)| Reason::Hints {
         owner: *owner,
@@ -248,14 +250,16 @@ fn needing(regions: &[Nodes], own: NodeId, answers: impl Fn(&NodeId) -> bool) ->
     }
 }
 
-fn lost_voter_majority(input: &StopInput<'_>) -> Option<Reason> {
-    let keepers = &input.view.tip.keepers;
-    if !keepers.contains(&input.own) {
+fn lost_voter_majority(view: &View, own: NodeId, peers: &BTreeMap<NodeId, u64>) -> Option<Reason> {
+    let keepers = &view.tip.keepers;
+    if !keepers.contains(&own) {
         return None;
     }
     let knows = |node: &NodeId| {
-        let epoch = input.peers.get(node);
-        *node != input.own && epoch.is_some_and(|epoch| *epoch >= input.view.ordinal())
+        *node != own
+            && peers
+                .get(node)
+                .is_some_and(|epoch| *epoch >= view.ordinal())
     };
     let others = keepers.iter().filter(|node| knows(node)).count();
     (others < majority(keepers.len())).then_some(Reason::Keepers {

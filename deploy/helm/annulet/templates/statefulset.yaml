@@ -1,4 +1,7 @@
 {{- $name := include "annulet.name" . -}}
+{{- /* The defaults are for `helm upgrade --reuse-values` from a chart without these values. */ -}}
+{{- $delay := .Values.readinessDelaySeconds | default 35 | int -}}
+{{- $wait := .Values.stopWaitSeconds | default 120 | int -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -8,8 +11,8 @@ metadata:
 spec:
   serviceName: {{ $name }}
   replicas: {{ .Values.replicas }}
-  # No node becomes ready without its peers, so the pods must not wait for each other. Updates
-  # still restart one pod at a time.
+  # No node becomes ready without its peers, so the pods must not wait for each other. Overlapping
+  # rollouts can then stop several pods at once, so the preStop hook makes them take turns.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
@@ -28,7 +31,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      terminationGracePeriodSeconds: {{ add $wait .Values.terminationGracePeriodSeconds }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -101,6 +104,10 @@ spec:
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
+          lifecycle:
+            preStop:
+              exec:
+                command: [annulet, node, prepare-stop, "--max-wait={{ $wait }}s", "--settle={{ min $delay 3600 }}s"]
           # /healthz answers before the node opens its store, and does not depend on its peers. So
           # no startup probe has to guess how long a migration or a wait for peers can take.
           # /readyz here would kill a waiting node, and a TCP probe counts as a failed TLS handshake.
@@ -119,8 +126,7 @@ spec:
               path: /readyz
             # Peers and clients keep a replaced pod's old address until their DNS caches expire.
             # The wait is part of readiness, because evictions ignore minReadySeconds.
-            {{- /* The default is for `helm upgrade --reuse-values` from a chart without the value. */}}
-            initialDelaySeconds: {{ .Values.readinessDelaySeconds | default 35 }}
+            initialDelaySeconds: {{ $delay }}
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 3

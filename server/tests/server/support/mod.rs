@@ -58,6 +58,8 @@ pub(crate) fn hello(node: NodeId) -> Hello {
         recovering: false,
         start: None,
         replaces: Vec::new(),
+        stop: None,
+        uptime_s: None,
     }
 }
 

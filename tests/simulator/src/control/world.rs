@@ -321,5 +321,7 @@ fn hello(view: &View) -> Hello {
         recovering: false,
         start: None,
         replaces: Vec::new(),
+        stop: None,
+        uptime_s: None,
     }
 }

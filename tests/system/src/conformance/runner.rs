@@ -103,6 +103,9 @@ impl Runner<'_> {
         match (expected, &shown) {
             (Some(expected), shown) => expect(expected, shown, &self.saved)?,
             (None, Shown::Failed(_)) => return Err(format!("got {}", short(&shown))),
+            (None, Shown::Each(all)) if all.iter().any(|one| matches!(one, Shown::Failed(_))) => {
+                return Err(format!("a part failed in {}", short(&shown)));
+            }
             (None, _) => {}
         }
         let Some(save) = step.get("save").and_then(Value::as_object) else {

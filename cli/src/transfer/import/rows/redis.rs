@@ -42,7 +42,7 @@ pub(crate) struct RedisArgs {
     /// The most that Redis may have to buffer for the import, such as 1MiB. Defaults to half of its
     /// free memory, up to 32MiB
     #[arg(long, value_name = "SIZE", value_parser = units::size)]
-    redis_buffer: Option<u64>,
+    redis_buffer: Option<usize>,
     /// CA certificates of a rediss:// server (PEM). Defaults to the system's CAs
     #[arg(long, value_name = "F")]
     redis_ca: Option<PathBuf>,

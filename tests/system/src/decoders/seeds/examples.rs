@@ -160,6 +160,8 @@ pub(super) fn hello() -> Hello {
         recovering: false,
         start: None,
         replaces: Vec::new(),
+        stop: None,
+        uptime_s: None,
     }
 }
 

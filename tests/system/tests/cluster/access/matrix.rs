@@ -61,6 +61,7 @@ async fn every_route_admits_exactly_its_roles(frames: bool) {
         ("POST", "/v1/compact", "admin"),
         ("POST", "/v1/trust-clocks", "admin"),
         ("GET", "/v1/top", "admin"),
+        ("POST", "/v1/prepare-stop", "peer admin"),
         ("POST", "/v1/members", "peer admin"),
         ("POST", "/v1/peer/hello", "peer"),
         ("POST", "/v1/peer/chain", "peer"),

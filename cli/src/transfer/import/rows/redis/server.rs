@@ -84,10 +84,10 @@ pub(super) fn prepare(
 /// The bytes of commands and replies that the server can buffer without evicting.
 pub(super) fn budget_bytes(
     connection: &mut Connection,
-    given: Option<u64>,
+    given: Option<usize>,
 ) -> Result<usize, Failure> {
     if let Some(given) = given {
-        return Ok(given.clamp(BUDGET_BYTES_MIN, BUDGET_BYTES_MAX) as usize);
+        return Ok((given as u64).clamp(BUDGET_BYTES_MIN, BUDGET_BYTES_MAX) as usize);
     }
     let info = Info::ask(connection, "memory")?;
     let free = info.and_then(|info| match info.number("maxmemory")? {
