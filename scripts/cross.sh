@@ -56,14 +56,21 @@ build)
     export TARGET_CFLAGS=-Wno-date-time
     suffix=
     [[ $3 != *-linux-gnu ]] || suffix=.2.34
-    if [[ $3 == *-windows-gnu ]]; then
-        # napi-build insists on this library, although the module finds Node's functions itself.
-        export LIBNODE_PATH=$cache/libnode
-        mkdir -p "$LIBNODE_PATH"
-        touch "$LIBNODE_PATH/libnode.dll"
-        echo '!<arch>' >"$LIBNODE_PATH/libnode.a"
+    options=(--locked --profile "$2" --target "$3$suffix")
+    if [[ $3 != *-windows-gnu ]]; then
+        exec cargo zigbuild "${options[@]}" -p annulet-python -p annulet-node
     fi
-    cargo zigbuild --locked --profile "$2" --target "$3$suffix" -p annulet-python -p annulet-node
+    # napi-build insists on this library, although the module finds Node's functions itself.
+    export LIBNODE_PATH=$cache/libnode
+    mkdir -p "$LIBNODE_PATH"
+    [[ -e $LIBNODE_PATH/libnode.dll ]] || touch "$LIBNODE_PATH/libnode.dll"
+    echo '!<arch>' >"$LIBNODE_PATH/libnode.a"
+    # cargo-zigbuild drops rustc's list of exports, and a DLL cannot export all symbols.
+    for module in python:PyInit__annulet node:napi_register_module_v1; do
+        exports=$cache/${module%:*}.def
+        printf 'EXPORTS\n%s\n' "${module#*:}" >"$exports"
+        cargo-zigbuild rustc "${options[@]}" -p "annulet-${module%:*}" -- "-Clink-arg=$exports"
+    done
     ;;
 check)
     provide_standard_library "$2"
