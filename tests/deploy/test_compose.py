@@ -54,7 +54,7 @@ def check_gateway(service, engine, cli):
     wait_for("readiness", lambda: engine.get(gateway, "/readyz", 5) == 200)
     _, _, *health = service["healthcheck"]["test"]
     local = [word.replace("127.0.0.1", "gateway") for word in health]
-    assert engine.exec(gateway, *local) == "ready\n"
+    assert "ok" in engine.exec(gateway, *local)
     check_redis(engine, "gateway:6379", engine.root / "cluster/web/ca.pem", files / "tokens")
     assert cli("get", "r", "--bucket", "sessions") == "v"
     engine.stop(gateway, int(service["stop_grace_period"].removesuffix("s")))

@@ -76,7 +76,10 @@ wine:windows)
     done
     mount -t proc proc "$home/tree/proc"
     export WINEPREFIX=/wine WINEDEBUG=-all WINEDLLOVERRIDES='mscoree,mshtml='
-    exec chroot "$home/tree" env --chdir="$PWD" wine "$home/programs/$3.exe" "${@:4}"
+    # The server saves the registry as it exits, which the end of this namespace would prevent.
+    # shellcheck disable=SC2016 # The inner shell expands these.
+    exec chroot "$home/tree" env --chdir="$PWD" sh -c 'wine "$@"; code=$?; wineserver -w; exit $code' \
+        sh "$home/programs/$3.exe" "${@:4}"
     ;;
 *)
     sed -n '2,8s/^# \{0,1\}//p' "$0" >&2

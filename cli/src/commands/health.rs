@@ -21,8 +21,8 @@ pub(crate) struct HealthArgs {
     config: PathBuf,
 }
 
-const HELP: &str = "Exits with 0 if the node or gateway is ready, and with 1 otherwise. It needs no \
-    profile, sends no credentials, and does not verify the certificate.";
+const HELP: &str = "Exits with 0 if the node or gateway is ready, and with 1 otherwise. It needs \
+    no profile, sends no credentials, and does not verify the certificate.";
 const DEFAULT_ADDRESS: &str = "127.0.0.1:7400";
 /// A gateway takes up to five seconds to answer.
 const TIMEOUT: Duration = Duration::from_secs(5);

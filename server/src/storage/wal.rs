@@ -99,8 +99,8 @@ impl Inspection {
         Ok(inspection)
     }
 
-    /// Checks the log of a run that did not stop cleanly. Every start syncs a record, so a log
-    /// without any was emptied, unless the run ended just after a flush. It counts as torn.
+    /// Checks the log of a run that did not stop cleanly. A record follows every start and every
+    /// flush, so a log without any was most likely emptied. It counts as torn.
     ///
     /// # Errors
     /// If there is no file. RocksDB creates the next one before it deletes the last.

@@ -6,8 +6,8 @@ use crate::support::{CLUSTER, NODE, Running};
 use annulet_protocol::ids::Incarnation;
 use annulet_replica::metadata;
 use annulet_replica::storage::{Change, Family, Store};
-use annulet_server::storage::Engine;
 use annulet_server::storage::identity::{Claim, Folder, Owner, Suspicion};
+use annulet_server::storage::{Engine, Urgency};
 use annulet_server::{Config, Server};
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
@@ -318,6 +318,22 @@ async fn after_a_crash_a_missing_log_is_refused_and_an_emptied_one_counts_as_tor
     let store = open(&config.data.join("store"));
     let opened = metadata::open::open(&store, NODE, None).unwrap();
     assert!(opened.chain.is_recovering());
+}
+
+#[tokio::test]
+async fn a_crash_after_space_was_reclaimed_needs_no_recovery() {
+    let (_folder, config) = used().await;
+    drop(Server::bind(config.clone()).await.unwrap());
+    let store = open(&config.data.join("store"));
+    let put = Change::Put(Family::Notes, "test".into(), "value".into());
+    store.write(vec![put]).unwrap();
+    store.settle().unwrap();
+    store.reclaim(Urgency::Requested, &|| u64::MAX).unwrap();
+    drop(store);
+    drop(Server::bind(config.clone()).await.unwrap());
+    let store = open(&config.data.join("store"));
+    let opened = metadata::open::open(&store, NODE, None).unwrap();
+    assert!(!opened.chain.is_recovering());
 }
 
 #[tokio::test]

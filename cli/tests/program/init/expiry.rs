@@ -44,6 +44,8 @@ fn the_status_and_the_log_warn_in_the_last_tenth_of_a_lifetime() {
     reissue(&servers, SystemTime::now() + 11 * DAY);
     servers.start(&[0]);
     servers.await_healthy();
+    // One node is too few for its three replicas.
+    servers.run(&["bucket", "delete", "default"]).expect(0);
     servers.run(&["cluster", "status", "--check"]).expect(0);
     assert!(!servers.log(0).contains("expires soon"));
 

@@ -53,10 +53,10 @@ fn a_node_reports_its_start_while_it_waits_for_peers_and_is_healthy_once_ready()
     assert!(servers.health(0).expect(1).text().starts_with("no answer"));
     let socket = servers.start_as_unit(0);
     assert!(await_message(&socket, "READY=1").contains("waiting for peers"));
-    assert_eq!(servers.health(0).expect(1).text(), "starting\n");
+    assert_eq!(servers.health(0).expect(1).text(), "starting");
     servers.start(&[1]);
     await_message(&socket, "READY=1\nSTATUS=ready");
-    assert_eq!(servers.health(0).expect(0).text(), "ready\n");
+    assert_eq!(servers.health(0).expect(0).text(), "ready");
     let log = servers.log(0);
     let warning = log.lines().find(|line| line.contains("this container"));
     assert!(warning.unwrap().starts_with("<4>"), "{log}");

@@ -160,6 +160,7 @@ const RUST_ONLY: [(&str, &[&str]); 4] = [
         &[
             "accept_loss",
             "cancel_removal",
+            "prepare_stop",
             "compact",
             "top_keys",
             "trust_clocks",

@@ -48,5 +48,6 @@ mod space;
 mod stale_view;
 mod strong;
 mod torn;
+mod tower;
 mod transport;
 mod wire;

@@ -16,7 +16,7 @@ use super::files::Tables;
 use super::garbage::{Region, Survey};
 use crate::storage::rocks::{RocksStore, failed};
 use crate::storage::{Engine, Reclaimed, Stall, Urgency};
-use annulet_replica::storage::{Batch, Change, Family, StoreError};
+use annulet_replica::storage::{Batch, Change, Family, Store, StoreError};
 use rocksdb::properties::{
     CUR_SIZE_ALL_MEM_TABLES, ESTIMATE_NUM_KEYS, NUM_DELETES_ACTIVE_MEM_TABLE,
     NUM_ENTRIES_ACTIVE_MEM_TABLE,
@@ -210,7 +210,9 @@ impl Pass<'_> {
         if store.health().background_errors > self.background_errors {
             return Err(Halt::Failed(self.diagnose()));
         }
-        self.need(0).map(drop)
+        self.need(0)?;
+        // A compaction flushes first.
+        self.mark_log()
     }
 
     /// Finds out why a compaction failed: an empty write returns the error that stops writes.
@@ -271,7 +273,17 @@ impl Pass<'_> {
 
     fn flush(&self, family: Family) -> Result<(), Halt> {
         let flushed = self.store.db.flush_cf(self.store.family(family));
-        flushed.map_err(|error| Halt::Failed(failed(error)))
+        flushed.map_err(|error| Halt::Failed(failed(error)))?;
+        self.mark_log()
+    }
+
+    /// Writes a record without changes into the log file that a flush has started. After a crash,
+    /// a log without records counts as emptied, and the node would recover for nothing.
+    fn mark_log(&self) -> Result<(), Halt> {
+        let marked = self.store.write_together(&[]);
+        marked
+            .and_then(|()| self.store.sync())
+            .map_err(Halt::Failed)
     }
 
     /// Changes whenever a search for garbage may find more.
