@@ -25,7 +25,7 @@ use std::hint::black_box;
 use std::process::Command;
 
 const BASELINE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/instructions.txt");
-const TEST: &str = "the_hot_paths_have_not_grown";
+const TEST: &str = "long_tier_the_hot_paths_have_not_grown";
 /// Names the case that a process under Callgrind runs.
 const CASE: &str = "ANNULET_INSTRUCTIONS_CASE";
 const CASES: [(&str, fn()); 4] = [
@@ -39,7 +39,7 @@ const PUTS: u64 = 1_024;
 const REQUESTS: u64 = 16;
 
 #[test]
-fn the_hot_paths_have_not_grown() {
+fn long_tier_the_hot_paths_have_not_grown() {
     if let Ok(case) = std::env::var(CASE) {
         return CASES.iter().find(|(name, _)| *name == case).unwrap().1();
     }

@@ -202,7 +202,7 @@ fn a_location_that_cannot_work_is_refused_without_a_cluster() {
 }
 
 #[test]
-fn a_backup_names_an_unavailable_bucket_and_can_be_completed_without_it() {
+fn long_tier_a_backup_names_an_unavailable_bucket_and_can_be_completed_without_it() {
     let dev = Dev::start();
     run(&dev, "bucket create pages --mode lww --replicas 1").expect(0);
     run(&dev, "put k v").expect(0);

@@ -69,7 +69,7 @@ fn members(place: &Place) -> Vec<Value> {
 }
 
 #[test]
-fn servers_that_are_started_by_flags_join_are_replaced_and_leave() {
+fn long_tier_servers_that_are_started_by_flags_join_are_replaced_and_leave() {
     let addresses = reserve_addresses(4);
     let place = place(addresses[0]);
     let node = |args: &[&str]| {

@@ -138,7 +138,7 @@ fn exported(dev: &Dev, bucket: &str) -> Vec<String> {
 }
 
 #[test]
-fn servers_that_are_away_only_make_it_slower_until_patience_ends() {
+fn long_tier_servers_that_are_away_only_make_it_slower_until_patience_ends() {
     let dev = Dev::start();
     let lines: String = (0..3_000)
         .map(|i| format!("{}\n", json!({ "key": format!("k{i}"), "value": "v" })))
@@ -191,7 +191,7 @@ fn servers_that_are_away_only_make_it_slower_until_patience_ends() {
 type Records = BTreeMap<Vec<u8>, (Vec<u8>, Option<u64>)>;
 
 #[test]
-fn records_come_back_as_they_were_although_the_program_is_killed() {
+fn long_tier_records_come_back_as_they_were_although_the_program_is_killed() {
     let dev = Dev::start();
     let records = records();
     let lines: String = records.iter().map(line).collect();
@@ -386,7 +386,7 @@ fn has_progress(state: &Path, progress: &[&str]) -> bool {
 }
 
 #[test]
-fn files_come_back_as_they_were_although_the_program_is_killed() {
+fn long_tier_files_come_back_as_they_were_although_the_program_is_killed() {
     let dev = Dev::start();
     let files = files();
     let source = dev.place.path("source");

@@ -506,7 +506,7 @@ fn a_log_that_cannot_be_synced_is_not_gone_on_with() {
 }
 
 #[test]
-fn checksums_are_made_by_the_processor() {
+fn long_tier_checksums_are_made_by_the_processor() {
     if !cfg!(target_arch = "x86_64") {
         return;
     }

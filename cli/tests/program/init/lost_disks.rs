@@ -53,7 +53,7 @@ impl Servers {
 }
 
 #[test]
-fn a_founder_without_its_disk_waits_while_its_peers_are_down_and_then_replaces_itself() {
+fn long_tier_a_founder_without_its_disk_waits_for_its_peers_and_then_replaces_itself() {
     let (mut servers, ids) = Servers::with_value();
     servers.kill(&[1, 2]);
     servers.lose_disks(&[0]);
@@ -64,7 +64,7 @@ fn a_founder_without_its_disk_waits_while_its_peers_are_down_and_then_replaces_i
 }
 
 #[test]
-fn two_servers_without_their_disks_wait_for_the_third_that_is_cut_off() {
+fn long_tier_two_servers_without_their_disks_wait_for_the_third_that_is_cut_off() {
     let (mut servers, ids) = Servers::with_value();
     servers.signal(2, "STOP");
     servers.lose_disks(&[0, 1]);
@@ -91,7 +91,7 @@ fn two_servers_without_their_disks_wait_for_the_third_that_is_cut_off() {
 }
 
 #[test]
-fn a_copy_of_a_running_servers_bundle_does_not_replace_it() {
+fn long_tier_a_copy_of_a_running_servers_bundle_does_not_replace_it() {
     let (servers, ids) = Servers::with_value();
     let mut command = servers.command(0);
     command.env("ANNULET_SERVER_DATA", "other");
@@ -102,7 +102,7 @@ fn a_copy_of_a_running_servers_bundle_does_not_replace_it() {
 }
 
 #[test]
-fn a_first_server_that_lost_its_disk_defers_to_the_servers_that_were_added() {
+fn long_tier_a_first_server_that_lost_its_disk_defers_to_the_servers_that_were_added() {
     let mut servers = Servers::new(1);
     servers.start(&[0]);
     servers.await_healthy();
@@ -134,7 +134,7 @@ fn a_first_server_that_lost_its_disk_defers_to_the_servers_that_were_added() {
 }
 
 #[test]
-fn a_roll_onto_empty_directories_stops_at_the_second_node_and_loses_nothing() {
+fn long_tier_a_roll_onto_empty_directories_stops_at_the_second_node_and_loses_nothing() {
     let (mut servers, ids) = Servers::with_value();
     // Its partitions cannot be rebuilt, so the first replacement stays unfinished.
     let create = ["bucket", "create", "single", "--mode=lww", "--replicas=1"];
@@ -163,7 +163,7 @@ fn a_roll_onto_empty_directories_stops_at_the_second_node_and_loses_nothing() {
 }
 
 #[test]
-fn a_clone_of_a_running_node_exits_and_a_stopped_node_can_move() {
+fn long_tier_a_clone_of_a_running_node_exits_and_a_stopped_node_can_move() {
     let (mut servers, ids) = Servers::with_value();
     let elsewhere = reserve_addresses(1)[0].to_string();
     let start_clone = |servers: &Servers, advertise: &str| {
@@ -202,7 +202,7 @@ fn a_clone_of_a_running_node_exits_and_a_stopped_node_can_move() {
 }
 
 #[test]
-fn a_cancelled_decommission_returns_the_partitions_to_the_node() {
+fn long_tier_a_cancelled_decommission_returns_the_partitions_to_the_node() {
     let mut servers = Servers::new(4);
     servers.start(&[0, 1, 2, 3]);
     let ids = servers.await_healthy();

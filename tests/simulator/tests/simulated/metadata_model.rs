@@ -90,7 +90,7 @@ fn noticed(broken: Broken, scenario: &Scenario, rule: &str) {
 }
 
 #[test]
-fn one_record_is_decided_to_follow_an_epoch() {
+fn long_tier_one_record_is_decided_to_follow_an_epoch() {
     holds(&handed_over().deaths(1));
     holds(&contended());
     holds(&grown().deaths(2));
@@ -102,7 +102,7 @@ fn one_record_is_decided_to_follow_an_epoch() {
 }
 
 #[test]
-fn another_can_be_decided_whoever_dies() {
+fn long_tier_another_can_be_decided_whoever_dies() {
     holds(&replaced().deaths(1));
 }
 
@@ -115,12 +115,12 @@ fn a_recovery_undoes_nothing_that_the_living_hold() {
 }
 
 #[test]
-fn two_recoveries_at_once_end_with_one_chain() {
+fn long_tier_two_recoveries_at_once_end_with_one_chain() {
     holds(&one_keeper().recoveries(2).deaths(1).returning());
 }
 
 #[test]
-fn nobody_leaves_its_chain_silently_where_recoveries_ask_a_few() {
+fn long_tier_nobody_leaves_its_chain_silently_where_recoveries_ask_a_few() {
     holds(&one_keeper().recoveries(1).deaths(1).partial().returning());
     holds(&one_keeper().recoveries(2).deaths(1).partial());
 }

@@ -62,7 +62,7 @@ fn directed_scenarios_keep_every_promise() {
 }
 
 #[test]
-fn a_touch_of_many_siblings_ends_before_replicas_are_compared() {
+fn long_tier_a_touch_of_many_siblings_ends_before_replicas_are_compared() {
     let violation = run(454_616_454, SEEDS.options).err();
     assert_eq!(violation.map(|violation| violation.oracle), None);
 }

@@ -90,7 +90,7 @@ fn noticed(broken: Broken, scenario: &Scenario) {
 }
 
 #[test]
-fn reads_see_what_was_written_whoever_owns_it_by_then() {
+fn long_tier_reads_see_what_was_written_whoever_owns_it_by_then() {
     holds(&Scenario::new(REPLACED, &one_write(1)).pushing());
     holds(&Scenario::new(ALL_REPLACED, &one_write(2)));
     holds(&Scenario::new(REPLACED_TWICE, &one_write(1)));
@@ -152,14 +152,14 @@ fn who_owns_a_key_again_before_it_has_handed_it_over_goes_on_with_it() {
 }
 
 #[test]
-fn two_writes_are_read_in_one_order() {
+fn long_tier_two_writes_are_read_in_one_order() {
     let acts = [Act::write(1), Act::write(2), Act::read()];
     holds(&Scenario::new(ALL_REPLACED, &acts));
     holds(&Scenario::new(REGAINED, &acts).pushing());
 }
 
 #[test]
-fn a_strong_key_has_one_history_whoever_owns_it() {
+fn long_tier_a_strong_key_has_one_history_whoever_owns_it() {
     holds(&Scenario::new(REPLACED, &two_changes(0)));
     holds(&Scenario::new(ALL_REPLACED, &two_changes(1)));
     // One begins before both moves, the other one at any time.
@@ -196,7 +196,7 @@ fn noticed_by_all(broken: Broken) {
 }
 
 #[test]
-fn weaker_copies_are_noticed() {
+fn long_tier_weaker_copies_are_noticed() {
     noticed_by_all(Broken::CopiedFromOne);
     noticed_by_all(Broken::CopiedUnfenced);
     noticed_by_all(Broken::ClosedEarly);
@@ -229,7 +229,7 @@ fn what_is_kept_too_long_or_not_long_enough_is_noticed() {
 }
 
 #[test]
-fn weaker_fences_are_noticed() {
+fn long_tier_weaker_fences_are_noticed() {
     let write = Scenario::new(REPLACED, &one_write(1));
     noticed(Broken::Unfenced, &write);
     // The former owners accept the first one when the next ones have accepted the second.
@@ -245,7 +245,7 @@ fn weaker_fences_are_noticed() {
 }
 
 #[test]
-fn quorums_of_one_list_are_noticed() {
+fn long_tier_quorums_of_one_list_are_noticed() {
     for broken in [
         Broken::CurrentRead,
         Broken::NextRead,
@@ -280,14 +280,14 @@ fn across_a_local_move() -> [Scenario; 2] {
 }
 
 #[test]
-fn a_local_move_keeps_quorum_writes_and_paxos_rounds() {
+fn long_tier_a_local_move_keeps_quorum_writes_and_paxos_rounds() {
     across_a_local_move().iter().for_each(holds);
     let [write, _] = across_a_local_move();
     holds(&write.at_local_quorum());
 }
 
 #[test]
-fn a_local_majority_is_not_enough_for_a_new_replica() {
+fn long_tier_a_local_majority_is_not_enough_for_a_new_replica() {
     for scenario in across_a_local_move() {
         noticed(Broken::LocalMajority, &scenario);
     }

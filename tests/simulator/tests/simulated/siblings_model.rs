@@ -246,12 +246,12 @@ fn try_all(cases: Cases) {
 }
 
 #[test]
-fn no_course_of_writes_breaks_a_rule() {
+fn long_tier_no_course_of_writes_breaks_a_rule() {
     try_all(writes());
 }
 
 #[test]
-fn no_course_of_retries_breaks_a_rule() {
+fn long_tier_no_course_of_retries_breaks_a_rule() {
     try_all(retries());
 }
 
@@ -263,12 +263,12 @@ fn no_course_of_hints_breaks_a_rule() {
 }
 
 #[test]
-fn no_course_of_crashes_breaks_a_rule() {
+fn long_tier_no_course_of_crashes_breaks_a_rule() {
     try_all(crashes());
 }
 
 #[test]
-fn no_course_of_floors_breaks_a_rule() {
+fn long_tier_no_course_of_floors_breaks_a_rule() {
     try_all(floors());
 }
 

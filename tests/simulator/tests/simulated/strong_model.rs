@@ -131,12 +131,12 @@ mod faults {
     }
 
     #[test]
-    fn reads_that_ignore_promises_are_noticed() {
+    fn long_tier_reads_that_ignore_promises_are_noticed() {
         noticed(Fault::PromisesIgnored, 3);
     }
 
     #[test]
-    fn a_promise_taken_for_a_reservation_is_noticed() {
+    fn long_tier_a_promise_taken_for_a_reservation_is_noticed() {
         noticed(Fault::ReservationStretched, 3);
     }
 

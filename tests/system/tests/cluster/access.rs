@@ -1,8 +1,9 @@
 //! Roles, scopes and revocation, over real server processes.
 
-/// Runs each function against nodes with frames, and against nodes without.
+/// Runs each function against nodes with frames, and against nodes without. The first argument
+/// names the second test, and so selects its tier.
 macro_rules! on_both_transports {
-    ($($name:ident,)*) => {$(
+    ($http:ident: $($name:ident,)*) => {$(
         mod $name {
             #[tokio::test(flavor = "multi_thread")]
             async fn frames() {
@@ -10,7 +11,7 @@ macro_rules! on_both_transports {
             }
 
             #[tokio::test(flavor = "multi_thread")]
-            async fn http() {
+            async fn $http() {
                 super::$name(false).await;
             }
         }
@@ -198,6 +199,7 @@ async fn a_revoked_certificate_loses_its_connections_on_every_node(frames: bool)
 }
 
 on_both_transports!(
+    http:
     a_scoped_client_uses_its_buckets_and_no_others,
     a_revoked_certificate_loses_its_connections_on_every_node,
 );

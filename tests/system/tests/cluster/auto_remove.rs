@@ -29,7 +29,7 @@ fn logged(cluster: &Cluster, text: &str) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_node_is_rebuilt_elsewhere_unless_it_is_exempt_or_too_many_are_down() {
+async fn long_tier_a_dead_node_is_rebuilt_elsewhere_unless_it_is_exempt_or_too_many_are_down() {
     let place = |index| Place {
         zone: format!("z{}", index % 3),
         ..Place::default()
@@ -88,7 +88,7 @@ async fn a_dead_node_is_rebuilt_elsewhere_unless_it_is_exempt_or_too_many_are_do
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_returns_after_its_removal_exits_and_keeps_its_data() {
+async fn long_tier_a_node_that_returns_after_its_removal_exits_and_keeps_its_data() {
     let mut cluster = Cluster::start(4).await;
     let admin = cluster.admin().await;
     admin.delete_bucket("single").await.unwrap();

@@ -66,21 +66,21 @@ async fn check(cluster: &Cluster, name: &str, count: usize, bytes: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_burst_of_large_values_succeeds() {
+async fn long_tier_a_burst_of_large_values_succeeds() {
     let cluster = slow_cluster().await;
     check(&cluster, "default", 80, 1 << 20).await;
     check(&cluster, "strong", 160, 512 << 10).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_burst_of_small_values_succeeds() {
+async fn long_tier_a_burst_of_small_values_succeeds() {
     let cluster = slow_cluster().await;
     check(&cluster, "default", 20_000, 100).await;
     check(&cluster, "default", 3_000, 30 << 10).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn multi_calls_of_large_values_succeed() {
+async fn long_tier_multi_calls_of_large_values_succeed() {
     let cluster = slow_cluster().await;
     let value = Bytes::from(vec![7; 256 << 10]);
     let entries = keys(300).map(|key| (key, value.clone()));
@@ -91,7 +91,7 @@ async fn multi_calls_of_large_values_succeed() {
 }
 
 #[tokio::test(flavor = "current_thread")]
-async fn a_write_that_waits_is_not_newer_than_a_later_one() {
+async fn long_tier_a_write_that_waits_is_not_newer_than_a_later_one() {
     let cluster = slow_cluster().await;
     let (bucket, large) = (bucket(&cluster, "default").await, vec![7; 3 << 20]);
     let (ahead, first, second) = tokio::join!(
@@ -105,7 +105,7 @@ async fn a_write_that_waits_is_not_newer_than_a_later_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_burst_does_not_wait_its_turn_for_a_cluster_that_is_silent() {
+async fn long_tier_a_burst_does_not_wait_its_turn_for_a_cluster_that_is_silent() {
     let cluster = slow_cluster().await;
     let (bucket, value) = (
         bucket(&cluster, "default").await,

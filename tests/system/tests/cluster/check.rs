@@ -37,7 +37,7 @@ async fn adds_up(bucket: &Bucket, counting: Counting) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_clients_saw_while_servers_were_killed_and_stopped_is_linearizable() {
+async fn long_tier_what_clients_saw_while_servers_were_killed_and_stopped_is_linearizable() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let bucket = client.bucket("strong");
@@ -67,7 +67,7 @@ async fn what_clients_saw_while_servers_were_killed_and_stopped_is_linearizable(
 
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_clients_on_both_sides_of_a_cut_saw_is_linearizable() {
+async fn long_tier_what_clients_on_both_sides_of_a_cut_saw_is_linearizable() {
     use annulet::ReadOptions;
     use annulet_tests::cluster::regions::{Outage, Regions};
     // Three servers own every key, and two of them stand on one side: there is the majority.

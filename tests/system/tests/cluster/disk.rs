@@ -94,7 +94,7 @@ async fn all_there(bucket: &Bucket, deleted: usize, taken: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn full_disks_take_deletes_and_lose_nothing() {
+async fn long_tier_full_disks_take_deletes_and_lose_nothing() {
     let Some((_disks, mut cluster)) = start().await else {
         return;
     };
@@ -144,7 +144,7 @@ async fn full_disks_take_deletes_and_lose_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_whose_disk_others_filled_comes_up_and_serves() {
+async fn long_tier_a_server_whose_disk_others_filled_comes_up_and_serves() {
     let Some((disks, mut cluster)) = start().await else {
         return;
     };
@@ -199,7 +199,7 @@ async fn a_server_whose_disk_others_filled_comes_up_and_serves() {
 
 /// Values of this size are stored inside their records, so a delete overwrites them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_full_of_small_values_takes_new_ones_after_deletes_and_stops() {
+async fn long_tier_a_disk_full_of_small_values_takes_new_ones_after_deletes_and_stops() {
     const BATCH: usize = 16;
     const SMALL_BYTES: usize = 4_000;
     let Some((_disks, mut cluster)) = start_with(1).await else {
@@ -275,12 +275,12 @@ async fn expired_values_free_full_disks(nodes: usize, mode: Mode) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn expired_strong_values_free_the_disk_of_a_single_node() {
+async fn long_tier_expired_strong_values_free_the_disk_of_a_single_node() {
     expired_values_free_full_disks(1, Mode::Strong).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn expired_values_free_the_disks_of_three_nodes_in_every_mode() {
+async fn long_tier_expired_values_free_the_disks_of_three_nodes_in_every_mode() {
     for &mode in Mode::ALL {
         expired_values_free_full_disks(NODES, mode).await;
     }

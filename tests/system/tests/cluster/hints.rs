@@ -142,7 +142,7 @@ fn cut(cluster: &Cluster, nodes: &[usize], passage: Passage) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_every_owner_cut_off_a_write_is_taken_and_reaches_them_after() {
+async fn long_tier_with_every_owner_cut_off_a_write_is_taken_and_reaches_them_after() {
     let (mut cluster, [owners, others]) = six("k").await;
     let client = cluster.client().await;
     let bucket = client.bucket("default");

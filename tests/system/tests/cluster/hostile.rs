@@ -58,7 +58,7 @@ async fn idle(address: &str, tls: &Arc<ClientConfig>) -> TlsStream<TcpStream> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ten_thousand_idle_connections_take_bounded_memory_and_no_place_of_others() {
+async fn long_tier_ten_thousand_idle_connections_take_bounded_memory_and_no_place_of_others() {
     const CONNECTIONS: u64 = 10_000;
     const AT_ONCE: u64 = 50;
     allow_open_files(CONNECTIONS + 1_000);
@@ -88,7 +88,7 @@ async fn ten_thousand_idle_connections_take_bounded_memory_and_no_place_of_other
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connections_that_come_and_go_leave_nothing_behind() {
+async fn long_tier_connections_that_come_and_go_leave_nothing_behind() {
     const ROUND: usize = 1_500;
     let scene = Scene::begin("").await;
     let tls = scene.tls(false, "h2");
@@ -125,7 +125,7 @@ async fn connections_that_come_and_go_leave_nothing_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_that_take_all_places_lose_them_to_who_comes_later() {
+async fn long_tier_strangers_that_take_all_places_lose_them_to_who_comes_later() {
     const PLACES: u64 = 50;
     let scene = Scene::begin(&format!("connections = {PLACES}")).await;
     let (address, tls) = (scene.address(), scene.tls(false, "h2"));
@@ -171,7 +171,7 @@ async fn trickle(mut stream: impl AsyncRead + AsyncWrite + Unpin, bytes: Vec<u8>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_sends_a_byte_at_a_time_is_cut_off_in_time() {
+async fn long_tier_who_sends_a_byte_at_a_time_is_cut_off_in_time() {
     const EACH: usize = 20;
     /// Far more than passes in the time that it has.
     const LENGTH: usize = 2_000;
@@ -247,7 +247,7 @@ async fn flood(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn headers_that_are_too_long_are_refused_before_they_are_kept() {
+async fn long_tier_headers_that_are_too_long_are_refused_before_they_are_kept() {
     const MOST: usize = 32 << 20;
     let scene = Scene::begin("idle_ms = 2000").await;
     for round in 0..5 {
@@ -298,7 +298,7 @@ async fn headers_that_are_too_long_are_refused_before_they_are_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn garbage_after_the_handshake_ends_its_own_connection_only() {
+async fn long_tier_garbage_after_the_handshake_ends_its_own_connection_only() {
     let scene = Scene::begin("request_ms = 2000\nidle_ms = 2000").await;
     // The same each time, and like nothing.
     let noise = |length: usize, seed: usize| -> Vec<u8> {
@@ -328,7 +328,7 @@ async fn garbage_after_the_handshake_ends_its_own_connection_only() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn floods_of_frames_are_ended_or_borne() {
+async fn long_tier_floods_of_frames_are_ended_or_borne() {
     const MOST: usize = 8 << 20;
     let scene = Scene::begin("idle_ms = 1000").await;
     // Requests that are taken back at once: HTTP/2's rapid reset.

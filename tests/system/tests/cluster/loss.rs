@@ -60,7 +60,7 @@ fn is_third(view: &View, id: NodeId) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_of_a_list_are_given_up_and_who_comes_back_when_all_is_over_does_not_go_on() {
+async fn long_tier_after_the_loss_of_two_replicas_is_accepted_a_returning_node_exits() {
     let mut cluster = Cluster::start(5).await;
     let client = cluster.admin().await;
     fill(&client).await;
@@ -94,7 +94,7 @@ async fn two_of_a_list_are_given_up_and_who_comes_back_when_all_is_over_does_not
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_only_a_lost_disk_had_is_given_up_and_all_else_goes_on() {
+async fn long_tier_what_only_a_lost_disk_had_is_given_up_and_all_else_goes_on() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.admin().await;
     fill(&client).await;

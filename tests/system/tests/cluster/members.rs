@@ -193,7 +193,7 @@ async fn expect_all(client: &Client, bucket: &str, value: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn longer_lists_let_buckets_have_five_replicas_and_get_shorter_without_them() {
+async fn long_tier_longer_lists_let_buckets_have_five_replicas_and_get_shorter_without_them() {
     let mut cluster = Cluster::start(5).await;
     let (admin, client) = (cluster.admin().await, cluster.client().await);
     fill(&client).await;
@@ -256,7 +256,7 @@ pub(super) async fn until_balanced(client: &Client, members: usize) -> Arc<View>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_server_grows_to_three_and_one_that_lost_its_data_is_replaced() {
+async fn long_tier_one_server_grows_to_three_and_one_that_lost_its_data_is_replaced() {
     let (mut cluster, client) = bootstrapped().await;
     fill(&client).await;
     cluster.join(0, 1).await;
@@ -316,7 +316,7 @@ async fn one_server_grows_to_three_and_one_that_lost_its_data_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_listed_server_that_lost_its_data_is_refused_and_replaced() {
+async fn long_tier_a_listed_server_that_lost_its_data_is_refused_and_replaced() {
     let mut cluster = Cluster::start(3).await;
     // What had one replica would be lost with it.
     let admin = cluster.admin().await;
@@ -352,7 +352,7 @@ async fn a_listed_server_that_lost_its_data_is_refused_and_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_joins_in_another_region_gets_all_that_was_stored_before() {
+async fn long_tier_a_server_that_joins_in_another_region_gets_all_that_was_stored_before() {
     let place = |index: usize| Place {
         zone: format!("z{index}"),
         region: "east".into(),
@@ -473,7 +473,7 @@ async fn shrink_to_four(cluster: &mut Cluster, client: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn from_one_to_nine_to_four_servers_under_load_nothing_is_lost() {
+async fn long_tier_from_one_to_nine_to_four_servers_under_load_nothing_is_lost() {
     let (mut cluster, client) = bootstrapped().await;
     // As lists get longer, so do quorums.
     let load = Load::start(&cluster).await;

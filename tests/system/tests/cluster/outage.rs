@@ -176,7 +176,7 @@ async fn other_keys_and_lower_levels_are_served_by_the_last_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn timeouts_on_a_responsive_node_do_not_open_the_breaker() {
+async fn long_tier_timeouts_on_a_responsive_node_do_not_open_the_breaker() {
     let cluster = Cluster::start(1).await;
     let (options, relays) = relayed(&cluster, 1);
     let bucket = connect(&ConnectOptions {
@@ -220,7 +220,7 @@ async fn queued_writes_fail_unsent_when_the_cluster_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_store_has_the_breaker_although_its_client_does_not() {
+async fn long_tier_a_session_store_has_the_breaker_although_its_client_does_not() {
     let mut cluster = Cluster::start(1).await;
     let bucket = cluster
         .client_with(|config| config.timeout = TIMEOUT)
@@ -277,7 +277,7 @@ async fn silently_dropped_connections_cost_one_call() {
     clippy::disallowed_methods,
     reason = "blocking the only thread freezes the client"
 )]
-async fn a_thawed_client_loses_no_call() {
+async fn long_tier_a_thawed_client_loses_no_call() {
     let (_cluster, _relays, bucket) = forgotten().await;
     std::thread::sleep(Duration::from_secs(8));
     let failed = join_all([(); 4].map(|()| failed_calls(&bucket))).await;

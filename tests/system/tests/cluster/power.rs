@@ -43,7 +43,7 @@ pub(crate) async fn verify_fingerprints(cluster: &Cluster) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_node_restarts_after_any_power_cut_and_keeps_its_durable_writes() {
+async fn long_tier_every_node_restarts_after_any_power_cut_and_keeps_its_durable_writes() {
     let (mut cluster, _) = start(Options {
         // The log is rotated every few hundred puts.
         settings: "write_buffer_bytes = 4194304".into(),

@@ -108,7 +108,7 @@ async fn deleted_and_expired_keys_are_purged_in_every_mode_and_can_be_written_ag
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dead_keys_give_their_disk_space_back() {
+async fn long_tier_dead_keys_give_their_disk_space_back() {
     const KEYS: usize = 100_000;
     let (cluster, admin) = start("").await;
     let bucket = create(&admin, "sessions", Mode::Lww).await;
@@ -131,7 +131,7 @@ async fn dead_keys_give_their_disk_space_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_is_away_holds_the_purge_up_and_brings_nothing_back() {
+async fn long_tier_a_replica_that_is_away_holds_the_purge_up_and_brings_nothing_back() {
     let (mut cluster, admin) = start("hint_bytes = 0").await;
     let bucket = create(&admin, "sessions", Mode::Lww).await;
     put(&bucket, 0..100, &write_at(Level::All)).await;
@@ -157,7 +157,7 @@ async fn a_replica_that_is_away_holds_the_purge_up_and_brings_nothing_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_late_hint_is_quarantined_and_brings_no_deleted_value_back() {
+async fn long_tier_a_late_hint_is_quarantined_and_brings_no_deleted_value_back() {
     let (cluster, admin) = start("").await;
     let options = BucketOptions {
         replicas: Some(1),
@@ -218,7 +218,7 @@ async fn a_late_hint_is_quarantined_and_brings_no_deleted_value_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_outlives_the_grace_and_reaches_a_new_replica() {
+async fn long_tier_a_session_outlives_the_grace_and_reaches_a_new_replica() {
     let mut cluster = Cluster::bootstrap_with(LIMITS).await;
     for _ in 0..2 {
         cluster.join(0, 1).await;
@@ -267,7 +267,7 @@ async fn a_session_outlives_the_grace_and_reaches_a_new_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_longer_grace_keeps_tombstones_and_a_shorter_one_releases_them() {
+async fn long_tier_a_longer_grace_keeps_tombstones_and_a_shorter_one_releases_them() {
     let (cluster, admin) = start("").await;
     let kept = create(&admin, "kept", Mode::Lww).await;
     let witness = create(&admin, "witness", Mode::Lww).await;
@@ -292,7 +292,7 @@ async fn a_longer_grace_keeps_tombstones_and_a_shorter_one_releases_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_purged_lock_forgets_old_operations_and_its_versions_still_rise() {
+async fn long_tier_a_purged_lock_forgets_old_operations_and_its_versions_still_rise() {
     let (cluster, admin) = start("").await;
     let locks = create(&admin, "locks", Mode::Strong).await;
     let first = locks.put_if_absent("lock", "a").await.unwrap().version;

@@ -67,7 +67,7 @@ async fn check(client: &Client) -> Result<(), String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_rest_goes_on_and_a_keeper_that_comes_back_joins() {
+async fn long_tier_the_rest_goes_on_and_a_keeper_that_comes_back_joins() {
     let mut cluster = Cluster::start(5).await;
     let profile = cluster.admin_profile();
     let client = Client::connect(profile.clone()).await.unwrap();

@@ -76,7 +76,7 @@ async fn warm_up(client: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_level_waits_for_the_regions_that_it_names() {
+async fn long_tier_each_level_waits_for_the_regions_that_it_names() {
     let Some(regions) = Regions::start(SERVERS, ONE_WAY).await else {
         return;
     };
@@ -159,7 +159,7 @@ fn quiet(config: &mut Config) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reads_ask_the_own_zone_first_then_the_own_region_and_nobody_else() {
+async fn long_tier_reads_ask_the_own_zone_first_then_the_own_region_and_nobody_else() {
     let Some(mut regions) = Regions::start(SERVERS, ONE_WAY / 2).await else {
         return;
     };
@@ -189,7 +189,7 @@ async fn reads_ask_the_own_zone_first_then_the_own_region_and_nobody_else() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_client_says_of_its_place_counts_more_than_what_is_quick() {
+async fn long_tier_what_a_client_says_of_its_place_counts_more_than_what_is_quick() {
     let Some(regions) = Regions::start(SERVERS, ONE_WAY / 2).await else {
         return;
     };
@@ -301,17 +301,17 @@ async fn survives(outage: Outage) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_regions_go_on_alone_while_their_link_is_down() {
+async fn long_tier_both_regions_go_on_alone_while_their_link_is_down() {
     survives(Outage::Down).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_regions_go_on_alone_while_their_link_loses_everything_in_silence() {
+async fn long_tier_both_regions_go_on_alone_while_their_link_loses_everything_in_silence() {
     survives(Outage::Silent).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_written_during_an_outage_comes_to_both_regions_by_itself() {
+async fn long_tier_what_was_written_during_an_outage_comes_to_both_regions_by_itself() {
     /// For what each region writes alone: until then, the writer goes on trying the other region.
     const SHORT: Duration = Duration::from_millis(300);
     const KEYS: usize = 8;
@@ -363,7 +363,7 @@ async fn what_was_written_during_an_outage_comes_to_both_regions_by_itself() {
 
 /// Reads at `all`, or a few at `quorum`, from either side, repair what nobody kept for others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_only_one_region_has_is_repaired_by_reads_of_both() {
+async fn long_tier_what_only_one_region_has_is_repaired_by_reads_of_both() {
     const KEYS: usize = 8;
     let Some(regions) = Regions::start(SERVERS, ONE_WAY).await else {
         return;
@@ -400,7 +400,7 @@ async fn what_only_one_region_has_is_repaired_by_reads_of_both() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_strong_bucket_works_at_home_while_the_other_region_is_cut_off() {
+async fn long_tier_a_strong_bucket_works_at_home_while_the_other_region_is_cut_off() {
     let Some(regions) = Regions::start(SERVERS, ONE_WAY).await else {
         return;
     };
@@ -433,7 +433,7 @@ async fn a_strong_bucket_works_at_home_while_the_other_region_is_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_local_put_crosses_the_link_once() {
+async fn long_tier_a_local_put_crosses_the_link_once() {
     const PUTS: u64 = 50;
     const BYTES: u64 = 100 << 10;
     let Some(regions) = Regions::start(SERVERS, ONE_WAY).await else {

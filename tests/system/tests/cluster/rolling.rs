@@ -209,7 +209,7 @@ async fn restart_all(cluster: &mut Cluster, servers: usize, course: &Course) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_servers_are_restarted_under_load_and_no_operation_fails() {
+async fn long_tier_all_servers_are_restarted_under_load_and_no_operation_fails() {
     let servers = 4;
     let mut cluster = Cluster::prepared(Options::servers(servers));
     cluster.write_cluster_file(1, BUCKETS);

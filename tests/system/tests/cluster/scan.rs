@@ -140,7 +140,7 @@ async fn a_scan_reads_each_long_value_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_scan_misses_nothing_while_servers_die_and_come_back() {
+async fn long_tier_a_scan_misses_nothing_while_servers_die_and_come_back() {
     let mut cluster = Cluster::start(5).await;
     let client = cluster.client().await;
     let bucket = client.bucket("default");

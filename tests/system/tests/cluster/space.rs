@@ -63,7 +63,7 @@ fn used(cluster: &Cluster) -> u64 {
 }
 
 #[tokio::test]
-async fn an_idle_server_frees_the_space_of_deleted_large_values() {
+async fn long_tier_an_idle_server_frees_the_space_of_deleted_large_values() {
     let (cluster, bucket) = filled().await;
     delete_most(&bucket).await;
     until_within(Duration::from_secs(90), "the space returns", async || {
@@ -74,7 +74,7 @@ async fn an_idle_server_frees_the_space_of_deleted_large_values() {
 }
 
 #[tokio::test]
-async fn an_admin_gets_the_space_back_at_once() {
+async fn long_tier_an_admin_gets_the_space_back_at_once() {
     let (cluster, bucket) = filled().await;
     delete_most(&bucket).await;
     let (client, admin) = (cluster.client().await, cluster.admin().await);
@@ -88,7 +88,7 @@ async fn an_admin_gets_the_space_back_at_once() {
 }
 
 #[tokio::test]
-async fn sigterm_during_compactions_stops_the_server_cleanly() {
+async fn long_tier_sigterm_during_compactions_stops_the_server_cleanly() {
     let (mut cluster, bucket) = filled().await;
     delete_most(&bucket).await;
     let admin = cluster.admin().await;
@@ -115,7 +115,7 @@ async fn sigterm_during_compactions_stops_the_server_cleanly() {
 }
 
 #[tokio::test]
-async fn the_space_of_a_bucket_that_was_just_written_returns_when_it_is_deleted() {
+async fn long_tier_the_space_of_a_bucket_that_was_just_written_returns_when_it_is_deleted() {
     let cluster = Cluster::start(1).await;
     let admin = cluster.admin().await;
     let bucket = admin.bucket("single");

@@ -228,7 +228,7 @@ async fn an_oversized_request_is_refused_and_skipped() {
 }
 
 #[tokio::test]
-async fn a_silent_client_is_pinged_and_then_disconnected() {
+async fn long_tier_a_silent_client_is_pinged_and_then_disconnected() {
     let cluster = start("idle_ms = 3600000").await;
     let mut connection = open(&cluster).await;
     for expected in [Some((Kind::Ping, 0)), Some((Kind::Ping, 0)), None] {

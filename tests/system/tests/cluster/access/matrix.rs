@@ -155,6 +155,7 @@ async fn exactly_the_readers_of_a_bucket_may_poll_for_its_changes(frames: bool) 
 }
 
 on_both_transports!(
+    http:
     every_route_admits_exactly_its_roles,
     every_operation_is_permitted_to_exactly_its_roles_and_scopes,
     exactly_the_readers_of_a_bucket_may_poll_for_its_changes,

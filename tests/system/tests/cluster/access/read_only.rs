@@ -264,6 +264,7 @@ async fn a_watch_needs_only_read_access_and_ends_without_it(frames: bool) {
 }
 
 on_both_transports!(
+    long_tier_http:
     a_quorum_read_leaves_a_majority_with_the_newest_record,
     replicas_with_different_siblings_end_with_all_of_them,
     an_expired_strong_key_is_deleted_on_a_majority_before_it_reads_as_absent,

@@ -150,7 +150,7 @@ async fn a_slow_consumer_gets_only_the_latest_state() {
 }
 
 #[tokio::test]
-async fn a_watch_reports_an_outage_and_survives_restarts() {
+async fn long_tier_a_watch_reports_an_outage_and_survives_restarts() {
     // A poll that delayed the shutdown would outlast this.
     let options = Options {
         limits: "stop_ms = 5000".into(),
@@ -184,7 +184,7 @@ async fn a_watch_reports_an_outage_and_survives_restarts() {
 }
 
 #[tokio::test]
-async fn a_watch_follows_its_key_to_another_node() {
+async fn long_tier_a_watch_follows_its_key_to_another_node() {
     let mut cluster = Cluster::bootstrap().await;
     let admin = cluster.admin().await;
     let single = BucketOptions {
@@ -229,7 +229,7 @@ async fn polls(cluster: &Cluster, node: usize, status: u16) -> f64 {
 }
 
 #[tokio::test]
-async fn watches_work_beyond_the_poll_limit_of_a_node_and_closing_frees_their_polls() {
+async fn long_tier_watches_work_beyond_the_poll_limit_of_a_node_and_closing_frees_their_polls() {
     let options = Options {
         limits: "connections = 16".into(),
         ..Options::servers(1)

@@ -149,14 +149,14 @@ impl Scene {
 const DEAD: usize = 1_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_at_available_survive_when_their_fallback_is_away_past_the_grace() {
+async fn long_tier_writes_at_available_survive_when_their_fallback_is_away_past_the_grace() {
     let mut scene = Scene::start("").await;
     let written = scene.write_to_holder(Level::Available, false).await;
     scene.check(written).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_at_one_survive_when_their_former_replica_is_away_past_the_grace() {
+async fn long_tier_writes_at_one_survive_when_their_former_replica_is_away_past_the_grace() {
     let mut scene = Scene::start("hint_bytes = 0").await;
     let written = scene.write_to_holder(Level::One, true).await;
     let (admin, holder) = (&scene.admin, scene.admin.view().members[HOLDER].id);
