@@ -6,16 +6,18 @@ use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
 
+const GLOBAL: &str = "Global options";
+
 /// Flags of every command.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Common {
     /// Profile with the cluster's seeds and your certificate, or an annulet:// URL. Defaults to
     /// $ANNULET_PROFILE, then $ANNULET_SEEDS or $ANNULET_URL, then .annulet/profile.toml in this
     /// directory or a parent, then annulet/profile.toml in your configuration directory
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE", help_heading = GLOBAL)]
     pub(crate) profile: Option<PathBuf>,
     /// Print results and errors as JSON
-    #[arg(long, global = true)]
+    #[arg(long, global = true, help_heading = GLOBAL)]
     pub(crate) json: bool,
 }
 

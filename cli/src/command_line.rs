@@ -7,6 +7,7 @@ use crate::commands::cert::CertCommand;
 use crate::commands::check::CheckArgs;
 use crate::commands::clear::{ClearArgs, DeletePrefixArgs};
 use crate::commands::cluster::ClusterCommand;
+use crate::commands::cluster::status::StatusArgs;
 use crate::commands::data::{
     CasArgs, DeleteArgs, ExistsArgs, GetArgs, IncrementArgs, PutArgs, TouchArgs,
 };
@@ -29,6 +30,7 @@ use crate::ui::UiArgs;
 use crate::{output, units};
 use annulet::Ttl;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
+use std::io::IsTerminal;
 use std::time::Duration;
 
 /// A distributed key-value store: thin servers, smart clients
@@ -56,10 +58,12 @@ pub(crate) enum Command {
     /// Serve a web dashboard of the cluster on this machine
     Ui(UiArgs),
     /// Store a value
+    #[command(alias = "set")]
     Put(PutArgs),
     /// Write a value's raw bytes to standard output
     Get(GetArgs),
     /// Delete a value
+    #[command(alias = "del")]
     Delete(DeleteArgs),
     /// Delete all keys that start with a prefix
     DeletePrefix(DeletePrefixArgs),
@@ -93,6 +97,8 @@ pub(crate) enum Command {
     /// Create a CA, and issue and revoke certificates
     #[command(subcommand)]
     Cert(CertCommand),
+    /// Show the cluster's status (short for `cluster status`)
+    Status(StatusArgs),
     /// Show cluster status, plan and apply rebalances, repair replicas, and recover from lost nodes
     #[command(subcommand)]
     Cluster(ClusterCommand),
@@ -116,8 +122,16 @@ pub(crate) enum Command {
 impl Cli {
     /// Parses the arguments, and warns of likely mistakes in them.
     pub(crate) fn from_command_line() -> Result<Self, clap::Error> {
-        let matches = Self::command().try_get_matches()?;
-        let cli = Self::from_arg_matches(&matches)?;
+        let mut parser = Self::command();
+        if !std::io::stdout().is_terminal() {
+            // Piped help keeps each description on one line, so that it can be searched.
+            parser = parser.term_width(0);
+        }
+        let matches = parser.try_get_matches()?;
+        let mut cli = Self::from_arg_matches(&matches)?;
+        if let Command::Status(args) = cli.command {
+            cli.command = Command::Cluster(ClusterCommand::Status(args));
+        }
         if !cli.common.json {
             warn_of_months(&matches);
         }

@@ -208,9 +208,12 @@ fn advice_for(error: &annulet::Error, op_id: Option<&OpId>) -> Option<&'static s
             "the write may have been applied: read the key before you retry"
         }
         ErrorKind::Conflict => "read the key again and retry if the write still applies",
+        ErrorKind::Unavailable if error.message().contains(NO_NODE_REACHED) => {
+            "start the nodes, or check the network and the profile, and then retry"
+        }
         ErrorKind::Unavailable => {
-            "check which nodes are up with `annulet cluster status`; retry later, or use a lower \
-             --level unless the bucket is strong"
+            "check which nodes are up with `annulet cluster status`, and retry later; if only some \
+             replicas are down and the bucket is not strong, a lower level may succeed"
         }
         ErrorKind::Timeout if error.outcome() == Some(Outcome::Unknown) => {
             "the write may have been applied: retry it or read the key; raise --timeout to allow \
@@ -237,6 +240,8 @@ fn advice_for(error: &annulet::Error, op_id: Option<&OpId>) -> Option<&'static s
 /// Identifies a full disk in a node's error message. It has no error kind of its own, because
 /// programs treat it like any other temporary refusal.
 const DISK_FULL: &str = "disk is full";
+/// Identifies a client that reached no node at all.
+const NO_NODE_REACHED: &str = "the cluster cannot be reached";
 /// Identifies an exhausted bucket quota in the same way.
 pub(crate) const QUOTA_REACHED: &str = "has reached its quota";
 

@@ -117,6 +117,7 @@ async fn dispatch(command: Command, common: Common) -> Result<Exit, Failure> {
         Command::Serve(_) | Command::Init(_) | Command::Generate(_) => {
             unreachable!("`run` handles these commands itself")
         }
+        Command::Status(_) => unreachable!("the parser turns it into `cluster status`"),
         Command::Ui(args) => ui::run(args, &common).await,
         Command::Gateway(args) => gateway::run(args, &common).await,
         Command::Health(args) => health::run(args, &common).await,

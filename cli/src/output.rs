@@ -2,7 +2,7 @@
 
 use crate::failure::{Exit, Failure};
 use serde::Serialize;
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -66,6 +66,15 @@ pub(crate) fn bytes(bytes: &[u8]) -> Result<(), Failure> {
     out.write_all(bytes)
         .and_then(|()| out.flush())
         .map_err(|error| Failure::output(&error))
+}
+
+/// A value, byte for byte. On a terminal it ends with a newline, so that the prompt starts a line.
+pub(crate) fn value(value: &[u8]) -> Result<(), Failure> {
+    bytes(value)?;
+    if std::io::stdout().is_terminal() && !value.ends_with(b"\n") {
+        bytes(b"\n")?;
+    }
+    Ok(())
 }
 
 /// One object as one line of JSON.

@@ -116,6 +116,7 @@
 //!   synchronous state machines
 //! - `driver` (private): runs those state machines on tokio
 //! - `net` (private): connections, message batching and view fetching
+//! - `platform` (private): the code that differs between Unix and Windows
 //! - `facade` (hidden): the API in plain types, for the language bindings
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]

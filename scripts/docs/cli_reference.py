@@ -13,7 +13,7 @@ ITEM = re.compile(r"(?m)^ {2,6}(\S+(?: \S+)*)(.*\n(?: {7,}.*\n|\n)*)")
 def pages(binary: str) -> tuple[str, dict[str, str]]:
     """Returns the overview, and the page of each top-level command by name."""
     root = help_text(binary, [])
-    shared = items(root, "Options")
+    shared = items(root, "Global options")
     if not shared or not commands(root):
         raise ValueError(f"cannot parse the output of `{binary} --help`")
 

@@ -26,8 +26,8 @@ pub(crate) enum ClusterCommand {
     Plan(plan::PlanArgs),
     /// Show the rebalance plan and apply the changes one at a time (requires an admin certificate)
     Apply(apply::ApplyArgs),
-    /// Change the maximum replication factor, or configure the automatic removal of dead nodes
-    /// (requires an admin certificate)
+    /// Change the maximum replication factor, the automatic removal of dead nodes or the allowed
+    /// regions (requires an admin certificate)
     Set(set::SetArgs),
     /// Show each node's pending and quarantined hints, or export, apply or discard the quarantined
     /// ones (requires an admin certificate)

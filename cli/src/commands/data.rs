@@ -151,7 +151,7 @@ pub(crate) async fn get(args: GetArgs, common: &Common) -> Result<Exit, Failure>
         output::json(&entry_json(found.as_ref()))?;
     } else {
         match &found {
-            Some(entry) if entry.is_merged => output::ignore_closed(output::bytes(&entry.value))?,
+            Some(entry) if entry.is_merged => output::ignore_closed(output::value(&entry.value))?,
             Some(entry) => output::note(&unmerged(entry)),
             None => note_not_found(&key),
         }

@@ -35,7 +35,7 @@ pub(crate) struct TopArgs {
 const AFTER_HELP: &str = "\
 Examples:
   annulet top
-  annulet top --duration 10s --limit 20 --node db1:7000";
+  annulet top --duration 10s --limit 20 --node db1:7400";
 
 /// Keys, each with the node on which it ranks highest.
 type Ranking<'a> = Vec<(KeyUsage, &'a Member)>;

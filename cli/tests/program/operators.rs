@@ -15,6 +15,7 @@ fn on_terminal(dev: &Dev, line: &str, answer: &str) -> Done {
     let mut command = Command::new("script");
     command.args(["-qec", &line, "/dev/null"]);
     command.env("ANNULET_PROFILE", &dev.profile);
+    command.env("COLUMNS", "80").env("NO_COLOR", "1");
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.spawn().unwrap();
     let mut keyboard = child.stdin.take().unwrap();
@@ -64,6 +65,34 @@ fn long_tier_a_decommission_below_the_replicas_asks_on_a_terminal() {
     assert!(plan.text().starts_with("nothing moves"), "{plan:?}");
     on_terminal(&dev, &leave, "leave").expect(0);
     on_terminal(&dev, &format!("node leave {second} --yes"), "no").expect(0);
+}
+
+#[test]
+fn a_terminal_gets_a_newline_after_a_value_and_wrapped_help_but_a_pipe_does_not() {
+    let dev = Dev::start_with(&["--nodes", "1"], Place::new());
+    run(&dev.place, "put k value").expect(0);
+    assert_eq!(run(&dev.place, "get k").expect(0).stdout, b"value");
+    let shown = on_terminal(&dev, "get k", "").expect(0);
+    assert!(shown.text().contains("value\r\n"), "{shown:?}");
+
+    let widest = |help: &Done| help.text().lines().map(str::len).max().unwrap();
+    assert!(widest(&on_terminal(&dev, "get --help", "").expect(0)) <= 80);
+    let piped = run(&dev.place, "get --help").expect(0);
+    assert!(widest(&piped) > 100);
+    let text = piped.text();
+    let (own, global) = text.split_once("Global options:").unwrap();
+    assert!(own.contains("--level") && global.contains("--profile"));
+}
+
+#[test]
+fn set_del_and_status_are_aliases() {
+    let dev = Dev::start_with(&["--nodes", "1"], Place::new());
+    run(&dev.place, "set k v").expect(0);
+    assert_eq!(run(&dev.place, "get k").expect(0).stdout, b"v");
+    run(&dev.place, "del k").expect(0);
+    run(&dev.place, "get k").expect(1);
+    let status = run(&dev.place, "status").expect(0);
+    assert!(status.text().contains("ADDRESS"), "{status:?}");
 }
 
 #[test]

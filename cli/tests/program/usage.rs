@@ -55,6 +55,8 @@ fn a_cluster_that_does_not_answer_is_a_failure_and_not_a_usage_error() {
     let error = place.run(&args).expect(3).error();
     assert_eq!(error["kind"], "Unavailable");
     assert_eq!(error["retryable"], true);
+    let advice = error["advice"].as_str().unwrap();
+    assert!(!advice.contains("level"), "no level can help: {advice}");
 }
 
 #[test]

@@ -138,7 +138,7 @@ fn address(view: &View, id: NodeId) -> String {
 
 /// Prints a table of each node's newest epoch.
 fn found(reply: &RecoverReply, view: &View) -> Result<(), Failure> {
-    let heading = ["ID", "ADDRESS", "NEWEST EPOCH", "KEEPER", "NOTE"];
+    let heading = ["ID", "ADDRESS", "NEWEST EPOCH", "VOTER", "NOTE"];
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
     rows.extend(reply.members.iter().map(|found| {
         vec![
@@ -168,7 +168,7 @@ fn note(found: &MemberFound) -> String {
             newest: None, why, ..
         } => format!("NO ANSWER: {why}"),
         MemberFound { forks: true, .. } => {
-            "NOT ON THE CHAIN: its metadata log has diverged from the newest one".into()
+            "DIVERGED: its metadata log has diverged from the newest one".into()
         }
         MemberFound { sealed, .. } if *sealed > generation => {
             format!("sealed for generation {sealed}: fenced by an unfinished recovery")

@@ -489,7 +489,7 @@ fn unreadable(member: &Member) -> String {
         }
     };
     format!(
-        "DAMAGED: node {id} ({address}) has corrupt data that blocks a move. Check its disk. If \
+        "CORRUPT: node {id} ({address}) has corrupt data that blocks a move. Check its disk. If \
          the move is still blocked in an hour, {to_do}"
     )
 }

@@ -140,10 +140,14 @@ fn resolve(view: &View, names: &[String]) -> Result<Vec<String>, Rejection> {
         _ => names.iter().map(String::as_str).collect(),
     };
     if let Some(unknown) = regions.difference(&known).next() {
-        return Err(Rejection::Invalid(format!(
-            "the cluster has no region `{unknown}`; use `{CURRENT}`, or some of {}",
-            listed(&known)
-        )));
+        let named: Vec<_> = known.iter().filter(|name| !name.is_empty()).collect();
+        let advice = if named.is_empty() {
+            format!("none of its nodes names a region, so use `{CURRENT}` or `{ALL}`")
+        } else {
+            format!("use `{CURRENT}`, or some of {}", listed(named))
+        };
+        let why = format!("the cluster has no region `{unknown}`; {advice}");
+        return Err(Rejection::Invalid(why));
     }
     let active = view.members.iter();
     let mut active = active.filter(|member| member.state == MemberState::Active);
@@ -202,6 +206,13 @@ mod tests {
         view.tip.features.set_bucket_regions(1, names("us"));
         assert_eq!(set(&view, "us"), Some(names("us")));
         assert_eq!((set(&view, "all"), set(&view, "current")), (None, None));
+    }
+
+    #[test]
+    fn an_unknown_region_is_refused_with_the_names_that_exist() {
+        let refusal = |regions| format!("{:?}", resolve(&view(regions), &names("mars")));
+        assert!(refusal(&["", ""]).contains("none of its nodes names a region"));
+        assert!(refusal(&["", "us"]).contains("some of `us`"));
     }
 
     #[test]

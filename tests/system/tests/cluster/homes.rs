@@ -233,11 +233,11 @@ async fn long_tier_a_dead_node_is_rebuilt_while_another_region_is_unreachable() 
     admin.remove_member(id).await.unwrap();
     // Without a spare it waits for the other region, and giving up data would not help.
     let (_, status) = cluster.status(&[]);
-    assert!(status.contains("HELD UP"), "{status}");
+    assert!(status.contains("BLOCKED"), "{status}");
     assert!(!status.contains("--accept-loss"), "{status}");
     let spare = cluster.join_region((dead + 1) % 3, "eu").await;
     until("the spare has joined", async || {
-        !cluster.status(&[]).1.contains("HELD UP")
+        !cluster.status(&[]).1.contains("BLOCKED")
     })
     .await;
     until_within(Duration::from_secs(240), "it is replaced", async || {

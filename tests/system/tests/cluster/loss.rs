@@ -119,7 +119,7 @@ async fn long_tier_what_only_a_lost_disk_had_is_given_up_and_all_else_goes_on() 
     until("it is told what has not", async || {
         let (code, status) = run(&cluster, &["status"]);
         assert_eq!(code, 0, "{status}");
-        status.contains("HELD UP")
+        status.contains("BLOCKED")
     })
     .await;
     let (_, status) = run(&cluster, &["status"]);

@@ -74,7 +74,7 @@ impl Loss {
             }
             if !json {
                 output::line(&format!(
-                    "{}: given up; the cluster continues without the data that only this node held",
+                    "{}: marked as lost; the cluster continues without the data that only it held",
                     member.address
                 ))?;
             }

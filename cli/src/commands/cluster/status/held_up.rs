@@ -89,8 +89,8 @@ impl HeldUp {
         let mut lines = Vec::new();
         if !self.buckets.is_empty() {
             lines.push(format!(
-                "HELD UP: a decommission is blocked because some partitions have too few replicas \
-                 without {} (unreachable from this client):",
+                "BLOCKED: a decommission cannot finish because some partitions have too few \
+                 replicas without {} (unreachable from this client):",
                 ids(&self.waits_for()).join(",")
             ));
             let buckets = self.buckets.iter();
@@ -99,7 +99,7 @@ impl HeldUp {
         let to_go = ids(&self.to_go).join(",");
         if self.shared > 0 {
             lines.push(format!(
-                "HELD UP: in {} of {partitions} partitions, several replicas are on unreachable \
+                "BLOCKED: in {} of {partitions} partitions, several replicas are on unreachable \
                  nodes that are being decommissioned and wait for each other: {to_go}",
                 self.shared
             ));
@@ -214,7 +214,7 @@ mod tests {
         };
         let command = format!("`annulet cluster recover --accept-loss {lost},{also_lost}`");
         let said = held_up.lines(4).join("\n");
-        assert!(said.starts_with("HELD UP: in 3 of 4 partitions"), "{said}");
+        assert!(said.starts_with("BLOCKED: in 3 of 4 partitions"), "{said}");
         assert!(said.contains(&command), "{said}");
         let start = format!("Restart these nodes, which are not being decommissioned: {restarts}");
         assert!(said.contains(&start), "{said}");
