@@ -49,7 +49,11 @@ cli: rocksdb ## Build the server and CLI into target/quick/annulet
 docs: setup-node quick-python ## Build the searchable manual and the API references into target/docs/site
 	$(STAGE) $@-rust cargo doc --target-dir target/docs/rust --no-deps -p annulet \
 	    --features tower-sessions
-	$(STAGE) $@ scripts/docs.sh $(BUILT)/annulet target/docs/rust/doc
+	$(STAGE) $@ scripts/docs.sh target/docs/rust/doc
+
+.PHONY: cli-reference
+cli-reference: cli ## Write the manual's command reference from the CLI's help
+	python3 scripts/docs/cli_reference.py $(BUILT)/annulet
 
 ##@ Test
 

@@ -1,16 +1,15 @@
 #!/usr/bin/env bash
-# Builds target/docs/site, and installs the tools for it. `make docs` first builds the arguments
+# Builds target/docs/site, and installs the tools for it. `make docs` first builds the argument
 # and installs the Python package.
 #
-#   scripts/docs.sh ANNULET_BINARY RUSTDOC_DIRECTORY
+#   scripts/docs.sh RUSTDOC_DIRECTORY
 set -euo pipefail
 
-if [[ $# -ne 2 || ! -x $1 || ! -d $2 ]]; then
+if [[ $# -ne 1 || ! -d $1 ]]; then
     sed -n '2,5s/^# \{0,1\}//p' "$0" >&2
     exit 2
 fi
-binary=$(realpath "$1")
-rustdoc=$(realpath "$2")
+rustdoc=$(realpath "$1")
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 tools=scripts/docs
 out=target/docs
@@ -24,7 +23,7 @@ if ! cmp -s $tools/package-lock.json $tools/node_modules/.lock; then
 fi
 
 rm -rf $out/{src,site}
-python3 $tools/book.py "$binary" $out/src
+python3 $tools/book.py $out/src
 cp $tools/{book.toml,manual.css} $out/
 "$mdbook" build $out
 

@@ -1,4 +1,4 @@
-"""Writes the sources of the mdBook site: book.py ANNULET_BINARY DESTINATION.
+"""Writes the sources of the mdBook site: book.py DESTINATION.
 
 The table of contents comes from docs/README.md. Pages keep their paths in the repository.
 """
@@ -8,8 +8,6 @@ import re
 import shutil
 import sys
 from pathlib import Path
-
-import cli_reference
 
 ROOT = Path(__file__).resolve().parents[2]
 INDEX = ROOT / "docs/README.md"
@@ -28,8 +26,7 @@ ENTRY = re.compile(r"( *)- \[(.+?)\]\((.+?\.md)\)")
 CODE_OR_LINK = re.compile(r"(?s)```.*?```|`[^`\n]*`|\]\(([^)#:\s]+)(#[^)]*)?\)")
 
 
-def main(binary: str, book: Path) -> None:
-    overview, commands = cli_reference.pages(binary)
+def main(book: Path) -> None:
     pages = {ROOT / "README.md", INDEX}
     summary = ["# Summary", "[Annulet](index.md)", f"[Contents]({location(INDEX)})"]
     for line in INDEX.read_text().splitlines():
@@ -41,12 +38,11 @@ def main(binary: str, book: Path) -> None:
             pages.add(page)
             summary.append(f"{indent}- [{title}]({location(page)})")
             if page == CLI:
-                for name, text in commands.items():
-                    path = location(CLI).with_suffix("") / f"{name}.md"
-                    write(book / path, text)
-                    summary.append(f"{indent}  - [{name}]({path})")
+                for command in sorted(CLI.with_suffix("").glob("*.md")):
+                    pages.add(command)
+                    summary.append(f"{indent}  - [{command.stem}]({location(command)})")
     write(book / "SUMMARY.md", "\n".join(summary))
-    generated = {CLI: overview, INDEX: API_LINKS}
+    generated = {INDEX: API_LINKS}
     for page in pages:
         write(book / location(page), relink(page, pages, book) + generated.get(page, ""))
 
@@ -91,4 +87,4 @@ def write(path: Path, text: str) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], Path(sys.argv[2]))
+    main(Path(sys.argv[1]))

@@ -1,4 +1,4 @@
-"""The tutorial and the recipes run as written, and print the output that they show."""
+"""The tutorial, the recipes and the concept pages run as written, and print what they show."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def dev() -> Iterator[str]:
 
 
 def test_the_tutorial_installs_with_the_commands_that_the_package_tests_run() -> None:
-    assert blocks(DOCS / "start.md", "sh")[0] in blocks(DOCS / "operations/packages.md", "sh")
+    assert blocks(DOCS / "start.md", "sh")[1] in blocks(DOCS / "operations/packages.md", "sh")
 
 
 def test_the_tutorial_prints_what_it_shows() -> None:
@@ -94,3 +94,18 @@ def test_every_recipe_prints_what_it_shows() -> None:
             (setup,), (program,), (shown,) = (blocks(page, k) for k in ("sh", "python", "text"))
             shell(setup)
             assert run(program, ".annulet/profile.toml") == shown, page.name
+
+
+def test_every_concept_page_starts_with_an_example_that_prints_what_it_shows() -> None:
+    pages = [DOCS / "consistency.md", *sorted(DOCS.glob("concepts/*.md"))]
+    assert len(pages) >= 8
+    with dev():
+        for page in pages:
+            assert "```python" in page.read_text().split("\n## ")[0], page.name
+            (program,), (shown,) = blocks(page, "python"), blocks(page, "text")
+            shell("".join(blocks(page, "sh")))
+            assert run(program, ".annulet/profile.toml") == shown, page.name
+
+
+def test_the_command_reference_matches_the_help() -> None:
+    shell(f"python '{DOCS.parent}/scripts/docs/cli_reference.py' --check \"$(command -v annulet)\"")

@@ -239,10 +239,21 @@ fn the_operators_guide_names_every_metric_and_every_limit() {
     // The names of two package files, and a field of a backup's manifest.
     let others = ["annulet_", "annulet_cli", "annulet_version"];
     let named = words.filter(|word| word.starts_with("annulet_") && !others.contains(word));
+    // The compatibility tests compare this list with a running gateway.
+    let frozen = read(&root().join("tests/compat/names/metrics.txt"));
+    let of_gateway: Vec<_> = frozen
+        .lines()
+        .filter(|name| name.starts_with("annulet_gateway_") && !name.contains([' ', '{']))
+        .collect();
     let is_unknown = |word: &&str| {
         let name = word.strip_suffix("_total").unwrap_or(word);
-        !all.iter().any(|known| known == name)
+        !all.iter().any(|known| known == name) && !of_gateway.contains(word)
     };
+    let undocumented = of_gateway.iter().filter(|name| !guide.contains(*name));
+    assert_clean(
+        undocumented.map(ToString::to_string).collect(),
+        "docs/operations/gateway.md lists every metric of the gateway",
+    );
     let unknown = named.filter(is_unknown).map(str::to_owned);
     let missing = all
         .iter()
