@@ -88,9 +88,9 @@ def test_the_documented_single_container_listens_on_every_interface(host, builda
     ]
     chroot = ["chroot", "--userspec=1000:1000", root, "annulet"]
     log = host.path / "dev"
-    command = [*isolated, *chroot, *arguments, "--dir", "/tmp/cluster"]
+    command = [*isolated, *chroot, *arguments, "--dir", "/tmp/cluster", "--json"]
     with running(list(map(str, command)), log) as dev:
-        await_output(dev, log, "ready profile=")
+        await_output(dev, log, '"ready"')
         inside = ["nsenter", f"--net=/proc/{dev.pid}/ns/net", root / "usr/bin/annulet"]
         assert host.run(*inside, *health_check()).startswith("ready")
         assert host.run(*inside, "health", "127.0.0.2:7400").startswith("ready")
