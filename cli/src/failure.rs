@@ -261,7 +261,7 @@ mod tests {
         assert_eq!(
             failure.to_string(),
             "Timeout: too late (outcome unknown)",
-            "the text names kind, reason and outcome"
+            "the text has the kind, the reason and the outcome"
         );
         assert_eq!(failure.to_json()["retryable"], true);
     }
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_done_about_full_disks_is_not_what_helps_busy_servers() {
+    fn full_disks_and_busy_nodes_get_different_advice() {
         let advice = |message: &str| {
             let error = annulet::Error::new(ErrorKind::Overloaded, message);
             Failure::from(error).advice.unwrap()
