@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_strong_write_that_may_have_been_applied_is_not_simply_repeated() {
+    fn strong_write_with_unknown_outcome_advises_reading_before_a_retry() {
         let op_id: OpId = "00112233445566778899aabbccddeeff-2-18bcfe56800-1"
             .parse()
             .unwrap();
@@ -275,7 +275,11 @@ mod tests {
             let error = annulet::Error::new(kind, "why").with_outcome(Outcome::Unknown);
             let advice = advice_for(&error, Some(&op_id)).unwrap();
             assert!(advice.contains("read the key before"), "{advice}");
-            assert_ne!(advice_for(&error, None), Some(advice), "it can be repeated");
+            assert_ne!(
+                advice_for(&error, None),
+                Some(advice),
+                "other writes are safe to retry"
+            );
         }
     }
 

@@ -96,10 +96,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_goes_on_without_its_terminal_is_known_by_what_it_ignores() {
+    fn ignored_sighup_is_detected_from_the_process_status() {
         let status = |ignored: &str| format!("SigBlk:\t0000000000000001\nSigIgn:\t{ignored}\n");
         assert!(ignores_hangup(&status("0000000000001001")));
         assert!(!ignores_hangup(&status("0000000000001000")));
-        assert!(!ignores_hangup(""), "another system");
+        assert!(!ignores_hangup(""), "a system without process status");
     }
 }

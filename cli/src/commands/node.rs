@@ -306,14 +306,14 @@ mod tests {
     use annulet::{Error, ErrorKind};
 
     #[test]
-    fn who_waits_for_a_server_to_leave_learns_who_says_what_holds_it_up() {
+    fn decommission_wait_message_suggests_safe_to_stop() {
         let said = leaving(NodeId(3));
         let command = "`annulet node safe-to-stop 0000000000000003`";
         assert!(said.contains(command), "{said}");
     }
 
     #[test]
-    fn the_advice_for_a_change_of_a_server_is_not_that_for_a_key() {
+    fn failed_node_change_gets_advice_about_metadata_voters() {
         for kind in [ErrorKind::Timeout, ErrorKind::Unavailable] {
             let failure = refused(Error::new(kind, "why")).to_json();
             let advice = failure["advice"].as_str().unwrap();

@@ -1,18 +1,18 @@
-//! What an operator does with servers that are started by flags alone: one begins a cluster, others
-//! join, one is lost, and in the end the first is alone again.
+//! Membership operations on nodes that are configured by flags alone: one node bootstraps a
+//! cluster, others join, one is lost, and finally only the first remains.
 
 use crate::support::{Place, Running, listen, reserve_addresses, wait_until};
 use serde_json::Value;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// A server that was started by flags.
+/// A node that was started with flags.
 struct Server {
     process: Running,
     address: String,
     id: String,
 }
 
-/// Starts a server that is known by this address and listens at all of its machine.
+/// Starts a node that advertises `address` and listens on all interfaces.
 fn start(place: &Place, address: SocketAddr, membership: &[&str]) -> Running {
     let any: IpAddr = match address.ip() {
         IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
@@ -37,7 +37,7 @@ fn start(place: &Place, address: SocketAddr, membership: &[&str]) -> Running {
 
 fn serve(place: &Place, address: SocketAddr, membership: &[&str]) -> Server {
     let process = start(place, address, membership);
-    let line = process.line().expect("it starts");
+    let line = process.line().expect("the node did not start");
     let before = format!("listening address={address} node=");
     let id = line.strip_prefix(&before).expect(&line).to_owned();
     Server {
@@ -47,7 +47,7 @@ fn serve(place: &Place, address: SocketAddr, membership: &[&str]) -> Server {
     }
 }
 
-/// A folder with certificates, and the profile of somebody who may change members.
+/// Creates a directory with certificates and an admin profile.
 fn place(seed: SocketAddr) -> Place {
     let mut place = Place::new();
     let host = seed.ip().to_string();
@@ -69,7 +69,7 @@ fn members(place: &Place) -> Vec<Value> {
 }
 
 #[test]
-fn long_tier_servers_that_are_started_by_flags_join_are_replaced_and_leave() {
+fn long_tier_nodes_started_with_flags_join_are_replaced_and_leave() {
     let addresses = reserve_addresses(4);
     let place = place(addresses[0]);
     let node = |args: &[&str]| {
@@ -117,14 +117,14 @@ fn long_tier_servers_that_are_started_by_flags_join_are_replaced_and_leave() {
         server.process.signal("TERM");
         assert_eq!(server.process.ended(), 0);
         let again = start(&place, address, &join);
-        assert_eq!(again.ended(), 3, "who has left does not come back");
+        assert_eq!(again.ended(), 3, "a decommissioned node must not rejoin");
     }
     let found = place.run(&["get", "user:1"]).expect(0);
     assert_eq!(found.text(), "three apples");
 }
 
 #[test]
-fn a_server_that_takes_its_own_old_place_has_joined_once_it_has() {
+fn node_join_waits_for_the_replacement_at_the_same_address() {
     let addresses = reserve_addresses(3);
     let place = place(addresses[0]);
     let first = serve(&place, addresses[0], &["--bootstrap"]);
@@ -148,7 +148,7 @@ fn a_server_that_takes_its_own_old_place_has_joined_once_it_has() {
 }
 
 #[test]
-fn a_server_that_waits_for_those_that_it_is_to_join_stops_when_it_is_told_to() {
+fn node_waiting_to_join_exits_cleanly_on_sigterm() {
     let addresses = reserve_addresses(2);
     let place = place(addresses[0]);
     let silent = addresses[1].to_string();
@@ -157,12 +157,12 @@ fn a_server_that_waits_for_those_that_it_is_to_join_stops_when_it_is_told_to() {
     let _unanswered = listener.accept().unwrap();
     waits.signal("TERM");
     assert_eq!(waits.ended(), 0);
-    // Its folder is as good as new.
+    // The data directory can still bootstrap a new cluster.
     serve(&place, addresses[0], &["--bootstrap"]);
 }
 
 #[test]
-fn a_hangup_does_not_stop_a_server() {
+fn sighup_does_not_stop_a_node() {
     let addresses = reserve_addresses(1);
     let place = place(addresses[0]);
     let server = serve(&place, addresses[0], &["--bootstrap"]);
@@ -174,7 +174,7 @@ fn a_hangup_does_not_stop_a_server() {
     assert_eq!(server.process.ended(), 0);
 
     let again = start(&place, addresses[0], &["--bootstrap", "--json"]);
-    let line: Value = serde_json::from_str(&again.line().expect("it starts")).unwrap();
+    let line: Value = serde_json::from_str(&again.line().expect("a startup line")).unwrap();
     assert_eq!(line["address"], *server.address);
     assert_eq!(line["node"], *server.id);
 }

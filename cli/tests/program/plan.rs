@@ -1,5 +1,4 @@
-//! What would move, what is made of it, and whether a server can be stopped, against a real local
-//! cluster.
+//! Tests of rebalance plans, `cluster apply` and `node safe-to-stop` against a real local cluster.
 
 use crate::support::{Dev, Done, Place, Running, signal, wait_until};
 use serde_json::{Value, json};
@@ -16,7 +15,7 @@ fn sum(list: &Value, field: &str) -> u64 {
 }
 
 #[test]
-fn a_plan_says_what_would_move_and_moves_nothing() {
+fn plan_reports_moves_without_changing_the_cluster() {
     let dev = four();
     let plan = |args: &[&str]| {
         let args = [&["cluster", "plan", "--json"], args].concat();
@@ -29,7 +28,7 @@ fn a_plan_says_what_would_move_and_moves_nothing() {
     );
     assert!(
         still["moving_bytes"].is_u64(),
-        "the servers say what they hold"
+        "the nodes did not report their stored bytes"
     );
     let text = dev.run(&["cluster", "plan"]).expect(0);
     assert!(text.text().starts_with("nothing moves"), "{text:?}");
@@ -81,7 +80,7 @@ fn a_plan_says_what_would_move_and_moves_nothing() {
 }
 
 #[test]
-fn changes_are_made_one_after_the_other_and_a_second_time_nothing_is_left_to_do() {
+fn apply_makes_changes_in_order_and_is_idempotent() {
     let dev = four();
     let (larger, gone) = (format!("{}=2", dev.servers[0].1), dev.servers[3].1.clone());
     let args = ["cluster", "apply", "--leave", &gone, "--capacity", &larger];
@@ -100,11 +99,11 @@ fn changes_are_made_one_after_the_other_and_a_second_time_nothing_is_left_to_do(
     let leaves = dev.run(&["node", "leave", &gone]).expect(0);
     assert!(leaves.text().ends_with(" is leaving"), "{leaves:?}");
 
-    // While it moves, it is told how far it is.
+    // The status shows progress during the rebalance.
     let seen = std::cell::RefCell::new(Value::Null);
     wait_until(|| {
         let status = dev.run(&["cluster", "status", "--json"]).expect(0).object();
-        // Servers tell how far they are once they act under the view that has the move.
+        // Nodes report progress once they have adopted the view that contains the move.
         let owners = status["moves"][0]["owners"].as_array();
         let told = owners.is_some_and(|all| all.iter().all(|owner| owner["over"].is_boolean()));
         seen.replace(status);
@@ -136,7 +135,8 @@ fn changes_are_made_one_after_the_other_and_a_second_time_nothing_is_left_to_do(
         refused.stderr.contains("has no node `nowhere`"),
         "{refused:?}"
     );
-    // It has left, or the status names it otherwise: nobody should stop it for that.
+    // The node may have left, or may have another name in the status. The command must not
+    // suggest that it is safe to stop.
     let leave = |node| dev.run(&["cluster", "apply", "--leave", node]);
     let in_doubt = leave("nowhere:1").expect(1);
     assert!(
@@ -147,13 +147,13 @@ fn changes_are_made_one_after_the_other_and_a_second_time_nothing_is_left_to_do(
 }
 
 #[test]
-fn a_server_that_moves_wait_for_is_named() {
+fn status_names_the_down_node_that_blocks_moves() {
     let dev = four();
     let status = || dev.run(&["cluster", "status", "--json"]).expect(0).object();
     assert_eq!(status()["waits_for"], json!([]));
     let (pid, away) = &dev.servers[3];
     signal(*pid, "KILL");
-    // It owns something in every partition that the first one comes to own now.
+    // The killed node is a replica of every partition that the first node now gains.
     let larger = ["node", "capacity", &dev.servers[0].1, "9"];
     dev.run(&larger).expect(0);
     wait_until(|| {
@@ -166,7 +166,7 @@ fn a_server_that_moves_wait_for_is_named() {
     let text = dev.run(&["cluster", "status"]).expect(0);
     let told = format!("({away}), which is unreachable from this client: ");
     assert!(text.text().contains(&told), "{text:?}");
-    // Whoever waits for the moves learns the same.
+    // A command that waits for the moves prints the same message.
     let notes = dev.place.write("notes", "");
     let mut join = dev.place.command(&["node", "join", &dev.servers[0].1]);
     join.stderr(File::create(&notes).unwrap());
@@ -175,7 +175,7 @@ fn a_server_that_moves_wait_for_is_named() {
 }
 
 #[test]
-fn longer_lists_are_planned_and_set_and_let_buckets_have_more_replicas() {
+fn longer_preference_lists_allow_a_higher_replication_factor() {
     let dev = four();
     let create = [
         "bucket",
@@ -220,7 +220,7 @@ fn longer_lists_are_planned_and_set_and_let_buckets_have_more_replicas() {
 }
 
 #[test]
-fn what_the_servers_refuse_stops_the_changes_and_says_what_was_not_done() {
+fn apply_stops_at_a_refused_change_and_lists_the_untried_ones() {
     let dev = Dev::start();
     let long = "z".repeat(300);
     let zone = format!("{}={long}", dev.servers[0].1);
@@ -245,7 +245,7 @@ fn what_the_servers_refuse_stops_the_changes_and_says_what_was_not_done() {
 }
 
 #[test]
-fn a_status_is_shown_again_and_again_until_it_is_interrupted() {
+fn status_watch_repeats_until_interrupted() {
     let dev = Dev::start();
     let watch = ["cluster", "status", "--watch", "0.1", "--json"];
     let running = Running::start(dev.place.command(&watch));
@@ -258,7 +258,7 @@ fn a_status_is_shown_again_and_again_until_it_is_interrupted() {
 }
 
 #[test]
-fn a_server_can_be_stopped_while_the_others_are_there() {
+fn node_is_safe_to_stop_only_while_its_peers_are_up() {
     let dev = Dev::start();
     let first = dev.servers[0].1.clone();
     let ask = |more: &[&str]| dev.run(&[&["node", "safe-to-stop", &first], more].concat());
@@ -296,7 +296,7 @@ fn a_server_can_be_stopped_while_the_others_are_there() {
             .contains("voters would lose their majority")
     );
 
-    // Whoever stops it all the same learns what that means.
+    // If the node is stopped anyway, the status reports the unavailable partitions.
     signal(dev.servers[0].0, "KILL");
     wait_until(|| {
         let status = dev.run(&["cluster", "status"]).expect(0);
@@ -305,7 +305,7 @@ fn a_server_can_be_stopped_while_the_others_are_there() {
 }
 
 #[test]
-fn what_was_cut_off_is_no_success() {
+fn commands_fail_when_stdout_is_closed() {
     let dev = Dev::start();
     let first = &dev.servers[0].1;
     let larger = format!("{first}=2");

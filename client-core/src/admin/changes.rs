@@ -187,7 +187,7 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_millis(20);
 
-    /// How servers fail that are asked one after the other; `None`: one never answers.
+    /// Tries nodes in order, each with the given failure. `None` is a node that never answers.
     async fn outcome(failures: Vec<Option<SendFailure>>) -> (ErrorKind, Option<Outcome>) {
         let error = error(failures).await;
         (error.kind(), error.outcome())
@@ -208,11 +208,11 @@ mod tests {
             }
         };
         let made = make_at(addresses, LIMIT, open, post).await;
-        made.expect_err("nobody makes it")
+        made.expect_err("the change should fail")
     }
 
     #[tokio::test]
-    async fn a_change_that_is_on_its_way_when_time_is_over_may_be_made() {
+    async fn change_in_flight_at_the_timeout_has_an_unknown_outcome() {
         let unknown = (ErrorKind::Timeout, Some(Outcome::Unknown));
         assert_eq!(outcome(vec![None]).await, unknown);
         let not_sent = || Some(SendFailure::NotSent("refused".into()));
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_waited_in_vain_is_told_what_the_last_server_said() {
+    async fn timeout_error_includes_the_last_rejection() {
         let why = "fewer than a majority of the 3 keepers answer";
         let refused = Error::new(ErrorKind::Unavailable, why);
         let error = error(vec![Some(SendFailure::Rejected(refused, None)), None]).await;
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_change_is_not_made_that_no_server_has_worked_on() {
+    async fn change_is_not_applied_only_if_no_node_can_have_processed_it() {
         let not_sent = || Some(SendFailure::NotSent("refused".into()));
         let busy = Error::new(ErrorKind::Overloaded, "too much to do");
         let busy = || Some(SendFailure::Rejected(busy.clone(), None));
@@ -241,11 +241,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_change_is_not_made_while_no_server_can_be_connected_to() {
+    async fn change_that_times_out_while_connecting_is_not_applied() {
         let open = |_| pending::<std::result::Result<(), SendFailure>>();
         let post = |()| ready(Err::<(), _>(SendFailure::NotSent("no".into())));
         let made = make_at(vec!["server:1".into()], LIMIT, open, post).await;
-        let error = made.expect_err("nobody makes it");
+        let error = made.expect_err("the change should fail");
         let outcome = (error.kind(), error.outcome());
         assert_eq!(outcome, (ErrorKind::Timeout, Some(Outcome::NotApplied)));
     }

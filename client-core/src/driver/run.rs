@@ -349,7 +349,7 @@ mod tests {
     use futures_util::stream;
     use std::time::Duration;
 
-    /// Ends a millisecond after an answer, and else never.
+    /// An operation that finishes one millisecond after a response, and never without one.
     struct Pause {
         until_ms: Option<u64>,
         is_over: bool,
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_operation_of_parts_is_hurried_while_somebody_still_waits_for_it() {
+    async fn close_hurries_a_batch_operation_that_is_still_awaited() {
         let silent = Silent::new().await;
         let shared = silent.client.shared();
         let machine = Pause {
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_caller_sets_its_timer_anew_when_an_answer_makes_its_operation_wait_for_less() {
+    async fn caller_resets_its_timer_when_a_response_moves_the_wakeup_earlier() {
         let silent = Silent::new().await;
         let shared = silent.client.shared();
         let (done, mut result) = oneshot::channel();
@@ -465,15 +465,17 @@ mod tests {
         let failure = Err(SendFailure::NotSent(String::new()));
         let (now, from) = (shared.clock.now(), (NodeId(1), Attempt::default()));
         cell.respond(&mut shared.core(), now, from, None, failure, &mut out);
-        assert!(out.is_empty(), "nobody else wakes it");
+        assert!(out.is_empty(), "only the caller should set the timer");
         let Ok(CallerEvent::Sooner(rest)) = result.try_recv() else {
-            panic!("the caller was not told");
+            panic!("the caller was not notified");
         };
-        wait(guard, rest).await.expect("it ends by its timer");
+        wait(guard, rest)
+            .await
+            .expect("the timer should finish the operation");
     }
 
     #[tokio::test]
-    async fn a_caller_who_looks_late_is_told_that_its_time_was_over() {
+    async fn caller_polled_after_the_deadline_gets_a_timeout() {
         let silent = Silent::new().await;
         let bucket = silent.bucket();
         let hasty = ReadOptions {
@@ -494,12 +496,12 @@ mod tests {
             }
         };
         let given_up = tokio::time::timeout(Duration::from_secs(10), given_up).await;
-        given_up.expect("every request ends");
+        given_up.expect("a request did not finish");
         assert_eq!(got.await.map_err(|e| e.kind()), Err(ErrorKind::Timeout));
     }
 
     #[tokio::test]
-    async fn what_a_caller_asked_for_who_has_gone_is_given_up() {
+    async fn dropping_a_call_cancels_its_requests() {
         let silent = Silent::new().await;
         let bucket = silent.bucket();
         let patient = ReadOptions {
@@ -508,15 +510,15 @@ mod tests {
         };
         let got = bucket.get_with("k", &patient);
         let got = tokio::time::timeout(Duration::from_millis(20), got).await;
-        assert!(got.is_err(), "nobody answers");
+        assert!(got.is_err(), "the read should still be pending");
         let given_up = async {
             while silent.client.statistics().cancelled == 0 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
         let given_up = tokio::time::timeout(Duration::from_secs(10), given_up).await;
-        given_up.expect("nobody waits for the answers");
-        // Who always has as little patience learns all the same that nobody is there.
+        given_up.expect("the requests were not cancelled");
+        // A client whose callers always cancel this early still detects unreachable nodes.
         let view = silent.client.view();
         let is_away = |member: &Member| silent.client.shared().core().peers.is_away(member.id);
         let learned = async {
@@ -526,6 +528,6 @@ mod tests {
             }
         };
         let learned = tokio::time::timeout(Duration::from_secs(10), learned).await;
-        learned.expect("a server that never answers is away");
+        learned.expect("no silent node was marked unreachable");
     }
 }

@@ -532,18 +532,18 @@ mod tests {
     use annulet_coordinator::Outcome;
 
     #[tokio::test]
-    async fn a_client_whose_servers_have_all_moved_asks_its_seeds() {
+    async fn client_falls_back_to_its_seeds_when_all_nodes_have_moved() {
         let (client, seed) = crate::testing::gone().await;
-        // As long ago as it takes.
+        // Wait until the silence is long enough to trigger a view refresh.
         tokio::time::sleep(Duration::from_millis(SILENCE_REFRESH_MS)).await;
         let bucket = client.bucket("b");
         let asked = tokio::time::timeout(Duration::from_secs(2), seed.accept());
         let (_, asked) = tokio::join!(bucket.get("k"), asked);
-        assert!(asked.is_ok(), "nobody else can tell where they are");
+        assert!(asked.is_ok(), "the client did not contact its seed");
     }
 
     #[tokio::test]
-    async fn who_tells_of_a_newer_view_is_asked_for_it_first() {
+    async fn newer_view_is_fetched_first_from_the_node_that_announced_it() {
         let (client, others, teller) = crate::testing::crowd().await;
         let address = teller.local_addr().expect("its address").to_string();
         let shared = client.shared();
@@ -551,43 +551,43 @@ mod tests {
         tokio::select! {
             biased;
             asked = teller.accept() => assert!(asked.is_ok()),
-            _ = others.accept() => panic!("these may not have it yet"),
+            _ = others.accept() => panic!("asked a node that may lack the new view"),
         }
     }
 
     #[tokio::test]
-    async fn a_bucket_may_be_new_that_no_server_can_be_asked_about() {
+    async fn unknown_bucket_is_unavailable_while_no_node_is_reachable() {
         let (client, seed) = crate::testing::gone().await;
         drop(seed);
-        // The second one goes by what the first one has found.
+        // The second call reuses the result of the first lookup.
         for _ in 0..2 {
             let got = client.bucket("new").get("k").await;
-            let error = got.expect_err("nobody answers");
+            let error = got.expect_err("no node is reachable");
             assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
         }
         let found = client.find_bucket("new").await;
-        let error = found.expect_err("nobody answers");
+        let error = found.expect_err("no node is reachable");
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
         let deleted = client.delete_bucket("new").await;
-        let error = deleted.expect_err("nobody answers");
+        let error = deleted.expect_err("no node is reachable");
         let outcome = (error.kind(), error.outcome());
         assert_eq!(outcome, (ErrorKind::Unavailable, Some(Outcome::NotApplied)));
     }
 
     #[tokio::test]
-    async fn a_name_that_no_bucket_can_have_is_refused_although_nobody_answers() {
+    async fn invalid_bucket_name_is_rejected_without_a_reachable_node() {
         let (client, seed) = crate::testing::gone().await;
         drop(seed);
         for name in [String::new(), "b".repeat(65)] {
             let got = client.bucket(name).get("k").await;
-            let error = got.expect_err("there is no such bucket");
+            let error = got.expect_err("the bucket name is invalid");
             assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
             assert!(error.message().contains("1 to 64"), "{error}");
         }
     }
 
     #[tokio::test]
-    async fn a_wrong_name_says_nothing_of_another_bucket() {
+    async fn cached_bucket_miss_does_not_apply_to_other_names() {
         let (client, seed) = crate::testing::gone().await;
         drop(seed);
         let shared = client.shared();
@@ -600,25 +600,28 @@ mod tests {
             ("new", ErrorKind::Unavailable),
         ] {
             let got = client.bucket(name).get("k").await;
-            let error = got.expect_err("it is not known");
+            let error = got.expect_err("the bucket is unknown");
             assert_eq!(error.kind(), kind, "{error}");
         }
     }
 
     #[tokio::test]
-    async fn whoever_gives_up_on_a_bucket_leaves_its_look_to_the_next_one() {
+    async fn bucket_lookup_continues_after_its_caller_is_cancelled() {
         let silent = crate::testing::Silent::new().await;
         let shared = silent.client.shared();
         let soon = Duration::from_millis(20);
         for _ in 0..2 {
             let looked = tokio::time::timeout(soon, shared.look_for_bucket("new")).await;
-            assert!(looked.is_err(), "nobody answers");
-            assert!(shared.missed.try_lock().is_err(), "the first look goes on");
+            assert!(looked.is_err(), "the lookup should time out");
+            assert!(
+                shared.missed.try_lock().is_err(),
+                "the first lookup was cancelled"
+            );
         }
     }
 
     #[tokio::test]
-    async fn a_bucket_that_came_meanwhile_is_found() {
+    async fn lookup_finds_a_bucket_that_is_already_in_the_view() {
         let silent = crate::testing::Silent::new().await;
         let shared = silent.client.shared();
         assert_eq!(shared.look_for_bucket("b").await, Ok(true));

@@ -294,14 +294,14 @@ mod tests {
     use tokio::io::AsyncReadExt;
     use tokio::time::timeout;
 
-    /// Far below the five seconds after which connecting ends by itself.
+    /// Well below the connect timeout of five seconds.
     const SOON: Duration = Duration::from_secs(3);
 
     #[test]
-    fn connecting_that_is_given_up_leaves_its_servers_at_once() {
+    fn cancelled_connect_closes_its_connection_promptly() {
         let listening = wait(async { Ok(listen().await) }, || true);
-        let (server, address) = listening.expect("it is waited for").expect("a server");
-        let folder = tempfile::tempdir().expect("a folder");
+        let (server, address) = listening.expect("not interrupted").expect("a listener");
+        let folder = tempfile::tempdir().expect("a directory");
         let options = ConnectOptions {
             profile: Some(write_profile(folder.path(), &address)),
             ..ConnectOptions::default()
@@ -309,15 +309,15 @@ mod tests {
         let (sender, told) = mpsc::channel();
         let tell = move |connected: Result<Client>| {
             let connected = connected.map(|_| ()).map_err(|error| error.kind());
-            sender.send(connected).expect("the test waits");
+            sender.send(connected).expect("an open channel");
         };
-        let call = begin(Client::connect(options), tell).expect("it is begun");
+        let call = begin(Client::connect(options), tell).expect("failed to start");
         go();
         let left = async {
             let accepted = timeout(SOON, server.accept()).await;
-            let (mut connection, _) = accepted.expect("it connects").expect("a connection");
+            let (mut connection, _) = accepted.expect("no timeout").expect("a connection");
             call.cancel();
-            // What it has said so far, and then the end.
+            // Read the bytes sent so far, up to the end of the stream.
             let mut said = Vec::new();
             let ended = timeout(SOON, connection.read_to_end(&mut said)).await;
             Ok(ended.is_ok())
@@ -328,35 +328,38 @@ mod tests {
 
     #[test]
     #[cfg(unix)]
-    fn files_that_are_never_read_hold_nobody_up() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn blocked_profile_read_times_out() {
+        let folder = tempfile::tempdir().expect("a directory");
         let pipe = folder.path().join("profile.toml");
         let made = std::process::Command::new("mkfifo").arg(&pipe).status();
-        assert!(made.expect("it runs").success());
+        assert!(made.expect("failed to run mkfifo").success());
         let options = ConnectOptions {
             profile: Some(pipe),
             ..ConnectOptions::default()
         };
-        // Nobody writes to it.
+        // The pipe has no writer, so reading it blocks.
         let read = wait(read(options, Vec::new(), Duration::from_millis(1)), || true);
-        let error = read.expect("it is waited for").expect_err("nothing came");
+        let error = read.expect("not interrupted").expect_err("a timeout");
         assert_eq!(error.kind(), ErrorKind::Timeout);
         assert!(error.message().contains("the profile's files"), "{error}");
     }
 
     #[test]
-    fn connecting_again_and_again_leaves_no_more_than_so_many_threads() {
+    fn profile_reader_threads_are_limited() {
         static STUCK: AtomicUsize = AtomicUsize::new(0);
         let stuck: Vec<_> = (0..READERS_MAX).map(|_| Reader::new(&STUCK)).collect();
         assert!(stuck.iter().all(Result::is_ok));
         let error = Reader::new(&STUCK).map(|_| ()).expect_err("one too many");
         assert_eq!(error.kind(), ErrorKind::Timeout);
         drop(stuck);
-        assert!(Reader::new(&STUCK).is_ok(), "they have read");
+        assert!(
+            Reader::new(&STUCK).is_ok(),
+            "the reader slots were not released"
+        );
     }
 
     #[test]
-    fn what_another_process_made_is_neither_used_nor_dropped() {
+    fn value_from_another_process_is_neither_used_nor_dropped() {
         let value = Arc::new(());
         let ours = Owned::new(Arc::clone(&value));
         assert!(ours.get().is_ok());
@@ -364,7 +367,10 @@ mod tests {
         assert_eq!(Arc::strong_count(&value), 1);
         let mut theirs = Owned::new(Arc::clone(&value));
         theirs.process += 1;
-        let error = theirs.get().map(|_| ()).expect_err("it is another's");
+        let error = theirs
+            .get()
+            .map(|_| ())
+            .expect_err("owned by another process");
         assert_eq!(error.kind(), ErrorKind::Closed);
         drop(theirs);
         assert_eq!(Arc::strong_count(&value), 2);

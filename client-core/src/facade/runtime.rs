@@ -503,39 +503,47 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(10);
 
-    /// What a caller is told of an operation, after something is done to it.
-    fn told(
+    /// Starts `operation`, applies `then` to its call, and returns the callback's only result.
+    fn callback_result(
         operation: impl Future<Output = Result<u32>> + Send + 'static,
         then: impl FnOnce(&Call),
     ) -> Result<u32> {
         let (sender, receiver) = mpsc::channel();
-        let tell = move |result| sender.send(result).expect("the test waits");
-        let call = begin(operation, tell).expect("it is begun");
+        let tell = move |result| sender.send(result).expect("an open channel");
+        let call = begin(operation, tell).expect("failed to start");
         go();
         then(&call);
         drop(call);
-        let result = receiver.recv_timeout(PATIENCE).expect("it is told");
+        let result = receiver
+            .recv_timeout(PATIENCE)
+            .expect("the callback did not run");
         let again = receiver.recv_timeout(PATIENCE);
         assert_eq!(again, Err(mpsc::RecvTimeoutError::Disconnected));
         result
     }
 
     #[test]
-    fn whoever_is_called_back_is_told_once_whatever_happens() {
-        assert_eq!(told(async { Ok(7) }, |_| ()), Ok(7));
+    fn callback_runs_once_on_success_error_cancellation_or_panic() {
+        assert_eq!(callback_result(async { Ok(7) }, |_| ()), Ok(7));
         let error = Error::new(ErrorKind::Overloaded, "too much to do");
         let failing = error.clone();
-        assert_eq!(told(async { Err(failing) }, |_| ()), Err(error));
+        assert_eq!(callback_result(async { Err(failing) }, |_| ()), Err(error));
         let never = std::future::pending();
-        assert_eq!(told(never, Call::cancel), Err(Error::given_up()));
+        assert_eq!(callback_result(never, Call::cancel), Err(Error::given_up()));
         let twice = |call: &Call| {
             call.cancel();
             call.cancel();
         };
-        assert_eq!(told(std::future::pending(), twice), Err(Error::given_up()));
+        assert_eq!(
+            callback_result(std::future::pending(), twice),
+            Err(Error::given_up())
+        );
         let broken = async { panic!("a fault in an operation") };
         let kind = |result: Result<u32>| result.map_err(|error| error.kind());
-        assert_eq!(kind(told(broken, |_| ())), Err(ErrorKind::Internal));
+        assert_eq!(
+            kind(callback_result(broken, |_| ())),
+            Err(ErrorKind::Internal)
+        );
         let broken = async { panic!("a fault in an operation") };
         assert_eq!(
             wait(broken, || true).map(kind),
@@ -544,34 +552,34 @@ mod tests {
     }
 
     #[test]
-    fn what_is_begun_runs_once_it_is_let_go_and_may_be_given_up_before() {
+    fn queued_operation_can_be_cancelled_before_it_runs() {
         let (sender, receiver) = mpsc::channel();
         let tell = |sender: mpsc::Sender<_>| move |result| sender.send(result).expect("heard");
-        begin(async { Ok(1) }, tell(sender.clone())).expect("it is begun");
-        let given = begin(async { Ok(2) }, tell(sender)).expect("it is begun");
+        begin(async { Ok(1) }, tell(sender.clone())).expect("failed to start");
+        let given = begin(async { Ok(2) }, tell(sender)).expect("failed to start");
         given.cancel();
-        let both = [(); 2].map(|()| receiver.recv_timeout(PATIENCE).expect("it is told"));
+        let both = [(); 2].map(|()| receiver.recv_timeout(PATIENCE).expect("a callback"));
         assert_eq!(both, [Ok(1), Err(Error::given_up())]);
     }
 
     #[test]
     #[expect(
         clippy::disallowed_methods,
-        reason = "the time of a look must be over while the runtime is at work"
+        reason = "the poll interval must elapse while the runtime is busy"
     )]
-    fn what_has_done_its_share_of_a_turn_goes_on_after_a_look() {
+    fn operation_out_of_poll_budget_resumes_after_an_interrupt_check() {
         let part = async {
             tokio::task::yield_now().await;
             std::thread::sleep(WAIT_POLL * 2);
-            // More than one turn allows, and more than the next one does.
+            // Exceeds the cooperative budget of this poll and of the next.
             for _ in 0..10_000 {
                 tokio::task::consume_budget().await;
             }
             7
         };
-        // Of these only who was woken is polled again.
+        // `FuturesUnordered` polls a future again only after it was woken.
         let mut parts = FuturesUnordered::from_iter([part]);
-        let work = async { Ok(parts.next().await.expect("there is one")) };
+        let work = async { Ok(parts.next().await.expect("one part")) };
         let mut looks = 0;
         let go_on = || {
             looks += 1;
@@ -581,7 +589,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_waits_is_asked_whether_to_go_on() {
+    fn blocking_wait_polls_its_interrupt_check() {
         assert_eq!(wait(async { Ok(7) }, || false), Some(Ok(7)));
         let mut asked = 0;
         let go_on = || {
@@ -600,17 +608,17 @@ mod tests {
     }
 
     #[test]
-    fn whoever_blocks_keeps_nobody_from_going_on() {
+    fn blocking_caller_does_not_stall_other_operations() {
         let in_a_moment = || tokio::time::sleep(Duration::from_millis(1));
         for _ in 0..20 {
-            // Its thread drives the runtime, and whoever comes next does not depend on that.
+            // A blocking caller drives the runtime, but later operations must not rely on that.
             assert_eq!(wait(async { Ok(1) }, || true), Some(Ok(1)));
             let slow = async move {
                 in_a_moment().await;
                 Ok(2)
             };
-            assert_eq!(told(slow, |_| ()), Ok(2));
-            // Each needs the other to go on.
+            assert_eq!(callback_result(slow, |_| ()), Ok(2));
+            // Each of the two operations needs the other to make progress.
             let (there, here) = tokio::sync::oneshot::channel();
             let (back, again) = tokio::sync::oneshot::channel();
             let other = async move {
@@ -619,8 +627,8 @@ mod tests {
                 Ok(3)
             };
             let (sender, receiver) = mpsc::channel();
-            let tell = move |result| sender.send(result).expect("the test waits");
-            begin(other, tell).expect("it is begun");
+            let tell = move |result| sender.send(result).expect("an open channel");
+            begin(other, tell).expect("failed to start");
             go();
             let blocked = async move {
                 here.await.ok();
@@ -633,7 +641,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_of_another_process_is_left_alone() {
+    fn cancel_ignores_a_call_from_another_process() {
         let (sender, receiver) = mpsc::channel();
         let held = async move {
             receiver.recv().ok();
@@ -643,13 +651,13 @@ mod tests {
             tokio::task::spawn_blocking(|| ()).await.ok();
             held.await
         });
-        let task = task.expect("it is begun");
+        let task = task.expect("failed to start");
         let theirs = Call {
             process: task.process + 1,
             ..task.call()
         };
         theirs.cancel();
-        sender.send(()).expect("it waits");
+        sender.send(()).expect("the task was cancelled");
         assert_eq!(wait(task, || true), Some(Ok(7)));
     }
 
@@ -658,7 +666,7 @@ mod tests {
         struct Wake(mpsc::Sender<()>);
         impl std::task::Wake for Wake {
             fn wake(self: Arc<Self>) {
-                // Whoever has its result waits no more.
+                // The receiver is dropped once the task has its result.
                 let _ = self.0.send(());
             }
         }
@@ -668,44 +676,46 @@ mod tests {
         loop {
             match task.as_mut().poll(&mut Context::from_waker(&waker)) {
                 Poll::Ready(result) => return result,
-                Poll::Pending => woken.recv_timeout(PATIENCE).expect("it goes on"),
+                Poll::Pending => woken
+                    .recv_timeout(PATIENCE)
+                    .expect("the task was not woken"),
             }
         }
     }
 
     #[test]
-    fn whoever_awaits_does_quick_operations_and_hands_over_slow_ones() {
+    fn awaited_operations_run_inline_if_quick_and_on_the_runtime_if_slow() {
         let thread = || std::thread::current().id();
-        let quick = || spawn(async move { Ok(thread()) }).expect("it is begun");
-        // Other tests may have slow ones under way.
+        let quick = || spawn(async move { Ok(thread()) }).expect("failed to start");
+        // Other tests may have slow operations in flight.
         let is_inline = |_| awaited(quick()) == Ok(thread());
-        assert!((0..100_000).any(is_inline), "each was handed over");
+        assert!((0..100_000).any(is_inline), "no operation ran inline");
         let (release, released) = tokio::sync::oneshot::channel();
         let slow = spawn(released.map(move |_| Ok(thread())));
-        let mut slow = slow.expect("it is begun");
+        let mut slow = slow.expect("failed to start");
         assert_eq!((&mut slow).now_or_never(), None);
-        release.send(()).expect("it is still waiting");
+        release.send(()).expect("the slow operation was dropped");
         let done_by = awaited(slow);
         assert!(done_by.is_ok_and(|done_by| done_by != thread()));
-        // The next ones are not held up by it, and each is done.
+        // The slow operation does not block later ones.
         for _ in 0..2 * INLINE_SKIPS {
             assert!(awaited(quick()).is_ok());
         }
     }
 
     #[test]
-    fn a_task_gives_its_result_to_any_executor_and_ends_when_it_is_dropped() {
-        let task = spawn(async { Ok(7) }).expect("it is begun");
+    fn task_returns_its_result_and_stops_when_dropped_or_cancelled() {
+        let task = spawn(async { Ok(7) }).expect("failed to start");
         assert_eq!(wait(task, || true), Some(Ok(7)));
         let (sender, receiver) = mpsc::channel::<()>();
         let held = async move {
             let _sender = sender;
             std::future::pending::<Result<()>>().await
         };
-        drop(spawn(held).expect("it is begun"));
+        drop(spawn(held).expect("failed to start"));
         let ended = receiver.recv_timeout(PATIENCE);
         assert_eq!(ended, Err(mpsc::RecvTimeoutError::Disconnected));
-        let never = spawn(std::future::pending::<Result<()>>()).expect("it is begun");
+        let never = spawn(std::future::pending::<Result<()>>()).expect("failed to start");
         never.call().cancel();
         assert_eq!(wait(never, || true), Some(Err(Error::given_up())));
     }

@@ -73,12 +73,12 @@ mod tests {
     use super::*;
     use tokio::task::JoinHandle;
 
-    /// Longest silence in these tests. What answers does so within the same turn of the runtime.
-    const MOST: Duration = Duration::from_millis(50);
+    /// The silence limit in these tests. A live peer answers within one turn of the runtime.
+    const SILENCE_LIMIT: Duration = Duration::from_millis(50);
     const PATIENCE: Duration = Duration::from_secs(10);
 
-    /// A connection in memory: whether it becomes silent, and the other side, which answers while
-    /// it is polled.
+    /// Opens an in-memory connection. Returns a task that finishes when silence is detected,
+    /// and the peer, which answers only while it is polled.
     async fn connected(activity: Arc<Activity>) -> (JoinHandle<()>, impl Future<Output = ()>) {
         let (here, there) = tokio::io::duplex(1 << 16);
         let server = tokio::spawn(h2::server::handshake(there));
@@ -88,32 +88,42 @@ mod tests {
             let _sender = sender;
             let _ = client.await;
         });
-        let mut server = server.await.expect("it goes on").expect("a connection");
+        let mut server = server.await.expect("no panic").expect("a connection");
         let served = async move { while server.accept().await.is_some() {} };
-        let silent = tokio::spawn(silence(pings, activity, MOST));
+        let silent = tokio::spawn(silence(pings, activity, SILENCE_LIMIT));
         (silent, served)
     }
 
     #[tokio::test]
-    async fn who_was_asked_and_answers_not_even_a_ping_is_silent() {
+    async fn peer_that_ignores_pings_after_a_request_is_silent() {
         let activity = Arc::new(Activity::default());
-        // The request is over long before it is looked.
+        // The request finishes long before the first check.
         drop(RequestGuard::new(&activity));
         let (silent, _stopped) = connected(Arc::clone(&activity)).await;
         let noticed = tokio::time::timeout(PATIENCE, silent).await;
-        noticed.expect("it is noticed").expect("it goes on");
+        noticed
+            .expect("silence was not detected")
+            .expect("no panic");
     }
 
     #[tokio::test]
-    async fn who_answers_pings_or_is_asked_nothing_is_not() {
+    async fn peer_that_is_idle_or_answers_pings_is_not_silent() {
         let activity = Arc::new(Activity::default());
         let (mut silent, served) = connected(Arc::clone(&activity)).await;
         let is_noticed = async |silent: &mut JoinHandle<()>| {
-            tokio::time::timeout(5 * MOST, silent).await.is_ok()
+            tokio::time::timeout(5 * SILENCE_LIMIT, silent)
+                .await
+                .is_ok()
         };
-        assert!(!is_noticed(&mut silent).await, "nothing was asked");
+        assert!(
+            !is_noticed(&mut silent).await,
+            "an idle peer was reported silent"
+        );
         let _under_way = RequestGuard::new(&activity);
         tokio::spawn(served);
-        assert!(!is_noticed(&mut silent).await, "pings are answered");
+        assert!(
+            !is_noticed(&mut silent).await,
+            "a live peer was reported silent"
+        );
     }
 }

@@ -451,7 +451,7 @@ mod tests {
     use annulet_server::cluster_file::{ClusterFile, MemberEntry};
 
     #[test]
-    fn servers_to_come_are_read_as_they_are_written() {
+    fn join_argument_parses_zone_capacity_and_region() {
         let read = |text: &str| join(text).map(|j| (j.zone, j.capacity, j.region));
         assert_eq!(read("rack-4:2"), Ok(("rack-4".into(), 2, None)));
         let region = Some("eu".to_owned());
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_name_a_server_and_what_it_is_to_have() {
+    fn capacity_and_zone_arguments_parse_node_and_value() {
         let node = || "host:7400".to_owned();
         assert_eq!(capacity("host:7400=3"), Ok((node(), 3)));
         assert_eq!(zone("host:7400=a=b"), Ok((node(), "a=b".into())));
@@ -473,7 +473,7 @@ mod tests {
         assert!(zone("host:7400").is_err());
     }
 
-    /// Four servers, and so many owners of each partition.
+    /// A view of four nodes with `list_length` replicas per partition.
     fn view(list_length: u8) -> View {
         let member = |id| MemberEntry {
             id: NodeId(id),
@@ -491,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn shorter_lists_are_not_taken_for_fewer_servers() {
+    fn shorter_preference_lists_are_reported_as_fewer_replicas() {
         let shorter = [RingChange::ListLength(3)];
         let plan = RebalancePlan::of(&view(4), &shorter, &BTreeMap::new()).unwrap();
         let expected = "256 copies are dropped: partitions will have fewer replicas";
@@ -499,7 +499,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_said_what_keeps_a_server_from_getting_more() {
+    fn plan_reports_delays_only_for_nodes_that_gain_data() {
         let view = view(3);
         let larger = [RingChange::Capacity(NodeId(1), 9)];
         let plan = RebalancePlan::of(&view, &larger, &BTreeMap::new()).unwrap();
@@ -508,8 +508,7 @@ mod tests {
         assert_eq!(said, ["may wait: kv-1:7400: its disk is filling up"]);
     }
 
-    /// These four servers, in the order of their ids, each in a rack of its own, and what would
-    /// move there.
+    /// Plans `changes` for these four nodes, given in id order and each in its own rack.
     fn planned(servers: [u64; 4], changes: &[RingChange]) -> (View, RebalancePlan) {
         let member = |(id, server): (u64, u64)| MemberEntry {
             id: NodeId(id),
@@ -528,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn the_guide_shows_plans_as_they_are() {
+    fn plan_output_matches_the_guide() {
         let expect_table = |rows: Vec<Vec<String>>| {
             rows.iter().for_each(|row| expect_shown(&row.join("  ")));
         };

@@ -561,7 +561,7 @@ mod tests {
     use annulet_server::cluster_file::{ClusterFile, MemberEntry};
 
     #[test]
-    fn a_lost_server_is_no_place_for_a_replica() {
+    fn lost_node_does_not_count_toward_the_replication_factor() {
         let member = |id| MemberEntry {
             id: NodeId(id),
             address: format!("kv-{id}:7400"),
@@ -582,7 +582,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_whose_disk_is_full_is_counted_apart() {
+    fn node_with_a_full_disk_is_counted_separately() {
         let check = |states: &[&str], expected: &str| {
             assert_eq!(up_summary(states.iter().copied()), expected);
         };
@@ -595,7 +595,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_said_what_to_do_about_a_damaged_server_until_it_is_gone() {
+    fn advice_for_a_corrupt_node_depends_on_its_membership_state() {
         let said = |state| {
             unreadable(&Member {
                 id: NodeId(3),
@@ -616,7 +616,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_said_how_many_moves_need_whom_and_what_to_do() {
+    fn waiting_moves_are_reported_with_count_node_and_advice() {
         let advice = "node 0000000000000003 (kv-3:7400), which is unreachable from this client: \
                       if the other nodes cannot reach it either, restart it; if it is permanently \
                       lost, run `annulet node leave 0000000000000003`";
@@ -627,7 +627,7 @@ mod tests {
     }
 
     #[test]
-    fn the_guide_shows_a_status_as_it_is() {
+    fn status_output_matches_the_guide() {
         let member = |(id, region): (u64, &str)| MemberEntry {
             id: NodeId(id),
             address: format!("kv-{id}.example.net:7400"),

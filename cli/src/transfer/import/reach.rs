@@ -69,25 +69,25 @@ mod tests {
     }
 
     #[test]
-    fn a_key_whose_servers_are_away_does_not_end_an_import() {
+    fn one_unavailable_key_does_not_abort_an_import() {
         let mut reach = Reach::default();
         for _ in 0..2 * FAILED_KEYS_MAX {
             note(&mut reach, "k", failed(ErrorKind::Unavailable));
             assert!(!reach.is_lost());
-            assert!(reach.pauses().is_empty(), "it was waited for already");
+            assert!(reach.pauses().is_empty(), "paused again for the same key");
         }
         note(&mut reach, "other", Outcome::Stored);
         assert_eq!(reach.pauses(), PAUSES);
     }
 
     #[test]
-    fn where_all_keys_fail_it_ends_soon() {
+    fn import_aborts_after_too_many_distinct_keys_fail() {
         let mut reach = Reach::default();
         for number in 1..=FAILED_KEYS_MAX {
             assert!(!reach.is_lost());
             let key = format!("k{number}");
             note(&mut reach, &key, failed(ErrorKind::Timeout));
-            // What is wrong with a row itself says nothing of the servers.
+            // Invalid and expired rows are no evidence that the nodes are reachable.
             note(&mut reach, "long", failed(ErrorKind::InvalidInput));
             note(&mut reach, "old", Outcome::Expired);
         }

@@ -44,7 +44,7 @@ fn aside(bucket: u32, key: &'static [u8], since_ms: u64) -> HintAside {
     }
 }
 
-/// One server that has nothing, one that has everything, one that does not answer.
+/// One node without hints, one with pending and quarantined hints, and one that is unreachable.
 fn members() -> Vec<Member> {
     let report = HintsReport {
         node: NodeId(2),
@@ -76,7 +76,7 @@ fn members() -> Vec<Member> {
 }
 
 #[test]
-fn people_see_how_much_waits_for_whom_and_why_a_server_says_nothing() {
+fn table_shows_hints_by_target_and_marks_unreachable_nodes() {
     let rows = rows(&view(), &members());
     assert_eq!(rows[1][0], "server-1:1");
     assert_eq!(rows[1][3..], ["0", "none"]);
@@ -89,7 +89,7 @@ fn people_see_how_much_waits_for_whom_and_why_a_server_says_nothing() {
 }
 
 #[test]
-fn what_was_set_aside_is_told_record_by_record_with_what_to_do() {
+fn quarantined_hints_are_listed_individually_with_advice() {
     let remarks = remarks(&view(), &members());
     let expected = [
         "quarantined on server-2:1: bucket carts, key user\\n1, since 1970-01-01T00:00:00Z, for \
@@ -110,7 +110,7 @@ fn what_was_set_aside_is_told_record_by_record_with_what_to_do() {
 }
 
 #[test]
-fn programs_get_every_field_whether_a_server_answered_or_not() {
+fn json_covers_reachable_and_unreachable_nodes() {
     let object = to_json(&view(), &members());
     let members = object["members"].as_array().unwrap();
     assert_eq!(members[0]["waiting"], json!([]));

@@ -1,4 +1,4 @@
-//! Keys that are read together: what is sent for them, and beside the same ones by themselves.
+//! Tests of batch reads: the messages that they send, and their equivalence to single reads.
 
 use super::*;
 use crate::batch::collected::Collected;
@@ -24,7 +24,7 @@ fn keys(count: usize) -> Vec<Bytes> {
     (0..count).map(|key| format!("key {key}").into()).collect()
 }
 
-/// A client for which the owners come in the order of their ids.
+/// Makes the client prefer replicas in id order.
 fn ranked(mut core: Core) -> Core {
     for node in 1..=6 {
         let took_us = 1_000 << (2 * node);
@@ -36,7 +36,7 @@ fn ranked(mut core: Core) -> Core {
 
 fn gather(mut core: Core, level: Level, keys: Vec<Bytes>) -> Rig<Reads> {
     let start = core.begin_reads(NOW, ("b", keys.len()), Some(level), TIMEOUT_MS);
-    let gather = Collected::new(|tell| BatchRead::new(start.expect("a sound call"), keys, tell));
+    let gather = Collected::new(|tell| BatchRead::new(start.expect("a valid call"), keys, tell));
     Rig::new(core, gather)
 }
 
@@ -48,17 +48,17 @@ fn stored(key: &[u8], stamp_ms: u64, value: Option<Bytes>, end_ms: Option<u64>) 
     Record::seal(BUCKET, key, origin, value, end_ms)
 }
 
-/// What a server does.
+/// The behavior of a mock node.
 #[derive(Clone, Debug)]
-enum Server {
-    /// Of the key at each place it has what this number stands for; of further ones, 1.
+enum MockNode {
+    /// The record that the node has for each key, as a code of `answer`. Further keys have code 1.
     Has(Vec<u8>),
     Refuses(RefusalKind),
     Fails(SendFailure),
     Silent,
 }
 
-const WELL: Server = Server::Has(Vec::new());
+const HEALTHY: MockNode = MockNode::Has(Vec::new());
 
 fn answer(has: &[u8], read: &Read) -> Answer {
     let (key, place) = (&read.key, read.key[4] - b'0');
@@ -83,7 +83,7 @@ fn answer(has: &[u8], read: &Read) -> Answer {
     }
 }
 
-impl Server {
+impl MockNode {
     fn respond(&self, send: &Outgoing) -> Option<Response> {
         let has = match self {
             Self::Silent => return None,
@@ -101,16 +101,19 @@ impl Server {
     }
 }
 
-/// Lets the servers, whose ids begin with 1, answer and time pass until nothing is left to do.
-fn serve<C: Coordinator>(rig: &mut Rig<C>, servers: &[Server]) {
+/// Delivers responses and advances time until the operation finishes. Node ids start at 1.
+fn serve<C: Coordinator>(rig: &mut Rig<C>, servers: &[MockNode]) {
     serve_from(rig, servers, 0);
 }
 
-/// The same from the message of this place on.
-fn serve_from<C: Coordinator>(rig: &mut Rig<C>, servers: &[Server], mut next: usize) {
+/// Like `serve`, but starts at the message with index `next`.
+fn serve_from<C: Coordinator>(rig: &mut Rig<C>, servers: &[MockNode], mut next: usize) {
     while !rig.machine.is_finished() {
         let Some(send) = rig.sent.get(next).cloned() else {
-            assert!(rig.now.mono_ms < NOW.mono_ms + TIMEOUT_MS, "it never ends");
+            assert!(
+                rig.now.mono_ms < NOW.mono_ms + TIMEOUT_MS,
+                "the read did not finish"
+            );
             rig.pass(1);
             continue;
         };
@@ -123,16 +126,19 @@ fn serve_from<C: Coordinator>(rig: &mut Rig<C>, servers: &[Server], mut next: us
 }
 
 fn results(rig: &Rig<Reads>) -> Vec<Result<ReadDone>> {
-    rig.done.clone().expect("it is over").expect("it went well")
+    rig.done
+        .clone()
+        .expect("the batch did not finish")
+        .expect("the batch failed")
 }
 
 /// The value of each key; `-` where there is none.
 fn values(rig: &Rig<Reads>) -> Vec<Bytes> {
-    let value = |done: Result<ReadDone>| done.expect("it was read").value.unwrap_or("-".into());
+    let value = |done: Result<ReadDone>| done.expect("a read failed").value.unwrap_or("-".into());
     results(rig).into_iter().map(value).collect()
 }
 
-/// Who was brought a record of which key.
+/// The header of each repair write, by key and target node.
 fn repairs(sent: &[Outgoing]) -> BTreeMap<(Bytes, NodeId), Head> {
     let repair = |send: &Outgoing| match &send.operation {
         Operation::Write(write) => Some(((write.key.clone(), send.node), write.record.head)),
@@ -142,23 +148,26 @@ fn repairs(sent: &[Outgoing]) -> BTreeMap<(Bytes, NodeId), Head> {
 }
 
 #[test]
-fn owners_that_agree_get_one_message_each_however_many_keys_there_are() {
+fn replicas_that_agree_get_one_message_for_all_keys() {
     for (level, sent) in [
         (Level::One, &[(1, "values")][..]),
         (Level::Quorum, &[(1, "values"), (2, "digests")]),
         (Level::All, &[(1, "values"), (2, "digests"), (3, "digests")]),
     ] {
         let mut rig = gather(ranked(core()), level, keys(6));
-        serve(&mut rig, &vec![Server::Has(vec![0, 1, 2, 3, 4]); 3]);
+        serve(&mut rig, &vec![MockNode::Has(vec![0, 1, 2, 3, 4]); 3]);
         assert_eq!(rig.sent_since(0), sent);
         assert_eq!(values(&rig), ["-", "first", "second", "-", "-", "first"]);
         let later = rig.core.mint(KeyHash::default(), NOW);
-        assert!(later > Stamp::at(WALL_MS + 4), "it writes over what it saw");
+        assert!(
+            later > Stamp::at(WALL_MS + 4),
+            "the clock is behind a record that was read"
+        );
     }
 }
 
 #[test]
-fn each_server_is_asked_for_the_keys_that_it_owns() {
+fn each_node_is_asked_only_for_keys_that_it_replicates() {
     let (view, keys) = (wide_view(), keys(10));
     let mut rig = gather(ranked(core_of(Arc::clone(&view))), Level::One, keys);
     assert_eq!(rig.sent_since(0), [(1, "values"), (4, "values")]);
@@ -173,30 +182,30 @@ fn each_server_is_asked_for_the_keys_that_it_owns() {
             assert!(owners.contains(send.node));
         }
     }
-    serve(&mut rig, &[WELL; 6]);
+    serve(&mut rig, &[HEALTHY; 6]);
     assert_eq!(values(&rig), ["first"; 10]);
 }
 
 #[test]
-fn only_a_key_on_which_owners_differ_goes_on_and_is_repaired_before_it_is_shown() {
+fn quorum_batch_repairs_only_the_divergent_key() {
     let mut rig = gather(ranked(core()), Level::Quorum, keys(3));
-    serve(&mut rig, &[WELL, Server::Has(vec![1, 2]), WELL]);
+    serve(&mut rig, &[HEALTHY, MockNode::Has(vec![1, 2]), HEALTHY]);
     assert_eq!(rig.sent_since(2), [(1, "repair")]);
     assert_eq!(values(&rig), ["first", "second", "first"]);
 }
 
 #[test]
-fn a_damaged_record_is_not_shown_and_another_owner_is_asked() {
+fn corrupt_record_is_read_from_another_replica() {
     let mut rig = gather(ranked(core()), Level::One, keys(2));
-    serve(&mut rig, &[Server::Has(vec![7]), WELL, WELL]);
+    serve(&mut rig, &[MockNode::Has(vec![7]), HEALTHY, HEALTHY]);
     assert_eq!(rig.sent_since(1), [(2, "read")]);
     assert_eq!(values(&rig), ["first"; 2]);
 }
 
 #[test]
-fn the_keys_of_a_server_that_has_stopped_are_asked_of_another() {
+fn keys_of_an_unresponsive_node_are_read_from_another_replica() {
     let mut rig = gather(ranked(core()), Level::One, keys(2));
-    serve(&mut rig, &[Server::Silent, WELL, WELL]);
+    serve(&mut rig, &[MockNode::Silent, HEALTHY, HEALTHY]);
     assert_eq!(rig.now.mono_ms, NOW.mono_ms + SLOW_MS);
     assert_eq!(rig.sent_since(1), [(2, "read"); 2]);
     assert_eq!(values(&rig), ["first"; 2]);
@@ -204,7 +213,8 @@ fn the_keys_of_a_server_that_has_stopped_are_asked_of_another() {
     assert!(rig.core.peers.is_away(NodeId(1)));
 }
 
-/// After how long another owner is asked, if the first answers what came earlier for so long.
+/// The delay before a second replica is asked, if the first keeps answering earlier requests
+/// for `answers_ms`.
 fn asked_again_after_ms(core: Core, answers_ms: u64) -> u64 {
     let mut rig = gather(core, Level::One, keys(2));
     let first = rig.sent[0].node;
@@ -220,11 +230,11 @@ fn asked_again_after_ms(core: Core, answers_ms: u64) -> u64 {
 }
 
 #[test]
-fn a_server_that_works_through_a_long_queue_is_not_taken_for_stopped() {
+fn node_draining_a_long_queue_is_not_treated_as_unresponsive() {
     assert_eq!(asked_again_after_ms(core(), 0), SLOW_MS);
     assert_eq!(asked_again_after_ms(core(), 150), 150 + SLOW_MS);
     assert_eq!(asked_again_after_ms(core(), TIMEOUT_MS), TIMEOUT_MS / 2);
-    // The first is asked since the others failed, although it is much slower.
+    // The first replica is much slower, and is chosen only because the others failed.
     let mut slow = core();
     for (node, took_us) in [(1, 90_000), (2, 300), (3, 300)] {
         let peers = &mut slow.peers;
@@ -235,19 +245,19 @@ fn a_server_that_works_through_a_long_queue_is_not_taken_for_stopped() {
 }
 
 #[test]
-fn a_long_value_comes_from_another_owner_if_the_first_stops_after_its_head() {
+fn large_value_fails_over_if_the_replica_stalls_after_the_header() {
     let (mut rig, long) = (
         gather(ranked(core()), Level::One, keys(1)),
-        Server::Has(vec![5]),
+        MockNode::Has(vec![5]),
     );
-    let head = long.respond(&rig.sent[0]).expect("it answers");
+    let head = long.respond(&rig.sent[0]).expect("a response");
     rig.respond(1, 1, head);
-    serve(&mut rig, &[Server::Silent, long, WELL]);
+    serve(&mut rig, &[MockNode::Silent, long, HEALTHY]);
     assert_eq!(values(&rig)[0].len(), 70_000);
 }
 
 #[test]
-fn no_answer_has_more_than_a_megabyte_of_values() {
+fn requests_limit_each_response_to_a_megabyte_of_values() {
     for count in [1, 17, 100, KEYS_MAX] {
         for send in gather(core(), Level::Quorum, keys(count)).sent {
             let Operation::ReadMany(many) = send.operation else {
@@ -262,20 +272,20 @@ fn no_answer_has_more_than_a_megabyte_of_values() {
 }
 
 #[test]
-fn as_many_keys_are_hedged_as_the_budget_allows_and_the_first_answer_counts() {
+fn keys_are_hedged_within_the_budget_and_the_first_response_wins() {
     let mut core = ranked(core());
     (0..64).for_each(|_| core.hedging.note_answer(0, 4_000));
     (0..40).for_each(|_| core.hedging.earn());
     let mut rig = gather(core, Level::One, keys(9));
     rig.pass(10);
     assert_eq!(rig.sent_since(1), [(2, "read"); 2]);
-    serve(&mut rig, &[WELL, Server::Silent, WELL]);
+    serve(&mut rig, &[HEALTHY, MockNode::Silent, HEALTHY]);
     assert_eq!(values(&rig), ["first"; 9]);
     assert_eq!(rig.now.mono_ms, NOW.mono_ms + 10);
 }
 
 #[test]
-fn a_long_answer_that_is_on_its_way_is_waited_for() {
+fn large_response_in_transit_delays_failover() {
     let mut rig = gather(ranked(core()), Level::One, keys(2));
     let from = (NodeId(1), rig.sent[0].attempt);
     rig.machine.handle_arrival(rig.now, from, 400_000);
@@ -284,12 +294,16 @@ fn a_long_answer_that_is_on_its_way_is_waited_for() {
 }
 
 #[test]
-fn a_sample_is_compared_with_the_other_owners_afterwards() {
+fn sampled_read_repairs_the_other_replicas_in_the_background() {
     let mut core = ranked(core());
     core.check_one_in = 1;
     let mut rig = gather(core, Level::One, keys(3));
-    serve(&mut rig, &[WELL, Server::Has(vec![1, 2]), WELL]);
-    assert_eq!(values(&rig), ["first"; 3], "it does not wait for that");
+    serve(&mut rig, &[HEALTHY, MockNode::Has(vec![1, 2]), HEALTHY]);
+    assert_eq!(
+        values(&rig),
+        ["first"; 3],
+        "the read waited for the background check"
+    );
     assert_eq!(
         rig.sent[1..3]
             .iter()
@@ -302,21 +316,21 @@ fn a_sample_is_compared_with_the_other_owners_afterwards() {
 }
 
 #[test]
-fn an_owner_that_nobody_asks_is_tried_and_not_waited_for() {
+fn unused_replica_is_probed_without_delaying_the_read() {
     let mut core = core();
     core.tries_others = true;
     let mut rig = gather(core, Level::Quorum, keys(3));
     assert_eq!((rig.sent.len(), rig.core.counts.trials), (3, 1));
-    let mut servers = [WELL; 3];
-    servers[rig.sent[0].node.0 as usize - 1] = Server::Silent;
+    let mut servers = [HEALTHY; 3];
+    servers[rig.sent[0].node.0 as usize - 1] = MockNode::Silent;
     serve(&mut rig, &servers);
     assert_eq!((values(&rig).len(), rig.now), (3, NOW));
 }
 
 #[test]
-fn after_long_values_keys_go_apart_for_a_while() {
+fn next_read_is_unbatched_after_large_values() {
     let mut rig = gather(ranked(core()), Level::One, keys(2));
-    serve(&mut rig, &[Server::Has(vec![5]), WELL, WELL]);
+    serve(&mut rig, &[MockNode::Has(vec![5]), HEALTHY, HEALTHY]);
     assert_eq!(values(&rig)[1], "first");
     assert!(rig.sent.iter().all(|send| send.node == NodeId(1)));
     let next = gather(rig.core, Level::One, keys(2));
@@ -324,10 +338,10 @@ fn after_long_values_keys_go_apart_for_a_while() {
 }
 
 #[test]
-fn keys_of_an_epoch_that_a_server_lacks_keep_no_others_waiting() {
+fn keys_that_need_an_epoch_the_node_lacks_are_sent_separately() {
     let mut view = View::clone(&wide_view());
     view.epoch = 2;
-    // The first server is to own the other partition, too.
+    // The first node becomes a replica of the other partition, too.
     let partition = 1 - view.hash(BUCKET, KEY).partition(2);
     let (region, next) = (String::new(), vec![0, 3, 4]);
     let joint = Joint {
@@ -340,7 +354,7 @@ fn keys_of_an_epoch_that_a_server_lacks_keep_no_others_waiting() {
     for (known, epochs) in [(1, &[1, 2][..]), (2, &[2])] {
         let mut core = ranked(core_of(Arc::clone(&view)));
         (1..=6).for_each(|node| core.peers.note_epoch(NodeId(node), known));
-        // So that the first server is asked for the values of all keys.
+        // Make the client ask the first node for the values of all keys.
         (2..=6).for_each(|node| core.peers.note_failure(NodeId(node)));
         let rig = gather(core, Level::Quorum, keys(10));
         let to_first = rig.sent.iter().filter(|send| send.node == NodeId(1));
@@ -351,10 +365,10 @@ fn keys_of_an_epoch_that_a_server_lacks_keep_no_others_waiting() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_by_itself() {
+fn invalid_keys_and_levels_are_rejected_per_key() {
     let keys = vec!["key 0".into(), Bytes::new(), vec![0; 70_000].into()];
     let mut rig = gather(ranked(core()), Level::One, keys.clone());
-    serve(&mut rig, &[WELL; 3]);
+    serve(&mut rig, &[HEALTHY; 3]);
     let kinds = |rig: &Rig<Reads>| {
         let kind = |done: Result<ReadDone>| done.err().map(|error| error.kind());
         results(rig).into_iter().map(kind).collect::<Vec<_>>()
@@ -368,7 +382,7 @@ fn what_cannot_be_is_refused_by_itself() {
 }
 
 #[test]
-fn an_answer_about_other_keys_than_were_asked_for_counts_for_nothing() {
+fn response_that_does_not_match_the_requested_keys_is_discarded() {
     let absent = Answer::Absent(Absent::default());
     let one = Answer::FoundMany(FoundMany::new(std::slice::from_ref(&absent)));
     for wrong in [one, absent] {
@@ -379,23 +393,23 @@ fn an_answer_about_other_keys_than_were_asked_for_counts_for_nothing() {
 }
 
 #[test]
-fn a_newer_view_is_fetched_and_asked_under() {
+fn stale_epoch_fetches_the_new_view_and_retries() {
     let mut rig = gather(ranked(core()), Level::All, keys(2));
     rig.respond(3, 2, Ok(refusal(RefusalKind::StaleEpoch)));
     assert_eq!(rig.wanted, Some(2));
     rig.view(&view(2));
-    // Of the old view: they count no more.
-    let old = Server::Has(vec![2, 2]);
+    // Responses to requests under the old view are ignored.
+    let old = MockNode::Has(vec![2, 2]);
     for send in rig.sent.drain(..3).collect::<Vec<_>>() {
-        let response = old.respond(&send).expect("it answers");
+        let response = old.respond(&send).expect("a response");
         rig.respond_to(send.node.0, send.attempt, 1, response);
     }
-    serve(&mut rig, &[WELL, WELL, Server::Silent, WELL]);
+    serve(&mut rig, &[HEALTHY, HEALTHY, MockNode::Silent, HEALTHY]);
     assert_eq!(values(&rig), ["first"; 2]);
 }
 
 #[test]
-fn what_is_given_up_is_neither_awaited_nor_goes_on() {
+fn cancelled_batch_awaits_and_sends_nothing_more() {
     let mut rig = gather(ranked(core()), Level::Quorum, keys(2));
     let sent: Vec<_> = rig.sent.iter().map(|s| (s.node, s.attempt)).collect();
     assert!(sent.iter().all(|(n, a)| rig.machine.awaits(*n, *a)));
@@ -407,7 +421,7 @@ fn what_is_given_up_is_neither_awaited_nor_goes_on() {
 }
 
 #[test]
-fn a_question_is_given_up_with_the_last_of_its_keys() {
+fn request_is_cancelled_with_the_last_of_its_keys() {
     let mut rig = gather(ranked(core_of(wide_view())), Level::One, keys(10));
     let [first, second] = [0, 1].map(|at| (rig.sent[at].node, rig.sent[at].attempt));
     for (place, _) in rig.machine.batch.questions[0].keys.clone() {
@@ -419,16 +433,17 @@ fn a_question_is_given_up_with_the_last_of_its_keys() {
     assert!(!rig.machine.awaits(first.0, first.1) && rig.machine.awaits(second.0, second.1));
 }
 
-fn servers() -> impl Strategy<Value = Vec<Server>> {
-    // No value is damaged: of records that agree, a lone get checks more than the one it shows.
+fn servers() -> impl Strategy<Value = Vec<MockNode>> {
+    // No value is corrupt: among matching records, a single get verifies more than the one that
+    // it returns.
     let has = prop::collection::vec(prop_oneof![3 => Just(1), 2 => 0..7u8], 4);
     let kinds = vec![RefusalKind::NotOwner, RefusalKind::Stopping];
     let failures = vec![unanswered(), not_sent(), too_busy()];
     let server = prop_oneof![
-        8 => has.prop_map(Server::Has),
-        1 => prop::sample::select(kinds).prop_map(Server::Refuses),
-        1 => prop::sample::select(failures).prop_map(Server::Fails),
-        1 => Just(Server::Silent),
+        8 => has.prop_map(MockNode::Has),
+        1 => prop::sample::select(kinds).prop_map(MockNode::Refuses),
+        1 => prop::sample::select(failures).prop_map(MockNode::Fails),
+        1 => Just(MockNode::Silent),
     ];
     prop::collection::vec(server, 6)
 }
@@ -447,17 +462,17 @@ proptest! {
         for (key, result) in keys(4).into_iter().zip(results(&together)) {
             let mut core = client();
             let call = Call { bucket: "b", key, level: Some(level), timeout_ms: TIMEOUT_MS };
-            let start = core.begin(NOW, Side::Read, call).expect("a sound call");
+            let start = core.begin(NOW, Side::Read, call).expect("a valid call");
             let mut alone = Rig::new(core, ReadOperation::new(start, false).expect("a get"));
             serve(&mut alone, &servers);
-            prop_assert_eq!(result.ok(), alone.done.expect("it is over").ok());
+            prop_assert_eq!(result.ok(), alone.done.expect("the get did not finish").ok());
             sent.extend(alone.sent);
         }
         prop_assert_eq!(repairs(&together.sent), repairs(&sent));
     }
 
     #[test]
-    fn a_key_that_is_given_up_is_asked_for_no_more_and_the_others_notice_nothing(
+    fn cancelled_key_sends_nothing_more_and_does_not_affect_other_keys(
         servers in servers(),
         level in prop::sample::select(vec![Level::One, Level::Quorum, Level::All]),
         (place, answered) in (0..4usize, 0..3usize),
