@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_dropped_can_be_taken_again() {
+    fn dropped_reservation_returns_to_the_budget() {
         let budget = Budget::new(10);
         let mut six = budget.take(6).unwrap();
         assert!(budget.take(5).is_none());
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_turned_away_keeps_others_out() {
+    fn forced_reservation_counts_against_later_ones() {
         let budget = Budget::new(10);
         let six = budget.take(6).unwrap();
         let more = budget.take_anyway(6);
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_larger_than_the_budget_is_taken_alone() {
+    fn reservation_larger_than_the_budget_is_granted_only_alone() {
         let budget = Budget::new(10);
         let large = budget.take(50).unwrap();
         assert!(budget.take(1).is_none());
@@ -232,13 +232,16 @@ mod tests {
     }
 
     #[test]
-    fn who_takes_all_that_it_can_leaves_room_for_others() {
+    fn one_consumer_cannot_exhaust_the_budget() {
         let budget = Budget::new(90);
         let (one, other) = (budget.for_one(), budget.for_one());
         let mut most = one.take(0).unwrap();
         while most.grow(1) {}
         assert_eq!(budget.used(), 60);
-        assert!(one.take(1).is_none(), "nor has it more by another request");
+        assert!(
+            one.take(1).is_none(),
+            "a second request exceeded the consumer's share"
+        );
         let next = other.take(20).unwrap();
         assert!(other.take(1).is_none());
         assert!(budget.for_one().take(5).is_some());

@@ -1,4 +1,4 @@
-//! Which connections a server closes by itself, and which it keeps.
+//! Which connections a node closes, and which it keeps open.
 
 use crate::support::{
     Authority, CLUSTER, Caller, PATIENCE, Running, VALUE_BYTES_MAX, alone, eventually, get, put,
@@ -18,7 +18,7 @@ use tokio_rustls::client::TlsStream;
 const HTTP1: &[u8] = b"http/1.1";
 const H2: &[u8] = b"h2";
 const IDLE: Duration = Duration::from_millis(400);
-/// What a client of HTTP/2 says first: that it is one, and empty settings.
+/// The HTTP/2 client preface, followed by an empty SETTINGS frame.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 struct Cluster {
@@ -64,9 +64,9 @@ impl Cluster {
     }
 }
 
-/// Begins to put a record, waits until the server wants the body, and gives that.
+/// Sends the headers of a put, waits for `100 Continue`, and returns the unsent body.
 async fn begin_put(stream: &mut TlsStream<TcpStream>) -> Vec<u8> {
-    const GO_ON: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
+    const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
     let body = codec::encode(&request(vec![put("a", "1")]));
     let head = format!(
         "POST /v1/ops HTTP/1.1\r\nhost: test\r\nconnection: close\r\ncontent-type: {}\r\n\
@@ -75,26 +75,26 @@ async fn begin_put(stream: &mut TlsStream<TcpStream>) -> Vec<u8> {
         body.len()
     );
     stream.write_all(head.as_bytes()).await.unwrap();
-    let mut said = [0; GO_ON.len()];
+    let mut said = [0; CONTINUE.len()];
     stream.read_exact(&mut said).await.unwrap();
-    assert_eq!(said, GO_ON);
+    assert_eq!(said, CONTINUE);
     body
 }
 
-/// Waits until the other end has closed, and gives what it said before.
-async fn rest(mut stream: TlsStream<TcpStream>) -> Vec<u8> {
+/// Reads until the other end closes the connection, and returns the bytes received.
+async fn read_until_closed(mut stream: TlsStream<TcpStream>) -> Vec<u8> {
     let mut said = Vec::new();
-    // It may be closed without the last word of TLS.
+    // The connection may close without a TLS `close_notify`.
     let _ = timeout(PATIENCE, stream.read_to_end(&mut said))
         .await
-        .expect("closed in time");
+        .expect("the connection was not closed in time");
     said
 }
 
-/// How many requests at a time the server takes on this connection of HTTP/2.
-async fn streams(mut stream: TlsStream<TcpStream>) -> u32 {
+/// The node's limit of concurrent streams on this HTTP/2 connection.
+async fn max_concurrent_streams(mut stream: TlsStream<TcpStream>) -> u32 {
     stream.write_all(PREFACE).await.unwrap();
-    // It says its settings first, each a name of two bytes and a number of four.
+    // The node sends SETTINGS first. Each setting is a two-byte id and a four-byte value.
     let mut head = [0u8; 9];
     stream.read_exact(&mut head).await.unwrap();
     let mut settings = vec![0u8; usize::from(head[2])];
@@ -103,16 +103,16 @@ async fn streams(mut stream: TlsStream<TcpStream>) -> u32 {
     u32::from_be_bytes(most.unwrap()[2..].try_into().unwrap())
 }
 
-/// Whether a connection is open: nothing has come, not even its end.
+/// Whether a connection is open and silent: neither data nor EOF has arrived.
 async fn is_open(stream: &mut TlsStream<TcpStream>) -> bool {
     let read = timeout(Duration::from_millis(1), stream.read(&mut [0; 64])).await;
     read.is_err()
 }
 
 #[tokio::test]
-async fn connections_without_a_request_are_closed_however_far_they_came() {
+async fn idle_connections_are_closed_in_every_protocol_state() {
     let cluster = Cluster::start(|limits| limits.idle_ms = IDLE.as_millis() as u64).await;
-    // Without the first word of HTTP/2, with it, in the middle of headers, and after an answer.
+    // Idle before the HTTP/2 preface, after it, in the middle of headers, and after a response.
     let silent = cluster.connect(true, H2).await;
     let mut polite = cluster.connect(false, H2).await;
     polite.write_all(PREFACE).await.unwrap();
@@ -121,18 +121,22 @@ async fn connections_without_a_request_are_closed_however_far_they_came() {
     let mut served = cluster.connect(false, HTTP1).await;
     let whole = b"GET /healthz HTTP/1.1\r\nhost: test\r\n\r\n";
     served.write_all(whole).await.unwrap();
-    rest(silent).await;
-    let said = rest(polite).await;
+    read_until_closed(silent).await;
+    let said = read_until_closed(polite).await;
     let goaway = said.windows(6).any(|bytes| bytes[0..=3] == [0, 0, 8, 7]);
-    assert!(goaway, "it is told: {said:?}");
-    rest(halting).await;
-    assert!(rest(served).await.starts_with(b"HTTP/1.1 200 OK"));
+    assert!(goaway, "no GOAWAY frame was sent: {said:?}");
+    read_until_closed(halting).await;
+    assert!(
+        read_until_closed(served)
+            .await
+            .starts_with(b"HTTP/1.1 200 OK")
+    );
     assert_eq!(cluster.closed("idle").await, 4);
     cluster.server.stop().await.unwrap();
 }
 
 #[tokio::test]
-async fn a_connection_in_use_stays_open_and_so_does_one_whose_request_is_slow() {
+async fn active_connections_and_slow_uploads_are_not_closed_as_idle() {
     let cluster = Cluster::start(|limits| limits.idle_ms = IDLE.as_millis() as u64).await;
     let mut caller = Caller::http2(cluster.connect(true, H2).await).await;
     let mut slow = cluster.connect(true, HTTP1).await;
@@ -142,13 +146,17 @@ async fn a_connection_in_use_stays_open_and_so_does_one_whose_request_is_slow() 
         assert_eq!(caller.get("/healthz").await.status, 200);
         tokio::time::sleep(IDLE / 8).await;
     }
-    assert!(rest(slow).await.starts_with(b"HTTP/1.1 200 OK"));
+    assert!(
+        read_until_closed(slow)
+            .await
+            .starts_with(b"HTTP/1.1 200 OK")
+    );
     assert_eq!(caller.get("/healthz").await.status, 200);
     assert_eq!(cluster.closed("idle").await, 0);
 }
 
 #[tokio::test]
-async fn who_does_not_take_a_long_answer_is_cut_off() {
+async fn client_that_does_not_read_a_large_response_is_disconnected() {
     let cluster = Cluster::start(|limits| {
         limits.request_ms = 500;
         limits.idle_ms = 3_600_000;
@@ -157,7 +165,7 @@ async fn who_does_not_take_a_long_answer_is_cut_off() {
     let mut caller = Caller::http2(cluster.connect(true, H2).await).await;
     let long = vec![7; VALUE_BYTES_MAX];
     caller.operations(vec![put("long", long)]).await;
-    // This client takes 64 KiB of an answer, and more when that is read, which it is not.
+    // This client has a 64 KiB flow-control window, and never reads the response to refill it.
     let made = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
         .initial_stream_window_size(65_535)
         .handshake(TokioIo::new(cluster.connect(true, H2).await))
@@ -168,12 +176,14 @@ async fn who_does_not_take_a_long_answer_is_cut_off() {
     let asked = caller.request("POST", "/v1/ops", body);
     let response = sender.send_request(asked).await.unwrap();
     assert_eq!(response.status(), 200);
-    let ended = timeout(PATIENCE, driven).await.expect("cut off in time");
+    let ended = timeout(PATIENCE, driven)
+        .await
+        .expect("the connection was not closed in time");
     drop(ended);
     let body = response.into_body().collect().await;
-    assert!(body.is_err(), "it cannot have come whole");
+    assert!(body.is_err(), "the whole body arrived despite the stall");
     assert_eq!(cluster.closed("stalled").await, 1);
-    // Who takes it has it.
+    // A client that reads the response gets all of it.
     let got = caller.operations(vec![get("long")]).await;
     assert_eq!(
         crate::support::value(&got[0]).unwrap().len(),
@@ -182,14 +192,14 @@ async fn who_does_not_take_a_long_answer_is_cut_off() {
 }
 
 #[tokio::test]
-async fn who_leaves_short_answers_is_cut_off_although_it_asks_for_more() {
+async fn client_that_keeps_requesting_without_reading_is_disconnected() {
     let cluster = Cluster::start(|limits| {
         limits.request_ms = 500;
         limits.idle_ms = 3_600_000;
     })
     .await;
     let caller = Caller::http2(cluster.connect(true, H2).await).await;
-    // This client takes the heads of answers, and nothing of their bodies.
+    // This client accepts response headers, but no body bytes.
     let made = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
         .initial_stream_window_size(0)
         .handshake(TokioIo::new(cluster.connect(true, H2).await))
@@ -203,22 +213,30 @@ async fn who_leaves_short_answers_is_cut_off_although_it_asks_for_more() {
             left.push(response);
         }
     };
-    timeout(PATIENCE, asking).await.expect("cut off in time");
+    timeout(PATIENCE, asking)
+        .await
+        .expect("the connection was not closed in time");
     assert!(!left.is_empty());
     assert_eq!(cluster.closed("stalled").await, 1);
 }
 
 #[tokio::test]
-async fn who_may_only_ask_how_a_server_is_has_few_requests_at_a_time() {
+async fn anonymous_client_without_data_access_gets_few_streams() {
     for (open_data, strangers) in [(false, 16), (true, 512)] {
         let cluster = Cluster::start_with(|config| config.open_data = open_data).await;
-        assert_eq!(streams(cluster.connect(true, H2).await).await, 512);
-        assert_eq!(streams(cluster.connect(false, H2).await).await, strangers);
+        assert_eq!(
+            max_concurrent_streams(cluster.connect(true, H2).await).await,
+            512
+        );
+        assert_eq!(
+            max_concurrent_streams(cluster.connect(false, H2).await).await,
+            strangers
+        );
     }
 }
 
 #[tokio::test]
-async fn newcomers_take_the_places_of_idle_strangers_then_of_idle_clients_never_of_busy_ones() {
+async fn connection_limit_evicts_idle_anonymous_then_idle_clients_never_busy() {
     let cluster = Cluster::start(|limits| limits.connections = 4).await;
     let mut busy = cluster.connect(true, HTTP1).await;
     let body = begin_put(&mut busy).await;
@@ -234,19 +252,23 @@ async fn newcomers_take_the_places_of_idle_strangers_then_of_idle_clients_never_
         while !is_open(stream).await {}
     }
     let first = cluster.connect(true, HTTP1).await;
-    rest(stranger).await;
+    read_until_closed(stranger).await;
     assert!(is_open(&mut early).await && is_open(&mut late).await);
     let second = cluster.connect(true, HTTP1).await;
-    rest(early).await;
+    read_until_closed(early).await;
     assert!(is_open(&mut late).await);
     drop((first, second));
     busy.write_all(&body).await.unwrap();
-    assert!(rest(busy).await.starts_with(b"HTTP/1.1 200 OK"));
+    assert!(
+        read_until_closed(busy)
+            .await
+            .starts_with(b"HTTP/1.1 200 OK")
+    );
     eventually(async || cluster.closed("room").await >= 2).await;
 }
 
 #[tokio::test]
-async fn handshakes_that_never_come_keep_nobody_out() {
+async fn stalled_handshakes_do_not_block_new_connections() {
     let cluster = Cluster::start(|limits| {
         limits.connections = 8;
         limits.handshake_ms = 3_600_000;
@@ -261,14 +283,14 @@ async fn handshakes_that_never_come_keep_nobody_out() {
 }
 
 #[tokio::test]
-async fn who_says_nothing_does_not_hold_up_a_stop() {
+async fn silent_connection_does_not_delay_shutdown() {
     let cluster = Cluster::start(|limits| {
         limits.handshake_ms = 3_600_000;
         limits.stop_ms = 2 * PATIENCE.as_millis() as u64;
     })
     .await;
     let _silent = crate::support::connect(cluster.server.address).await;
-    // Connections are accepted in order, so the silent one is there by now.
+    // Connections are accepted in order, so the silent one has been accepted by now.
     let mut caller = Caller::http1(cluster.connect(true, HTTP1).await).await;
     assert_eq!(caller.get("/healthz").await.status, 200);
     cluster.server.stop().await.unwrap();

@@ -1,4 +1,4 @@
-//! A server refuses a data folder that is not certainly its own and whole.
+//! A node refuses a data directory unless it is certainly the node's own and intact.
 
 use crate::background::open;
 use crate::support::{Authority, CLUSTER, NODE, Running, alone, member, now_ms, write_files};
@@ -12,10 +12,10 @@ use annulet_server::{Config, Server, ServerError};
 use bytes::Bytes;
 use std::path::Path;
 
-/// Number of a bucket of concurrent values.
+/// The number of a `siblings` bucket.
 const CARTS: u32 = 7;
 
-/// A folder in which a server has run.
+/// A directory in which a node has run and stopped.
 pub(crate) async fn used() -> (tempfile::TempDir, Config) {
     let folder = tempfile::tempdir().unwrap();
     let config = alone(folder.path(), &Authority::new());
@@ -38,7 +38,7 @@ pub(crate) async fn refusal(config: &Config) -> FolderError {
 }
 
 #[tokio::test]
-async fn a_folder_is_opened_again_by_its_own_server() {
+async fn node_reopens_its_own_data_directory() {
     let (_folder, config) = used().await;
     let before = std::fs::read_to_string(config.data.join("identity.toml")).unwrap();
     assert!(
@@ -54,12 +54,16 @@ async fn a_folder_is_opened_again_by_its_own_server() {
         let lines = text.lines().filter(|line| !of_start(line));
         lines.map(str::to_owned).collect::<Vec<_>>()
     };
-    assert_eq!(store(&before), store(&after), "it stays the same store");
-    assert_ne!(before, after, "and is another start of it");
+    assert_eq!(
+        store(&before),
+        store(&after),
+        "the store's identity changed"
+    );
+    assert_ne!(before, after, "the restart was not recorded");
 }
 
-/// Has a server mint a value, and gives the start of the server that its dot names.
-async fn minting_start(config: &Config, authority: &Authority, key: &'static str) -> Incarnation {
+/// Starts a node, has it coordinate a write, and returns the incarnation in the write's dot.
+async fn dot_incarnation(config: &Config, authority: &Authority, key: &'static str) -> Incarnation {
     let op = OpId {
         client: Incarnation([5; 16]),
         sequence: 1,
@@ -86,7 +90,7 @@ async fn minting_start(config: &Config, authority: &Authority, key: &'static str
 }
 
 #[tokio::test]
-async fn each_start_of_a_server_mints_under_a_name_of_its_own() {
+async fn each_restart_assigns_dots_under_a_new_incarnation() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let config = alone(folder.path(), &authority);
@@ -94,13 +98,13 @@ async fn each_start_of_a_server_mints_under_a_name_of_its_own() {
     let text = std::fs::read_to_string(file).unwrap();
     let carts = format!("\n[[bucket]]\nnumber = {CARTS}\nname = \"carts\"\nmode = \"siblings\"\n");
     std::fs::write(file, text + &carts).unwrap();
-    let first = minting_start(&config, &authority, "a").await;
-    let second = minting_start(&config, &authority, "b").await;
+    let first = dot_incarnation(&config, &authority, "a").await;
+    let second = dot_incarnation(&config, &authority, "b").await;
     assert_ne!(first, second);
 }
 
 #[tokio::test]
-async fn another_cluster_or_node_is_refused() {
+async fn directory_of_another_cluster_or_node_is_refused() {
     let (_folder, config) = used().await;
     edit(
         &config,
@@ -129,12 +133,12 @@ async fn another_cluster_or_node_is_refused() {
 }
 
 #[tokio::test]
-async fn a_copy_is_refused_until_somebody_says_that_it_is_the_newest() {
+async fn copied_directory_is_refused_until_marked_as_the_newest() {
     let (folder, config) = used().await;
     let path = config.data.join("identity.toml");
     let text = std::fs::read_to_string(&path).unwrap();
     let Some(born) = text.lines().find(|line| line.starts_with("born_ms")) else {
-        // This system does not tell when a file was made.
+        // This file system does not report creation times.
         return;
     };
     let copy = folder.path().join("copy");
@@ -163,7 +167,7 @@ async fn a_copy_is_refused_until_somebody_says_that_it_is_the_newest() {
 }
 
 #[tokio::test]
-async fn a_newer_format_is_refused_whatever_else_it_says() {
+async fn newer_format_is_reported_even_with_unknown_fields() {
     let (_folder, config) = used().await;
     edit(&config, "format = 2", "format = 3\nnovelty = true");
     let error = refusal(&config).await;
@@ -195,14 +199,11 @@ async fn data_without_a_readable_identity_is_refused() {
     assert!(matches!(error, FolderError::Identity { .. }), "{error}");
     assert!(error.to_string().contains("is missing"), "{error}");
     assert!(error.to_string().contains("--replace ID"), "{error}");
-    assert!(
-        !path.exists(),
-        "it does not become another's folder by being refused"
-    );
+    assert!(!path.exists(), "the refused start created an identity file");
 }
 
 #[tokio::test]
-async fn a_lost_or_damaged_store_is_not_replaced_by_an_empty_one() {
+async fn missing_or_corrupt_store_is_not_replaced_by_an_empty_one() {
     let (_folder, config) = used().await;
     let current = config.data.join("store/CURRENT");
     let content = std::fs::read(&current).unwrap();
@@ -218,10 +219,10 @@ async fn a_lost_or_damaged_store_is_not_replaced_by_an_empty_one() {
 }
 
 #[tokio::test]
-async fn what_a_server_finds_in_its_log_is_written_out_before_it_answers() {
+async fn replayed_write_ahead_log_is_flushed_before_the_node_serves() {
     let (_folder, config) = used().await;
     let path = config.data.join("store");
-    // As a server leaves it that is killed before it has synced.
+    // Leaves the store as a node does that is killed before its fsync.
     let put = Change::Put(Family::Values, "k".into(), "v".into());
     open(&path).write(vec![put]).unwrap();
     let files = std::fs::read_dir(&path).unwrap();
@@ -229,7 +230,7 @@ async fn what_a_server_finds_in_its_log_is_written_out_before_it_answers() {
     let logs = files.filter(|file| file.extension().is_some_and(|kind| kind == "log"));
     let logs: Vec<_> = logs.collect();
     drop(Server::bind(config).await.unwrap());
-    // The power fails, and what the log had in the system's memory alone is gone.
+    // Simulate a power failure: log data that was only in the page cache is lost.
     for log in logs.iter().filter(|log| log.exists()) {
         std::fs::write(log, b"").unwrap();
     }
@@ -238,7 +239,7 @@ async fn what_a_server_finds_in_its_log_is_written_out_before_it_answers() {
 }
 
 #[tokio::test]
-async fn a_first_start_that_was_cut_short_is_taken_up_again() {
+async fn interrupted_first_start_is_resumed() {
     let folder = tempfile::tempdir().unwrap();
     let config = alone(folder.path(), &Authority::new());
     drop(Server::bind(config.clone()).await.unwrap());
@@ -248,7 +249,7 @@ async fn a_first_start_that_was_cut_short_is_taken_up_again() {
 }
 
 #[tokio::test]
-async fn a_folder_in_use_is_refused() {
+async fn locked_data_directory_is_refused() {
     let (_folder, config) = used().await;
     let server = Server::bind(config.clone()).await.unwrap();
     let error = refusal(&config).await;
@@ -258,7 +259,7 @@ async fn a_folder_in_use_is_refused() {
 }
 
 #[tokio::test]
-async fn what_else_cannot_be_is_said_before_the_folder_is_touched() {
+async fn invalid_configuration_fails_before_the_data_directory_is_created() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let config = alone(folder.path(), &authority);

@@ -1,5 +1,5 @@
-//! A server that was started without the data of its member, or with an old copy of it, does not
-//! answer in its place.
+//! A node that starts without its data, or with an old copy of it, does not serve under its old
+//! node id.
 
 use crate::support::many::Many;
 use crate::support::{Caller, PATIENCE, eventually, get, hello, put, request, value};
@@ -17,7 +17,7 @@ async fn started(count: usize) -> Many {
     cluster
 }
 
-/// Waits until a server has ended because of this, and gives what it says.
+/// Waits until a node exits with the expected objection, and returns its error message.
 async fn refused(cluster: &mut Many, at: usize, expected: Objection) -> String {
     let error = cluster.ended(at).await.unwrap_err();
     assert!(
@@ -43,29 +43,29 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// As an operator says that a copied folder is the newest there is.
-fn take_for_newest(data: &Path) {
+/// Marks a copied data directory as the newest one, as an operator would.
+fn mark_as_newest(data: &Path) {
     let path = data.join("identity.toml");
     let text = std::fs::read_to_string(&path).unwrap();
     let lines = text.lines().filter(|line| !line.starts_with("born_ms"));
     std::fs::write(path, lines.collect::<Vec<_>>().join("\n")).unwrap();
 }
 
-/// What a server says to another one.
-async fn says(cluster: &Many, at: usize, to: usize) -> Hello {
+/// Returns the reply of node `at` to a heartbeat from node `to`.
+async fn heartbeat_reply(cluster: &Many, at: usize, to: usize) -> Hello {
     let mut peer = cluster.caller(at, "peer").await;
     let greeting = codec::encode(&hello(NodeId(to as u64)));
     let got = peer.post("/v1/peer/hello", greeting).await;
     codec::decode_hello(&got.body).unwrap()
 }
 
-/// How old the first server knows the data of another one to be.
+/// The age of another node's store, as the first node knows it.
 async fn known_age(cluster: &Many, at: usize) -> u64 {
-    let known = says(cluster, 0, at).await.known;
+    let known = heartbeat_reply(cluster, 0, at).await.known;
     known.map_or(0, |known| known.mark.age)
 }
 
-/// Whether a server takes requests for data, within a moment.
+/// Whether a node serves a data request within a short deadline.
 async fn serves(caller: &mut Caller) -> bool {
     let mut request = request(vec![get("a")]);
     request.budget_ms = 100;
@@ -74,7 +74,7 @@ async fn serves(caller: &mut Caller) -> bool {
 }
 
 #[tokio::test]
-async fn an_empty_disk_does_not_answer_under_an_id_that_had_data() {
+async fn node_with_an_empty_disk_does_not_serve_under_its_old_id() {
     let mut cluster = started(3).await;
     cluster.stop(2).await;
     lose(&cluster, 2);
@@ -82,11 +82,11 @@ async fn an_empty_disk_does_not_answer_under_an_id_that_had_data() {
     let said = refused(&mut cluster, 2, Objection::OtherStore).await;
     assert!(said.contains("--replace 0000000000000002"), "{said}");
     assert!(said.contains("--join localhost:"), "{said}");
-    // The folder that it made meanwhile is no data either.
+    // The directory that the failed start created does not count as its data either.
     cluster.start(2).await;
     refused(&mut cluster, 2, Objection::OtherStore).await;
 
-    // While nobody is there who knows, it answers nothing.
+    // The node serves nothing while every peer that knows its store is down.
     for at in [0, 1] {
         cluster.stop(at).await;
     }
@@ -104,14 +104,14 @@ async fn an_empty_disk_does_not_answer_under_an_id_that_had_data() {
 }
 
 #[tokio::test]
-async fn who_begins_another_cluster_in_the_place_of_a_member_ends() {
+async fn node_bootstrapped_at_the_address_of_a_member_exits() {
     let mut cluster = Many::prepare(1, |config| Config {
         cluster: None,
         bootstrap: true,
         ..config
     });
     cluster.start_all().await;
-    let own = says(&cluster, 0, 5).await.node;
+    let own = heartbeat_reply(&cluster, 0, 5).await.node;
     let greeting = |epoch, node| {
         let mark = StoreMark {
             store: Incarnation([7; 16]),
@@ -125,17 +125,17 @@ async fn who_begins_another_cluster_in_the_place_of_a_member_ends() {
         })
     };
     let mut peer = cluster.caller(0, "peer").await;
-    // Whom they look for is here, or left before this server was alone.
+    // Harmless: the sender expects this very node, or a node that left before this one was alone.
     for harmless in [greeting(9, own), greeting(1, NodeId(77))] {
         assert_eq!(peer.post("/v1/peer/hello", harmless).await.status, 200);
     }
     let greeting = greeting(9, NodeId(77)).into();
     let greeting = peer.request("POST", "/v1/peer/hello", greeting);
-    // It may be gone before it has answered.
+    // The node may exit before it replies.
     drop(peer.send(greeting).await);
     let error = cluster.ended(0).await.unwrap_err();
     assert!(matches!(error, ServerError::Refused(_)), "{error}");
-    // Its disk was lost, or the other cluster was given up.
+    // Either the node lost its disk, or the other cluster was abandoned.
     let replace = format!("--replace {}", NodeId(77));
     let stop = format!("stop its node {}", NodeId(5));
     for advice in [replace, stop] {
@@ -144,12 +144,12 @@ async fn who_begins_another_cluster_in_the_place_of_a_member_ends() {
 }
 
 #[tokio::test]
-async fn an_old_copy_does_not_answer_for_what_came_later_however_often_it_is_started() {
+async fn rolled_back_data_directory_is_refused_on_every_restart() {
     let mut cluster = started(3).await;
     cluster.stop(2).await;
     let copied = cluster.data(2).with_extension("copy");
     copy(&cluster.data(2), &copied);
-    // Of one age at most the first server has not heard yet.
+    // The first node's knowledge of the store's age lags by at most one.
     let known = known_age(&cluster, 2).await;
     let goes_on = async {
         while known_age(&cluster, 2).await < known + 2 {
@@ -159,10 +159,10 @@ async fn an_old_copy_does_not_answer_for_what_came_later_however_often_it_is_sta
         }
     };
     let went_on = tokio::time::timeout(PATIENCE, goes_on).await;
-    went_on.expect("the others hear that its data ages");
+    went_on.expect("the peers did not see the store's age advance");
     lose(&cluster, 2);
     std::fs::rename(copied, cluster.data(2)).unwrap();
-    take_for_newest(&cluster.data(2));
+    mark_as_newest(&cluster.data(2));
     for _ in 0..5 {
         cluster.start(2).await;
         let said = refused(&mut cluster, 2, Objection::OldCopy).await;
@@ -171,7 +171,7 @@ async fn an_old_copy_does_not_answer_for_what_came_later_however_often_it_is_sta
 }
 
 #[tokio::test]
-async fn the_others_know_of_a_start_although_they_are_not_greeted_again_for_long() {
+async fn peers_learn_of_a_restart_before_the_next_periodic_heartbeat() {
     let mut cluster = Many::prepare(3, |mut config| {
         config.limits.hello_ms = 60_000;
         config
@@ -180,17 +180,17 @@ async fn the_others_know_of_a_start_although_they_are_not_greeted_again_for_long
     cluster.stop(2).await;
     cluster.start(2).await;
     cluster.until_ready(2).await;
-    let own = says(&cluster, 2, 0).await.store.unwrap().age;
+    let own = heartbeat_reply(&cluster, 2, 0).await.store.unwrap().age;
     eventually(async || known_age(&cluster, 2).await == own).await;
 }
 
 #[tokio::test]
-async fn a_server_with_data_waits_a_moment_for_others_that_are_about_to_start() {
+async fn restarted_node_waits_briefly_for_its_peers_before_serving() {
     let mut cluster = started(3).await;
     for at in 0..3 {
         cluster.stop(at).await;
     }
-    // On a machine that stands still the moment may be over too soon: then there is another one.
+    // On a stalled machine the grace period may expire too early, so retry.
     for _ in 0..10 {
         cluster.start(2).await;
         let mut alone = cluster.caller(2, "client").await;
@@ -200,14 +200,14 @@ async fn a_server_with_data_waits_a_moment_for_others_that_are_about_to_start() 
             return;
         }
     }
-    panic!("it answers although the others may know better");
+    panic!("the node served without waiting for peers that may know a newer store");
 }
 
 #[tokio::test]
-async fn a_cluster_begins_with_half_of_the_others_and_again_with_all_folders_empty() {
+async fn new_or_fully_wiped_cluster_serves_once_a_majority_is_up() {
     let mut cluster = Many::prepare(3, |config| config);
     for _ in 0..2 {
-        // One is alone for a while, and one is away.
+        // Node 1 runs alone at first, and node 2 is down.
         cluster.start(1).await;
         let mut first = cluster.caller(1, "client").await;
         assert!(!serves(&mut first).await);
@@ -222,7 +222,7 @@ async fn a_cluster_begins_with_half_of_the_others_and_again_with_all_folders_emp
         for at in 0..3 {
             cluster.stop(at).await;
         }
-        // With its data a server goes on alone.
+        // A node that has its data serves without its peers.
         cluster.start(0).await;
         let alone = Mutex::new(cluster.caller(0, "client").await);
         eventually(async || serves(&mut *alone.lock().await).await).await;

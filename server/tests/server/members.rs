@@ -1,4 +1,4 @@
-//! Members over HTTPS: who may change what of them, and who may copy what servers hold.
+//! Membership over HTTPS: which roles may change members, and which may stream a node's data.
 
 use crate::support::many::Many;
 use crate::support::{CLUSTER, Caller, PATIENCE, eventually, listener, request};
@@ -14,7 +14,7 @@ use annulet_protocol::rebalance::CopyArc;
 use annulet_protocol::view::{Member, MemberState, View};
 use tokio::sync::Mutex;
 
-async fn three() -> Many {
+async fn three_nodes() -> Many {
     let mut cluster = Many::prepare(3, |config| config);
     for at in 0..3 {
         cluster.start(at).await;
@@ -53,7 +53,7 @@ async fn view(caller: &mut Caller) -> View {
     codec::decode_view(&caller.get("/v1/view").await.body).unwrap()
 }
 
-async fn made(caller: &mut Caller, body: Vec<u8>) -> MemberReply {
+async fn commit_change(caller: &mut Caller, body: Vec<u8>) -> MemberReply {
     let got = caller.post("/v1/members", body).await;
     assert_eq!(got.status, 200, "{:?}", got.failure());
     codec::decode_member_reply(&got.body).unwrap()
@@ -65,8 +65,8 @@ async fn refused(caller: &mut Caller, body: Vec<u8>) -> (u16, FailureKind) {
 }
 
 #[tokio::test]
-async fn members_change_for_whom_they_may_and_once() {
-    let cluster = three().await;
+async fn member_changes_are_authorized_validated_and_idempotent() {
+    let cluster = three_nodes().await;
     let mut admin = cluster.caller(0, "admin").await;
     let before = view(&mut admin).await;
     let id = before.members[1].id;
@@ -76,13 +76,17 @@ async fn members_change_for_whom_they_may_and_once() {
     let set = || asked(CLUSTER, 1, grow(id, 5));
     assert_eq!(refused(&mut client, set()).await, unauthorized);
     assert_eq!(refused(&mut peer, set()).await, unauthorized);
-    let first = made(&mut admin, set()).await;
+    let first = commit_change(&mut admin, set()).await;
     assert_eq!(first.member.as_ref().map(|member| member.capacity), Some(5));
-    // The same change again is the same.
-    assert_eq!(made(&mut admin, set()).await.epoch, first.epoch);
-    let joined = made(&mut peer, asked(CLUSTER, 2, join(77))).await;
+    // Retrying the same change is idempotent.
+    assert_eq!(commit_change(&mut admin, set()).await.epoch, first.epoch);
+    let joined = commit_change(&mut peer, asked(CLUSTER, 2, join(77))).await;
     let state = joined.member.map(|member| member.state);
-    assert_eq!(state, Some(MemberState::Joining), "it owns nothing yet");
+    assert_eq!(
+        state,
+        Some(MemberState::Joining),
+        "a new member must start as joining"
+    );
     let conflict = (409, FailureKind::Conflict);
     let again = asked(CLUSTER, 3, join(77));
     assert_eq!(refused(&mut peer, again).await, conflict);
@@ -100,21 +104,23 @@ async fn members_change_for_whom_they_may_and_once() {
 }
 
 #[tokio::test]
-async fn a_server_joins_although_most_of_those_that_it_is_to_ask_are_silent() {
+async fn node_joins_although_most_seeds_are_unresponsive() {
     let mut cluster = Many::prepare(1, |config| config);
     cluster.start_all().await;
-    // Who connects waits for ever.
+    // These listeners never accept, so a connection to them hangs.
     let silent: Vec<_> = (0..4).map(|_| listener()).collect();
     let ports = silent.iter().map(|one| one.local_addr().unwrap().port());
     let seeds = ports.map(|port| format!("localhost:{port}")).collect();
     let joining = tokio::time::timeout(PATIENCE, cluster.join_by(seeds));
-    let joined = joining.await.expect("one that answers is enough");
+    let joined = joining
+        .await
+        .expect("the join timed out although one seed responds");
     cluster.until_ready(joined).await;
 }
 
 #[tokio::test]
-async fn the_first_server_leaves_although_it_has_heard_nothing_of_the_second_yet() {
-    // It greets others once an hour.
+async fn first_node_can_decommission_before_a_heartbeat_with_the_second() {
+    // The node sends a heartbeat once an hour.
     let mut cluster = Many::prepare(1, |mut config| {
         config.limits.hello_ms = 3_600_000;
         config
@@ -129,24 +135,24 @@ async fn the_first_server_leaves_although_it_has_heard_nothing_of_the_second_yet
     .await;
     let leave = MemberCommand::Leave(LeaveMember { id: NodeId(0) });
     let mut admin = admin.into_inner();
-    let left = made(&mut admin, asked(CLUSTER, 1, leave)).await;
+    let left = commit_change(&mut admin, asked(CLUSTER, 1, leave)).await;
     let state = left.member.map(|member| member.state);
     assert_eq!(state, Some(MemberState::Leaving));
 }
 
 #[tokio::test]
-async fn a_server_of_the_cluster_file_is_where_that_says() {
-    let cluster = three().await;
+async fn node_restores_the_address_from_its_cluster_file() {
+    let cluster = three_nodes().await;
     let mut admin = cluster.caller(0, "admin").await;
     let before = view(&mut admin).await;
-    // As who has an older file repeats it with another change.
+    // Sets a stale address, as a node with an older cluster file would.
     let set = SetMember {
         id: before.members[1].id,
         address: Some("localhost:1".into()),
         ..SetMember::default()
     };
     let set = asked(CLUSTER, 1, MemberCommand::Set(set));
-    let epoch = made(&mut admin, set).await.epoch;
+    let epoch = commit_change(&mut admin, set).await.epoch;
     let admin = Mutex::new(admin);
     eventually(async || {
         let now = view(&mut *admin.lock().await).await;
@@ -156,12 +162,12 @@ async fn a_server_of_the_cluster_file_is_where_that_says() {
 }
 
 #[tokio::test]
-async fn a_server_that_moves_tells_those_whose_files_do_not_say_it() {
-    let mut cluster = three().await;
+async fn relocated_node_announces_its_new_address() {
+    let mut cluster = three_nodes().await;
     let mut admin = cluster.caller(0, "admin").await;
     let id = view(&mut admin).await.members[0].id;
-    // The cluster has gone on since its files were written.
-    made(&mut admin, asked(CLUSTER, 1, grow(id, 2))).await;
+    // Advance the epoch past that of the cluster files.
+    commit_change(&mut admin, asked(CLUSTER, 1, grow(id, 2))).await;
     cluster.stop(1).await;
     let address = cluster.relocate(1);
     cluster.start(1).await;
@@ -170,7 +176,7 @@ async fn a_server_that_moves_tells_those_whose_files_do_not_say_it() {
 }
 
 #[tokio::test]
-async fn servers_that_have_all_moved_at_once_find_each_other_by_what_they_join_by() {
+async fn nodes_relocated_all_at_once_find_each_other_through_seeds() {
     let mut cluster = Many::prepare(3, |config| config);
     cluster.start_all().await;
     for at in 0..3 {
@@ -188,7 +194,7 @@ async fn servers_that_have_all_moved_at_once_find_each_other_by_what_they_join_b
     .await;
 }
 
-/// A page of an arc that does not move.
+/// A request for a page of a token range that is not being rebalanced.
 fn page() -> Operation {
     Operation::CopyArc(CopyArc {
         node: NodeId(1),
@@ -210,14 +216,14 @@ async fn refusal_of_page(peer: &mut Caller, budget_ms: u32) -> RefusalKind {
     };
     let reply = peer.post("/v1/ops", codec::encode(&asked)).await.reply();
     let Answer::Refused(refusal) = &reply.results[0] else {
-        panic!("nothing moves: {reply:?}");
+        panic!("expected a refusal, since no range is moving: {reply:?}");
     };
     refusal.kind
 }
 
 #[tokio::test]
-async fn what_servers_hold_is_copied_by_servers_only_and_while_it_moves() {
-    let cluster = three().await;
+async fn range_streaming_requires_the_peer_role_and_an_active_move() {
+    let cluster = three_nodes().await;
     let asked = codec::encode(&request(vec![page()]));
     for role in ["client", "admin"] {
         let mut caller = cluster.caller(0, role).await;
@@ -231,16 +237,20 @@ async fn what_servers_hold_is_copied_by_servers_only_and_while_it_moves() {
 }
 
 #[tokio::test]
-async fn a_page_is_told_only_when_it_may_move_beside_clients() {
+async fn streamed_page_is_served_only_once_the_throttle_admits_it() {
     let mut cluster = Many::prepare(1, |config| config);
     cluster.start_all().await;
     let mut peer = cluster.caller(0, "peer").await;
-    // Before the first page it is measured how long clients wait without any, for longer than a
-    // third of this, which is what a page may wait.
+    // Before the first page, the node measures the baseline client latency. That takes longer than
+    // a page may wait, which is a third of this budget.
     let refused = refusal_of_page(&mut peer, 300).await;
     assert_eq!(refused, RefusalKind::TooLate);
     let refused = refusal_of_page(&mut peer, 10_000).await;
-    assert_eq!(refused, RefusalKind::StaleEpoch, "it was its turn");
+    assert_eq!(
+        refused,
+        RefusalKind::StaleEpoch,
+        "the page must pass the throttle"
+    );
 }
 
 fn recovery(cluster: ClusterId, proceed: bool) -> Vec<u8> {
@@ -252,8 +262,8 @@ fn recovery(cluster: ClusterId, proceed: bool) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_chain_is_begun_anew_for_whom_it_may_and_only_if_it_must() {
-    let mut cluster = three().await;
+async fn forced_reconfiguration_requires_an_admin_and_a_lost_majority() {
+    let mut cluster = three_nodes().await;
     let unauthorized = (403, FailureKind::Unauthorized);
     for role in ["client", "peer"] {
         let mut caller = cluster.caller(0, role).await;
@@ -280,7 +290,11 @@ async fn a_chain_is_begun_anew_for_whom_it_may_and_only_if_it_must() {
         let reply = asked(&mut admin, proceed).await;
         assert!(reply.members.iter().all(|found| found.newest.is_some()));
         let refused = matches!(&reply.outcome, RecoverOutcome::Refused(why) if why.contains("3"));
-        assert!(refused, "all keepers answer: {:?}", reply.outcome);
+        assert!(
+            refused,
+            "not refused although all voters are up: {:?}",
+            reply.outcome
+        );
     }
     cluster.stop(1).await;
     cluster.stop(2).await;
@@ -291,7 +305,7 @@ async fn a_chain_is_begun_anew_for_whom_it_may_and_only_if_it_must() {
     assert_eq!(
         view(&mut admin).await.tip.generation,
         0,
-        "it was only asked"
+        "a dry run changed the generation"
     );
     let first = asked(&mut admin, true).await.outcome;
     let RecoverOutcome::Done(anew) = &first else {
@@ -300,10 +314,10 @@ async fn a_chain_is_begun_anew_for_whom_it_may_and_only_if_it_must() {
     let after = view(&mut admin).await;
     assert_eq!(after.point(), anew.epoch);
     assert_eq!(after.tip.keepers, [after.members[0].id]);
-    assert_eq!(after.members.len(), 3, "the lost stay members");
-    // The same recovery again is the same.
+    assert_eq!(after.members.len(), 3, "lost nodes must remain members");
+    // Retrying the same recovery is idempotent.
     assert_eq!(asked(&mut admin, true).await.outcome, first);
-    // Those that come back go on with it.
+    // A node that returns adopts the new metadata log.
     cluster.start(1).await;
     let mut back = cluster.caller(1, "admin").await;
     let joins = async {
@@ -312,5 +326,7 @@ async fn a_chain_is_begun_anew_for_whom_it_may_and_only_if_it_must() {
         }
     };
     let joins = tokio::time::timeout(std::time::Duration::from_secs(20), joins);
-    joins.await.expect("it hears of the new chain");
+    joins
+        .await
+        .expect("the restarted node did not adopt the new metadata log");
 }

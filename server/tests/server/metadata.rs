@@ -29,7 +29,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 /// Three nodes that decide no epoch by themselves.
-async fn three() -> Many {
+async fn three_nodes() -> Many {
     let mut cluster = Many::prepare(3, |config| config);
     for at in 0..3 {
         cluster.change_file(at, |file| file.feature_level_max = Some(1));
@@ -50,7 +50,7 @@ fn create(change: u8, name: &str) -> Vec<u8> {
     asked(change, BucketCommand::Create(Bucket::new(0, name)))
 }
 
-async fn made(admin: &mut Caller, body: Vec<u8>) -> BucketReply {
+async fn commit_change(admin: &mut Caller, body: Vec<u8>) -> BucketReply {
     let got = admin.post("/v1/buckets", body).await;
     assert_eq!(got.status, 200, "{:?}", got.failure());
     codec::decode_bucket_reply(&got.body).unwrap()
@@ -71,14 +71,14 @@ async fn deltas(caller: &mut Caller, after: EpochId) -> Deltas {
 }
 
 #[tokio::test]
-async fn a_change_is_made_once_and_told_to_all() {
-    let cluster = three().await;
+async fn bucket_change_is_idempotent_and_reaches_every_node() {
+    let cluster = three_nodes().await;
     let mut admin = cluster.caller(1, "admin").await;
     let before = view(&mut admin).await;
-    let first = made(&mut admin, create(1, "carts")).await;
+    let first = commit_change(&mut admin, create(1, "carts")).await;
     assert_eq!((first.epoch, first.bucket.number), (2, 2));
-    // The same change again is the same; another one of that name is refused.
-    assert_eq!(made(&mut admin, create(1, "carts")).await, first);
+    // Retrying the same change is idempotent. A different change with that name is refused.
+    assert_eq!(commit_change(&mut admin, create(1, "carts")).await, first);
     let conflict = (409, FailureKind::Conflict);
     assert_eq!(refused(&mut admin, create(2, "carts")).await, conflict);
     let invalid = Bucket {
@@ -93,7 +93,7 @@ async fn a_change_is_made_once_and_told_to_all() {
         ttl_ms: Some(5_000),
         ..SetBucket::default()
     };
-    let set = made(&mut admin, asked(4, BucketCommand::Set(set))).await;
+    let set = commit_change(&mut admin, asked(4, BucketCommand::Set(set))).await;
     assert_eq!((set.epoch, set.bucket.ttl_ms), (3, Some(5_000)));
     let mut newest = view(&mut admin).await;
     for at in 0..3 {
@@ -111,53 +111,53 @@ async fn a_change_is_made_once_and_told_to_all() {
         name: "carts".into(),
         number: Some(2),
     };
-    let gone = made(&mut admin, asked(5, BucketCommand::Delete(gone))).await;
+    let gone = commit_change(&mut admin, asked(5, BucketCommand::Delete(gone))).await;
     assert_eq!((gone.epoch, gone.bucket.name.as_str()), (4, "carts"));
-    let again = made(&mut admin, create(6, "carts")).await;
-    assert_eq!(again.bucket.number, 3, "a number never returns");
+    let again = commit_change(&mut admin, create(6, "carts")).await;
+    assert_eq!(again.bucket.number, 3, "a bucket number must not be reused");
 }
 
 #[tokio::test]
-async fn a_majority_of_the_keepers_tells_of_a_change_once_its_maker_has_heard_of_it() {
-    let cluster = three().await;
+async fn acknowledged_change_is_visible_on_a_majority_of_voters() {
+    let cluster = three_nodes().await;
     let mut admin = cluster.caller(0, "admin").await;
     let mut one = cluster.caller(1, "client").await;
     let mut other = cluster.caller(2, "client").await;
     for change in 1..=20 {
-        let reply = made(&mut admin, create(change, &format!("b{change}"))).await;
+        let reply = commit_change(&mut admin, create(change, &format!("b{change}"))).await;
         let (one, other) = tokio::join!(view(&mut one), view(&mut other));
         assert!(one.epoch.max(other.epoch) >= reply.epoch, "{change}");
     }
 }
 
 #[tokio::test]
-async fn a_server_that_joins_later_knows_that_a_change_was_made() {
-    let mut cluster = three().await;
+async fn node_that_joins_later_deduplicates_an_earlier_change() {
+    let mut cluster = three_nodes().await;
     let mut admin = cluster.caller(0, "admin").await;
-    let first = made(&mut admin, create(1, "carts")).await;
+    let first = commit_change(&mut admin, create(1, "carts")).await;
     let joined = cluster.join().await;
     let mut admin = cluster.caller(joined, "admin").await;
-    assert_eq!(made(&mut admin, create(1, "carts")).await, first);
+    assert_eq!(commit_change(&mut admin, create(1, "carts")).await, first);
     let conflict = (409, FailureKind::Conflict);
     assert_eq!(refused(&mut admin, create(2, "carts")).await, conflict);
 }
 
 #[tokio::test]
-async fn a_server_that_is_no_keeper_makes_a_change() {
+async fn non_voter_can_commit_a_change() {
     let mut cluster = Many::prepare(4, |config| config);
     cluster.start_all().await;
     let mut admin = cluster.caller(3, "admin").await;
     let keepers = view(&mut admin).await.tip.keepers;
     assert_eq!(keepers, [0, 1, 2].map(NodeId));
-    made(&mut admin, create(1, "carts")).await;
+    commit_change(&mut admin, create(1, "carts")).await;
     let mut keeper = cluster.caller(0, "admin").await;
     let conflict = (409, FailureKind::Conflict);
     assert_eq!(refused(&mut keeper, create(2, "carts")).await, conflict);
 }
 
 #[tokio::test]
-async fn the_chain_is_for_its_roles_and_its_cluster_only() {
-    let cluster = three().await;
+async fn metadata_endpoints_reject_wrong_roles_clusters_and_bad_input() {
+    let cluster = three_nodes().await;
     let mut client = cluster.caller(0, "client").await;
     let unauthorized = (403, FailureKind::Unauthorized);
     assert_eq!(refused(&mut client, create(1, "b")).await, unauthorized);
@@ -206,22 +206,22 @@ async fn the_chain_is_for_its_roles_and_its_cluster_only() {
 }
 
 #[tokio::test]
-async fn a_majority_of_the_keepers_is_needed_and_what_was_missed_is_fetched() {
-    let mut cluster = three().await;
+async fn change_needs_a_voter_majority_and_restarted_nodes_catch_up() {
+    let mut cluster = three_nodes().await;
     cluster.stop(2).await;
     let mut admin = cluster.caller(0, "admin").await;
-    made(&mut admin, create(1, "carts")).await;
+    commit_change(&mut admin, create(1, "carts")).await;
     cluster.stop(1).await;
     let unavailable = (503, FailureKind::Unavailable);
     assert_eq!(refused(&mut admin, create(2, "more")).await, unavailable);
-    // It asks the others before it answers as an owner.
+    // The restarted node fetches the missed epoch before it serves as a replica.
     cluster.start(2).await;
     let mut late = cluster.caller(2, "client").await;
     let mut ahead = request(vec![get("k")]);
     ahead.epoch = 2;
     let answers = results(&mut late, &ahead).await;
     assert!(matches!(answers[0], Answer::Absent(_)), "{answers:?}");
-    made(&mut admin, create(2, "more")).await;
+    commit_change(&mut admin, create(2, "more")).await;
     cluster.stop(0).await;
     cluster.start(1).await;
     let caller = Mutex::new(cluster.caller(1, "client").await);
@@ -234,7 +234,7 @@ async fn results(caller: &mut Caller, request: &Request) -> Vec<Answer> {
     codec::decode_reply(&got.body).unwrap().results
 }
 
-/// What a server says under this name.
+/// The value of the metric with this name.
 async fn metric(caller: &mut Caller, name: &str) -> u64 {
     let text = caller.get("/metrics").await.body;
     let text = String::from_utf8(text.to_vec()).unwrap();
@@ -242,9 +242,9 @@ async fn metric(caller: &mut Caller, name: &str) -> u64 {
     line.unwrap().trim().parse().unwrap()
 }
 
-const LOOK_UPS: &str = "annulet_epoch_lookups_total";
+const LOOKUPS: &str = "annulet_epoch_lookups_total";
 
-/// Asks for what nobody knows.
+/// A request with an epoch that no node knows.
 fn ahead() -> Request {
     Request {
         epoch: 100,
@@ -252,8 +252,8 @@ fn ahead() -> Request {
     }
 }
 
-/// Two of three keepers, and where they look for the third one. Nobody answers there unless the
-/// test does, so a look-up takes all of its time.
+/// Two of three metadata voters, and a listener at the address of the third. The listener replies
+/// only if the test does, so an epoch lookup runs until its timeout.
 async fn two_of_three() -> (Many, TcpListener) {
     let mut cluster = Many::prepare(3, |config| config);
     let third = listener();
@@ -268,8 +268,8 @@ async fn two_of_three() -> (Many, TcpListener) {
     (cluster, third)
 }
 
-/// Waits until a server asks for epochs at this port. It gets no answer.
-async fn asked_for_epochs(port: &TcpListener, authority: &Authority) -> TlsStream<TcpStream> {
+/// Waits until a node requests epochs on this port, and leaves the request unanswered.
+async fn accept_epoch_request(port: &TcpListener, authority: &Authority) -> TlsStream<TcpStream> {
     let Identity { cert, key } = authority.issue(CLUSTER, "peer");
     let chain = vec![CertificateDer::from_pem_slice(cert.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
@@ -284,7 +284,7 @@ async fn asked_for_epochs(port: &TcpListener, authority: &Authority) -> TlsStrea
     loop {
         let (stream, _) = port.accept().await.unwrap();
         let mut start = [0u8; 13];
-        // Others greet, or have given up.
+        // Other connections carry heartbeats, or have been abandoned.
         if let Ok(mut stream) = tls.accept(stream).await
             && stream.read_exact(&mut start).await.is_ok()
             && &start == b"GET /v1/chain"
@@ -295,16 +295,16 @@ async fn asked_for_epochs(port: &TcpListener, authority: &Authority) -> TlsStrea
 }
 
 #[tokio::test]
-async fn who_names_a_known_epoch_waits_for_no_look_up() {
+async fn request_with_a_known_epoch_does_not_wait_for_a_lookup() {
     let (cluster, _third) = two_of_three().await;
     let others = Mutex::new(cluster.caller(0, "client").await);
-    // On a machine that stands still a look-up may be over too soon: then there is another one.
+    // On a stalled machine the lookup may finish too early, so retry.
     eventually(async || {
         let mut others = others.lock().await;
-        let before = metric(&mut others, LOOK_UPS).await;
+        let before = metric(&mut others, LOOKUPS).await;
         let mut caller = cluster.caller(0, "client").await;
         let looks = tokio::spawn(async move { results(&mut caller, &ahead()).await });
-        while !looks.is_finished() && metric(&mut others, LOOK_UPS).await == before {}
+        while !looks.is_finished() && metric(&mut others, LOOKUPS).await == before {}
         for _ in 0..20 {
             let answers = others.operations(vec![get("k")]).await;
             assert!(matches!(answers[0], Answer::Absent(_)), "{answers:?}");
@@ -318,7 +318,7 @@ async fn who_names_a_known_epoch_waits_for_no_look_up() {
 }
 
 #[tokio::test]
-async fn a_look_up_leaves_time_to_say_that_the_server_is_behind() {
+async fn epoch_lookup_leaves_time_to_reply_that_the_node_is_behind() {
     let (cluster, _third) = two_of_three().await;
     let caller = Mutex::new(cluster.caller(0, "client").await);
     let hurried = Request {
@@ -327,45 +327,45 @@ async fn a_look_up_leaves_time_to_say_that_the_server_is_behind() {
     };
     eventually(async || {
         let mut caller = caller.lock().await;
-        let before = metric(&mut caller, LOOK_UPS).await;
+        let before = metric(&mut caller, LOOKUPS).await;
         let answers = results(&mut caller, &hurried).await;
         let [Answer::Refused(refusal)] = &answers[..] else {
             panic!("{answers:?}");
         };
-        refusal.kind == RefusalKind::Behind && metric(&mut caller, LOOK_UPS).await > before
+        refusal.kind == RefusalKind::Behind && metric(&mut caller, LOOKUPS).await > before
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_look_up_goes_on_when_the_request_that_began_it_is_given_up() {
+async fn epoch_lookup_continues_after_its_first_request_is_cancelled() {
     let (cluster, third) = two_of_three().await;
     let identity = cluster.authority.issue(CLUSTER, "client");
     let client = Arc::new(cluster.authority.client(Some(&identity), b"h2"));
     let others = Mutex::new(cluster.caller(0, "client").await);
     eventually(async || {
         let mut others = others.lock().await;
-        let before = metric(&mut others, LOOK_UPS).await;
+        let before = metric(&mut others, LOOKUPS).await;
         let stream = cluster.servers[0].as_ref().unwrap().tls(&client).await;
         let mut first = Caller::http2(stream.unwrap()).await;
         let begins = tokio::spawn(async move { results(&mut first, &ahead()).await });
-        while !begins.is_finished() && metric(&mut others, LOOK_UPS).await == before {}
+        while !begins.is_finished() && metric(&mut others, LOOKUPS).await == before {}
         begins.abort();
-        // The server knows of it once the request takes no memory any more.
+        // The node has seen the cancellation once the request's memory is released.
         while metric(&mut others, "annulet_message_bytes ").await > 0 {}
-        // Another one waits for the same look-up, and is answered when that is over.
+        // A second request waits for the same lookup, and is answered when it finishes.
         let (mut second, ahead) = (cluster.caller(0, "client").await, ahead());
         let goes_on = tokio::select! {
-            _ = asked_for_epochs(&third, &cluster.authority) => true,
+            _ = accept_epoch_request(&third, &cluster.authority) => true,
             _ = results(&mut second, &ahead) => false,
         };
-        goes_on && metric(&mut others, LOOK_UPS).await == before + 1
+        goes_on && metric(&mut others, LOOKUPS).await == before + 1
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_peer_that_keeps_newer_epochs_to_itself_keeps_no_request_from_a_look_up() {
+async fn peer_that_withholds_newer_epochs_does_not_block_a_lookup() {
     let (cluster, third) = two_of_three().await;
     let hello = Hello {
         epoch: 2,
@@ -376,15 +376,15 @@ async fn a_peer_that_keeps_newer_epochs_to_itself_keeps_no_request_from_a_look_u
     let mut peer = cluster.caller(0, "peer").await;
     let got = peer.post("/v1/peer/hello", codec::encode(&hello)).await;
     assert_eq!(got.status, 200);
-    let _unanswered = asked_for_epochs(&third, &cluster.authority).await;
+    let _unanswered = accept_epoch_request(&third, &cluster.authority).await;
     let mut caller = cluster.caller(0, "client").await;
     results(&mut caller, &ahead()).await;
-    assert!(metric(&mut caller, LOOK_UPS).await > 0);
+    assert!(metric(&mut caller, LOOKUPS).await > 0);
 }
 
 #[tokio::test]
-async fn an_epoch_that_nobody_knows_is_refused_and_looked_up_seldom() {
-    let cluster = three().await;
+async fn unknown_epoch_is_refused_and_its_lookups_are_rate_limited() {
+    let cluster = three_nodes().await;
     let mut caller = cluster.caller(0, "client").await;
     let mut ahead = request(vec![get("k")]);
     for epoch in 100..150 {
@@ -395,21 +395,24 @@ async fn an_epoch_that_nobody_knows_is_refused_and_looked_up_seldom() {
         };
         assert_eq!(refusal.kind, RefusalKind::Behind);
     }
-    let looked = metric(&mut caller, LOOK_UPS).await;
-    assert!((1..25).contains(&looked), "{looked} look-ups");
+    let looked = metric(&mut caller, LOOKUPS).await;
+    assert!((1..25).contains(&looked), "{looked} lookups");
     assert_eq!(metric(&mut caller, "annulet_epoch ").await, 1);
 }
 
 #[tokio::test]
-async fn a_bucket_that_nobody_knows_is_looked_up_and_one_that_was_deleted_is_not() {
-    let cluster = three().await;
+async fn unknown_bucket_triggers_a_lookup_but_a_deleted_one_does_not() {
+    let cluster = three_nodes().await;
     let mut admin = cluster.caller(0, "admin").await;
-    let number = made(&mut admin, create(1, "carts")).await.bucket.number;
+    let number = commit_change(&mut admin, create(1, "carts"))
+        .await
+        .bucket
+        .number;
     let gone = DeleteBucket {
         name: "carts".into(),
         number: Some(number),
     };
-    made(&mut admin, asked(2, BucketCommand::Delete(gone))).await;
+    commit_change(&mut admin, asked(2, BucketCommand::Delete(gone))).await;
     let mut caller = cluster.caller(0, "client").await;
     for (bucket, expected, looks) in [
         (number, RefusalKind::UnknownBucket, false),
@@ -421,15 +424,15 @@ async fn a_bucket_that_nobody_knows_is_looked_up_and_one_that_was_deleted_is_not
             panic!("{answers:?}");
         };
         assert_eq!(refusal.kind, expected);
-        assert_eq!(metric(&mut caller, LOOK_UPS).await > 0, looks);
+        assert_eq!(metric(&mut caller, LOOKUPS).await > 0, looks);
     }
 }
 
 #[tokio::test]
-async fn servers_go_on_with_their_chain_whatever_the_file_says_of_buckets() {
-    let mut cluster = three().await;
+async fn restart_ignores_the_cluster_files_epoch_but_rejects_changed_members() {
+    let mut cluster = three_nodes().await;
     let mut admin = cluster.caller(0, "admin").await;
-    made(&mut admin, create(1, "carts")).await;
+    commit_change(&mut admin, create(1, "carts")).await;
     let newest = view(&mut admin).await;
     for at in 0..3 {
         let caller = Mutex::new(cluster.caller(at, "client").await);
@@ -452,17 +455,17 @@ async fn servers_go_on_with_their_chain_whatever_the_file_says_of_buckets() {
 }
 
 #[tokio::test]
-async fn a_server_of_another_chain_stops() {
+async fn node_with_a_diverged_metadata_log_exits() {
     let mut cluster = Many::prepare(3, |config| config);
     cluster.change_file(2, |file| file.name = "other".into());
     for at in 0..3 {
         cluster.start(at).await;
     }
-    // With the first views alone nobody knows who is right.
+    // The initial views alone do not show which log is the cluster's.
     let mut admin = cluster.caller(0, "admin").await;
-    made(&mut admin, create(1, "carts")).await;
+    commit_change(&mut admin, create(1, "carts")).await;
     let error = cluster.ended(2).await.unwrap_err();
     assert!(matches!(error, ServerError::Forked(_)), "{error}");
     let mut admin = cluster.caller(1, "admin").await;
-    made(&mut admin, create(2, "more")).await;
+    commit_change(&mut admin, create(2, "more")).await;
 }

@@ -1,5 +1,5 @@
-//! What `make scale` judges with 50,000 servers and no machine's speed has a part in, with as many
-//! as a test has time for.
+//! The machine-independent checks of `make scale`, which uses 50,000 nodes, on a cluster that is
+//! small enough for a test.
 
 use crate::support::large::{Join, fullest, moved, present, server, view, wish};
 use annulet_protocol::codec::encode;
@@ -9,7 +9,7 @@ use annulet_ring::placement::planner::{build, rebalance};
 const SERVERS: u32 = 10_000;
 
 #[test]
-fn who_joins_thousands_gets_its_share_and_hardly_anything_else_moves() {
+fn join_of_a_large_cluster_is_balanced_with_near_minimal_movement() {
     let servers: Vec<_> = (0..SERVERS).map(server).collect();
     let wish = wish(SERVERS);
     let before = &build(&servers, &wish).unwrap()[0];
@@ -25,9 +25,9 @@ fn who_joins_thousands_gets_its_share_and_hardly_anything_else_moves() {
 }
 
 #[test]
-fn a_view_of_thousands_is_short_and_a_join_is_told_in_few_bytes() {
+fn large_cluster_view_and_join_records_encode_compactly() {
     let view = view(SERVERS);
-    // Of five times as many it is to have less than 16 MB.
+    // The target is less than 16 MB for five times as many nodes.
     let bytes = encode(&view).len();
     assert!(bytes < 16_000_000 / 5, "{bytes}");
     let mut join = Join::begin(view);

@@ -1,4 +1,4 @@
-//! Several servers of one cluster in one process.
+//! Several nodes of one cluster in one process.
 
 use super::{Authority, CLUSTER, Caller, Running, eventually, listener, member, write_files};
 use annulet_protocol::ids::NodeId;
@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 
-/// Servers with the ids 0, 1 and so on. Those that are not started yet have their ports already:
-/// who connects waits.
+/// Nodes with the ids 0, 1 and so on. A node's port is bound before the node starts, so a client
+/// that connects early waits.
 pub(crate) struct Many {
     pub(crate) authority: Authority,
     pub(crate) servers: Vec<Option<Running>>,
@@ -20,7 +20,7 @@ pub(crate) struct Many {
 }
 
 impl Many {
-    /// Writes the files of so many servers; `change` changes the configuration of each.
+    /// Writes the files of `count` nodes, and applies `change` to the configuration of each.
     pub(crate) fn prepare(count: usize, change: impl Fn(Config) -> Config) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let authority = Authority::new();
@@ -38,7 +38,7 @@ impl Many {
             let mut config = write_files(&own, &authority, members.clone());
             config.limits.hello_ms = 20;
             config.advertise = Some(members[at].address.clone());
-            // Where it is found again when it is started again.
+            // A restarted node listens on the same address.
             config.listen.clone_from(&members[at].address);
             change(config)
         };
@@ -52,7 +52,7 @@ impl Many {
         }
     }
 
-    /// Starts a server, for the first time or again.
+    /// Starts or restarts a node.
     pub(crate) async fn start(&mut self, at: usize) {
         let config = self.configs[at].clone();
         let server = match self.ports[at].take() {
@@ -62,12 +62,12 @@ impl Many {
         self.servers[at] = Some(Running::serve(server));
     }
 
-    /// Starts another server, which joins by the first one. Gives its place among them.
+    /// Starts a new node that joins through the first one, and returns its index.
     pub(crate) async fn join(&mut self) -> usize {
         self.join_by(Vec::new()).await
     }
 
-    /// The same, where it is told to ask others before the first one.
+    /// Like `join`, but the new node lists `seeds` before the first node.
     pub(crate) async fn join_by(&mut self, mut seeds: Vec<String>) -> usize {
         seeds.push(self.configs[0].advertised().to_owned());
         let at = self.servers.len();
@@ -93,7 +93,7 @@ impl Many {
         at
     }
 
-    /// Starts all servers, and waits until they serve: none does at first that is alone.
+    /// Starts all nodes before waiting for any to be ready, since a new node does not serve alone.
     pub(crate) async fn start_all(&mut self) {
         for at in 0..self.servers.len() {
             self.start(at).await;
@@ -103,25 +103,25 @@ impl Many {
         }
     }
 
-    /// Waits until a server serves.
+    /// Waits until a node is ready.
     pub(crate) async fn until_ready(&self, at: usize) {
         let caller = tokio::sync::Mutex::new(self.caller(at, "client").await);
         eventually(async || caller.lock().await.get("/readyz").await.status == 200).await;
     }
 
-    /// Starts a server again that may not start.
+    /// Restarts a node, and returns the error if it fails to start.
     pub(crate) async fn try_start(&mut self, at: usize) -> Result<(), ServerError> {
         let server = Server::bind(self.configs[at].clone()).await?;
         self.servers[at] = Some(Running::serve(server));
         Ok(())
     }
 
-    /// Waits until a server ends by itself.
+    /// Waits until a node exits by itself.
     pub(crate) async fn ended(&mut self, at: usize) -> Result<(), ServerError> {
         self.servers[at].take().unwrap().ended().await
     }
 
-    /// Changes a server's cluster file before it is started.
+    /// Edits a node's cluster file before the node starts.
     pub(crate) fn change_file(&self, at: usize, change: impl FnOnce(&mut ClusterFile)) {
         let path = self.configs[at].cluster.as_deref().unwrap();
         let mut file = ClusterFile::read(path).unwrap();
@@ -129,7 +129,7 @@ impl Many {
         std::fs::write(path, file.to_text().unwrap()).unwrap();
     }
 
-    /// Gives a server that is stopped another address, of which only its own cluster file says.
+    /// Moves a stopped node to a new address, which only its own cluster file records.
     pub(crate) fn relocate(&mut self, at: usize) -> String {
         let port = listener();
         let address = format!("localhost:{}", port.local_addr().unwrap().port());
@@ -141,8 +141,8 @@ impl Many {
         address
     }
 
-    /// Gives all servers other addresses while they are stopped. Each is given those of the others
-    /// to join by, and no cluster file.
+    /// Moves all nodes to new addresses while they are stopped. Each gets the others' addresses as
+    /// seeds, and no cluster file.
     pub(crate) fn relocate_all(&mut self) -> Vec<String> {
         let all = 0..self.servers.len();
         let addresses: Vec<_> = all.map(|at| self.relocate(at)).collect();
@@ -154,31 +154,31 @@ impl Many {
         addresses
     }
 
-    /// Stops a server.
+    /// Stops a node.
     pub(crate) async fn stop(&mut self, at: usize) {
         let server = self.servers[at].take().unwrap();
         server.stop().await.unwrap();
     }
 
-    /// A connection to a server with this role.
+    /// Connects to a node with a certificate of this role.
     pub(crate) async fn caller(&self, at: usize, role: &str) -> Caller {
         let identity = self.authority.issue(CLUSTER, role);
         let client = self.authority.client(Some(&identity), b"http/1.1");
         self.servers[at].as_ref().unwrap().caller(client).await
     }
 
-    /// The view that all have.
+    /// The initial view, from the cluster file.
     pub(crate) fn view(&self) -> View {
         let file = ClusterFile::read(self.configs[0].cluster.as_deref().unwrap()).unwrap();
         file.view().unwrap()
     }
 
-    /// Where a server keeps its data.
+    /// A node's data directory.
     pub(crate) fn data(&self, at: usize) -> PathBuf {
         self.configs[at].data.clone()
     }
 
-    /// Where a server keeps its records.
+    /// The directory of a node's store.
     pub(crate) fn store(&self, at: usize) -> PathBuf {
         self.data(at).join("store")
     }

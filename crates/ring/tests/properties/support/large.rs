@@ -1,6 +1,6 @@
-//! Clusters of thousands of servers: for `make scale`, and for tests of what that judges.
+//! Clusters of thousands of nodes, for `make scale` and for tests of the properties it checks.
 //!
-//! Servers of capacities 1, 1, 2 and 4 in 12 zones, lists of three.
+//! The nodes have capacities 1, 1, 2 and 4 in 12 zones. Preference lists have three nodes.
 
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::ids::{ChangeId, ClusterId, NodeId};
@@ -28,7 +28,7 @@ pub(crate) fn server(index: u32) -> Candidate {
     }
 }
 
-/// What is asked of the planner for so many servers.
+/// The planner's table parameters for `count` nodes.
 pub(crate) fn wish(count: u32) -> TableSpec {
     TableSpec {
         partitions: partitions_for(count as usize, LENGTH),
@@ -53,7 +53,7 @@ fn held(plan: &RegionPlan, members: usize) -> Vec<u32> {
     held
 }
 
-/// The load of the fullest server, where its fair share is one.
+/// The load of the fullest node, as a multiple of its fair share.
 pub(crate) fn fullest(plan: &RegionPlan, members: &[Option<Candidate>]) -> f64 {
     let capacity =
         |member: &Option<Candidate>| member.as_ref().map_or(0.0, |m| f64::from(m.capacity));
@@ -65,7 +65,7 @@ pub(crate) fn fullest(plan: &RegionPlan, members: &[Option<Candidate>]) -> f64 {
     loads.iter().zip(members).map(load).fold(0.0, f64::max)
 }
 
-/// Replicas that move, and the fewest that can.
+/// The number of replicas that move, and the minimum that must move.
 pub(crate) fn moved(before: &RegionPlan, after: &RegionPlan, members: usize) -> (usize, u32) {
     let lists = before
         .owners
@@ -81,7 +81,7 @@ pub(crate) fn moved(before: &RegionPlan, after: &RegionPlan, members: usize) -> 
     (lists.map(new).sum(), gained.sum())
 }
 
-/// A number that looks like a random one.
+/// A pseudorandom number derived from `index`.
 pub(crate) fn mixed(index: u64) -> u64 {
     let mixed = (index + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15);
     (mixed ^ mixed >> 29).wrapping_mul(0xBF58_476D_1CE4_E5B9)
@@ -108,7 +108,7 @@ fn member(index: u32, state: MemberState) -> Member {
     }
 }
 
-/// The first view of so many servers.
+/// The initial view of a cluster of `count` nodes.
 pub(crate) fn view(count: u32) -> View {
     let TableSpec {
         partitions,
@@ -130,11 +130,11 @@ pub(crate) fn view(count: u32) -> View {
     plan.view().unwrap()
 }
 
-/// One more server joins, and all copies are over at once. The epochs are planned as by a keeper
-/// that has heard of nobody yet.
+/// The join of one more node, in which all streaming finishes instantly. The epochs are planned as
+/// by a metadata voter that has not yet heard from any node.
 pub(crate) struct Join {
     pub(crate) view: View,
-    /// What is still to be said of the newcomer, the last of it first.
+    /// The pending changes for the joining node, in reverse order.
     asked: Vec<MemberChange>,
 }
 
@@ -154,7 +154,7 @@ impl Join {
         }
     }
 
-    /// The record that follows the view; `None`: the newcomer owns its share.
+    /// The next epoch's record, or `None` once the joining node holds its share.
     pub(crate) fn plan(&mut self) -> Option<EpochRecord> {
         let view = &self.view;
         if let Some(change) = self.asked.pop() {
