@@ -1,25 +1,24 @@
-//! Figures of moves: what clients notice while the ring changes, and how fast records get to a
-//! server that comes to own them. `make bench-moves` runs it.
+//! Rebalancing benchmarks: client latency while the ring changes, and the rate at which records
+//! reach a new replica. Run with `make bench-moves`.
 //!
-//! 1. Servers join three and leave again: one by itself, then three together. Puts and gets at
-//!    quorum, so many a second and of the same keys throughout, before all that, while lists move
-//!    and after each change; the bar is a p99 within three times that of before. The time after
-//!    tells what more servers on one machine cost by themselves. It is measured once new servers
-//!    have started. New ones own one, two and four shares in turn. `MOVES_SERVERS=9,4` has them be
-//!    nine and then four instead. With `MOVES_KILL=1` one that stays is killed each time while
-//!    lists move, and comes back. With the argument `servers` only this is measured.
-//! 2. A second server joins one that has over two gigabytes, in records of 10 kB, and takes half of
-//!    them over: with nothing else to do, while clients put and get, and the same where servers are
-//!    told to copy 100 MB a second whatever clients notice. The bars are that rate and a p99 within
-//!    twice that of before. Each record has one replica, so that a put is as much work with two
-//!    servers as with one, and what differs is what moves. `MOVES_RECORDS=n` takes fewer, for a
-//!    slow machine. With the argument `copies` only this is measured, with `alone`, `beside` or
-//!    `hurried` one part of it.
+//! 1. Nodes join a cluster of three and are decommissioned: first one, then three together. Quorum
+//!    puts and gets run at a fixed rate on the same keys, and are measured before, during and after
+//!    each change. The target is a p99 within three times the baseline. The measurement afterwards
+//!    shows the cost of more nodes on one machine. Measuring begins once the new nodes have
+//!    started. Their capacities are 1, 2 and 4 in turn. `MOVES_SERVERS=9,4` changes to nine nodes
+//!    and then four instead. `MOVES_KILL=1` kills and restarts a remaining node during each
+//!    rebalance. The argument `servers` measures only this.
+//! 2. A second node joins one that holds over 2 GB in records of 10 kB, and takes over half of
+//!    them: idle, under client load, and under load with a minimum streaming rate of 100 MB/s. The
+//!    targets are that rate and a p99 within twice the baseline. Each record has one replica, so a
+//!    put costs the same on two nodes as on one, and only the rebalance differs. `MOVES_RECORDS=n`
+//!    uses fewer records, for a slow machine. The argument `copies` measures only this, and
+//!    `alone`, `beside` or `hurried` one part of it.
 //! 3. One of four nodes dies and is removed, and the others rebuild its replicas: once idle and
 //!    once under load. The targets are half the idle rate, and a p99 within three times that of the
 //!    surviving nodes without a rebuild. The argument `rebuild` measures only this.
 //!    `MOVES_RECORDS` applies too, and `MOVES_LIMITS` adds lines to the nodes' `[limits]`.
-#![allow(clippy::unwrap_used)] // A benchmark that cannot go on ends.
+#![allow(clippy::unwrap_used)] // A benchmark aborts on any error.
 
 use annulet::admin::RebalancePlan;
 use annulet::{Bucket, BucketOptions, Client, Mode};
@@ -35,40 +34,40 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Keys that clients put and get meanwhile, and how long their values are.
+/// The number of keys in the client load, followed by their value.
 const KEYS: u64 = 10_000;
 const VALUE: &[u8] = &[7; 1_024];
-/// Records that are only copied, unless the environment says how many.
+/// The default number of records that are only streamed.
 const RECORDS: usize = 240_000;
 /// The same for a rebuild, where each record has three replicas.
 const REBUILT_RECORDS: usize = 100_000;
 const RECORD_BYTES: usize = 10_000;
-/// Records stored by one call, and such calls under way.
+/// Records stored per call, followed by the number of concurrent calls.
 const STORED_AT_ONCE: usize = 200;
 const STORING: usize = 4;
-/// Random bytes that values are cut from: a store cannot make them shorter.
+/// The size of the random pool that values are cut from, so that they are incompressible.
 const POOL_BYTES: usize = 16 << 20;
-/// Capacities of the servers that join, in turn.
+/// The capacities of joining nodes, in turn.
 const CAPACITIES: [u32; 3] = [1, 2, 4];
-/// How long lists have been moving when a server is killed.
+/// The time from the start of a rebalance until a node is killed.
 const KILLED_AFTER: Duration = Duration::from_secs(1);
-/// How many servers there are after each change, unless the environment says it.
+/// The default number of nodes after each change.
 const SERVERS: &str = "4,3,6,3";
-/// How long it is measured before anything moves.
+/// The duration of the baseline measurement.
 const BEFORE: Duration = Duration::from_secs(15);
-/// The same after each change of the servers.
+/// The duration of the measurement after each membership change.
 const AFTER: Duration = Duration::from_secs(5);
-/// While something moves it is measured in pieces of this length.
-const PIECE: Duration = Duration::from_secs(2);
-/// How long a move may take: then it is told how far it came.
+/// The duration of each measurement interval during a rebalance.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// The time limit for a rebalance, after which its partial progress is reported.
 const MOVE_MAX: Duration = Duration::from_secs(120);
-/// Of what the machine can do at most, so that queues are not what is measured. At most, many
-/// operations share a request and a sync, and here hardly any do: two cores that all servers and
-/// clients share are almost busy with a fifth, and half idle with a sixteenth.
+/// The load as a share of peak throughput, low enough to avoid measuring queues. At the peak many
+/// operations share a request and a sync, but here few do. Two cores shared by all nodes and
+/// clients are nearly saturated at a fifth, and half idle at a sixteenth.
 const SHARE_JOINING: f64 = 0.2;
 const SHARE_COPYING: f64 = 1.0 / 16.0;
-/// Operations under way at most: far more than there should be.
-const MOST: usize = 10_000;
+/// The limit on in-flight operations, far above the expected number.
+const IN_FLIGHT_MAX: usize = 10_000;
 
 fn main() {
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -97,14 +96,14 @@ fn main() {
     });
 }
 
-/// How records are copied.
+/// The conditions under which records are streamed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Copying {
-    /// With nothing else to do.
+    /// Without client load.
     Alone,
-    /// Beside clients, as fast as these hardly notice.
+    /// Under client load, throttled to protect latency.
     Beside,
-    /// Beside clients, whatever these notice.
+    /// Under client load, at a minimum rate regardless of latency.
     Hurried,
 }
 
@@ -119,7 +118,7 @@ impl Copying {
         }
     }
 
-    /// Lines of the servers' `[limits]`.
+    /// Lines of the nodes' `[limits]`.
     fn limits(self) -> &'static str {
         match self {
             Self::Alone | Self::Beside => "",
@@ -135,15 +134,15 @@ struct Load {
     rate: f64,
 }
 
-/// What became of them.
+/// The measurements for puts and for gets.
 #[derive(Default)]
-struct Both {
+struct LoadFigures {
     puts: Figures,
     gets: Figures,
 }
 
 impl Load {
-    /// Has all keys stored, and finds out how much is moderate.
+    /// Stores all keys, and sets the rate to `share` of the measured peak throughput.
     async fn prepare(bucket: Bucket, share: f64) -> Self {
         let entries = (0..KEYS).map(|number| (key(number).into(), Bytes::from_static(VALUE)));
         for stored in bucket.multi_put(entries).await {
@@ -173,21 +172,21 @@ impl Load {
         done.inspect_err(|error| eprintln!("  {error}"))
     }
 
-    async fn run(&self, time: Duration) -> Both {
+    async fn run(&self, time: Duration) -> LoadFigures {
         let half = |puts| {
-            load::open(self.rate / 2.0, time, MOST, move |number| {
+            load::open(self.rate / 2.0, time, IN_FLIGHT_MAX, move |number| {
                 self.clone().operate(number, puts)
             })
         };
         let (puts, gets) = tokio::join!(half(true), half(false));
-        Both { puts, gets }
+        LoadFigures { puts, gets }
     }
 
-    /// Until something is over.
-    async fn run_until(&self, over: &AtomicBool) -> Both {
-        let mut both = Both::default();
+    /// Runs the load until `over` is set.
+    async fn run_until(&self, over: &AtomicBool) -> LoadFigures {
+        let mut both = LoadFigures::default();
         while !over.load(Ordering::Relaxed) {
-            let piece = self.run(PIECE).await;
+            let piece = self.run(INTERVAL).await;
             both.puts.add(&piece.puts);
             both.gets.add(&piece.gets);
         }
@@ -195,7 +194,7 @@ impl Load {
     }
 }
 
-impl Both {
+impl LoadFigures {
     fn print(&self, when: &str) {
         println!("  {when:<8} puts {}", self.puts);
         println!("  {when:<8} gets {}", self.gets);
@@ -219,13 +218,9 @@ fn key(number: u64) -> String {
     format!("key/{number}")
 }
 
-/// Waits until there are so many servers and nothing is left to move. Gives how long it took from
-/// the first list that moved, and the part that had moved then, which is less than all if it took
-/// too long.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "figures are measured: this is the clock that they are measured with"
-)]
+/// Waits until the cluster has `servers` nodes and the rebalance is complete. Returns the time
+/// since the first move and the completed share, which is below 1 after a timeout.
+#[expect(clippy::disallowed_methods, reason = "a benchmark measures real time")]
 async fn all_moved(client: Client, servers: usize) -> (Duration, f64) {
     let (mut began, mut most) = (None, 0u64);
     loop {
@@ -244,8 +239,12 @@ async fn all_moved(client: Client, servers: usize) -> (Duration, f64) {
     }
 }
 
-/// Gives what [`all_moved`] does, and what clients met meanwhile.
-async fn moving(client: &Client, servers: usize, load: Option<&Load>) -> ((Duration, f64), Both) {
+/// Returns the result of [`all_moved`], and the client measurements during the rebalance.
+async fn moving(
+    client: &Client,
+    servers: usize,
+    load: Option<&Load>,
+) -> ((Duration, f64), LoadFigures) {
     let over = Arc::new(AtomicBool::new(false));
     let moves = tokio::spawn({
         let (over, client) = (Arc::clone(&over), client.clone());
@@ -257,7 +256,7 @@ async fn moving(client: &Client, servers: usize, load: Option<&Load>) -> ((Durat
     });
     let met = match load {
         Some(load) => load.run_until(&over).await,
-        None => Both::default(),
+        None => LoadFigures::default(),
     };
     (moves.await.unwrap(), met)
 }
@@ -281,7 +280,7 @@ async fn grow_and_shrink() {
         }
         let leaving = running.split_off(servers);
         for node in &leaving {
-            leave(&admin, &cluster.address(*node)).await;
+            decommission(&admin, &cluster.address(*node)).await;
         }
         let killed = async {
             if kills {
@@ -306,8 +305,8 @@ async fn grow_and_shrink() {
     }
 }
 
-/// Lets the server at this address leave.
-async fn leave(admin: &Client, address: &str) -> NodeId {
+/// Decommissions the node at this address.
+async fn decommission(admin: &Client, address: &str) -> NodeId {
     let view = admin.newest_view().await.unwrap();
     let member = view.members.iter().find(|m| m.address == address);
     let id = member.unwrap().id;
@@ -315,7 +314,7 @@ async fn leave(admin: &Client, address: &str) -> NodeId {
     id
 }
 
-/// Has records come to a server that joins.
+/// Measures the streaming of records to a joining node.
 async fn copied(records: usize, copying: Copying) {
     println!(
         "A second server takes over half of {records} records of {RECORD_BYTES} bytes, {}; at \
@@ -337,7 +336,7 @@ async fn copied(records: usize, copying: Copying) {
     };
     let before = match &load {
         Some(load) => load.run(BEFORE).await,
-        None => Both::default(),
+        None => LoadFigures::default(),
     };
     cluster.join(0, 1).await;
     let ((took, part), while_moving) = moving(&client, 2, load.as_ref()).await;
@@ -381,9 +380,9 @@ async fn rebuild(records: usize, is_loaded: bool) -> f64 {
     cluster.kill(3);
     let before = match &load {
         Some(load) => load.run(BEFORE).await,
-        None => Both::default(),
+        None => LoadFigures::default(),
     };
-    let dead = leave(&admin, &address).await;
+    let dead = decommission(&admin, &address).await;
     let over = AtomicBool::new(false);
     let timed = async {
         let rebuilt = all_rebuilt(&admin, dead).await;
@@ -425,7 +424,7 @@ async fn all_rebuilt(client: &Client, dead: NodeId) -> (Duration, f64) {
     }
 }
 
-/// Stores what is to be copied.
+/// Stores the records that will be streamed.
 async fn store(bucket: &Bucket, records: usize) {
     let mut pool = vec![0; POOL_BYTES];
     ChaCha8Rng::seed_from_u64(7).fill_bytes(&mut pool);

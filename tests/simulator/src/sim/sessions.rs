@@ -1,5 +1,5 @@
-//! Clients whose applications go through the cluster step by step: nothing older is ever shown to
-//! them than what they have written or seen.
+//! The oracle for sessions: a read never returns anything older than the session has written or
+//! read.
 
 use super::causal::Wrong;
 use super::oracle::KeyId;
@@ -14,12 +14,12 @@ use annulet_protocol::session::{Known, Token};
 use annulet_protocol::siblings::Siblings;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What an application has seen, by its own account and by the client's.
+/// The history of one session, as tracked by both the oracle and the client.
 #[derive(Debug, Default)]
 pub(crate) struct Steps {
     pub(crate) memory: Session,
     versions: BTreeMap<KeyId, Version>,
-    /// Puts that it has seen standing, and those that it has seen gone.
+    /// The puts that the session has seen live, and those that it has seen removed.
     standing: BTreeMap<KeyId, BTreeSet<u64>>,
     gone: BTreeMap<KeyId, BTreeSet<u64>>,
     registers: BTreeMap<KeyId, Registers>,
@@ -28,13 +28,13 @@ pub(crate) struct Steps {
 /// The newest versions of a key of a strong bucket that a session has seen.
 #[derive(Clone, Copy, Debug, Default)]
 struct Registers {
-    /// Of those that were agreed on.
+    /// The newest committed version.
     agreed: Ballot,
-    /// Of all: what one owner had may have come to nothing.
+    /// The newest version returned. A value from a single replica may never commit.
     shown: Ballot,
 }
 
-/// What a read of a session must show.
+/// The lower bound for a read in a session.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Floor {
     pub(crate) known: Option<Known>,
@@ -44,15 +44,15 @@ pub(crate) struct Floor {
     register: Registers,
 }
 
-/// What an operation tells its session of concurrent values.
+/// What a session learns about siblings from an operation.
 #[derive(Clone, Debug)]
 pub(crate) enum News {
-    /// These stand, and whatever else it knew when the read began is gone.
+    /// The puts in `standing` are live. All others known at the start of the read are removed.
     Read {
         known: BTreeSet<u64>,
         standing: BTreeSet<u64>,
     },
-    /// This put stands, if it is one; what it had seen is gone.
+    /// The put `stands`, if any, is live. The puts that the write had seen are removed.
     Written {
         stands: Option<u64>,
         seen: BTreeSet<u64>,
@@ -60,7 +60,7 @@ pub(crate) enum News {
 }
 
 impl Steps {
-    /// It has seen this version.
+    /// Records that the session has seen this version.
     pub(crate) fn saw(&mut self, key: KeyId, version: Version) {
         let seen = self.versions.entry(key).or_insert(version);
         *seen = version.max(*seen);
@@ -68,17 +68,17 @@ impl Steps {
 }
 
 impl World {
-    /// Whether the applications of a client go step by step.
+    /// Whether a client uses a session.
     pub(crate) fn has_session(&self, client: usize) -> bool {
         self.scenario.sessions && client % 2 == 1
     }
 
-    /// Whether they do so when they scan, too.
+    /// Whether a client also uses its session for scans.
     pub(crate) fn scans_in_session(&self, client: usize) -> bool {
         self.scenario.scans_in_sessions && self.has_session(client)
     }
 
-    /// What the client's next read of this key must show.
+    /// The lower bound for the client's next read of this key.
     pub(crate) fn session_floor(&mut self, client: usize, key: KeyId, hash: KeyHash) -> Floor {
         if !self.has_session(client) {
             return Floor::default();
@@ -107,7 +107,7 @@ impl World {
         }
     }
 
-    /// A session has seen this record of concurrent values, in which these puts stand.
+    /// Records that a session has seen this `siblings` record. `news` names its live puts.
     pub(crate) fn session_saw_siblings(
         &mut self,
         client: usize,
@@ -136,7 +136,8 @@ impl World {
         }
     }
 
-    /// A session has seen or written this version in a strong bucket. `stale`: one owner had it.
+    /// Records that a session has read or written this version in a `strong` bucket. `stale` means
+    /// that it came from a single replica.
     pub(crate) fn session_saw_register(
         &mut self,
         client: usize,
@@ -168,7 +169,7 @@ impl World {
         there
     }
 
-    /// The process of a client is gone; another one goes on from what it was handed.
+    /// Replaces a client's process. The new process resumes the session from its token.
     pub(crate) fn session_moves(&mut self, client: usize) {
         let cluster = self.clients[client].core.view().cluster;
         if let Some(steps) = self.steps.get_mut(&client) {
@@ -182,7 +183,7 @@ impl World {
 }
 
 impl Floor {
-    /// What a read has shown, against what its session had seen when it began.
+    /// Checks a read's result against the session's state at the start of the read.
     /// An absent key counts as a version at the bucket's purge floor.
     pub(crate) fn check(&self, op: u64, shown: Option<Version>, purged: Stamp) -> Wrong {
         let is_purged = shown.is_none() && self.version.is_some_and(|seen| seen.stamp <= purged);
@@ -194,7 +195,7 @@ impl Floor {
         Ok(())
     }
 
-    /// The same in a strong bucket. `stale`: it is what one owner had.
+    /// Like `check`, for a `strong` bucket. `stale` means that a single replica answered.
     pub(crate) fn check_register(&self, op: u64, shown: Ballot, stale: bool) -> Wrong {
         let Registers {
             agreed,
@@ -207,20 +208,20 @@ impl Floor {
         Ok(())
     }
 
-    /// The same of concurrent values: those in the record, and those of them that the application
-    /// is given. `is_over`: whether a value may be gone by now.
+    /// Like `check`, for siblings. `shown` holds the puts in the record, and `given` those returned
+    /// to the application. `is_over` reports whether a value may be gone by now.
     pub(crate) fn check_siblings(
         &self,
         op: u64,
         (shown, given): (&BTreeSet<u64>, &BTreeSet<u64>),
         is_over: impl Fn(u64) -> bool,
     ) -> Wrong {
-        // What has expired leaves no trace, so a late duplicate may mint it again: then it is in
-        // the record, and nobody is given it.
+        // An expired value leaves no trace, so a late duplicate may be assigned a new dot. The
+        // value is then in the record, but is never returned.
         let again = self.gone.intersection(given).next();
         let lost = self.standing.difference(shown).find(|put| !is_over(**put));
         if let Some(put) = again.or(lost) {
-            let why = format!("read {op} shows {shown:?}, its session had seen otherwise of {put}");
+            let why = format!("read {op} shows {shown:?}, which contradicts its session on {put}");
             return Err(("session", why));
         }
         Ok(())
@@ -231,7 +232,7 @@ impl Floor {
 mod tests {
     use super::*;
 
-    /// What is said of a read in a session that has seen put 1 gone and put 2 standing.
+    /// The oracle, if any, that rejects a read in a session that saw put 1 removed and put 2 live.
     fn checked(shown: &[u64], given: &[u64]) -> Option<&'static str> {
         let floor = Floor {
             gone: BTreeSet::from([1]),
@@ -245,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_seen_gone_may_be_in_the_record_again_and_is_not_given() {
+    fn removed_sibling_may_reappear_in_the_record_but_not_in_a_read() {
         assert_eq!(checked(&[1, 2], &[2]), None);
         assert_eq!(checked(&[1, 2], &[1, 2]), Some("session"));
         assert_eq!(checked(&[1], &[]), Some("session"));

@@ -1,5 +1,5 @@
-//! What servers and clients say, as they write it and as others read it. Every other one may be of
-//! a later version, which says more than the others know.
+//! Encoding and decoding of messages in a mixed-version cluster. Every second node or client may
+//! run a later version, which adds fields that the others do not know.
 
 use super::metadata::Message;
 use super::world::World;
@@ -9,11 +9,11 @@ use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, ChainReply, ChainRe
 use bytes::Bytes;
 use serde::Serialize;
 
-/// Whatever the version is.
-const READ: &str = "what a server says of the chain is well-formed";
+/// The failure message for decoding, which must succeed for every version.
+const READ: &str = "a node's metadata log message is well-formed";
 
 impl World {
-    /// The bytes of a message as this server or client writes them.
+    /// Encodes a message in the version of this node or client.
     pub(crate) fn said<M: Serialize>(&self, speaker: usize, message: &M) -> Bytes {
         let bytes = codec::encode(message);
         match self.options.two_versions && speaker % 2 == 1 {
@@ -22,8 +22,8 @@ impl World {
         }
     }
 
-    /// What others read of what a server says to them about the chain. It is written only where
-    /// there are two versions: else they read what it says.
+    /// A node's metadata log message as its peers decode it. The message is encoded only in
+    /// mixed-version runs, and is otherwise returned unchanged.
     pub(crate) fn heard(&self, speaker: usize, message: Message) -> Message {
         match message {
             Message::Ask {
@@ -54,12 +54,12 @@ impl World {
                 let bytes = self.said(speaker, &deltas);
                 Message::Deltas(codec::decode_deltas(&bytes).expect(READ))
             }
-            // Where a server stands is a part of its greetings, and of the paths that it asks for.
+            // A node's log position travels in its heartbeats and in its request paths.
             Message::Deltas(_) | Message::Hello { .. } | Message::Want(_) => message,
         }
     }
 
-    /// The same of a question.
+    /// Like `heard`, for a request.
     pub(crate) fn question_heard(&self, speaker: usize, question: ChainQuestion) -> ChainQuestion {
         if !self.options.two_versions {
             return question;
@@ -69,7 +69,7 @@ impl World {
         codec::decode_chain_request(&bytes).expect(READ).question
     }
 
-    /// The same of an answer.
+    /// Like `heard`, for a reply.
     pub(crate) fn answer_heard(&self, speaker: usize, answer: ChainAnswer) -> ChainAnswer {
         if !self.options.two_versions {
             return answer;

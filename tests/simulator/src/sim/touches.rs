@@ -1,21 +1,21 @@
-//! What is told of touches: one that was said not to be applied sets no end anywhere.
+//! The oracle for touches: a touch reported as not applied must not set an expiry on any node.
 
 use super::causal::Wrong;
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::record::{Expiry, Version};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An end of a value, which one touch alone sets.
+/// A value's expiry, which identifies the touch that set it.
 type End = (Version, Stamp, u64);
 
-/// See the module.
+/// The expiries that touches sent, and their outcomes.
 #[derive(Debug, Default)]
 pub(crate) struct Touches {
-    /// What each touch sends.
+    /// The expiry that each touch sends.
     sent: BTreeMap<u64, End>,
     stored: BTreeSet<End>,
     not_applied: BTreeSet<End>,
-    /// Ends that the network doubled: they may be refused once and taken once.
+    /// Expiries that the network duplicated. One copy may be refused and the other accepted.
     doubled: BTreeSet<End>,
 }
 
@@ -24,18 +24,18 @@ fn end(version: Version, expiry: Expiry) -> End {
 }
 
 impl Touches {
-    /// A touch sends this.
+    /// Records the expiry that a touch sends.
     pub(crate) fn sends(&mut self, op: u64, version: Version, expiry: Expiry) {
         self.sent.insert(op, end(version, expiry));
     }
 
-    /// The network doubled a message with this end.
+    /// Records that the network duplicated a message with this expiry.
     pub(crate) fn doubled(&mut self, version: Version, expiry: Option<Expiry>) {
         self.doubled
             .extend(expiry.map(|expiry| end(version, expiry)));
     }
 
-    /// A server took this end.
+    /// Records that a node stored this expiry.
     pub(crate) fn stored(&mut self, version: Version, expiry: Option<Expiry>) -> Wrong {
         let Some(end) = expiry.map(|expiry| end(version, expiry)) else {
             return Ok(());
@@ -44,7 +44,7 @@ impl Touches {
         self.check(&end)
     }
 
-    /// A touch failed, and was said not to be applied.
+    /// Records that a touch failed and was reported as not applied.
     pub(crate) fn not_applied(&mut self, op: u64) -> Wrong {
         let Some(end) = self.sent.get(&op).copied() else {
             return Ok(());
@@ -57,7 +57,7 @@ impl Touches {
         let both = self.not_applied.contains(end) && self.stored.contains(end);
         match both && !self.doubled.contains(end) {
             true => {
-                let why = format!("a touch was said not to be applied, and a server took {end:?}");
+                let why = format!("a touch was reported as not applied, but a node stored {end:?}");
                 Err(("not-applied", why))
             }
             false => Ok(()),

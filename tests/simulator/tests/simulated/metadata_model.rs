@@ -1,5 +1,5 @@
-//! The keepers' chain, every course of few proposals and recoveries; and rules that look right and
-//! are not, each of which some course shows to be wrong.
+//! Model checks of the metadata log, over every trace of a few proposals and forced
+//! reconfigurations. Plausible but incorrect rules must each produce a counterexample.
 
 use annulet_simulator::metadata_model::{Broken, Scenario};
 
@@ -8,10 +8,10 @@ const TOO_FEW: &str = "a server acts under an epoch that too few";
 const STUCK: &str = "a majority of the keepers is alive";
 const LEFT_SILENTLY: &str = "a server left an epoch";
 const UNDONE: &str = "a server that was alive holds what";
-const APART: &str = "two servers go on";
+const DIVERGED: &str = "two servers go on";
 
-/// One keeper hands over to another one, or does not.
-fn handed_over() -> Scenario {
+/// Competing proposals either replace the only voter or keep it.
+fn voter_handoff() -> Scenario {
     Scenario::new("A")
         .propose('A', 0, "B")
         .propose('B', 0, "A")
@@ -19,7 +19,7 @@ fn handed_over() -> Scenario {
         .propose('A', 2, "B")
 }
 
-/// One keeper becomes three, of which one is replaced.
+/// One voter grows to three, and then one of them is replaced.
 fn grown() -> Scenario {
     Scenario::new("A")
         .propose('D', 0, "ABC")
@@ -28,7 +28,7 @@ fn grown() -> Scenario {
         .propose('A', 2, "ABC")
 }
 
-/// One of three keepers is replaced.
+/// One of three voters is replaced.
 fn replaced() -> Scenario {
     Scenario::new("ABC")
         .propose('D', 0, "ABD")
@@ -37,7 +37,7 @@ fn replaced() -> Scenario {
         .propose('A', 2, "BCD")
 }
 
-/// All but one of three keepers are replaced.
+/// Two of three voters are replaced.
 fn mostly_replaced() -> Scenario {
     Scenario::new("ABC")
         .propose('D', 0, "CDE")
@@ -53,13 +53,13 @@ fn contended() -> Scenario {
         .propose('C', 0, "ABC")
 }
 
-/// The only keeper is lost after it has handed over, or before.
-fn one_keeper() -> Scenario {
+/// The only voter is lost, before or after its replacement.
+fn one_voter() -> Scenario {
     Scenario::new("A").propose('C', 0, "B").propose('A', 0, "A")
 }
 
-/// A majority of three keepers is lost.
-fn three_keepers() -> Scenario {
+/// A majority of three voters is lost.
+fn three_voters() -> Scenario {
     Scenario::new("ABC")
         .propose('D', 0, "ABC")
         .propose('A', 0, "ABC")
@@ -70,28 +70,28 @@ fn holds(scenario: &Scenario) {
     match scenario.check(None) {
         Ok(tried) => {
             eprintln!("{tried:?}");
-            assert!(tried.goals > 0, "nothing was tried to its end");
+            assert!(tried.goals > 0, "no trace reached a goal state");
         }
         Err(why) => panic!("{why}"),
     }
 }
 
 #[track_caller]
-fn noticed(broken: Broken, scenario: &Scenario, rule: &str) {
+fn assert_detected(broken: Broken, scenario: &Scenario, rule: &str) {
     match scenario.check(Some(broken)) {
-        Ok(tried) => panic!("not noticed: {tried:?}"),
+        Ok(tried) => panic!("not detected: {tried:?}"),
         Err(why) => {
             let steps = why.lines().count() - 1;
             let first = why.lines().next().unwrap_or_default();
             assert!(why.starts_with(rule), "{why}");
-            eprintln!("{broken:?}: noticed after {steps} steps: {first}");
+            eprintln!("{broken:?}: detected after {steps} steps: {first}");
         }
     }
 }
 
 #[test]
-fn long_tier_one_record_is_decided_to_follow_an_epoch() {
-    holds(&handed_over().deaths(1));
+fn long_tier_each_epoch_has_at_most_one_decided_successor() {
+    holds(&voter_handoff().deaths(1));
     holds(&contended());
     holds(&grown().deaths(2));
     holds(&mostly_replaced());
@@ -102,68 +102,68 @@ fn long_tier_one_record_is_decided_to_follow_an_epoch() {
 }
 
 #[test]
-fn long_tier_another_can_be_decided_whoever_dies() {
+fn long_tier_voter_replacement_stays_live_after_any_one_failure() {
     holds(&replaced().deaths(1));
 }
 
 #[test]
-fn a_recovery_undoes_nothing_that_the_living_hold() {
-    holds(&one_keeper().recoveries(1).deaths(2).returning());
-    holds(&three_keepers().recoveries(1).deaths(1));
+fn forced_reconfiguration_keeps_epochs_held_by_live_nodes() {
+    holds(&one_voter().recoveries(1).deaths(2).returning());
+    holds(&three_voters().recoveries(1).deaths(1));
     let one = Scenario::new("ABC").propose('A', 0, "ABC");
     holds(&one.recoveries(1).deaths(2).returning());
 }
 
 #[test]
-fn long_tier_two_recoveries_at_once_end_with_one_chain() {
-    holds(&one_keeper().recoveries(2).deaths(1).returning());
+fn long_tier_concurrent_forced_reconfigurations_leave_one_log() {
+    holds(&one_voter().recoveries(2).deaths(1).returning());
 }
 
 #[test]
-fn long_tier_nobody_leaves_its_chain_silently_where_recoveries_ask_a_few() {
-    holds(&one_keeper().recoveries(1).deaths(1).partial().returning());
-    holds(&one_keeper().recoveries(2).deaths(1).partial());
+fn long_tier_partial_reconfiguration_never_switches_logs_silently() {
+    holds(&one_voter().recoveries(1).deaths(1).partial().returning());
+    holds(&one_voter().recoveries(2).deaths(1).partial());
 }
 
 #[test]
-fn weaker_votes_are_noticed() {
-    noticed(Broken::VotesForgotten, &handed_over(), TWO_DECIDED);
-    noticed(Broken::VotesForgotten, &replaced().deaths(1), TWO_DECIDED);
-    noticed(Broken::OneDecides, &contended(), TWO_DECIDED);
-    noticed(Broken::OneDecides, &mostly_replaced(), TWO_DECIDED);
-    noticed(Broken::OwnRecordKept, &handed_over(), TWO_DECIDED);
-    noticed(Broken::OwnRecordKept, &contended(), TWO_DECIDED);
+fn weakened_voting_rules_are_detected() {
+    assert_detected(Broken::VotesForgotten, &voter_handoff(), TWO_DECIDED);
+    assert_detected(Broken::VotesForgotten, &replaced().deaths(1), TWO_DECIDED);
+    assert_detected(Broken::OneDecides, &contended(), TWO_DECIDED);
+    assert_detected(Broken::OneDecides, &mostly_replaced(), TWO_DECIDED);
+    assert_detected(Broken::OwnRecordKept, &voter_handoff(), TWO_DECIDED);
+    assert_detected(Broken::OwnRecordKept, &contended(), TWO_DECIDED);
 }
 
 #[test]
-fn keepers_that_go_or_are_trusted_early_are_noticed() {
-    for scenario in [handed_over(), mostly_replaced(), replaced().deaths(1)] {
-        noticed(Broken::LeftEarly, &scenario, STUCK);
+fn retiring_or_trusting_voters_early_is_detected() {
+    for scenario in [voter_handoff(), mostly_replaced(), replaced().deaths(1)] {
+        assert_detected(Broken::LeftEarly, &scenario, STUCK);
     }
-    // The next keepers are dead when they are chosen.
-    noticed(Broken::NoReceipts, &handed_over().deaths(1), STUCK);
-    noticed(Broken::NoReceipts, &grown().deaths(2), STUCK);
-    noticed(Broken::NoReceipts, &replaced().deaths(2), STUCK);
-    // That it is done, then what follows from it.
-    noticed(Broken::ActedEarly, &handed_over(), TOO_FEW);
-    noticed(Broken::ActedEarly, &contended(), TOO_FEW);
-    noticed(Broken::ActedEarly, &handed_over().deaths(1), STUCK);
-    noticed(Broken::ActedEarly, &replaced().deaths(1), STUCK);
+    // The new voters are already dead when they are chosen.
+    assert_detected(Broken::NoReceipts, &voter_handoff().deaths(1), STUCK);
+    assert_detected(Broken::NoReceipts, &grown().deaths(2), STUCK);
+    assert_detected(Broken::NoReceipts, &replaced().deaths(2), STUCK);
+    // First the violation itself, then its consequence.
+    assert_detected(Broken::ActedEarly, &voter_handoff(), TOO_FEW);
+    assert_detected(Broken::ActedEarly, &contended(), TOO_FEW);
+    assert_detected(Broken::ActedEarly, &voter_handoff().deaths(1), STUCK);
+    assert_detected(Broken::ActedEarly, &replaced().deaths(1), STUCK);
 }
 
 #[test]
-fn weaker_recoveries_are_noticed() {
-    let one = one_keeper().recoveries(1).deaths(1);
-    noticed(Broken::Unsealed, &one, APART);
-    noticed(Broken::VotesSealed, &one, UNDONE);
-    let three = three_keepers().recoveries(1);
-    noticed(Broken::Unsealed, &three.clone().deaths(1), APART);
-    noticed(Broken::VotesSealed, &three.deaths(2), UNDONE);
-    let two = one_keeper().recoveries(2).deaths(1);
-    noticed(Broken::GenerationReused, &two, UNDONE);
-    noticed(Broken::NotAskedAgain, &two, APART);
+fn weakened_forced_reconfiguration_rules_are_detected() {
+    let one = one_voter().recoveries(1).deaths(1);
+    assert_detected(Broken::Unsealed, &one, DIVERGED);
+    assert_detected(Broken::VotesSealed, &one, UNDONE);
+    let three = three_voters().recoveries(1);
+    assert_detected(Broken::Unsealed, &three.clone().deaths(1), DIVERGED);
+    assert_detected(Broken::VotesSealed, &three.deaths(2), UNDONE);
+    let two = one_voter().recoveries(2).deaths(1);
+    assert_detected(Broken::GenerationReused, &two, UNDONE);
+    assert_detected(Broken::NotAskedAgain, &two, DIVERGED);
     let returning = one.returning();
-    noticed(Broken::NumbersCompared, &returning, LEFT_SILENTLY);
-    let partial = one_keeper().recoveries(1).deaths(1).partial();
-    noticed(Broken::NumbersCompared, &partial, LEFT_SILENTLY);
+    assert_detected(Broken::NumbersCompared, &returning, LEFT_SILENTLY);
+    let partial = one_voter().recoveries(1).deaths(1).partial();
+    assert_detected(Broken::NumbersCompared, &partial, LEFT_SILENTLY);
 }

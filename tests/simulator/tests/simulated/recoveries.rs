@@ -1,15 +1,15 @@
-//! Chains of epochs whose members come and go, and that are begun anew, by the seed.
+//! Seeded simulations of the metadata log under membership changes and forced reconfigurations.
 
 use annulet_simulator::recoveries::{Kind, Seen, World};
 use annulet_simulator::tier;
 
-/// Seeds in which members come and go.
+/// The number of seeds with membership changes.
 const MEMBERS: u64 = 1_000;
 
 /// Seeds of the quick tier.
 const QUICK: u64 = 200;
 
-/// Runs the seeds of the tier, and asserts that everything that can happen did.
+/// Runs the tier's seeds and asserts that every event counted by `happens` occurred.
 fn run(kind: Kind, long: u64, happens: fn(&Seen) -> Vec<usize>) {
     let seeds = tier::seeds(QUICK, long);
     let is_enough = seeds.end - seeds.start >= QUICK;
@@ -59,17 +59,17 @@ fn members(seen: &Seen) -> Vec<usize> {
 }
 
 #[test]
-fn nobody_leaves_silently_what_it_acted_under() {
+fn no_node_silently_abandons_an_applied_epoch() {
     run(Kind::Recoveries, 3_000, recoveries);
 }
 
 #[test]
-fn members_come_and_go_and_there_are_keepers_who_can_decide() {
+fn voters_keep_a_quorum_through_membership_changes() {
     run(Kind::Members, MEMBERS, members);
 }
 
 #[test]
-fn members_come_and_go_while_chains_are_begun_anew() {
+fn membership_changes_are_safe_during_forced_reconfigurations() {
     run(Kind::Both, 1_000, |seen| {
         [recoveries(seen), members(seen)].concat()
     });
@@ -85,12 +85,12 @@ fn repeating_an_unfinished_recovery_stops_one_of_two_diverged_logs() {
 }
 
 #[test]
-fn a_keeper_that_leaves_before_the_next_ones_hold_the_epoch_is_noticed() {
+fn voter_leaving_before_its_successors_hold_the_epoch_is_detected() {
     let noticed = (0..MEMBERS).find_map(|seed| {
         let why = World::new(seed, Kind::LeftEarly).run().err()?;
         why.starts_with("stuck").then_some((seed, why))
     });
-    println!("{:?}", noticed.expect("it is noticed"));
+    println!("{:?}", noticed.expect("the fault is detected"));
 }
 
 #[cfg(feature = "faults")]
@@ -98,11 +98,11 @@ mod faults {
     use super::*;
 
     #[test]
-    fn a_recovery_without_a_seal_is_noticed() {
+    fn forced_reconfiguration_without_fencing_is_detected() {
         let noticed = (0..10_000).find_map(|seed| {
             let why = World::new(seed, Kind::Unsealed).run().err()?;
             why.starts_with("sealed").then_some((seed, why))
         });
-        println!("{:?}", noticed.expect("it is noticed"));
+        println!("{:?}", noticed.expect("the fault is detected"));
     }
 }

@@ -1,26 +1,26 @@
-//! A key whose partition changes hands, every course of few operations; and rules that look right
-//! and are not, each of which some course shows to be wrong.
+//! Model checks of a key whose partition moves, over every trace of a few operations. Plausible
+//! but incorrect rules must each produce a counterexample.
 
 use annulet_simulator::ring_model::{Act, Broken, Scenario};
 
-/// One owner is replaced by another.
+/// One replica is replaced by another.
 const REPLACED: &[&str] = &["ABC", "ABC/ABD", "ABD"];
-/// Both owners are replaced at once.
+/// Both replicas are replaced at once.
 const ALL_REPLACED: &[&str] = &["AB", "AB/CD", "CD"];
-/// One owner after the other is replaced, so that copies are copied.
+/// The replicas are replaced one after the other, so streamed data is streamed again.
 const REPLACED_TWICE: &[&str] = &["AB", "AB/BC", "BC", "BC/CD", "CD"];
-/// A move that is aimed at another target in the middle.
-const AIMED_ANEW: &[&str] = &["AB", "AB/AC", "AB/AD", "AD"];
-/// A move that is aborted, and made after all.
+/// A move whose target changes midway.
+const RETARGETED: &[&str] = &["AB", "AB/AC", "AB/AD", "AD"];
+/// A move that is aborted and then repeated.
 const ABORTED: &[&str] = &["AB", "AB/AC", "AB", "AB/AC", "AC"];
-/// An owner that loses the key and gains it again.
+/// A replica that loses the key and regains it.
 const REGAINED: &[&str] = &["A", "A/B", "B", "B/A", "A"];
-/// An owner from which nobody has to copy, and which soon is one again.
+/// A replica that is removed without serving as a stream source, and soon added again.
 const BACK_SOON: &[&str] = &["ABC", "ABC/AB", "AB", "AB/ABC", "ABC"];
-/// The same, of which the second move is aborted.
+/// Like `BACK_SOON`, but the second move is aborted.
 const NEARLY_BACK: &[&str] = &["ABC", "ABC/AB", "AB", "AB/ABC", "AB"];
 const GROWN: &[&str] = &["A", "A/AB", "AB", "AB/ABC", "ABC"];
-/// A list of which the first two change places.
+/// A preference list whose first two nodes swap positions.
 const SWAPPED: &[&str] = &["ABC", "ABC/BAC", "BAC"];
 const SHRUNK: &[&str] = &["ABC", "ABC/A", "A"];
 
@@ -35,8 +35,8 @@ fn two_changes(fast_reads: usize) -> Vec<Act> {
     changes.into_iter().chain(reads).collect()
 }
 
-/// A change that follows another one under the ballot that that reserved, and one by somebody else
-/// under this ballot.
+/// A change under the ballot that its predecessor reserved, and a competing change under the
+/// ballot `other`.
 fn reserved(other: u8) -> Vec<Act> {
     vec![
         Act::change(1, 1).reserving(3),
@@ -51,8 +51,8 @@ fn deleted() -> Vec<Act> {
     vec![Act::write(1), Act::delete(2), Act::read()]
 }
 
-/// Two changes that need not be completed: one may be left at the owner that goes, from which
-/// nobody copied, and come from there when the other was read.
+/// Two changes that may stay incomplete. One can remain on the departing replica, which was not a
+/// stream source, and arrive from there after the other has been read.
 fn left_behind() -> Scenario {
     let acts = [
         Act::change(1, 1).under(0),
@@ -68,64 +68,64 @@ fn holds(scenario: &Scenario) {
     match scenario.check(None) {
         Ok(tried) => {
             eprintln!("{tried:?}");
-            assert!(tried.goals > 0, "nothing was tried to its end");
+            assert!(tried.goals > 0, "no trace reached a goal state");
         }
         Err(why) => panic!("{why}"),
     }
 }
 
 #[track_caller]
-fn noticed(broken: Broken, scenario: &Scenario) {
+fn assert_detected(broken: Broken, scenario: &Scenario) {
     match scenario.check(Some(broken)) {
-        Ok(tried) => panic!("not noticed: {tried:?}"),
+        Ok(tried) => panic!("not detected: {tried:?}"),
         Err(why) => {
             let steps = why.lines().count() - 1;
             assert!(
                 why.starts_with("what ") || why.starts_with("two lists"),
                 "{why}"
             );
-            eprintln!("noticed after {steps} steps");
+            eprintln!("detected after {steps} steps");
         }
     }
 }
 
 #[test]
-fn long_tier_reads_see_what_was_written_whoever_owns_it_by_then() {
+fn long_tier_reads_see_completed_writes_across_moves() {
     holds(&Scenario::new(REPLACED, &one_write(1)).pushing());
     holds(&Scenario::new(ALL_REPLACED, &one_write(2)));
     holds(&Scenario::new(REPLACED_TWICE, &one_write(1)));
-    holds(&Scenario::new(AIMED_ANEW, &one_write(1)).pushing());
+    holds(&Scenario::new(RETARGETED, &one_write(1)).pushing());
     holds(&Scenario::new(ABORTED, &one_write(1)));
     holds(&Scenario::new(REGAINED, &one_write(2)).pushing());
     holds(&Scenario::new(GROWN, &one_write(1)).pushing());
     holds(&Scenario::new(SHRUNK, &one_write(1)).pushing());
 }
 
-/// Lists in another order, and one that loses its first owner, as buckets of fewer replicas have
-/// them.
+/// Covers reordered preference lists, and one that loses its first node, for buckets with a lower
+/// replication factor.
 #[test]
-fn a_list_in_another_order_is_a_move_of_the_first_in_it() {
+fn reordering_a_preference_list_safely_moves_its_prefixes() {
     let reordered = &["ABC", "ABC/ACB", "ACB"];
     for acts in [one_write(1), two_changes(0)] {
         holds(&Scenario::of_first(1, SWAPPED, &acts).pushing());
         holds(&Scenario::of_first(2, reordered, &acts).pushing());
         holds(&Scenario::of_first(2, &["ABC", "ABC/DBC", "DBC"], &acts));
     }
-    // The first three are as they were.
+    // The set of the first three nodes is unchanged.
     holds(&Scenario::of_first(3, reordered, &one_write(1)));
 }
 
 #[test]
-fn an_owner_to_be_does_not_answer_for_a_bucket_of_one_replica() {
+fn future_replica_does_not_serve_a_single_replica_bucket() {
     let acts = [Act::write(1), Act::read_from_one()];
-    // It does not come to the end, after which the former owner may not know of it.
+    // The move stays open, because the former replica may not learn that it has closed.
     let moves = Scenario::of_first(1, &SWAPPED[..2], &acts).pushing();
     holds(&moves);
-    noticed(Broken::NewcomerAnswers, &moves);
+    assert_detected(Broken::NewcomerAnswers, &moves);
 }
 
 #[test]
-fn what_is_left_with_a_former_owner_comes_to_the_others_and_nothing_comes_back() {
+fn former_replica_drains_its_writes_without_resurrecting_deletes() {
     holds(&Scenario::new(REPLACED, &[Act::write_to_one(1)]).pushing());
     holds(&Scenario::new(ALL_REPLACED, &[Act::write_to_one(1)]).pushing());
     holds(&Scenario::new(REGAINED, &deleted()).pushing());
@@ -133,14 +133,14 @@ fn what_is_left_with_a_former_owner_comes_to_the_others_and_nothing_comes_back()
 }
 
 #[test]
-fn who_owns_a_key_again_before_it_has_handed_it_over_goes_on_with_it() {
+fn replica_that_regains_a_key_before_draining_keeps_its_data() {
     let alone = [Act::write_to_one(1).under(0)];
     for epochs in [BACK_SOON, NEARLY_BACK] {
         let scenario = Scenario::new(epochs, &alone).pushing();
         holds(&scenario);
-        noticed(Broken::EmptiedEarly, &scenario);
+        assert_detected(Broken::EmptiedEarly, &scenario);
     }
-    // Of a strong key it is an acceptor that was away, and remembers more than it has to.
+    // For a `strong` key, the node is an acceptor that was down and remembers more than needed.
     let acts = [
         Act::change(1, 1).under(0),
         Act::change(2, 2).under(2),
@@ -148,7 +148,7 @@ fn who_owns_a_key_again_before_it_has_handed_it_over_goes_on_with_it() {
     ];
     let kept = Scenario::new(BACK_SOON, &acts).check(Some(Broken::ArcKept));
     let tried = kept.unwrap_or_else(|why| panic!("{why}"));
-    assert!(tried.goals > 0, "nothing was tried to its end");
+    assert!(tried.goals > 0, "no trace reached a goal state");
 }
 
 #[test]
@@ -159,13 +159,13 @@ fn long_tier_two_writes_are_read_in_one_order() {
 }
 
 #[test]
-fn long_tier_a_strong_key_has_one_history_whoever_owns_it() {
+fn long_tier_strong_key_has_one_history_across_moves() {
     holds(&Scenario::new(REPLACED, &two_changes(0)));
     holds(&Scenario::new(ALL_REPLACED, &two_changes(1)));
-    // One begins before both moves, the other one at any time.
+    // One change starts before both moves, and the other at any time.
     let late = [Act::change(1, 1).under(0), Act::change(2, 2)];
     holds(&Scenario::new(REPLACED_TWICE, &late));
-    holds(&Scenario::new(AIMED_ANEW, &two_changes(0)).pushing());
+    holds(&Scenario::new(RETARGETED, &two_changes(0)).pushing());
     holds(&Scenario::new(REGAINED, &two_changes(1)).pushing());
     holds(&Scenario::new(GROWN, &two_changes(0)));
     holds(&Scenario::new(SHRUNK, &two_changes(0)).pushing());
@@ -173,7 +173,7 @@ fn long_tier_a_strong_key_has_one_history_whoever_owns_it() {
 }
 
 #[test]
-fn an_operation_is_done_once_however_often_it_is_tried() {
+fn retried_operation_is_applied_once() {
     let acts = [
         Act::change(1, 1),
         Act::change(2, 2),
@@ -183,88 +183,88 @@ fn an_operation_is_done_once_however_often_it_is_tried() {
 }
 
 #[test]
-fn what_was_reserved_is_used_under_the_same_lists() {
+fn reserved_ballots_are_safe_across_moves() {
     holds(&Scenario::new(ALL_REPLACED, &reserved(4)[..3]).pushing());
     holds(&Scenario::new(REGAINED, &reserved(4)).pushing());
 }
 
-/// A fault of reads and writes, and of a strong key.
+/// Asserts that the fault is detected both with plain reads and writes and with a `strong` key.
 #[track_caller]
-fn noticed_by_all(broken: Broken) {
-    noticed(broken, &Scenario::new(REPLACED, &one_write(1)));
-    noticed(broken, &Scenario::new(REPLACED, &two_changes(0)));
+fn assert_detected_in_both_modes(broken: Broken) {
+    assert_detected(broken, &Scenario::new(REPLACED, &one_write(1)));
+    assert_detected(broken, &Scenario::new(REPLACED, &two_changes(0)));
 }
 
 #[test]
-fn long_tier_weaker_copies_are_noticed() {
-    noticed_by_all(Broken::CopiedFromOne);
-    noticed_by_all(Broken::CopiedUnfenced);
-    noticed_by_all(Broken::ClosedEarly);
+fn long_tier_weakened_streaming_rules_are_detected() {
+    assert_detected_in_both_modes(Broken::CopiedFromOne);
+    assert_detected_in_both_modes(Broken::CopiedUnfenced);
+    assert_detected_in_both_modes(Broken::ClosedEarly);
     for acts in [one_write(1), two_changes(0)] {
-        // A majority of the list is those two that never had the key.
-        noticed(
+        // The two nodes that never held the key form a majority of the list.
+        assert_detected(
             Broken::CopiedFromList,
             &Scenario::of_first(1, SWAPPED, &acts),
         );
     }
     let shrunk = Scenario::new(SHRUNK, &one_write(1));
-    noticed(Broken::StaysUncopied, &shrunk);
+    assert_detected(Broken::StaysUncopied, &shrunk);
     let aimed = Scenario::new(&["A", "A/B", "A/C", "C"], &one_write(1));
-    noticed(Broken::OldFence, &aimed);
-    noticed(Broken::PromisesNotCopied, &left_behind());
-    // Completed before the move, promised while it lasts, and looked for after it.
+    assert_detected(Broken::OldFence, &aimed);
+    assert_detected(Broken::PromisesNotCopied, &left_behind());
+    // Committed before the move, promised during it, and looked up after it.
     let acts = [1, 2, 3].map(|ballot| Act::change(ballot, ballot).under(ballot - 1));
     let three = Scenario::new(ALL_REPLACED, &acts);
-    noticed(Broken::LowCopyIgnored, &three);
+    assert_detected(Broken::LowCopyIgnored, &three);
 }
 
 #[test]
-fn what_is_kept_too_long_or_not_long_enough_is_noticed() {
-    noticed(
+fn keeping_stale_data_or_dropping_undrained_data_is_detected() {
+    assert_detected(
         Broken::ArcKept,
         &Scenario::new(REGAINED, &deleted()).pushing(),
     );
     let alone = Scenario::new(REPLACED, &[Act::write_to_one(1)]).pushing();
-    noticed(Broken::DroppedEarly, &alone);
+    assert_detected(Broken::DroppedEarly, &alone);
 }
 
 #[test]
-fn long_tier_weaker_fences_are_noticed() {
+fn long_tier_weakened_fencing_rules_are_detected() {
     let write = Scenario::new(REPLACED, &one_write(1));
-    noticed(Broken::Unfenced, &write);
-    // The former owners accept the first one when the next ones have accepted the second.
+    assert_detected(Broken::Unfenced, &write);
+    // The former replicas accept the first change after the new replicas accepted the second.
     let acts = [Act::change(1, 1).under(0), Act::change(2, 2).under(2)];
-    noticed(Broken::Unfenced, &Scenario::new(ALL_REPLACED, &acts));
-    noticed(Broken::FenceForgotten, &write);
+    assert_detected(Broken::Unfenced, &Scenario::new(ALL_REPLACED, &acts));
+    assert_detected(Broken::FenceForgotten, &write);
     let handed_over = Scenario::new(&["A", "A/B", "B"], &two_changes(0));
-    noticed(Broken::FenceForgotten, &handed_over);
-    noticed(Broken::BehindAnswers, &write);
-    // The target that has taken it begins anew when the move is made after all.
+    assert_detected(Broken::FenceForgotten, &handed_over);
+    assert_detected(Broken::BehindAnswers, &write);
+    // The target that accepted the write starts empty when the move is repeated.
     let aborted = Scenario::new(&["A", "A/B", "A", "A/B", "B"], &one_write(1));
-    noticed(Broken::EpochsMixed, &aborted);
+    assert_detected(Broken::EpochsMixed, &aborted);
 }
 
 #[test]
-fn long_tier_quorums_of_one_list_are_noticed() {
+fn long_tier_non_joint_quorums_and_missing_write_back_are_detected() {
     for broken in [
         Broken::CurrentRead,
         Broken::NextRead,
         Broken::CurrentWritten,
     ] {
-        noticed(broken, &Scenario::new(REPLACED, &one_write(1)));
-        noticed(broken, &Scenario::new(ALL_REPLACED, &two_changes(1)));
+        assert_detected(broken, &Scenario::new(REPLACED, &one_write(1)));
+        assert_detected(broken, &Scenario::new(ALL_REPLACED, &two_changes(1)));
     }
     let reads = Scenario::new(ALL_REPLACED, &one_write(2));
-    noticed(Broken::NotWrittenBack, &reads);
+    assert_detected(Broken::NotWrittenBack, &reads);
 }
 
 #[test]
-fn reads_and_changes_that_ignore_promises_are_noticed() {
-    // Pushes bring what was accepted to those who have promised more: no move is needed for that.
+fn reads_and_changes_that_ignore_promises_are_detected() {
+    // Pushes deliver accepted values to nodes with higher promises, so no move is needed.
     let pushed = |acts: Vec<Act>| Scenario::new(&["ABC"], &acts).pushing();
-    noticed(Broken::PromisesIgnored, &pushed(two_changes(1)));
-    noticed(Broken::ReservationStretched, &pushed(reserved(2)));
-    noticed(Broken::ReservedEarly, &pushed(reserved(2)));
+    assert_detected(Broken::PromisesIgnored, &pushed(two_changes(1)));
+    assert_detected(Broken::ReservationStretched, &pushed(reserved(2)));
+    assert_detected(Broken::ReservedEarly, &pushed(reserved(2)));
 }
 
 /// One replica is replaced in the first of two regions.
@@ -289,6 +289,6 @@ fn long_tier_a_local_move_keeps_quorum_writes_and_paxos_rounds() {
 #[test]
 fn long_tier_a_local_majority_is_not_enough_for_a_new_replica() {
     for scenario in across_a_local_move() {
-        noticed(Broken::LocalMajority, &scenario);
+        assert_detected(Broken::LocalMajority, &scenario);
     }
 }

@@ -1,5 +1,5 @@
-//! Concurrent values of one key, every course of few operations; and rules that look right and are
-//! not, each of which some course shows to be wrong.
+//! Model checks of one key's siblings, over every trace of a few operations. Plausible but
+//! incorrect rules must each produce a counterexample.
 
 use annulet_simulator::siblings_model::Durability::{Async, Group};
 use annulet_simulator::siblings_model::{Act, Broken, Durability, Scenario, Source};
@@ -21,7 +21,7 @@ fn delete() -> Act {
     Act::delete()
 }
 
-/// These operations, with pushes between owners.
+/// A scenario of these operations, with pushes between replicas.
 fn of(acts: &[Act]) -> Scenario {
     Scenario {
         acts: acts.to_vec(),
@@ -246,142 +246,142 @@ fn try_all(cases: Cases) {
 }
 
 #[test]
-fn long_tier_no_course_of_writes_breaks_a_rule() {
+fn long_tier_invariants_hold_for_concurrent_writes() {
     try_all(writes());
 }
 
 #[test]
-fn long_tier_no_course_of_retries_breaks_a_rule() {
+fn long_tier_invariants_hold_with_retries() {
     try_all(retries());
 }
 
 #[test]
-fn no_course_of_hints_breaks_a_rule() {
+fn invariants_hold_with_hints() {
     let mut cases = hints();
     cases.truncate(by_tier(1, cases.len()));
     try_all(cases);
 }
 
 #[test]
-fn long_tier_no_course_of_crashes_breaks_a_rule() {
+fn long_tier_invariants_hold_with_crashes() {
     try_all(crashes());
 }
 
 #[test]
-fn long_tier_no_course_of_floors_breaks_a_rule() {
+fn long_tier_invariants_hold_with_purge_floors() {
     try_all(floors());
 }
 
-/// A scenario must show that the rule is broken, in this way.
-fn assert_noticed(broken: Broken, scenario: &Scenario, how: &str) {
+/// Asserts that the scenario detects the broken rule, with a message that contains `how`.
+fn assert_detected(broken: Broken, scenario: &Scenario, how: &str) {
     match scenario.check(Some(broken)) {
-        Ok(tried) => panic!("{broken:?} is not noticed: {tried:?}"),
+        Ok(tried) => panic!("{broken:?} was not detected: {tried:?}"),
         Err(why) => {
             println!("{broken:?}: {why}");
-            assert!(why.contains(how), "{broken:?} is noticed by something else");
+            assert!(why.contains(how), "{broken:?} violated another invariant");
         }
     }
 }
 
 #[test]
-fn an_actor_that_outlives_a_crash_is_noticed() {
+fn reusing_an_actor_id_after_a_crash_is_detected() {
     let scenario = crashing(Async, of(&[put(), read_put()]));
-    assert_noticed(Broken::IncarnationKept, &scenario, "lost");
+    assert_detected(Broken::IncarnationKept, &scenario, "lost");
 }
 
 #[test]
-fn a_fallback_that_stays_one_actor_is_noticed() {
+fn fallback_that_reuses_its_actor_id_after_handoff_is_detected() {
     let late = put().at_fallback();
-    assert_noticed(Broken::TenureKept, &hinted(&[late, late]), "lost");
+    assert_detected(Broken::TenureKept, &hinted(&[late, late]), "lost");
 }
 
 #[test]
-fn records_that_do_not_travel_whole_are_noticed() {
-    assert_noticed(Broken::DottedAlone, &of(&[put(), read_put()]), "lost");
+fn replicating_a_partial_record_is_detected() {
+    assert_detected(Broken::DottedAlone, &of(&[put(), read_put()]), "lost");
 }
 
 #[test]
-fn a_retry_under_another_op_id_is_noticed() {
+fn retry_under_a_new_op_id_is_detected() {
     let scenario = of(&[put().times(2), read_put()]);
-    assert_noticed(Broken::RetriedAsAnother, &scenario, "alive");
+    assert_detected(Broken::RetriedAsAnother, &scenario, "alive");
 }
 
 #[test]
-fn op_ids_forgotten_too_early_are_noticed() {
+fn forgetting_op_ids_too_early_is_detected() {
     let scenario = of(&[put().times(2), read_put()]);
-    assert_noticed(Broken::PastForgotten, &scenario, "alive");
+    assert_detected(Broken::PastForgotten, &scenario, "alive");
 }
 
 #[test]
-fn a_context_that_hides_siblings_is_noticed() {
+fn context_that_covers_unseen_siblings_is_detected() {
     let scenario = of(&[put(), put(), chained(0)]);
-    assert_noticed(Broken::SiblingsHidden, &scenario, "lost");
+    assert_detected(Broken::SiblingsHidden, &scenario, "lost");
 }
 
 #[test]
-fn a_retry_answered_before_the_sync_is_noticed() {
+fn acknowledging_a_retry_before_the_sync_is_detected() {
     let scenario = crashing(Group, of(&[put().times(2), read_put()]));
-    assert_noticed(Broken::KnownUnsynced, &scenario, "not shown");
+    assert_detected(Broken::KnownUnsynced, &scenario, "not shown");
 }
 
 #[test]
-fn an_owner_that_counts_before_it_has_compared_is_noticed() {
+fn counting_a_crashed_replica_before_it_recovers_is_detected() {
     let scenario = crashing(Async, of(&[put(), read_put()]));
-    assert_noticed(Broken::NotCompared, &scenario, "not shown");
+    assert_detected(Broken::NotCompared, &scenario, "not shown");
 }
 
 #[test]
-fn a_dot_below_the_floor_is_noticed() {
+fn assigning_a_dot_below_the_floor_is_detected() {
     let scenario = floored(&[put(), put()]);
-    assert_noticed(Broken::MintedBelowFloor, &scenario, "lost");
+    assert_detected(Broken::MintedBelowFloor, &scenario, "lost");
 }
 
 #[test]
-fn a_floor_without_proof_is_noticed() {
-    assert_noticed(Broken::Unproved, &floored(&[put(), put()]), "lost");
+fn raising_the_floor_without_proof_is_detected() {
+    assert_detected(Broken::Unproved, &floored(&[put(), put()]), "lost");
 }
 
 #[test]
-fn old_values_taken_after_closing_are_noticed() {
+fn accepting_values_below_the_closed_mark_is_detected() {
     let scenario = hinting(floored(&[put().at_fallback(), put()]));
-    assert_noticed(Broken::LateTaken, &scenario, "lost");
+    assert_detected(Broken::LateTaken, &scenario, "lost");
 }
 
 #[test]
-fn what_is_gathered_before_all_have_closed_is_noticed() {
+fn merging_before_all_replicas_have_closed_is_detected() {
     let scenario = hinting(floored(&[put().at_fallback(), put()]));
-    assert_noticed(Broken::GatheredEarly, &scenario, "lost");
+    assert_detected(Broken::GatheredEarly, &scenario, "lost");
 }
 
 #[test]
-fn a_proof_from_what_is_not_synced_is_noticed() {
+fn purge_proof_from_unsynced_data_is_detected() {
     let scenario = crashing(Async, floored(&[put(), put()]));
-    assert_noticed(Broken::GatheredUnsynced, &scenario, "lost");
+    assert_detected(Broken::GatheredUnsynced, &scenario, "lost");
 }
 
 #[test]
-fn an_absent_record_without_its_floor_is_noticed() {
+fn reporting_an_absent_record_without_its_floor_is_detected() {
     let scenario = holding(floored(&[put(), delete()]));
-    assert_noticed(Broken::AbsentUnfloored, &scenario, "alive");
+    assert_detected(Broken::AbsentUnfloored, &scenario, "alive");
 }
 
 #[test]
-fn what_was_set_aside_and_is_merged_is_noticed() {
+fn merging_a_quarantined_hint_is_detected() {
     let scenario = hinting(floored(&[put().at_fallback(), read_put()]));
-    assert_noticed(Broken::AsideMerged, &scenario, "lost");
+    assert_detected(Broken::AsideMerged, &scenario, "lost");
 }
 
 #[test]
-fn old_values_kept_by_a_fallback_are_noticed() {
+fn fallback_that_accepts_old_values_is_detected() {
     let scenario = hinting(floored(&[put().at_fallback(), read_put()]));
-    assert_noticed(Broken::LateKept, &scenario, "lost");
+    assert_detected(Broken::LateKept, &scenario, "lost");
 }
 
 #[cfg(feature = "faults")]
 #[test]
-fn faults_a_base_that_does_not_travel_is_noticed() {
+fn faults_replicating_a_record_without_its_base_is_detected() {
     let scenario = floored(&[put(), read_put()]);
-    assert_noticed(
+    assert_detected(
         Broken::BaseIgnored,
         &scenario,
         "owners do not come to the same",

@@ -1,4 +1,4 @@
-//! Rounds of strong buckets, every course of few clients.
+//! Model checks of the Paxos rounds of `strong` buckets, over every trace of a few clients.
 
 use annulet_protocol::register::{Change, Condition};
 use annulet_simulator::rounds::model::{Act, Broken, Model};
@@ -22,7 +22,7 @@ fn create(number: u8) -> Act {
     set(number, Condition::Absent)
 }
 
-/// What is tried, with how many rounds an operation and how many repairs.
+/// Each case's name, clients, rounds per operation and number of repairs.
 fn cases() -> Vec<(&'static str, Vec<Vec<Act>>, u8, u8)> {
     let case = |name, first: &[Act], second: &[Act], rounds, learns| {
         (name, vec![first.to_vec(), second.to_vec()], rounds, learns)
@@ -72,7 +72,7 @@ fn model_of(clients: Vec<Vec<Act>>, (rounds, learns): (u8, u8), broken: Broken) 
 }
 
 #[test]
-fn no_course_breaks_a_rule() {
+fn no_trace_violates_an_invariant() {
     let cases = cases().into_iter().enumerate();
     // The last case is the smallest.
     for (index, (name, ..)) in cases.rev().take(by_tier(1, usize::MAX)) {
@@ -83,29 +83,29 @@ fn no_course_breaks_a_rule() {
     }
 }
 
-/// Whether a case shows that a rule is broken.
-fn is_noticed(broken: Broken) -> bool {
+/// Whether any case detects the broken rule.
+fn is_detected(broken: Broken) -> bool {
     (0..cases().len()).any(|case| model(case, broken).check().is_err())
 }
 
 #[test]
-fn a_reservation_used_too_early_is_noticed() {
-    assert!(is_noticed(Broken::ReservedEarly));
+fn using_a_reservation_too_early_is_detected() {
+    assert!(is_detected(Broken::ReservedEarly));
 }
 
 #[test]
-fn an_owner_that_breaks_its_promise_is_noticed() {
-    assert!(is_noticed(Broken::AcceptUnpromised));
+fn replica_that_breaks_its_promise_is_detected() {
+    assert!(is_detected(Broken::AcceptUnpromised));
 }
 
 #[test]
-fn an_acknowledgement_of_what_was_only_learned_is_noticed() {
-    assert!(is_noticed(Broken::LearnedAcknowledged));
+fn acknowledging_a_value_that_was_only_learned_is_detected() {
+    assert!(is_detected(Broken::LearnedAcknowledged));
 }
 
 #[test]
-fn a_promise_that_is_forgotten_in_a_crash_is_noticed() {
-    // Of two that create, one can try again above what the other one has reserved.
+fn losing_a_promise_in_a_crash_is_detected() {
+    // With two concurrent creates, one can retry above the ballot that the other reserved.
     assert!(model(1, Broken::PromisesForgotten).check().is_err());
 }
 
@@ -114,34 +114,34 @@ mod faults {
     use super::*;
     use annulet_coordinator::client::Fault;
 
-    /// Fails unless a case shows that clients break this rule. `hint`: one that did; the others
-    /// follow.
+    /// Panics unless some case detects this client fault. The search starts at case `hint`, which
+    /// is known to detect it.
     fn noticed(fault: Fault, hint: usize) {
         let count = cases().len();
         let noticed = (0..count).find(|turn| {
             let (_, mut clients, rounds, learns) = cases().swap_remove((hint + turn) % count);
-            // What the first one does is tried last: it reads once the other one has written.
+            // The first client is explored last, so it reads after the other has written.
             clients.reverse();
             let mut model = model_of(clients, (rounds, learns), Broken::Nothing);
             model.core_mut().fault = Some(fault);
             model.check().is_err()
         });
-        let turn = noticed.unwrap_or_else(|| panic!("{fault:?} is not noticed"));
-        println!("{fault:?}: noticed in case {}", (hint + turn) % count);
+        let turn = noticed.unwrap_or_else(|| panic!("{fault:?} was not detected"));
+        println!("{fault:?}: detected in case {}", (hint + turn) % count);
     }
 
     #[test]
-    fn long_tier_reads_that_ignore_promises_are_noticed() {
+    fn long_tier_reads_that_ignore_promises_are_detected() {
         noticed(Fault::PromisesIgnored, 3);
     }
 
     #[test]
-    fn long_tier_a_promise_taken_for_a_reservation_is_noticed() {
+    fn long_tier_mistaking_a_promise_for_a_reservation_is_detected() {
         noticed(Fault::ReservationStretched, 3);
     }
 
     #[test]
-    fn a_condition_checked_before_the_op_id_is_noticed() {
+    fn checking_the_condition_before_the_op_id_is_detected() {
         noticed(Fault::ConditionFirst, 1);
     }
 }

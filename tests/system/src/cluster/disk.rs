@@ -1,4 +1,4 @@
-//! Small disks: a filesystem in memory of a fixed size, mounted where a server keeps its data.
+//! Small disks: a fixed-size tmpfs, mounted on a node's data directory.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -10,10 +10,10 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Mounts a filesystem of so many bytes on a folder, which is made.
+    /// Creates the directory and mounts a filesystem of `bytes` bytes on it.
     ///
     /// # Errors
-    /// What the system says, to who may not mount, for one.
+    /// The system's error message, for example if the user may not mount.
     pub fn mount(at: &Path, bytes: u64) -> Result<Self, String> {
         std::fs::create_dir_all(at).map_err(|error| error.to_string())?;
         let size = format!("size={bytes}");
@@ -23,12 +23,12 @@ impl Disk {
         Ok(Self { at: at.to_owned() })
     }
 
-    /// Fills it to the last byte with a file, which is left there.
+    /// Fills the disk completely with one file, and returns the file's path.
     pub fn fill(&self) -> PathBuf {
         let path = self.at.join("other-data");
         let mut file = std::fs::File::create(&path).expect("makes a file");
         let mut zeros = std::io::repeat(0);
-        let full = std::io::copy(&mut zeros, &mut file).expect_err("it is full at some time");
+        let full = std::io::copy(&mut zeros, &mut file).expect_err("the disk fills up");
         assert_eq!(full.kind(), std::io::ErrorKind::StorageFull, "{full}");
         path
     }
@@ -36,7 +36,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Whoever still works in it has been ended, or goes on in what nobody sees.
+        // A process that still uses the filesystem keeps running in the detached mount.
         let _ = run(Command::new("umount").arg("--lazy").arg(&self.at));
     }
 }

@@ -1,16 +1,16 @@
-//! Clusters that grow: one server begins, others join.
+//! Growing clusters: one node bootstraps, and others join.
 
 use super::node::Node;
 use super::{Cluster, Options, Place, annulet, reserve_port};
 use ::annulet::NodeId;
 
 impl Cluster {
-    /// Starts one server that begins a cluster.
+    /// Bootstraps a cluster of one node.
     pub async fn bootstrap() -> Self {
         Self::bootstrap_with("").await
     }
 
-    /// The same with these lines of `[limits]`, which those that join have as well.
+    /// Like `bootstrap`, with these lines of `[limits]`, which also apply to joining nodes.
     pub async fn bootstrap_with(limits: &str) -> Self {
         let options = Options {
             limits: limits.into(),
@@ -23,18 +23,18 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a server of this capacity, in a zone of its own, that joins by the address of
-    /// another, and is behind a relay if that one is. Gives its place among the servers.
+    /// Starts a node with this capacity in its own zone, and joins it through node `by`. The new
+    /// node is behind a relay if `by` is. Returns its index.
     pub async fn join(&mut self, by: usize, capacity: u32) -> usize {
         self.join_as(by, &format!("capacity = {capacity}")).await
     }
 
-    /// The same of a server in a region of this name.
+    /// Like `join`, for a node in the named region.
     pub async fn join_region(&mut self, by: usize, region: &str) -> usize {
         self.join_as(by, &format!("region = \"{region}\"")).await
     }
 
-    /// `what`: a line of its configuration that says what it is to be.
+    /// `what` is a configuration line that describes the new node.
     async fn join_as(&mut self, by: usize, what: &str) -> usize {
         let index = self.nodes.len();
         let seed = self.address(by);
@@ -42,7 +42,7 @@ impl Cluster {
         let is_relayed = self.nodes[by].relay.is_some();
         self.nodes.push(new_node(index, &membership, is_relayed));
         let certs = self.folder().join("certs");
-        let certs = certs.to_str().expect("a folder with a plain name");
+        let certs = certs.to_str().expect("a UTF-8 path");
         let name = format!("node-{index}");
         annulet(&["cert", "peer", &name, "--dir", certs, "--host", "127.0.0.1"]);
         self.configure(index);
@@ -50,8 +50,8 @@ impl Cluster {
         index
     }
 
-    /// Takes the data of a server that does not run, and lets its next start join by the address
-    /// of another, in place of this member.
+    /// Deletes a stopped node's data, and configures its next start to join through node `by` as
+    /// the replacement for `replaces`.
     pub fn lose_data(&mut self, node: usize, by: usize, replaces: NodeId) {
         std::fs::remove_dir_all(self.data(node)).expect("removes the data");
         let seed = self.address(by);
@@ -59,7 +59,7 @@ impl Cluster {
         self.configure(node);
     }
 
-    /// The first line of a server that is started without the data it had.
+    /// Deletes a node's data, restarts the node and returns its first line of output.
     pub async fn start_without_data(&mut self, node: usize) -> String {
         std::fs::remove_dir_all(self.data(node)).expect("removes the data");
         self.try_restart(node).await

@@ -1,17 +1,17 @@
 //! Clusters of real server processes, for tests: TLS, RocksDB, kill -9 and all.
 //!
 //! # Layout
-//! - this file: a cluster as a test sees it; `node`: one server and its process
-//! - `growth`: servers that join and take the place of others
-//! - [`calls`]: what tests ask for again and again; [`disk`]: small disks; [`load`]: for figures
-//! - [`checks`]: client processes whose history is checked; [`counting`]: that count together
-//! - [`relay`]: a network that delays, loses and refuses
-//! - [`space`]: networks of their own; [`regions`]: two of them, with servers in both
-//! - [`wire`]: raw bytes to a server; [`frames`]: of HTTP/2
+//! - this file: the cluster fixture; `node`: one node and its process
+//! - `growth`: joining and replacing nodes
+//! - [`calls`]: common requests; [`disk`]: small disks; [`load`]: load generators
+//! - [`checks`]: client processes whose history is checked; [`counting`]: concurrent counters
+//! - [`relay`]: a proxy that delays, drops and refuses traffic
+//! - [`space`]: network namespaces; [`regions`]: two of them, with nodes in both
+//! - [`wire`]: raw requests to a node; [`frames`]: raw HTTP/2 frames
 //! - [`upgraded`]: raw frames on an upgraded connection
-//! - [`machine`]: memory and descriptors of processes; [`standstill`]: when it did nothing
+//! - [`machine`]: memory and descriptors of processes; [`standstill`]: machine stalls
 //! - [`root`]: skipping the tests that need root
-//! - [`scene`]: a server under attack
+//! - [`scene`]: a node under hostile load
 
 pub mod calls;
 pub mod checks;
@@ -48,24 +48,24 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// How long anything here may take before a test gives up.
+/// The timeout for any wait in a test.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
 /// How a cluster is set up.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Options {
-    /// Where each server stands; there are as many servers.
+    /// The placement of each node. Its length is the number of nodes.
     pub places: Vec<Place>,
-    /// Whether a relay stands in front of each server: clients and servers know it by the relay's
-    /// address, and reach it through the relay only.
+    /// Whether each node is behind a relay. Clients and peers then know and reach the node only
+    /// by the relay's address.
     pub relays: bool,
-    /// Lines of `[limits]` in the configuration of every server.
+    /// Lines of `[limits]` in every node's configuration.
     pub limits: String,
-    /// Lines of the configuration of every server besides.
+    /// Additional lines of every node's configuration.
     pub settings: String,
 }
 
-/// Where a server stands. Empty names are left out of the cluster file.
+/// A node's placement. Empty names are omitted from the cluster file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Place {
     /// Its zone.
@@ -77,7 +77,7 @@ pub struct Place {
 }
 
 impl Options {
-    /// So many servers, each in a zone of its own.
+    /// Options for `count` nodes, each in its own zone.
     pub fn servers(count: usize) -> Self {
         let place = |index| Place {
             zone: format!("z{index}"),
@@ -90,12 +90,12 @@ impl Options {
     }
 }
 
-/// One cluster. Dropping it ends its processes.
+/// A test cluster. Dropping it kills its processes.
 pub struct Cluster {
-    // In this order: processes end before their folder goes.
+    // Drop order: the processes exit before their directory is removed.
     nodes: Vec<Node>,
     folder: TempDir,
-    /// How servers are set up that join.
+    /// The options for nodes that join later.
     joining: Options,
 }
 
@@ -125,54 +125,54 @@ mode = "strong"
 "#;
 
 impl Cluster {
-    /// Starts so many servers and waits until each answers.
+    /// Starts `nodes` nodes and waits until each responds.
     pub async fn start(nodes: usize) -> Self {
         Self::start_with(Options::servers(nodes)).await
     }
 
-    /// Starts servers as set up, and waits until each answers.
+    /// Starts the configured nodes and waits until each responds.
     pub async fn start_with(options: Options) -> Self {
         let mut cluster = Self::prepared(options);
         cluster.start_all().await;
         cluster
     }
 
-    /// Servers as set up, none of which has been started yet.
+    /// Configures the nodes without starting them.
     pub fn prepared(options: Options) -> Self {
         let node = |place: &Place| Node::local(place.clone(), reserve_port(), options.relays);
         let nodes = options.places.iter().map(node).collect();
         Self::prepare(nodes, &options)
     }
 
-    /// Starts all servers, and waits until each serves: a new one does when it has heard from half
-    /// of the others, which it could not any more once a test cuts them off.
+    /// Starts all nodes and waits until each serves requests. A new node must first hear from
+    /// half of its peers, which is impossible once a test has isolated it.
     pub async fn start_all(&mut self) {
         self.begin_all().await;
         let client = self.client().await;
-        calls::until("all servers serve", async || {
+        calls::until("all nodes serve requests", async || {
             let members = client.members().await;
             members.iter().all(|m| matches!(m.state, "up" | "full"))
         })
         .await;
     }
 
-    /// Starts all servers, and waits until each answers.
+    /// Starts all nodes and waits until each listens.
     async fn begin_all(&mut self) {
         for node in 0..self.nodes.len() {
             self.restart(node).await;
         }
     }
 
-    /// Certificates, the cluster file, the servers' configurations, and the profile of a client.
+    /// Writes the certificates, the cluster file, the node configurations and a client profile.
     fn prepare(nodes: Vec<Node>, options: &Options) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let folder = tempfile::tempdir().expect("a temporary directory");
         let cluster = Self {
             nodes,
             folder,
             joining: Options::default(),
         };
         let certs = cluster.folder().join("certs");
-        let certs = certs.to_str().expect("a folder with a plain name");
+        let certs = certs.to_str().expect("a UTF-8 path");
         annulet(&["cert", "ca", "--dir", certs, "--cluster", CLUSTER]);
         annulet(&["cert", "client", "tester", "--dir", certs]);
         for (index, node) in cluster.nodes.iter().enumerate() {
@@ -188,7 +188,7 @@ impl Cluster {
         cluster
     }
 
-    /// Writes the cluster file anew; servers read it when they start.
+    /// Rewrites the cluster file, which nodes read at startup.
     pub fn write_cluster_file(&self, epoch: u64, more: &str) {
         let mut file =
             format!("cluster = \"{CLUSTER}\"\nname = \"test\"\nseed = 7\nepoch = {epoch}\n");
@@ -200,17 +200,17 @@ impl Cluster {
         std::fs::write(self.folder.path().join("cluster.toml"), file).expect("writes a file");
     }
 
-    /// Where a server keeps its data.
+    /// A node's data directory.
     pub fn data(&self, node: usize) -> PathBuf {
         self.folder().join(format!("data-{node}"))
     }
 
-    /// The cluster's folder.
+    /// The cluster's directory.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// A client's profile, with every server as a seed.
+    /// A client profile with every node as a seed.
     pub fn profile(&self) -> Profile {
         let certs = self.folder.path().join("certs");
         Profile {
@@ -227,24 +227,24 @@ impl Cluster {
         }
     }
 
-    /// A client with the usual settings.
+    /// A client with the default settings.
     pub async fn client(&self) -> Client {
         Client::connect(self.profile())
             .await
-            .expect("a cluster that answers")
+            .expect("a reachable cluster")
     }
 
-    /// A client with settings of its own.
+    /// A client with custom settings.
     pub async fn client_with(&self, change: impl FnOnce(&mut Config)) -> Client {
         let profile = self.profile();
         let mut config = Config::of(&profile);
         change(&mut config);
         Client::connect_with(profile, config)
             .await
-            .expect("a cluster that answers")
+            .expect("a reachable cluster")
     }
 
-    /// A client that reaches each server through a relay of its own.
+    /// A client that reaches each node through a dedicated relay.
     pub async fn relayed_client(&self) -> (Client, Vec<Relay>) {
         let relays: Vec<_> = self
             .nodes
@@ -257,12 +257,12 @@ impl Cluster {
             ..ConnectOptions::default()
         };
         (
-            options.connect().await.expect("a cluster that answers"),
+            options.connect().await.expect("a reachable cluster"),
             relays,
         )
     }
 
-    /// The address of each server, with that of its relay.
+    /// Pairs each node's address with its relay's address.
     pub fn address_map(&self, relays: &[Relay]) -> Vec<(String, String)> {
         let pair =
             |(node, relay): (&Node, &Relay)| (node.address.clone(), relay.address().to_string());
@@ -283,11 +283,11 @@ impl Cluster {
         )
     }
 
-    /// The profile of somebody who may change buckets and members.
+    /// A profile with the `admin` role.
     pub fn admin_profile(&self) -> Profile {
         let certs = self.folder().join("certs");
         if !certs.join("boss.pem").exists() {
-            let dir = certs.to_str().expect("a folder with a plain name");
+            let dir = certs.to_str().expect("a UTF-8 path");
             annulet(&["cert", "admin", "boss", "--dir", dir]);
         }
         Profile {
@@ -301,64 +301,64 @@ impl Cluster {
     pub async fn admin(&self) -> Client {
         Client::connect(self.admin_profile())
             .await
-            .expect("a cluster that answers")
+            .expect("a reachable cluster")
     }
 
-    /// Starts a server again on the data it left, and waits until it answers.
+    /// Restarts a node on its existing data and waits until it listens.
     pub async fn restart(&mut self, node: usize) {
         let line = self.try_restart(node).await;
         assert!(
             line.starts_with("listening"),
-            "node {node} said `{line}`: {}",
+            "node {node} printed `{line}`: {}",
             self.log(node)
         );
     }
 
-    /// Starts a server again, and gives the first line that it says: none if it does not start.
+    /// Restarts a node and returns its first line of output, which is empty if startup fails.
     pub async fn try_restart(&mut self, node: usize) -> String {
         let folder = self.folder.path().to_owned();
         self.nodes[node].start(&folder, node).await
     }
 
-    /// The id of a server's process, while it runs.
+    /// The process id of a running node.
     pub fn process(&self, node: usize) -> u32 {
         let process = self.nodes[node].process.as_ref();
-        process.expect("a running server").id()
+        process.expect("a running node").id()
     }
 
-    /// What a server has logged.
+    /// A node's log output.
     pub fn log(&self, node: usize) -> String {
         let path = self.folder.path().join(format!("log-{node}"));
         std::fs::read_to_string(path).unwrap_or_default()
     }
 
-    /// Ends a server at once, without a word.
+    /// Kills a node without a graceful shutdown.
     pub fn kill(&mut self, node: usize) {
-        let mut process = self.nodes[node].process.take().expect("a running server");
+        let mut process = self.nodes[node].process.take().expect("a running node");
         process.kill().expect("kills");
         process.wait().expect("ends");
     }
 
-    /// Asks a server to end, waits until it did, and says whether it ended well.
+    /// Stops a node gracefully and returns whether it exited successfully.
     pub fn stop(&mut self, node: usize) -> bool {
         self.signal(node, "TERM");
-        let mut process = self.nodes[node].process.take().expect("a running server");
+        let mut process = self.nodes[node].process.take().expect("a running node");
         process.wait().expect("ends").success()
     }
 
-    /// Waits until a server that does not go on has ended, and gives how.
+    /// Waits for a node to exit by itself and returns its exit status.
     pub async fn ended(&mut self, node: usize) -> ExitStatus {
-        let mut process = self.nodes[node].process.take().expect("a started server");
-        // To wait for a process closes its input, at the end of which it stops.
+        let mut process = self.nodes[node].process.take().expect("a started node");
+        // `wait` would close stdin, and the node stops at the end of its input.
         let input = process.stdin.take();
         let ends = tokio::task::spawn_blocking(move || process.wait());
         let ended = tokio::time::timeout(PATIENCE, ends).await;
         drop(input);
-        let status = ended.expect("ends in time").expect("no panic");
+        let status = ended.expect("the node exits in time").expect("no panic");
         status.expect("ends")
     }
 
-    /// Sends a server a signal by its name. After `STOP`, it waits until the server has stopped.
+    /// Sends the named signal to a node. After `STOP`, waits until the process has stopped.
     pub fn signal(&self, node: usize, name: &str) {
         let id = self.process(node);
         let done = Command::new("kill")
@@ -370,12 +370,12 @@ impl Cluster {
         }
     }
 
-    /// The address that clients and servers know a server by.
+    /// A node's advertised address.
     pub fn address(&self, node: usize) -> String {
         self.nodes[node].address.clone()
     }
 
-    /// The relay in front of a server.
+    /// The relay in front of a node.
     pub fn relay(&self, node: usize) -> &Relay {
         let relay = self.nodes[node].relay.as_ref();
         relay.expect("a cluster with relays")
@@ -392,18 +392,18 @@ fn has_stopped(pid: u32) -> bool {
         .all(|status| status.contains("State:\tT") || status.contains("State:\tZ"))
 }
 
-/// Runs a command of the program to its end.
+/// Runs a CLI command and asserts that it succeeds.
 pub fn annulet(args: &[&str]) {
     let output = Command::new(binary())
         .args(args)
         .stdin(Stdio::null())
         .output();
-    let output = output.expect("runs the program");
+    let output = output.expect("runs the CLI");
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "annulet {args:?}: {said}");
 }
 
-/// The program, built with the same profile as this test.
+/// The `annulet` binary, built with the same profile as this test.
 pub fn binary() -> PathBuf {
     let test = std::env::current_exe().expect("this program has a path");
     let folder = test
@@ -429,12 +429,12 @@ fn reserve_port() -> u16 {
     port
 }
 
-/// A plain connection to a server.
+/// A plain TCP connection to a node.
 #[expect(
     clippy::disallowed_methods,
     reason = "raw bytes need a socket of the test's own"
 )]
 pub async fn connect_tcp(address: &str) -> tokio::net::TcpStream {
     let connecting = tokio::net::TcpStream::connect(address);
-    connecting.await.expect("a server that listens")
+    connecting.await.expect("a listening node")
 }

@@ -1,9 +1,8 @@
-//! Two regions on this machine: a network for each, and a link between them that is slow, and can
-//! be cut.
+//! Two regions on one machine: a network for each, joined by a slow link that can be cut.
 //!
-//! Each region is a network namespace with an address for its servers. In the other region that
-//! address is one of relays, which hand on what they are sent over the link, later. So clients and
-//! servers of both regions use the very same addresses, and cannot meet but over the link.
+//! Each region is a network namespace with one address for its nodes. In the other region, that
+//! address belongs to relays, which forward traffic over the link after a delay. Clients and nodes
+//! of both regions therefore use the same addresses, and can only communicate over the link.
 
 use super::node::Node;
 use super::relay::{Passage, Relay};
@@ -15,8 +14,8 @@ use std::time::Duration;
 
 /// The regions' names.
 pub const NAMES: [&str; 2] = ["east", "west"];
-/// The address of each region's servers, in both networks. They need no free ports: the networks
-/// are their own.
+/// The address of each region's nodes, in both networks. The ports can be fixed, because the
+/// networks are private.
 const HOSTS: [&str; 2] = ["10.77.1.1", "10.77.2.1"];
 const PORTS: [u16; 2] = [7410, 7420];
 /// The addresses of the two ends of the link.
@@ -24,39 +23,39 @@ const ENDS: [&str; 2] = ["10.77.0.1", "10.77.0.2"];
 /// The name of both ends.
 const LINK: &str = "between";
 
-/// What happens to the link.
+/// How the link fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outage {
     /// It is down, and both ends see that.
     Down,
-    /// Nothing comes through, and nobody sees why.
+    /// All packets are dropped, and neither end gets an error.
     Silent,
-    /// As `Down`, and what was on the way is lost for good: connections across end with it.
+    /// Like `Down`, but data in flight is lost and connections across the link are closed.
     Lossy,
 }
 
 /// Two regions and the cluster that spans them.
 pub struct Regions {
-    // In this order: processes end before their network goes.
-    /// The cluster: first the servers of one region, then those of the other.
+    // Drop order: the processes exit before their network is removed.
+    /// The cluster. The first region's nodes come first.
     pub cluster: Cluster,
-    /// Relays in each region, to the servers of the other.
+    /// Each region's relays to the nodes of the other region.
     relays: [Vec<Relay>; 2],
     spaces: [Space; 2],
-    /// How many servers the first region has.
+    /// The number of nodes in the first region.
     first: usize,
     named: bool,
 }
 
 impl Regions {
-    /// Starts so many servers in each region, each in a zone of its own, `delay` apart from those
-    /// of the other region. `None` where the test goes without.
+    /// Starts `each` nodes per region, each in its own zone, with `delay` between the regions.
+    /// Returns `None` if the test must be skipped.
     pub async fn start(each: usize, delay: Duration) -> Option<Self> {
         Self::start_named([each; 2], delay, NAMES).await
     }
 
-    /// The same networks with so many servers on each side, all of one region: the owners of a key
-    /// stand on both sides, more of them on one.
+    /// Like `start`, with `counts` nodes on the two sides, all in one region. A key's replicas are
+    /// then split unevenly across the link.
     pub async fn start_as_one(counts: [usize; 2], delay: Duration) -> Option<Self> {
         Self::start_named(counts, delay, ["", ""]).await
     }
@@ -68,7 +67,7 @@ impl Regions {
         let mut nodes = Vec::new();
         for region in 0..2 {
             for index in 0..counts[region] {
-                let port = PORTS[region] + u16::try_from(index).expect("few servers");
+                let port = PORTS[region] + u16::try_from(index).expect("few nodes");
                 let address = format!("{}:{port}", HOSTS[region]);
                 let other = 1 - region;
                 let (at, target) = (address.clone(), format!("{}:{port}", ENDS[region]));
@@ -97,8 +96,8 @@ impl Regions {
         })
     }
 
-    /// A client in a region that knows where it is. What it says of that, and how it is set up,
-    /// can be changed.
+    /// A client in a region, with that region in its profile. `change` can adjust the profile and
+    /// the configuration.
     pub async fn client(
         &self,
         region: usize,
@@ -110,7 +109,7 @@ impl Regions {
         change(&mut profile, &mut config);
         let connecting = async move { Client::connect_with(profile, config).await };
         let client = self.spaces[region].run(connecting).await;
-        client.expect("a cluster that answers")
+        client.expect("a reachable cluster")
     }
 
     /// Runs `work` in a region's network. Admin calls need this, because they connect from the
@@ -123,12 +122,12 @@ impl Regions {
         self.spaces[region].run(work).await
     }
 
-    /// A command that runs the program in a region.
+    /// A command that runs the `annulet` binary in a region.
     pub fn command(&self, region: usize) -> Command {
         self.cluster.nodes[region * self.first].command()
     }
 
-    /// What a server has counted under this name.
+    /// The value of one of a node's metrics.
     pub async fn metric(&self, node: usize, name: &'static str) -> f64 {
         let tls = wire::tls(&self.cluster, Some("tester"));
         let address = self.cluster.address(node);
@@ -183,7 +182,7 @@ const DROP_ALL: &str = "table inet annulet {
 ";
 const DROP_NONE: &str = "delete table inet annulet\n";
 
-/// The zone of a region's server of this index.
+/// The zone of the node with this index in a region.
 pub fn zone(region: usize, index: usize) -> String {
     format!("{}-{index}", NAMES[region])
 }

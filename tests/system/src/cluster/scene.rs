@@ -1,4 +1,4 @@
-//! A server and a well-behaved client, while others let something loose on that server.
+//! A node and a well-behaved client, for tests that put the node under hostile load.
 
 use super::machine::resident_bytes;
 use super::{Cluster, Options, PATIENCE, wire};
@@ -15,21 +15,21 @@ use tokio_rustls::client::TlsStream;
 /// A mebibyte.
 pub const MIB: u64 = 1 << 20;
 
-/// A server, and a client that goes on all the time.
+/// A node, and a client that sends requests continuously.
 pub struct Scene {
-    /// The server.
+    /// The single-node cluster.
     pub cluster: Cluster,
     /// The client.
     pub client: Client,
     done: Arc<AtomicUsize>,
     stop: Arc<AtomicBool>,
     load: JoinHandle<()>,
-    /// Memory of the server before anything happened.
+    /// The node's resident memory before the hostile load.
     before: u64,
 }
 
 impl Scene {
-    /// Starts both; `limits`: lines of the server's `[limits]`.
+    /// Starts the node and the client. `limits` holds lines of the node's `[limits]`.
     pub async fn begin(limits: &str) -> Self {
         let options = Options {
             limits: limits.into(),
@@ -38,7 +38,11 @@ impl Scene {
         let cluster = Cluster::start_with(options).await;
         let client = cluster.client().await;
         let (done, stop) = (Arc::default(), Arc::default());
-        let load = tokio::spawn(go_on(client.clone(), Arc::clone(&done), Arc::clone(&stop)));
+        let load = tokio::spawn(run_client(
+            client.clone(),
+            Arc::clone(&done),
+            Arc::clone(&stop),
+        ));
         let scene = Self {
             client,
             done,
@@ -52,12 +56,12 @@ impl Scene {
         Self { before, ..scene }
     }
 
-    /// The server's address.
+    /// The node's address.
     pub fn address(&self) -> String {
         self.cluster.address(0)
     }
 
-    /// TLS settings of somebody with the client's certificate, or without any.
+    /// TLS settings with the client's certificate if `known`, and otherwise without one.
     pub fn tls(&self, known: bool, alpn: &str) -> Arc<ClientConfig> {
         let tls = wire::tls(&self.cluster, known.then_some("tester"));
         let mut tls = (*tls).clone();
@@ -65,24 +69,24 @@ impl Scene {
         Arc::new(tls)
     }
 
-    /// A connection to the server.
+    /// A TLS connection to the node.
     pub async fn connect(&self, known: bool, alpn: &str) -> TlsStream<TcpStream> {
         let connected = wire::connect(&self.address(), &self.tls(known, alpn)).await;
-        connected.expect("a server that shakes hands")
+        connected.expect("the TLS handshake succeeds")
     }
 
-    /// What the server has counted under this name.
+    /// The value of one of the node's metrics.
     pub async fn metric(&self, name: &str) -> u64 {
         let tls = wire::tls(&self.cluster, Some("tester"));
         wire::metric(&self.address(), &tls, name).await as u64
     }
 
-    /// Memory that the server has taken since the beginning.
+    /// The growth of the node's resident memory since the start.
     pub fn grown(&self) -> u64 {
         resident_bytes(self.cluster.process(0)).saturating_sub(self.before)
     }
 
-    /// Waits for some more puts and gets of the client.
+    /// Waits until the client has completed more puts and gets.
     pub async fn goes_on(&self) {
         let target = self.done.load(Ordering::Relaxed) + 20;
         let waiting = async {
@@ -91,20 +95,20 @@ impl Scene {
             }
         };
         let waited = timeout(PATIENCE, waiting).await;
-        waited.expect("the client goes on in time");
+        waited.expect("the client makes progress in time");
     }
 
-    /// Ends both.
+    /// Stops the client and the node.
     ///
     /// # Panics
-    /// If the client has noticed anything, or the server has taken so much memory.
+    /// If the client saw an error, or the node's memory grew by `memory_max` or more.
     pub async fn end(self, memory_max: u64) {
         self.goes_on().await;
         let grown = self.grown();
         self.stop.store(true, Ordering::Relaxed);
         let load = timeout(PATIENCE, self.load).await;
-        let load = load.expect("the client ends in time");
-        load.expect("all that the client asked for");
+        let load = load.expect("the client finishes in time");
+        load.expect("all client requests succeed");
         let statistics = self.client.statistics();
         eprintln!(
             "{} puts and gets meanwhile; the server took {} MiB; {} connections opened",
@@ -117,7 +121,7 @@ impl Scene {
     }
 }
 
-async fn go_on(client: Client, done: Arc<AtomicUsize>, stop: Arc<AtomicBool>) {
+async fn run_client(client: Client, done: Arc<AtomicUsize>, stop: Arc<AtomicBool>) {
     let bucket = client.bucket("default");
     for number in 0.. {
         if stop.load(Ordering::Relaxed) {
@@ -130,7 +134,7 @@ async fn go_on(client: Client, done: Arc<AtomicUsize>, stop: Arc<AtomicBool>) {
         let entry = entry.unwrap_or_else(|error| panic!("{key}: {error}"));
         assert!(entry.is_some_and(|entry| entry.value == value), "{key}");
         done.fetch_add(1, Ordering::Relaxed);
-        // There is somebody else to be served.
+        // Leave capacity for other clients.
         sleep(Duration::from_millis(2)).await;
     }
 }

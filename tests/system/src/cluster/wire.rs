@@ -1,4 +1,4 @@
-//! Raw bytes to a server, by TLS settings of the tests' own and apart from the client library.
+//! Raw requests to a node, with the tests' own TLS settings and without the client library.
 
 use super::{Cluster, PATIENCE, connect_tcp};
 use annulet_protocol::repair::status::RepairReport;
@@ -22,12 +22,12 @@ pub fn tls(cluster: &Cluster, name: Option<&str>) -> Arc<ClientConfig> {
     };
     let mut roots = RootCertStore::empty();
     for authority in chain(&certs.join("ca.pem")) {
-        roots.add(authority).expect("an authority");
+        roots.add(authority).expect("a valid CA");
     }
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .expect("versions of this library")
+        .expect("supported TLS versions")
         .with_root_certificates(roots);
     Arc::new(match name {
         None => config.with_no_client_auth(),
@@ -35,12 +35,12 @@ pub fn tls(cluster: &Cluster, name: Option<&str>) -> Arc<ClientConfig> {
             let key = PrivateKeyDer::from_pem_file(certs.join(format!("{name}.key")));
             let chain = chain(&certs.join(format!("{name}.pem")));
             let config = config.with_client_auth_cert(chain, key.expect("a key"));
-            config.expect("a key that fits")
+            config.expect("a key that matches the certificate")
         }
     })
 }
 
-/// Shakes hands with the server at an address.
+/// Performs a TLS handshake with the node at an address.
 ///
 /// # Errors
 /// If one side does not accept the other.
@@ -54,11 +54,11 @@ pub async fn connect(
     TlsConnector::from(Arc::clone(tls)).connect(host, tcp).await
 }
 
-/// Sends bytes, ends its side, and gives all that comes back. Being cut off is an answer too.
+/// Sends bytes, half-closes the stream and returns all bytes received. A reset is not an error.
 pub async fn say(mut stream: impl AsyncRead + AsyncWrite + Unpin, bytes: &[u8]) -> Vec<u8> {
     let mut answer = Vec::new();
     let exchange = async {
-        // A server that has heard enough may stop listening; what it says counts.
+        // The node may stop reading early. Only its response matters.
         let _ = stream.write_all(bytes).await;
         let _ = stream.shutdown().await;
         let _ = stream.read_to_end(&mut answer).await;
@@ -69,17 +69,17 @@ pub async fn say(mut stream: impl AsyncRead + AsyncWrite + Unpin, bytes: &[u8]) 
     answer
 }
 
-/// Sends bytes with `name`'s certificate, or none, and gives all that comes back.
+/// Sends bytes with `name`'s certificate, or none, and returns all bytes received.
 pub async fn ask(cluster: &Cluster, node: usize, name: Option<&str>, bytes: &[u8]) -> Vec<u8> {
     ask_at(&cluster.address(node), &tls(cluster, name), bytes).await
 }
 
 async fn ask_at(address: &str, tls: &Arc<ClientConfig>, bytes: &[u8]) -> Vec<u8> {
     let stream = connect(address, tls).await;
-    say(stream.expect("the server's certificate is good"), bytes).await
+    say(stream.expect("the node's certificate is valid"), bytes).await
 }
 
-/// An HTTP/1.1 request; `announced`: the length it claims to have.
+/// An HTTP/1.1 request whose `content-length` is `announced`.
 pub fn http(method: &str, path: &str, kind: &str, announced: usize, body: &[u8]) -> Vec<u8> {
     let mut bytes = format!(
         "{method} {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\
@@ -90,7 +90,7 @@ pub fn http(method: &str, path: &str, kind: &str, announced: usize, body: &[u8])
     bytes
 }
 
-/// What the server at an address has counted under this name, summed over all labels.
+/// The value of a metric on the node at an address, summed over all labels.
 pub async fn metric(address: &str, tls: &Arc<ClientConfig>, name: &str) -> f64 {
     let request = http("GET", "/metrics", "text/plain", 0, b"");
     let answer = ask_at(address, tls, &request).await;
@@ -99,12 +99,12 @@ pub async fn metric(address: &str, tls: &Arc<ClientConfig>, name: &str) -> f64 {
     text.lines().filter_map(|line| value(line, name)).sum()
 }
 
-/// The sum of a metric at one server of a cluster.
+/// The sum of a metric on one node of a cluster.
 pub async fn metric_of(cluster: &Cluster, node: usize, name: &str) -> f64 {
     metric(&cluster.address(node), &tls(cluster, Some("tester")), name).await
 }
 
-/// The repair status of one server.
+/// The repair status of one node.
 pub async fn repair_report(cluster: &Cluster, node: usize) -> RepairReport {
     let request = http("GET", "/v1/repair", "text/plain", 0, b"");
     let answer = ask(cluster, node, Some("tester"), &request).await;

@@ -1,4 +1,4 @@
-//! Rules of how lists change hands, broken on purpose. Each must be noticed.
+//! Injected faults in rebalancing. Each must be detected.
 
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::ids::{ClusterId, NodeId};
@@ -13,33 +13,33 @@ use annulet_simulator::sim::noticed::{LOST, noticed};
 use annulet_simulator::sim::{Fault, ListsFault};
 
 #[test]
-fn a_server_that_serves_what_it_is_behind_of_is_noticed() {
+fn serving_a_newer_epoch_from_a_stale_view_is_detected() {
     noticed(7_490, Fault::Replica(Replica::BehindServes), LOST);
 }
 
 #[test]
-fn what_is_copied_from_one_owner_only_is_noticed() {
+fn streaming_from_only_one_replica_is_detected() {
     noticed(22, Fault::Copy(Copy::OneCopy), LOST);
 }
 
 #[test]
-fn what_is_copied_from_an_owner_without_the_fence_is_noticed() {
+fn streaming_from_an_unfenced_replica_is_detected() {
     noticed(6_173, Fault::Replica(Replica::CopiedUnfenced), LOST);
 }
 
 #[test]
-fn a_move_that_is_closed_before_every_owner_is_done_is_noticed() {
+fn closing_a_move_before_all_replicas_finish_is_detected() {
     noticed(190, Fault::Lists(ListsFault::ClosedEarly), LOST);
 }
 
 #[test]
-fn an_owner_that_stays_and_does_not_compare_is_noticed() {
+fn remaining_replica_that_skips_catch_up_is_detected() {
     noticed(772, Fault::Copy(Copy::StayerSkips), LOST);
 }
 
-/// Servers 1 to 3 own the one partition of a ring, and 1 alone what has one replica; 4 is to come
-/// in its place.
-fn moving() -> View {
+/// A view with one partition on nodes 1 to 3, in which node 4 is replacing node 1. Node 1 is the
+/// only replica of bucket 2.
+fn joint_view() -> View {
     let member = |id| Member {
         id: NodeId(id),
         address: format!("server-{id}:1"),
@@ -63,7 +63,7 @@ fn moving() -> View {
         members: (1..=4).map(member).collect(),
         buckets: vec![bucket(1, 3), bucket(2, 1)],
     };
-    let mut view = plan.view().expect("a sound plan");
+    let mut view = plan.view().expect("a valid plan");
     view.table.regions[0].set(0, &[0, 1, 2]);
     view.epoch += 1;
     let joint = Joint {
@@ -75,9 +75,9 @@ fn moving() -> View {
     view
 }
 
-/// Whether a copy is over for the newcomer though the only owner of a bucket never answered.
-fn goes_without_the_only_owner(fault: Option<Copy>) -> bool {
-    let (view, own) = (moving(), NodeId(4));
+/// Whether the new replica finishes streaming although a bucket's only replica never answered.
+fn finishes_without_the_only_replica(fault: Option<Copy>) -> bool {
+    let (view, own) = (joint_view(), NodeId(4));
     let mut copier = Streamer::default();
     copier.fault = fault;
     copier.follow(&view, own);
@@ -97,39 +97,39 @@ fn goes_without_the_only_owner(fault: Option<Copy>) -> bool {
 }
 
 #[test]
-fn a_majority_of_the_list_in_place_of_the_prefix_is_noticed() {
+fn streaming_from_a_list_majority_instead_of_each_prefix_is_detected() {
     noticed(1_101, Fault::Copy(Copy::ListMajority), LOST);
 }
 
-/// The same without a cluster: few runs strand an owner for all of a move.
+/// Tests `ListMajority` without a cluster, because few runs keep a replica down for a whole move.
 #[test]
-fn a_copy_that_ends_without_a_buckets_only_owner_is_noticed() {
-    assert!(!goes_without_the_only_owner(None));
-    assert!(goes_without_the_only_owner(Some(Copy::ListMajority)));
+fn stream_skips_a_buckets_only_replica_only_under_the_fault() {
+    assert!(!finishes_without_the_only_replica(None));
+    assert!(finishes_without_the_only_replica(Some(Copy::ListMajority)));
 }
 
 #[test]
-fn a_copy_for_other_lists_that_counts_for_these_is_noticed() {
+fn reusing_stream_progress_after_retargeting_is_detected() {
     noticed(5_362, Fault::Copy(Copy::OldCopy), LOST);
 }
 
 #[test]
-fn an_arc_that_is_not_empty_when_it_is_gained_is_noticed() {
+fn keeping_stale_data_in_a_gained_range_is_detected() {
     let oracles = ["ghost", "phantom", "resurrected"];
     noticed(0, Fault::Lists(ListsFault::ArcKept), &oracles);
 }
 
 #[test]
-fn an_arc_that_is_emptied_before_it_was_handed_over_is_noticed() {
+fn clearing_a_regained_range_before_its_drain_is_detected() {
     noticed(3_187, Fault::Lists(ListsFault::EmptiedEarly), &["carried"]);
 }
 
 #[test]
-fn promises_that_are_not_copied_are_noticed() {
+fn streaming_without_paxos_promises_is_detected() {
     noticed(3, Fault::Replica(Replica::PromisesLeft), &["carried"]);
 }
 
 #[test]
-fn an_arc_that_is_dropped_without_another_look_is_noticed() {
+fn dropping_a_range_without_draining_it_is_detected() {
     noticed(603, Fault::Lists(ListsFault::DroppedEarly), &["carried"]);
 }

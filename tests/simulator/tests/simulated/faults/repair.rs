@@ -14,13 +14,13 @@ fn noticed_in(script: fn(&mut Stage) -> Step, fault: Fault, oracle: &str) {
         );
     }
     let Err(violation) = directed::run(script, fault) else {
-        panic!("{fault:?} was not noticed");
+        panic!("{fault:?} was not detected");
     };
     assert_eq!(violation.oracle, oracle, "{}", violation.detail);
 }
 
 #[test]
-fn a_write_below_the_closed_mark_that_is_stored_is_noticed() {
+fn storing_a_write_below_the_closed_mark_is_detected() {
     noticed_with_repair(
         155,
         Fault::Replica(Replica::ClosedIgnored),
@@ -29,7 +29,7 @@ fn a_write_below_the_closed_mark_that_is_stored_is_noticed() {
 }
 
 #[test]
-fn a_late_hint_that_is_stored_is_noticed() {
+fn storing_a_late_hint_is_detected() {
     noticed_with_repair(
         26,
         Fault::Replica(Replica::LateHintsTaken),
@@ -38,18 +38,18 @@ fn a_late_hint_that_is_stored_is_noticed() {
 }
 
 #[test]
-fn a_purged_strong_key_that_looks_unwritten_is_noticed() {
+fn purged_strong_key_that_looks_unwritten_is_detected() {
     noticed_with_repair(1, Fault::Replica(Replica::PurgeForgotten), &["not-applied"]);
 }
 
 #[test]
-fn a_proof_by_a_majority_is_noticed() {
+fn purge_proof_from_only_a_majority_is_detected() {
     let fault = Fault::Replica(Replica::ProvedByMajority);
     noticed_in(purging::a_replica_lags, fault, "resurrected");
 }
 
 #[test]
-fn a_merge_from_a_replica_that_has_not_closed_is_noticed() {
+fn merging_from_a_replica_that_has_not_closed_is_detected() {
     let fault = Fault::Replica(Replica::SourceOpen);
     noticed_in(
         purging::a_delete_reaches_an_open_replica,
@@ -59,7 +59,7 @@ fn a_merge_from_a_replica_that_has_not_closed_is_noticed() {
 }
 
 #[test]
-fn a_floor_that_one_replica_raises_alone_is_noticed() {
+fn raising_the_floor_unilaterally_is_detected() {
     let fault = Fault::Replica(Replica::FloorAlone);
     noticed_in(
         purging::a_delete_reaches_an_open_replica,
@@ -69,7 +69,7 @@ fn a_floor_that_one_replica_raises_alone_is_noticed() {
 }
 
 #[test]
-fn a_late_write_that_is_merged_into_a_present_key_is_noticed() {
+fn merging_a_late_write_into_an_existing_key_is_detected() {
     let fault = Fault::Repair(Repair::PresentMerged);
     noticed_in(
         purging::a_delete_arrives_below_the_floor,
@@ -79,13 +79,13 @@ fn a_late_write_that_is_merged_into_a_present_key_is_noticed() {
 }
 
 #[test]
-fn a_slow_transfer_that_undoes_a_delete_is_noticed() {
+fn slow_transfer_that_undoes_a_delete_is_detected() {
     let fault = Fault::Replica(Replica::SourceMarkIgnored);
     noticed_in(purging::a_transfer_outlasts_a_purge, fault, "resurrected");
 }
 
 #[test]
-fn a_closed_mark_that_a_crash_loses_is_noticed() {
+fn losing_the_closed_mark_in_a_crash_is_detected() {
     let fault = Fault::Replica(Replica::ClosedVolatile);
     noticed_in(
         purging::a_purged_value_arrives_after_a_restart,
@@ -95,19 +95,19 @@ fn a_closed_mark_that_a_crash_loses_is_noticed() {
 }
 
 #[test]
-fn a_purged_value_that_a_renewal_brings_back_is_noticed() {
+fn renewal_that_resurrects_a_purged_value_is_detected() {
     let fault = Fault::Replica(Replica::JudgedByRenewal);
     noticed_in(purging::a_purged_value_is_renewed, fault, "resurrected");
 }
 
 #[test]
-fn a_renewal_after_the_closed_mark_has_passed_the_expiry_is_noticed() {
+fn renewing_a_value_that_expired_below_the_closed_mark_is_detected() {
     let fault = Fault::Replica(Replica::ExpiredRenewed);
     noticed_in(purging::an_expired_value_is_renewed, fault, "resurrected");
 }
 
 #[test]
-fn a_new_replica_without_the_marks_is_noticed() {
+fn new_replica_that_does_not_inherit_the_marks_is_detected() {
     let fault = Fault::Replica(Replica::MarksNotInherited);
     noticed_in(
         purging::a_purged_value_reaches_a_future_replica,
@@ -117,7 +117,7 @@ fn a_new_replica_without_the_marks_is_noticed() {
 }
 
 #[test]
-fn a_late_drain_that_is_stored_is_noticed() {
+fn storing_a_late_drained_record_is_detected() {
     let fault = Fault::Replica(Replica::LateHintsTaken);
     noticed_in(
         purging::a_former_replica_drains_a_purged_value,
@@ -127,7 +127,7 @@ fn a_late_drain_that_is_stored_is_noticed() {
 }
 
 #[test]
-fn an_old_record_that_is_kept_in_a_regained_range_is_noticed() {
+fn keeping_an_old_record_in_a_regained_range_is_detected() {
     let fault = Fault::Replica(Replica::OldRecordsKept);
     noticed_in(
         purging::a_former_replica_regains_a_purged_value,
@@ -137,19 +137,19 @@ fn an_old_record_that_is_kept_in_a_regained_range_is_noticed() {
 }
 
 #[test]
-fn purging_that_ignores_hints_is_noticed() {
+fn purging_that_ignores_hints_is_detected() {
     let fault = Fault::Replica(Replica::HintsNotAwaited);
     noticed_in(purging::a_hint_outlasts_the_grace, fault, "handed-over");
 }
 
 #[test]
-fn purging_that_ignores_former_replicas_is_noticed() {
+fn purging_that_ignores_former_replicas_is_detected() {
     let fault = Fault::Replica(Replica::DrainsNotAwaited);
     noticed_in(purging::a_drain_outlasts_the_grace, fault, "carried");
 }
 
 #[test]
-fn a_write_that_is_discarded_in_a_regained_range_is_noticed() {
+fn discarding_an_undrained_write_in_a_regained_range_is_detected() {
     let fault = Fault::Replica(Replica::UnseenWritesDiscarded);
     noticed_in(
         purging::a_range_is_regained_before_its_drain,
@@ -159,31 +159,31 @@ fn a_write_that_is_discarded_in_a_regained_range_is_noticed() {
 }
 
 #[test]
-fn a_replica_that_serves_before_it_has_recovered_is_noticed() {
+fn serving_before_recovery_completes_is_detected() {
     let fault = Fault::Replica(Replica::UnrecoveredServes);
     noticed_in(recovery::a_log_is_torn, fault, "lost");
 }
 
 #[test]
-fn a_recovery_from_one_replica_is_noticed() {
+fn recovering_from_only_one_replica_is_detected() {
     let fault = Fault::Replica(Replica::RecoveredFromOne);
     noticed_in(recovery::a_log_is_torn, fault, "lost");
 }
 
 #[test]
-fn a_restore_from_one_replica_is_noticed() {
+fn restoring_from_only_one_replica_is_detected() {
     let fault = Fault::Repair(Repair::RestoredFromOne);
     noticed_in(recovery::a_record_is_corrupt, fault, "lost");
 }
 
 #[test]
-fn a_corrupt_record_that_counts_as_absent_is_noticed() {
+fn counting_a_corrupt_record_as_absent_is_detected() {
     let fault = Fault::Repair(Repair::CorruptCounted);
     noticed_in(recovery::a_record_is_corrupt, fault, "lost");
 }
 
 #[test]
-fn a_restore_that_does_not_wait_for_writes_under_way_is_noticed() {
+fn restore_that_ignores_in_flight_writes_is_detected() {
     let fault = Fault::Repair(Repair::RestoredAtOnce);
     noticed_in(
         recovery::a_record_is_corrupted_during_its_write,
@@ -193,13 +193,13 @@ fn a_restore_that_does_not_wait_for_writes_under_way_is_noticed() {
 }
 
 #[test]
-fn a_corrupt_record_below_the_floor_that_is_not_restored_is_noticed() {
+fn unrestored_corrupt_record_below_the_floor_is_detected() {
     let fault = Fault::Replica(Replica::RestoredAboveFloor);
     noticed_in(recovery::an_old_record_is_corrupt, fault, "lost");
 }
 
 #[test]
-fn a_restore_that_ignores_the_floor_of_an_absent_key_is_noticed() {
+fn restore_that_ignores_the_floor_of_an_absent_key_is_detected() {
     let fault = Fault::Repair(Repair::RestoredBesideAbsent);
     noticed_in(
         recovery::a_tombstone_is_purged_during_its_restore,
@@ -209,7 +209,7 @@ fn a_restore_that_ignores_the_floor_of_an_absent_key_is_noticed() {
 }
 
 #[test]
-fn a_metadata_voter_that_recovers_from_too_few_is_noticed() {
+fn metadata_voter_that_recovers_from_too_few_peers_is_detected() {
     let fault = Fault::Chain(Chain::RecoversEarly);
     noticed_in(recovery::a_vote_is_torn, fault, "agreement");
 }

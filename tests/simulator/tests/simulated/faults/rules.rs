@@ -1,4 +1,4 @@
-//! Rules broken on purpose. Each must be noticed: a test that cannot fail shows nothing.
+//! Injected protocol faults. Each must be detected, which proves that the oracles can fail.
 
 use annulet_coordinator::client::Fault as Client;
 use annulet_replica::metadata::Fault as Chain;
@@ -7,7 +7,7 @@ use annulet_simulator::sim::Fault;
 use annulet_simulator::sim::noticed::{noticed, noticed_among_batches};
 
 #[test]
-fn answers_that_do_not_wait_for_their_sync_are_noticed() {
+fn acknowledging_before_the_sync_is_detected() {
     noticed(
         28,
         Fault::Replica(Replica::AckBeforeSync),
@@ -16,7 +16,7 @@ fn answers_that_do_not_wait_for_their_sync_are_noticed() {
 }
 
 #[test]
-fn reads_that_show_what_a_crash_can_take_away_are_noticed() {
+fn reading_unsynced_data_is_detected() {
     noticed(
         3_285,
         Fault::Replica(Replica::ReadsPassTheGate),
@@ -25,24 +25,24 @@ fn reads_that_show_what_a_crash_can_take_away_are_noticed() {
 }
 
 #[test]
-fn a_server_that_takes_stamps_from_far_ahead_is_noticed() {
+fn accepting_far_future_timestamps_is_detected() {
     noticed(1, Fault::Replica(Replica::SkewAccepted), &["skew"]);
 }
 
 #[test]
-fn deletes_that_leave_no_tombstone_are_noticed() {
+fn delete_without_a_tombstone_is_detected() {
     let oracles = ["resurrected", "lost", "monotonic", "convergence"];
     noticed(1, Fault::Replica(Replica::TombstoneDropped), &oracles);
 }
 
 #[test]
-fn older_records_that_overwrite_newer_ones_are_noticed() {
+fn overwriting_a_newer_record_is_detected() {
     let oracles = ["lost", "monotonic", "resurrected", "convergence"];
     noticed(2, Fault::Replica(Replica::StaleOverwrites), &oracles);
 }
 
 #[test]
-fn a_server_that_serves_requests_of_an_older_epoch_is_noticed() {
+fn serving_requests_from_a_stale_epoch_is_detected() {
     noticed(
         0,
         Fault::Replica(Replica::Unfenced),
@@ -51,7 +51,7 @@ fn a_server_that_serves_requests_of_an_older_epoch_is_noticed() {
 }
 
 #[test]
-fn a_server_that_merges_damaged_records_is_noticed() {
+fn merging_corrupt_records_is_detected() {
     noticed(
         1,
         Fault::Replica(Replica::ChecksumIgnored),
@@ -60,86 +60,86 @@ fn a_server_that_merges_damaged_records_is_noticed() {
 }
 
 #[test]
-fn a_server_that_fills_its_disk_is_noticed() {
+fn accepting_writes_on_a_full_disk_is_detected() {
     noticed(5, Fault::Replica(Replica::FullDiskIgnored), &["full"]);
 }
 
 #[test]
-fn records_that_are_not_kept_for_others_are_noticed() {
+fn acknowledging_a_hint_without_storing_it_is_detected() {
     let oracles = ["handed-over"];
     noticed(2_980, Fault::Replica(Replica::HintsForgotten), &oracles);
 }
 
 #[test]
-fn a_touch_that_undoes_a_later_one_is_noticed() {
+fn touch_that_overrides_a_later_touch_is_detected() {
     let oracles = ["lost", "monotonic", "convergence"];
     noticed(429, Fault::Replica(Replica::TouchRewinds), &oracles);
 }
 
 #[test]
-fn a_put_that_is_stamped_above_the_delete_of_its_own_value_is_noticed() {
+fn restamping_a_put_above_its_own_delete_is_detected() {
     noticed(1, Fault::Client(Client::RestampedBlindly), &["resurrected"]);
 }
 
 #[test]
-fn hints_that_are_counted_like_owners_are_noticed() {
+fn counting_hints_towards_a_strict_quorum_is_detected() {
     noticed(1, Fault::Client(Client::HintsCounted), &["quorum"]);
 }
 
 #[test]
-fn a_value_shown_with_the_head_of_another_is_noticed() {
+fn value_returned_with_another_records_header_is_detected() {
     noticed(199, Fault::Client(Client::DigestTrusted), &["phantom"]);
 }
 
 #[test]
-fn a_scan_that_goes_on_beyond_where_an_answer_ends_is_noticed() {
+fn scanning_past_a_truncated_reply_is_detected() {
     let oracles = ["lost", "monotonic", "phantom"];
     noticed(266, Fault::Client(Client::CutIgnored), &oracles);
 }
 
 #[test]
-fn a_session_that_is_shown_something_older_is_noticed() {
+fn stale_read_in_a_session_is_detected() {
     noticed(674, Fault::Client(Client::SessionIgnored), &["session"]);
 }
 
 #[test]
-fn a_scan_that_ignores_its_session_is_noticed() {
+fn scan_that_ignores_its_session_is_detected() {
     noticed(7, Fault::ScanAlone, &["session"]);
 }
 
 #[test]
-fn a_server_that_stays_the_same_actor_over_a_restart_is_noticed() {
+fn reusing_an_actor_id_after_a_restart_is_detected() {
     noticed(1_049, Fault::IncarnationKept, &["dropped"]);
 }
 
 #[test]
-fn an_overwritten_value_that_is_minted_when_it_comes_late_is_noticed() {
+fn new_dot_for_a_late_retry_of_an_overwritten_put_is_detected() {
     noticed(668, Fault::Replica(Replica::LateMinted), &["resurrected"]);
 }
 
 #[test]
-fn a_base_that_is_ignored_in_a_merge_is_noticed() {
+fn merge_that_ignores_the_base_is_detected() {
     let oracles = ["resurrected", "convergence"];
     noticed(830, Fault::Replica(Replica::BaseIgnored), &oracles);
 }
 
 #[test]
-fn a_put_that_is_another_one_at_another_owner_is_noticed() {
+fn retrying_a_put_under_a_new_op_id_is_detected() {
     noticed(6, Fault::Client(Client::OpIdForgotten), &["twin"]);
 }
 
 #[test]
-fn a_value_that_is_sent_on_without_its_record_is_noticed() {
+fn replicating_a_sibling_without_its_record_is_detected() {
     noticed(4, Fault::Client(Client::DotAlone), &["dropped", "lost"]);
 }
 
 #[test]
-fn a_minter_that_is_told_too_early_that_all_have_its_record_is_noticed() {
+fn cancelling_background_replication_early_is_detected() {
     noticed(469, Fault::Client(Client::SpreadEarly), &["spread"]);
 }
 
 #[test]
-fn a_context_that_hides_siblings_is_noticed() {
+fn context_that_covers_unseen_siblings_is_detected() {
     noticed(
         9,
         Fault::Client(Client::SiblingsHidden),
@@ -148,7 +148,7 @@ fn a_context_that_hides_siblings_is_noticed() {
 }
 
 #[test]
-fn reads_that_do_not_repair_are_noticed() {
+fn skipping_read_repair_is_detected() {
     noticed(
         7,
         Fault::Client(Client::RepairOff),
@@ -157,7 +157,7 @@ fn reads_that_do_not_repair_are_noticed() {
 }
 
 #[test]
-fn repairs_of_too_few_owners_are_noticed() {
+fn read_repair_of_too_few_replicas_is_detected() {
     noticed(
         4_081,
         Fault::Client(Client::RepairOfWrites),
@@ -166,7 +166,7 @@ fn repairs_of_too_few_owners_are_noticed() {
 }
 
 #[test]
-fn reads_that_return_before_their_repair_are_noticed() {
+fn returning_before_read_repair_completes_is_detected() {
     noticed(
         2,
         Fault::Client(Client::RepairNotAwaited),
@@ -175,12 +175,12 @@ fn reads_that_return_before_their_repair_are_noticed() {
 }
 
 #[test]
-fn expired_values_that_are_shown_are_noticed() {
+fn returning_expired_values_is_detected() {
     noticed(1, Fault::Client(Client::ExpiryIgnored), &["expired"]);
 }
 
 #[test]
-fn an_owner_that_is_counted_twice_is_noticed() {
+fn counting_a_replica_twice_is_detected() {
     noticed(
         2,
         Fault::Client(Client::DuplicateCounted),
@@ -189,121 +189,121 @@ fn an_owner_that_is_counted_twice_is_noticed() {
 }
 
 #[test]
-fn a_quorum_out_of_two_epochs_is_noticed() {
+fn quorum_that_mixes_two_epochs_is_detected() {
     noticed(2, Fault::Client(Client::EpochsMixed), &["quorum"]);
 }
 
 #[test]
-fn reads_of_the_lists_as_they_are_alone_are_noticed() {
+fn joint_read_of_only_the_old_replicas_is_detected() {
     let oracles = ["monotonic", "resurrected", "dropped"];
     noticed(9_708, Fault::Client(Client::CurrentListsRead), &oracles);
 }
 
 #[test]
-fn reads_of_the_lists_to_be_alone_are_noticed() {
+fn joint_read_of_only_the_new_replicas_is_detected() {
     let oracles = ["monotonic", "resurrected", "dropped", "newcomer"];
     noticed(0, Fault::Client(Client::NextListsRead), &oracles);
 }
 
 #[test]
-fn an_owner_to_be_that_answers_alone_is_noticed() {
+fn single_replica_read_from_a_future_replica_is_detected() {
     let oracles = ["newcomer", "lost", "monotonic", "resurrected"];
     noticed(1_481, Fault::Client(Client::NewcomerAlone), &oracles);
 }
 
 #[test]
-fn writes_to_the_lists_as_they_are_alone_are_noticed() {
+fn joint_write_to_only_the_old_replicas_is_detected() {
     let oracles = ["monotonic", "resurrected", "lost", "linearizable"];
     noticed(3_643, Fault::Client(Client::CurrentListsWritten), &oracles);
 }
 
 #[test]
-fn a_write_that_is_wrongly_said_not_to_be_applied_is_noticed() {
+fn write_falsely_reported_as_not_applied_is_detected() {
     noticed(25, Fault::Client(Client::OutcomeGuessed), &["not-applied"]);
 }
 
 #[test]
-fn a_client_that_returns_damaged_values_is_noticed() {
+fn client_that_returns_corrupt_values_is_detected() {
     noticed(2_827, Fault::Client(Client::ChecksumIgnored), &["phantom"]);
 }
 
 #[test]
-fn votes_that_are_forgotten_in_a_crash_are_noticed() {
+fn losing_metadata_votes_in_a_crash_is_detected() {
     let oracles = ["promise", "agreement"];
     noticed(381, Fault::Chain(Chain::VotesForgotten), &oracles);
 }
 
 #[test]
-fn an_epoch_that_is_accepted_below_a_promise_is_noticed() {
+fn accepting_an_epoch_below_the_promised_ballot_is_detected() {
     let oracles = ["promise", "agreement"];
     noticed(72, Fault::Chain(Chain::AcceptsBelowPromises), &oracles);
 }
 
 #[test]
-fn an_epoch_that_is_acted_under_before_its_keepers_hold_it_is_noticed() {
+fn applying_an_epoch_before_its_voters_hold_it_is_detected() {
     noticed(7, Fault::Chain(Chain::ActsUnsettled), &["settled"]);
 }
 
 #[test]
-fn a_proposal_that_is_accepted_below_a_promise_is_noticed() {
+fn accepting_a_proposal_below_the_promised_ballot_is_detected() {
     noticed(0, Fault::Replica(Replica::AcceptUnpromised), STRONG);
 }
 
 #[test]
-fn promises_of_a_round_that_a_crash_takes_away_are_noticed() {
+fn losing_paxos_promises_in_a_crash_is_detected() {
     noticed(958, Fault::Replica(Replica::PromisesForgotten), STRONG);
 }
 
 #[test]
-fn a_read_that_passes_over_a_round_under_way_is_noticed() {
+fn strong_read_that_ignores_a_round_in_progress_is_detected() {
     noticed(570, Fault::Client(Client::PromisesIgnored), STRONG);
 }
 
 #[test]
-fn a_promise_that_is_taken_for_a_reservation_is_noticed() {
+fn mistaking_a_promise_for_a_reservation_is_detected() {
     noticed(98, Fault::Client(Client::ReservationStretched), STRONG);
 }
 
 #[test]
-fn a_reserved_ballot_that_is_used_too_early_is_noticed() {
+fn using_a_reserved_ballot_too_early_is_detected() {
     noticed(519, Fault::Client(Client::ReservedEarly), STRONG);
 }
 
 #[test]
-fn a_condition_that_is_judged_before_the_operation_is_looked_for_is_noticed() {
+fn checking_the_condition_before_the_op_id_is_detected() {
     noticed(3, Fault::Client(Client::ConditionFirst), STRONG);
 }
 
 #[test]
-fn an_expired_value_that_is_absent_before_its_tombstone_is_noticed() {
+fn reporting_an_uncommitted_expiry_is_detected() {
     noticed(21, Fault::Client(Client::ExpiryUnsettled), &["expired"]);
 }
 
 #[test]
-fn a_read_that_does_not_settle_what_it_shows_is_noticed() {
+fn strong_read_of_uncommitted_state_is_detected() {
     noticed(46, Fault::Client(Client::ReadUnsettled), STRONG);
 }
 
 #[test]
-fn a_round_of_one_acceptance_is_noticed() {
+fn committing_a_round_on_one_acceptance_is_detected() {
     noticed(4, Fault::Client(Client::OneAccepts), STRONG);
 }
 
 #[test]
-fn a_proposal_that_is_wrongly_said_not_to_be_applied_is_noticed() {
+fn proposal_falsely_reported_as_not_applied_is_detected() {
     noticed(226, Fault::Client(Client::ProposalForgotten), STRONG);
 }
 
-/// What sees that a rule of strong buckets is broken.
+/// The oracles that detect faults in `strong` buckets.
 const STRONG: &[&str] = &["linearizable", "monotonic", "not-applied", "twin"];
 
 #[test]
-fn gets_that_go_together_and_take_the_word_of_the_first_owner_are_noticed() {
+fn batched_read_that_trusts_the_first_replica_is_detected() {
     let oracles = ["lost", "monotonic", "resurrected"];
     noticed_among_batches(27, Fault::Client(Client::HeadsNotCompared), &oracles);
 }
 
 #[test]
-fn a_bundle_whose_writes_all_get_the_first_reply_is_noticed() {
+fn sharing_one_reply_among_bundled_writes_is_detected() {
     noticed_among_batches(91, Fault::Client(Client::BundleReplyShared), &["quorum"]);
 }
