@@ -1,15 +1,15 @@
-//! What reads bytes that come from the network, a file or a user, and what must hold for it.
+//! Every decoder of bytes from the network, a file or a user, and the properties it must have.
 //!
-//! [`DECODERS`] is the one list: `tests/system/tests/hostile_bytes.rs` replays the corpus and
-//! seeded mutations against it, and the program in `tests/fuzz/` runs it under a fuzzer that
-//! follows coverage. Each check asserts more than that nothing panics: what is read is written and
-//! read again as the same, limits hold, and memory stays in proportion to the bytes.
+//! [`DECODERS`] is the only list of them. `tests/system/tests/hostile_bytes.rs` replays the corpus
+//! and seeded mutations against it, and `tests/fuzz/` runs it under a coverage-guided fuzzer.
+//! Besides the absence of panics, each check asserts that decoded values round-trip, that limits
+//! hold, and that memory use is proportional to the input.
 //!
 //! # Layout
 //! - `messages`, `epochs`, `status`, `stored`, `texts`, `redis`: the checks
-//! - [`corpus`]: the bytes kept in `tests/system/corpus`; [`seeds`]: those that are made here
-//! - [`mutator`]: other bytes out of them
-//! - [`memory`]: how much a check takes
+//! - [`corpus`]: the inputs stored in `tests/system/corpus`; [`seeds`]: generated inputs
+//! - [`mutator`]: mutations of those inputs
+//! - [`memory`]: the peak memory use of a check
 
 mod changes;
 pub mod corpus;
@@ -24,28 +24,28 @@ mod status;
 mod stored;
 mod texts;
 
-/// One thing that reads bytes.
+/// A decoder and its check.
 #[derive(Debug)]
 pub struct Decoder {
-    /// Its name, and that of its folder in `tests/system/corpus`.
+    /// The decoder's name, which is also its directory in `tests/system/corpus`.
     pub name: &'static str,
-    /// What its bytes look like, which directs mutations.
+    /// The input format, which selects the mutations.
     pub shape: Shape,
     check: fn(&[u8]) -> bool,
 }
 
-/// What bytes look like.
+/// The format of a decoder's input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
     /// MessagePack maps.
     Message,
-    /// Numbers of fixed width.
+    /// Fixed-width numbers.
     Fixed,
     /// Text.
     Text,
 }
 
-/// Everything that reads bytes from outside.
+/// Every decoder of untrusted bytes.
 pub const DECODERS: &[Decoder] = &[
     Decoder::new("request", Shape::Message, messages::request),
     Decoder::new("reply", Shape::Message, messages::reply),
@@ -104,7 +104,7 @@ pub const DECODERS: &[Decoder] = &[
     Decoder::new("redis_requests", Shape::Text, redis::requests),
 ];
 
-/// The decoder of this name.
+/// Looks up a decoder by name.
 pub fn named(name: &str) -> Option<&'static Decoder> {
     DECODERS.iter().find(|decoder| decoder.name == name)
 }
@@ -114,10 +114,10 @@ impl Decoder {
         Self { name, shape, check }
     }
 
-    /// Reads bytes and checks what must hold. Returns whether they were read as something.
+    /// Decodes the bytes and checks the decoder's properties. Returns whether they decoded.
     ///
     /// # Panics
-    /// If it does not hold: that is a bug of the decoder.
+    /// If a property is violated, which is a bug in the decoder.
     pub fn read(&self, bytes: &[u8]) -> bool {
         let (read, peak) = memory::peak_of(|| (self.check)(bytes));
         let most = self.memory_bytes_max(bytes.len());
@@ -130,18 +130,17 @@ impl Decoder {
         read
     }
 
-    /// Most memory that a check of so many bytes may take. It holds what was read twice and its
-    /// bytes; a length that is not there must not count.
+    /// The memory limit for checking an input of this length. A check holds two decoded copies
+    /// and their encoding. A declared length that exceeds the input must not cause allocation.
     pub fn memory_bytes_max(&self, length: usize) -> usize {
         match self.shape {
-            // Where a list is announced, serde makes room for 1 MiB of it before anything is
-            // there, once on each level. An id of one byte is a number of eight, a list that grows
-            // is held twice meanwhile.
+            // serde preallocates up to 1 MiB for a declared list, once per nesting level. A
+            // one-byte id decodes to eight bytes, and a growing list is briefly held twice.
             Shape::Message => (4 << 20) + 32 * length,
-            // A log of some ten bytes an operation is read as a list of 32, made room for at once.
+            // A log operation of about ten bytes decodes to 32, in a preallocated list.
             Shape::Fixed => (8 << 10) + 8 * length,
-            // The parser of TOML goes on after an error, and may note one for each byte; and a
-            // cluster file's view is made.
+            // The TOML parser continues after an error and may record one per byte. Checking a
+            // cluster file also builds its view.
             Shape::Text => (64 << 10) + 1_024 * length,
         }
     }

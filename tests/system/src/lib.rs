@@ -6,7 +6,7 @@
 //! - `conformance`: the Rust runner of the conformance cases (feature `cluster`)
 //! - [`decoders`]: every decoder of untrusted bytes, and the properties that must hold for any
 //!   input
-// One module may count what is allocated, which takes the word `unsafe`.
+// Not `forbid`, because the allocation counter needs `unsafe`.
 #![deny(unsafe_code)]
 
 #[cfg(feature = "cluster")]

@@ -1,24 +1,24 @@
-//! The bytes that are kept in `tests/system/corpus`, a folder for each decoder.
+//! The inputs stored in `tests/system/corpus`, with one directory per decoder.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Bytes that are kept.
+/// One corpus file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The name of the file.
     pub name: String,
-    /// Its content.
+    /// The contents of the file.
     pub bytes: Vec<u8>,
 }
 
-/// The folder of all.
+/// The root directory of the corpus.
 pub fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus")
 }
 
-/// What is kept for a decoder, in order of names; nothing if it has no folder.
+/// Returns a decoder's entries sorted by name, or none if it has no directory.
 ///
 /// # Errors
 /// If a file cannot be read.
@@ -39,10 +39,10 @@ pub fn of(decoder: &str) -> io::Result<Vec<Entry>> {
     Ok(entries)
 }
 
-/// The names of all folders, in order.
+/// Returns the sorted names of all decoder directories.
 ///
 /// # Errors
-/// If the folder of all cannot be read.
+/// If the root directory cannot be read.
 pub fn folders() -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for file in fs::read_dir(folder())? {
@@ -52,7 +52,7 @@ pub fn folders() -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Keeps bytes under this name.
+/// Adds an entry to a decoder's corpus.
 ///
 /// # Errors
 /// If the file cannot be written.

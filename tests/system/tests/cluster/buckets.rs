@@ -1,5 +1,4 @@
-//! Buckets made, changed and deleted while a cluster of real servers serves, and while servers are
-//! killed.
+//! Creating, changing and deleting buckets on a running cluster, also while nodes are killed.
 
 use annulet::{BucketChanges, BucketOptions, Client, Error, ErrorKind, Level, Mode, Outcome};
 use annulet::{Profile, Ttl};
@@ -9,8 +8,8 @@ use annulet_tests::cluster::relay::Passage;
 use annulet_tests::cluster::{Cluster, Options, wire};
 use std::time::Duration;
 
-/// Buckets of the cluster file, numbered from 1.
-const OF_FILE: u32 = 4;
+/// The number of buckets in the cluster file. They are numbered from 1.
+const FILE_BUCKETS: u32 = 4;
 /// The epoch that raises the feature level of a new cluster.
 const RAISED: u64 = 2;
 
@@ -23,7 +22,7 @@ async fn names(client: &Client) -> Vec<String> {
     buckets.into_iter().map(|bucket| bucket.name).collect()
 }
 
-/// A client that has its first view from this server.
+/// Connects a client that gets its first view from this node.
 async fn client_of(cluster: &Cluster, node: usize) -> annulet::Result<Client> {
     let profile = Profile {
         seeds: vec![cluster.address(node)],
@@ -32,7 +31,7 @@ async fn client_of(cluster: &Cluster, node: usize) -> annulet::Result<Client> {
     Client::connect(profile).await
 }
 
-/// The epoch of the server that a client of its own is told of.
+/// Returns the epoch that the node reports to a new client, or 0 if connecting fails.
 async fn epoch_at(cluster: &Cluster, node: usize) -> u64 {
     match client_of(cluster, node).await {
         Ok(client) => client.view().epoch,
@@ -42,16 +41,16 @@ async fn epoch_at(cluster: &Cluster, node: usize) -> u64 {
 
 async fn all_at(cluster: &Cluster, epoch: u64) {
     for node in 0..3 {
-        let what = format!("server {node} is at epoch {epoch}");
+        let what = format!("node {node} is at epoch {epoch}");
         until(&what, async || epoch_at(cluster, node).await == epoch).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_told_that_a_bucket_is_there_uses_it_though_it_has_just_looked_in_vain() {
+async fn bucket_is_usable_after_a_create_conflict_despite_a_recent_lookup_miss() {
     let cluster = Cluster::start(3).await;
     let (first, second) = (cluster.admin().await, cluster.admin().await);
-    // Both start an application that makes its bucket where there is none.
+    // Both clients act like an application that creates its bucket if it is missing.
     assert_eq!(second.find_bucket("carts").await, Ok(None));
     first.create_bucket("carts", &lww()).await.unwrap();
     let made = second.create_bucket("carts", &lww()).await;
@@ -60,12 +59,12 @@ async fn who_is_told_that_a_bucket_is_there_uses_it_though_it_has_just_looked_in
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn buckets_are_made_used_changed_and_deleted_for_everybody() {
+async fn bucket_creation_change_and_deletion_reach_other_clients() {
     let cluster = Cluster::start(3).await;
     let (admin, other) = (cluster.admin().await, cluster.client().await);
     let made = admin.create_bucket("carts", &lww()).await.unwrap();
-    assert_eq!((made.number, made.replicas), (OF_FILE + 1, 3));
-    // A client that knows nothing of it finds it; every owner takes it.
+    assert_eq!((made.number, made.replicas), (FILE_BUCKETS + 1, 3));
+    // A client with an older view finds the bucket, and every replica accepts a write.
     assert_eq!(other.find_bucket("carts").await, Ok(Some(made)));
     let carts = other.bucket("carts");
     let put = carts.put_with("k", "v", &write_at(Level::All)).await;
@@ -80,7 +79,7 @@ async fn buckets_are_made_used_changed_and_deleted_for_everybody() {
         (changed.ttl_ms, changed.read_level),
         (Some(3_600_000), Level::All)
     );
-    // The writer hears of the change with some answer, and goes by it from then on.
+    // The writer learns of the change from a reply, and applies it from then on.
     until("values are given the new time to live", async || {
         carts.put("k", "v2").await.unwrap();
         carts
@@ -96,12 +95,12 @@ async fn buckets_are_made_used_changed_and_deleted_for_everybody() {
     let gone = admin.bucket("carts").get("k").await.unwrap_err();
     assert_eq!(gone.kind(), ErrorKind::InvalidInput);
     assert_eq!(admin.find_bucket("carts").await, Ok(None));
-    until("nobody answers for it any more", async || {
+    until("reads of the deleted bucket fail", async || {
         matches!(carts.get("k").await, Err(error) if error.kind() == ErrorKind::InvalidInput)
     })
     .await;
     let again = admin.create_bucket("carts", &lww()).await.unwrap();
-    assert_eq!(again.number, OF_FILE + 2);
+    assert_eq!(again.number, FILE_BUCKETS + 2);
     let found = admin
         .bucket("carts")
         .get_with("k", &read_at(Level::All))
@@ -109,7 +108,7 @@ async fn buckets_are_made_used_changed_and_deleted_for_everybody() {
     assert_eq!(
         found.unwrap(),
         None,
-        "nothing of the old one is in the new one"
+        "the new bucket has data of the deleted one"
     );
     assert_eq!(
         names(&other).await,
@@ -118,7 +117,7 @@ async fn buckets_are_made_used_changed_and_deleted_for_everybody() {
     all_at(&cluster, RAISED + 4).await;
 }
 
-/// Views that servers have sent as a whole.
+/// Counts the full views that the nodes have sent.
 async fn whole_views(cluster: &Cluster) -> f64 {
     let tls = wire::tls(cluster, Some("tester"));
     let name = r#"annulet_requests_total{endpoint="view",status="200"}"#;
@@ -134,8 +133,11 @@ async fn clients_follow_a_change_without_the_whole_view() {
     let cluster = Cluster::start(3).await;
     let (admin, client) = (cluster.admin().await, cluster.client().await);
     let before = whole_views(&cluster).await;
-    assert!(before >= 2.0, "each has begun with one: {before}");
-    // One right after the other: a name that is found does not make the next one wait.
+    assert!(
+        before >= 2.0,
+        "each client starts with a full view: {before}"
+    );
+    // Back to back: a successful bucket lookup must not delay the next one.
     for name in ["carts", "flags", "likes", "locks"] {
         admin.create_bucket(name, &lww()).await.unwrap();
         client.bucket(name).put("k", "v").await.unwrap();
@@ -145,7 +147,7 @@ async fn clients_follow_a_change_without_the_whole_view() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_may_not_or_comes_second_is_told_so() {
+async fn unauthorized_conflicting_and_invalid_bucket_changes_are_rejected() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let error = client.create_bucket("carts", &lww()).await.unwrap_err();
@@ -170,7 +172,7 @@ async fn who_may_not_or_comes_second_is_told_so() {
             "{name}"
         );
     }
-    // Names that differ do not disturb each other.
+    // Concurrent creations of different names do not conflict.
     let options = lww();
     let both = tokio::join!(
         admins[0].create_bucket("left", &options),
@@ -189,7 +191,7 @@ async fn who_may_not_or_comes_second_is_told_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_was_away_catches_up_and_two_of_three_are_needed() {
+async fn restarted_node_catches_up_and_bucket_changes_need_a_majority() {
     let mut cluster = Cluster::start(3).await;
     let admin = cluster.admin().await;
     cluster.kill(2);
@@ -198,9 +200,9 @@ async fn a_server_that_was_away_catches_up_and_two_of_three_are_needed() {
         made.unwrap();
     }
     cluster.restart(2).await;
-    // It asks the others before it answers as an owner: it takes what it has just learned of.
+    // The node catches up with its peers before it serves, so it accepts the new bucket.
     let bucket = admin.bucket("b19");
-    until("every owner takes a write", async || {
+    until("every replica accepts a write", async || {
         bucket
             .put_with("k", "v", &write_at(Level::All))
             .await
@@ -212,19 +214,19 @@ async fn a_server_that_was_away_catches_up_and_two_of_three_are_needed() {
     cluster.kill(1);
     let error = admin.create_bucket("more", &lww()).await.unwrap_err();
     assert!(error.is_retryable(), "{error}");
-    // One alone cannot tell whether the others have made it.
+    // A single node cannot know whether the others have created the bucket.
     let error = admin.bucket("more").get("k").await.unwrap_err();
     assert!(error.is_retryable(), "{error}");
     cluster.restart(0).await;
     cluster.restart(1).await;
-    until("a majority decides again", async || {
+    until("metadata changes succeed again", async || {
         admin.create_bucket("even more", &lww()).await.is_ok()
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restarts_keep_the_chain_and_the_file_does_not_bring_buckets_back() {
+async fn restart_keeps_the_metadata_log_and_ignores_cluster_file_buckets() {
     let mut cluster = Cluster::start(3).await;
     let admin = cluster.admin().await;
     admin.delete_bucket("single").await.unwrap();
@@ -254,10 +256,10 @@ async fn restarts_keep_the_chain_and_the_file_does_not_bring_buckets_back() {
     assert_eq!(entry.unwrap().value, "v");
 }
 
-/// A server is killed at some moment of a change that it proposes: the change is made or not, never
-/// by half, and the others go on.
+/// Kills a node at varying points of a change that it may be proposing. The change is atomic, and
+/// the other nodes continue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_change_whose_server_is_killed_in_the_middle_is_made_or_not() {
+async fn bucket_creation_is_atomic_when_a_node_is_killed() {
     let mut cluster = Cluster::start(3).await;
     let admin = cluster.admin().await;
     let warm = admin.create_bucket("warm", &lww()).await;
@@ -275,16 +277,16 @@ async fn a_change_whose_server_is_killed_in_the_middle_is_made_or_not() {
         let result = changing.await.unwrap();
         match &result {
             Ok(_) => made += 1,
-            // The name was taken by the very change whose answer was lost: never, since it is
-            // asked for again under its own name.
+            // A retry never conflicts with its own earlier attempt whose reply was lost, because it
+            // carries the same change id.
             Err(error) => {
                 assert!(error.is_retryable(), "{error}");
                 assert_eq!(error.outcome(), Some(Outcome::Unknown), "{error}");
             }
         }
         cluster.restart(victim).await;
-        // The same change anew: it is made now, or was made then.
-        until("the bucket is there", async || {
+        // Repeat the change. It succeeds now, or conflicts because it succeeded before.
+        until("the bucket exists", async || {
             match admin.create_bucket(&name, &lww()).await {
                 Ok(_) => true,
                 Err(error) => error.kind() == ErrorKind::Conflict,
@@ -301,12 +303,16 @@ async fn a_change_whose_server_is_killed_in_the_middle_is_made_or_not() {
     let count = numbers.len();
     numbers.dedup();
     assert_eq!(numbers.len(), count);
-    assert_eq!(count, OF_FILE as usize + 1 + 12, "each once");
-    assert_eq!(epoch, RAISED + 1 + 12, "each epoch made one of them");
+    assert_eq!(
+        count,
+        FILE_BUCKETS as usize + 1 + 12,
+        "each bucket exists once"
+    );
+    assert_eq!(epoch, RAISED + 1 + 12, "one epoch per bucket");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_reaches_no_other_makes_no_change_until_it_does() {
+async fn bucket_creation_fails_during_a_network_partition_and_succeeds_after() {
     let options = Options {
         relays: true,
         ..Options::servers(3)
@@ -314,14 +320,14 @@ async fn a_server_that_reaches_no_other_makes_no_change_until_it_does() {
     let cluster = Cluster::start_with(options).await;
     let admin = cluster.admin().await;
     admin.create_bucket("one", &lww()).await.unwrap();
-    // Whoever is asked reaches nobody else, or is not reached.
+    // Any node that the client asks is either unreachable or cannot reach its peers.
     cluster.relay(1).set(Passage::Cut);
     cluster.relay(2).set(Passage::Cut);
     let error = admin.create_bucket("two", &lww()).await.unwrap_err();
     assert!(error.is_retryable(), "{error}");
     cluster.relay(1).set(Passage::Open);
     cluster.relay(2).set(Passage::Open);
-    until("a change is made again", async || {
+    until("metadata changes succeed again", async || {
         match admin.create_bucket("two", &lww()).await {
             Ok(_) => true,
             Err(error) => error.kind() == ErrorKind::Conflict,
@@ -333,7 +339,7 @@ async fn a_server_that_reaches_no_other_makes_no_change_until_it_does() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_has_missed_a_new_bucket_serves_the_others_without_a_look_up() {
+async fn node_that_missed_a_new_bucket_serves_other_buckets_without_a_lookup() {
     let options = Options {
         relays: true,
         ..Options::servers(3)
@@ -365,7 +371,7 @@ async fn who_has_missed_a_new_bucket_serves_the_others_without_a_look_up() {
             }
             let missed = epoch_at(&cluster, 2).await < epoch;
             let looked_up = look_ups().await > before;
-            // It looks for the new one when it is asked about that.
+            // The node looks up the new bucket when a request names it.
             let put = client.bucket(new).put_with("k", "v", &writes).await;
             put.unwrap();
             missed && !looked_up
@@ -375,16 +381,16 @@ async fn who_has_missed_a_new_bucket_serves_the_others_without_a_look_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_asks_for_what_it_missed_says_that_it_starts() {
+async fn node_reports_starting_while_it_waits_to_catch_up() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let state = async || client.members().await[2].state;
-    until("the third is up", async || state().await == "up").await;
+    until("node 2 is up", async || state().await == "up").await;
     for other in [0, 1] {
         cluster.signal(other, "STOP");
     }
-    // It waits only so long for the others, so one that is asked late is up already.
-    until("the third says that it starts", async || {
+    // The node waits for its peers only briefly, so a late check finds it up. Retry if so.
+    until("node 2 reports that it is starting", async || {
         cluster.kill(2);
         cluster.restart(2).await;
         state().await == "starting"
@@ -393,7 +399,7 @@ async fn a_server_that_asks_for_what_it_missed_says_that_it_starts() {
     for other in [0, 1] {
         cluster.signal(other, "CONT");
     }
-    until("the third is up again", async || state().await == "up").await;
+    until("node 2 is up again", async || state().await == "up").await;
 }
 
 /// Rewrites the cluster file, and makes the nodes that start with it report the base level.

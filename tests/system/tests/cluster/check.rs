@@ -1,6 +1,6 @@
-//! Conditional writes and reads from several client processes while servers are killed and
-//! stopped, and networks are cut in halves: the history of them all is linearizable, and every
-//! increment that was acknowledged is in the sum.
+//! Conditional writes and reads from several client processes during node crashes, pauses and
+//! network partitions. The combined history must be linearizable, and the sum must include every
+//! acknowledged increment.
 
 use annulet::{Bucket, WriteOptions};
 use annulet_history::Outcome;
@@ -11,7 +11,7 @@ use annulet_tests::cluster::{Cluster, binary};
 use std::process::Command;
 use std::time::Duration;
 
-/// Waits until so many more writes were acknowledged, of a key that is not in the history.
+/// Waits for this many more acknowledged writes to a key outside the history.
 async fn progress(bucket: &Bucket, writes: usize) {
     let quick = WriteOptions {
         timeout: Some(Duration::from_secs(1)),
@@ -26,8 +26,8 @@ async fn progress(bucket: &Bucket, writes: usize) {
     .await;
 }
 
-/// Every increment that was acknowledged is in the sum.
-async fn adds_up(bucket: &Bucket, counting: Counting) {
+/// Checks that the sum includes every acknowledged increment.
+async fn check_sum(bucket: &Bucket, counting: Counting) {
     until("increments succeed", async || counting.acknowledged() > 10).await;
     // The other clients make progress too, however slow the machine is.
     progress(bucket, 200).await;
@@ -37,7 +37,7 @@ async fn adds_up(bucket: &Bucket, counting: Counting) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_what_clients_saw_while_servers_were_killed_and_stopped_is_linearizable() {
+async fn long_tier_history_is_linearizable_under_node_crashes_and_pauses() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let bucket = client.bucket("strong");
@@ -57,20 +57,20 @@ async fn long_tier_what_clients_saw_while_servers_were_killed_and_stopped_is_lin
         progress(&bucket, 20).await;
         cluster.signal(stopped, "CONT");
     }
-    adds_up(&bucket, counting).await;
+    check_sum(&bucket, counting).await;
     let recorded = checks.stop().await;
     recorded.expect_linearizable();
     let ok = recorded.count(|outcome| matches!(outcome, Outcome::Ok(_)));
-    assert!(ok > 500, "{ok} operations are not much of a history");
+    assert!(ok > 500, "history too short: {ok} successful operations");
     client.close().await;
 }
 
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_what_clients_on_both_sides_of_a_cut_saw_is_linearizable() {
+async fn long_tier_history_is_linearizable_across_a_network_partition() {
     use annulet::ReadOptions;
     use annulet_tests::cluster::regions::{Outage, Regions};
-    // Three servers own every key, and two of them stand on one side: there is the majority.
+    // Every key has three replicas. Two of them, the majority, are on one side of the link.
     let Some(regions) = Regions::start_as_one([2, 1], Duration::from_millis(5)).await else {
         return;
     };
@@ -83,7 +83,7 @@ async fn long_tier_what_clients_on_both_sides_of_a_cut_saw_is_linearizable() {
     let checks = Checks::start(commands.into(), regions.cluster.folder(), 1_000);
     let commands = [0, 1].map(|region| regions.command(region));
     let counting = Counting::start(commands.into(), regions.cluster.folder());
-    // As long as each operation of the others on that side may take: some of these fail, too.
+    // Equal to the timeout of the other clients on the minority side, so some of theirs fail too.
     let quick = ReadOptions {
         timeout: Some(Duration::from_secs(1)),
         ..ReadOptions::default()
@@ -93,16 +93,16 @@ async fn long_tier_what_clients_on_both_sides_of_a_cut_saw_is_linearizable() {
         regions.cut(outage);
         progress(&bucket, 20).await;
         let read = alone.get_with("progress", &quick).await;
-        assert!(read.is_err(), "{outage:?}: one of three said {read:?}");
+        assert!(read.is_err(), "{outage:?}: the minority returned {read:?}");
         regions.heal(outage);
     }
-    adds_up(&bucket, counting).await;
+    check_sum(&bucket, counting).await;
     let recorded = checks.stop().await;
     recorded.expect_linearizable();
     let ok = recorded.count(|outcome| matches!(outcome, Outcome::Ok(_)));
     let failed = recorded.operations.len() - ok;
-    assert!(ok > 200, "{ok} operations are not much of a history");
-    assert!(failed > 0, "nobody noticed a cut");
+    assert!(ok > 200, "history too short: {ok} successful operations");
+    assert!(failed > 0, "no operation failed during an outage");
     client.close().await;
     other.close().await;
 }

@@ -1,5 +1,4 @@
-//! Servers whose files were damaged: nothing that is damaged is served, and what the others have
-//! comes back.
+//! Nodes with corrupt files never serve corrupt data, and restore it from the other replicas.
 
 use annulet::{Bucket, Client, Level};
 use annulet_replica::storage::{Change, Family, Store};
@@ -12,14 +11,14 @@ use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::xxh3_64;
 
 const KEYS: usize = 400;
-/// The server whose files are damaged.
-const HURT: usize = 2;
+/// The node whose files are corrupted.
+const VICTIM: usize = 2;
 
 fn key(number: usize) -> String {
     format!("k{number}")
 }
 
-/// Short values and, for every eighth key, one that lies in a file of its own. They are
+/// Returns a short value or, for every eighth key, one that is stored in a blob file. Values are
 /// incompressible, so that a flipped bit hits a value and not the file's metadata.
 fn value(number: usize) -> Bytes {
     let length = if number.is_multiple_of(8) {
@@ -31,8 +30,8 @@ fn value(number: usize) -> Bytes {
     (0..).flat_map(word).take(length).collect()
 }
 
-/// Three servers with the same keys; the last one was killed, and has all in its log.
-async fn hurt_one() -> Cluster {
+/// Starts three nodes with the same keys and kills the last. All its data is in its WAL.
+async fn start_and_kill_victim() -> Cluster {
     let options = Options {
         limits: "damage_wait_ms = 1\nsweep_ms = 10\nreclaim_ms = 600000\n".into(),
         ..Options::servers(3)
@@ -48,20 +47,20 @@ async fn hurt_one() -> Cluster {
             .unwrap();
     }
     client.close().await;
-    cluster.kill(HURT);
+    cluster.kill(VICTIM);
     cluster
 }
 
 fn store(cluster: &Cluster) -> PathBuf {
-    cluster.data(HURT).join("store")
+    cluster.data(VICTIM).join("store")
 }
 
-/// The store's files of this kind, the shortest name first. Without that of its notes: a server
-/// whose chain of epochs is damaged does not start.
+/// Returns the store's files with this extension, sorted by name. Skips the `Notes` family,
+/// because a node with a corrupt metadata log does not start.
 fn files(store: &Path, kind: &str) -> Vec<PathBuf> {
     let all = std::fs::read_dir(store).unwrap();
     let paths = all.map(|file| file.unwrap().path());
-    // The first of all notes is the first view of the chain.
+    // The first key of that family is the first view of the metadata log.
     let has_notes = |path: &PathBuf| {
         let bytes = std::fs::read(path).unwrap();
         bytes[..bytes.len().min(16)]
@@ -76,7 +75,7 @@ fn files(store: &Path, kind: &str) -> Vec<PathBuf> {
     files
 }
 
-/// Writes everything out into sorted files.
+/// Flushes all data to SST files.
 fn settle(store: &Path) {
     let sizes = Sizes {
         cache: 8 << 20,
@@ -99,13 +98,13 @@ fn flip(path: &Path, at: impl Fn(usize) -> usize) {
     std::fs::write(path, bytes).unwrap();
 }
 
-/// How many keys are served as they were written; one that is not must not be answered at all.
+/// Counts the keys that return the written value. Any other key must fail with a retryable error.
 async fn served(bucket: &Bucket, level: Level) -> usize {
     let keys = (0..KEYS).map(|number| Bytes::from(key(number)));
     let entries = bucket.multi_get_with(keys, &read_at(level)).await;
     let right = |(number, entry): (usize, annulet::Result<Option<annulet::Entry>>)| match entry {
         Ok(Some(entry)) => {
-            assert!(entry.value == value(number), "k{number} is served damaged");
+            assert!(entry.value == value(number), "k{number} is served corrupt");
             true
         }
         Ok(None) => panic!("k{number} is served as absent"),
@@ -123,12 +122,12 @@ async fn served(bucket: &Bucket, level: Level) -> usize {
 
 async fn metric(cluster: &Cluster, name: &str) -> f64 {
     let tls = wire::tls(cluster, Some("tester"));
-    wire::metric(&cluster.address(HURT), &tls, name).await
+    wire::metric(&cluster.address(VICTIM), &tls, name).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn flipped_bits_in_files_are_found_and_brought_back_from_the_replicas() {
-    let mut cluster = hurt_one().await;
+async fn flipped_bits_are_detected_and_restored_from_the_replicas() {
+    let mut cluster = start_and_kill_victim().await;
     let path = store(&cluster);
     settle(&path);
     let (sorted, values) = (files(&path, "sst"), files(&path, "blob"));
@@ -140,15 +139,15 @@ async fn flipped_bits_in_files_are_found_and_brought_back_from_the_replicas() {
     for file in &values {
         flip(file, |length| length / 2);
     }
-    cluster.restart(HURT).await;
+    cluster.restart(VICTIM).await;
     let client = cluster.client().await;
     let bucket = client.bucket("default");
-    assert_eq!(served(&bucket, Level::Quorum).await, KEYS, "two are well");
-    // A client beside the damaged server asks it first, so that it looks at all that it has.
+    assert_eq!(served(&bucket, Level::Quorum).await, KEYS, "at quorum");
+    // A client in the corrupt node's zone asks it first, so that the node reads every record.
     let mut profile = cluster.profile();
-    profile.zone = Some(format!("z{HURT}"));
+    profile.zone = Some(format!("z{VICTIM}"));
     let near = Client::connect(profile).await.unwrap();
-    until("what is damaged is brought back", async || {
+    until("the corrupt records are restored", async || {
         let refused = metric(&cluster, "annulet_refusals_total").await;
         served(&near.bucket("default"), Level::One).await == KEYS
             && refused == metric(&cluster, "annulet_refusals_total").await
@@ -158,9 +157,9 @@ async fn flipped_bits_in_files_are_found_and_brought_back_from_the_replicas() {
     assert!(metric(&cluster, "annulet_restored_total").await > 0.0);
     near.close().await;
     assert!(
-        cluster.log(HURT).contains("corrupt"),
+        cluster.log(VICTIM).contains("corrupt"),
         "{}",
-        cluster.log(HURT)
+        cluster.log(VICTIM)
     );
     client.close().await;
     cluster.kill(0);
@@ -170,8 +169,8 @@ async fn flipped_bits_in_files_are_found_and_brought_back_from_the_replicas() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn alone_a_damaged_server_serves_what_is_well_and_nothing_else() {
-    let mut cluster = hurt_one().await;
+async fn corrupt_node_without_peers_serves_only_intact_records() {
+    let mut cluster = start_and_kill_victim().await;
     let path = store(&cluster);
     settle(&path);
     files(&path, "sst")
@@ -182,50 +181,53 @@ async fn alone_a_damaged_server_serves_what_is_well_and_nothing_else() {
         .for_each(|file| flip(file, |length| length / 3));
     cluster.kill(0);
     cluster.kill(1);
-    cluster.restart(HURT).await;
+    cluster.restart(VICTIM).await;
     let client = cluster.client_with(|config| {
         config.timeout = std::time::Duration::from_millis(500);
     });
     let bucket = client.await.bucket("default");
-    // It waits a moment for the others first, in case that one of them knows better.
-    until("it answers", async || served(&bucket, Level::One).await > 0).await;
+    // The node first waits briefly for its peers, in case one of them detects a rollback.
+    until("a key is served", async || {
+        served(&bucket, Level::One).await > 0
+    })
+    .await;
     let right = served(&bucket, Level::One).await;
     assert!((1..KEYS).contains(&right), "{right} of {KEYS} are served");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_leaves_although_a_part_of_its_files_cannot_be_read() {
+async fn node_with_an_unreadable_block_can_be_decommissioned() {
     let mut cluster = Cluster::start(4).await;
     let (admin, client) = (cluster.admin().await, cluster.client().await);
-    // Nobody else has what has one replica.
+    // A bucket with one replica has no other copy to restore from.
     admin.delete_bucket("single").await.unwrap();
-    // Few of them fill a block, so that it is a small part of the ring.
+    // Few such values fit in a block, so one block covers a small part of the ring.
     let value = |number: usize| Bytes::from(vec![number as u8; 1_500]);
     let rows = (0..1_000).map(|number| (Bytes::from(key(number)), value(number)));
     let bucket = client.bucket("default");
     let written = bucket.multi_put_with(rows, &write_at(Level::All)).await;
     assert!(written.iter().all(Result::is_ok), "{written:?}");
-    cluster.kill(HURT);
+    cluster.kill(VICTIM);
     let path = store(&cluster);
     settle(&path);
     let sorted = files(&path, "sst").into_iter();
     let records = sorted.max_by_key(|file| std::fs::metadata(file).unwrap().len());
     flip(&records.unwrap(), |_| 100);
-    cluster.restart(HURT).await;
+    cluster.restart(VICTIM).await;
 
     let view = admin.newest_view().await.unwrap();
     let mut members = view.members.iter();
-    let leaves = members.find(|member| member.address == cluster.address(HURT));
+    let leaves = members.find(|member| member.address == cluster.address(VICTIM));
     let leaves = leaves.unwrap().id;
     admin.remove_member(leaves).await.unwrap();
-    until_within(MOVES, "it is gone", async || {
+    until_within(MOVES, "the node is removed", async || {
         let view = admin.newest_view().await.unwrap();
         view.member(leaves).is_none()
     })
     .await;
-    let said = cluster.log(HURT);
+    let said = cluster.log(VICTIM);
     assert!(said.contains("part of the store"), "{said}");
-    cluster.kill(HURT);
+    cluster.kill(VICTIM);
     let keys = (0..1_000).map(|number| Bytes::from(key(number)));
     let found = bucket.multi_get(keys).await;
     for (number, entry) in found.into_iter().enumerate() {
@@ -234,19 +236,19 @@ async fn a_server_leaves_although_a_part_of_its_files_cannot_be_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_that_was_torn_is_read_up_to_there_and_the_rest_comes_from_the_replicas() {
-    let mut cluster = hurt_one().await;
+async fn torn_wal_is_replayed_and_its_tail_is_restored_from_the_replicas() {
+    let mut cluster = start_and_kill_victim().await;
     let log = files(&store(&cluster), "log").pop().unwrap();
     let length = wal::unpadded(&std::fs::read(&log).unwrap()).len() as u64;
-    assert!(length > 10_000, "all is in the log");
+    assert!(length > 10_000, "the data is not in the WAL");
     let file = std::fs::File::options().write(true).open(&log).unwrap();
     file.set_len(length - 5_000).unwrap();
-    cluster.restart(HURT).await;
+    cluster.restart(VICTIM).await;
     let client = cluster.client().await;
     let bucket = client.bucket("default");
     assert_eq!(served(&bucket, Level::Quorum).await, KEYS);
     let all_serve = async || served(&bucket, Level::All).await == KEYS;
-    until("it has recovered its metadata", all_serve).await;
+    until("the node has recovered its metadata", all_serve).await;
     client.close().await;
     cluster.kill(0);
     cluster.kill(1);
@@ -255,8 +257,8 @@ async fn a_log_that_was_torn_is_read_up_to_there_and_the_rest_comes_from_the_rep
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_log_or_a_missing_file_keeps_the_server_down_and_says_what_to_do() {
-    let mut cluster = hurt_one().await;
+async fn corrupt_wal_or_missing_file_fails_startup_with_advice() {
+    let mut cluster = start_and_kill_victim().await;
     let path = store(&cluster);
     let log = files(&path, "log").pop().unwrap();
     let sound = std::fs::read(&log).unwrap();
@@ -268,15 +270,15 @@ async fn a_damaged_log_or_a_missing_file_keeps_the_server_down_and_says_what_to_
     let lost = files(&path, "sst").pop().unwrap();
     std::fs::remove_file(&lost).unwrap();
     refuses_to_start(&mut cluster).await;
-    // The others serve all of it.
+    // The other replicas serve every key.
     let client = cluster.client().await;
     assert_eq!(served(&client.bucket("default"), Level::Quorum).await, KEYS);
 }
 
 async fn refuses_to_start(cluster: &mut Cluster) {
-    let before = cluster.log(HURT).len();
-    assert_eq!(cluster.try_restart(HURT).await, "", "it must not serve");
-    let said = cluster.log(HURT).split_off(before);
+    let before = cluster.log(VICTIM).len();
+    assert_eq!(cluster.try_restart(VICTIM).await, "", "the node started");
+    let said = cluster.log(VICTIM).split_off(before);
     assert!(said.contains("cannot open the store"), "{said}");
-    assert!(said.contains("--replace ID"), "what to do: {said}");
+    assert!(said.contains("--replace ID"), "no advice: {said}");
 }

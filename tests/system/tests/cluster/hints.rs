@@ -1,4 +1,4 @@
-//! What is written while owners are away reaches them afterwards, by the servers' own doing.
+//! Hinted handoff: nodes deliver missed writes to returning replicas without help from a client.
 
 use annulet::{Bucket, Client, ErrorKind, Level};
 use annulet_tests::cluster::calls::{owners, read_at, until, write_at};
@@ -6,7 +6,7 @@ use annulet_tests::cluster::relay::Passage;
 use annulet_tests::cluster::{Cluster, Options};
 use bytes::Bytes;
 
-/// Records that wait for others, at all servers that answer.
+/// Counts the pending hints on all reachable nodes.
 async fn waiting(client: &Client) -> u64 {
     let reports = client.hints().await.into_iter();
     let reports = reports.filter_map(|hints| hints.report.ok());
@@ -15,9 +15,9 @@ async fn waiting(client: &Client) -> u64 {
     reports.map(waiting).sum()
 }
 
-/// Waits until every server says that it keeps nothing for others any more.
-async fn until_handed_over(client: &Client) {
-    until("hints are handed over", async || {
+/// Waits until every node reports that it has no pending hints.
+async fn until_hints_delivered(client: &Client) {
+    until("all hints are delivered", async || {
         let members = client.hints().await;
         let mut reports = members.iter().map(|hints| hints.report.as_ref());
         reports.all(|report| report.is_ok_and(|report| report.waiting.is_empty()))
@@ -25,12 +25,12 @@ async fn until_handed_over(client: &Client) {
     .await;
 }
 
-/// Ends a client that has read from all owners, and fails if one of them lacked something: repairs
-/// follow the results of reads.
+/// Closes a client that has read from all replicas, and fails if it made a read repair. Closing
+/// comes first because repairs run after the reads return.
 async fn expect_no_repairs(client: &Client) {
     client.close().await;
     let repairs = client.statistics().repairs;
-    assert_eq!(repairs, 0, "every owner had it by itself");
+    assert_eq!(repairs, 0, "a replica needed read repair");
 }
 
 async fn value(bucket: &Bucket, key: &str, level: Level) -> Option<Bytes> {
@@ -39,9 +39,9 @@ async fn value(bucket: &Bucket, key: &str, level: Level) -> Option<Bytes> {
     entry.map(|entry| entry.value)
 }
 
-/// Opens connections, so that what a test measures is not their making.
+/// Opens the connections in advance, so that tests do not measure connection setup.
 async fn warm_up(bucket: &Bucket) {
-    until("all servers can be reached", async || {
+    until("all replicas are reachable", async || {
         bucket
             .put_with("warm", "v", &write_at(Level::All))
             .await
@@ -51,7 +51,7 @@ async fn warm_up(bucket: &Bucket) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_closes_at_once_leaves_its_hints_first() {
+async fn client_stores_its_hints_before_close_returns() {
     let mut cluster = Cluster::start(3).await;
     let other = cluster.client().await;
     cluster.kill(1);
@@ -75,7 +75,7 @@ async fn a_client_that_stops_waiting_for_a_silent_replica_has_stored_its_hint() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_was_away_is_given_what_it_missed() {
+async fn restarted_node_receives_missed_writes_as_hints() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let bucket = client.bucket("default");
@@ -94,13 +94,13 @@ async fn a_server_that_was_away_is_given_what_it_missed() {
     for number in 40..50 {
         bucket.delete(key(number)).await.unwrap();
     }
-    until("hints are kept", async || waiting(&client).await >= 50).await;
+    until("hints are stored", async || waiting(&client).await >= 50).await;
     client.close().await;
 
     // No client reads or writes from here on.
     cluster.restart(2).await;
     let looker = cluster.client().await;
-    until_handed_over(&looker).await;
+    until_hints_delivered(&looker).await;
     looker.close().await;
     cluster.kill(0);
     cluster.kill(1);
@@ -120,7 +120,7 @@ async fn a_server_that_was_away_is_given_what_it_missed() {
     }
 }
 
-/// Six servers behind relays, and a key: its owners, and the others.
+/// Starts six nodes behind relays. Also returns the key's replicas and the remaining nodes.
 async fn six(key: &str) -> (Cluster, [Vec<usize>; 2]) {
     let options = Options {
         relays: true,
@@ -142,7 +142,7 @@ fn cut(cluster: &Cluster, nodes: &[usize], passage: Passage) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_with_every_owner_cut_off_a_write_is_taken_and_reaches_them_after() {
+async fn long_tier_write_with_all_replicas_unreachable_is_delivered_later() {
     let (mut cluster, [owners, others]) = six("k").await;
     let client = cluster.client().await;
     let bucket = client.bucket("default");
@@ -162,9 +162,9 @@ async fn long_tier_with_every_owner_cut_off_a_write_is_taken_and_reaches_them_af
     assert_eq!(
         theirs.unwrap(),
         "new",
-        "another client finds it at the same servers"
+        "another client must read it from the same fallback nodes"
     );
-    // What others keep counts at no other level.
+    // Hints count only at level `available`.
     for level in [Level::One, Level::Quorum] {
         let error = bucket
             .put_with("k", "never", &write_at(level))
@@ -180,21 +180,21 @@ async fn long_tier_with_every_owner_cut_off_a_write_is_taken_and_reaches_them_af
         .await
         .unwrap();
 
-    // It is durable where it is kept.
+    // Hints survive a crash of the fallback nodes.
     for node in &others {
         cluster.kill(*node);
     }
     for node in &others {
         cluster.restart(*node).await;
     }
-    until("the servers that hold it answer", async || {
+    until("the fallback nodes return the hint", async || {
         value(&bucket, "k", Level::Available).await.unwrap() == last
     })
     .await;
     client.close().await;
     cut(&cluster, &owners, Passage::Open);
     let looker = cluster.client().await;
-    until_handed_over(&looker).await;
+    until_hints_delivered(&looker).await;
     for node in &others {
         cluster.kill(*node);
     }
@@ -208,7 +208,7 @@ async fn long_tier_with_every_owner_cut_off_a_write_is_taken_and_reaches_them_af
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_delete_at_available_reaches_the_owners_after() {
+async fn delete_at_available_reaches_the_replicas_later() {
     let (cluster, [owners, others]) = six("k").await;
     let client = cluster.client().await;
     let bucket = client.bucket("default");
@@ -224,7 +224,7 @@ async fn a_delete_at_available_reaches_the_owners_after() {
     client.close().await;
     cut(&cluster, &owners, Passage::Open);
     let looker = cluster.client().await;
-    until_handed_over(&looker).await;
+    until_hints_delivered(&looker).await;
     cut(&cluster, &others, Passage::Refused);
     assert_eq!(
         value(&looker.bucket("default"), "k", Level::All).await,
@@ -234,7 +234,7 @@ async fn a_delete_at_available_reaches_the_owners_after() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_reaches_nobody_says_that_nothing_was_applied() {
+async fn write_with_all_nodes_unreachable_reports_not_applied() {
     let (cluster, _) = six("k").await;
     let client = cluster.client().await;
     let bucket = client.bucket("default");
@@ -242,8 +242,8 @@ async fn a_client_that_reaches_nobody_says_that_nothing_was_applied() {
     cut(&cluster, &[0, 1, 2, 3, 4, 5], Passage::Refused);
     let mut options = write_at(Level::Available);
     options.timeout = Some(std::time::Duration::from_millis(500));
-    // Connections that stood are noticed to be gone by the first that tries them.
-    until("nothing is sent any more", async || {
+    // An open connection is detected as closed only by the first request that uses it.
+    until("the put fails without being sent", async || {
         let error = bucket.put_with("k", "v", &options).await.unwrap_err();
         assert!(
             [ErrorKind::Unavailable, ErrorKind::Timeout].contains(&error.kind()),
@@ -255,7 +255,7 @@ async fn a_client_that_reaches_nobody_says_that_nothing_was_applied() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_writes_that_share_their_messages_each_reaches_a_server_that_was_away() {
+async fn every_write_of_a_batch_reaches_a_replica_that_was_down() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let bucket = client.bucket("default");
@@ -264,10 +264,10 @@ async fn of_writes_that_share_their_messages_each_reaches_a_server_that_was_away
     let keys = || (0..40).map(|number| Bytes::from(format!("k{number}")));
     let written = bucket.multi_put(keys().zip(keys())).await;
     assert!(written.iter().all(Result::is_ok), "{written:?}");
-    until("hints are kept", async || waiting(&client).await >= 40).await;
+    until("hints are stored", async || waiting(&client).await >= 40).await;
 
     cluster.restart(2).await;
-    until_handed_over(&client).await;
+    until_hints_delivered(&client).await;
     client.close().await;
     cluster.kill(0);
     cluster.kill(1);

@@ -1,5 +1,5 @@
-//! Connections that mean no good, or nothing at all: each test lets them loose on a server, while
-//! a well-behaved client goes on and must not notice.
+//! Hostile and idle connections. Each test opens them against its own node, while a well-behaved
+//! client keeps running and must not be affected.
 
 use annulet_tests::cluster::frames::{self, NEWEST};
 use annulet_tests::cluster::machine::allow_open_files;
@@ -16,18 +16,18 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::client::TlsStream;
 
 async fn within<T>(what: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, what).await.expect("in time")
+    timeout(PATIENCE, what).await.expect("timed out")
 }
 
-/// Waits until the server has closed, and gives what it said before.
-async fn rest(stream: &mut (impl AsyncRead + Unpin)) -> Vec<u8> {
+/// Reads until the node closes the connection, and returns the bytes received.
+async fn read_until_closed(stream: &mut (impl AsyncRead + Unpin)) -> Vec<u8> {
     let mut said = Vec::new();
-    // It may end with a reset, or without the last word of TLS.
+    // The connection may end with a reset, or without a TLS `close_notify`.
     let _ = within(stream.read_to_end(&mut said)).await;
     said
 }
 
-/// The content of the first frame of this kind in what came over HTTP/2.
+/// Returns the payload of the first HTTP/2 frame of this type.
 fn frame_of(mut said: &[u8], kind: u8) -> Option<&[u8]> {
     while let [a, b, c, is, ..] = *said {
         let end = 9 + u32::from_be_bytes([0, a, b, c]) as usize;
@@ -40,16 +40,16 @@ fn frame_of(mut said: &[u8], kind: u8) -> Option<&[u8]> {
     None
 }
 
-/// Why the server has ended an HTTP/2 connection, if it could say so.
+/// Returns the error code of the node's GOAWAY frame, if one arrived.
 fn goaway(said: &[u8]) -> Option<u8> {
-    // The last stream, and four bytes of a reason.
+    // The payload is the last stream id, then a four-byte error code.
     frame_of(said, 7).map(|content| content[7])
 }
 
 const NO_ERROR: u8 = 0;
 const ENHANCE_YOUR_CALM: u8 = 0xb;
 
-/// An HTTP/2 connection on which the server has said something.
+/// Opens an HTTP/2 connection and waits for the node's first byte.
 async fn idle(address: &str, tls: &Arc<ClientConfig>) -> TlsStream<TcpStream> {
     let mut stream = wire::connect(address, tls).await.unwrap();
     stream.write_all(&frames::preface()).await.unwrap();
@@ -58,7 +58,7 @@ async fn idle(address: &str, tls: &Arc<ClientConfig>) -> TlsStream<TcpStream> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_ten_thousand_idle_connections_take_bounded_memory_and_no_place_of_others() {
+async fn long_tier_idle_connections_use_bounded_memory_and_block_no_client() {
     const CONNECTIONS: u64 = 10_000;
     const AT_ONCE: u64 = 50;
     allow_open_files(CONNECTIONS + 1_000);
@@ -77,7 +77,7 @@ async fn long_tier_ten_thousand_idle_connections_take_bounded_memory_and_no_plac
     }
     let open = within(opening.join_all()).await;
     assert!(scene.metric("annulet_connections").await >= CONNECTIONS);
-    // A newcomer is served like before.
+    // A new client is still served.
     let newcomer = scene.cluster.client().await;
     newcomer.bucket("default").get("k1").await.unwrap();
     let grown = scene.grown();
@@ -88,7 +88,7 @@ async fn long_tier_ten_thousand_idle_connections_take_bounded_memory_and_no_plac
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_connections_that_come_and_go_leave_nothing_behind() {
+async fn long_tier_connection_churn_leaks_no_memory() {
     const ROUND: usize = 1_500;
     let scene = Scene::begin("").await;
     let tls = scene.tls(false, "h2");
@@ -125,7 +125,7 @@ async fn long_tier_connections_that_come_and_go_leave_nothing_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_strangers_that_take_all_places_lose_them_to_who_comes_later() {
+async fn long_tier_anonymous_connections_are_evicted_at_the_connection_limit() {
     const PLACES: u64 = 50;
     let scene = Scene::begin(&format!("connections = {PLACES}")).await;
     let (address, tls) = (scene.address(), scene.tls(false, "h2"));
@@ -139,18 +139,18 @@ async fn long_tier_strangers_that_take_all_places_lose_them_to_who_comes_later()
         drop(within(connect_tcp(&address)).await);
     }
     // One byte was read before.
-    let said = [vec![0], rest(&mut first).await].concat();
+    let said = [vec![0], read_until_closed(&mut first).await].concat();
     assert_eq!(goaway(&said), Some(NO_ERROR), "{said:?}");
     assert!(scene.metric("annulet_connections").await <= PLACES);
     let closed = "annulet_connections_closed_total{why=\"room\"}";
     assert!(scene.metric(closed).await > 2 * PLACES);
-    // The client has a certificate of the cluster, and kept its place.
+    // The client has a cluster certificate, so its connection was not evicted.
     let opened = scene.client.statistics().connections;
     assert_eq!(opened, opened_before);
     scene.end(64 * MIB).await;
 }
 
-/// Sends a byte at a time until the server has had enough, and gives what it said.
+/// Sends one byte at a time until the node responds or closes. Returns the response.
 async fn trickle(mut stream: impl AsyncRead + AsyncWrite + Unpin, bytes: Vec<u8>) -> Vec<u8> {
     for byte in bytes {
         if stream.write_all(&[byte]).await.is_err() || stream.flush().await.is_err() {
@@ -161,19 +161,19 @@ async fn trickle(mut stream: impl AsyncRead + AsyncWrite + Unpin, bytes: Vec<u8>
         match timeout(wait, stream.read(&mut said)).await {
             Ok(Ok(0) | Err(_)) => return Vec::new(),
             Ok(Ok(read)) => {
-                let more = rest(&mut stream).await;
+                let more = read_until_closed(&mut stream).await;
                 return [&said[..read], &more].concat();
             }
             Err(_) => {}
         }
     }
-    rest(&mut stream).await
+    read_until_closed(&mut stream).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_who_sends_a_byte_at_a_time_is_cut_off_in_time() {
+async fn long_tier_slow_senders_are_disconnected() {
     const EACH: usize = 20;
-    /// Far more than passes in the time that it has.
+    /// Far more bytes than can be sent before the deadline.
     const LENGTH: usize = 2_000;
     let scene = Scene::begin("handshake_ms = 1000\nrequest_ms = 1000\nidle_ms = 1500").await;
     let mut slow: JoinSet<(&str, Vec<u8>, &[u8])> = JoinSet::new();
@@ -199,7 +199,7 @@ async fn long_tier_who_sends_a_byte_at_a_time_is_cut_off_in_time() {
         let shown = String::from_utf8_lossy(&said);
         assert!(said.starts_with(expected), "{what}: {shown}");
     }
-    // Over HTTP/2 a connection says more by itself, so only its end is looked at.
+    // An HTTP/2 node sends frames unprompted, so only check that the connection closes.
     let mut slow = JoinSet::new();
     for _ in 0..EACH {
         let mut stream = scene.connect(true, "h2").await;
@@ -212,15 +212,15 @@ async fn long_tier_who_sends_a_byte_at_a_time_is_cut_off_in_time() {
                 }
                 sleep(Duration::from_millis(50)).await;
             }
-            panic!("all of it was taken");
+            panic!("the node accepted all bytes");
         });
     }
     within(slow.join_all()).await;
     scene.end(64 * MIB).await;
 }
 
-/// Sends as much as the server takes of what never ends, and gives how much that was and what it
-/// said.
+/// Sends `first`, then repeats `again` up to `most` bytes or until the node closes. Returns the
+/// number of repeated bytes sent, and the response.
 async fn flood(
     stream: TlsStream<TcpStream>,
     first: Vec<u8>,
@@ -247,24 +247,24 @@ async fn flood(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_headers_that_are_too_long_are_refused_before_they_are_kept() {
+async fn long_tier_oversized_headers_are_rejected_without_being_buffered() {
     const MOST: usize = 32 << 20;
     let scene = Scene::begin("idle_ms = 2000").await;
     for round in 0..5 {
         let known = round % 2 == 0;
-        // One header that never ends, and headers without end.
+        // One endless header, then an endless list of headers.
         for again in ["x".repeat(1_000), format!("x: {}\r\n", "x".repeat(1_000))] {
             let first = b"GET /healthz HTTP/1.1\r\nhost: test\r\ny: ".to_vec();
             let stream = scene.connect(known, "http/1.1").await;
             let (sent, said) = flood(stream, first, again.into_bytes(), MOST).await;
-            assert!(sent < MOST, "all of it was taken");
+            assert!(sent < MOST, "the node accepted all bytes");
             let shown = String::from_utf8_lossy(&said);
             assert!(
                 said.is_empty() || said.starts_with(b"HTTP/1.1 431 "),
                 "{shown}"
             );
         }
-        // Headers whose end is always announced for later: with content, and without any.
+        // Endless CONTINUATION frames, with and without a payload.
         for block in [frames::header("x", &"x".repeat(1_000), false), Vec::new()] {
             let first = [
                 frames::preface(),
@@ -273,12 +273,12 @@ async fn long_tier_headers_that_are_too_long_are_refused_before_they_are_kept() 
             let again = frames::continuation(1, &block);
             let stream = scene.connect(known, "h2").await;
             let (sent, said) = flood(stream, first.concat(), again, MOST).await;
-            assert!(sent < MOST, "all of it was taken");
-            // Its last words can be lost where it has closed with bytes unread.
+            assert!(sent < MOST, "the node accepted all bytes");
+            // The GOAWAY frame can be lost if the node closes with unread input.
             let why = goaway(&said).unwrap_or(ENHANCE_YOUR_CALM);
             assert_eq!(why, ENHANCE_YOUR_CALM, "{said:?}");
         }
-        // A long header that is remembered, and then stands in each byte.
+        // An HPACK bomb: one long indexed header, then many one-byte references to it.
         let bomb = [
             frames::get("/healthz"),
             frames::header("x", &"x".repeat(4_000), true),
@@ -298,9 +298,9 @@ async fn long_tier_headers_that_are_too_long_are_refused_before_they_are_kept() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_garbage_after_the_handshake_ends_its_own_connection_only() {
+async fn long_tier_garbage_after_the_handshake_closes_only_its_connection() {
     let scene = Scene::begin("request_ms = 2000\nidle_ms = 2000").await;
-    // The same each time, and like nothing.
+    // Deterministic pseudo-random bytes.
     let noise = |length: usize, seed: usize| -> Vec<u8> {
         let next = |n: usize| (n.wrapping_mul(2_654_435_761) >> 13) as u8;
         (0..length).map(|n| next(n + 7 * seed)).collect()
@@ -319,7 +319,7 @@ async fn long_tier_garbage_after_the_handshake_ends_its_own_connection_only() {
             let all = [first, noise(10_000 + round, round)].concat();
             say(stream, &all).await;
         }
-        // Bytes that are not even TLS any more.
+        // Bytes that are not valid TLS records.
         let stream = scene.connect(false, "h2").await;
         let (tcp, _) = stream.into_inner();
         say(tcp, &noise(10_000, round)).await;
@@ -328,10 +328,10 @@ async fn long_tier_garbage_after_the_handshake_ends_its_own_connection_only() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_floods_of_frames_are_ended_or_borne() {
+async fn long_tier_frame_floods_are_cut_off_or_tolerated() {
     const MOST: usize = 8 << 20;
     let scene = Scene::begin("idle_ms = 1000").await;
-    // Requests that are taken back at once: HTTP/2's rapid reset.
+    // HTTP/2 rapid reset: each request is cancelled immediately.
     for path in ["/healthz", "/metrics"] {
         let mut burst = frames::preface();
         for stream in (1..40_000).step_by(2) {
@@ -357,7 +357,7 @@ async fn long_tier_floods_of_frames_are_ended_or_borne() {
             eprintln!("{what}: {sent} bytes taken, {} answered", said.len());
         });
     }
-    // Who does not read what is answered is not read any more either, and then has no request.
+    // The node stops reading from a peer that reads no replies, then closes it as idle.
     let mut deaf = idle(&scene.address(), &scene.tls(true, "h2")).await;
     let pings = frames::ping().repeat(1_000);
     let talk = async {
@@ -367,7 +367,7 @@ async fn long_tier_floods_of_frames_are_ended_or_borne() {
         deaf.flush().await
     };
     let talked = within(talk).await;
-    assert!(talked.is_err(), "all of it was taken");
+    assert!(talked.is_err(), "the node accepted all bytes");
     within(floods.join_all()).await;
     scene.end(64 * MIB).await;
 }

@@ -1,5 +1,5 @@
-//! A disk is lost for good, and with it what buckets of one and two replicas had there: moves wait
-//! until somebody accepts the loss, then all goes on with what is left.
+//! Permanent disk loss in buckets with one or two replicas. Moves are blocked until an operator
+//! accepts the loss, and then continue with the surviving data.
 
 use annulet::admin::{MemberState, NodeId, View};
 use annulet::{BucketOptions, Client, Level, Mode};
@@ -8,10 +8,10 @@ use annulet_tests::cluster::{Cluster, binary};
 use std::process::{Command, Stdio};
 
 const KEYS: usize = 60;
-/// Buckets by how many replicas they have.
+/// Bucket names and their replication factors.
 const BUCKETS: [(&str, u8); 3] = [("one", 1), ("two", 2), ("three", 3)];
 
-/// Runs `annulet cluster` with nobody at the terminal: its exit code, and all that it prints.
+/// Runs `annulet cluster` without a terminal. Returns the exit code and all output.
 fn run(cluster: &Cluster, args: &[&str]) -> (i32, String) {
     let path = cluster.folder().join("boss.toml");
     cluster.admin_profile().save(&path).unwrap();
@@ -44,7 +44,7 @@ async fn fill(client: &Client) {
     }
 }
 
-/// Keys of the bucket of one replica that a server owns.
+/// Returns the keys of bucket `one` whose only replica is this node.
 fn owned(client: &Client, node: usize) -> Vec<String> {
     let (view, bucket) = (client.view(), client.bucket("one"));
     let keys = (0..KEYS).map(|key| format!("key {key}"));
@@ -52,7 +52,8 @@ fn owned(client: &Client, node: usize) -> Vec<String> {
         .collect()
 }
 
-/// Whether a server is the third of any list: there the others are a majority in every bucket.
+/// Whether the node is third in any preference list. In such a partition, the other replicas
+/// are a majority in every bucket.
 fn is_third(view: &View, id: NodeId) -> bool {
     let (place, table) = (view.place(id), &view.table);
     let mut partitions = 0..table.partitions;
@@ -74,13 +75,13 @@ async fn long_tier_after_the_loss_of_two_replicas_is_accepted_a_returning_node_e
     for id in lost {
         client.accept_loss(id).await.unwrap();
     }
-    until_within(MOVES, "all goes on without them", async || {
+    until_within(MOVES, "the lost nodes are removed", async || {
         let view = client.newest_view().await.unwrap();
         let gone = lost.iter().all(|id| view.member(*id).is_none());
         gone && view.table.joint.is_empty()
     })
     .await;
-    // A key of which two owners were lost is read at quorum again, from what the third one had.
+    // A key that lost two replicas is readable at quorum again, rebuilt from the third.
     let bucket = client.bucket("three");
     for key in (0..KEYS).map(|key| format!("key {key}")) {
         let found = bucket.get_with(key.clone(), &read_at(Level::Quorum)).await;
@@ -94,7 +95,7 @@ async fn long_tier_after_the_loss_of_two_replicas_is_accepted_a_returning_node_e
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_what_only_a_lost_disk_had_is_given_up_and_all_else_goes_on() {
+async fn long_tier_accepting_a_disk_loss_drops_only_unreplicated_keys() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.admin().await;
     fill(&client).await;
@@ -110,13 +111,13 @@ async fn long_tier_what_only_a_lost_disk_had_is_given_up_and_all_else_goes_on() 
     cluster.kill(2);
     cluster.lose_data(2, 0, lost);
     cluster.restart(2).await;
-    until_within(MOVES, "all that can go on without it has", async || {
+    until_within(MOVES, "all unblocked moves finish", async || {
         let view = client.newest_view().await.unwrap();
         let state = view.member(lost).map(|member| member.state);
         state == Some(MemberState::Leaving) && !is_third(&view, lost)
     })
     .await;
-    until("it is told what has not", async || {
+    until("the status reports blocked moves", async || {
         let (code, status) = run(&cluster, &["status"]);
         assert_eq!(code, 0, "{status}");
         status.contains("BLOCKED")
@@ -132,7 +133,7 @@ async fn long_tier_what_only_a_lost_disk_had_is_given_up_and_all_else_goes_on() 
     assert!(status.contains(&advice), "{status}");
 
     let (code, said) = run(&cluster, &["recover", "--accept-loss", &node]);
-    assert_eq!(code, 2, "nobody confirms it: {said}");
+    assert_eq!(code, 2, "expected a confirmation error: {said}");
     assert!(said.contains("NO REPLICA left"), "{said}");
     let there = cluster.address(1);
     let (code, said) = run(&cluster, &["recover", "--accept-loss", &there, "--yes"]);
@@ -145,7 +146,7 @@ async fn long_tier_what_only_a_lost_disk_had_is_given_up_and_all_else_goes_on() 
 
     let (code, said) = run(&cluster, &["recover", "--accept-loss", &node, "--yes"]);
     assert_eq!(code, 0, "{said}");
-    until_within(MOVES, "all goes on without it", async || {
+    until_within(MOVES, "the lost node is removed", async || {
         let view = client.newest_view().await.unwrap();
         view.member(lost).is_none() && view.table.joint.is_empty()
     })

@@ -1,4 +1,4 @@
-//! Members that leave and get other shares while real servers serve, and lose nothing.
+//! Joins, decommissions and capacity changes on a running cluster lose no data.
 
 mod load;
 
@@ -16,7 +16,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Waits until the newest view is so.
+/// Waits until the newest view satisfies the predicate.
 async fn until_view(client: &Client, what: &str, is: impl Fn(&View) -> bool) -> Arc<View> {
     let look = async {
         loop {
@@ -32,11 +32,11 @@ async fn until_view(client: &Client, what: &str, is: impl Fn(&View) -> bool) -> 
     seen.unwrap_or_else(|_| {
         let view = client.view();
         let (epoch, joint) = (view.epoch, view.table.joint.len());
-        panic!("waited too long until {what}: epoch {epoch}, {joint} partitions are joint")
+        panic!("timed out waiting until {what}: epoch {epoch}, {joint} partitions are joint")
     })
 }
 
-/// Places in the lists by member.
+/// Counts the replicas of each member.
 fn owned(view: &View) -> BTreeMap<NodeId, usize> {
     let mut owned = BTreeMap::new();
     for place in view.table.regions.iter().flat_map(|table| table.places()) {
@@ -47,13 +47,13 @@ fn owned(view: &View) -> BTreeMap<NodeId, usize> {
     owned
 }
 
-/// Whether nothing moves, and nothing is left to: that may wait for a server that is away.
+/// Whether no move is running or pending. A move can be pending while a node is down.
 fn is_still(view: &View) -> bool {
     let left = RebalancePlan::of(view, &[], &BTreeMap::new());
     left.is_ok_and(|left| left.is_still())
 }
 
-/// Fails unless nobody owns more than this member.
+/// Fails if another member has more replicas than this one.
 fn expect_largest(view: &View, id: NodeId) {
     let owned = owned(view);
     let most = owned.values().max();
@@ -68,12 +68,12 @@ fn id_of(client: &Client, address: &str) -> NodeId {
 
 const KEYS: usize = 300;
 
-/// Whether there is a bucket of one replica, which does not outlive the loss of its server.
+/// Whether the bucket with one replica exists. Its data does not survive the loss of a node.
 fn has_single(client: &Client) -> bool {
     client.view().bucket_named("single").is_some()
 }
 
-/// Values of each kind of bucket, and long ones. Some are deleted again.
+/// Writes short and long values to each kind of bucket, and deletes some of them.
 async fn fill(client: &Client) {
     for key in 0..KEYS {
         let name = format!("key {key}");
@@ -123,14 +123,14 @@ async fn check(client: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_leaves_under_load_and_nothing_is_lost() {
+async fn decommission_under_load_loses_no_data() {
     let mut cluster = Cluster::start(4).await;
     let (admin, client) = (cluster.admin().await, cluster.client().await);
     fill(&client).await;
     let load = Load::start(&cluster).await;
     let leaves = id_of(&client, &cluster.address(3));
     let member = admin.remove_member(leaves).await.unwrap();
-    assert!(member.is_some(), "it is one until it owns nothing");
+    assert!(member.is_some(), "removed before its replicas moved");
     let again = admin.remove_member(leaves).await.unwrap_err();
     assert_eq!(again.kind(), ErrorKind::Conflict);
     until_balanced(&client, 3).await;
@@ -142,7 +142,7 @@ async fn a_server_leaves_under_load_and_nothing_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_gets_another_share_while_others_are_killed() {
+async fn capacity_change_makes_progress_while_another_node_is_down() {
     let mut cluster = Cluster::start(5).await;
     let (admin, client) = (cluster.admin().await, cluster.client().await);
     fill(&client).await;
@@ -152,13 +152,13 @@ async fn a_server_gets_another_share_while_others_are_killed() {
         ..MemberChanges::default()
     };
     admin.set_member(larger, &changes).await.unwrap();
-    until_view(&client, "something moves", |view| {
+    until_view(&client, "a rebalance starts", |view| {
         !view.table.joint.is_empty()
     })
     .await;
     cluster.kill(4);
     let before = owned(&client.newest_view().await.unwrap());
-    until_view(&client, "it gets more while another is away", |view| {
+    until_view(&client, "it gains replicas while a node is down", |view| {
         owned(view)[&larger] > before[&larger]
     })
     .await;
@@ -168,13 +168,13 @@ async fn a_server_gets_another_share_while_others_are_killed() {
     check(&client).await;
 }
 
-/// Waits until every partition has so many owners, and nothing moves.
+/// Waits until every partition has this many replicas and none is moving.
 async fn until_lists_have(client: &Client, owners: usize) {
     let is = |view: &View| {
         let places = owners * view.table.partitions as usize;
         view.table.joint.is_empty() && owned(view).values().sum::<usize>() == places
     };
-    until_view(client, &format!("each list has {owners} owners"), is).await;
+    until_view(client, &format!("each list has {owners} replicas"), is).await;
 }
 
 const SOME_KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -193,7 +193,7 @@ async fn expect_all(client: &Client, bucket: &str, value: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_longer_lists_let_buckets_have_five_replicas_and_get_shorter_without_them() {
+async fn long_tier_list_length_grows_for_five_replicas_and_shrinks_again() {
     let mut cluster = Cluster::start(5).await;
     let (admin, client) = (cluster.admin().await, cluster.client().await);
     fill(&client).await;
@@ -206,7 +206,7 @@ async fn long_tier_longer_lists_let_buckets_have_five_replicas_and_get_shorter_w
     assert_eq!(why.kind(), ErrorKind::InvalidInput);
     assert!(why.message().contains("--list-length 5"), "{why}");
     admin.set_list_length(5).await.unwrap();
-    // Its keys get further owners as the lists get longer.
+    // The bucket's keys gain replicas as the preference lists grow.
     admin.create_bucket("five", &five(Mode::Lww)).await.unwrap();
     put_all(&client, "five", "early").await;
     until_lists_have(&client, 5).await;
@@ -237,7 +237,7 @@ async fn long_tier_longer_lists_let_buckets_have_five_replicas_and_get_shorter_w
     check(&client).await;
 }
 
-/// A cluster of one server that began it, with a strong bucket, and who may change it.
+/// Bootstraps a one-node cluster with a strong bucket. Also returns an admin client.
 async fn bootstrapped() -> (Cluster, Client) {
     let cluster = Cluster::bootstrap().await;
     let admin = cluster.admin().await;
@@ -246,17 +246,17 @@ async fn bootstrapped() -> (Cluster, Client) {
     (cluster, admin)
 }
 
-/// Waits until there are so many members, each owns something, and nothing is left to move.
+/// Waits until there are this many members, each has replicas, and no move is pending.
 pub(super) async fn until_balanced(client: &Client, members: usize) -> Arc<View> {
     let is = |view: &View| {
         let all = view.members.len() == members && owned(view).len() == members;
         all && is_still(view)
     };
-    until_view(client, &format!("{members} servers have their share"), is).await
+    until_view(client, &format!("{members} nodes are balanced"), is).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_one_server_grows_to_three_and_one_that_lost_its_data_is_replaced() {
+async fn long_tier_cluster_grows_to_three_and_replaces_a_node_with_a_lost_disk() {
     let (mut cluster, client) = bootstrapped().await;
     fill(&client).await;
     cluster.join(0, 1).await;
@@ -270,7 +270,7 @@ async fn long_tier_one_server_grows_to_three_and_one_that_lost_its_data_is_repla
     assert_eq!(zone, "z2");
     check(&client).await;
 
-    // An empty disk does not come back under the id that had data.
+    // A node with an empty disk cannot restart under an id that had data.
     cluster.kill(2);
     cluster.start_without_data(2).await;
     let status = cluster.ended(2).await;
@@ -280,8 +280,8 @@ async fn long_tier_one_server_grows_to_three_and_one_that_lost_its_data_is_repla
 
     cluster.lose_data(2, 0, lost);
     cluster.restart(2).await;
-    // The disk of the one in its place is lost as well, before the first is gone.
-    let view = until_view(&client, "the lost one is to go", |view| {
+    // The replacement loses its disk too, before the first node is removed.
+    let view = until_view(&client, "the lost node is leaving", |view| {
         let member = view.member(lost);
         member.is_none_or(|member| member.state.is_to_go())
     })
@@ -292,21 +292,24 @@ async fn long_tier_one_server_grows_to_three_and_one_that_lost_its_data_is_repla
     cluster.lose_data(2, 0, second.unwrap().id);
     cluster.restart(2).await;
     let is_new = |view: &View| place(view, &cluster.address(2)).is_some_and(|(id, _)| id != lost);
-    until_view(&client, "the lost one is replaced", |view| {
+    until_view(&client, "the lost node is replaced", |view| {
         is_new(view) && view.member(lost).is_none()
     })
     .await;
     let view = until_balanced(&client, 3).await;
     assert!(owned(&view).values().all(|count| *count == 256));
-    // What was acknowledged is on two of the three again, whichever is lost.
+    // Acknowledged writes are on two of the three nodes again, so any one can fail.
     cluster.kill(1);
     check(&client).await;
     cluster.restart(1).await;
 
-    // Who has left does not come back.
+    // A decommissioned node cannot rejoin.
     let leaves = id_of(&client, &cluster.address(1));
     client.remove_member(leaves).await.unwrap();
-    until_view(&client, "it is gone", |view| view.member(leaves).is_none()).await;
+    until_view(&client, "the node is removed", |view| {
+        view.member(leaves).is_none()
+    })
+    .await;
     cluster.kill(1);
     cluster.try_restart(1).await;
     let status = cluster.ended(1).await;
@@ -316,9 +319,9 @@ async fn long_tier_one_server_grows_to_three_and_one_that_lost_its_data_is_repla
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_a_listed_server_that_lost_its_data_is_refused_and_replaced() {
+async fn long_tier_cluster_file_member_with_a_lost_disk_is_refused_and_replaced() {
     let mut cluster = Cluster::start(3).await;
-    // What had one replica would be lost with it.
+    // A bucket with one replica would lose data with the node.
     let admin = cluster.admin().await;
     admin.delete_bucket("single").await.unwrap();
     let client = cluster.client().await;
@@ -341,18 +344,18 @@ async fn long_tier_a_listed_server_that_lost_its_data_is_refused_and_replaced() 
 
     cluster.lose_data(2, 0, lost);
     cluster.restart(2).await;
-    until_view(&client, "it is replaced", |view| {
+    until_view(&client, "the lost node is replaced", |view| {
         view.member(lost).is_none() && view.members.len() == 3
     })
     .await;
     until_balanced(&client, 3).await;
-    // What was acknowledged is on two of the three again, whichever is lost.
+    // Acknowledged writes are on two of the three nodes again, so any one can fail.
     cluster.kill(1);
     check(&client).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_a_server_that_joins_in_another_region_gets_all_that_was_stored_before() {
+async fn long_tier_node_that_joins_in_a_new_region_receives_all_existing_data() {
     let place = |index: usize| Place {
         zone: format!("z{index}"),
         region: "east".into(),
@@ -366,7 +369,7 @@ async fn long_tier_a_server_that_joins_in_another_region_gets_all_that_was_store
     let client = cluster.client().await;
     fill(&client).await;
     let newcomer = cluster.join_region(0, "west").await;
-    let view = until_view(&client, "the new region owns everything, too", |view| {
+    let view = until_view(&client, "the new region has every partition", |view| {
         let places = owned(view).values().sum::<usize>();
         view.table.joint.is_empty() && places == 4 * view.table.partitions as usize
     })
@@ -383,7 +386,7 @@ async fn long_tier_a_server_that_joins_in_another_region_gets_all_that_was_store
         Client::connect(profile).await.unwrap().bucket("default")
     };
     let (east, west) = (connect("east").await, connect("west").await);
-    // First by the newcomer alone: reads at `quorum` would bring it what it lacks.
+    // Read from the new node alone first, because reads at `quorum` would repair it.
     for (level, bucket) in [
         (Level::LocalQuorum, &west),
         (Level::LocalQuorum, &east),
@@ -404,7 +407,7 @@ async fn long_tier_a_server_that_joins_in_another_region_gets_all_that_was_store
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_joins_that_is_reached_at_another_port_than_it_listens_on() {
+async fn node_joins_with_an_advertised_port_other_than_its_listen_port() {
     let options = Options {
         relays: true,
         ..Options::servers(1)
@@ -416,7 +419,7 @@ async fn a_server_joins_that_is_reached_at_another_port_than_it_listens_on() {
     let address = cluster.address(newcomer);
     let tls = wire::tls(&cluster, Some("tester"));
     let bucket = client.bucket("default");
-    until_within(MOVES, "it answers reads of all owners", async || {
+    until_within(MOVES, "the new node serves reads at `all`", async || {
         for key in SOME_KEYS {
             let found = bucket.get_with(key, &read_at(Level::All)).await;
             assert_eq!(found.unwrap().unwrap().value, "value", "{key}");
@@ -424,24 +427,27 @@ async fn a_server_joins_that_is_reached_at_another_port_than_it_listens_on() {
         wire::metric(&address, &tls, "annulet_reads_total").await > 0.0
     })
     .await;
-    // Whoever asked it did so through its relay: nobody knows another address.
+    // The view has only the relay addresses, so every request went through a relay.
     let view = client.view();
     let known = view.members.iter().map(|member| member.address.clone());
     let relays = [cluster.address(0), address];
     assert_eq!(known.collect::<BTreeSet<_>>(), relays.into());
 }
 
-/// Six servers join three. One of them is killed while it copies, and comes back.
+/// Adds six nodes to three. One is killed while it streams data, and is restarted later.
 async fn grow_to_nine(cluster: &mut Cluster, client: &Client) {
     cluster.join(0, 1).await;
     let killed = cluster.join(0, 3).await;
-    until_view(client, "both own something", |view| owned(view).len() == 5).await;
+    until_view(client, "both new nodes have replicas", |view| {
+        owned(view).len() == 5
+    })
+    .await;
     cluster.kill(killed);
-    // What these get begins to move while it is away.
+    // Moves to these nodes start while the killed node is down.
     for capacity in [1, 2, 4, 1] {
         cluster.join(0, capacity).await;
     }
-    until_view(client, "one more owns something", |view| {
+    until_view(client, "another new node has replicas", |view| {
         owned(view).len() > 5
     })
     .await;
@@ -450,22 +456,22 @@ async fn grow_to_nine(cluster: &mut Cluster, client: &Client) {
     expect_largest(&view, id_of(client, &cluster.address(7)));
 }
 
-/// Five of nine leave. One that stays is killed meanwhile, and comes back.
+/// Decommissions five of nine nodes. Meanwhile, a remaining node is killed and restarted.
 async fn shrink_to_four(cluster: &mut Cluster, client: &Client) {
     for node in [1, 2, 3, 5] {
         let id = id_of(client, &cluster.address(node));
         client.remove_member(id).await.unwrap();
     }
-    until_view(client, "something moves", |view| {
+    until_view(client, "a rebalance starts", |view| {
         !view.table.joint.is_empty()
     })
     .await;
     cluster.kill(8);
-    // What this one owns begins to move while the other is away.
+    // This node's replicas start to move while the killed node is down.
     let last = id_of(client, &cluster.address(6));
     client.remove_member(last).await.unwrap();
     let before = owned(&client.newest_view().await.unwrap());
-    until_view(client, "the last to leave owns less", |view| {
+    until_view(client, "the last leaving node loses replicas", |view| {
         owned(view).get(&last) < before.get(&last)
     })
     .await;
@@ -473,9 +479,9 @@ async fn shrink_to_four(cluster: &mut Cluster, client: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_from_one_to_nine_to_four_servers_under_load_nothing_is_lost() {
+async fn long_tier_scaling_from_one_to_nine_to_four_nodes_loses_no_data() {
     let (mut cluster, client) = bootstrapped().await;
-    // As lists get longer, so do quorums.
+    // Quorums grow with the preference lists.
     let load = Load::start(&cluster).await;
     cluster.join(0, 2).await;
     cluster.join(0, 1).await;
@@ -496,5 +502,5 @@ async fn long_tier_from_one_to_nine_to_four_servers_under_load_nothing_is_lost()
     let recorded = checks.stop().await;
     recorded.expect_linearizable();
     let ok = recorded.count(|outcome| matches!(outcome, Outcome::Ok(_)));
-    assert!(ok > 500, "{ok} operations are not much of a history");
+    assert!(ok > 500, "history too short: {ok} successful operations");
 }

@@ -1,5 +1,4 @@
-//! What real servers say before, while and after members change: what would move, how far it is,
-//! and who can be stopped.
+//! Rebalance plans, rebalance progress and safe-to-stop checks on real nodes.
 
 use annulet::admin::{NodeId, PlanNode, RingChange, StopReasonKind};
 use annulet::{Client, ErrorKind};
@@ -8,12 +7,12 @@ use annulet_tests::cluster::{Cluster, annulet, wire};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// For how long all that moves may take without a word on how long it will.
-const UNTOLD: Duration = Duration::from_secs(5);
+/// The longest that a rebalance may run without reporting a time estimate.
+const NO_ESTIMATE_MAX: Duration = Duration::from_secs(5);
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "servers say how long moves take once they have measured them for a while"
+    reason = "nodes estimate the time left only after measuring the moves for a while"
 )]
 fn now() -> Instant {
     Instant::now()
@@ -25,14 +24,14 @@ fn id_of(client: &Client, address: &str) -> NodeId {
     member.unwrap().id
 }
 
-/// What servers say of an epoch is counted in a view that is not of one before it.
-async fn check_told_of_known_epochs(client: &Client) {
+/// Checks that the client's view is at least as new as every epoch that a node reports.
+async fn check_view_covers_reported_epochs(client: &Client) {
     let reports = client.members().await.into_iter().flat_map(|m| m.report);
     let told_of = reports.map(|report| report.epoch).max();
     assert!(told_of <= Some(client.view().ordinal()));
 }
 
-/// Kinds of reasons why a server should not be stopped.
+/// Returns the kinds of reasons why a node is not safe to stop.
 async fn reasons(client: &Client, id: NodeId) -> BTreeSet<StopReasonKind> {
     let reply = client.safe_to_stop(id).await.unwrap();
     assert_eq!(reply.node, id);
@@ -40,7 +39,7 @@ async fn reasons(client: &Client, id: NodeId) -> BTreeSet<StopReasonKind> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_planned_is_what_moves_and_its_progress_is_told() {
+async fn rebalance_matches_its_plan_and_reports_progress() {
     let cluster = Cluster::start(5).await;
     let admin = cluster.admin().await;
     let bucket = admin.bucket("default");
@@ -57,10 +56,10 @@ async fn what_was_planned_is_what_moves_and_its_progress_is_told() {
         .iter()
         .filter(|one| one.to == PlanNode::Member(larger));
     assert_eq!(to_it.map(|one| one.replicas).sum::<u64>(), plan.moving);
-    assert_eq!(plan.zones[0].shared, 0, "each server has a zone of its own");
+    assert_eq!(plan.zones[0].shared, 0, "each node has its own zone");
     assert!(
         admin.progress().await.unwrap().is_still(),
-        "a plan moves nothing"
+        "planning must not start a rebalance"
     );
 
     let at = cluster.address(0);
@@ -78,15 +77,15 @@ async fn what_was_planned_is_what_moves_and_its_progress_is_told() {
     let mut left = f64::INFINITY;
     let began = now();
     let (mut told, mut timed) = (false, false);
-    until_within(MOVES, "all is moved", async || {
-        check_told_of_known_epochs(&admin).await;
+    until_within(MOVES, "the rebalance finishes", async || {
+        check_view_covers_reported_epochs(&admin).await;
         let progress = admin.progress().await.unwrap();
         let copies = progress.moves.iter().flat_map(|one| &one.owners);
         told |= copies
             .filter(|owner| owner.is_new)
             .any(|owner| owner.copied.is_some());
         timed |= progress.seconds_left.is_some_and(|seconds| seconds > 0);
-        // A copy that is given up begins anew, which takes back a few at the most.
+        // An abandoned transfer restarts, which undoes at most a few replicas of progress.
         assert!(
             progress.replicas_left <= left + 5.0,
             "{} after {left}",
@@ -96,27 +95,27 @@ async fn what_was_planned_is_what_moves_and_its_progress_is_told() {
         progress.is_still() && admin.view().member(larger).unwrap().capacity == 2
     })
     .await;
-    assert!(told, "nobody said how far it was");
+    assert!(told, "no new replica reported its progress");
     assert!(
-        timed || now() - began < UNTOLD,
-        "nobody said how long it takes"
+        timed || now() - began < NO_ESTIMATE_MAX,
+        "no time estimate was reported"
     );
     let view = admin.view();
     let table = &view.table.regions[0];
     let owned = table
         .places()
         .filter(|at| view.members[*at as usize].id == larger);
-    assert_eq!(owned.count() as u64, wanted, "as it was planned");
+    assert_eq!(owned.count() as u64, wanted, "differs from the plan");
     assert!(admin.plan(&[]).await.unwrap().is_still());
     assert_eq!(
         admin.plan(&[change]).await.unwrap().moving,
         0,
-        "it is so already"
+        "the change is already applied"
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_changes_its_zone_shares_no_partition_with_that_one() {
+async fn zone_change_leaves_one_replica_per_partition_in_the_new_zone() {
     let cluster = Cluster::start(4).await;
     let admin = cluster.admin().await;
     let bucket = admin.bucket("default");
@@ -133,7 +132,7 @@ async fn a_server_that_changes_its_zone_shares_no_partition_with_that_one() {
         "--profile",
         profile_of(&cluster).to_str().unwrap(),
     ]);
-    until_within(MOVES, "all is moved", async || {
+    until_within(MOVES, "the rebalance finishes", async || {
         let is_still = admin.progress().await.unwrap().is_still();
         is_still && admin.plan(&[]).await.unwrap().is_still()
     })
@@ -152,7 +151,7 @@ async fn a_server_that_changes_its_zone_shares_no_partition_with_that_one() {
     }
 }
 
-/// The profile of somebody who may change members.
+/// Saves an admin profile and returns its path.
 fn profile_of(cluster: &Cluster) -> std::path::PathBuf {
     let path = cluster.folder().join("boss.toml");
     cluster.admin_profile().save(&path).unwrap();
@@ -160,25 +159,21 @@ fn profile_of(cluster: &Cluster) -> std::path::PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_is_safe_to_stop_only_while_its_quorums_do_without_it() {
+async fn node_is_safe_to_stop_only_while_no_quorum_needs_it() {
     let mut cluster = Cluster::start(3).await;
     let admin = cluster.admin().await;
     let ids: Vec<_> = (0..3)
         .map(|node| id_of(&admin, &cluster.address(node)))
         .collect();
-    // A bucket of one replica can do without none of its owners.
-    until_within(MOVES, "only the quorum is in the way", async || {
+    // A bucket with one replica needs every node that holds a partition of it.
+    until_within(MOVES, "only the quorum blocks the stop", async || {
         reasons(&admin, ids[0]).await == [StopReasonKind::Quorum].into()
     })
     .await;
     admin.delete_bucket("single").await.unwrap();
-    until_within(
-        MOVES,
-        "all know of it and nothing is left over",
-        async || {
-            reasons(&admin, ids[0]).await.is_empty() && reasons(&admin, ids[1]).await.is_empty()
-        },
-    )
+    until_within(MOVES, "nodes 0 and 1 are safe to stop", async || {
+        reasons(&admin, ids[0]).await.is_empty() && reasons(&admin, ids[1]).await.is_empty()
+    })
     .await;
     let request = wire::http("GET", "/v1/safe-to-stop", "text/plain", 0, b"");
     for (name, status) in [(Some("tester"), "HTTP/1.1 200 "), (None, "HTTP/1.1 401 ")] {
@@ -191,7 +186,7 @@ async fn a_server_is_safe_to_stop_only_while_its_quorums_do_without_it() {
 
     cluster.kill(2);
     let away = [StopReasonKind::Quorum, StopReasonKind::Keepers].into();
-    until_within(MOVES, "it is noticed", async || {
+    until_within(MOVES, "the dead node is detected", async || {
         reasons(&admin, ids[0]).await == away
     })
     .await;
@@ -199,20 +194,20 @@ async fn a_server_is_safe_to_stop_only_while_its_quorums_do_without_it() {
     assert!(answer.starts_with(b"HTTP/1.1 409 "), "{answer:?}");
     let asked = admin.safe_to_stop(ids[2]).await.unwrap_err();
     assert_eq!(asked.kind(), ErrorKind::Unavailable);
-    // What the dead one misses is kept for it by others.
+    // The other nodes store hints for the dead node.
     let bucket = admin.bucket("default");
     for key in 0..50 {
         let put = bucket.put(format!("key {key}"), "value");
         put.await.unwrap();
     }
-    until_within(MOVES, "somebody keeps something", async || {
+    until_within(MOVES, "a node reports hints", async || {
         let kept = [reasons(&admin, ids[0]).await, reasons(&admin, ids[1]).await];
         kept.iter()
             .any(|kinds| kinds.contains(&StopReasonKind::Hints))
     })
     .await;
     cluster.restart(2).await;
-    until_within(MOVES, "it is back and has what it missed", async || {
+    until_within(MOVES, "every node is safe to stop", async || {
         let mut safe = true;
         for id in &ids {
             safe &= reasons(&admin, *id).await.is_empty();

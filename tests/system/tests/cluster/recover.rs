@@ -1,12 +1,12 @@
-//! A majority of the keepers is lost for good: data is served as far as quorums allow, nothing can
-//! be decided, and `annulet cluster recover` goes on.
+//! Permanent loss of a majority of the metadata voters. Data is served where quorums remain, but
+//! metadata cannot change until `annulet cluster recover` forces a reconfiguration.
 
 use annulet::{BucketOptions, Client, ErrorKind, Level, Mode, Profile};
 use annulet_tests::cluster::calls::{lists, read_at, until};
 use annulet_tests::cluster::{Cluster, binary};
 use std::process::{Command, Stdio};
 
-/// Runs `annulet cluster recover` with nobody at the terminal: its exit code, and what it prints.
+/// Runs `annulet cluster recover` without a terminal. Returns the exit code, stdout and stderr.
 fn recover(cluster: &Cluster, profile: &Profile, args: &[&str]) -> (i32, String, String) {
     let path = cluster.folder().join("boss.toml");
     profile.save(&path).unwrap();
@@ -22,7 +22,7 @@ fn recover(cluster: &Cluster, profile: &Profile, args: &[&str]) -> (i32, String,
     (code, text(output.stdout), text(output.stderr))
 }
 
-/// A client that knows one server only, and so has its view.
+/// Connects a client with a single seed, so that it gets that node's view.
 async fn client_of(cluster: &Cluster, node: usize) -> Client {
     let profile = Profile {
         seeds: vec![cluster.address(node)],
@@ -40,7 +40,7 @@ async fn fill(client: &Client) {
     }
 }
 
-/// What two of five servers still serve; says what they do not.
+/// Checks the keys that nodes 3 and 4 can serve alone, and returns the first failure.
 async fn check(client: &Client) -> Result<(), String> {
     let bucket = client.bucket("default");
     let mut quorums = 0;
@@ -59,15 +59,15 @@ async fn check(client: &Client) -> Result<(), String> {
         assert_eq!(found.unwrap().value, "kept", "{key}");
         if has_quorum {
             let put = bucket.put(key.clone(), "kept").await;
-            put.map_err(|error| format!("{key} is not put: {error}"))?;
+            put.map_err(|error| format!("put of {key} failed: {error}"))?;
         }
     }
-    assert!(quorums > 0, "some keys have both as owners");
+    assert!(quorums > 0, "no key has both survivors as replicas");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_the_rest_goes_on_and_a_keeper_that_comes_back_joins() {
+async fn long_tier_forced_reconfiguration_succeeds_and_a_lost_voter_rejoins() {
     let mut cluster = Cluster::start(5).await;
     let profile = cluster.admin_profile();
     let client = Client::connect(profile.clone()).await.unwrap();
@@ -87,7 +87,7 @@ async fn long_tier_the_rest_goes_on_and_a_keeper_that_comes_back_joins() {
         "{refused}"
     );
     let (code, found, why) = recover(&cluster, &profile, &[]);
-    assert_eq!(code, 2, "nobody confirms it: {found}{why}");
+    assert_eq!(code, 2, "expected a confirmation error: {found}{why}");
     assert!(
         found.contains("PERMANENTLY LOST") && found.contains("NO ANSWER"),
         "{found}"
@@ -98,22 +98,22 @@ async fn long_tier_the_rest_goes_on_and_a_keeper_that_comes_back_joins() {
     assert!(found.contains("begins generation 1"), "{found}");
 
     let made = client.create_bucket("after", &options).await;
-    made.unwrap_or_else(|error| panic!("buckets change again: {error}"));
+    made.unwrap_or_else(|error| panic!("cannot create a bucket after recovery: {error}"));
     assert_eq!(client.view().tip.generation, 1);
     assert!(client.view().bucket_named("before").is_some());
     check(&client).await.unwrap();
-    // One of the lost is let go, without those that are lost with it.
+    // One lost node is removed while the other two are still down.
     let gone = client.view().members[1].id;
     client.remove_member(gone).await.unwrap();
 
     cluster.restart(0).await;
-    until("the keeper that is back has the new chain", async || {
+    until("the restarted voter has the new metadata log", async || {
         let back = client_of(&cluster, 0).await;
         let view = back.view();
         view.tip.generation == 1 && view.bucket_named("after").is_some()
     })
     .await;
-    // Lists move now, and no move takes a quorum from those that are there.
+    // Partitions are moving now. No move may cost the running nodes a quorum.
     check(&client_of(&cluster, 0).await).await.unwrap();
     assert!(
         !cluster.log(0).contains("has diverged"),

@@ -1,5 +1,5 @@
-//! Two regions with three servers each, 40 ms apart: what each level waits for, where reads go,
-//! and what is left of it while the link between them is down.
+//! Two regions of three nodes each, 40 ms apart: the latency of each consistency level, read
+//! routing, and availability while the link between the regions is down.
 
 use annulet::admin::BucketSpec;
 use annulet::{
@@ -21,7 +21,7 @@ const ROUND_TRIP: Duration = Duration::from_millis(80);
 /// The timeout of operations that must fail while the link is down.
 const LIMIT: Duration = Duration::from_secs(1);
 
-/// Puts a value at a level, within the client's usual time or less.
+/// Writes a value at a level, with an optional timeout in place of the client's default.
 async fn put(
     bucket: &Bucket,
     key: &str,
@@ -38,13 +38,13 @@ async fn put(
     bucket.put_with(key, value, &options).await.map(drop)
 }
 
-/// The moment, to measure how long an operation takes.
-#[allow(clippy::disallowed_methods)] // Levels differ in what they wait for.
+/// Returns the current time, for measuring latency.
+#[allow(clippy::disallowed_methods)] // The tests compare the latency of levels.
 fn now() -> Instant {
     Instant::now()
 }
 
-/// How long so many operations take, each by itself, the shortest first.
+/// Runs `count` operations in sequence and returns their latencies in ascending order.
 async fn times(count: usize, mut operation: impl AsyncFnMut(usize)) -> Vec<Duration> {
     let mut times = Vec::new();
     for number in 0..count {
@@ -62,10 +62,10 @@ async fn text(bucket: &Bucket, key: &str, level: Level) -> Option<Bytes> {
     entry.map(|entry| entry.value)
 }
 
-/// Opens the connections that a test is not about.
+/// Opens the connections in advance, so that tests do not measure connection setup.
 async fn warm_up(client: &Client) {
     let bucket = client.bucket("default");
-    until("everyone can be reached", async || {
+    until("all replicas are reachable", async || {
         put(&bucket, "warm", "v", Level::All, None).await.is_ok()
             && bucket
                 .get_with("warm", &read_at(Level::All))
@@ -109,7 +109,7 @@ async fn long_tier_each_level_waits_for_the_regions_that_it_names() {
     }
 }
 
-/// Reads that each server has answered.
+/// Returns the number of reads that each node has served.
 async fn reads(regions: &Regions, servers: &[usize]) -> Vec<u64> {
     let mut reads = Vec::new();
     for node in servers {
@@ -118,17 +118,17 @@ async fn reads(regions: &Regions, servers: &[usize]) -> Vec<u64> {
     reads
 }
 
-/// Reads often at a level until a round of these was answered as it must be. A read that the
-/// machine held up for 100 ms goes to another server as well, and the slow one is asked last for a
-/// second: such a round tells nothing.
-async fn are_answered(
+/// Repeats rounds of reads until the per-node read counts of a round satisfy `is_right`. A read
+/// that a busy machine delays by 100 ms is hedged, and the slow node is then asked last for a
+/// second. Such a round is inconclusive.
+async fn until_reads_routed(
     regions: &Regions,
     (client, level): (&Client, Level),
     servers: &[usize],
     is_right: impl Fn(&[u64]) -> bool,
 ) {
     let bucket = client.bucket("default");
-    until("reads are answered where they must be", async || {
+    until("reads go to the expected nodes", async || {
         let before = reads(regions, servers).await;
         for _ in 0..READS {
             assert_eq!(text(&bucket, "warm", level).await.unwrap(), "v");
@@ -143,53 +143,53 @@ async fn are_answered(
 }
 
 const READS: u64 = 40;
-/// So many of them go to one more server at most: a client may have saved up ten hedges, and earns
-/// one with every twentieth read.
+/// The most hedged reads in a round: a client can save up ten hedges, and earns one with every
+/// twentieth read.
 const HEDGES_MAX: u64 = 12;
 
-/// Whether so many servers were asked for each read of a round, but for those that were hedged.
-fn are_asked(answered: &[u64], each: u64) -> bool {
+/// Whether every read of a round went to `each` nodes, allowing for hedged reads.
+fn has_fan_out(answered: &[u64], each: u64) -> bool {
     let most = each * READS + HEDGES_MAX;
     (each * READS..=most).contains(&answered.iter().sum::<u64>())
 }
 
-/// One read in ten at `one` looks whether all owners agree, wherever they are. Not these.
-fn quiet(config: &mut Config) {
+/// Disables the background check of all replicas that follows one in ten reads at `one`.
+fn disable_read_checks(config: &mut Config) {
     config.check_one_in = 0;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_reads_ask_the_own_zone_first_then_the_own_region_and_nobody_else() {
+async fn long_tier_local_reads_prefer_the_zone_and_stay_in_the_region() {
     let Some(mut regions) = Regions::start(SERVERS, ONE_WAY / 2).await else {
         return;
     };
     let client = regions.client(EAST, |profile, config| {
         profile.zone = Some(zone(EAST, 1));
-        quiet(config);
+        disable_read_checks(config);
     });
     let client = client.await;
     warm_up(&client).await;
     let mut servers: Vec<_> = (0..2 * SERVERS).collect();
-    are_answered(&regions, (&client, Level::One), &servers, |answered| {
-        answered[1] == READS && are_asked(answered, 1) && answered[3..] == [0; SERVERS]
+    until_reads_routed(&regions, (&client, Level::One), &servers, |answered| {
+        answered[1] == READS && has_fan_out(answered, 1) && answered[3..] == [0; SERVERS]
     })
     .await;
     let local = (&client, Level::LocalQuorum);
-    are_answered(&regions, local, &servers, |answered| {
-        answered[1] == READS && are_asked(answered, 2) && answered[3..] == [0; SERVERS]
+    until_reads_routed(&regions, local, &servers, |answered| {
+        answered[1] == READS && has_fan_out(answered, 2) && answered[3..] == [0; SERVERS]
     })
     .await;
-    // Without the zone, the region is next.
+    // With the zone's node down, reads fall back to the rest of the region.
     regions.cluster.kill(1);
     servers.remove(1);
-    are_answered(&regions, (&client, Level::One), &servers, |answered| {
-        are_asked(answered, 1) && answered[2..] == [0; SERVERS]
+    until_reads_routed(&regions, (&client, Level::One), &servers, |answered| {
+        has_fan_out(answered, 1) && answered[2..] == [0; SERVERS]
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_what_a_client_says_of_its_place_counts_more_than_what_is_quick() {
+async fn long_tier_configured_location_takes_precedence_over_latency() {
     let Some(regions) = Regions::start(SERVERS, ONE_WAY / 2).await else {
         return;
     };
@@ -197,23 +197,23 @@ async fn long_tier_what_a_client_says_of_its_place_counts_more_than_what_is_quic
     let in_zone = regions.client(EAST, |profile, config| {
         profile.region = None;
         profile.zone = Some(zone(WEST, 1));
-        quiet(config);
+        disable_read_checks(config);
     });
     let in_zone = in_zone.await;
     warm_up(&in_zone).await;
-    are_answered(&regions, (&in_zone, Level::One), &servers, |answered| {
-        answered[4] == READS && are_asked(answered, 1)
+    until_reads_routed(&regions, (&in_zone, Level::One), &servers, |answered| {
+        answered[4] == READS && has_fan_out(answered, 1)
     })
     .await;
     let in_region = regions.client(WEST, |profile, config| {
         profile.region = Some(NAMES[EAST].into());
-        quiet(config);
+        disable_read_checks(config);
     });
     let in_region = in_region.await;
     warm_up(&in_region).await;
     for (level, each) in [(Level::One, 1), (Level::LocalQuorum, 2)] {
-        are_answered(&regions, (&in_region, level), &servers, |answered| {
-            are_asked(answered, each) && answered[3..] == [0; SERVERS]
+        until_reads_routed(&regions, (&in_region, level), &servers, |answered| {
+            has_fan_out(answered, each) && answered[3..] == [0; SERVERS]
         })
         .await;
     }
@@ -228,15 +228,15 @@ async fn clients(regions: &Regions) -> [(Client, Bucket); 2] {
         let bucket = client.bucket("default");
         clients.push((client, bucket));
     }
-    clients.try_into().expect("two of them")
+    clients.try_into().expect("two clients")
 }
 
-/// While nothing comes through: each region goes on by itself, and what needs both fails in time.
-async fn goes_on_alone(bucket: &Bucket, region: usize) {
+/// Checks that during an outage local operations succeed and cross-region ones fail in time.
+async fn check_isolated_region(bucket: &Bucket, region: usize) {
     for number in 0..50 {
         let key = format!("alone/{region}/{number}");
         let put = put(bucket, &key, "v", Level::LocalQuorum, None).await;
-        put.expect("the own region is enough");
+        put.expect("a local quorum write failed");
         assert_eq!(
             text(bucket, &key, Level::LocalQuorum).await.unwrap(),
             "v",
@@ -246,19 +246,19 @@ async fn goes_on_alone(bucket: &Bucket, region: usize) {
     for level in [Level::Quorum, Level::EachQuorum] {
         let key = format!("both/{region}/{level}");
         let failed = timeout(PATIENCE, put(bucket, &key, "v", level, LIMIT)).await;
-        let error = failed.expect("in time").unwrap_err();
+        let error = failed.expect("the put hung").unwrap_err();
         assert!(
             matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Timeout),
             "{level}: {error}"
         );
-        // The own region has it, the other may yet get it.
+        // The local region has the write, and the other region may still receive it.
         assert_eq!(error.outcome(), Some(Outcome::Unknown), "{level}: {error}");
         let reads = ReadOptions {
             timeout: Some(LIMIT),
             ..read_at(level)
         };
         let failed = timeout(PATIENCE, bucket.get_with(&key, &reads)).await;
-        let error = failed.expect("in time").unwrap_err();
+        let error = failed.expect("the get hung").unwrap_err();
         assert!(
             matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Timeout),
             "{level}: {error}"
@@ -266,8 +266,8 @@ async fn goes_on_alone(bucket: &Bucket, region: usize) {
     }
 }
 
-/// Once something comes through again: what is written in both regions is read in both.
-async fn are_one_again(buckets: [&Bucket; 2]) {
+/// Checks that after the link heals, each region reads the other's `each_quorum` writes.
+async fn check_regions_reconnected(buckets: [&Bucket; 2]) {
     for (writer, reader) in [(EAST, WEST), (WEST, EAST)] {
         until("both regions can be written", async || {
             let put = put(buckets[writer], "ready", "v", Level::EachQuorum, None);
@@ -295,24 +295,28 @@ async fn survives(outage: Outage) {
     };
     let [(_east, east), (_west, west)] = &clients(&regions).await;
     regions.cut(outage);
-    let ((), ()) = tokio::join!(goes_on_alone(east, EAST), goes_on_alone(west, WEST));
+    let ((), ()) = tokio::join!(
+        check_isolated_region(east, EAST),
+        check_isolated_region(west, WEST)
+    );
     regions.heal(outage);
-    are_one_again([east, west]).await;
+    check_regions_reconnected([east, west]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_both_regions_go_on_alone_while_their_link_is_down() {
+async fn long_tier_both_regions_serve_locally_while_their_link_is_down() {
     survives(Outage::Down).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_both_regions_go_on_alone_while_their_link_loses_everything_in_silence() {
+async fn long_tier_both_regions_serve_locally_while_their_link_drops_packets() {
     survives(Outage::Silent).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_what_was_written_during_an_outage_comes_to_both_regions_by_itself() {
-    /// For what each region writes alone: until then, the writer goes on trying the other region.
+async fn long_tier_regions_converge_after_an_outage_without_read_repair() {
+    /// The timeout of writes during the outage. Until it expires, the writer retries the other
+    /// region.
     const SHORT: Duration = Duration::from_millis(300);
     const KEYS: usize = 8;
     let Some(regions) = Regions::start(SERVERS, ONE_WAY).await else {
@@ -320,7 +324,7 @@ async fn long_tier_what_was_written_during_an_outage_comes_to_both_regions_by_it
     };
     let clients = clients(&regions).await;
     let buckets = clients.each_ref().map(|(_, bucket)| bucket);
-    // Of each region, and of both at once.
+    // Prefixes 0 and 1 are written by one region each, and prefix 2 by both.
     let key = |of: usize, number: usize| format!("{of}/{number}");
     for (of, number) in (0..3).flat_map(|of| (0..KEYS).map(move |number| (of, number))) {
         let key = key(of, number);
@@ -343,8 +347,8 @@ async fn long_tier_what_was_written_during_an_outage_comes_to_both_regions_by_it
     }
     tokio::time::sleep(SHORT).await;
     regions.heal(Outage::Lossy);
-    // What a region missed is kept by the other one's servers. Each region is asked for itself
-    // only, so that no read brings anything over.
+    // Each region's nodes hold hints for the other region. The reads are local, so read repair
+    // copies nothing between regions.
     for (of, number) in (0..3).flat_map(|of| (0..KEYS).map(move |number| (of, number))) {
         let key = key(of, number);
         until("both regions agree", async || {
@@ -361,9 +365,9 @@ async fn long_tier_what_was_written_during_an_outage_comes_to_both_regions_by_it
     }
 }
 
-/// Reads at `all`, or a few at `quorum`, from either side, repair what nobody kept for others.
+/// Reads at `all`, or a few at `quorum`, from either region repair writes that left no hints.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_what_only_one_region_has_is_repaired_by_reads_of_both() {
+async fn long_tier_cross_region_reads_repair_writes_that_one_region_missed() {
     const KEYS: usize = 8;
     let Some(regions) = Regions::start(SERVERS, ONE_WAY).await else {
         return;
@@ -372,9 +376,9 @@ async fn long_tier_what_only_one_region_has_is_repaired_by_reads_of_both() {
     let buckets = clients.each_ref().map(|(_, bucket)| bucket);
     regions.cut(Outage::Lossy);
     for number in 0..KEYS {
-        // Too short to leave anything with others for who is away.
+        // The timeout is too short for the client to store hints for the unreachable replicas.
         let (short, key) = (Duration::from_millis(20), number.to_string());
-        until("the own region takes it", async || {
+        until("the local region accepts the write", async || {
             let put = put(buckets[EAST], &key, "new", Level::LocalQuorum, short);
             put.await.is_ok()
         })
@@ -453,7 +457,7 @@ async fn long_tier_a_local_put_crosses_the_link_once() {
         put.await.unwrap();
     }
     for number in 0..PUTS {
-        until("the other region has it", async || {
+        until("the other region has the write", async || {
             let key = number.to_string();
             text(west, &key, Level::LocalQuorum).await.is_some()
         })

@@ -1,4 +1,4 @@
-//! The relay that stands in for a network, by itself and in front of servers.
+//! The relay that simulates a network link, tested alone and in front of nodes.
 
 use annulet::{Bucket, ErrorKind, Level, WriteOptions};
 use annulet_tests::cluster::calls::{until, write_at};
@@ -9,11 +9,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, timeout};
 
-/// Long enough to be told from the time that a loaded machine takes for nothing.
+/// Long enough to be distinguishable from scheduling delays on a loaded machine.
 const DELAY: Duration = Duration::from_millis(200);
 
-/// The moment, for what must not come too early.
-#[allow(clippy::disallowed_methods)] // It is time itself that is tested.
+/// Returns the current time, for checking delays.
+#[allow(clippy::disallowed_methods)] // The tests measure real time.
 fn now() -> Instant {
     Instant::now()
 }
@@ -37,7 +37,7 @@ async fn ends(listener: &TcpListener, relay: &Relay) -> (TcpStream, TcpStream) {
 }
 
 async fn within<T>(what: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, what).await.expect("in time")
+    timeout(PATIENCE, what).await.expect("timed out")
 }
 
 async fn read(end: &mut TcpStream, length: usize) -> Vec<u8> {
@@ -46,23 +46,23 @@ async fn read(end: &mut TcpStream, length: usize) -> Vec<u8> {
     bytes
 }
 
-/// Whether a new connection is reset: at once, or when something is expected of it.
+/// Whether a new connection is reset, on connect or on the first read.
 #[allow(clippy::disallowed_methods)] // To see how connecting fails.
-async fn turns_away(relay: &Relay) -> bool {
+async fn resets_new_connection(relay: &Relay) -> bool {
     match within(TcpStream::connect(relay.address())).await {
         Ok(mut end) => is_reset(&mut end).await,
         Err(error) => error.kind() == std::io::ErrorKind::ConnectionReset,
     }
 }
 
-/// What a connection that was reset says.
+/// Whether a read fails with a connection reset.
 async fn is_reset(end: &mut TcpStream) -> bool {
     let ended = within(end.read(&mut [0; 16])).await;
     ended.is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionReset)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_way_has_a_delay_of_its_own() {
+async fn each_direction_has_its_own_delay() {
     let (listener, relay) = target().await;
     relay.change(|conditions| conditions.delay_there = DELAY);
     let (mut near, mut far) = ends(&listener, &relay).await;
@@ -75,7 +75,7 @@ async fn each_way_has_a_delay_of_its_own() {
     far.write_all(b"pong").await.unwrap();
     assert_eq!(read(&mut near, 4).await, b"pong");
     assert!(now() - sent >= 2 * DELAY);
-    // The end of one side is as late as its bytes, and the other side may still talk.
+    // A half-close is delayed like data, and the other side can still send.
     let sent = now();
     near.shutdown().await.unwrap();
     assert_eq!(within(far.read(&mut [0; 16])).await.unwrap(), 0);
@@ -107,13 +107,13 @@ async fn a_delay_keeps_the_order_and_costs_no_throughput() {
     let expected = (0..PIECES).flat_map(|number| [number as u8; PIECE]);
     assert!(received.into_iter().eq(expected));
     let took = now() - sent;
-    // One after the other, a hundred pieces would take longer.
+    // If the delays added up, a hundred pieces alone would take longer.
     assert!((DELAY..100 * DELAY).contains(&took), "{took:?}");
     within(sending).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cut_loses_bytes_in_silence_and_only_what_lost_some_is_reset_later() {
+async fn cut_drops_bytes_silently_and_later_resets_only_affected_connections() {
     let (listener, relay) = target().await;
     let (mut near, mut far) = ends(&listener, &relay).await;
     let (mut quiet, mut quiet_far) = ends(&listener, &relay).await;
@@ -125,7 +125,7 @@ async fn a_cut_loses_bytes_in_silence_and_only_what_lost_some_is_reset_later() {
         }
     })
     .await;
-    // Nothing arrived, and nobody was told.
+    // Neither end has received data or an error.
     let looks = [near.try_read(&mut [0; 16]), far.try_read(&mut [0; 16])];
     for look in looks {
         assert_eq!(look.unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
@@ -141,7 +141,7 @@ async fn a_cut_loses_bytes_in_silence_and_only_what_lost_some_is_reset_later() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_on_the_way_when_the_link_is_cut_is_lost() {
+async fn bytes_in_flight_are_lost_when_the_link_is_cut() {
     let (listener, relay) = target().await;
     relay.delay(DELAY);
     let (mut near, mut far) = ends(&listener, &relay).await;
@@ -164,7 +164,7 @@ async fn what_is_on_the_way_when_the_link_is_cut_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refused_connections_are_reset_and_so_is_what_a_target_refuses() {
+async fn connections_refused_by_the_relay_or_its_target_are_reset() {
     let (listener, relay) = target().await;
     let (mut near, mut far) = ends(&listener, &relay).await;
     // The target can accept before the relay sees its own connect finish. A connect that is
@@ -173,17 +173,17 @@ async fn refused_connections_are_reset_and_so_is_what_a_target_refuses() {
     assert_eq!(read(&mut far, 5).await, b"first");
     relay.set(Passage::Refused);
     assert!(is_reset(&mut near).await && is_reset(&mut far).await);
-    assert!(turns_away(&relay).await);
+    assert!(resets_new_connection(&relay).await);
     relay.set(Passage::Open);
     let (mut near, mut far) = ends(&listener, &relay).await;
     near.write_all(b"again").await.unwrap();
     assert_eq!(read(&mut far, 5).await, b"again");
     drop(listener);
-    assert!(turns_away(&relay).await);
+    assert!(resets_new_connection(&relay).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_link_carries_so_many_bytes_a_second() {
+async fn connections_share_the_bandwidth_limit() {
     let (listener, relay) = target().await;
     relay.change(|conditions| conditions.bytes_per_second = Some(100_000));
     let (mut near, mut far) = ends(&listener, &relay).await;
@@ -199,21 +199,21 @@ async fn a_slow_link_carries_so_many_bytes_a_second() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sender_waits_when_the_relay_holds_all_that_it_may() {
+async fn full_relay_applies_backpressure_to_the_sender() {
     const OFFERED: usize = 64 << 20;
     let (listener, relay) = target().await;
     let (mut near, far) = ends(&listener, &relay).await;
-    // Nobody reads at the other end.
+    // The other end does not read.
     let all = vec![0; OFFERED];
     let sending = timeout(DELAY, near.write_all(&all)).await;
-    assert!(sending.is_err(), "it was taken whole");
+    assert!(sending.is_err(), "the relay accepted all bytes");
     let held = relay.counts().bytes_there;
-    // The most are in the system's buffers on both sides.
+    // Most of these bytes are in the kernel's socket buffers on both sides.
     assert!(held < OFFERED as u64 / 2, "{held} bytes");
     drop(far);
 }
 
-/// Three servers behind relays, and a bucket there.
+/// Starts three nodes behind relays, and opens a bucket.
 async fn relayed() -> (Cluster, Bucket) {
     let options = Options {
         relays: true,
@@ -225,7 +225,7 @@ async fn relayed() -> (Cluster, Bucket) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_behind_relays_serves_through_them_and_bears_one_dead_link() {
+async fn cluster_serves_through_relays_and_tolerates_one_dead_link() {
     let (cluster, bucket) = relayed().await;
     bucket.put("k", "v").await.unwrap();
     for node in 0..3 {
@@ -251,7 +251,7 @@ async fn a_cluster_behind_relays_serves_through_them_and_bears_one_dead_link() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_server_sends_a_long_value_however_slow_its_link_is() {
+async fn large_value_on_a_slow_link_is_sent_by_only_one_node() {
     const LENGTH: usize = 2 << 20;
     let (cluster, bucket) = relayed().await;
     let all = write_at(Level::All);
@@ -261,8 +261,8 @@ async fn one_server_sends_a_long_value_however_slow_its_link_is() {
         relay.change(|conditions| conditions.bytes_per_second = Some(4 << 20));
     }
     let sent = || relays.map(|relay| relay.counts().bytes_back);
-    // A loaded machine may take long before it sends anything, but not each time.
-    until("one server alone is asked for it", async || {
+    // A loaded machine can delay the first byte and cause a hedged read, but not every time.
+    until("only one node sends the value", async || {
         let before = sent();
         let entry = bucket.get("k").await.unwrap().unwrap();
         assert_eq!(entry.value.len(), LENGTH);

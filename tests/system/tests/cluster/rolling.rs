@@ -1,5 +1,4 @@
-//! All servers are restarted, one after the other, while clients work: no operation fails, and
-//! nothing that was acknowledged is lost.
+//! Rolling restarts under load: no operation fails, and no acknowledged write is lost.
 
 use annulet::admin::NodeId;
 use annulet::{Bucket, Client, Config, Error, Profile, WriteOptions};
@@ -11,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::task::JoinSet;
 
-/// Besides `default`, which keeps the last write, there is one of each other mode.
+/// One bucket for each mode other than `lww`, which `default` covers.
 const BUCKETS: &str = r#"
 [[bucket]]
 number = 7
@@ -23,31 +22,31 @@ number = 8
 name = "sums"
 mode = "strong"
 "#;
-/// How often each server is restarted.
+/// How often each node is restarted.
 const ROUNDS: usize = 2;
-/// Keys that each caller writes by turns.
+/// The number of keys that each caller cycles through.
 const KEYS: u64 = 16;
 
-/// What callers share.
+/// State shared by all callers.
 #[derive(Clone, Debug, Default)]
-struct Course {
+struct LoadState {
     over: Arc<AtomicBool>,
     done: Arc<AtomicU64>,
-    /// Servers that were asked to end so far.
+    /// The number of node stops so far.
     ended: Arc<AtomicU64>,
 }
 
-/// What one caller did.
+/// One caller's acknowledged writes and failures.
 #[derive(Debug, Default)]
-struct Did {
+struct CallerReport {
     /// The last acknowledged value of each key.
     written: BTreeMap<String, Bytes>,
     failed: Vec<String>,
 }
 
-impl Did {
-    /// What an operation gave, or nothing once it is noted that it failed.
-    fn note<T>(&mut self, course: &Course, what: &str, done: Result<T, Error>) -> Option<T> {
+impl CallerReport {
+    /// Counts an operation and returns its value, or records its failure and returns `None`.
+    fn note<T>(&mut self, course: &LoadState, what: &str, done: Result<T, Error>) -> Option<T> {
         course.done.fetch_add(1, Ordering::Relaxed);
         let stops = course.ended.load(Ordering::Relaxed);
         let failed = |error| {
@@ -60,28 +59,28 @@ impl Did {
     fn expect(&mut self, what: &str, found: bool) {
         if !found {
             self.failed
-                .push(format!("{what}: it is not what was written last"));
+                .push(format!("{what}: did not return the last write"));
         }
     }
 }
 
-/// What a caller writes in one round: the key, the value, and how reports name it.
-fn turn(bucket: &Bucket, caller: usize, round: u64) -> (String, Bytes, String) {
+/// Returns the key and value that a caller writes in a round, and a label for failures.
+fn write_of_round(bucket: &Bucket, caller: usize, round: u64) -> (String, Bytes, String) {
     let key = format!("{caller}/{}", round % KEYS);
     let what = format!("{} {key}, round {round}", bucket.name());
     (key, Bytes::from(format!("round {round}")), what)
 }
 
-/// Puts a value and reads it back, one key after the other; nobody else writes these.
-async fn put_and_get(bucket: Bucket, caller: usize, course: Course) -> Did {
-    let mut did = Did::default();
+/// Writes each key in turn and reads it back. No other caller writes these keys.
+async fn put_and_get(bucket: Bucket, caller: usize, course: LoadState) -> CallerReport {
+    let mut did = CallerReport::default();
     let mut round = 0;
     while !course.over.load(Ordering::Relaxed) {
-        let (key, value, what) = turn(&bucket, caller, round);
+        let (key, value, what) = write_of_round(&bucket, caller, round);
         round += 1;
         let put = bucket.put(&key, value.clone()).await;
         if did.note(&course, &format!("put {what}"), put).is_none() {
-            // Nobody knows whether it was written.
+            // The outcome of the write is unknown.
             did.written.remove(&key);
             continue;
         }
@@ -97,12 +96,12 @@ async fn put_and_get(bucket: Bucket, caller: usize, course: Course) -> Did {
     did
 }
 
-/// Puts a value in place of those that were seen, one key after the other.
-async fn replace(bucket: Bucket, caller: usize, course: Course) -> Did {
-    let mut did = Did::default();
+/// Reads each key in turn and replaces its siblings.
+async fn replace(bucket: Bucket, caller: usize, course: LoadState) -> CallerReport {
+    let mut did = CallerReport::default();
     let mut round = 0;
     while !course.over.load(Ordering::Relaxed) {
-        let (key, value, what) = turn(&bucket, caller, round);
+        let (key, value, what) = write_of_round(&bucket, caller, round);
         round += 1;
         let got = bucket.get(&key).await;
         let Some(seen) = did.note(&course, &format!("get {what}"), got) else {
@@ -125,10 +124,10 @@ async fn replace(bucket: Bucket, caller: usize, course: Course) -> Did {
     did
 }
 
-/// Adds one to a sum again and again. It is the caller's own: who updates what others update all
-/// the time may run out of time although all servers are there.
-async fn add(bucket: Bucket, caller: usize, course: Course) -> Did {
-    let mut did = Did::default();
+/// Increments a counter repeatedly. Each caller has its own, because a contended update can
+/// time out even when all nodes are up.
+async fn add(bucket: Bucket, caller: usize, course: LoadState) -> CallerReport {
+    let mut did = CallerReport::default();
     let (key, mut sum) = (format!("sum {caller}"), 0);
     while !course.over.load(Ordering::Relaxed) {
         let add = |value: Option<&Bytes>| Some((number(value) + 1).to_string().into());
@@ -147,9 +146,9 @@ fn number(value: Option<&Bytes>) -> u64 {
     })
 }
 
-/// Connects anew again and again, as a program does that is run for one command each time.
-async fn connect(profile: Profile, course: Course) -> Did {
-    let mut did = Did::default();
+/// Connects a new client for every read, like a program that runs once per command.
+async fn connect(profile: Profile, course: LoadState) -> CallerReport {
+    let mut did = CallerReport::default();
     let mut round = 0;
     while !course.over.load(Ordering::Relaxed) {
         let connected = Client::connect_with(profile.clone(), Config::default()).await;
@@ -165,13 +164,13 @@ async fn connect(profile: Profile, course: Course) -> Did {
     did
 }
 
-/// A client with the settings that a program has that sets none.
+/// Connects a client with the default configuration.
 async fn client(cluster: &Cluster) -> Client {
     let usual = |config: &mut Config| *config = Config::default();
     cluster.client_with(usual).await
 }
 
-/// Waits until a server has nothing against its stop.
+/// Waits until the node reports that it is safe to stop.
 async fn until_safe(client: &Client, id: NodeId) {
     let mut last = None;
     let safe = async || {
@@ -181,8 +180,8 @@ async fn until_safe(client: &Client, id: NodeId) {
     until(&format!("{id} can be stopped"), safe).await;
 }
 
-/// Reads back what was acknowledged last.
-async fn check(client: &Client, bucket: &str, did: &Did) {
+/// Checks that each key returns its last acknowledged value.
+async fn check(client: &Client, bucket: &str, did: &CallerReport) {
     for (key, value) in &did.written {
         let entry = client.bucket(bucket).get(key).await.unwrap();
         let found = entry.map(|entry| entry.siblings);
@@ -190,8 +189,8 @@ async fn check(client: &Client, bucket: &str, did: &Did) {
     }
 }
 
-/// Stops each server in turn, the way operators are told to, and starts it again.
-async fn restart_all(cluster: &mut Cluster, servers: usize, course: &Course) {
+/// Restarts each node in turn, following the documented procedure.
+async fn restart_all(cluster: &mut Cluster, servers: usize, course: &LoadState) {
     let asking = client(cluster).await;
     let view = asking.view();
     for node in 0..servers {
@@ -209,17 +208,17 @@ async fn restart_all(cluster: &mut Cluster, servers: usize, course: &Course) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_all_servers_are_restarted_under_load_and_no_operation_fails() {
+async fn long_tier_rolling_restart_under_load_fails_no_operation() {
     let servers = 4;
     let mut cluster = Cluster::prepared(Options::servers(servers));
     cluster.write_cluster_file(1, BUCKETS);
     cluster.start_all().await;
     let admin = cluster.admin().await;
-    // A bucket of one replica can do without none of its owners.
+    // A bucket with one replica needs every node that holds a partition of it.
     admin.delete_bucket("single").await.unwrap();
     let fixed = admin.bucket("default").put("fixed", "value").await;
     fixed.unwrap();
-    let course = Course::default();
+    let course = LoadState::default();
     let mut callers = JoinSet::new();
     for caller in 0..2 {
         let client = client(&cluster).await;
@@ -248,7 +247,7 @@ async fn long_tier_all_servers_are_restarted_under_load_and_no_operation_fails()
         "{} of {done} failed:\n{failed:#?}",
         failed.len()
     );
-    assert!(done > 500, "{done} operations are not much of a load");
+    assert!(done > 500, "too little load: {done} operations");
     let reader = client(&cluster).await;
     for (bucket, did) in &did {
         check(&reader, bucket, did).await;

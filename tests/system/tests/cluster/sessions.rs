@@ -1,4 +1,4 @@
-//! Sessions over real server processes: what somebody has written or seen does not go away.
+//! Session guarantees on real node processes: read-your-writes and monotonic reads.
 
 use annulet::core::session::KEYS_MAX;
 use annulet::{
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 const KEYS: usize = 20;
 
-/// Buckets that are read at any level, of every mode that has levels.
+/// One bucket for each mode that supports consistency levels.
 const NAMES: [&str; 2] = ["default", "carts"];
 
 const CARTS: &str = r#"
@@ -44,7 +44,7 @@ async fn start() -> Cluster {
     cluster
 }
 
-/// Lets nobody reach these servers, or everybody again.
+/// Makes these nodes unreachable, or reachable again.
 fn set(cluster: &Cluster, nodes: [usize; 2], passage: Passage) {
     for node in nodes {
         cluster.relay(node).set(passage);
@@ -55,7 +55,7 @@ fn keys() -> impl Iterator<Item = String> {
     (0..KEYS).map(|number| format!("key {number}"))
 }
 
-/// Puts a value under every key at level `one`; no retry goes on for longer than a second.
+/// Writes every key at level `one`, with a timeout of one second per attempt.
 async fn put_all(bucket: &Bucket, value: &'static str) {
     let options = WriteOptions {
         level: Some(Level::One),
@@ -63,38 +63,40 @@ async fn put_all(bucket: &Bucket, value: &'static str) {
         ..WriteOptions::default()
     };
     for key in keys() {
-        until("one owner takes it", async || {
+        until("one replica accepts the write", async || {
             bucket.put_with(&key, value, &options).await.is_ok()
         })
         .await;
     }
 }
 
-/// Whether this value is there, be it beside others.
-fn shows(entry: Option<&Entry>, value: &str) -> bool {
+/// Whether the value is among the entry's siblings.
+fn has_value(entry: Option<&Entry>, value: &str) -> bool {
     entry.is_some_and(|entry| entry.siblings.iter().any(|one| one == value))
 }
 
-/// How many keys show this value at this level.
+/// Counts the keys that return this value at this level.
 async fn showing(bucket: &Bucket, value: &str, level: Level) -> usize {
     let mut showing = 0;
     for key in keys() {
         let entry = bucket.get_with(&key, &read_at(level)).await.unwrap();
-        showing += usize::from(shows(entry.as_ref(), value));
+        showing += usize::from(has_value(entry.as_ref(), value));
     }
     showing
 }
 
-/// The same, read by one call.
-async fn showing_together(bucket: &Bucket, value: &str, level: Level) -> usize {
+/// Like [`showing`], but with one batched read.
+async fn count_in_batch(bucket: &Bucket, value: &str, level: Level) -> usize {
     let (keys, options) = (keys().map(Bytes::from), read_at(level));
     let entries = bucket.multi_get_with(keys, &options).await;
     let entries = entries.into_iter().map(Result::unwrap);
-    entries.filter(|entry| shows(entry.as_ref(), value)).count()
+    entries
+        .filter(|entry| has_value(entry.as_ref(), value))
+        .count()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_session_wrote_is_seen_at_one_after_failover_and_in_another_process() {
+async fn session_reads_its_writes_at_one_in_a_new_client_and_after_failover() {
     let mut cluster = start().await;
     for name in NAMES {
         check_another_process(&cluster, name).await;
@@ -106,7 +108,7 @@ async fn check_another_process(cluster: &Cluster, name: &str) {
     let client = cluster.client().await;
     let first = client.session();
     let bucket = first.bucket(name);
-    // One owner alone takes the values.
+    // Only one replica accepts the writes.
     set(cluster, [1, 2], Passage::Refused);
     put_all(&bucket, "mine").await;
     let token = first.to_bytes().await.unwrap();
@@ -114,14 +116,15 @@ async fn check_another_process(cluster: &Cluster, name: &str) {
     client.close().await;
     set(cluster, [1, 2], Passage::Open);
 
-    // The writer's process is gone, and the other owners know nothing, whoever is asked first.
+    // The writer is gone and two replicas are stale. The result must not depend on which
+    // replica is asked first.
     let other = cluster.client().await;
     let again = other.session_from(&token).unwrap();
     let seen = showing(&again.bucket(name), "mine", Level::One).await;
     assert_eq!(seen, KEYS, "{name}");
 }
 
-/// While the only owner that has what was written is away, nothing older is shown instead.
+/// Checks that no older value is returned while the only up-to-date replica is down.
 async fn check_failover(cluster: &mut Cluster, name: &str) {
     let client = cluster.client().await;
     let session = client.session();
@@ -137,8 +140,8 @@ async fn check_failover(cluster: &mut Cluster, name: &str) {
     let mut unavailable = 0;
     for key in keys() {
         match bucket.get_with(&key, &read_at(Level::One)).await {
-            // Some were brought to the others before their first owner was killed.
-            Ok(entry) => assert!(shows(entry.as_ref(), "newer"), "{name}: {entry:?}"),
+            // Some keys were replicated before node 0 was killed.
+            Ok(entry) => assert!(has_value(entry.as_ref(), "newer"), "{name}: {entry:?}"),
             Err(error) => {
                 assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
                 unavailable += 1;
@@ -146,11 +149,11 @@ async fn check_failover(cluster: &mut Cluster, name: &str) {
         }
     }
     cluster.restart(0).await;
-    until("all are seen again", async || {
+    until("every key returns the newer value", async || {
         let mut seen = 0;
         for key in keys() {
             let entry = bucket.get_with(&key, &read_at(Level::One)).await;
-            seen += usize::from(entry.is_ok_and(|entry| shows(entry.as_ref(), "newer")));
+            seen += usize::from(entry.is_ok_and(|entry| has_value(entry.as_ref(), "newer")));
         }
         seen == KEYS
     })
@@ -159,25 +162,25 @@ async fn check_failover(cluster: &mut Cluster, name: &str) {
     assert!(widened >= unavailable, "{widened} of {unavailable}");
 }
 
-/// A client that asks this server first.
+/// Connects a client that prefers this node.
 async fn client_near(cluster: &Cluster, node: usize) -> Client {
     let mut profile = cluster.profile();
     profile.zone = Some(format!("z{node}"));
     Client::connect(profile).await.unwrap()
 }
 
-/// The owner that alone has what [`known_to_one`] put.
+/// The only replica that has the writes of [`write_to_one_replica`].
 const ALONE: usize = 2;
 
-/// A session that goes on in a client that has only just come, after it has put `mine` under every
-/// key, where one owner alone has taken it. The client asks another one first.
+/// Writes `mine` to every key on a single replica, then resumes the session in a new client
+/// that prefers another replica.
 ///
-/// That owner is stopped when this returns, or it would bring what it has to the others: let it go
-/// on with [`ALONE`].
-async fn known_to_one(cluster: &Cluster, name: &'static str) -> (Client, Session) {
+/// The up-to-date replica, [`ALONE`], is left paused so that it cannot replicate the writes.
+/// The caller must resume it.
+async fn write_to_one_replica(cluster: &Cluster, name: &'static str) -> (Client, Session) {
     set(cluster, [0, 1], Passage::Refused);
     let profile = cluster.profile();
-    // The writer's process ends with its runtime: nothing goes on in the background.
+    // Dropping the runtime simulates the writer's exit, which stops its background tasks.
     let writer = tokio::task::spawn_blocking(move || {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         runtime.block_on(async {
@@ -196,27 +199,27 @@ async fn known_to_one(cluster: &Cluster, name: &'static str) -> (Client, Session
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_reads_the_owner_that_has_what_it_wrote() {
+async fn session_read_finds_the_only_replica_that_has_its_write() {
     let cluster = start().await;
     for name in NAMES {
-        // It asks owners that know nothing of it, and is told so.
-        let (client, session) = known_to_one(&cluster, name).await;
+        // The session first asks stale replicas, which report that they are behind.
+        let (client, session) = write_to_one_replica(&cluster, name).await;
         let bucket = session.bucket(name);
         let each = showing(&bucket, "mine", Level::One);
-        let together = showing_together(&bucket, "mine", Level::One);
+        let together = count_in_batch(&bucket, "mine", Level::One);
         let (each, together, ()) = tokio::join!(each, together, async {
-            // Whoever can be asked first knows nothing, and has been asked for the session by then.
+            // The reachable replicas are stale. The session has asked them once this read returns.
             let known = showing(&client.bucket(name), "mine", Level::One).await;
             cluster.signal(ALONE, "CONT");
             assert_eq!(known, 0, "{name}");
         });
         assert_eq!((each, together), (KEYS, KEYS), "{name}");
         let widened = client.statistics().widened;
-        assert!(widened > 0, "{name}: no owner had to be asked");
+        assert!(widened > 0, "{name}: no read was widened");
     }
 }
 
-/// How many entries a scan shows that have this value.
+/// Counts the scanned entries that have this value.
 async fn scanned(bucket: &Bucket, value: &str) -> usize {
     let mut scan = bucket.scan(ScanOptions::default()).unwrap();
     let mut showing = 0;
@@ -229,14 +232,14 @@ async fn scanned(bucket: &Bucket, value: &str) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_scan_in_a_session_shows_what_one_owner_alone_has() {
+async fn session_scan_returns_writes_that_only_one_replica_has() {
     let cluster = start().await;
     for name in NAMES {
-        let (client, session) = known_to_one(&cluster, name).await;
-        // The others know nothing of the keys, and neither does the session know their names.
+        let (client, session) = write_to_one_replica(&cluster, name).await;
+        // The other replicas lack the keys, and the session does not know their names.
         let bucket = session.bucket(name);
         let (seen, ()) = tokio::join!(scanned(&bucket, "mine"), async {
-            until("another owner is asked", async || {
+            until("the scan asks another replica", async || {
                 client.statistics().widened > 0
             })
             .await;
@@ -247,9 +250,9 @@ async fn a_scan_in_a_session_shows_what_one_owner_alone_has() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_deletes_what_it_wrote_though_a_quorum_may_lack_it() {
+async fn session_deletes_its_write_even_if_a_quorum_lacks_it() {
     let cluster = start().await;
-    let (client, session) = known_to_one(&cluster, "carts").await;
+    let (client, session) = write_to_one_replica(&cluster, "carts").await;
     cluster.signal(ALONE, "CONT");
     let bucket = session.bucket("carts");
     for key in keys() {
@@ -260,7 +263,7 @@ async fn a_session_deletes_what_it_wrote_though_a_quorum_may_lack_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stale_read_in_a_session_is_never_older_than_what_it_wrote() {
+async fn stale_read_in_a_session_is_never_older_than_its_write() {
     let cluster = start().await;
     let client = cluster.client().await;
     let session = client.session();
@@ -272,7 +275,7 @@ async fn a_stale_read_in_a_session_is_never_older_than_what_it_wrote() {
     for key in keys() {
         bucket.put(&key, "old").await.unwrap();
     }
-    // A majority takes the new values, and the third owner does not hear of them.
+    // A majority accepts the new values, and the third replica misses them.
     cluster.relay(2).set(Passage::Refused);
     let time = Duration::from_secs(2);
     let briefly = WriteOptions {
@@ -284,13 +287,13 @@ async fn a_stale_read_in_a_session_is_never_older_than_what_it_wrote() {
     }
     let token = session.to_bytes().await.unwrap();
     client.close().await;
-    // Until their time is over, writes tell it in the background if they can.
+    // Until they time out, the writes keep retrying the third replica in the background.
     tokio::time::sleep(time).await;
     cluster.relay(2).set(Passage::Open);
     let other = client_near(&cluster, 2).await;
     let session = other.session_from(&token).unwrap();
     let bucket = session.bucket("strong");
-    // While that one alone can be reached it shows what it has, but not in the session.
+    // With only the stale replica reachable, a read returns old values only outside the session.
     set(&cluster, [0, 1], Passage::Refused);
     let soon = ReadOptions {
         timeout: Some(Duration::from_millis(500)),
@@ -299,27 +302,27 @@ async fn a_stale_read_in_a_session_is_never_older_than_what_it_wrote() {
     let mut older = 0;
     for key in keys().take(5) {
         let entry = other.bucket("strong").get_with(&key, &stale).await;
-        older += usize::from(shows(entry.unwrap().as_ref(), "old"));
+        older += usize::from(has_value(entry.unwrap().as_ref(), "old"));
         match bucket.get_with(&key, &soon).await {
-            Ok(entry) => assert!(shows(entry.as_ref(), "new"), "{key}: {entry:?}"),
-            // By when the others were found to be away.
+            Ok(entry) => assert!(has_value(entry.as_ref(), "new"), "{key}: {entry:?}"),
+            // The error kind depends on when the other replicas were detected as down.
             Err(error) => assert!(
                 matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Timeout),
                 "{error}"
             ),
         }
     }
-    assert!(older > 0, "it has heard of everything");
+    assert!(older > 0, "the third replica is not stale");
     let widened = other.statistics().widened;
-    assert!(widened > 0, "no other owner had to be asked");
+    assert!(widened > 0, "no read was widened");
     set(&cluster, [0, 1], Passage::Open);
     for key in keys() {
         let entry = bucket.get_with(&key, &stale).await.unwrap();
-        assert!(shows(entry.as_ref(), "new"), "{key}: {entry:?}");
+        assert!(has_value(entry.as_ref(), "new"), "{key}: {entry:?}");
     }
 }
 
-/// Puts a value under each of so many keys at level `one`, many at a time.
+/// Writes this range of keys in batches at level `one`.
 async fn fill(bucket: &Bucket, numbers: Range<usize>) {
     let options = WriteOptions {
         timeout: Some(Duration::from_secs(1)),
@@ -327,7 +330,7 @@ async fn fill(bucket: &Bucket, numbers: Range<usize>) {
     };
     let entry = |number: usize| (Bytes::from(format!("many {number}")), Bytes::from("mine"));
     let mut left: Vec<_> = numbers.map(entry).collect();
-    until("one owner takes them all", async || {
+    until("one replica accepts all writes", async || {
         let written = bucket.multi_put_with(left.clone(), &options).await;
         let mut written = written.into_iter();
         left.retain(|_| written.next().is_some_and(|written| written.is_err()));
@@ -336,16 +339,16 @@ async fn fill(bucket: &Bucket, numbers: Range<usize>) {
     .await;
 }
 
-/// Reads keys that a session has written and writes others, as it is answered by one owner.
-async fn go_on(bucket: &Bucket) {
+/// Reads keys that the session wrote and writes new ones, all at level `one`.
+async fn read_and_write_at_one(bucket: &Bucket) {
     for number in 0..KEYS {
-        until("it is shown what it wrote", async || {
+        until("the session reads its write", async || {
             let key = format!("many {number}");
             let entry = bucket.get_with(&key, &read_at(Level::One)).await;
-            entry.is_ok_and(|entry| shows(entry.as_ref(), "mine"))
+            entry.is_ok_and(|entry| has_value(entry.as_ref(), "mine"))
         })
         .await;
-        until("one owner takes it", async || {
+        until("one replica accepts the write", async || {
             let key = format!("another {number}");
             let put = bucket.put_with(&key, "mine", &write_at(Level::One)).await;
             put.is_ok()
@@ -355,8 +358,8 @@ async fn go_on(bucket: &Bucket) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_that_can_forget_nothing_goes_on_and_forgets_once_a_majority_is_back() {
-    /// Keys that it should have forgotten, and others for which it then has no room.
+async fn full_session_works_without_a_majority_and_drops_keys_once_it_returns() {
+    /// Keys beyond the limit at which the session tries to drop some.
     const TOO_MANY: usize = 1_500;
     const MORE: usize = KEYS_MAX - SESSION_KEYS_MAX - TOO_MANY / 2;
     let cluster = start().await;
@@ -365,11 +368,11 @@ async fn a_session_that_can_forget_nothing_goes_on_and_forgets_once_a_majority_i
     let bucket = session.bucket("default");
     set(&cluster, [1, 2], Passage::Refused);
     fill(&bucket, 0..SESSION_KEYS_MAX + TOO_MANY).await;
-    timeout(Duration::from_secs(10), go_on(&bucket))
+    timeout(Duration::from_secs(10), read_and_write_at_one(&bucket))
         .await
-        .expect("nothing waits for a majority");
+        .expect("the session waited for a majority");
 
-    // If it forgot nothing now, it would have no room for so many others.
+    // These keys fit only if the session drops older ones now.
     set(&cluster, [1, 2], Passage::Open);
     fill(&bucket, KEYS_MAX..KEYS_MAX + MORE).await;
 }

@@ -1,4 +1,4 @@
-//! Buckets that keep concurrent writes, over real servers.
+//! `siblings` buckets on real nodes.
 
 use super::members::until_balanced;
 use annulet::{Bucket, Client, Context, Counter, ErrorKind, Level, Outcome, ReadOptions};
@@ -50,9 +50,9 @@ async fn found(bucket: &Bucket, key: &str, level: Level) -> Option<Entry> {
     entry.unwrap_or_else(|error| panic!("{key} at {level}: {error}"))
 }
 
-/// Waits until all owners of a key can be read again.
+/// Waits until a read at `all` succeeds again.
 async fn until_all_answer(bucket: &Bucket) {
-    until("all owners answer again", async || {
+    until("all replicas respond again", async || {
         let read = bucket.get_with("k", &read_at(Level::All)).await;
         read.is_ok()
     })
@@ -65,7 +65,7 @@ fn texts(entry: Option<&Entry>) -> BTreeSet<Bytes> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn concurrent_values_stand_until_somebody_who_saw_them_writes() {
+async fn siblings_remain_until_a_write_with_their_context_replaces_them() {
     let cluster = start("").await;
     let (one, two) = (cluster.client().await, cluster.client().await);
     let (left, right) = (one.bucket("carts"), two.bucket("carts"));
@@ -78,18 +78,20 @@ async fn concurrent_values_stand_until_somebody_who_saw_them_writes() {
     assert!(!entry.is_merged);
     assert!(right.exists("k").await.unwrap());
 
-    // A sequential writer makes no sibling: each write takes what the one before gave.
+    // A sequential writer creates no siblings: each write uses the previous write's context.
     let mut context = entry.context;
     for number in 0..20 {
         let value = format!("cart {number}");
         let written = left.put_with("k", value, &under(context)).await.unwrap();
         assert_eq!(written.siblings, 1);
-        context = written.context.expect("it stands alone");
+        context = written
+            .context
+            .expect("a write without siblings has a context");
     }
     let entry = found(&right, "k", Level::Quorum).await.unwrap();
     assert_eq!((entry.value, entry.is_merged), ("cart 19".into(), true));
 
-    // The context goes through text, and another client uses it.
+    // The context round-trips through text, and another client can use it.
     let text = context.to_string();
     let context: Context = text.parse().unwrap();
     right.delete_with("k", &under(context)).await.unwrap();
@@ -118,16 +120,20 @@ async fn concurrent_values_stand_until_somebody_who_saw_them_writes() {
     }
 }
 
-/// Puts values until it is told to stop, a few under each key: none takes more than a hundred.
-/// Gives those that were taken, by key.
-async fn put_on(bucket: Bucket, writer: usize, course: Arc<Course>) -> Vec<(String, Bytes)> {
+/// Writes until stopped, with few enough values per key to stay below the limit of 100 siblings.
+/// Returns the acknowledged keys and values.
+async fn put_until_stopped(
+    bucket: Bucket,
+    writer: usize,
+    course: Arc<LoadState>,
+) -> Vec<(String, Bytes)> {
     let mut put = Vec::new();
     for round in 0.. {
         if course.over.load(Ordering::Relaxed) {
             break;
         }
         let (key, value) = (format!("k{}", round / 20), format!("{writer}/{round}"));
-        // Those who failed may be there or not.
+        // A failed write may or may not be stored.
         if bucket.put(&key, value.clone()).await.is_ok() {
             put.push((key, value.into()));
             course.taken.fetch_add(1, Ordering::Relaxed);
@@ -136,18 +142,18 @@ async fn put_on(bucket: Bucket, writer: usize, course: Arc<Course>) -> Vec<(Stri
     put
 }
 
-/// What writers and those who watch them share.
+/// State shared by the writers and the test.
 #[derive(Default)]
-struct Course {
+struct LoadState {
     over: AtomicBool,
     taken: AtomicUsize,
 }
 
-impl Course {
-    /// Waits until more values were taken.
+impl LoadState {
+    /// Waits until 40 more writes are acknowledged.
     async fn goes_on(&self) {
         let target = self.taken.load(Ordering::Relaxed) + 40;
-        until("more values are taken", async || {
+        until("more writes are acknowledged", async || {
             self.taken.load(Ordering::Relaxed) >= target
         })
         .await;
@@ -155,13 +161,13 @@ impl Course {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_value_is_lost_while_servers_are_killed() {
+async fn no_sibling_is_lost_while_nodes_are_killed() {
     let mut cluster = start("").await;
-    let course = Arc::new(Course::default());
+    let course = Arc::new(LoadState::default());
     let mut writers = JoinSet::new();
     for writer in 0..2 {
         let bucket = cluster.client().await.bucket("carts");
-        writers.spawn(put_on(bucket, writer, Arc::clone(&course)));
+        writers.spawn(put_until_stopped(bucket, writer, Arc::clone(&course)));
     }
     for node in 0..3 {
         course.goes_on().await;
@@ -179,7 +185,7 @@ async fn no_value_is_lost_while_servers_are_killed() {
     for (key, values) in put {
         let seen = texts(found(&bucket, &key, Level::Quorum).await.as_ref());
         assert!(values.is_subset(&seen), "{key}: {seen:?} of {values:?}");
-        // One who has seen all of them leaves one, also where somebody failed.
+        // A write whose context covers all siblings replaces them, including failed writes.
         let entry = found(&bucket, &key, Level::All).await.unwrap();
         let written = bucket.put_with(&key, "one", &under(entry.context)).await;
         assert_eq!(written.unwrap().siblings, 1, "{key}");
@@ -187,7 +193,7 @@ async fn no_value_is_lost_while_servers_are_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_never_merges_is_warned_of_and_then_refused() {
+async fn sibling_explosion_is_logged_and_then_rejected() {
     let cluster = start("").await;
     let client = cluster.client().await;
     let carts = client.bucket("carts");
@@ -201,11 +207,11 @@ async fn who_never_merges_is_warned_of_and_then_refused() {
         let of_bucket = |line: &&str| line.contains("WARN") && line.contains("carts");
         log.lines().filter(of_bucket).count()
     };
-    until("every owner has said so", async || {
+    until("every replica logs a warning", async || {
         (0..3).all(|node| warned(node) > 0)
     })
     .await;
-    // Each has taken dozens of such writes, and says so once a minute.
+    // Each replica accepted dozens of such writes, but warns only once a minute.
     assert!((0..3).all(|node| warned(node) < 10));
     let tls = wire::tls(&cluster, Some("tester"));
     let mut counted = 0.0;
@@ -217,7 +223,7 @@ async fn who_never_merges_is_warned_of_and_then_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bucket_with_a_merge_gives_one_value() {
+async fn read_with_a_merge_function_returns_one_value() {
     let cluster = start("").await;
     let mut expected = 0;
     for writer in 0..3u8 {
@@ -252,12 +258,12 @@ async fn a_bucket_with_a_merge_gives_one_value() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_one_owner_alone_has_it_sends_on_by_itself() {
+async fn write_on_a_single_replica_is_replicated_without_the_client() {
     let mut cluster = start("spread_after_ms = 500\nrepair_ms = 3600000\n").await;
     let client = cluster.client().await;
     let own = owners(&client.view(), &client.bucket("carts"), "k");
-    // Two owners hang while one takes the value. Then the client is gone at once, and with it what
-    // it would have sent on.
+    // Two replicas are paused while the third accepts the value. The client then exits at once,
+    // before it can replicate the write.
     for node in &own[1..] {
         cluster.signal(*node, "STOP");
     }
@@ -273,13 +279,13 @@ async fn what_one_owner_alone_has_it_sends_on_by_itself() {
         written.unwrap()
     });
     assert_eq!(put.join().unwrap().siblings, 1);
-    // It knows so after a restart of its own, too. It starts last, so that the others usually find
-    // nothing when they compare at their start.
+    // The pending replication survives a restart of that replica. It starts last, so that the
+    // startup anti-entropy of the others usually finds nothing.
     own.iter().for_each(|node| cluster.kill(*node));
     for node in own.iter().rev() {
         cluster.restart(*node).await;
     }
-    until("the value is sent on", async || {
+    until("the value is replicated", async || {
         let mut copies = wire::metric_of(&cluster, own[0], "annulet_spread_total").await;
         for node in &own[1..] {
             copies += wire::metric_of(&cluster, *node, "annulet_repair_records_total").await;
@@ -293,7 +299,7 @@ async fn what_one_owner_alone_has_it_sends_on_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn concurrent_values_move_whole_and_who_saw_them_before_replaces_them() {
+async fn rebalance_preserves_siblings_and_their_contexts() {
     const KEYS: usize = 24;
     let mut cluster = start("").await;
     let (one, two) = (cluster.admin().await, cluster.client().await);
@@ -322,7 +328,7 @@ async fn concurrent_values_move_whole_and_who_saw_them_before_replaces_them() {
     until_balanced(&one, 4).await;
     one.remove_member(leaves).await.unwrap();
     until_balanced(&one, 3).await;
-    // The newcomer alone answers, before any read could bring it what it lacks.
+    // Only the new node answers, before any read repair could update it.
     (0..3).for_each(|node| cluster.kill(node));
     for (key, entry) in &before {
         let now = found(&left, key, Level::One).await;
@@ -341,7 +347,7 @@ async fn concurrent_values_move_whole_and_who_saw_them_before_replaces_them() {
 }
 
 #[test]
-fn the_program_shows_siblings_and_takes_contexts() {
+fn cli_shows_siblings_and_accepts_contexts() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let cluster = runtime.block_on(start(""));
     let profile = cluster.folder().join("profile.toml");
@@ -362,12 +368,12 @@ fn the_program_shows_siblings_and_takes_contexts() {
     assert_eq!(run(&["put", "k", "a"]).0, 0);
     assert_eq!(run(&["put", "k", "b"]).0, 0);
     let (code, shown) = run(&["get", "k"]);
-    assert_eq!(code, 1, "two values stand unmerged");
+    assert_eq!(code, 1, "two unmerged siblings must fail the get");
     assert!(shown.contains("\"value\":null"), "{shown}");
     for value in ["YQ==", "Yg=="] {
         assert!(shown.contains(value), "{shown}");
     }
-    // What is not the value must not be taken for it.
+    // Nothing may go to stdout, where it could be mistaken for the value.
     let plain = call(&["get", "k"]);
     let said = String::from_utf8(plain.stderr).unwrap();
     assert!(said.contains("2 concurrent values"), "{said}");

@@ -1,4 +1,4 @@
-//! Servers whose write-ahead logs have torn tails.
+//! Nodes whose write-ahead logs have torn tails.
 
 use annulet::Level;
 use annulet_tests::cluster::calls::{read_at, until, write_at};
@@ -10,7 +10,7 @@ fn rows() -> impl Iterator<Item = (Bytes, Bytes)> {
     (0..100).map(|number| (format!("k{number}").into(), format!("v{number}").into()))
 }
 
-/// Waits until `/readyz` of a server answers with this word.
+/// Waits until the body of the node's `/readyz` response starts with this text.
 pub(crate) async fn until_says(cluster: &Cluster, node: usize, word: &str) {
     let request = wire::http("GET", "/readyz", "text/plain", 0, b"");
     until(word, async || {
@@ -21,7 +21,7 @@ pub(crate) async fn until_says(cluster: &Cluster, node: usize, word: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_servers_with_torn_tails_all_start_and_keep_what_they_acknowledged() {
+async fn three_nodes_with_torn_tails_start_and_keep_acknowledged_writes() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let bucket = client.bucket("default");
@@ -35,13 +35,13 @@ async fn three_servers_with_torn_tails_all_start_and_keep_what_they_acknowledged
     for node in 0..3 {
         cluster.restart(node).await;
         let said = async || cluster.log(node).contains("dropping the torn tail");
-        until("it says so", said).await;
+        until("the node logs the torn tail", said).await;
     }
     for node in 0..3 {
         until_says(&cluster, node, "ready").await;
     }
     let bucket = cluster.client().await.bucket("default");
-    until("they serve", async || bucket.get("k0").await.is_ok()).await;
+    until("a read succeeds", async || bucket.get("k0").await.is_ok()).await;
     for (key, value) in rows() {
         assert_eq!(bucket.get(key).await.unwrap().unwrap().value, value);
     }
@@ -51,14 +51,14 @@ async fn three_servers_with_torn_tails_all_start_and_keep_what_they_acknowledged
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_loses_a_synced_record_recovers_only_from_both_other_voters() {
+async fn node_that_loses_a_synced_record_needs_both_other_voters_to_recover() {
     let mut cluster = Cluster::start(3).await;
     cluster.admin().await.delete_bucket("single").await.unwrap();
     cluster.kill(1);
     cluster.kill(2);
     wal::tear_last_record(&cluster.data(2));
     cluster.restart(2).await;
-    until("it says what it waits for", async || {
+    until("the node logs that recovery is blocked", async || {
         cluster
             .log(2)
             .contains("cannot recover the metadata log yet")
@@ -68,7 +68,7 @@ async fn a_server_that_loses_a_synced_record_recovers_only_from_both_other_voter
     cluster.restart(2).await;
     until_says(&cluster, 2, "recovering").await;
     let refused = cluster.client().await.bucket("default").get("k").await;
-    assert!(refused.is_err(), "it counts in no read quorum");
+    assert!(refused.is_err(), "a recovering node counted in a quorum");
     cluster.restart(1).await;
     until_says(&cluster, 2, "ready").await;
     cluster.kill(0);
@@ -81,7 +81,7 @@ async fn a_server_that_loses_a_synced_record_recovers_only_from_both_other_voter
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_gets_back_the_acknowledged_write_that_its_torn_tail_held() {
+async fn acknowledged_write_in_a_torn_tail_is_restored_from_a_peer() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let all = write_at(Level::All);
@@ -116,22 +116,25 @@ async fn after_an_unclean_stop_only_reads_of_async_buckets_wait_for_the_other_re
     cluster.kill(2);
     cluster.restart(2).await;
     until_says(&cluster, 2, "ready, recovering").await;
-    until("it serves", async || synced.get("k").await.is_ok()).await;
+    until("a read succeeds", async || synced.get("k").await.is_ok()).await;
     unsynced.put("other", "v").await.unwrap();
     let refused = unsynced.get("k").await.unwrap_err();
     assert!(refused.is_retryable(), "{refused}");
     cluster.restart(1).await;
     until_says(&cluster, 2, "ready\n").await;
-    until("it recovers", async || unsynced.get("k").await.is_ok()).await;
+    until("the bucket recovers", async || {
+        unsynced.get("k").await.is_ok()
+    })
+    .await;
     crate::power::verify_fingerprints(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_loses_the_note_of_its_own_age_is_not_taken_for_an_old_copy() {
+async fn losing_the_store_age_in_a_torn_tail_is_not_mistaken_for_a_rollback() {
     let mut cluster = Cluster::start(3).await;
     assert!(cluster.stop(2));
     cluster.restart(2).await;
-    // Before it is ready, it has synced its new age and told the others.
+    // Before it is ready, the node syncs its store's new age and sends it to its peers.
     until_says(&cluster, 2, "ready").await;
     cluster.kill(2);
     wal::tear_last_record(&cluster.data(2));
@@ -140,13 +143,13 @@ async fn a_server_that_loses_the_note_of_its_own_age_is_not_taken_for_an_old_cop
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_without_peers_starts_and_says_what_may_be_lost() {
+async fn single_node_with_a_torn_tail_starts_and_warns_of_possible_loss() {
     let mut cluster = Cluster::start(1).await;
     cluster.kill(0);
     wal::append_torn_record(&cluster.data(0));
     cluster.restart(0).await;
     until_says(&cluster, 0, "ready").await;
-    until("it says so", async || {
+    until("the node logs the possible loss", async || {
         cluster.log(0).contains("may be lost")
     })
     .await;

@@ -1,5 +1,5 @@
-//! A writer that goes on while members change and servers are killed. Nobody else writes its keys,
-//! and none of its operations may fail, so it knows at any moment what must be there.
+//! A writer that keeps running while members change and nodes are killed. It is the only writer of
+//! its keys and none of its operations may fail, so it always knows their expected values.
 
 use annulet::{Bucket, BucketOptions, Client, Context, Mode, WriteOptions};
 use annulet_tests::cluster::Cluster;
@@ -10,23 +10,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::task::JoinHandle;
 
-/// The bucket that keeps concurrent values.
+/// The `siblings` bucket.
 const CARTS: &str = "carts";
-/// One of each mode.
+/// One bucket of each mode.
 const BUCKETS: [&str; 3] = ["default", "strong", CARTS];
-/// Keys in each of them.
+/// The number of keys per bucket.
 const KEYS: usize = 8;
 
-/// The writer at work.
+/// A handle to the running writer.
 pub(super) struct Load {
     stop: Arc<AtomicBool>,
-    /// How often it has written all its keys.
+    /// The number of completed passes over all keys.
     rounds: Arc<AtomicU64>,
     writing: JoinHandle<Vec<Key>>,
 }
 
 impl Load {
-    /// Makes the bucket that test clusters do not have, and starts.
+    /// Creates the `siblings` bucket, which test clusters lack, and starts the writer.
     pub(super) async fn start(cluster: &Cluster) -> Self {
         let siblings = BucketOptions::new(Mode::Siblings);
         let made = cluster.admin().await.create_bucket(CARTS, &siblings).await;
@@ -51,21 +51,21 @@ impl Load {
         }
     }
 
-    /// Waits until it has written all its keys once more.
+    /// Waits until the writer has written every key once more.
     pub(super) async fn goes_on(&self) {
-        // The round that is under way began before.
+        // The current round does not count, because it started before this call.
         let target = self.rounds.load(Ordering::Relaxed) + 2;
-        until("the load goes on", async || {
+        until("the writer completes a round", async || {
             self.rounds.load(Ordering::Relaxed) >= target || self.writing.is_finished()
         })
         .await;
     }
 
-    /// Ends it. Fails unless it went well, and this client finds what was written last.
+    /// Stops the writer. Fails if it failed, or if this client does not read its last writes.
     pub(super) async fn end(self, client: &Client) {
         self.stop.store(true, Ordering::Relaxed);
         for key in self.writing.await.unwrap() {
-            assert!(key.times > 3, "{} writes are not much", key.times);
+            assert!(key.times > 3, "too few writes: {}", key.times);
             let bucket = client.bucket(key.bucket.name());
             Key { bucket, ..key }.check().await;
         }
@@ -77,7 +77,7 @@ async fn write_all(mut keys: Vec<Key>, stop: Arc<AtomicBool>, rounds: Arc<Atomic
         for (number, key) in keys.iter_mut().enumerate() {
             let context = key.check().await;
             key.write(context).await;
-            // Not every key: a read would bring owners what a write has left out.
+            // Only every other key is read back, because read repair would hide a missed write.
             if number.is_multiple_of(2) {
                 key.check().await;
             }
@@ -87,21 +87,21 @@ async fn write_all(mut keys: Vec<Key>, stop: Arc<AtomicBool>, rounds: Arc<Atomic
     keys
 }
 
-/// A key, and what must be there.
+/// A key and its expected state.
 struct Key {
     bucket: Bucket,
     name: String,
-    /// How often it was written.
+    /// The number of writes so far.
     times: u64,
-    /// The values that stand: one at most, but for concurrent ones.
+    /// The expected values. Only a `siblings` bucket can have more than one.
     values: BTreeSet<Bytes>,
-    /// What was to be handed back with a later write, and the values that it stands for.
+    /// A context saved for a later write, and the values that it covers.
     seen: (Context, BTreeSet<Bytes>),
 }
 
 impl Key {
-    /// Writes it once more. Of three writes the last is a delete; where concurrent values are kept,
-    /// it replaces what there was before the second, and that one stays beside it.
+    /// Writes the key again. Every third write is a delete. In the `siblings` bucket it instead
+    /// replaces the values from before the second write, whose value remains as a sibling.
     async fn write(&mut self, context: Context) {
         let (turn, value) = (self.times % 3, Bytes::from(self.times.to_string()));
         self.times += 1;
@@ -128,8 +128,8 @@ impl Key {
         }
     }
 
-    /// Fails unless all that must be there is, each value once, and nothing else. Gives what to
-    /// hand back with a write.
+    /// Fails unless a read returns exactly the expected values, each once. Returns the context
+    /// for the next write.
     async fn check(&self) -> Context {
         let entry = self.bucket.get(&self.name).await;
         let entry = entry.unwrap_or_else(|error| panic!("{self}: {error}"));
@@ -137,7 +137,11 @@ impl Key {
         let mut found = entry.siblings;
         found.sort();
         let is_right = found.iter().eq(&self.values);
-        assert!(is_right, "{self}: {found:?} and not {:?}", self.values);
+        assert!(
+            is_right,
+            "{self}: found {found:?}, expected {:?}",
+            self.values
+        );
         entry.context
     }
 }
