@@ -679,7 +679,7 @@ mod tests {
     use annulet_protocol::view::Member;
 
     #[tokio::test]
-    async fn many_servers_that_say_nothing_are_waited_for_together() {
+    async fn unresponsive_nodes_are_probed_concurrently() {
         let mut view = View::clone(&annulet_coordinator::testing::view(1));
         let first = view.members[0].clone();
         let more = (5..=160).map(|id| Member {
@@ -689,7 +689,7 @@ mod tests {
         view.members.extend(more);
         let silent = Silent::of(view).await;
         let members = tokio::time::timeout(3 * PROBE_MAX, silent.client.members()).await;
-        let members = members.expect("it takes little longer than for one of them");
+        let members = members.expect("the nodes were not probed concurrently");
         assert_eq!(members.len(), 160);
         assert!(members.iter().all(|member| member.state == "down"));
     }

@@ -325,7 +325,7 @@ mod tests {
     use annulet_protocol::record::Version;
     use annulet_protocol::view::View;
 
-    /// A session that cannot forget the one key before it is settled.
+    /// A session with one key that it cannot drop until the key is settled.
     fn session(silent: &Silent) -> (Session, Unsettled) {
         let session = silent.client.session();
         let unsettled = Unsettled {
@@ -342,19 +342,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_session_is_handed_on_with_the_time_of_its_clock() {
+    async fn session_token_includes_the_clients_clock() {
         let silent = Silent::new().await;
         let shared = silent.client.shared();
         let ahead = Stamp::at(shared.clock.now().wall_ms + 400);
         let now = shared.clock.now();
         shared.core().clock.observe(silent.hash(), ahead, now);
         let token = silent.client.session().to_bytes().await;
-        let token = Token::decode(&token.expect("it is short")).expect("just encoded");
+        let token = Token::decode(&token.expect("a short token")).expect("just encoded");
         assert!(token.reached >= ahead);
     }
 
     #[tokio::test]
-    async fn a_key_of_a_deleted_bucket_is_forgotten() {
+    async fn settling_drops_a_key_of_a_deleted_bucket() {
         let silent = Silent::of(View::clone(&view_without_bucket())).await;
         let (session, unsettled) = session(&silent);
         let settled = session.state.settle(&silent.client, unsettled, None).await;
@@ -362,7 +362,7 @@ mod tests {
         assert_eq!(session.state.seen(silent.hash()), None);
     }
 
-    /// Fills a session with keys that it cannot forget.
+    /// Fills a session with unsettled keys.
     fn fill(silent: &Silent, session: &Session) {
         let view = silent.client.view();
         let mut memory = session.state.lock();
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_session_that_can_forget_nothing_takes_no_operation_on_another_key() {
+    async fn session_full_of_unsettled_keys_rejects_a_new_key() {
         let silent = Silent::new().await;
         let session = silent.client.session();
         fill(&silent, &session);
@@ -386,20 +386,24 @@ mod tests {
             ..ReadOptions::default()
         };
         let get = bucket.get_with("7", &reading).await;
-        let error = get.expect_err("nobody answers");
-        assert_eq!(error.kind(), ErrorKind::Timeout, "it is known: {error}");
+        let error = get.expect_err("no node responds");
+        assert_eq!(
+            error.kind(),
+            ErrorKind::Timeout,
+            "a tracked key is read: {error}"
+        );
         let writing = WriteOptions {
             timeout,
             ..WriteOptions::default()
         };
         let put = bucket.put_with("another", "value", &writing).await;
-        let error = put.expect_err("nobody answers");
+        let error = put.expect_err("no node responds");
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
         assert_eq!(error.outcome(), Some(Outcome::NotApplied));
     }
 
     #[tokio::test]
-    async fn a_key_is_settled_without_room_for_another_one() {
+    async fn settling_a_key_needs_no_free_session_entry() {
         let silent = Silent::new().await;
         let session = silent.client.session();
         fill(&silent, &session);
@@ -407,47 +411,58 @@ mod tests {
             timeout: Some(Duration::from_millis(20)),
             ..ReadOptions::default()
         };
-        // Somebody else has settled it a moment ago, and it was forgotten.
+        // As if another task had just settled the key, so the session no longer tracks it.
         let settled = session.bucket("b").settle("another".into(), &soon).await;
-        let error = settled.expect_err("nobody answers");
-        assert_eq!(error.kind(), ErrorKind::Timeout, "it is read: {error}");
+        let error = settled.expect_err("no node responds");
+        assert_eq!(
+            error.kind(),
+            ErrorKind::Timeout,
+            "the key should be read: {error}"
+        );
         let counted = silent.client.statistics();
-        assert_eq!((counted.reads, counted.errors), (0, 0), "nobody called it");
+        assert_eq!(
+            (counted.reads, counted.errors),
+            (0, 0),
+            "an internal read was counted"
+        );
     }
 
     #[tokio::test]
-    async fn keys_without_a_majority_do_not_keep_others_from_being_settled() {
+    async fn unavailable_keys_do_not_block_settling_of_others() {
         let silent = Silent::new().await;
         let session = silent.client.session();
         fill(&silent, &session);
-        // Nobody has to be asked for a key of a deleted bucket, and nobody answers for the others.
+        // A key of a deleted bucket settles without a request. No replica answers for the others.
         let key = Bytes::from_static(b"1");
         let hash = silent.client.view().hash(BUCKET, &key);
         session.state.lock().place(hash, BUCKET + 1, &key);
         let goes_on = session.state.settle_next(&silent.client).await;
-        assert!(goes_on, "there may be more like it");
+        assert!(goes_on, "settling should continue after progress");
         assert_eq!(session.state.seen(hash), None);
     }
 
     #[tokio::test]
-    async fn a_session_is_handed_on_though_the_owners_of_one_key_are_away() {
+    async fn session_is_exported_although_one_key_is_unavailable() {
         let silent = Silent::new().await;
         let session = silent.client.session();
         let first = KeyHash(0);
         for number in 0..3_000 {
-            // Nobody answers for the first one. Nobody has to for the others: their bucket is gone.
+            // No replica answers for the first key. The others need none: their bucket is deleted.
             let bucket = BUCKET + u32::from(number > 0);
             let (hash, key) = (KeyHash(number), number.to_string().into_bytes());
             let mut memory = session.state.lock();
             memory.observe(hash, Known::Version(Version::default()), false);
             memory.place(hash, bucket, &key);
         }
-        let token = session.to_bytes().await.expect("the others make room");
+        let token = session
+            .to_bytes()
+            .await
+            .expect("the other keys can be dropped");
         let token = Token::decode(&token).expect("just encoded");
         let mut kept = token.entries.iter();
         assert!(
             kept.any(|seen| seen.hash == first),
-            "a majority may lack it"
+            "dropped a key that a majority may lack"
         );
     }
 
@@ -459,7 +474,7 @@ mod tests {
         let (session, unsettled) = session(&silent);
         let timeout = Some(Duration::from_millis(20));
         let settled = session.state.settle(&silent.client, unsettled, timeout);
-        let error = settled.await.expect_err("nobody answers");
+        let error = settled.await.expect_err("no node responds");
         assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
     }
 }

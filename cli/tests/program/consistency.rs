@@ -6,9 +6,9 @@ use serde_json::Value;
 use std::process::Stdio;
 
 #[test]
-fn a_strong_bucket_passes_and_leaves_a_history_that_others_can_read() {
+fn strong_bucket_passes_the_check_and_writes_a_readable_history() {
     let dev = Dev::start();
-    // Values that ended as the bucket says would look lost.
+    // Values that expired by the bucket's TTL would look like lost writes.
     let create = "bucket create locks --mode strong --ttl 10ms";
     let create: Vec<_> = create.split(' ').collect();
     dev.run(&create).expect(0);
@@ -45,7 +45,7 @@ fn a_strong_bucket_passes_and_leaves_a_history_that_others_can_read() {
     for op in ["get", "put", "delete", "cas"] {
         assert!(lines.iter().any(|line| line["op"] == op), "{op}");
     }
-    // What it left behind is deleted, and checked again from the file.
+    // The check deletes its keys, and its history can be checked again from the file.
     let left = dev.run(&[
         "get",
         "--bucket",
@@ -63,7 +63,7 @@ fn a_strong_bucket_passes_and_leaves_a_history_that_others_can_read() {
 
     history_through_a_pipe(&dev);
 
-    // Nothing that fails is a proof of anything.
+    // A run in which every operation fails proves nothing.
     let stopped = &dev.servers[1..];
     stopped.iter().for_each(|(pid, _)| signal(*pid, "STOP"));
     let args = ["--seconds", "1", "--timeout", "200ms", "--keys", "1"];
@@ -73,12 +73,12 @@ fn a_strong_bucket_passes_and_leaves_a_history_that_others_can_read() {
     assert!(nothing.stderr.contains("none of"), "{nothing:?}");
 }
 
-/// Its reader is there before the load, and gets all of it.
+/// Checks that a reader that opens the pipe before the load starts gets the whole history.
 fn history_through_a_pipe(dev: &Dev) {
     let pipe = dev.place.path("pipe");
     let made = std::process::Command::new("mkfifo").arg(&pipe).status();
     assert!(made.unwrap().success());
-    // Opened here, it would hold the test up for ever if the program ended before it opens it.
+    // Opening the pipe in this process would block forever if the CLI exited before opening it.
     let mut reader = std::process::Command::new("cat");
     reader.arg(&pipe);
     let reader = Running::start(reader);
@@ -91,7 +91,7 @@ fn history_through_a_pipe(dev: &Dev) {
 }
 
 #[test]
-fn a_check_that_is_stopped_keeps_what_it_has_recorded() {
+fn interrupted_check_keeps_its_partial_history() {
     let dev = Dev::start();
     dev.run(&["bucket", "create", "locks", "--mode", "strong"])
         .expect(0);
@@ -106,7 +106,7 @@ fn a_check_that_is_stopped_keeps_what_it_has_recorded() {
     let stopped = Done::of(check).expect(3);
     let said = "stopped by SIGINT before the check was finished";
     assert!(stopped.stderr.contains(said), "{stopped:?}");
-    // The lines are whole, and what was under way is among them.
+    // The history has only complete lines, and includes the operations that were in flight.
     let history = ["--json", "check", "--of", "history.jsonl"];
     let verdict = dev.run(&history).expect(0).object();
     assert!(verdict["ok"].as_u64().unwrap() > 0, "{verdict}");
@@ -115,12 +115,12 @@ fn a_check_that_is_stopped_keeps_what_it_has_recorded() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_check_that_is_stopped_before_it_asks_anything_leaves_the_last_history() {
+fn check_interrupted_before_any_request_keeps_the_old_history() {
     let dev = Dev::start_with(&["--ephemeral", "--nodes", "1"], Place::new());
     dev.run(&["bucket", "create", "locks", "--mode", "strong"])
         .expect(0);
     let last = dev.place.write("history.jsonl", "kept");
-    // There are two bursts, at multiples of a year since the machine was started.
+    // The load has two bursts, at multiples of a year since the machine booted.
     let load = "check --bucket locks --seconds 2y --operations 64 --history history.jsonl";
     let load: Vec<_> = load.split(' ').collect();
     let mut command = std::process::Command::new("nohup");
@@ -130,7 +130,7 @@ fn a_check_that_is_stopped_before_it_asks_anything_leaves_the_last_history() {
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let check = command.spawn().unwrap();
     wait_until(|| catches_interrupts(check.id()));
-    // It goes on without its terminal.
+    // Under `nohup` the check ignores SIGHUP.
     signal(check.id(), "HUP");
     dev.run(&["bucket", "list"]).expect(0);
     signal(check.id(), "INT");
@@ -140,23 +140,23 @@ fn a_check_that_is_stopped_before_it_asks_anything_leaves_the_last_history() {
     assert_eq!(std::fs::read(last).unwrap(), b"kept");
 }
 
-/// Whether Ctrl-C does not just end a process.
+/// Whether the process has installed a SIGINT handler.
 #[cfg(target_os = "linux")]
 fn catches_interrupts(process: u32) -> bool {
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap();
     let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
     let caught = u64::from_str_radix(caught.unwrap().trim(), 16).unwrap();
-    // The second bit is of signal 2.
+    // The second bit stands for signal 2, SIGINT.
     caught & 2 != 0
 }
 
 #[test]
-fn where_no_history_can_be_kept_no_load_is_begun() {
+fn unwritable_history_file_fails_before_the_load_starts() {
     let place = Place::new();
     let check = |file: &str| place.run(&["check", "--history", file]).stderr;
     let refused = check("none/history");
     assert!(refused.contains("cannot write none/history"), "{refused}");
-    // Here it comes as far as to look for a cluster, and leaves what is there.
+    // With a writable path the command fails later, on connecting, and changes no file.
     let old = place.write("old", "kept");
     for file in ["old", "new"] {
         let refused = check(file);
@@ -167,7 +167,7 @@ fn where_no_history_can_be_kept_no_load_is_begun() {
 }
 
 #[test]
-fn a_history_that_no_order_explains_is_told_so() {
+fn non_linearizable_history_is_reported() {
     let place = Place::new();
     let line = |op: &str, arg: &str, result: &str, start: u64| {
         format!(
@@ -193,7 +193,7 @@ fn a_history_that_no_order_explains_is_told_so() {
 }
 
 #[test]
-fn a_session_is_kept_in_its_file_and_goes_on_from_there() {
+fn session_is_saved_to_and_resumed_from_its_file() {
     let dev = Dev::start();
     let run = |file: &str, args: &[&str]| dev.run(&[args, &["--session", file]].concat());
     let seen = || {
@@ -206,11 +206,11 @@ fn a_session_is_kept_in_its_file_and_goes_on_from_there() {
     let got = run("my.session", &["get", "k", "--level", "one"]).expect(0);
     assert_eq!((got.text(), seen()), ("mine", 1));
     run("my.session", &["put", "other", "mine"]).expect(0);
-    assert_eq!(seen(), 2, "what it had seen before, and this");
+    assert_eq!(seen(), 2, "the session should have both keys");
 
     assert_eq!(std::fs::read(other).unwrap(), b"another file");
 
-    // What became of a write is said although its session cannot be kept.
+    // The result of a write is printed even if the session cannot be saved.
     let nowhere = run("no folder/session", &["--json", "put", "k", "mine"]).expect(2);
     assert!(nowhere.object()["version"].is_string(), "{nowhere:?}");
 
@@ -233,7 +233,7 @@ fn a_session_is_kept_in_its_file_and_goes_on_from_there() {
 }
 
 #[test]
-fn commands_on_many_keys_go_on_from_a_session() {
+fn multi_key_commands_resume_and_update_a_session() {
     let dev = Dev::start();
     let run = |args: &[&str]| dev.run(&[args, &["--session", "my.session"]].concat());
     let seen = || {
@@ -241,8 +241,8 @@ fn commands_on_many_keys_go_on_from_a_session() {
         Token::decode(&token).unwrap().entries.len()
     };
     run(&["mput", "a=1", "b=2"]).expect(0);
-    assert_eq!(seen(), 2, "what it has stored");
-    // What others store it knows once it has been shown it.
+    assert_eq!(seen(), 2, "the session should have both written keys");
+    // The session records other clients' writes once it has read them.
     dev.run(&["mput", "c=3", "d=4"]).expect(0);
     let got = run(&["mget", "a", "c"]).expect(0);
     assert_eq!((got.text(), seen()), ("a\t1\nc\t3", 3));
@@ -251,7 +251,7 @@ fn commands_on_many_keys_go_on_from_a_session() {
 }
 
 #[test]
-fn cas_writes_only_what_its_condition_allows() {
+fn cas_writes_only_if_its_condition_holds() {
     let dev = Dev::start();
     dev.run(&["bucket", "create", "flags", "--mode", "strong"])
         .expect(0);

@@ -5,14 +5,14 @@ use std::cell::RefCell;
 use std::io::{PipeReader, PipeWriter, Write};
 use std::process::{Child, Stdio};
 
-/// A cluster of one server, which the test starts itself.
-struct Alone {
+/// A single-node cluster whose process the test starts itself.
+struct SingleNode {
     place: Place,
     address: String,
     process: RefCell<Child>,
 }
 
-impl Alone {
+impl SingleNode {
     /// Starts the server with standard output and standard error going to `output`.
     fn start(output: PipeWriter) -> Self {
         let dev = Dev::start_with(&["--nodes", "1", "--dir", "cluster"], Place::new());
@@ -45,7 +45,7 @@ impl Alone {
         run(&["put", "k", "v", "--bucket", "new"]).expect(0);
     }
 
-    /// Sends SIGTERM, and gives the exit status.
+    /// Sends SIGTERM and returns the exit code.
     fn stop(&self) -> Option<i32> {
         signal(self.process.borrow().id(), "TERM");
         let status = || self.process.borrow_mut().try_wait().unwrap();
@@ -54,7 +54,7 @@ impl Alone {
     }
 }
 
-impl Drop for Alone {
+impl Drop for SingleNode {
     fn drop(&mut self) {
         self.process.get_mut().kill().ok();
         self.process.get_mut().wait().ok();
@@ -73,9 +73,9 @@ fn full_pipe() -> (PipeReader, PipeWriter) {
 }
 
 #[test]
-fn a_server_whose_log_reader_goes_away_works_and_counts_the_dropped_lines() {
+fn node_with_a_closed_log_pipe_works_and_counts_dropped_lines() {
     let (reader, writer) = std::io::pipe().unwrap();
-    let server = Alone::start(writer);
+    let server = SingleNode::start(writer);
     drop(reader);
     server.check_that_it_works();
     let status = server.place.run(&["cluster", "status", "--json"]).object();
@@ -88,15 +88,15 @@ fn a_server_whose_log_reader_goes_away_works_and_counts_the_dropped_lines() {
 }
 
 #[test]
-fn a_server_whose_output_is_never_read_works_and_stops() {
+fn node_with_blocked_output_works_and_exits_cleanly() {
     let (_reader, writer) = full_pipe();
-    let server = Alone::start(writer);
+    let server = SingleNode::start(writer);
     server.check_that_it_works();
     assert_eq!(server.stop(), Some(0));
 }
 
 #[test]
-fn a_server_that_cannot_start_exits_although_its_log_is_blocked() {
+fn node_that_cannot_start_exits_although_its_log_is_blocked() {
     let (_reader, writer) = full_pipe();
     let place = Place::new();
     let mut command = place.command(&["serve", "--config", "missing.toml"]);
@@ -108,13 +108,13 @@ fn a_server_that_cannot_start_exits_although_its_log_is_blocked() {
 
 /// Reading a FIFO that has a silent writer blocks as a read from a hung disk does.
 #[test]
-fn sigterm_ends_a_server_that_is_blocked_on_a_file() {
+fn sigterm_stops_a_node_that_is_blocked_on_a_file() {
     let place = Place::new();
     let fifo = place.path("hung.toml");
     let made = std::process::Command::new("mkfifo").arg(&fifo).status();
     assert!(made.unwrap().success());
     let process = place.command(&["serve", "--config", "hung.toml"]).spawn();
-    let server = Alone {
+    let server = SingleNode {
         place,
         address: String::new(),
         process: RefCell::new(process.unwrap()),

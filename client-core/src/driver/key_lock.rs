@@ -191,7 +191,7 @@ mod tests {
     const KEY: KeyHash = KeyHash(7);
 
     #[tokio::test]
-    async fn each_has_its_turn_in_the_order_in_which_they_came() {
+    async fn waiters_acquire_the_lock_in_arrival_order() {
         let turns = Arc::new(KeyLocks::default());
         let order = Arc::new(Mutex::new(Vec::new()));
         let mut tasks = JoinSet::new();
@@ -212,18 +212,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_comes_too_late_to_do_anything_gives_its_turn_up() {
+    async fn waiter_times_out_when_too_little_time_remains() {
         let turns = Arc::new(KeyLocks::default());
         let _held = turns.next(KEY).await;
         let left = Duration::from_millis(200);
         let waiting = tokio::time::timeout(left * 9 / 10, turns.wait(KEY, left));
-        let waiting = waiting.await.expect("some time is left");
-        let late = waiting.expect_err("somebody has the turn");
+        let waiting = waiting
+            .await
+            .expect("the waiter should fail before its deadline");
+        let late = waiting.expect_err("the lock is held");
         assert_eq!((late.kind(), late.outcome()), (ErrorKind::Timeout, None));
     }
 
     #[tokio::test]
-    async fn other_keys_do_not_wait_and_who_gives_up_waiting_leaves_nothing() {
+    async fn keys_lock_independently_and_cancelled_waiters_leave_no_state() {
         let turns = Arc::new(KeyLocks::default());
         let one = turns.next(KEY).await;
         let other = turns.next(KeyHash(8)).await;
@@ -241,7 +243,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_stops_holds_others_up_once_and_not_for_long() {
+    async fn stalled_holder_is_bypassed_and_waiters_stay_serialized() {
         let turns = Arc::new(KeyLocks::default());
         let stopped = turns.next(KEY).await;
         let together = Arc::new(AtomicU64::new(0));
@@ -257,8 +259,15 @@ mod tests {
                 others
             });
         }
-        assert_eq!(tasks.join_all().await, [0; 8], "one after the other");
-        assert!(turns.queues().is_empty(), "the first one has no part in it");
+        assert_eq!(
+            tasks.join_all().await,
+            [0; 8],
+            "the waiters ran concurrently"
+        );
+        assert!(
+            turns.queues().is_empty(),
+            "the stalled holder is still queued"
+        );
         let next = turns.next(KEY).await;
         drop(stopped);
         assert_eq!(turns.queues()[&KEY].by, 1);
@@ -266,10 +275,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_thinks_too_long_loses_the_turn() {
+    async fn lent_lock_is_released_when_it_expires_or_is_dropped() {
         let turns = Arc::new(KeyLocks::default());
         let lent = turns.next(KEY).await.lend(&Handle::current());
-        let back = lent.take().expect("it was quick");
+        let back = lent.take().expect("the loan expired too early");
         let lent = back.lend(&Handle::current());
         let is_over = || lent.0.lock().unwrap().is_none();
         while !is_over() {
@@ -277,6 +286,6 @@ mod tests {
         }
         assert!(turns.queues().is_empty());
         drop(turns.next(KEY).await.lend(&Handle::current()));
-        assert!(turns.queues().is_empty(), "it was given up");
+        assert!(turns.queues().is_empty(), "the dropped loan kept the lock");
     }
 }

@@ -582,7 +582,7 @@ mod tests {
     use std::future::pending;
 
     #[tokio::test]
-    async fn an_address_that_says_nothing_keeps_nobody_from_the_next() {
+    async fn unresponsive_address_does_not_block_the_next() {
         let attempt = |number: usize| async move {
             match number {
                 0 => pending().await,
@@ -592,13 +592,16 @@ mod tests {
         };
         let limit = 20 * NEXT_ADDRESS_AFTER;
         let connected = tokio::time::timeout(limit, first_of((0..3).map(attempt))).await;
-        let connected = connected.expect("the first one is not waited for");
-        assert_eq!(connected.expect("the last one answers"), 2);
+        let connected = connected.expect("the first address blocked the others");
+        assert_eq!(connected.expect("the last address accepts"), 2);
         let refused = first_of((1..2).map(attempt)).await;
-        assert_eq!(refused.expect_err("nobody answers").to_string(), "refused");
+        assert_eq!(
+            refused.expect_err("no address accepts").to_string(),
+            "refused"
+        );
     }
 
-    /// In how many frames an answer of 64 KiB comes.
+    /// The number of frames in which a response of 64 KiB arrives.
     async fn frames_of_an_answer(frames: Frames) -> usize {
         let (here, there) = tokio::io::duplex(1 << 20);
         let (connection, server) = tokio::join!(
@@ -610,18 +613,18 @@ mod tests {
             while let Some(Ok((_, mut answer))) = server.accept().await {
                 let body = answer.send_response(http::Response::new(()), false);
                 let sent = body.and_then(|mut body| body.send_data(vec![0; 64 << 10].into(), true));
-                sent.expect("it is open");
+                sent.expect("an open stream");
             }
         });
         let (mut connection, mut told) = (connection.expect("a connection"), 0);
         let got = connection.exchange(Method::GET, "/", Body::default(), |_| told += 1);
         assert_eq!(got.await.expect("an answer").1.len(), 64 << 10);
-        // Once of its head.
+        // One notification was for the response header.
         told - 1
     }
 
     #[tokio::test]
-    async fn an_answer_comes_in_frames_as_long_as_the_connection_takes() {
+    async fn response_frames_follow_the_connections_frame_size() {
         assert!(frames_of_an_answer(Frames::Short).await >= 4);
         // The window of the connection may be a byte short at first.
         assert!(frames_of_an_answer(Frames::Long).await <= 2);
@@ -654,7 +657,7 @@ mod tests {
         assert_eq!(text.unwrap(), "forbidden");
     }
 
-    /// How a request fails that a server answers with this frame before it closes the connection.
+    /// The failure of a request that the node answers with this frame before it disconnects.
     async fn failure_after(kind: u8, stream: u8, payload: &[u8]) -> SendFailure {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
         const BODY: &[u8] = b"the whole body";
@@ -663,18 +666,18 @@ mod tests {
         let mut connection = connection.expect("a connection");
         let server = async {
             let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
-            there.write_all(&settings).await.expect("it is open");
+            there.write_all(&settings).await.expect("an open pipe");
             let mut heard = Vec::new();
             while !heard.ends_with(BODY) {
-                heard.push(there.read_u8().await.expect("it is open"));
+                heard.push(there.read_u8().await.expect("an open pipe"));
             }
             let head = [0, 0, payload.len() as u8, kind, 0, 0, 0, 0, stream];
             let frame = [&head, payload].concat();
-            there.write_all(&frame).await.expect("it is open");
-            there.shutdown().await.expect("it is open");
+            there.write_all(&frame).await.expect("an open pipe");
+            there.shutdown().await.expect("an open pipe");
         };
         let (posted, ()) = tokio::join!(connection.post("/", BODY.into()), server);
-        posted.expect_err("there is no answer")
+        posted.expect_err("there is no response")
     }
 
     #[tokio::test]
@@ -696,7 +699,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_can_read_whatever_record_a_server_takes() {
+    fn reply_limit_covers_the_largest_accepted_request() {
         let longest = codec::request_bytes_max(VALUE_BYTES_MAX);
         assert!(REPLY_BYTES_MAX >= longest, "{longest} bytes");
     }

@@ -248,7 +248,7 @@ mod tests {
     use tokio::io::AsyncWriteExt;
 
     #[test]
-    fn a_client_finds_other_servers_of_a_cached_view_than_its_first_ones() {
+    fn clients_sample_nodes_from_the_whole_cached_view() {
         let one = annulet_coordinator::testing::view(1).members[0].clone();
         let member = |number: u64| Member {
             address: number.to_string(),
@@ -257,7 +257,11 @@ mod tests {
         let members: Vec<_> = (0..100).map(member).collect();
         for seed in 0..100 {
             let mut asked: Vec<_> = some_of(&members, seed).collect();
-            assert_eq!(asked[0], seed.to_string(), "each client begins elsewhere");
+            assert_eq!(
+                asked[0],
+                seed.to_string(),
+                "each client starts at another node"
+            );
             let is_late = |address: &String| address.parse::<u64>().is_ok_and(|n| n >= 50);
             assert!(asked.iter().any(is_late), "{asked:?}");
             asked.sort_unstable();
@@ -269,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_away_for_many_epochs_takes_the_whole_view() {
+    fn client_many_epochs_behind_fetches_the_whole_view() {
         let view = annulet_coordinator::testing::view(2);
         let is_near = |number| {
             let newest = EpochId {
@@ -283,7 +287,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_whose_certificate_does_not_fit_speaks_for_itself_alone() {
+    async fn certificate_error_from_one_node_does_not_stop_the_fetch() {
         let ((stranger, first), (other, second)) = (listen().await, listen().await);
         let (dialer, limit) = (dialer(), Duration::from_millis(200));
         let servers = vec![(first, None), (second, None)];
@@ -295,22 +299,22 @@ mod tests {
             |_, _| true,
         );
         let asked = async {
-            let (mut socket, _) = stranger.accept().await.expect("it is asked");
+            let (mut socket, _) = stranger.accept().await.expect("a connection");
             // The alert `unknown_ca`.
             let alert = [21, 3, 3, 0, 2, 2, 48];
-            socket.write_all(&alert).await.expect("it is open");
+            socket.write_all(&alert).await.expect("an open socket");
             tokio::time::timeout(limit, other.accept()).await.is_ok()
         };
         let (fetched, asked) = tokio::join!(fetched, asked);
-        assert!(asked, "the next one may have a view");
+        assert!(asked, "the next node was not tried");
         assert_eq!(
-            fetched.expect_err("none has").kind(),
+            fetched.expect_err("no node returns a view").kind(),
             ErrorKind::Unauthorized
         );
     }
 
     #[tokio::test]
-    async fn a_view_that_comes_slowly_is_waited_for_and_asked_of_nobody_else() {
+    async fn slow_view_download_is_neither_timed_out_nor_hedged() {
         let (here, there) = tokio::io::duplex(1 << 16);
         let (connection, server) = tokio::join!(
             Connection::over(here, "slow:1", Frames::Short, false),
@@ -319,20 +323,20 @@ mod tests {
         let mut server = server.expect("a connection");
         let (dialer, limit) = (dialer(), Duration::from_secs(1));
         let served = async move {
-            let asked = server.accept().await.expect("it is asked");
+            let asked = server.accept().await.expect("an open connection");
             let (_, mut answer) = asked.expect("a request");
-            // What is sent leaves while the next request is waited for.
+            // Polling for the next request drives the connection, which sends the response.
             tokio::spawn(async move { while let Some(Ok(_)) = server.accept().await {} });
             let mut body = answer
                 .send_response(Response::new(()), false)
-                .expect("it is open");
+                .expect("an open stream");
             let view = codec::encode(&*annulet_coordinator::testing::view(1));
             for part in view.chunks(view.len().div_ceil(10)) {
                 tokio::time::sleep(limit / 8).await;
                 let part = Bytes::copy_from_slice(part);
-                body.send_data(part, false).expect("it is open");
+                body.send_data(part, false).expect("an open stream");
             }
-            body.send_data(Bytes::new(), true).expect("it is open");
+            body.send_data(Bytes::new(), true).expect("an open stream");
         };
         let (other, address) = listen().await;
         let slow = (
@@ -347,13 +351,13 @@ mod tests {
             |_, _| true,
         );
         let (fetched, ()) = tokio::join!(fetched, served);
-        assert_eq!(fetched.expect("it keeps coming").view.epoch, 1);
+        assert_eq!(fetched.expect("the slow download failed").view.epoch, 1);
         let asked = tokio::time::timeout(Duration::from_millis(20), other.accept()).await;
-        assert!(asked.is_err(), "it would send the same");
+        assert!(asked.is_err(), "a second node was asked for the same view");
     }
 
     #[tokio::test]
-    async fn servers_that_are_silent_are_not_said_to_be_unknown() {
+    async fn unresponsive_nodes_are_not_reported_as_unknown() {
         let (_silent, address) = listen().await;
         let limit = Duration::from_millis(20);
         let fetched = fetch(
@@ -364,7 +368,7 @@ mod tests {
             |_, _| true,
         )
         .await;
-        let error = fetched.expect_err("nobody answers");
+        let error = fetched.expect_err("no node responds");
         assert_eq!(error.kind(), ErrorKind::Unavailable);
         assert!(!error.message().contains("is known"), "{error}");
     }

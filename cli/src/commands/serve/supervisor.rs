@@ -171,7 +171,10 @@ mod tests {
         assert_eq!(supervisor.conclude(Ok(Exit::Done)), Exit::Done);
         supervisor.handle_panic("panicked at a.rs:1:1:\nboom");
         let mut stop = std::pin::pin!(supervisor.panicked.notified());
-        assert!(stop.as_mut().enable(), "the server is told to stop");
+        assert!(
+            stop.as_mut().enable(),
+            "the panic did not request a shutdown"
+        );
         assert_eq!(supervisor.conclude(Ok(Exit::Done)), Exit::Failed);
     }
 }

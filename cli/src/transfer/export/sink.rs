@@ -363,11 +363,11 @@ mod tests {
     }
 
     #[test]
-    fn an_export_that_cannot_take_its_place_stays_beside_it() {
+    fn temporary_file_is_kept_if_it_cannot_replace_the_destination() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("backup.csv");
         let mut sink = Sink::open(&replacing(&path), None).unwrap();
-        // Neither a file nor its copy can replace a folder.
+        // A directory cannot be replaced by renaming or by copying a file.
         std::fs::remove_file(&path).unwrap();
         std::fs::create_dir(&path).unwrap();
         assert!(sink.replace().is_err());
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn an_export_that_may_have_to_go_on_does_not_empty_the_last_one() {
+    fn resumable_export_refuses_to_truncate_an_existing_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("backup.csv");
         let destination = Destination {
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn an_export_is_for_its_owner_until_somebody_says_otherwise() {
+    fn new_export_is_private_and_a_replaced_one_keeps_its_permissions() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("backup.csv");
         let mode = || path.metadata().unwrap().permissions().mode() & 0o777;
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn an_export_is_not_written_through_a_link_that_somebody_laid() {
+    fn export_does_not_follow_a_symlink_at_its_temporary_path() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("backup.csv");
         let other = folder.path().join("other");
@@ -423,7 +423,7 @@ mod tests {
         let destination = replacing(&path);
         let mut first = Sink::open(&destination, None).unwrap();
         let Err(refused) = Sink::open(&destination, None) else {
-            panic!("two at once");
+            panic!("two exports opened the same file");
         };
         assert!(refused.to_string().contains("another export"), "{refused}");
         first.replace().unwrap();
@@ -431,6 +431,6 @@ mod tests {
         drop(first);
         drop(Sink::open(&destination, None).unwrap());
         let left = std::fs::read_dir(folder.path()).unwrap().count();
-        assert_eq!(left, 1, "nothing is left beside it");
+        assert_eq!(left, 1, "a temporary file was left behind");
     }
 }

@@ -31,14 +31,17 @@ mod tests {
     use crate::clock;
 
     #[test]
-    fn who_did_not_answer_is_not_waited_for_again_soon() {
+    fn unresponsive_replicas_are_assumed_down_for_a_limited_time() {
         let silent = Silent::default();
         let now = clock::now();
         assert!(!silent.has(7, now));
         silent.note(7, now);
         let soon = now + ASSUMED_DOWN_FOR / 2;
         assert!(silent.has(7, soon));
-        assert!(!silent.has(8, soon), "it has other owners");
-        assert!(!silent.has(7, now + ASSUMED_DOWN_FOR), "it may be back");
+        assert!(!silent.has(8, soon), "it has other replicas");
+        assert!(
+            !silent.has(7, now + ASSUMED_DOWN_FOR),
+            "the entry should expire"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Servers that come back without their data. Most of these tests wait for rebalances.
+//! Nodes that restart without their data. Most of these tests wait for rebalances.
 
 use super::{FOUNDS, Servers};
 use crate::support::{Running, reserve_addresses, wait_until};
@@ -8,7 +8,7 @@ use std::process::Command;
 const WAITS: &str = "a new cluster needs all `peers` up and without data";
 
 impl Servers {
-    /// Three running servers that hold a value.
+    /// Three running nodes that hold a value.
     fn with_value() -> (Self, Vec<String>) {
         let mut servers = Self::new(3);
         servers.start(&[0, 1, 2]);
@@ -23,7 +23,7 @@ impl Servers {
             .with_file_name("data")
     }
 
-    /// The body of `/readyz`. Empty if the server does not answer.
+    /// The body of `/readyz`. Empty if the node does not answer.
     fn readiness(&self, server: usize) -> String {
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--noproxy", "*", "--max-time", "5", "--cacert"]);
@@ -32,7 +32,7 @@ impl Servers {
         String::from_utf8(curl.output().unwrap().stdout).unwrap()
     }
 
-    /// Waits until the servers have replaced their former selves, and checks the value.
+    /// Waits until the `lost` nodes have rejoined with new ids, and checks the value.
     #[track_caller]
     fn check_replaced(&self, lost: &[usize], before: &[String]) {
         lost.iter()
@@ -53,7 +53,7 @@ impl Servers {
 }
 
 #[test]
-fn long_tier_a_founder_without_its_disk_waits_for_its_peers_and_then_replaces_itself() {
+fn long_tier_founder_without_its_disk_waits_for_peers_and_replaces_itself() {
     let (mut servers, ids) = Servers::with_value();
     servers.kill(&[1, 2]);
     servers.lose_disks(&[0]);
@@ -64,7 +64,7 @@ fn long_tier_a_founder_without_its_disk_waits_for_its_peers_and_then_replaces_it
 }
 
 #[test]
-fn long_tier_two_servers_without_their_disks_wait_for_the_third_that_is_cut_off() {
+fn long_tier_two_nodes_without_disks_wait_for_the_unreachable_third() {
     let (mut servers, ids) = Servers::with_value();
     servers.signal(2, "STOP");
     servers.lose_disks(&[0, 1]);
@@ -91,7 +91,7 @@ fn long_tier_two_servers_without_their_disks_wait_for_the_third_that_is_cut_off(
 }
 
 #[test]
-fn long_tier_a_copy_of_a_running_servers_bundle_does_not_replace_it() {
+fn long_tier_copy_of_a_running_nodes_bundle_does_not_replace_it() {
     let (servers, ids) = Servers::with_value();
     let mut command = servers.command(0);
     command.env("ANNULET_SERVER_DATA", "other");
@@ -102,7 +102,7 @@ fn long_tier_a_copy_of_a_running_servers_bundle_does_not_replace_it() {
 }
 
 #[test]
-fn long_tier_a_first_server_that_lost_its_disk_defers_to_the_servers_that_were_added() {
+fn long_tier_first_node_without_its_disk_defers_to_nodes_added_later() {
     let mut servers = Servers::new(1);
     servers.start(&[0]);
     servers.await_healthy();

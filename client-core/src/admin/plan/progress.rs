@@ -274,7 +274,7 @@ mod tests {
     use annulet_protocol::view::{Member, MemberState};
     use annulet_ring::cluster::Plan;
 
-    /// Four servers with as even a share as there is, and so many owners of each partition.
+    /// A balanced view of four nodes with `list_length` replicas per partition.
     fn planned(partitions: u32, list_length: usize) -> View {
         let member = |id: u64| Member {
             id: NodeId(id),
@@ -298,7 +298,7 @@ mod tests {
         plan.view().unwrap()
     }
 
-    /// Four servers, the last of which is to leave; partition 0 goes from it to the first.
+    /// Four nodes, of which the last is leaving. Partition 0 moves from it to the first.
     fn view() -> View {
         let mut view = planned(4, 3);
         for (partition, list) in [[1, 2, 3], [0, 1, 2], [0, 1, 3], [0, 2, 3]]
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_is_as_far_as_its_owners_say() {
+    fn move_progress_is_computed_from_replica_reports() {
         let quick = StatusReport {
             copied_bytes_per_second: 40,
             copied_ppm_per_second: 250_000,
@@ -367,8 +367,8 @@ mod tests {
         assert_eq!((&one.from, &one.to), (&ids([2, 3, 4]), &ids([2, 3, 1])));
         assert_eq!((one.over(), one.owners[0].is_new), (1, true));
         assert!((one.copied().unwrap() - 1.6 / 3.0).abs() < 1e-9);
-        // The ring doubles to 256 partitions. Three quarters of them go to somebody else, and half
-        // of one is there.
+        // The ring doubles to 256 partitions. Three quarters of them move to another node, and
+        // half of one has been copied.
         assert!(
             (progress.replicas_left - 191.5).abs() < 1e-9,
             "{progress:?}"
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_said_is_not_known() {
+    fn progress_is_unknown_without_current_reports() {
         let members = [
             says(1, None),
             says(2, Some(copied(3, 1_000_000, true))),
@@ -391,16 +391,16 @@ mod tests {
         assert_eq!(
             (one.copied(), one.over()),
             (None, 1),
-            "of another epoch, too"
+            "a report for another epoch must be ignored too"
         );
-        assert_eq!(progress.seconds_left, None, "nothing was copied lately");
+        assert_eq!(progress.seconds_left, None, "nothing was copied recently");
         let progress = Progress::of(&view(), &[]);
         assert_eq!(progress.bytes_per_second, None);
         assert!((progress.replicas_left - 192.0).abs() < 1e-9);
     }
 
     #[test]
-    fn moves_wait_for_who_is_to_own_something_and_does_not_answer() {
+    fn moves_wait_for_a_target_replica_that_is_down() {
         let waits_for = |id, state| {
             let silent = MemberStatus {
                 state,
@@ -410,21 +410,21 @@ mod tests {
         };
         let found = waits_for(2, "down");
         assert_eq!(Vec::from_iter(found.keys()), [&NodeId(2)]);
-        // The move that is under way, and those of the two other partitions that the last one has.
+        // The move in progress, and the moves of the last node's two other partitions.
         assert!(found[&NodeId(2)] >= 3, "{found:?}");
         assert!(waits_for(2, "up").is_empty());
-        assert!(waits_for(4, "down").is_empty(), "it is to leave anyway");
+        assert!(waits_for(4, "down").is_empty(), "node 4 is leaving anyway");
     }
 
     #[test]
-    fn where_nothing_moves_nothing_is_left() {
+    fn balanced_cluster_has_no_work_left() {
         let progress = Progress::of(&planned(256, 3), &[]);
         assert!(progress.is_still(), "{progress:?}");
         assert_eq!(progress.seconds_left, Some(0));
     }
 
     #[test]
-    fn while_lists_are_to_become_shorter_it_is_not_over() {
+    fn rebalance_is_unfinished_until_preference_lists_have_shrunk() {
         let mut view = planned(256, 4);
         view.table.list_length = 3;
         let progress = Progress::of(&view, &[]);

@@ -1,4 +1,4 @@
-//! Calls of one turn, to servers that say nothing.
+//! Tests of automatic batching, against unresponsive nodes.
 
 use super::super::runtime::{Runs, go, wait};
 use super::*;
@@ -13,12 +13,12 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 fn silent() -> (Silent, Bucket) {
     let silent = wait(async { Ok(Silent::new().await) }, || true);
-    let silent = silent.expect("it is waited for").expect("a client");
+    let silent = silent.expect("not interrupted").expect("a client");
     let bucket = Bucket::new(silent.bucket());
     (silent, bucket)
 }
 
-/// A turn of its own: that of the process is let go by every test.
+/// Calls in a private `AutoBatch`, because any test may flush the process-wide one.
 #[derive(Default)]
 struct Calls {
     turn: AutoBatch,
@@ -31,8 +31,8 @@ impl Calls {
         let (sender, told) = channel();
         self.told.push(told);
         Box::new(move |result| {
-            let error = result.err().expect("nobody answers");
-            // Some tests only count.
+            let error = result.err().expect("no node responds");
+            // Tests that only count operations drop the receiver.
             let _ = sender.send(error);
         })
     }
@@ -57,19 +57,19 @@ impl Calls {
         self.positions.push(position);
     }
 
-    /// Lets them run; how many operations they are.
+    /// Starts the queued calls and returns the number of operations that they form.
     fn go(&mut self) -> usize {
-        let run = |operation: Begun| begin(operation.map(Ok), drop).expect("it is begun");
+        let run = |operation: Begun| begin(operation.map(Ok), drop).expect("failed to start");
         let calls: Vec<_> = self.turn.drain().map(run).collect();
         go();
         calls.len()
     }
 
-    /// What the call of this place is told, once.
+    /// The error of the call at `position`. Checks that it is delivered only once.
     fn error(&self, position: usize) -> Error {
         let error = self.told[position]
             .recv_timeout(PATIENCE)
-            .expect("it is told");
+            .expect("the callback did not run");
         let again = self.told[position].recv_timeout(PATIENCE);
         assert_eq!(again, Err(RecvTimeoutError::Disconnected));
         error
@@ -85,7 +85,7 @@ type Add = fn(&mut Calls, &Bucket, &'static str, u64);
 const KINDS: [Add; 2] = [Calls::get, Calls::put];
 
 #[test]
-fn calls_that_go_together_are_each_told_their_own_result_and_counted() {
+fn batched_calls_each_get_their_own_result_and_are_counted() {
     for add in KINDS {
         let ((silent, bucket), mut calls) = (silent(), Calls::default());
         for key in ["a", "", "b"] {
@@ -99,11 +99,11 @@ fn calls_that_go_together_are_each_told_their_own_result_and_counted() {
 }
 
 #[test]
-fn one_is_given_up_without_the_others_before_or_after_they_have_begun() {
+fn one_call_can_be_cancelled_before_or_after_its_batch_starts() {
     for (add, count) in KINDS.into_iter().flat_map(|add| [(add, 2), (add, 5)]) {
         let ((silent, bucket), mut calls) = (silent(), Calls::default());
         (0..count).for_each(|_| add(&mut calls, &bucket, "a", 60_000));
-        // It is over once the others have begun.
+        // This invalid call fails once the others have started.
         add(&mut calls, &bucket, "", 30);
         calls.positions[0].give_up();
         calls.go();
@@ -121,7 +121,7 @@ fn one_is_given_up_without_the_others_before_or_after_they_have_begun() {
 }
 
 #[test]
-fn only_what_is_alike_goes_together_and_no_put_passes_another() {
+fn only_compatible_calls_are_batched_and_puts_keep_their_order() {
     let (silent, bucket) = silent();
     let other = Bucket::new(silent.bucket());
     let operations = |each: &[(Add, &Bucket, u64)]| {
@@ -144,7 +144,7 @@ fn only_what_is_alike_goes_together_and_no_put_passes_another() {
 }
 
 #[test]
-fn what_was_begun_before_a_client_is_closed_is_not_refused() {
+fn close_rejects_only_calls_queued_after_it() {
     let ((silent, bucket), mut calls) = (silent(), Calls::default());
     let some = |calls: &mut Calls| {
         for add in [KINDS, KINDS].concat() {
@@ -162,7 +162,7 @@ fn what_was_begun_before_a_client_is_closed_is_not_refused() {
 }
 
 #[test]
-fn gets_and_short_puts_join_a_group_unless_they_are_of_a_session() {
+fn gets_and_small_puts_are_batched_except_in_a_session() {
     let ((silent, bucket), mut calls) = (silent(), Calls::default());
     let of_session = Bucket::new(silent.client.session().bucket("b"));
     let mut joins = |bucket: &Bucket, value_bytes: usize| {
@@ -170,7 +170,7 @@ fn gets_and_short_puts_join_a_group_unless_they_are_of_a_session() {
         let value = vec![0; value_bytes].into();
         let put = Put::new(bucket, "a".into(), value, WriteOptions::default());
         [get.begin(calls.tell()), put.begin(calls.tell())].map(|call| {
-            let call = call.expect("it is begun");
+            let call = call.expect("failed to start");
             call.cancel();
             matches!(call.runs, Runs::Together(_))
         })
@@ -181,7 +181,7 @@ fn gets_and_short_puts_join_a_group_unless_they_are_of_a_session() {
 }
 
 #[test]
-fn what_cannot_go_together_is_refused_as_it_is_by_itself() {
+fn calls_with_invalid_options_are_still_rejected() {
     let ((_silent, bucket), mut calls) = (silent(), Calls::default());
     let (level, stale) = (Some("most"), true);
     let usual = ReadOptions::default();
@@ -190,7 +190,7 @@ fn what_cannot_go_together_is_refused_as_it_is_by_itself() {
         ReadOptions { stale, ..usual },
     ] {
         let get = Get::new(&bucket, "a".into(), odd);
-        get.begin(calls.tell()).expect("it is begun");
+        get.begin(calls.tell()).expect("failed to start");
     }
     let context = WriteOptions {
         context: Some("seen".into()),
@@ -198,7 +198,7 @@ fn what_cannot_go_together_is_refused_as_it_is_by_itself() {
     };
     for _ in 0..2 {
         let put = Put::new(&bucket, "a".into(), "v".into(), context.clone());
-        put.begin(calls.tell()).expect("it is begun");
+        put.begin(calls.tell()).expect("failed to start");
     }
     go();
     let refused = [0, 1].map(|position| calls.error(position).kind());

@@ -13,14 +13,14 @@ fn requests_in_flight_follow_the_distance_of_a_node() {
 }
 
 #[test]
-fn a_server_that_only_refuses_is_not_taken_for_quick() {
+fn reply_with_only_refusals_does_not_count_as_work() {
     let full = || refusal(RefusalKind::Full);
     assert!(!has_worked(0, &[full()]) && !has_worked(1, &[WRITTEN, full()]));
     assert!(has_worked(1, &[WRITTEN, full(), WRITTEN]));
 }
 
 #[test]
-fn only_a_server_that_has_just_answered_quickly_is_sent_more_reads_at_once() {
+fn read_batches_grow_only_after_a_fast_response() {
     let channel = |class| NodeChannel::new(Link::new(NodeId(9), "server:1", true), class);
     let (reads, writes) = (channel(Class::Read), channel(Class::Write));
     assert_eq!(reads.batch_max(), BATCH_MAX);
@@ -41,7 +41,7 @@ fn only_a_server_that_has_just_answered_quickly_is_sent_more_reads_at_once() {
 }
 
 #[tokio::test]
-async fn a_connection_that_another_server_answers_over_counts_as_idle() {
+async fn reply_from_the_wrong_node_leaves_the_connection_idle() {
     let silent = Silent::new().await;
     let shared = silent.client.shared();
     let channel = NodeChannel::new(Link::new(NodeId(9), "server:1", true), Class::Write);
@@ -65,7 +65,7 @@ async fn a_connection_that_another_server_answers_over_counts_as_idle() {
 }
 
 #[tokio::test]
-async fn who_refuses_the_certificate_is_left_alone_for_a_time() {
+async fn certificate_rejection_starts_a_backoff() {
     let silent = Silent::new().await;
     let channel = NodeChannel::new(Link::new(NodeId(9), "server:1", true), Class::Write);
     let refused = Error::new(ErrorKind::Unauthorized, "the certificate has ended");
@@ -77,7 +77,7 @@ async fn who_refuses_the_certificate_is_left_alone_for_a_time() {
 }
 
 #[tokio::test]
-async fn opening_goes_on_when_the_time_of_a_request_is_over() {
+async fn connection_attempt_outlives_a_request_timeout() {
     let silent = Silent::new().await;
     let (server, address) = listen().await;
     let channel = Arc::new(NodeChannel::new(
@@ -89,7 +89,13 @@ async fn opening_goes_on_when_the_time_of_a_request_is_over() {
         let sent = channel.exchange_or_give_up(shared, &[], Body::default(), short);
         assert!(matches!(sent.await, Some(Err(_))));
     }
-    server.accept().await.expect("the first request began it");
+    server
+        .accept()
+        .await
+        .expect("the first request did not connect");
     let another = tokio::time::timeout(short, server.accept()).await;
-    assert!(another.is_err(), "the others wait for the same one");
+    assert!(
+        another.is_err(),
+        "a later request opened a second connection"
+    );
 }

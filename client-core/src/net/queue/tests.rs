@@ -1,4 +1,4 @@
-//! One queue, whose messages were made under a view of epoch 9.
+//! Tests of one queue, whose messages were created under a view of epoch 9.
 
 use super::*;
 use crate::net::target::{Out, Target};
@@ -15,7 +15,7 @@ use proptest::prelude::*;
 use std::sync::Arc;
 
 const VIEW: u64 = 9;
-const MOST: usize = 3;
+const BATCH_LIMIT: usize = 3;
 
 /// An operation, and whether it still waits.
 struct Caller(bool);
@@ -40,7 +40,7 @@ impl Target for Caller {
     }
 }
 
-/// The message of this number, which names this epoch, about a key of this bucket.
+/// A read in `bucket` with this attempt number, which requires `epoch`.
 fn message(number: u32, epoch: u64, bucket: u32) -> Pending {
     let attempt = Attempt {
         number,
@@ -61,7 +61,7 @@ fn message(number: u32, epoch: u64, bucket: u32) -> Pending {
     }
 }
 
-/// A queue for a server that has answered with this epoch about bucket 1, and its workers.
+/// A queue with `workers` workers, for a node that is known to have `epoch` and bucket 1.
 fn queue(epoch: u64, workers: usize) -> Queue {
     let mut queue = Queue {
         workers,
@@ -71,15 +71,15 @@ fn queue(epoch: u64, workers: usize) -> Queue {
     queue
 }
 
-/// What goes next, and whether it is ahead.
+/// The attempt numbers of the next batch, and whether it is ahead of the node's view.
 fn next(queue: &mut Queue) -> Option<(Vec<u32>, bool)> {
-    let Batch { messages, is_ahead } = queue.take(0, MOST)?;
+    let Batch { messages, is_ahead } = queue.take(0, BATCH_LIMIT)?;
     let numbers = messages.iter().map(|next| next.send.attempt.number);
     Some((numbers.collect(), is_ahead))
 }
 
 #[test]
-fn messages_go_in_order_as_many_as_may_share_a_request() {
+fn messages_are_batched_in_order_within_the_request_limits() {
     let mut queue = queue(VIEW, 1);
     let mut other_view = message(4, 1, 1);
     other_view.send.view += 1;
@@ -103,16 +103,16 @@ fn messages_go_in_order_as_many_as_may_share_a_request() {
 }
 
 #[test]
-fn what_a_message_has_waited_is_no_longer_left() {
+fn queue_delay_is_subtracted_from_the_time_budget() {
     let mut queue = queue(VIEW, 1);
     queue.push(10, message(0, 1, 1));
     assert_eq!(queue.waits_ms(40), 30);
-    let batch = queue.take(40, MOST).expect("a message");
+    let batch = queue.take(40, BATCH_LIMIT).expect("a message");
     assert_eq!(batch.messages[0].send.budget_ms, 70);
 }
 
 #[test]
-fn what_a_server_is_only_told_goes_with_the_next_request() {
+fn notification_piggybacks_on_the_next_request() {
     let told = |number| {
         let mut told = message(number, 1, 1);
         told.send.operation = Operation::Spread(Spread {
@@ -128,8 +128,12 @@ fn what_a_server_is_only_told_goes_with_the_next_request() {
     assert!(queue.adds_worker(2), "there is no other request");
     assert_eq!(next(&mut queue), Some((vec![0], false)));
     queue.push(0, told(1));
-    assert!(!queue.adds_worker(2), "who sends that one comes back");
-    assert_eq!(queue.waits_ms(100), 0, "it waits for company");
+    assert!(!queue.adds_worker(2), "the busy worker will send it next");
+    assert_eq!(
+        queue.waits_ms(100),
+        0,
+        "a notification does not count as queue delay"
+    );
     queue.push(0, message(2, 1, 1));
     assert!(queue.adds_worker(2));
     assert_eq!(next(&mut queue), Some((vec![1, 2], false)));
@@ -139,11 +143,14 @@ fn what_a_server_is_only_told_goes_with_the_next_request() {
     assert!(queue.adds_worker(2));
     assert_eq!(next(&mut queue), Some((vec![0], true)));
     queue.push(0, told(1));
-    assert!(queue.adds_worker(2), "nothing waits for what is ahead");
+    assert!(
+        queue.adds_worker(2),
+        "nothing should wait for a request that is ahead"
+    );
 }
 
 #[test]
-fn what_is_ahead_goes_apart_and_one_request_at_a_time() {
+fn messages_ahead_of_the_node_are_sent_separately_and_serially() {
     let mut queue = queue(5, 2);
     for (number, epoch) in [(0, 6), (1, 5), (2, 7), (3, 1)] {
         queue.push(0, message(number, epoch, 1));
@@ -151,7 +158,7 @@ fn what_is_ahead_goes_apart_and_one_request_at_a_time() {
     assert_eq!(next(&mut queue), Some((vec![0, 2], true)));
     queue.push(0, message(4, 6, 1));
     assert_eq!(next(&mut queue), Some((vec![1, 3], false)));
-    assert_eq!(queue.waits_ms(100), 0, "what is held back does not count");
+    assert_eq!(queue.waits_ms(100), 0, "held-back messages do not count");
     assert!(!queue.adds_worker(3), "there is nothing for another worker");
     assert_eq!(next(&mut queue), None);
     queue.ahead_is_over();
@@ -159,7 +166,7 @@ fn what_is_ahead_goes_apart_and_one_request_at_a_time() {
 }
 
 #[test]
-fn what_is_held_back_takes_no_room_from_the_rest() {
+fn held_back_messages_do_not_fill_the_queue_for_others() {
     let mut queue = queue(5, 1);
     let is_full = |queue: &Queue, epoch| queue.is_full_for(&message(0, epoch, 1).send, 2);
     for number in 0..2 {
@@ -171,13 +178,13 @@ fn what_is_held_back_takes_no_room_from_the_rest() {
     }
     assert!(is_full(&queue, 1));
     queue.note_known(7, 1);
-    assert!(is_full(&queue, 8), "as many wait as may in all");
+    assert!(is_full(&queue, 8), "the total limit is reached");
     assert_eq!(next(&mut queue), Some((vec![0, 1, 2], false)));
     assert!(!is_full(&queue, 8) && !is_full(&queue, 1));
 }
 
 #[test]
-fn nothing_is_held_apart_before_the_server_has_answered_nor_once_it_knows() {
+fn messages_are_held_back_only_while_the_node_is_known_to_lag() {
     let mut queue = Queue {
         workers: 2,
         ..Queue::default()
@@ -194,7 +201,7 @@ fn nothing_is_held_apart_before_the_server_has_answered_nor_once_it_knows() {
     queue.note_known(6, 1);
     assert!(
         queue.adds_worker(3),
-        "what was held back is there for others"
+        "released messages should be available to other workers"
     );
     assert_eq!(next(&mut queue), Some((vec![2, 6], false)));
     queue.ahead_is_over();
@@ -202,7 +209,7 @@ fn nothing_is_held_apart_before_the_server_has_answered_nor_once_it_knows() {
 }
 
 #[test]
-fn a_bucket_that_the_server_may_not_have_heard_of_is_ahead() {
+fn message_for_a_bucket_the_node_may_not_know_is_ahead() {
     let is_ahead = |queue: &mut Queue, bucket| {
         queue.push(0, message(0, 1, bucket));
         let ahead = next(queue).expect("a message").1;
@@ -212,17 +219,17 @@ fn a_bucket_that_the_server_may_not_have_heard_of_is_ahead() {
     let mut queue = queue(5, 1);
     assert!(!is_ahead(&mut queue, 1) && is_ahead(&mut queue, 3));
     queue.note_known(5, 3);
-    assert!(!is_ahead(&mut queue, 2), "it is older than one that it has");
+    assert!(!is_ahead(&mut queue, 2), "the node knows a newer bucket");
     assert!(!is_ahead(&mut queue, 3) && is_ahead(&mut queue, 4));
     queue.note_known(VIEW, 0);
-    assert!(!is_ahead(&mut queue, 4), "it has the whole view");
+    assert!(!is_ahead(&mut queue, 4), "the node has the whole view");
 }
 
 /// Two workers of a channel.
 #[derive(Default)]
 struct Work {
     queue: Queue,
-    /// Requests under way: whether each is ahead.
+    /// For each request in flight, whether it is ahead of the node's view.
     under_way: Vec<bool>,
     sent: Vec<u32>,
 }
@@ -242,7 +249,7 @@ impl Work {
         }
     }
 
-    /// The request of this place among those under way returns.
+    /// Completes the in-flight request with index `place`.
     fn returns(&mut self, place: usize) {
         if self.under_way.is_empty() {
             return;
@@ -257,7 +264,7 @@ impl Work {
 
 proptest! {
     #[test]
-    fn nothing_is_sent_twice_or_forgotten(
+    fn every_message_is_sent_exactly_once(
         steps in prop::collection::vec((0..5u8, 1..VIEW, 0..4u32), 0..80)
     ) {
         let (mut work, mut count) = (Work::default(), 0u32);
@@ -282,12 +289,12 @@ proptest! {
 }
 
 #[test]
-fn a_message_about_many_keys_counts_for_each_of_them() {
+fn batch_read_counts_each_key_toward_the_request_limit() {
     assert_eq!(batches_of_many(128), [2, 1, 1, 2]);
     assert_eq!(batches_of_many(450), [3, 3]);
 }
 
-/// How many messages each request has, where it may have so many keys.
+/// The number of messages in each request, with a limit of `most` keys per request.
 fn batches_of_many(most: usize) -> Vec<usize> {
     let mut queue = Queue::default();
     for keys in [100, 100, 100, 200, 1, 1] {
@@ -306,12 +313,12 @@ fn batches_of_many(most: usize) -> Vec<usize> {
 }
 
 #[test]
-fn no_more_writes_pile_up_for_a_server_if_they_share_their_messages() {
+fn batch_write_counts_each_record_toward_the_queue_limit() {
     let (mut queue, record) = (
         queue(VIEW, 1),
         annulet_coordinator::testing::record(0, None),
     );
-    let records = Records::new(std::iter::repeat_n((&b"k"[..], &record), MOST));
+    let records = Records::new(std::iter::repeat_n((&b"k"[..], &record), BATCH_LIMIT));
     let mut many = message(0, 0, 1);
     many.send.operation = Operation::WriteMany(WriteMany {
         bucket: 1,
@@ -320,7 +327,9 @@ fn no_more_writes_pile_up_for_a_server_if_they_share_their_messages() {
     });
     let another = many.send.clone();
     queue.push(0, many);
-    assert!(queue.is_full_for(&another, MOST) && !queue.is_full_for(&another, MOST + 1));
+    assert!(
+        queue.is_full_for(&another, BATCH_LIMIT) && !queue.is_full_for(&another, BATCH_LIMIT + 1)
+    );
     assert_eq!(
         (next(&mut queue), queue.count()),
         (Some((vec![0], false)), 0)

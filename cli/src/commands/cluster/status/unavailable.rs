@@ -201,7 +201,7 @@ mod tests {
     use annulet_protocol::placement::Joint;
     use annulet_server::cluster_file::{ClusterFile, MemberEntry};
 
-    /// A server in each of these regions, from id 1.
+    /// A view with one node per entry of `regions`. Ids start at 1.
     fn view(regions: &[&str]) -> View {
         let member = |(id, region): (u64, &&str)| MemberEntry {
             id: NodeId(id),
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_majority_it_is_said_what_is_unavailable_and_how_to_go_on() {
+    fn lost_majority_reports_unavailable_buckets_with_advice() {
         let view = view(&["", "", ""]);
         assert!(said(&view, &[]).is_empty());
         assert!(said(&view, &[2]).is_empty());
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_is_what_the_levels_of_the_bucket_ask() {
+    fn availability_follows_the_buckets_consistency_levels() {
         let said = |regions: &[&str], level: Level, silent: &[u64]| {
             let mut view = view(regions);
             view.tip.keepers = vec![NodeId(3)];
@@ -244,7 +244,7 @@ mod tests {
         };
         let three = ["", "", ""];
         let any = Level::Explicit { read: 1, write: 1 };
-        assert_eq!(said(&three, any, &[1, 2]), "", "the third one will do");
+        assert_eq!(said(&three, any, &[1, 2]), "", "one replica is enough");
         let all = Level::Explicit { read: 1, write: 3 };
         assert_ne!(said(&three, all, &[1]), "", "nothing can be written");
 
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_is_of_all_regions_together_and_of_both_lists_of_what_moves() {
+    fn quorum_spans_all_regions_and_both_sets_of_a_joint_partition() {
         let mut two = view(&["eu", "eu", "eu", "us"]);
         two.tip.keepers = vec![NodeId(3)];
         assert!(said(&two, &[4]).is_empty(), "three of four");
@@ -271,7 +271,7 @@ mod tests {
         let table = &mut moves.table;
         (0..table.partitions).for_each(|at| table.regions[0].set(at, &[0, 1, 2]));
         assert!(said(&moves, &[3]).is_empty());
-        assert!(said(&moves, &[4]).is_empty(), "it owns nothing");
+        assert!(said(&moves, &[4]).is_empty(), "node 4 holds no partition");
         let joint = Joint {
             partition: 7,
             region: String::new(),

@@ -1,4 +1,4 @@
-//! Writes that share their messages, beside the same ones with messages of their own.
+//! Tests of batch writes, and of their equivalence to unbatched writes.
 
 use super::*;
 use crate::batch::collected::Collected;
@@ -13,7 +13,7 @@ use annulet_protocol::record::Origin;
 use annulet_ring::quorum::Side;
 use proptest::prelude::*;
 
-/// Writes of values of so many bytes; 0: a delete. Each key ends in the digit of its place.
+/// Writes of values of these lengths, where 0 is a delete. Each key ends in its index.
 fn writes(core: &mut Core, level: Level, lengths: &[usize]) -> Vec<Result<Box<WriteOperation>>> {
     let write = |(place, length): (usize, &usize)| {
         let call = Call {
@@ -52,24 +52,24 @@ fn scatter(
     )
 }
 
-/// How many writes each message to this server has.
+/// The number of writes in each message to this node.
 fn counts(rig: &Rig<Collected<BatchWrite, WriteDone>>, node: u64) -> Vec<usize> {
     let sent = rig.sent.iter().filter(|send| send.node == NodeId(node));
     sent.map(|send| send.operation.count()).collect()
 }
 
-/// What a server does.
+/// The behavior of a mock node.
 #[derive(Clone, Debug)]
-enum Server {
-    /// Of the key that ends in each digit it says what this number stands for; of others, 0.
+enum MockNode {
+    /// The code of the answer for each key, indexed by its last digit. Further keys get code 0.
     Says(Vec<u8>),
     Fails(crate::SendFailure),
     Silent,
 }
 
-const WELL: Server = Server::Says(Vec::new());
+const HEALTHY: MockNode = MockNode::Says(Vec::new());
 
-impl Server {
+impl MockNode {
     fn respond(&self, send: &Outgoing) -> Option<Response> {
         let says = match self {
             Self::Silent => return None,
@@ -95,16 +95,19 @@ impl Server {
     }
 }
 
-/// Lets the servers answer, all of the one with the lowest id first, and time pass until nothing is
-/// left to do. Gives what they were brought.
-fn serve<C: Coordinator>(rig: &mut Rig<C>, servers: &[Server]) -> Vec<String> {
+/// Delivers responses in node id order and advances time until the operation finishes.
+/// Returns the operations that the nodes received.
+fn serve<C: Coordinator>(rig: &mut Rig<C>, servers: &[MockNode]) -> Vec<String> {
     let (mut waiting, mut seen, mut brought) = (Vec::<Outgoing>::new(), 0, Vec::new());
     while !rig.machine.is_finished() {
         waiting.extend_from_slice(&rig.sent[seen..]);
         seen = rig.sent.len();
         waiting.sort_by_key(|send| send.node);
         if waiting.is_empty() {
-            assert!(rig.now.mono_ms < NOW.mono_ms + TIMEOUT_MS, "it never ends");
+            assert!(
+                rig.now.mono_ms < NOW.mono_ms + TIMEOUT_MS,
+                "the write did not finish"
+            );
             rig.pass(1);
             continue;
         }
@@ -122,20 +125,20 @@ fn serve<C: Coordinator>(rig: &mut Rig<C>, servers: &[Server]) -> Vec<String> {
     brought
 }
 
-fn servers() -> impl Strategy<Value = Vec<Server>> {
+fn servers() -> impl Strategy<Value = Vec<MockNode>> {
     let says = || prop::collection::vec(0..4u8, 0..6);
     let server = prop_oneof![
-        4 => says().prop_map(Server::Says),
-        1 => Just(Server::Fails(unanswered())),
-        1 => Just(Server::Fails(not_sent())),
-        1 => Just(Server::Silent),
+        4 => says().prop_map(MockNode::Says),
+        1 => Just(MockNode::Fails(unanswered())),
+        1 => Just(MockNode::Fails(not_sent())),
+        1 => Just(MockNode::Silent),
     ];
     prop::collection::vec(server, 6)
 }
 
 proptest! {
     #[test]
-    fn servers_get_and_callers_are_told_the_same_as_with_a_message_for_each_write(
+    fn batched_and_unbatched_writes_have_the_same_operations_and_results(
         level in prop::sample::select(vec![Level::One, Level::Quorum, Level::All]),
         lengths in prop::collection::vec(prop::sample::select(vec![0, 1, 9, 2_000]), 1..6),
         is_joint: bool,
@@ -153,19 +156,22 @@ proptest! {
 }
 
 #[test]
-fn each_owner_gets_one_message_of_the_short_writes() {
+fn small_writes_share_one_message_per_replica() {
     let lengths = [1, 0, VALUE_BYTES_MAX + 1, VALUE_BYTES_MAX];
     let mut rig = scatter(taking_long_values(&view(1)), Level::All, &lengths);
-    serve(&mut rig, &[WELL; 3]);
+    serve(&mut rig, &[HEALTHY; 3]);
     assert!((1..=3).all(|node| counts(&rig, node) == [3, 1]));
-    let done = rig.done.expect("it is over").expect("it went well");
+    let done = rig
+        .done
+        .expect("the batch did not finish")
+        .expect("the batch failed");
     assert!(done.iter().all(Result::is_ok));
     let one = scatter(core(), Level::All, &[1]);
     assert_eq!(one.sent_since(0), [1, 2, 3].map(|node| (node, "write")));
 }
 
 #[test]
-fn a_bundle_has_only_so_many_writes_and_bytes() {
+fn batch_message_is_limited_in_writes_and_bytes() {
     let rig = scatter(core(), Level::Quorum, &[1; 2 * WRITES_MAX + 2]);
     assert_eq!(counts(&rig, 1), [WRITES_MAX, WRITES_MAX, 2]);
     let core = taking_long_values(&view(1));
@@ -174,7 +180,7 @@ fn a_bundle_has_only_so_many_writes_and_bytes() {
 }
 
 #[test]
-fn writes_that_may_make_a_server_look_for_an_epoch_keep_no_others_waiting() {
+fn writes_that_need_an_epoch_the_node_lacks_are_sent_separately() {
     let mut view = View::clone(&view(1));
     (view.epoch, view.table.partitions) = (2, 2);
     let lists = [0, 1, 2, 0, 1, 2];
@@ -199,7 +205,7 @@ fn writes_that_may_make_a_server_look_for_an_epoch_keep_no_others_waiting() {
 }
 
 #[test]
-fn a_bundle_waits_for_its_turn_as_long_as_one_of_its_writes_does() {
+fn batch_message_is_awaited_until_its_last_write_is_cancelled() {
     let mut rig = scatter(core(), Level::Quorum, &[1; 2]);
     let (node, attempt) = (rig.sent[0].node, rig.sent[0].attempt);
     assert!(!rig.machine.awaits(NodeId(4), attempt));
@@ -210,13 +216,19 @@ fn a_bundle_waits_for_its_turn_as_long_as_one_of_its_writes_does() {
 }
 
 #[test]
-fn an_answer_that_does_not_fit_counts_for_no_write_and_leaves_the_outcome_unknown() {
+fn mismatched_response_leaves_every_outcome_unknown() {
     let too_few = Answer::WrittenMany(WrittenMany::new(&[WRITTEN]));
     for answer in [too_few, WRITTEN] {
         let mut rig = scatter(core(), Level::One, &[1; 2]);
         (1..=3).for_each(|node| rig.answer(node, answer.clone()));
-        for done in rig.done.expect("it is over").expect("each has its own") {
-            let outcome = done.expect_err("nobody has taken it").outcome();
+        for done in rig
+            .done
+            .expect("the batch did not finish")
+            .expect("a result per write")
+        {
+            let outcome = done
+                .expect_err("no replica acknowledged the write")
+                .outcome();
             assert_eq!(outcome, Some(Outcome::Unknown));
         }
     }

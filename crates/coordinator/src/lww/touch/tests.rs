@@ -14,7 +14,7 @@ fn touch() -> Rig<TouchOperation> {
     let mut core = core();
     let writing = begin(&mut core, Side::Write, Level::Quorum);
     let machine = TouchOperation::touch(writing.reading(), writing, Some(UNTIL_MS));
-    Rig::new(core, machine.expect("a sound touch"))
+    Rig::new(core, machine.expect("a valid touch"))
 }
 
 /// The record that is touched.
@@ -22,7 +22,7 @@ fn session() -> Record {
     record(5, Some(WALL_MS + 500))
 }
 
-/// A touch whose first part found the session at two owners.
+/// A touch whose read phase found the record on two replicas.
 fn found() -> Rig<TouchOperation> {
     let mut rig = touch();
     for at in 0..2 {
@@ -37,11 +37,11 @@ fn touches(rig: &Rig<TouchOperation>) -> Vec<(u64, &'static str)> {
 }
 
 #[test]
-fn the_version_that_was_read_gets_the_expiry_at_all_owners() {
+fn touch_sends_the_expiry_of_the_read_version_to_all_replicas() {
     let mut rig = found();
     assert_eq!(touches(&rig), [(1, "touch"), (2, "touch"), (3, "touch")]);
     let Operation::Touch(sent) = &rig.sent[2].operation else {
-        panic!("a touch was sent");
+        panic!("expected a touch");
     };
     assert_eq!(sent.version, session().head.version);
     assert_eq!(sent.expiry.at_ms, UNTIL_MS);
@@ -62,7 +62,7 @@ fn the_version_that_was_read_gets_the_expiry_at_all_owners() {
 }
 
 #[test]
-fn what_is_not_there_or_has_expired_is_not_touched() {
+fn absent_or_expired_record_is_not_touched() {
     let absent = Answer::Absent(Absent::default());
     let expired = Answer::FoundHead(record(5, Some(WALL_MS - 1)).head);
     for answer in [absent, expired] {
@@ -79,20 +79,24 @@ fn what_is_not_there_or_has_expired_is_not_touched() {
 }
 
 #[test]
-fn a_touch_in_a_session_finds_what_its_session_has_written() {
+fn session_touch_finds_the_sessions_own_write() {
     let mut core = core();
     let writing = begin(&mut core, Side::Write, Level::One);
     let machine = TouchOperation::touch(writing.reading(), writing, Some(UNTIL_MS));
-    let machine = machine.expect("a sound touch");
+    let machine = machine.expect("a valid touch");
     let written = Known::Version(session().head.version);
     let mut rig = Rig::new(core, machine.at_least(written));
     let behind = rig.sent[0].node.0;
     rig.answer(behind, Answer::Absent(Absent::default()));
-    assert_eq!(rig.done, None, "that owner is behind");
+    assert_eq!(rig.done, None, "that replica is stale");
     let others: Vec<_> = rig.sent_since(1);
-    assert_eq!(others.len(), 2, "so the others are asked: {others:?}");
+    assert_eq!(
+        others.len(),
+        2,
+        "expected reads of the other replicas: {others:?}"
+    );
     rig.answer(others[0].0, Answer::FoundHead(session().head));
-    // The owner that is behind is brought the record, too.
+    // The record is also read, to repair the stale replica.
     rig.answer(others[0].0, Answer::Found(session()));
     rig.answer(others[0].0, WRITTEN);
     let done = rig.done.clone().expect("a result").expect("a success");
@@ -100,7 +104,7 @@ fn a_touch_in_a_session_finds_what_its_session_has_written() {
 }
 
 #[test]
-fn a_touch_says_what_it_has_found_in_place_of_a_value() {
+fn touch_reports_the_version_of_an_expired_record() {
     let mut rig = touch();
     let expired = record(5, Some(WALL_MS - 1)).head;
     for at in 0..2 {
@@ -112,7 +116,7 @@ fn a_touch_says_what_it_has_found_in_place_of_a_value() {
 }
 
 #[test]
-fn a_newer_version_at_an_owner_is_told() {
+fn touch_reports_a_superseding_version() {
     let mut rig = found();
     let newer = record(9, None).head.version;
     let superseded = Some(newer);
@@ -123,16 +127,16 @@ fn a_newer_version_at_an_owner_is_told() {
 }
 
 #[test]
-fn an_owner_that_lacks_the_version_is_brought_the_record_with_the_expiry() {
+fn replica_that_lacks_the_version_is_repaired_with_the_new_expiry() {
     let mut rig = found();
     rig.answer(1, LACKING);
-    assert_eq!(rig.sent.len(), 5, "nobody is known to have it");
+    assert_eq!(rig.sent.len(), 5, "no replica is known to have the record");
     rig.answer(2, WRITTEN);
     assert_eq!(rig.sent_since(5), [(2, "read")]);
     rig.answer(2, Answer::Found(session()));
     assert_eq!(rig.sent_since(6), [(1, "repair")]);
     let Operation::Write(brought) = &rig.sent[6].operation else {
-        panic!("the record was brought");
+        panic!("expected a repair write");
     };
     assert_eq!(brought.record.head.expiry, rig.machine.expiry());
     assert_eq!(brought.record.verify(BUCKET, KEY), Ok(()));
@@ -143,7 +147,7 @@ fn an_owner_that_lacks_the_version_is_brought_the_record_with_the_expiry() {
 }
 
 #[test]
-fn another_owner_is_asked_for_a_record_that_one_does_not_send() {
+fn repair_reads_another_replica_if_the_first_is_corrupt() {
     let mut rig = found();
     rig.answer(1, LACKING);
     rig.answer(2, WRITTEN);
@@ -156,7 +160,7 @@ fn another_owner_is_asked_for_a_record_that_one_does_not_send() {
 }
 
 #[test]
-fn a_version_that_no_owner_has_any_more_fails_at_once() {
+fn touch_fails_immediately_if_no_replica_has_the_version() {
     let mut rig = found();
     for node in 1..=3 {
         rig.answer(node, LACKING);
@@ -168,7 +172,7 @@ fn a_version_that_no_owner_has_any_more_fails_at_once() {
 }
 
 #[test]
-fn what_became_of_it_is_said() {
+fn timeout_outcome_is_unknown_only_after_touches_were_sent() {
     let mut rig = touch();
     rig.pass(TIMEOUT_MS);
     let error = rig.done.clone().expect("a result").expect_err("a failure");
@@ -186,7 +190,7 @@ fn what_became_of_it_is_said() {
 }
 
 #[test]
-fn a_new_view_starts_the_part_under_way_over() {
+fn new_view_restarts_the_current_phase() {
     let mut rig = found();
     rig.respond(1, 2, Ok(refusal(RefusalKind::StaleEpoch)));
     assert_eq!(rig.wanted, Some(2));
@@ -234,7 +238,7 @@ fn a_touch_that_loses_to_eviction_finds_no_value() {
         .features
         .set_size_limit(BUCKET, Some(limit));
     let machine = TouchOperation::touch(writing.reading(), writing, Some(UNTIL_MS));
-    let mut rig = Rig::new(core, machine.expect("a sound touch"));
+    let mut rig = Rig::new(core, machine.expect("a valid touch"));
     for at in 0..2 {
         let node = rig.sent[at].node.0;
         rig.answer(node, Answer::FoundHead(session().head));

@@ -24,7 +24,7 @@ fn put_by(mut core: Core, level: Level) -> Rig<WriteOperation> {
         op: start.op,
     };
     let machine = WriteOperation::new(start, origin, Some("v".into()), None);
-    Rig::new(core, machine.expect("a sound write"))
+    Rig::new(core, machine.expect("a valid write"))
 }
 
 fn records(rig: &Rig<WriteOperation>) -> Vec<&Record> {
@@ -44,7 +44,7 @@ fn failure(rig: &Rig<WriteOperation>) -> Option<(ErrorKind, Outcome)> {
 }
 
 #[test]
-fn a_write_is_done_when_enough_distinct_owners_took_it() {
+fn write_succeeds_once_enough_replicas_acknowledge() {
     let explicit = Level::Explicit { read: 1, write: 3 };
     for (level, takers) in [
         (Level::One, 1),
@@ -67,13 +67,13 @@ fn a_write_is_done_when_enough_distinct_owners_took_it() {
         assert_eq!(
             rig.machine.is_finished(),
             takers == 3,
-            "it waits for the others"
+            "the write should finish only after all replicas have answered"
         );
     }
 }
 
 #[test]
-fn a_level_above_the_number_of_owners_is_refused_at_once() {
+fn level_above_the_replication_factor_is_rejected() {
     let mut core = core();
     let level = Level::Explicit { read: 1, write: 4 };
     let start = begin(&mut core, Side::Write, level);
@@ -81,13 +81,13 @@ fn a_level_above_the_number_of_owners_is_refused_at_once() {
         stamp: core.mint(start.hash, NOW),
         op: start.op,
     };
-    let error = WriteOperation::new(start, origin, None, None).expect_err("only three owners");
+    let error = WriteOperation::new(start, origin, None, None).expect_err("only three replicas");
     assert_eq!(error.kind(), ErrorKind::InvalidInput);
     assert_eq!(error.outcome(), Some(Outcome::NotApplied));
 }
 
 #[test]
-fn an_owner_that_answers_twice_counts_once() {
+fn duplicate_acknowledgements_count_once() {
     let mut rig = put(Level::Quorum);
     let attempt = rig.sent[0].attempt;
     for _ in 0..3 {
@@ -99,21 +99,21 @@ fn an_owner_that_answers_twice_counts_once() {
 }
 
 #[test]
-fn an_answer_to_an_earlier_attempt_comes_too_late() {
+fn response_to_an_earlier_attempt_is_ignored() {
     let mut rig = put(Level::All);
     let first = rig.sent[0].attempt;
     rig.respond(1, 1, Err(unanswered()));
     rig.answer(2, WRITTEN);
     rig.answer(3, WRITTEN);
     rig.respond_to(1, first, 1, Ok(WRITTEN));
-    assert_eq!(rig.done, None, "the owner is to be asked again");
+    assert_eq!(rig.done, None, "the stale response was counted");
     rig.pass(20);
     rig.answer(1, WRITTEN);
     assert!(matches!(rig.done, Some(Ok(_))));
 }
 
 #[test]
-fn not_applied_is_said_only_when_every_message_was_refused_or_never_left() {
+fn outcome_is_not_applied_only_if_all_requests_were_refused_or_unsent() {
     let skewed = || Ok(refusal(RefusalKind::SkewedClock));
     let internal = || {
         let error = Error::new(ErrorKind::Internal, "the disk failed");
@@ -132,7 +132,7 @@ fn not_applied_is_said_only_when_every_message_was_refused_or_never_left() {
             Outcome::NotApplied,
         ),
         (
-            "one took it",
+            "one acknowledged",
             [Ok(WRITTEN), skewed(), skewed()],
             ErrorKind::Unavailable,
             Outcome::Unknown,
@@ -156,13 +156,13 @@ fn not_applied_is_said_only_when_every_message_was_refused_or_never_left() {
             Outcome::NotApplied,
         ),
         (
-            "one failed inside",
+            "one internal error",
             [internal(), skewed(), skewed()],
             ErrorKind::Unavailable,
             Outcome::Unknown,
         ),
         (
-            "one said something unknown",
+            "one unknown answer",
             [Ok(Answer::Unknown), skewed(), skewed()],
             ErrorKind::Unavailable,
             Outcome::Unknown,
@@ -191,12 +191,16 @@ fn nothing_is_sent_after_a_write_has_failed() {
     assert_eq!(failure(&rig), said);
     rig.pass(2 * TIMEOUT_MS);
     rig.view(&view(2));
-    assert_eq!(rig.sent.len(), 3, "what was said of the outcome stays true");
+    assert_eq!(
+        rig.sent.len(),
+        3,
+        "sent a request after reporting not applied"
+    );
     assert!(rig.machine.is_finished());
 }
 
 #[test]
-fn the_deadline_ends_a_write_to_the_millisecond() {
+fn write_times_out_exactly_at_its_deadline() {
     let mut rig = put(Level::Quorum);
     rig.answer(1, WRITTEN);
     rig.pass(TIMEOUT_MS - 1);
@@ -207,7 +211,7 @@ fn the_deadline_ends_a_write_to_the_millisecond() {
 }
 
 #[test]
-fn an_overloaded_owner_is_asked_again_when_it_said_so_and_the_budget_allows() {
+fn overloaded_replica_is_retried_after_its_delay_within_the_budget() {
     let overloaded = || {
         let later = Refusal {
             retry_after_ms: Some(200),
@@ -232,7 +236,7 @@ fn an_overloaded_owner_is_asked_again_when_it_said_so_and_the_budget_allows() {
 }
 
 #[test]
-fn a_new_view_starts_it_over_with_the_same_record_and_counts_no_earlier_answer() {
+fn new_view_resends_the_same_record_and_discards_earlier_responses() {
     let mut rig = put(Level::Quorum);
     rig.answer(1, WRITTEN);
     let old = rig.sent[1].attempt;
@@ -251,13 +255,13 @@ fn a_new_view_starts_it_over_with_the_same_record_and_counts_no_earlier_answer()
     );
     rig.respond_to(2, old, 1, Ok(WRITTEN));
     rig.respond(4, 2, Ok(WRITTEN));
-    assert_eq!(rig.done, None, "one answer of this epoch");
+    assert_eq!(rig.done, None, "counted a response from the old epoch");
     rig.respond(2, 2, Ok(WRITTEN));
     assert!(matches!(rig.done, Some(Ok(_))));
 }
 
 #[test]
-fn a_refusal_by_a_server_that_knows_no_newer_view_is_final() {
+fn not_owner_refusal_without_a_newer_view_is_final() {
     let mut rig = put(Level::All);
     rig.answer(1, refusal(RefusalKind::NotOwner));
     rig.answer(2, WRITTEN);
@@ -271,13 +275,13 @@ fn a_write_to_a_bucket_that_was_deleted_meanwhile_fails() {
     rig.respond(1, 2, Ok(refusal(RefusalKind::UnknownBucket)));
     rig.view(&view_without_bucket());
     let said = Some((ErrorKind::InvalidInput, Outcome::Unknown));
-    assert_eq!(failure(&rig), said, "two messages were under way");
+    assert_eq!(failure(&rig), said, "two requests were in flight");
     rig.pass(2 * TIMEOUT_MS);
     assert_eq!(rig.sent.len(), 3);
 }
 
 #[test]
-fn after_the_result_it_goes_on_for_the_other_owners_until_the_deadline() {
+fn write_retries_other_replicas_after_success_until_the_deadline() {
     let mut rig = put(Level::One);
     rig.answer(1, WRITTEN);
     rig.respond(2, 1, Err(unanswered()));
@@ -285,11 +289,14 @@ fn after_the_result_it_goes_on_for_the_other_owners_until_the_deadline() {
     assert_eq!(rig.sent_since(3), [(2, "write")]);
     assert!(!rig.machine.is_finished());
     rig.pass(TIMEOUT_MS);
-    assert!(rig.machine.is_finished(), "the deadline ends that too");
+    assert!(
+        rig.machine.is_finished(),
+        "retries continued past the deadline"
+    );
 }
 
 #[test]
-fn a_newer_version_at_an_owner_is_told_and_moves_the_clock() {
+fn superseding_version_is_reported_and_advances_the_clock() {
     let mut rig = put(Level::Quorum);
     let newer = record(300, None).head.version;
     rig.pass(300);
@@ -303,7 +310,7 @@ fn a_newer_version_at_an_owner_is_told_and_moves_the_clock() {
 }
 
 #[test]
-fn a_cancelled_write_sends_nothing_and_says_nothing() {
+fn cancelled_write_sends_nothing_and_returns_no_result() {
     let mut rig = put(Level::Quorum);
     rig.machine.cancel();
     rig.respond(1, 1, Err(unanswered()));
@@ -314,7 +321,7 @@ fn a_cancelled_write_sends_nothing_and_says_nothing() {
 }
 
 #[test]
-fn what_was_not_sent_is_sent_again_although_no_retry_is_left() {
+fn unsent_request_is_retried_without_retry_budget() {
     for (failure, again) in [(not_sent(), true), (too_busy(), false)] {
         let mut rig = put(Level::All);
         while rig.core.retries.spend() {}
@@ -329,7 +336,7 @@ fn what_was_not_sent_is_sent_again_although_no_retry_is_left() {
 }
 
 #[test]
-fn a_change_of_the_ring_costs_no_retry() {
+fn view_change_does_not_need_retry_budget() {
     let mut rig = put(Level::All);
     while rig.core.retries.spend() {}
     for node in 1..=3 {
@@ -337,7 +344,7 @@ fn a_change_of_the_ring_costs_no_retry() {
     }
     assert_eq!((rig.wanted, rig.done.is_none()), (Some(2), true));
     rig.view(&view(2));
-    assert_eq!(rig.sent_since(3).len(), 3, "all owners under the new view");
+    assert_eq!(rig.sent_since(3).len(), 3, "all replicas of the new view");
     for node in [1, 2, 4] {
         rig.respond(node, 2, Ok(WRITTEN));
     }
@@ -345,7 +352,7 @@ fn a_change_of_the_ring_costs_no_retry() {
 }
 
 #[test]
-fn what_would_be_too_late_is_not_begun() {
+fn write_is_shed_if_queue_delays_prevent_a_timely_quorum() {
     let crowded = |nodes: &[u64], waits_ms| {
         let mut core = core();
         for node in nodes {
@@ -362,13 +369,13 @@ fn what_would_be_too_late_is_not_begun() {
     );
     assert!(rig.machine.is_finished());
     for rig in [crowded(&[1], TIMEOUT_MS), crowded(&[1, 2], TIMEOUT_MS / 2)] {
-        assert_eq!(rig.sent.len(), 3, "enough owners are left");
+        assert_eq!(rig.sent.len(), 3, "enough replicas can answer in time");
     }
 }
 
 #[test]
-fn a_write_of_a_joint_partition_is_done_by_both_lists() {
-    // Whoever takes it, in this order: the last of them makes it enough.
+fn write_to_a_joint_partition_needs_both_replica_sets() {
+    // The replicas acknowledge in this order, and the last one satisfies the level.
     for (level, takers) in [
         (Level::One, &[2][..]),
         (Level::One, &[3, 4]),
@@ -392,19 +399,23 @@ fn a_write_of_a_joint_partition_is_done_by_both_lists() {
         }
         assert!(matches!(rig.done, Some(Ok(_))), "{level} of {takers:?}");
         let by_all = takers.len() == 4;
-        assert_eq!(rig.machine.is_finished(), by_all, "it goes on to the last");
+        assert_eq!(
+            rig.machine.is_finished(),
+            by_all,
+            "it must wait for all four replicas"
+        );
     }
 }
 
 #[test]
-fn a_new_view_with_the_same_owners_changes_nothing() {
+fn view_with_the_same_replicas_restarts_a_write_only_if_requested() {
     let mut rig = put(Level::Quorum);
     rig.answer(1, WRITTEN);
     rig.view(&grown_view());
     assert_eq!(rig.sent.len(), 3);
     rig.answer(2, WRITTEN);
     assert!(matches!(rig.done, Some(Ok(_))));
-    // Somebody asked for it: then nobody is waited for who only had to see it.
+    // If a node asked for the new view, the write restarts instead of waiting for that node.
     let mut rig = put(Level::Quorum);
     rig.respond(1, 2, Ok(refusal(RefusalKind::StaleEpoch)));
     rig.view(&grown_view());
@@ -412,7 +423,7 @@ fn a_new_view_with_the_same_owners_changes_nothing() {
 }
 
 #[test]
-fn a_server_need_not_know_of_what_changed_elsewhere() {
+fn request_names_the_epoch_in_which_its_partition_last_changed() {
     let named = |core: Core| {
         let rig = put_by(core, Level::Quorum);
         let view = rig.core.view().ordinal();
@@ -441,7 +452,7 @@ fn a_server_need_not_know_of_what_changed_elsewhere() {
     let (epoch, mut core) = named(core_of(first));
     assert_eq!(epoch, 1);
     let (epoch, _) = named(core_of(Arc::new(grown.clone())));
-    assert_eq!(epoch, 3, "however new the client is");
+    assert_eq!(epoch, 3, "the client's own epoch should not matter");
     for (view, needed) in [(elsewhere, 1), (here, 3), (grown, 3)] {
         let newest = view.epoch;
         assert!(core.install(Arc::new(view)));

@@ -12,7 +12,7 @@ fn folder(files: &[(&str, &str)]) -> TempDir {
     folder
 }
 
-/// Each row as `key=value`, each broken one as `path! why`.
+/// Formats each valid row as `key=value` and each invalid one as `path! why`.
 fn read(mut rows: FolderRows) -> Vec<String> {
     let mut read = Vec::new();
     while let Some(row) = rows.next() {
@@ -35,7 +35,7 @@ fn after(folder: &TempDir, done: &'static str) -> Vec<String> {
 }
 
 #[test]
-fn every_file_is_a_row_in_the_order_of_the_parts_of_its_path() {
+fn files_become_rows_in_path_component_order() {
     let folder = folder(&[
         ("b", "4"),
         ("a-b", "3"),
@@ -60,7 +60,7 @@ fn every_file_is_a_row_in_the_order_of_the_parts_of_its_path() {
 }
 
 #[test]
-fn a_folder_is_gone_on_with_after_any_of_its_paths() {
+fn directory_import_resumes_after_any_path() {
     let files = ["a/b/c", "a/b/d", "a/z", "a-b", "b"];
     let folder = folder(&files.map(|path| (path, "v")));
     for (at, done) in files.into_iter().enumerate() {
@@ -74,13 +74,13 @@ fn a_folder_is_gone_on_with_after_any_of_its_paths() {
     assert_eq!(
         after(&folder, "a/bb"),
         ["a/z=v", "a-b=v", "b=v"],
-        "it is gone by now"
+        "the resume path no longer exists"
     );
     assert!(after(&folder, "c").is_empty());
 }
 
 #[test]
-fn what_is_no_plain_file_is_told_and_not_followed() {
+fn symlinks_pipes_and_oversized_files_are_reported_as_invalid() {
     let folder = folder(&[("a", "1"), ("d/file", "2"), ("z", "3")]);
     let at = |name: &str| folder.path().join(name);
     symlink(at("d"), at("link-to-folder")).unwrap();
@@ -108,7 +108,7 @@ fn what_is_no_plain_file_is_told_and_not_followed() {
 }
 
 #[test]
-fn a_key_that_would_be_too_long_is_told() {
+fn path_that_exceeds_the_key_limit_is_reported() {
     let folder = folder(&[("abc", "v"), ("deep/er", "v")]);
     let prefix = "p".repeat(KEY_BYTES_MAX - 3);
     let rows = read(FolderRows::new(folder.path(), &prefix).unwrap());
@@ -122,7 +122,7 @@ fn a_key_that_would_be_too_long_is_told() {
 }
 
 #[test]
-fn a_folder_that_is_none_is_refused() {
+fn path_that_is_not_a_directory_is_rejected() {
     let folder = folder(&[("file", "v")]);
     for name in ["missing", "file"] {
         let error = FolderRows::new(&folder.path().join(name), "")
