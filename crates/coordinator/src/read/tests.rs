@@ -17,7 +17,7 @@ mod tails;
 
 fn read_by(mut core: Core, level: Level, head_only: bool) -> Rig<ReadOperation> {
     let start = begin(&mut core, Side::Read, level);
-    let machine = ReadOperation::new(start, head_only).expect("a sound read");
+    let machine = ReadOperation::new(start, head_only).expect("a valid read");
     Rig::new(core, machine)
 }
 
@@ -46,7 +46,7 @@ fn asked(rig: &Rig<ReadOperation>) -> Nodes {
     rig.sent.iter().map(|send| send.node).collect()
 }
 
-/// Whether it is done, and with which value.
+/// The value that the read returned, or `None` if it has not finished.
 fn value(rig: &Rig<ReadOperation>) -> Option<Option<Bytes>> {
     let done = rig.done.as_ref()?.as_ref().expect("a success");
     Some(done.value.clone())
@@ -61,7 +61,7 @@ fn error(rig: &Rig<ReadOperation>) -> Option<ErrorKind> {
     Some(error.kind())
 }
 
-/// The owner that was not asked at level `quorum`.
+/// The replica that was not asked at level `quorum`.
 fn third(rig: &Rig<ReadOperation>) -> u64 {
     let asked = asked(rig);
     (1..=3)
@@ -70,7 +70,7 @@ fn third(rig: &Rig<ReadOperation>) -> u64 {
 }
 
 #[test]
-fn a_read_asks_no_more_owners_than_its_level_needs() {
+fn read_asks_no_more_replicas_than_its_level_needs() {
     for (level, count) in [(Level::One, 1), (Level::Quorum, 2), (Level::All, 3)] {
         let mut rig = get(level);
         assert_eq!(asked(&rig).len(), count, "{level}");
@@ -79,7 +79,7 @@ fn a_read_asks_no_more_owners_than_its_level_needs() {
             rig.answer(node.0, found(5));
         }
         assert_eq!(value(&rig), Some(text(5)), "{level}");
-        assert!(rig.machine.is_finished(), "{level}: they agree");
+        assert!(rig.machine.is_finished(), "{level}: the replicas agree");
         assert_eq!(rig.sent.len(), count, "{level}: nothing to repair");
     }
 }
@@ -99,7 +99,7 @@ fn an_unexpected_response_is_named_without_its_value() {
 }
 
 #[test]
-fn absence_is_an_answer() {
+fn quorum_of_misses_returns_no_value() {
     let mut rig = get(Level::Quorum);
     for node in asked(&rig) {
         rig.answer(node.0, ABSENT);
@@ -108,14 +108,14 @@ fn absence_is_an_answer() {
 }
 
 #[test]
-fn a_quorum_read_returns_after_a_majority_holds_what_it_saw() {
+fn quorum_read_returns_only_after_a_majority_has_the_value() {
     let mut rig = get(Level::Quorum);
     let nodes = asked(&rig);
     rig.answer(nodes[0].0, found(9));
     rig.answer(nodes[1].0, found(3));
     assert_eq!(
         rig.done, None,
-        "the newer value may be gone with its one owner"
+        "only one replica has the newer value so far"
     );
     assert_eq!(rig.sent_since(2), [(nodes[1].0, "repair")]);
     rig.answer(nodes[1].0, WRITTEN);
@@ -124,7 +124,7 @@ fn a_quorum_read_returns_after_a_majority_holds_what_it_saw() {
 }
 
 #[test]
-fn a_repair_that_is_slow_goes_to_another_owner_too() {
+fn slow_read_repair_is_also_sent_to_another_replica() {
     let mut rig = get(Level::Quorum);
     let (nodes, third) = (asked(&rig), third(&rig));
     rig.answer(nodes[0].0, found(9));
@@ -132,17 +132,21 @@ fn a_repair_that_is_slow_goes_to_another_owner_too() {
     rig.pass(SLOW_MS);
     assert_eq!(rig.sent_since(3), [(third, "repair")]);
     rig.answer(third, WRITTEN);
-    assert_eq!(value(&rig), Some(text(9)), "any owner will do");
+    assert_eq!(
+        value(&rig),
+        Some(text(9)),
+        "a repair of any replica must count"
+    );
     assert!(
         !rig.machine.is_finished(),
-        "the stale one is still being repaired"
+        "the stale replica is still being repaired"
     );
     rig.answer(nodes[1].0, WRITTEN);
     assert!(rig.machine.is_finished());
 }
 
 #[test]
-fn a_read_of_all_owners_repairs_the_stale_ones_after_its_result() {
+fn read_at_all_repairs_stale_replicas_after_returning() {
     let mut rig = get(Level::All);
     rig.answer(1, found(3));
     rig.answer(2, found(9));
@@ -150,19 +154,23 @@ fn a_read_of_all_owners_repairs_the_stale_ones_after_its_result() {
     assert_eq!(
         value(&rig),
         Some(text(9)),
-        "every read of all meets one that has it"
+        "a read at all need not wait for the repair"
     );
     assert_eq!(rig.sent_since(3), [(1, "repair"), (3, "repair")]);
     rig.answer(1, WRITTEN);
     rig.respond(3, 1, Err(unanswered()));
     rig.pass(20);
-    assert_eq!(rig.sent_since(5), [(3, "repair")], "until they have it");
+    assert_eq!(
+        rig.sent_since(5),
+        [(3, "repair")],
+        "the repair must be retried"
+    );
     rig.answer(3, WRITTEN);
     assert!(rig.machine.is_finished());
 }
 
 #[test]
-fn a_repair_that_no_owner_takes_fails_the_read() {
+fn read_fails_when_no_replica_accepts_the_repair() {
     let mut rig = get(Level::Quorum);
     let (nodes, third) = (asked(&rig), third(&rig));
     rig.answer(nodes[0].0, found(9));
@@ -173,7 +181,7 @@ fn a_repair_that_no_owner_takes_fails_the_read() {
 }
 
 #[test]
-fn the_deadline_ends_a_read_to_the_millisecond_also_while_it_repairs() {
+fn read_times_out_exactly_at_its_deadline_during_repair() {
     let mut rig = get(Level::Quorum);
     let nodes = asked(&rig);
     rig.answer(nodes[0].0, found(9));
@@ -186,7 +194,7 @@ fn the_deadline_ends_a_read_to_the_millisecond_also_while_it_repairs() {
 }
 
 #[test]
-fn exists_reads_heads_and_fetches_the_record_only_to_repair() {
+fn exists_reads_headers_and_fetches_the_record_only_to_repair() {
     let mut rig = exists(Level::Quorum);
     let nodes = asked(&rig);
     assert!(rig.sent_since(0).iter().all(|(_, kind)| *kind == "head"));
@@ -204,23 +212,23 @@ fn exists_reads_heads_and_fetches_the_record_only_to_repair() {
         rig.answer(node.0, head(9));
     }
     assert_eq!(value(&rig), Some(None));
-    assert_eq!(rig.sent.len(), 2, "they agree");
+    assert_eq!(rig.sent.len(), 2, "replicas that agree need no repair");
 }
 
 #[test]
-fn an_owner_that_no_longer_has_what_it_showed_is_judged_by_what_it_has() {
+fn fetched_record_overrides_a_newer_header_from_the_same_replica() {
     let mut rig = exists(Level::Quorum);
     let nodes = asked(&rig);
     rig.answer(nodes[0].0, head(9));
     rig.answer(nodes[1].0, head(3));
-    // It crashed, and lost an unsynced write of an `async` bucket.
+    // The replica crashed and lost an unsynced write of an `async` bucket.
     rig.answer(nodes[0].0, found(3));
     let done = rig.done.clone().expect("a result").expect("a success");
     assert_eq!(done.head, Some(record(3, None).head));
 }
 
 #[test]
-fn an_owner_that_cannot_send_what_it_showed_is_replaced_by_another() {
+fn replica_whose_fetch_fails_is_replaced_by_another() {
     let mut rig = exists(Level::Quorum);
     let (nodes, third) = (asked(&rig), third(&rig));
     rig.answer(nodes[0].0, head(9));
@@ -228,11 +236,11 @@ fn an_owner_that_cannot_send_what_it_showed_is_replaced_by_another() {
     rig.answer(nodes[0].0, refusal(RefusalKind::Damaged));
     assert_eq!(rig.sent_since(3), [(third, "head")]);
     rig.answer(third, head(3));
-    assert_eq!(value(&rig), Some(None), "two sound owners agree");
+    assert_eq!(value(&rig), Some(None), "two healthy replicas agree");
 }
 
 #[test]
-fn a_damaged_record_counts_for_nothing() {
+fn corrupt_record_does_not_count_towards_the_quorum() {
     let mut rig = get(Level::Quorum);
     let (nodes, third) = (asked(&rig), third(&rig));
     let mut damaged = record(9, None);
@@ -244,12 +252,12 @@ fn a_damaged_record_counts_for_nothing() {
     assert_eq!(
         error(&rig),
         Some(ErrorKind::Unavailable),
-        "one sound answer is no quorum"
+        "one valid answer is not a quorum"
     );
 }
 
 #[test]
-fn a_slow_owner_is_not_waited_for_and_its_late_answer_counts() {
+fn slow_replica_is_bypassed_but_its_late_answer_counts() {
     let mut rig = get(Level::Quorum);
     let (nodes, third) = (asked(&rig), third(&rig));
     rig.answer(nodes[0].0, found(5));
@@ -262,7 +270,7 @@ fn a_slow_owner_is_not_waited_for_and_its_late_answer_counts() {
 }
 
 #[test]
-fn another_owner_is_asked_at_once_for_one_that_cannot_be_reached() {
+fn unreachable_replica_is_replaced_immediately() {
     let mut rig = get(Level::Quorum);
     let (nodes, third) = (asked(&rig), third(&rig));
     rig.respond(nodes[0].0, 1, Err(not_sent()));
@@ -273,7 +281,7 @@ fn another_owner_is_asked_at_once_for_one_that_cannot_be_reached() {
 }
 
 #[test]
-fn a_new_view_starts_it_over_and_counts_no_earlier_answer() {
+fn new_view_restarts_the_read_and_discards_earlier_answers() {
     let mut rig = get(Level::Quorum);
     let nodes = asked(&rig);
     rig.answer(nodes[0].0, found(9));
@@ -288,20 +296,24 @@ fn a_new_view_starts_it_over_and_counts_no_earlier_answer() {
         .collect();
     assert_eq!(again.len(), 2);
     for send in again {
-        assert_eq!(rig.done, None, "answers of the new epoch only");
+        assert_eq!(rig.done, None, "only answers of the new epoch may count");
         rig.respond(send.node.0, 2, Ok(found(3)));
     }
     assert_eq!(value(&rig), Some(text(3)));
 }
 
 #[test]
-fn a_read_of_one_owner_returns_at_once_and_looks_at_the_others_when_sampled() {
+fn sampled_read_at_one_returns_first_and_repairs_in_the_background() {
     let mut core = core();
     core.check_one_in = 1;
     let mut rig = read_by(core, Level::One, false);
     let first = asked(&rig)[0];
     rig.answer(first.0, found(3));
-    assert_eq!(value(&rig), Some(text(3)), "whatever the others have");
+    assert_eq!(
+        value(&rig),
+        Some(text(3)),
+        "the first answer must be returned"
+    );
     let others: Vec<_> = (1..=3).filter(|node| *node != first.0).collect();
     assert_eq!(
         rig.sent_since(1),
@@ -312,7 +324,7 @@ fn a_read_of_one_owner_returns_at_once_and_looks_at_the_others_when_sampled() {
     assert_eq!(
         rig.sent_since(3),
         [(others[0], "read")],
-        "those that answered are enough"
+        "the repair must proceed without the failed replica"
     );
     rig.answer(others[0], found(9));
     assert_eq!(rig.sent_since(4), [(first.0, "repair")]);
@@ -321,7 +333,7 @@ fn a_read_of_one_owner_returns_at_once_and_looks_at_the_others_when_sampled() {
 }
 
 #[test]
-fn an_expired_value_is_not_shown_and_spreads_like_any_other() {
+fn expired_value_is_hidden_but_still_repaired() {
     let (over, alive) = (WALL_MS - 1, WALL_MS + 500);
     for (expires_at_ms, live) in [(over, false), (alive, true)] {
         let mut rig = get(Level::Quorum);
@@ -335,7 +347,7 @@ fn an_expired_value_is_not_shown_and_spreads_like_any_other() {
 }
 
 #[test]
-fn a_cancelled_read_sends_nothing_and_says_nothing() {
+fn cancelled_read_sends_nothing_more_and_has_no_result() {
     let mut rig = get(Level::Quorum);
     let nodes = asked(&rig);
     let mut given_up = rig.machine.cancel();
@@ -348,7 +360,7 @@ fn a_cancelled_read_sends_nothing_and_says_nothing() {
     assert!(rig.machine.is_finished());
 }
 
-/// Answers all that is asked of a node; the others cannot be reached.
+/// Answers every request to the nodes in `there`. All other nodes are unreachable.
 fn only(rig: &mut Rig<ReadOperation>, there: &[u64]) {
     let mut next = 0;
     while let Some(node) = rig.sent.get(next).map(|send| send.node.0) {
@@ -361,7 +373,7 @@ fn only(rig: &mut Rig<ReadOperation>, there: &[u64]) {
 }
 
 #[test]
-fn a_read_of_a_joint_partition_needs_both_lists() {
+fn joint_read_needs_a_quorum_of_both_replica_sets() {
     for level in [Level::Quorum, Level::LocalQuorum, Level::EachQuorum] {
         for (there, enough) in [
             (&[1, 2][..], true),
@@ -377,9 +389,9 @@ fn a_read_of_a_joint_partition_needs_both_lists() {
     }
 }
 
-/// The newest value is with an owner that is in one list only.
+/// The newest value is on a replica that is in only one replica set.
 #[test]
-fn what_a_read_of_a_joint_partition_shows_is_held_by_both_lists_first() {
+fn joint_read_repairs_both_replica_sets_before_returning() {
     for (newest, other) in [(3, 4), (4, 3)] {
         let mut rig = read_by(joint_core(Mode::Lww), Level::Quorum, false);
         rig.respond(1, 1, Err(not_sent()));
@@ -388,19 +400,22 @@ fn what_a_read_of_a_joint_partition_shows_is_held_by_both_lists_first() {
         rig.answer(other, found(5));
         assert_eq!(rig.sent_since(4), [(2, "repair"), (other, "repair")]);
         rig.answer(2, WRITTEN);
-        assert_eq!(rig.done, None, "{newest} and 2 are in one list together");
+        assert_eq!(
+            rig.done, None,
+            "{newest} and 2 are a majority of only one set"
+        );
         rig.answer(other, WRITTEN);
         assert_eq!(value(&rig), Some(text(9)));
     }
 }
 
 #[test]
-fn reads_that_follow_one_another_ask_the_same_of_equal_owners() {
+fn consecutive_reads_stick_to_one_of_several_equal_replicas() {
     let mut core = core();
     core.in_a_row = 32;
     let mut first = |_| {
         let start = begin(&mut core, Side::Read, Level::One);
-        let read = ReadOperation::new(start, false).expect("a sound read");
+        let read = ReadOperation::new(start, false).expect("a valid read");
         let mut owners = read.order.clone();
         core.rank(&read.start.op, &read.quorum, &mut owners, NOW);
         owners[0]
@@ -409,7 +424,7 @@ fn reads_that_follow_one_another_ask_the_same_of_equal_owners() {
     let changes = asked.windows(2).filter(|pair| pair[0] != pair[1]).count();
     assert!(
         (40..=100).contains(&changes),
-        "{changes} in a hundred turns"
+        "{changes} replica changes in 100 runs"
     );
     for node in [1, 2, 3].map(NodeId) {
         let times = asked.iter().filter(|asked| **asked == node).count();
@@ -418,7 +433,7 @@ fn reads_that_follow_one_another_ask_the_same_of_equal_owners() {
 }
 
 #[test]
-fn owners_in_both_lists_are_asked_first_if_they_answer() {
+fn joint_read_prefers_reachable_replicas_in_both_sets() {
     for (away, nodes) in [(None, &[1, 2][..]), (Some(1), &[2, 3, 4])] {
         let mut core = joint_core(Mode::Lww);
         if let Some(node) = away {
@@ -427,12 +442,12 @@ fn owners_in_both_lists_are_asked_first_if_they_answer() {
         let mut asked = asked(&read_by(core, Level::Quorum, false));
         asked.sort_unstable();
         let nodes: Nodes = nodes.iter().copied().map(NodeId).collect();
-        assert_eq!(asked, nodes, "{away:?} is away");
+        assert_eq!(asked, nodes, "{away:?} is down");
     }
 }
 
 #[test]
-fn nobody_waits_for_a_slow_owner_because_it_is_in_both_lists() {
+fn joint_read_avoids_a_slow_replica_even_if_it_is_in_both_sets() {
     for (took_us, nodes) in [(1_000, &[1, 2][..]), (50_000, &[2, 3, 4])] {
         let mut core = joint_core(Mode::Lww);
         core.peers
@@ -440,12 +455,12 @@ fn nobody_waits_for_a_slow_owner_because_it_is_in_both_lists() {
         let mut asked = asked(&read_by(core, Level::Quorum, false));
         asked.sort_unstable();
         let nodes: Nodes = nodes.iter().copied().map(NodeId).collect();
-        assert_eq!(asked, nodes, "one takes {took_us} us");
+        assert_eq!(asked, nodes, "node 1 takes {took_us} us");
     }
 }
 
 #[test]
-fn one_owner_to_be_does_not_answer_a_read_alone() {
+fn incoming_replica_is_not_asked_by_a_read_at_one() {
     let mut rig = read_by(core_of(joint_view()), Level::One, false);
     only(&mut rig, &[4]);
     assert_eq!(rig.done, None);
@@ -454,7 +469,7 @@ fn one_owner_to_be_does_not_answer_a_read_alone() {
 }
 
 #[test]
-fn a_region_that_does_not_own_the_key_yet_is_no_mistake_of_the_caller() {
+fn local_read_in_a_region_without_replicas_yet_is_unavailable() {
     let mut grows = View::clone(&view(1));
     let regions = &mut grows.table.regions;
     regions[0].region = "a".into();
@@ -462,12 +477,12 @@ fn a_region_that_does_not_own_the_key_yet_is_no_mistake_of_the_caller() {
     regions.push(RegionTable::empty("", 1, 4, 1));
     let mut core = core_of(Arc::new(grows));
     let start = begin(&mut core, Side::Read, Level::LocalQuorum);
-    let error = ReadOperation::new(start, false).expect_err("no owner there");
+    let error = ReadOperation::new(start, false).expect_err("the region has no replica");
     assert_eq!(error.kind(), ErrorKind::Unavailable);
 }
 
 #[test]
-fn a_new_view_with_the_same_owners_changes_nothing() {
+fn new_view_with_the_same_replicas_does_not_restart_a_read() {
     let mut rig = get(Level::Quorum);
     let nodes = asked(&rig);
     rig.answer(nodes[0].0, found(5));

@@ -28,20 +28,20 @@ fn unsettled(number: u64) -> Unsettled {
 }
 
 #[test]
-fn a_majority_has_what_every_later_read_of_one_must_show() {
+fn key_is_settled_only_when_a_majority_is_known_to_have_it() {
     let settled = |by, mode, level| is_settled(by, mode, level, 3);
     for level in [Level::One, Level::LocalQuorum, Level::Quorum] {
         assert!(
             !settled(By::StaleRead, Mode::Strong, level),
-            "one owner has it"
+            "a stale read shows only that one replica has the value"
         );
         assert!(
             settled(By::Read, Mode::Strong, level),
-            "{level} is not heeded"
+            "{level} must be ignored in strong mode"
         );
         assert!(
             settled(By::Write, Mode::Strong, level),
-            "{level} is not heeded"
+            "{level} must be ignored in strong mode"
         );
     }
     for mode in [Mode::Lww, Mode::Siblings] {
@@ -59,7 +59,7 @@ fn a_majority_has_what_every_later_read_of_one_must_show() {
 }
 
 #[test]
-fn a_key_is_settled_as_its_bucket_takes_it() {
+fn settling_level_depends_on_the_bucket_mode() {
     let mut view = View::clone(&view(1));
     let how = |view: &View| {
         let (name, level) = settling(view, BUCKET)?;
@@ -73,7 +73,7 @@ fn a_key_is_settled_as_its_bucket_takes_it() {
 }
 
 #[test]
-fn what_was_settled_may_be_forgotten_unless_more_was_seen_since() {
+fn settling_has_no_effect_if_a_newer_version_was_seen() {
     let mut session = Session::default();
     session.observe(KeyHash(1), version(1), false);
     session.settle(&unsettled(1));
@@ -85,18 +85,21 @@ fn what_was_settled_may_be_forgotten_unless_more_was_seen_since() {
     assert_eq!(session.entries.len(), session.order.len());
     assert!(
         session.may_ask_few(KeyHash(2)),
-        "it is not to be read again"
+        "a removed key must not force a quorum read"
     );
 }
 
 #[test]
-fn what_was_seen_never_sinks() {
+fn session_floor_never_decreases() {
     let mut session = Session::default();
     let key = KeyHash(1);
     session.observe(key, version(5), true);
     session.observe(key, version(3), false);
     assert_eq!(session.floor(key), Some(&version(5)));
-    assert!(session.entries[&key].settled, "what came is no news");
+    assert!(
+        session.entries[&key].settled,
+        "an older version must not unsettle the key"
+    );
     session.observe(key, version(6), false);
     assert_eq!(session.floor(key), Some(&version(6)));
     assert!(!session.entries[&key].settled);
@@ -104,7 +107,7 @@ fn what_was_seen_never_sinks() {
 }
 
 #[test]
-fn a_key_that_is_written_again_and_again_takes_no_more_room() {
+fn entry_of_a_repeatedly_written_key_stays_bounded() {
     let mut session = Session::default();
     let (hash, key) = (KeyHash(1), key(1));
     let client = Incarnation([2; 16]);
@@ -123,35 +126,38 @@ fn a_key_that_is_written_again_and_again_takes_no_more_room() {
         let write = Write::seal(BUCKET, &key, op, Bytes::from_static(b"v"), None);
         let (seen, stamp) = (record.context(), Stamp::at(number));
         let put = record.put(&seen, (write, false), (actor, stamp), 100);
-        put.expect("it replaces the last one");
+        put.expect("the write replaces the previous one");
         record.forget_past(number);
         session.observe(hash, Known::Siblings(record.bare()), true);
     }
     let Some(Known::Siblings(seen)) = session.floor(hash) else {
-        panic!("it has seen concurrent values");
+        panic!("the session has no siblings for the key");
     };
     assert!(seen.agrees(&record));
     assert!(seen.past().len() <= PAST_SEEN_MAX, "{}", seen.past().len());
 }
 
 #[test]
-fn a_majority_that_has_less_than_was_seen_settles_nothing() {
+fn majority_with_an_older_version_does_not_settle_the_key() {
     let mut session = Session::default();
     let key = KeyHash(1);
     let settled = |session: &Session| session.entries[&key].settled;
     session.observe(key, version(5), false);
     session.observe(key, version(3), true);
     assert_eq!(session.floor(key), Some(&version(5)));
-    assert!(!settled(&session), "one owner alone may have it");
+    assert!(
+        !settled(&session),
+        "only one replica may have the newer version"
+    );
     session.observe(key, version(5), true);
     assert!(settled(&session));
     session.observe(key, version(6), false);
     session.observe(key, Known::Siblings(Siblings::default()), true);
-    assert!(settled(&session), "the bucket was made anew");
+    assert!(settled(&session), "the bucket was recreated");
 }
 
 #[test]
-fn a_write_comes_after_what_its_session_has_seen_in_another_process() {
+fn write_timestamp_exceeds_the_version_that_the_session_saw() {
     let ahead = |ms| {
         Known::Version(Version {
             stamp: Stamp::at(WALL_MS + ms),
@@ -173,11 +179,11 @@ fn a_write_comes_after_what_its_session_has_seen_in_another_process() {
 }
 
 #[test]
-fn what_had_expired_for_a_session_has_expired_where_it_goes_on() {
+fn token_carries_the_expiry_time_to_another_client() {
     let mut session = Session::default();
     session.reach(WALL_MS + 400);
     session.reach(WALL_MS + 300);
-    let token = session.token(CLUSTER).expect("it is short");
+    let token = session.token(CLUSTER).expect("the token fits");
     let token = Token::decode(&token).expect("just encoded");
     let mut core = core();
     Session::from_token(token).tell(&mut core.clock, NOW);
@@ -185,7 +191,7 @@ fn what_had_expired_for_a_session_has_expired_where_it_goes_on() {
 }
 
 #[test]
-fn only_what_a_majority_has_is_forgotten_and_then_the_rest_is_read_at_quorum() {
+fn only_settled_keys_are_evicted_and_then_read_at_quorum() {
     let mut session = Session::default();
     for number in 0..=SESSION_KEYS_MAX as u64 {
         session.observe(KeyHash(number), version(1), number == 7);
@@ -193,7 +199,11 @@ fn only_what_a_majority_has_is_forgotten_and_then_the_rest_is_read_at_quorum() {
     let level = |session: &Session, key, level| session.level(KeyHash(key), level, 3);
     assert_eq!(level(&session, 7, Level::One), Level::One);
     assert_eq!(session.crowded(), None);
-    assert_eq!(session.floor(KeyHash(7)), None, "the oldest that may be");
+    assert_eq!(
+        session.floor(KeyHash(7)),
+        None,
+        "the oldest settled key must be evicted"
+    );
     assert_eq!(level(&session, 7, Level::One), Level::Quorum);
     assert_eq!(level(&session, 7, Level::All), Level::All);
     assert_eq!(level(&session, 8, Level::One), Level::One);
@@ -213,7 +223,7 @@ fn only_what_a_majority_has_is_forgotten_and_then_the_rest_is_read_at_quorum() {
 }
 
 #[test]
-fn what_was_read_before_something_that_was_forgotten_is_known() {
+fn session_reports_evictions_of_keys_used_since_a_given_point() {
     let mut session = Session::default();
     session.observe(KeyHash(0), version(1), true);
     let early = session.uses();
@@ -230,7 +240,7 @@ fn what_was_read_before_something_that_was_forgotten_is_known() {
 }
 
 #[test]
-fn where_nothing_can_be_forgotten_there_is_no_room_for_another_key() {
+fn full_session_must_settle_a_key_before_adding_another() {
     let mut session = Session::default();
     for number in 0..KEYS_MAX as u64 {
         assert_eq!(session.full(KeyHash(number)), None);
@@ -238,8 +248,12 @@ fn where_nothing_can_be_forgotten_there_is_no_room_for_another_key() {
         session.place(KeyHash(number), BUCKET, &key(number));
     }
     let another = KeyHash(KEYS_MAX as u64);
-    assert_eq!(session.full(KeyHash(5)), None, "it is known");
-    // Who comes at the same time settles another one.
+    assert_eq!(
+        session.full(KeyHash(5)),
+        None,
+        "a known key needs no new entry"
+    );
+    // Concurrent callers settle different keys.
     assert_eq!(session.full(another), Some(unsettled(0)));
     assert_eq!(session.full(another), Some(unsettled(1)));
     session.settle(&unsettled(0));
@@ -249,7 +263,7 @@ fn where_nothing_can_be_forgotten_there_is_no_room_for_another_key() {
     assert_eq!(session.floor(KeyHash(1)), Some(&version(1)));
 }
 
-/// A session with so many keys that it cannot forget.
+/// A session with `keys` unsettled keys, which it cannot evict.
 fn crowded(keys: usize) -> Session {
     let mut session = Session::default();
     for number in 0..keys as u64 {
@@ -260,14 +274,20 @@ fn crowded(keys: usize) -> Session {
 }
 
 #[test]
-fn one_caller_settles_what_is_too_much_until_there_is_room() {
+fn one_caller_settles_excess_keys_down_to_the_limit() {
     let mut session = crowded(SESSION_KEYS_MAX);
-    assert!(!session.begins_to_settle(5), "there is room for all");
+    assert!(
+        !session.begins_to_settle(5),
+        "the session is within its limit"
+    );
     let mut session = crowded(KEYS_MAX);
     assert!(session.begins_to_settle(5));
     let mut settled = Vec::new();
     loop {
-        assert!(!session.begins_to_settle(5), "somebody is at it");
+        assert!(
+            !session.begins_to_settle(5),
+            "another caller is already settling"
+        );
         let next = session.next_to_settle();
         if next.is_empty() {
             break;
@@ -277,27 +297,37 @@ fn one_caller_settles_what_is_too_much_until_there_is_room() {
         settled.extend(next);
     }
     let oldest = (0..SESSION_KEYS_MAX as u64).map(unsettled);
-    assert!(settled.into_iter().eq(oldest), "each once");
+    assert!(
+        settled.into_iter().eq(oldest),
+        "each old key must be settled once"
+    );
     assert_eq!(session.entries.len(), SESSION_KEYS_MAX);
-    assert!(!session.begins_to_settle(5), "there is room again");
+    assert!(
+        !session.begins_to_settle(5),
+        "the session is within its limit again"
+    );
     session.observe(KeyHash(0), version(1), false);
     assert!(session.begins_to_settle(5));
 }
 
 #[test]
-fn where_no_majority_answers_keys_are_settled_now_and_then() {
+fn failed_settling_is_retried_later_with_other_keys() {
     let mut session = crowded(KEYS_MAX);
     assert!(session.begins_to_settle(5));
     let first = session.next_to_settle();
     session.settling_failed(7);
     assert!(!session.begins_to_settle(6 + SETTLE_AGAIN_MS));
     assert!(session.begins_to_settle(7 + SETTLE_AGAIN_MS));
-    assert_ne!(session.next_to_settle(), first, "others may answer");
+    assert_ne!(
+        session.next_to_settle(),
+        first,
+        "the retry must pick other keys"
+    );
     assert_eq!(session.entries.len(), KEYS_MAX);
 }
 
 #[test]
-fn what_a_scan_shows_is_remembered_while_there_is_room() {
+fn scanned_versions_are_recorded_up_to_the_key_limit() {
     let shown = |stamp| match version(stamp) {
         Known::Version(version) => Some(version),
         Known::Register(_) | Known::Siblings(_) => None,
@@ -313,7 +343,10 @@ fn what_a_scan_shows_is_remembered_while_there_is_room() {
     assert!(session.may_ask_few(another));
     session.pass(another, shown(1));
     assert_eq!(session.floor(another), None);
-    assert!(!session.may_ask_few(another), "a majority has what it was");
+    assert!(
+        !session.may_ask_few(another),
+        "an unrecorded key needs a quorum read"
+    );
     session.pass(KeyHash(0), shown(4));
     assert_eq!(session.floor(KeyHash(0)), Some(&version(4)));
     assert_eq!(session.entries.len(), SESSION_KEYS_MAX);
@@ -322,12 +355,12 @@ fn what_a_scan_shows_is_remembered_while_there_is_room() {
     session.pass(KeyHash(1), None);
     assert!(
         !session.may_ask_few(KeyHash(1)),
-        "one owner may have a value"
+        "one replica may still have a value"
     );
 }
 
 #[test]
-fn what_was_seen_of_a_bucket_is_found_by_position_also_in_another_process() {
+fn seen_versions_are_listed_by_token_range_also_after_import() {
     let mut session = Session::default();
     for (number, bucket) in [(1, 7), (2, 7), (3, 8), (4, 7), (5, 7)] {
         session.observe(KeyHash(number), version(number), true);
@@ -343,19 +376,19 @@ fn what_was_seen_of_a_bucket_is_found_by_position_also_in_another_process() {
         (KeyHash(4), Some(&four), &version(4)),
     ];
     assert_eq!(seen, expected);
-    let token = session.token(CLUSTER).expect("it is short");
+    let token = session.token(CLUSTER).expect("the token fits");
     let again = Session::from_token(Token::decode(&token).expect("just encoded"));
     let seen: Vec<_> = again.seen(7, arc).collect();
     assert_eq!(seen, expected.map(|(hash, _, known)| (hash, None, known)));
 }
 
 #[test]
-fn a_token_is_short_and_says_what_matters() {
+fn token_is_bounded_and_drops_only_the_oldest_settled_keys() {
     let mut session = Session::default();
     for number in 0..3_000 {
         session.observe(KeyHash(number), version(number), true);
     }
-    let bytes = session.token(CLUSTER).expect("all may be forgotten");
+    let bytes = session.token(CLUSTER).expect("all keys can be evicted");
     assert!(bytes.len() <= TOKEN_BYTES_MAX);
     let token = Token::decode(&bytes).expect("just encoded");
     assert!(
@@ -378,19 +411,19 @@ fn a_token_is_short_and_says_what_matters() {
 }
 
 #[test]
-fn what_does_not_fit_into_a_token_is_settled_some_at_a_time() {
+fn keys_that_overflow_a_token_are_settled_in_distinct_batches() {
     let mut session = crowded(3_000);
     let first = session.token(CLUSTER).unwrap_err();
     assert!(first.len() > 1, "{}", first.len());
     let next = session.token(CLUSTER).unwrap_err();
     assert!(
         next.iter().all(|unsettled| !first.contains(unsettled)),
-        "the owners of the first ones may be away"
+        "the replicas of the first batch may be down"
     );
 }
 
 #[test]
-fn a_full_token_is_handed_on_by_who_has_seen_another_key() {
+fn full_token_can_be_exported_again_after_another_settled_key() {
     let mut session = Session::default();
     let long = |number| KeyHash(u64::MAX - number);
     let mut keys = 0;
@@ -398,7 +431,7 @@ fn a_full_token_is_handed_on_by_who_has_seen_another_key() {
         session.observe(long(keys), version(1), false);
         keys += 1;
     }
-    // Low numbers are written in fewer bytes: so it comes to the longest token within a few.
+    // Low hashes encode in fewer bytes, so this gets within a few bytes of the largest token.
     let mut short = 0;
     let token = loop {
         match session.token(CLUSTER) {
@@ -413,7 +446,7 @@ fn a_full_token_is_handed_on_by_who_has_seen_another_key() {
     let token = Token::decode(&token).expect("just encoded");
     let mut next = Session::from_token(token);
     next.observe(KeyHash(7_000), version(1), true);
-    let again = next.token(CLUSTER).expect("the new key may be forgotten");
+    let again = next.token(CLUSTER).expect("the new key can be evicted");
     let again = Token::decode(&again).expect("just encoded");
     assert!(again.overflowed);
     assert_eq!(again.entries.len() as u64, keys);

@@ -45,7 +45,7 @@ fn value(sequence: u64, value: impl Into<Bytes>, expires_at_ms: Option<u64>) -> 
     Write::seal(BUCKET, KEY, op, value.into(), expires_at_ms)
 }
 
-/// Mints a value at a node, in this record.
+/// Adds `write` to `record`, with a dot assigned by `node`.
 fn mint(record: &mut Siblings, node: u64, context: &Siblings, write: Write, again: bool) {
     let actor = Actor {
         node: NodeId(node),
@@ -58,10 +58,10 @@ fn mint(record: &mut Siblings, node: u64, context: &Siblings, write: Write, agai
         (actor, Stamp::at(WALL_MS)),
         1 << 20,
     );
-    put.expect("it is not too much");
+    put.expect("the record is within the size limit");
 }
 
-/// A record with these values, each minted at the node of its number.
+/// A record with these values, each coordinated by the node that it is paired with.
 fn record(values: &[(u64, &'static str)]) -> Siblings {
     let mut record = Siblings::default();
     let nothing = Siblings::default();
@@ -96,7 +96,7 @@ const ABSENT: Answer = Answer::Absent(Absent { floor: Stamp(0) });
 fn reading(level: Level, merge: Option<Merge>, head_only: bool) -> Rig<SiblingsRead> {
     let mut core = siblings_core(false, merge);
     let start = begin(&mut core, Side::Read, level);
-    let machine = SiblingsRead::new(start, head_only).expect("a sound read");
+    let machine = SiblingsRead::new(start, head_only).expect("a valid read");
     Rig::new(core, machine)
 }
 
@@ -107,14 +107,14 @@ fn putting(level: Level, wide: bool, context: Bytes) -> Rig<SiblingsPut> {
 fn putting_by(mut core: Core, level: Level, context: Bytes) -> Rig<SiblingsPut> {
     let start = begin(&mut core, Side::Write, level);
     let write = Write::seal(BUCKET, KEY, start.op, "mine".into(), None);
-    let machine = SiblingsPut::put(start, write, context).expect("a sound put");
+    let machine = SiblingsPut::put(start, write, context).expect("a valid put");
     Rig::new(core, machine)
 }
 
 fn deleting(level: Level) -> Rig<SiblingsDelete> {
     let mut core = siblings_core(false, None);
     let start = begin(&mut core, Side::Write, level);
-    let machine = SiblingsDelete::delete(start, None).expect("a sound delete");
+    let machine = SiblingsDelete::delete(start, None).expect("a valid delete");
     Rig::new(core, machine)
 }
 
@@ -133,21 +133,21 @@ fn error<C: Coordinator>(rig: &Rig<C>) -> Option<(ErrorKind, Option<Outcome>)> {
     Some((error.kind(), error.outcome()))
 }
 
-/// What the message of this index asks to be minted.
-fn minting<C: Coordinator>(rig: &Rig<C>, index: usize) -> Mint {
+/// The `Mint` request in the sent message at `index`.
+fn mint_request<C: Coordinator>(rig: &Rig<C>, index: usize) -> Mint {
     match &rig.sent[index].operation {
         Operation::Mint(mint) => mint.clone(),
         other => panic!("message {index} is {other:?}"),
     }
 }
 
-/// A node mints what it was asked for last, and answers.
-fn minted_by(rig: &mut Rig<SiblingsPut>, node: u64, record: &mut Siblings) {
+/// Makes `node` coordinate the last write that it was sent, and answer.
+fn coordinate_at(rig: &mut Rig<SiblingsPut>, node: u64, record: &mut Siblings) {
     let asked = rig.sent.iter().rposition(|send| send.node == NodeId(node));
-    let asked = minting(rig, asked.expect("it was asked"));
+    let asked = mint_request(rig, asked.expect("the node was asked"));
     let context = match asked.context.is_empty() {
         true => Siblings::default(),
-        false => Siblings::unseal(BUCKET, KEY, &asked.context).expect("a sound context"),
+        false => Siblings::unseal(BUCKET, KEY, &asked.context).expect("a valid context"),
     };
     let op = asked.write.op;
     mint(record, node, &context, asked.write, asked.again);
@@ -157,32 +157,32 @@ fn minted_by(rig: &mut Rig<SiblingsPut>, node: u64, record: &mut Siblings) {
     rig.answer(node, answer);
 }
 
-/// The record that a message of this index brings.
-fn brought<C: Coordinator>(rig: &Rig<C>, index: usize) -> Siblings {
+/// The record in the sent `Merge` message at `index`.
+fn sent_record<C: Coordinator>(rig: &Rig<C>, index: usize) -> Siblings {
     match &rig.sent[index].operation {
         Operation::Merge(merge) => {
-            Siblings::unseal(BUCKET, KEY, &merge.record).expect("a sound record")
+            Siblings::unseal(BUCKET, KEY, &merge.record).expect("a valid record")
         }
         other => panic!("message {index} is {other:?}"),
     }
 }
 
 #[test]
-fn a_read_gives_all_concurrent_values_and_writes_them_back() {
+fn read_returns_all_siblings_and_writes_them_back() {
     let mut rig = reading(Level::Quorum, None, false);
     let nodes = [rig.sent[0].node.0, rig.sent[1].node.0];
     let (left, right) = (record(&[(1, "a")]), record(&[(2, "b")]));
     rig.answer(nodes[0], whole(&left));
     rig.answer(nodes[1], whole(&right));
-    assert_eq!(rig.done, None, "one of them may be gone with its one owner");
-    assert_eq!(brought(&rig, 2), left.merge(&right));
+    assert_eq!(rig.done, None, "each value is on only one replica so far");
+    assert_eq!(sent_record(&rig, 2), left.merge(&right));
     for node in nodes {
         rig.answer(node, WRITTEN);
     }
-    let done = shown(&rig).expect("it is done");
+    let done = shown(&rig).expect("the read finished");
     assert_eq!(texts(&done), ["a", "b"]);
     assert_eq!((done.merged.clone(), done.live), (None, true));
-    let context = Siblings::unseal(BUCKET, KEY, &done.context).expect("a sound context");
+    let context = Siblings::unseal(BUCKET, KEY, &done.context).expect("a valid context");
     assert_eq!(context, left.merge(&right).context());
     let mut resolution = Resolution::new(done);
     assert_eq!(resolution.unmerged(), Some(vec!["a".into(), "b".into()]));
@@ -192,44 +192,44 @@ fn a_read_gives_all_concurrent_values_and_writes_them_back() {
 }
 
 #[test]
-fn an_owner_that_does_not_take_what_others_have_has_still_shown_its_own() {
+fn replica_whose_write_back_fails_still_contributes_its_siblings() {
     let mut rig = reading(Level::Quorum, None, false);
     let nodes = [rig.sent[0].node.0, rig.sent[1].node.0];
     let (left, right) = (record(&[(1, "a")]), record(&[(2, "b")]));
     rig.answer(nodes[0], whole(&left));
     rig.answer(nodes[1], whole(&right));
-    // Each is brought what the other has, and one does not say what became of it.
+    // Each replica is sent the merged record. The outcome of one write-back is unknown.
     rig.answer(nodes[1], Answer::Unknown);
     assert_eq!(
-        brought(&rig, 4),
+        sent_record(&rig, 4),
         left.merge(&right),
-        "as the third owner is"
+        "the third replica must be sent the merged record"
     );
     rig.answer(nodes[0], WRITTEN);
     rig.answer(rig.sent[4].node.0, WRITTEN);
-    let done = shown(&rig).expect("two hold it");
+    let done = shown(&rig).expect("two replicas hold the merged record");
     assert_eq!(texts(&done), ["a", "b"]);
 }
 
 #[test]
-fn owners_that_agree_are_believed_at_once() {
+fn read_finishes_without_write_back_when_replicas_agree() {
     let mut rig = reading(Level::Quorum, None, false);
     let both = record(&[(1, "a"), (2, "b")]);
     for at in 0..2 {
         rig.answer(rig.sent[at].node.0, whole(&both));
     }
-    assert_eq!(texts(&shown(&rig).expect("it is done")), ["a", "b"]);
+    assert_eq!(texts(&shown(&rig).expect("the read finished")), ["a", "b"]);
     assert_eq!(rig.sent.len(), 2);
     let mut rig = reading(Level::All, None, false);
     for node in 1..=3 {
         rig.answer(node, ABSENT);
     }
-    let done = shown(&rig).expect("it is done");
+    let done = shown(&rig).expect("the read finished");
     assert_eq!((done.live, texts(&done).len()), (false, 0));
 }
 
 #[test]
-fn long_values_come_from_one_owner_and_what_is_lacking_is_fetched() {
+fn large_values_come_from_one_replica_and_missing_ones_are_fetched() {
     let mut rig = reading(Level::Quorum, None, false);
     let nodes = [rig.sent[0].node.0, rig.sent[1].node.0];
     let nothing = Siblings::default();
@@ -248,19 +248,22 @@ fn long_values_come_from_one_owner_and_what_is_lacking_is_fetched() {
         rig.answer(node, WRITTEN);
     }
     assert_eq!(
-        texts(&shown(&rig).expect("it is done")),
+        texts(&shown(&rig).expect("the read finished")),
         [vec![1; LONG], vec![2; LONG]]
     );
-    // Whoever has the same values need not send them.
+    // A replica with the same values need not send them.
     let mut rig = reading(Level::Quorum, None, false);
     rig.answer(nodes[0], whole(&here));
     rig.answer(nodes[1], bare(&here));
     assert_eq!(rig.sent.len(), 2);
-    assert_eq!(texts(&shown(&rig).expect("it is done")), [vec![1; LONG]]);
+    assert_eq!(
+        texts(&shown(&rig).expect("the read finished")),
+        [vec![1; LONG]]
+    );
 }
 
 #[test]
-fn exists_reads_no_values_and_what_has_expired_is_not_there() {
+fn exists_needs_no_values_and_expired_siblings_are_absent() {
     for (expires_at_ms, live) in [(Some(WALL_MS - 1), false), (Some(WALL_MS + 99), true)] {
         let mut over = Siblings::default();
         let nothing = Siblings::default();
@@ -274,24 +277,24 @@ fn exists_reads_no_values_and_what_has_expired_is_not_there() {
         for at in 0..2 {
             rig.answer(rig.sent[at].node.0, whole(&over));
         }
-        let done = shown(&rig).expect("it is done");
+        let done = shown(&rig).expect("the read finished");
         assert_eq!(texts(&done).len(), usize::from(live));
         let context = Siblings::unseal(BUCKET, KEY, &done.context);
         assert_eq!(
             context,
             Ok(over.context()),
-            "it is overwritten all the same"
+            "the context must cover an expired value too"
         );
     }
 }
 
 #[test]
-fn a_merge_of_the_bucket_makes_one_value() {
+fn bucket_merge_function_resolves_siblings_to_one_value() {
     let mut rig = reading(Level::Quorum, Some(Merge::Max), false);
     for at in 0..2 {
         rig.answer(rig.sent[at].node.0, whole(&record(&[(1, "a"), (2, "b")])));
     }
-    let done = shown(&rig).expect("it is done");
+    let done = shown(&rig).expect("the read finished");
     assert_eq!(
         (texts(&done).len(), done.merged.clone()),
         (2, Some("b".into()))
@@ -300,51 +303,55 @@ fn a_merge_of_the_bucket_makes_one_value() {
 }
 
 #[test]
-fn a_damaged_record_counts_for_nothing() {
+fn corrupt_record_does_not_count_towards_the_quorum() {
     let mut rig = reading(Level::Quorum, None, false);
     let nodes = [rig.sent[0].node.0, rig.sent[1].node.0];
     let good = record(&[(1, "a")]);
-    let op = good.iter().next().expect("there is one").write.op;
+    let op = good.iter().next().expect("one sibling").write.op;
     rig.answer(
         nodes[0],
         whole(&good.clone().with_value(&op, "other".into())),
     );
-    assert_eq!(rig.sent.len(), 3, "another owner is asked");
+    assert_eq!(rig.sent.len(), 3, "another replica must be asked");
     rig.answer(nodes[1], whole(&good));
     assert_eq!(rig.done, None);
     rig.answer(rig.sent[2].node.0, whole(&good));
-    assert_eq!(texts(&shown(&rig).expect("it is done")), ["a"]);
+    assert_eq!(texts(&shown(&rig).expect("the read finished")), ["a"]);
 }
 
 #[test]
-fn one_owner_mints_and_its_whole_record_goes_to_the_rest() {
+fn one_replica_assigns_the_dot_and_its_record_goes_to_the_others() {
     let mut rig = putting(Level::Quorum, false, Bytes::new());
     assert_eq!(rig.sent.len(), 1);
-    assert!(!minting(&rig, 0).again);
+    assert!(!mint_request(&rig, 0).again);
     let minter = rig.sent[0].node.0;
     let mut stored = record(&[(5, "other")]);
-    minted_by(&mut rig, minter, &mut stored);
-    assert_eq!(rig.done, None, "it is durable at one owner");
+    coordinate_at(&mut rig, minter, &mut stored);
+    assert_eq!(rig.done, None, "only one replica has the write");
     let others: Vec<_> = (1..=3).filter(|node| *node != minter).collect();
     let sent = [(others[0], "merge"), (others[1], "merge")];
     assert_eq!(rig.sent_since(1), sent);
-    assert_eq!(brought(&rig, 1), stored);
+    assert_eq!(sent_record(&rig, 1), stored);
     rig.answer(others[1], WRITTEN);
     let Some(Ok(PutDone {
         context, siblings, ..
     })) = rig.done.clone()
     else {
-        panic!("it is done")
+        panic!("the put did not succeed")
     };
-    assert_eq!((context, siblings), (None, 2), "it hides no sibling");
-    assert_eq!(rig.sent.len(), 3, "one owner may not have it");
+    assert_eq!(
+        (context, siblings),
+        (None, 2),
+        "no context may cover an unread sibling"
+    );
+    assert_eq!(rig.sent.len(), 3, "one replica has not acknowledged yet");
     rig.answer(others[0], WRITTEN);
     assert_eq!(rig.sent_since(3), [(minter, "spread")]);
     let Operation::Spread(told) = &rig.sent[3].operation else {
-        panic!("the minter is told")
+        panic!("the coordinating replica was not notified")
     };
-    let put = stored.sibling(&minting(&rig, 0).write.op);
-    let dot = put.expect("it was put").minted[0].dot;
+    let put = stored.sibling(&mint_request(&rig, 0).write.op);
+    let dot = put.expect("the sibling is stored").minted[0].dot;
     assert_eq!(
         (told.incarnation, told.stamp),
         (dot.actor.incarnation, dot.stamp)
@@ -355,11 +362,11 @@ fn one_owner_mints_and_its_whole_record_goes_to_the_rest() {
 }
 
 #[test]
-fn a_minter_is_not_told_where_an_owner_is_away() {
+fn background_replication_is_not_cancelled_while_a_replica_is_down() {
     let mut rig = putting(Level::Quorum, false, Bytes::new());
     let minter = rig.sent[0].node.0;
     let mut stored = record(&[]);
-    minted_by(&mut rig, minter, &mut stored);
+    coordinate_at(&mut rig, minter, &mut stored);
     let others: Vec<_> = (1..=3).filter(|node| *node != minter).collect();
     rig.answer(others[1], WRITTEN);
     let sent = rig.sent.len();
@@ -370,27 +377,27 @@ fn a_minter_is_not_told_where_an_owner_is_away() {
 }
 
 #[test]
-fn a_value_that_stands_alone_comes_with_its_context() {
+fn put_returns_a_context_when_its_value_is_the_only_sibling() {
     let seen = record(&[(1, "a"), (2, "b")]);
     let mut rig = putting(Level::One, false, seen.context().seal(BUCKET, KEY));
     let minter = rig.sent[0].node.0;
     let mut stored = seen;
-    minted_by(&mut rig, minter, &mut stored);
+    coordinate_at(&mut rig, minter, &mut stored);
     let Some(Ok(done)) = rig.done.clone() else {
-        panic!("one owner is enough")
+        panic!("the put did not succeed with one replica")
     };
     assert_eq!(done.siblings, 1);
-    let context = Siblings::unseal(BUCKET, KEY, &done.context.expect("it stands alone"));
+    let context = Siblings::unseal(BUCKET, KEY, &done.context.expect("a context"));
     assert_eq!(context, Ok(stored.context()));
 }
 
 #[test]
-fn a_long_value_has_time_to_reach_its_minter() {
+fn large_put_waits_longer_before_trying_another_replica() {
     for (length, asked) in [(1, 2), (10_000, 1)] {
         let mut core = siblings_core(false, None);
         let start = begin(&mut core, Side::Write, Level::Quorum);
         let write = Write::seal(BUCKET, KEY, start.op, vec![7; length].into(), None);
-        let machine = SiblingsPut::put(start, write, Bytes::new()).expect("a sound put");
+        let machine = SiblingsPut::put(start, write, Bytes::new()).expect("a valid put");
         let mut rig = Rig::new(core, machine);
         rig.pass(252);
         assert_eq!(rig.sent.len(), asked, "{length} bytes");
@@ -398,33 +405,37 @@ fn a_long_value_has_time_to_reach_its_minter() {
 }
 
 #[test]
-fn another_owner_mints_the_same_operation_and_says_that_it_may_be_again() {
+fn failover_resends_the_same_write_marked_as_a_retry() {
     let mut rig = putting(Level::Quorum, false, Bytes::new());
     let first = rig.sent[0].node.0;
     rig.respond(first, 1, Err(unanswered()));
     assert_eq!(rig.sent.len(), 2);
-    let (before, second) = (minting(&rig, 0), minting(&rig, 1));
+    let (before, second) = (mint_request(&rig, 0), mint_request(&rig, 1));
     assert_ne!(rig.sent[1].node.0, first);
     assert_eq!((second.write, second.again), (before.write, true));
-    // A slow one is waited for no longer, and its late answer counts.
+    // The put stops waiting for a slow replica, but its late answer still counts.
     let mut rig = putting(Level::Quorum, false, Bytes::new());
     rig.pass(TIMEOUT_MS / 3);
     assert_eq!(rig.sent.len(), 2);
-    assert!(minting(&rig, 1).again);
+    assert!(mint_request(&rig, 1).again);
     let late = rig.sent[0].node.0;
-    minted_by(&mut rig, late, &mut Siblings::default());
-    assert_eq!(rig.sent_since(2).len(), 2, "its record goes to the others");
+    coordinate_at(&mut rig, late, &mut Siblings::default());
+    assert_eq!(
+        rig.sent_since(2).len(),
+        2,
+        "its record must go to the other replicas"
+    );
 }
 
 #[test]
-fn an_outcome_is_known_only_if_no_minter_can_have_taken_it() {
+fn failed_put_is_not_applied_only_if_no_replica_can_have_stored_it() {
     for (failure, outcome) in [
         (Ok(refusal(RefusalKind::Conflict)), Outcome::NotApplied),
         (Ok(refusal(RefusalKind::TooLarge)), Outcome::NotApplied),
     ] {
         let mut rig = putting(Level::Quorum, false, Bytes::new());
         while rig.done.is_none() {
-            let node = rig.sent.last().expect("one is asked").node.0;
+            let node = rig.sent.last().expect("a node was asked").node.0;
             rig.respond(node, 1, failure.clone());
         }
         assert_eq!(error(&rig).map(|(_, outcome)| outcome), Some(Some(outcome)));
@@ -435,11 +446,15 @@ fn an_outcome_is_known_only_if_no_minter_can_have_taken_it() {
     let second = rig.sent[1].node.0;
     rig.respond(second, 1, Ok(refusal(RefusalKind::Conflict)));
     let unknown = (ErrorKind::Conflict, Some(Outcome::Unknown));
-    assert_eq!(error(&rig), Some(unknown), "the first may have minted");
-    // Minted, and then too few have taken it.
+    assert_eq!(
+        error(&rig),
+        Some(unknown),
+        "the first replica may have stored it"
+    );
+    // The dot is assigned, but too few replicas acknowledge the write.
     let mut rig = putting(Level::All, false, Bytes::new());
     let minter = rig.sent[0].node.0;
-    minted_by(&mut rig, minter, &mut Siblings::default());
+    coordinate_at(&mut rig, minter, &mut Siblings::default());
     rig.pass(TIMEOUT_MS);
     assert_eq!(
         error(&rig),
@@ -448,7 +463,7 @@ fn an_outcome_is_known_only_if_no_minter_can_have_taken_it() {
 }
 
 #[test]
-fn a_fallback_mints_where_no_owner_can_at_level_available_alone() {
+fn fallback_coordinates_a_put_only_at_level_available() {
     for (level, falls_back) in [(Level::Available, true), (Level::Quorum, false)] {
         let mut rig = putting(level, true, Bytes::new());
         for at in 0..3 {
@@ -458,18 +473,18 @@ fn a_fallback_mints_where_no_owner_can_at_level_available_alone() {
         let fallback = rig.sent.get(3).map(|send| send.node.0);
         assert_eq!(fallback.is_some(), falls_back, "{level}");
         let Some(fallback) = fallback else { continue };
-        let asked = minting(&rig, 3);
+        let asked = mint_request(&rig, 3);
         assert_eq!((asked.owners.len(), asked.again), (3, true));
-        minted_by(&mut rig, fallback, &mut Siblings::default());
+        coordinate_at(&mut rig, fallback, &mut Siblings::default());
         let Some(Ok(done)) = &rig.done else {
-            panic!("it will be handed over")
+            panic!("the put did not succeed with a hint")
         };
         assert_eq!(done.owners, 0);
-        assert_eq!(rig.sent.len(), 7, "the owners are tried once more");
+        assert_eq!(rig.sent.len(), 7, "the replicas must be tried once more");
     }
 }
 
-/// A client of 24 servers in 8 partitions, of which the key's has owners 1, 2 and 3.
+/// A client of 24 nodes with 8 partitions. The key's replicas are 1, 2 and 3.
 fn large_core() -> Core {
     let mut view = View::clone(siblings_core(true, None).view());
     let member = |id| Member {
@@ -482,12 +497,12 @@ fn large_core() -> Core {
     let first = |partition: u32| (partition + 8 - own) % 8 * 3;
     let owners = (0..8).flat_map(|partition| first(partition)..first(partition) + 3);
     view.table.regions[0] = RegionTable::new("", 3, 24, owners);
-    view.validate().expect("a sound view");
+    view.validate().expect("a valid view");
     core_of(Arc::new(view))
 }
 
 #[test]
-fn a_put_at_level_available_is_taken_by_whichever_server_can_be_reached() {
+fn available_put_succeeds_on_any_reachable_node() {
     let mut rig = putting_by(large_core(), Level::Available, Bytes::new());
     let mut tried = BTreeSet::new();
     while tried.len() < 23 {
@@ -497,45 +512,48 @@ fn a_put_at_level_available_is_taken_by_whichever_server_can_be_reached() {
             tried.len(),
             rig.done
         );
-        let node = rig.sent.last().expect("somebody is asked").node.0;
+        let node = rig.sent.last().expect("a node was asked").node.0;
         tried.insert(node);
         rig.respond(node, 1, Err(not_sent()));
     }
-    let last = rig.sent.last().expect("somebody is asked").node.0;
-    assert!(!tried.contains(&last), "each once");
-    minted_by(&mut rig, last, &mut Siblings::default());
+    let last = rig.sent.last().expect("a node was asked").node.0;
+    assert!(!tried.contains(&last), "a node was asked twice");
+    coordinate_at(&mut rig, last, &mut Siblings::default());
     assert!(matches!(rig.done, Some(Ok(_))));
 }
 
 #[test]
-fn a_put_that_has_hardly_any_time_asks_one_server_after_the_other() {
+fn put_with_a_tiny_timeout_still_waits_before_failing_over() {
     let mut core = siblings_core(true, None);
     let mut start = begin(&mut core, Side::Write, Level::Available);
     start.timeout_ms = 5;
     let write = Write::seal(BUCKET, KEY, start.op, "mine".into(), None);
-    let machine = SiblingsPut::put(start, write, Bytes::new()).expect("a sound put");
+    let machine = SiblingsPut::put(start, write, Bytes::new()).expect("a valid put");
     let rig = Rig::new(core, machine);
     assert!(rig.machine.next_wake_ms() > Some(rig.now.mono_ms));
 }
 
 #[test]
-fn an_owner_in_both_lists_mints_if_one_answers() {
+fn joint_put_prefers_a_coordinator_in_both_replica_sets() {
     for level in [Level::One, Level::Quorum, Level::Available] {
         let mut rig = putting_by(joint_core(Mode::Siblings), level, Bytes::new());
         for at in 0..2 {
             let node = rig.sent[at].node.0;
-            assert!(node <= 2, "{level}: {node} comes or goes");
+            assert!(node <= 2, "{level}: {node} is in only one replica set");
             rig.respond(node, 1, Err(not_sent()));
         }
         assert!(rig.sent[2].node.0 > 2, "{level}");
     }
     let mut rig = putting_by(joint_core(Mode::Siblings), Level::One, Bytes::new());
     let minter = rig.sent[0].node.0;
-    minted_by(&mut rig, minter, &mut Siblings::default());
-    assert!(matches!(rig.done, Some(Ok(_))), "it is one of each list");
+    coordinate_at(&mut rig, minter, &mut Siblings::default());
+    assert!(
+        matches!(rig.done, Some(Ok(_))),
+        "the node counts for both replica sets"
+    );
 }
 
-/// The last two owners are in one list each: with one in both they are a majority of either.
+/// Nodes 3 and 4 are in one replica set each. With a node in both, they are a majority of each.
 const BY_BOTH_LISTS: [(Level, [u64; 2]); 6] = [
     (Level::Quorum, [3, 4]),
     (Level::Quorum, [4, 3]),
@@ -546,36 +564,36 @@ const BY_BOTH_LISTS: [(Level, [u64; 2]); 6] = [
 ];
 
 #[test]
-fn a_put_in_a_joint_partition_is_done_by_both_lists() {
+fn joint_put_needs_a_quorum_of_both_replica_sets() {
     for (level, [one, other]) in BY_BOTH_LISTS {
         let mut rig = putting_by(joint_core(Mode::Siblings), level, Bytes::new());
         let minter = rig.sent[0].node.0;
-        minted_by(&mut rig, minter, &mut Siblings::default());
+        coordinate_at(&mut rig, minter, &mut Siblings::default());
         rig.answer(one, WRITTEN);
-        assert_eq!(rig.done, None, "{level}: {one} is in one list");
+        assert_eq!(rig.done, None, "{level}: {one} is in only one replica set");
         rig.answer(other, WRITTEN);
         assert!(matches!(rig.done, Some(Ok(_))), "{level}: after {other}");
     }
 }
 
 #[test]
-fn a_delete_in_a_joint_partition_is_done_by_both_lists() {
+fn joint_delete_needs_a_quorum_of_both_replica_sets() {
     let seen = record(&[(1, "a")]).context().seal(BUCKET, KEY);
     for (level, [one, other]) in BY_BOTH_LISTS {
         let mut core = joint_core(Mode::Siblings);
         let start = begin(&mut core, Side::Write, level);
-        let delete = super::delete::under(start, seen.clone()).expect("a sound delete");
+        let delete = super::delete::under(start, seen.clone()).expect("a valid delete");
         let mut rig = Rig::new(core, delete);
         rig.answer(1, WRITTEN);
         rig.answer(one, WRITTEN);
-        assert_eq!(rig.done, None, "{level}: {one} is in one list");
+        assert_eq!(rig.done, None, "{level}: {one} is in only one replica set");
         rig.answer(other, WRITTEN);
         assert!(matches!(rig.done, Some(Ok(_))), "{level}: after {other}");
     }
 }
 
 #[test]
-fn a_new_view_starts_a_put_over_with_the_same_operation() {
+fn new_view_restarts_a_put_with_the_same_operation() {
     let mut rig = putting(Level::Quorum, false, Bytes::new());
     let node = rig.sent[0].node.0;
     rig.respond(node, 2, Ok(refusal(RefusalKind::StaleEpoch)));
@@ -583,14 +601,14 @@ fn a_new_view_starts_a_put_over_with_the_same_operation() {
     let mut newer = View::clone(&view(2));
     newer.buckets[0].mode = Mode::Siblings;
     rig.view(&Arc::new(newer));
-    let again = rig.sent.last().expect("it starts over").clone();
+    let again = rig.sent.last().expect("the put restarted").clone();
     assert_eq!(again.epoch, 2);
-    let asked = minting(&rig, rig.sent.len() - 1);
-    assert_eq!(asked.write, minting(&rig, 0).write);
+    let asked = mint_request(&rig, rig.sent.len() - 1);
+    assert_eq!(asked.write, mint_request(&rig, 0).write);
 }
 
 #[test]
-fn an_older_view_that_comes_last_takes_no_owner_for_a_fallback() {
+fn late_stale_view_does_not_turn_a_replica_into_a_fallback() {
     const NEW_OWNER: u64 = 4;
     let siblings = |view: Arc<View>| {
         let mut view = View::clone(&view);
@@ -603,49 +621,53 @@ fn an_older_view_that_comes_last_takes_no_owner_for_a_fallback() {
     rig.view(&siblings(view(2)));
     rig.view(&siblings(view(1)));
     while rig.sent.last().map(|send| send.node) != Some(NodeId(NEW_OWNER)) {
-        let other = rig.sent.last().expect("one is asked").node.0;
+        let other = rig.sent.last().expect("a node was asked").node.0;
         rig.respond(other, 2, Err(unanswered()));
     }
-    minted_by(&mut rig, NEW_OWNER, &mut Siblings::default());
-    assert_eq!(rig.done, None, "one owner of three has it");
+    coordinate_at(&mut rig, NEW_OWNER, &mut Siblings::default());
+    assert_eq!(rig.done, None, "only one of three replicas has the write");
 }
 
 #[test]
-fn a_delete_without_a_context_reads_first_and_writes_what_it_saw() {
+fn delete_without_a_context_reads_one_first() {
     let mut rig = deleting(Level::One);
-    assert_eq!(rig.sent.len(), 2, "at a quorum");
+    assert_eq!(rig.sent.len(), 2, "the read must ask a quorum");
     let stored = record(&[(1, "a"), (2, "b")]);
     for at in 0..2 {
         rig.answer(rig.sent[at].node.0, bare(&stored));
     }
     let sent = [(1, "merge"), (2, "merge"), (3, "merge")];
     assert_eq!(rig.sent_since(2), sent);
-    assert_eq!(brought(&rig, 2), stored.context());
+    assert_eq!(sent_record(&rig, 2), stored.context());
     rig.answer(1, WRITTEN);
     assert!(matches!(rig.done, Some(Ok(_))));
 
-    assert_eq!(deleting(Level::All).sent.len(), 3, "at its own level");
+    assert_eq!(
+        deleting(Level::All).sent.len(),
+        3,
+        "the read must use the delete's level"
+    );
 
     let mut rig = deleting(Level::Quorum);
     for at in 0..2 {
         rig.answer(rig.sent[at].node.0, ABSENT);
     }
     assert!(matches!(rig.done, Some(Ok(_))));
-    assert_eq!(rig.sent.len(), 2, "nothing seen, nothing written");
+    assert_eq!(rig.sent.len(), 2, "an absent key needs no write");
 }
 
 #[test]
-fn a_session_deletes_what_it_has_seen_though_nobody_has_it_any_more() {
+fn session_delete_covers_seen_siblings_that_the_replicas_lack() {
     let lost = record(&[(1, "lost")]);
     for (stored, answer) in [
         (Siblings::default(), ABSENT),
-        // Somebody else has put this since.
+        // Another client has written this value since.
         (record(&[(2, "b")]), bare(&record(&[(2, "b")]))),
     ] {
         let mut core = siblings_core(false, None);
         let start = begin(&mut core, Side::Write, Level::Quorum);
         let seen = Some(Known::Siblings(lost.bare()));
-        let delete = SiblingsDelete::delete(start, seen).expect("a sound delete");
+        let delete = SiblingsDelete::delete(start, seen).expect("a valid delete");
         let mut rig = Rig::new(core, delete);
         for at in 0..2 {
             rig.answer(rig.sent[at].node.0, answer.clone());
@@ -654,10 +676,10 @@ fn a_session_deletes_what_it_has_seen_though_nobody_has_it_any_more() {
             rig.sent_since(2),
             [(1, "merge"), (2, "merge"), (3, "merge")]
         );
-        let context = brought(&rig, 2);
+        let context = sent_record(&rig, 2);
         assert_eq!(context, stored.merge(&lost).context());
         let left = lost.merge(&context);
-        assert_eq!(left.iter().len(), 0, "nor does it come back");
+        assert_eq!(left.iter().len(), 0, "the lost value could be resurrected");
         for node in 1..=2 {
             rig.answer(node, WRITTEN);
         }
@@ -673,7 +695,7 @@ fn a_context_of_another_key_is_refused_before_anything_is_sent() {
         let start = begin(&mut core, Side::Write, Level::Quorum);
         let write = Write::seal(BUCKET, KEY, start.op, "mine".into(), None);
         let refused = SiblingsPut::put(start.clone(), write, context.clone());
-        let error = refused.expect_err("it is no context of the key");
+        let error = refused.expect_err("the context does not belong to the key");
         assert_eq!(error.kind(), ErrorKind::InvalidInput);
         assert_eq!(error.outcome(), Some(Outcome::NotApplied));
         assert!(super::delete::under(start, context).is_err());
@@ -681,7 +703,7 @@ fn a_context_of_another_key_is_refused_before_anything_is_sent() {
 }
 
 #[test]
-fn a_value_that_the_merge_of_its_bucket_cannot_read_is_refused() {
+fn value_that_the_merge_function_cannot_parse_is_refused() {
     for (merge, takes_text) in [
         (Merge::Counter, false),
         (Merge::Union, false),
@@ -699,13 +721,17 @@ fn a_value_that_the_merge_of_its_bucket_cannot_read_is_refused() {
 }
 
 #[test]
-fn a_new_view_with_the_same_owners_changes_nothing() {
+fn new_view_with_the_same_replicas_does_not_restart_a_put() {
     let mut rig = putting(Level::Quorum, false, Bytes::new());
     let node = rig.sent[0].node.0;
     let mut newer = View::clone(&grown_view());
     newer.buckets[0].mode = Mode::Siblings;
     rig.view(&Arc::new(newer));
     assert_eq!(rig.sent.len(), 1);
-    minted_by(&mut rig, node, &mut Siblings::default());
-    assert_eq!(rig.sent.len(), 3, "it is sent on");
+    coordinate_at(&mut rig, node, &mut Siblings::default());
+    assert_eq!(
+        rig.sent.len(),
+        3,
+        "the record must go to the other replicas"
+    );
 }

@@ -1,4 +1,4 @@
-//! Records against a model that knows the causal history of every operation.
+//! Tests of sibling records against a model that tracks each operation's causal history.
 
 use super::*;
 use crate::limits::SIBLINGS_MERGED_MAX;
@@ -9,27 +9,27 @@ use std::collections::BTreeSet;
 const OWNERS: usize = 3;
 const BYTES_MAX: usize = 1 << 20;
 
-/// What happens next. Numbers are taken modulo what there is.
+/// One step of the model. Indices wrap around.
 #[derive(Clone, Debug)]
 enum Step {
-    /// Reads these owners, and writes what they showed at one of them.
+    /// Reads the replicas in the mask `read`, and writes with their context at replica `at`.
     Put { read: u8, at: usize },
-    /// Reads these owners, and deletes what they showed at these.
+    /// Reads the replicas in the mask `read`, and deletes with their context at those in `at`.
     Delete { read: u8, at: u8 },
-    /// Sends an earlier put again, anywhere.
+    /// Retries an earlier put at any replica.
     Again { op: usize, at: usize },
-    /// One owner's record goes to another one.
+    /// Merges one replica's record into another's.
     Push { from: usize, to: usize },
-    /// One owner's record is on its way for long.
+    /// Saves a replica's record as a delayed message.
     Hold { from: usize },
-    /// What was on its way comes, again.
+    /// Delivers a delayed message, possibly more than once.
     Late { held: usize, to: usize },
-    /// An owner starts anew.
+    /// A replica restarts with a new incarnation.
     Restart { at: usize },
-    /// All owners have the same, and prove it.
+    /// All replicas converge and raise their floor.
     Prove,
-    /// It is so long after all that was sent that an owner forgets what was sent once, and nobody
-    /// sends it again. Then dots alone tell what was overwritten.
+    /// Enough time passes that no earlier put is retried, and a replica forgets the operations that
+    /// were sent only once. From then on, only dots show which values were overwritten.
     Forget { at: usize },
 }
 
@@ -48,16 +48,16 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What a record, or a context, has seen: numbers of operations.
+/// The numbers of the operations that a record or a context has seen.
 type History = BTreeSet<u64>;
 
 #[derive(Clone, Default)]
-struct Held {
+struct Tracked {
     record: Siblings,
     history: History,
 }
 
-impl Held {
+impl Tracked {
     fn merge(&mut self, other: &Self) {
         self.record = self.record.merge(&other.record);
         self.history.extend(&other.history);
@@ -65,22 +65,22 @@ impl Held {
 }
 
 struct Sent {
-    context: Held,
+    context: Tracked,
     attempts: u32,
 }
 
 #[derive(Default)]
 struct World {
-    owners: [Held; OWNERS],
+    owners: [Tracked; OWNERS],
     incarnations: [u8; OWNERS],
-    held: Vec<Held>,
+    held: Vec<Tracked>,
     puts: BTreeMap<u64, Sent>,
     deletes: Vec<History>,
-    /// Operations up to this one are not sent again.
+    /// Operations up to this one are no longer retried.
     closed: u64,
     operations: u64,
     now_ms: u64,
-    /// Every record that there was.
+    /// Every record that any replica has held.
     records: Vec<Siblings>,
 }
 
@@ -110,8 +110,8 @@ impl World {
         }
     }
 
-    fn read(&self, owners: u8) -> Held {
-        let mut read = Held::default();
+    fn read(&self, owners: u8) -> Tracked {
+        let mut read = Tracked::default();
         for (at, owner) in self.owners.iter().enumerate() {
             if owners >> at & 1 == 1 {
                 read.merge(owner);
@@ -123,7 +123,7 @@ impl World {
 
     fn send(&mut self, number: u64, at: usize) {
         let minter = (self.actor(at), Stamp::at(self.now_ms));
-        let sent = self.puts.get_mut(&number).expect("it was put");
+        let sent = self.puts.get_mut(&number).expect("a known put");
         sent.attempts += 1;
         let again = sent.attempts > 1;
         let owner = &mut self.owners[at];
@@ -187,7 +187,7 @@ impl World {
     }
 
     fn exchange(&mut self) {
-        let mut all = Held::default();
+        let mut all = Tracked::default();
         self.owners.iter().for_each(|owner| all.merge(owner));
         self.owners.fill(all);
     }
@@ -222,7 +222,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn nothing_is_dropped_that_nobody_saw_and_nothing_kept_that_somebody_overwrote(
+    fn converged_record_holds_exactly_the_values_not_overwritten(
         steps in prop::collection::vec(step(), 1..40),
     ) {
         let mut world = played(steps);
@@ -233,7 +233,7 @@ proptest! {
     }
 
     #[test]
-    fn records_are_merged_in_any_order_any_number_of_times(
+    fn merge_is_commutative_associative_and_idempotent(
         steps in prop::collection::vec(step(), 1..30),
         picks in prop::collection::vec(any::<[prop::sample::Index; 3]>(), 20),
         forget in any::<bool>(),
@@ -253,7 +253,7 @@ proptest! {
     }
 
     #[test]
-    fn a_record_and_its_context_come_back_from_their_bytes(
+    fn record_and_context_round_trip(
         steps in prop::collection::vec(step(), 1..30),
     ) {
         for record in played(steps).records {
@@ -264,7 +264,7 @@ proptest! {
     }
 
     #[test]
-    fn a_writer_alone_has_one_value_whatever_it_sends_again(
+    fn single_writer_leaves_one_value_despite_retries(
         turns in prop::collection::vec(
             (0usize..OWNERS, 0usize..OWNERS, prop::option::of(0usize..OWNERS)),
             1..20,
@@ -294,7 +294,7 @@ fn minter(node: u64, ms: u64) -> (Actor, Stamp) {
 }
 
 #[test]
-fn a_value_minted_twice_is_one_sibling_and_overwriting_one_is_overwriting_both() {
+fn write_with_two_dots_is_one_sibling_and_is_overwritten_as_one() {
     let nothing = Siblings::default();
     let (mut a, mut b) = (nothing.clone(), nothing.clone());
     a.put(&nothing, (write(1), false), minter(1, 5), BYTES_MAX)
@@ -304,7 +304,7 @@ fn a_value_minted_twice_is_one_sibling_and_overwriting_one_is_overwriting_both()
     let both = a.merge(&b);
     assert_eq!(both.iter().len(), 1);
     assert_eq!(both.iter().next().unwrap().minted.len(), 2);
-    // Written under what `a` alone showed, at an owner that has seen neither.
+    // A write with only the context of `a`, at a replica that has seen neither dot.
     let mut c = nothing;
     c.put(&a.context(), (write(2), false), minter(3, 6), BYTES_MAX)
         .unwrap();
@@ -312,7 +312,7 @@ fn a_value_minted_twice_is_one_sibling_and_overwriting_one_is_overwriting_both()
 }
 
 #[test]
-fn a_dot_rises_for_its_actor_and_lies_above_the_base() {
+fn dots_increase_per_actor_and_exceed_the_base() {
     let nothing = Siblings::default();
     let mut record = nothing.clone();
     let first = record
@@ -322,9 +322,12 @@ fn a_dot_rises_for_its_actor_and_lies_above_the_base() {
         .put(&nothing, (write(2), false), minter(1, 3), BYTES_MAX)
         .unwrap();
     let (Put::Minted(first), Put::Minted(second)) = (first, second) else {
-        panic!("both are new");
+        panic!("both puts must get a new dot");
     };
-    assert!(second.stamp > first.stamp, "the clock went back");
+    assert!(
+        second.stamp > first.stamp,
+        "the dot went back with the clock"
+    );
     record.raise(Stamp::at(50));
     let third = record
         .put(&nothing, (write(3), false), minter(2, 10), BYTES_MAX)
@@ -334,7 +337,7 @@ fn a_dot_rises_for_its_actor_and_lies_above_the_base() {
 }
 
 #[test]
-fn what_is_done_is_not_done_again_be_it_overwritten() {
+fn retried_put_is_idempotent_even_after_an_overwrite() {
     let nothing = Siblings::default();
     let mut record = nothing.clone();
     record
@@ -352,7 +355,7 @@ fn what_is_done_is_not_done_again_be_it_overwritten() {
 }
 
 #[test]
-fn a_put_that_would_be_too_much_or_comes_too_late_changes_nothing() {
+fn put_over_a_limit_or_too_old_changes_nothing() {
     let nothing = Siblings::default();
     let mut record = nothing.clone();
     for number in 1..=SIBLINGS_MAX as u64 {
@@ -390,7 +393,7 @@ fn a_put_that_would_be_too_much_or_comes_too_late_changes_nothing() {
 }
 
 #[test]
-fn a_delete_is_its_context_and_leaves_nothing_that_could_not_go() {
+fn delete_merges_a_context_and_leaves_a_purgeable_record() {
     let nothing = Siblings::default();
     let mut record = nothing.clone();
     record
@@ -406,12 +409,12 @@ fn a_delete_is_its_context_and_leaves_nothing_that_could_not_go() {
     assert_eq!(
         forgotten.merge(&record).iter().len(),
         0,
-        "the base knows it"
+        "the base must still cover the deleted value"
     );
 }
 
 #[test]
-fn overwritten_operations_are_forgotten_by_age_and_number_those_sent_again_last() {
+fn overwritten_ops_are_pruned_by_age_and_count_retried_ones_last() {
     let past = |count: u64, again_to: u64| {
         let mut record = Siblings::default();
         for sequence in 1..=count {
@@ -439,7 +442,7 @@ fn overwritten_operations_are_forgotten_by_age_and_number_those_sent_again_last(
 }
 
 #[test]
-fn bytes_that_no_record_has_are_refused() {
+fn malformed_records_fail_to_decode() {
     let nothing = Siblings::default();
     let mut record = nothing.clone();
     record
@@ -463,7 +466,7 @@ fn bytes_that_no_record_has_are_refused() {
 }
 
 #[test]
-fn a_checksum_covers_everything_that_the_writer_said() {
+fn checksum_covers_every_field_of_a_write() {
     let good = Write::seal(7, b"k", op(1), "v".into(), Some(5));
     assert!(good.is_sound(7, b"k"));
     assert!(!good.is_sound(8, b"k") && !good.is_sound(7, b"l"));
@@ -501,7 +504,7 @@ fn a_record_that_fits_can_be_read_back() {
         let write = Write::seal(1, b"k", op(1), "v".into(), None);
         let mut record = Siblings::default();
         let put = record.put(&nothing, (write, true), (actor, Stamp::at(5)), 100);
-        put.expect("it is alone");
+        put.expect("the only sibling");
         record
     };
     let mut record = Siblings::default();
@@ -511,12 +514,12 @@ fn a_record_that_fits_can_be_read_back() {
     assert!(record.fits());
     assert_eq!(Siblings::decode(&record.encode()), Ok(record.clone()));
     record.absorb(&minted(wire::DOTS_MAX as u64));
-    assert!(!record.fits(), "one dot more");
+    assert!(!record.fits(), "one dot too many");
     assert!(Siblings::decode(&record.encode()).is_err());
 }
 
 #[test]
-fn as_many_siblings_as_there_may_be_are_put_in_order_at_once() {
+fn decoding_sorts_the_maximum_of_siblings_and_rejects_duplicates() {
     let (actor, stamp) = minter(1, 5);
     let dot = Dot { actor, stamp };
     let sibling = |number| {
@@ -538,9 +541,9 @@ fn as_many_siblings_as_there_may_be_are_put_in_order_at_once() {
     assert!(refused.to_string().contains("twice"), "{refused}");
 }
 
-/// Moved one by one they would take minutes, and the test is ended before.
+/// Moving the entries one by one would take minutes, and the test would time out.
 #[test]
-fn many_siblings_are_merged_and_many_operations_forgotten_at_once() {
+fn merging_and_pruning_scale_to_many_siblings() {
     const COUNT: u64 = 2 * SIBLINGS_MERGED_MAX as u64;
     let minted_by = |node: u64| {
         let (actor, stamp) = minter(node, 5);
@@ -567,7 +570,7 @@ fn many_siblings_are_merged_and_many_operations_forgotten_at_once() {
 }
 
 #[test]
-fn the_limits_are_those_that_users_are_told() {
+fn limits_have_their_documented_values() {
     use crate::limits::{SIBLINGS_MAX, SIBLINGS_WARNED};
     let token = crate::session::TOKEN_BYTES_MAX;
     assert_eq!((SIBLINGS_WARNED, SIBLINGS_MAX, token), (25, 100, 64 << 10));

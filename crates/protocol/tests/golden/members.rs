@@ -1,4 +1,4 @@
-//! Bytes of what changes members, and of what servers say of their copies, pinned.
+//! Pinned encodings of membership changes and of rebalance progress reports.
 
 use super::fixtures::CLUSTER;
 use super::hex;
@@ -26,7 +26,7 @@ fn member() -> Member {
 }
 
 #[test]
-fn changes_of_members_never_change() {
+fn membership_change_encoding_is_stable() {
     let set = SetMember {
         id: NodeId(4),
         capacity: Some(3),
@@ -99,7 +99,7 @@ fn changes_of_members_never_change() {
 }
 
 #[test]
-fn what_is_said_of_copies_never_changes() {
+fn rebalance_progress_encoding_is_stable() {
     let request = ChainRequest {
         cluster: CLUSTER,
         question: ChainQuestion::Copies(Copies {}),
@@ -122,7 +122,7 @@ fn what_is_said_of_copies_never_changes() {
         hands_over,
         fills_up,
     };
-    // A server of an earlier version says less.
+    // A node of an earlier version sends fewer fields.
     for (copied, expected) in [
         (
             over(0, false, false),
@@ -156,7 +156,7 @@ fn what_is_said_of_copies_never_changes() {
 }
 
 #[test]
-fn what_a_server_says_under_an_older_epoch_does_not_let_it_go() {
+fn report_from_an_older_epoch_does_not_count_as_drained() {
     let says = |epoch, hands_over| CopiesOver {
         epoch,
         hands_over,

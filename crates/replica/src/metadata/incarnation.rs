@@ -206,7 +206,7 @@ mod tests {
     #[test]
     fn the_disk_format_never_changes() {
         let Change::Put(Family::Notes, key, value) = note(NodeId(258), mark(5, 3)) else {
-            panic!("a note is put");
+            panic!("expected a put to the notes");
         };
         let hex = |bytes: &[u8]| -> String { bytes.iter().map(|b| format!("{b:02x}")).collect() };
         assert_eq!(hex(&key), "4d0000000000000102");
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_empty_store_of_a_member_that_may_have_had_another_has_to_ask() {
+    fn only_an_empty_store_that_may_replace_another_starts_at_age_zero() {
         let drawn = Incarnation([9; 16]);
         assert_eq!(at_start(None, drawn, true), mark(9, 0));
         assert_eq!(at_start(None, drawn, false), mark(9, 1));
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn another_store_and_an_old_copy_are_refused() {
+    fn different_or_rolled_back_store_is_refused() {
         for (own, known, expected) in [
             (mark(1, 0), mark(1, 0), None),
             (mark(1, 5), mark(1, 5), None),
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_disk_that_was_there_for_a_while_keeps_no_data_away() {
+    fn temporary_empty_disk_does_not_lock_out_the_original_store() {
         let (data, empty, other) = (mark(1, 4), mark(2, 0), mark(3, 0));
         let mut marks = StoreIncarnations::default();
         marks.set(NODE, empty);
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn data_ages_only_while_somebody_hears_of_it() {
+    fn store_ages_only_while_a_peer_records_its_age() {
         for (age, heard, since_ms, expected) in [
             (1, 1, AGE_INTERVAL_MS, true),
             (1, 1, AGE_INTERVAL_MS - 1, false),
@@ -276,12 +276,12 @@ mod tests {
     }
 
     #[test]
-    fn data_ages_at_a_start_only_if_all_others_have_answered() {
+    fn store_ages_at_startup_only_if_all_peers_answered() {
         for (others, answered, expected) in [
             (2, 2, true),
             (2, 1, false),
             (2, 0, false),
-            // Nobody hears of it.
+            // A single node has no peer that could record its age.
             (0, 0, false),
         ] {
             let greetings = Greetings {
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn all_others_are_waited_for_but_not_for_long_by_who_has_data() {
+    fn startup_wait_for_peers_is_bounded_only_for_an_existing_store() {
         for (is_new, answered, awaited, waited_ms, expected) in [
             (false, 0, 4, 0, false),
             (false, 3, 1, STARTUP_WAIT_MS - 1, false),
@@ -317,12 +317,12 @@ mod tests {
         }
     }
 
-    /// What becomes of the disk of a member.
+    /// An event in the life of a node's store.
     #[derive(Clone, Debug)]
     enum Step {
-        /// It is in use for a while.
+        /// The store is in use for a while.
         Use,
-        /// A peer meets it; greetings may come late, as the one from so many ages ago.
+        /// A peer receives a heartbeat, which is delayed by this many age steps.
         Meet(u64),
         Restart,
     }
@@ -336,18 +336,18 @@ mod tests {
         prop::collection::vec(step, 0..40)
     }
 
-    /// A peer hears of a server's data, and says what it knows of it.
-    fn greet(peer: &MemoryStore, told: StoreMark) -> StoreMark {
+    /// A peer receives a node's store incarnation, and returns the one that it has recorded.
+    fn heartbeat(peer: &MemoryStore, told: StoreMark) -> StoreMark {
         if StoreIncarnations::load(peer).unwrap().is_news(NODE, told) {
             peer.write(vec![note(NODE, told)]).unwrap();
         }
         StoreIncarnations::load(peer).unwrap().of(NODE).unwrap()
     }
 
-    /// A server starts with what is noted on its disk, and greets its only peer.
+    /// A node starts from the incarnation on its disk, and sends its only peer a heartbeat.
     fn start(disk: &mut StoreMark, peer: &MemoryStore) -> Option<Objection> {
         *disk = at_start(Some(*disk), Incarnation([2; 16]), false);
-        let refused = objection(*disk, greet(peer, *disk));
+        let refused = objection(*disk, heartbeat(peer, *disk));
         if refused.is_none() {
             *disk = aged(*disk);
         }
@@ -356,7 +356,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn who_keeps_its_data_is_never_refused_and_who_lost_it_at_every_start(
+        fn intact_store_is_never_refused_and_a_lost_one_at_every_start(
             before in steps(), copied_at in 0usize..40, after_loss in any::<bool>(),
         ) {
             let peer = MemoryStore::default();
@@ -368,7 +368,7 @@ mod tests {
                     Step::Restart => prop_assert_eq!(start(&mut own, &peer), None),
                     Step::Meet(late) => {
                         let told = StoreMark { age: own.age.saturating_sub(*late), ..own };
-                        prop_assert_eq!(objection(own, greet(&peer, told)), None);
+                        prop_assert_eq!(objection(own, heartbeat(&peer, told)), None);
                     }
                 }
                 if at == copied_at {

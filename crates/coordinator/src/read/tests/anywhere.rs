@@ -7,8 +7,8 @@ fn wide() -> Rig<ReadOperation> {
     read_by(core_of(wide_view()), Level::Available, false)
 }
 
-/// Every owner fails, and whoever is asked in its place is asked.
-fn without_owners() -> Rig<ReadOperation> {
+/// A read whose replicas have all failed, so that it has asked the fallback nodes.
+fn with_failed_replicas() -> Rig<ReadOperation> {
     let mut rig = wide();
     while rig.core.retries.spend() {}
     for _ in 1..=3 {
@@ -19,7 +19,7 @@ fn without_owners() -> Rig<ReadOperation> {
 }
 
 #[test]
-fn one_owner_is_enough() {
+fn one_replica_is_enough() {
     let mut rig = wide();
     let first = asked(&rig);
     assert_eq!(first.len(), 1);
@@ -30,7 +30,7 @@ fn one_owner_is_enough() {
 }
 
 #[test]
-fn for_an_owner_that_does_not_answer_a_fallback_is_asked_too() {
+fn unreachable_replica_makes_the_read_ask_a_fallback_too() {
     let mut rig = wide();
     let first = asked(&rig)[0];
     rig.respond(first.0, 1, Err(not_sent()));
@@ -45,15 +45,15 @@ fn for_an_owner_that_does_not_answer_a_fallback_is_asked_too() {
     assert_eq!(
         rig.sent_since(3),
         [(other, "repair")],
-        "and it goes to the owners"
+        "the value must be written back to the replica"
     );
     rig.answer(other, WRITTEN);
     assert!(rig.machine.is_finished());
 }
 
 #[test]
-fn without_owners_the_fallbacks_answer() {
-    let mut rig = without_owners();
+fn fallbacks_answer_when_all_replicas_fail() {
+    let mut rig = with_failed_replicas();
     let fallbacks = [(4, "hinted"), (5, "hinted"), (6, "hinted")];
     assert_eq!(rig.sent_since(0)[3..], fallbacks);
     rig.answer(4, ABSENT);
@@ -61,9 +61,9 @@ fn without_owners_the_fallbacks_answer() {
     assert_eq!(rig.done, None);
     rig.answer(6, ABSENT);
     assert_eq!(value(&rig), Some(text(5)));
-    assert!(rig.machine.is_finished(), "no fallback is repaired");
+    assert!(rig.machine.is_finished(), "a fallback must not be repaired");
 
-    let mut rig = without_owners();
+    let mut rig = with_failed_replicas();
     for node in 4..=6 {
         rig.answer(node, ABSENT);
     }
@@ -71,8 +71,8 @@ fn without_owners_the_fallbacks_answer() {
 }
 
 #[test]
-fn one_fallback_is_enough_where_the_others_cannot_be_reached() {
-    let mut rig = without_owners();
+fn one_fallback_is_enough_when_the_others_fail() {
+    let mut rig = with_failed_replicas();
     rig.respond(4, 1, Err(too_busy()));
     rig.answer(6, found(5));
     rig.respond(5, 1, Err(too_busy()));
@@ -80,8 +80,8 @@ fn one_fallback_is_enough_where_the_others_cannot_be_reached() {
 }
 
 #[test]
-fn where_nobody_answers_it_fails() {
-    let mut rig = without_owners();
+fn read_fails_when_no_node_answers() {
+    let mut rig = with_failed_replicas();
     for node in 4..=6 {
         rig.respond(node, 1, Err(too_busy()));
     }
@@ -93,7 +93,7 @@ fn where_nobody_answers_it_fails() {
 }
 
 #[test]
-fn owners_that_do_not_answer_in_time_are_taken_for_missing() {
+fn slow_replicas_make_the_read_ask_fallbacks() {
     let mut rig = wide();
     rig.pass(3 * SLOW_MS);
     let asked = rig.sent_since(0);
@@ -101,43 +101,47 @@ fn owners_that_do_not_answer_in_time_are_taken_for_missing() {
     assert!(asked.contains(&(4, "hinted")));
 }
 
-/// Owners 1, 2 and 3; 4 is to take the place of one, and is the quickest.
+/// The replicas are 1, 2 and 3. Node 4 is an incoming replica and has the lowest latency.
 fn joint() -> Rig<ReadOperation> {
     let mut core = core_of(joint_view());
     core.peers.note_time(Side::Read, NodeId(4), NOW.mono_ms, 1);
     read_by(core, Level::Available, false)
 }
 
-/// Owners that were asked fail for good, one after the other.
-fn lose(rig: &mut Rig<ReadOperation>, count: usize) {
+/// Fails `count` replicas permanently, each after it was asked.
+fn fail_replicas(rig: &mut Rig<ReadOperation>, count: usize) {
     for _ in 0..count {
         let last = rig.sent[rig.sent.len() - 1].node;
-        assert!(last.0 <= 3, "while there is an owner");
+        assert!(last.0 <= 3, "the current replicas must be asked first");
         rig.answer(last.0, refusal(RefusalKind::Damaged));
     }
 }
 
 #[test]
-fn an_owner_to_be_is_asked_last_and_what_it_lacks_is_no_answer() {
+fn incoming_replica_is_asked_last_and_its_miss_does_not_count() {
     let mut rig = joint();
     assert_eq!(rig.sent.len(), 1);
-    lose(&mut rig, 3);
+    fail_replicas(&mut rig, 3);
     assert_eq!(rig.sent_since(3), [(4, "read")]);
     rig.answer(4, ABSENT);
     assert_eq!(error(&rig), Some(ErrorKind::Unavailable));
 
     let mut rig = joint();
-    lose(&mut rig, 3);
+    fail_replicas(&mut rig, 3);
     rig.answer(4, found(5));
-    assert_eq!(value(&rig), Some(text(5)), "it may be all there is");
+    assert_eq!(
+        value(&rig),
+        Some(text(5)),
+        "the only reachable copy must be returned"
+    );
 }
 
 #[test]
-fn an_owner_to_be_is_waited_for_where_nobody_else_has_anything() {
+fn read_waits_for_the_incoming_replica_when_fallbacks_miss() {
     let mut rig = read_by(core_of(wide_joint_view()), Level::Available, false);
     for _ in 1..=3 {
         let last = rig.sent.iter().rev().find(|send| send.node.0 <= 3);
-        let owner = last.expect("an owner").node;
+        let owner = last.expect("a replica was asked").node;
         rig.answer(owner.0, refusal(RefusalKind::Damaged));
     }
     rig.answer(5, ABSENT);
@@ -148,7 +152,7 @@ fn an_owner_to_be_is_waited_for_where_nobody_else_has_anything() {
 }
 
 #[test]
-fn an_owner_that_is_late_is_waited_for_and_repairs_the_one_to_be() {
+fn read_waits_for_a_slow_replica_and_repairs_the_incoming_one() {
     let mut rig = joint();
     let first = asked(&rig)[0];
     rig.pass(3 * SLOW_MS);
@@ -161,9 +165,9 @@ fn an_owner_that_is_late_is_waited_for_and_repairs_the_one_to_be() {
 }
 
 #[test]
-fn the_last_owner_is_not_hedged_by_one_to_be() {
+fn read_of_the_last_replica_is_not_hedged_to_an_incoming_one() {
     let mut rig = joint();
-    lose(&mut rig, 2);
+    fail_replicas(&mut rig, 2);
     (0..20).for_each(|_| rig.core.hedging.earn());
     rig.machine.hedge_after_ms = Some(5);
     rig.pass(SLOW_MS - 1);
@@ -171,11 +175,11 @@ fn the_last_owner_is_not_hedged_by_one_to_be() {
 }
 
 #[test]
-fn what_a_session_wrote_is_not_said_to_be_lost_while_an_owner_may_have_it() {
+fn session_write_is_not_reported_lost_while_a_replica_may_have_it() {
     let mut core = core_of(wide_view());
     let start = begin(&mut core, Side::Read, Level::One);
     let written = Known::Version(record(9, None).head.version);
-    let read = ReadOperation::new(start, false).expect("a sound read");
+    let read = ReadOperation::new(start, false).expect("a valid read");
     let mut rig = Rig::new(core, read.at_least(written));
     for next in 0..2 {
         rig.answer(rig.sent[next].node.0, ABSENT);
@@ -187,16 +191,19 @@ fn what_a_session_wrote_is_not_said_to_be_lost_while_an_owner_may_have_it() {
 }
 
 #[test]
-fn what_a_session_wrote_at_available_is_read_at_other_levels_from_who_keeps_it() {
+fn session_read_at_one_finds_its_write_in_a_hint() {
     let fallbacks = [(4, "hinted"), (5, "hinted"), (6, "hinted")];
     for kept in [true, false] {
         let mut core = core_of(wide_view());
         let start = begin(&mut core, Side::Read, Level::One);
         let written = Known::Version(record(9, None).head.version);
-        let read = ReadOperation::new(start, false).expect("a sound read");
+        let read = ReadOperation::new(start, false).expect("a valid read");
         let mut rig = Rig::new(core, read.at_least(written));
         for next in 0..3 {
-            assert!(rig.sent[next].node.0 <= 3, "the owners first");
+            assert!(
+                rig.sent[next].node.0 <= 3,
+                "the replicas must be asked first"
+            );
             rig.answer(rig.sent[next].node.0, ABSENT);
         }
         assert_eq!(rig.sent_since(3), fallbacks);

@@ -5,8 +5,8 @@ use crate::client::{Heard, Home};
 use annulet_protocol::ids::Incarnation;
 use annulet_protocol::message::Load;
 
-/// A client that has had so many answers, each after this time.
-fn practised(took_us: u64) -> Core {
+/// A client that has received 300 replies, each after `took_us`.
+fn warmed_up(took_us: u64) -> Core {
     let mut core = core();
     for n in 0..300 {
         let heard = Heard {
@@ -22,7 +22,7 @@ fn practised(took_us: u64) -> Core {
 }
 
 #[test]
-fn one_owner_is_asked_for_the_value_and_the_others_for_what_is_short() {
+fn one_replica_is_asked_for_the_value_and_the_others_for_digests() {
     let mut rig = get(Level::All);
     let kinds: Vec<_> = rig
         .sent_since(0)
@@ -40,7 +40,7 @@ fn one_owner_is_asked_for_the_value_and_the_others_for_what_is_short() {
 }
 
 #[test]
-fn a_value_that_only_a_digest_showed_is_fetched() {
+fn newer_value_seen_only_in_a_digest_is_fetched() {
     let mut rig = get(Level::Quorum);
     let nodes = asked(&rig);
     rig.answer(nodes[0].0, found(3));
@@ -53,7 +53,7 @@ fn a_value_that_only_a_digest_showed_is_fetched() {
 }
 
 #[test]
-fn whoever_is_asked_instead_of_the_one_with_the_value_is_asked_for_it() {
+fn substitute_for_the_full_read_is_asked_for_the_value() {
     let mut rig = get(Level::Quorum);
     let (nodes, third) = (asked(&rig), third(&rig));
     rig.answer(nodes[1].0, head(5));
@@ -64,8 +64,8 @@ fn whoever_is_asked_instead_of_the_one_with_the_value_is_asked_for_it() {
 }
 
 #[test]
-fn an_owner_that_takes_longer_than_most_is_hedged_and_given_up() {
-    let mut rig = read_by(practised(3_000), Level::Quorum, false);
+fn slow_replica_is_hedged_and_its_request_cancelled() {
+    let mut rig = read_by(warmed_up(3_000), Level::Quorum, false);
     let (nodes, third) = (asked(&rig), third(&rig));
     rig.answer(nodes[0].0, found(5));
     rig.pass(3);
@@ -73,7 +73,10 @@ fn an_owner_that_takes_longer_than_most_is_hedged_and_given_up() {
     rig.pass(2);
     assert_eq!(rig.sent_since(2), [(third, "digest")]);
     assert_eq!(rig.core.counts.hedges, 1);
-    assert!(!rig.core.peers.is_away(nodes[1]), "slow once is no failure");
+    assert!(
+        !rig.core.peers.is_away(nodes[1]),
+        "one slow answer is not a failure"
+    );
     rig.answer(third, found(5));
     assert_eq!(value(&rig), Some(text(5)));
     assert_eq!(rig.cancelled, [(nodes[1], rig.sent[1].attempt)]);
@@ -86,18 +89,22 @@ fn nothing_is_hedged_without_budget_or_under_overload() {
     let overload = |core: &mut Core| core.hedging.note_overload(NOW.mono_ms);
     let forbids: [fn(&mut Core); 2] = [spent, overload];
     for forbid in forbids {
-        let mut core = practised(3_000);
+        let mut core = warmed_up(3_000);
         forbid(&mut core);
         let mut rig = read_by(core, Level::Quorum, false);
         rig.pass(SLOW_MS - 1);
         assert_eq!((rig.sent.len(), rig.core.counts.hedges), (2, 0));
         rig.pass(1);
-        assert_eq!(rig.sent.len(), 3, "it may have stopped");
+        assert_eq!(
+            rig.sent.len(),
+            3,
+            "a stalled replica must still be replaced"
+        );
     }
 }
 
 #[test]
-fn an_owner_that_may_have_stopped_is_asked_last_from_then_on() {
+fn stalled_replica_is_avoided_by_later_reads() {
     let mut rig = get(Level::One);
     let first = asked(&rig)[0];
     rig.pass(SLOW_MS);
@@ -108,30 +115,30 @@ fn an_owner_that_may_have_stopped_is_asked_last_from_then_on() {
 }
 
 #[test]
-fn far_owners_have_the_time_that_they_always_take() {
-    let mut core = practised(150_000);
+fn stall_timeout_adapts_to_high_latency_replicas() {
+    let mut core = warmed_up(150_000);
     while core.hedging.spend(NOW.mono_ms) {}
     let mut rig = read_by(core, Level::Quorum, false);
     rig.pass(3 * SLOW_MS);
     assert_eq!(rig.sent.len(), 2);
     assert!(!rig.core.peers.is_away(asked(&rig)[0]));
     rig.pass(SLOW_MS);
-    assert_eq!(rig.sent.len(), 3, "these may have stopped");
+    assert_eq!(rig.sent.len(), 3, "stalled replicas must be replaced");
 }
 
 #[test]
-fn an_owner_that_sends_a_long_value_has_not_stopped() {
+fn replica_sending_a_large_value_gets_extra_time() {
     let mut rig = get(Level::One);
     let from = (rig.sent[0].node, rig.sent[0].attempt);
     rig.machine.handle_arrival(rig.now, from, 1_000_000);
     rig.pass(500);
     assert_eq!(rig.sent.len(), 1);
     rig.pass(SLOW_MS);
-    assert_eq!(rig.sent.len(), 2, "it has stopped halfway");
+    assert_eq!(rig.sent.len(), 2, "a stalled transfer must be replaced");
 }
 
 #[test]
-fn an_owner_that_is_not_asked_is_tried_and_not_waited_for() {
+fn unused_replica_is_probed_without_delaying_the_read() {
     let mut core = core();
     core.tries_others = true;
     let mut rig = read_by(core, Level::One, false);
@@ -142,7 +149,7 @@ fn an_owner_that_is_not_asked_is_tried_and_not_waited_for() {
     assert_eq!(value(&rig), Some(text(3)));
     assert!(
         rig.machine.awaits(tried.node, tried.attempt),
-        "it is sent all the same"
+        "the probe must not be cancelled"
     );
     rig.respond_to(tried.node.0, tried.attempt, 1, Ok(head(9)));
     assert!(rig.machine.is_finished());
@@ -150,7 +157,7 @@ fn an_owner_that_is_not_asked_is_tried_and_not_waited_for() {
 }
 
 #[test]
-fn an_owner_that_is_farther_than_those_asked_is_not_tried() {
+fn replica_in_a_farther_zone_is_not_probed() {
     let mut zoned = View::clone(&view(1));
     for (place, member) in zoned.members.iter_mut().enumerate() {
         member.zone = format!("z{place}");
@@ -162,11 +169,11 @@ fn an_owner_that_is_farther_than_those_asked_is_not_tried() {
     let mut core = Core::new(Incarnation([7; 16]), Arc::new(zoned), home);
     core.check_one_in = 0;
     let rig = read_by(core, Level::One, false);
-    assert_eq!(rig.sent.len(), 1, "the other owners are in other zones");
+    assert_eq!(rig.sent.len(), 1, "the other replicas are in other zones");
 }
 
 #[test]
-fn an_expired_record_without_its_value_stays_expired_when_the_clock_steps_back() {
+fn expired_header_stays_expired_when_the_clock_steps_back() {
     let expired = record(5, Some(WALL_MS - 1)).head;
     let mut rig = get(Level::Quorum);
     let nodes = asked(&rig);
@@ -179,7 +186,7 @@ fn an_expired_record_without_its_value_stays_expired_when_the_clock_steps_back()
 }
 
 #[test]
-fn an_expired_record_without_its_value_is_an_answer_and_is_brought_to_others() {
+fn expired_header_counts_as_an_answer_and_is_used_for_repair() {
     let expired = record(5, Some(WALL_MS - 1)).head;
     let mut rig = get(Level::Quorum);
     let nodes = asked(&rig);
@@ -193,11 +200,15 @@ fn an_expired_record_without_its_value_is_an_answer_and_is_brought_to_others() {
     for node in asked(&rig) {
         rig.answer(node.0, Answer::FoundHead(expired));
     }
-    assert_eq!((value(&rig), rig.sent.len()), (Some(None), 2), "they agree");
+    assert_eq!(
+        (value(&rig), rig.sent.len()),
+        (Some(None), 2),
+        "the replicas agree"
+    );
 }
 
 #[test]
-fn an_owner_without_the_value_of_a_record_that_lives_counts_for_nothing() {
+fn replica_without_the_value_of_a_live_record_does_not_count() {
     let alive = record(5, Some(WALL_MS + 500)).head;
     let mut rig = get(Level::One);
     let first = asked(&rig)[0];
@@ -211,7 +222,7 @@ fn an_owner_without_the_value_of_a_record_that_lives_counts_for_nothing() {
 }
 
 #[test]
-fn what_would_be_too_late_is_not_begun() {
+fn read_is_shed_when_read_queues_would_exceed_its_deadline() {
     for (class, begun) in [(Class::Read, false), (Class::Write, true)] {
         let mut core = core();
         for node in [1, 3] {

@@ -4,7 +4,7 @@ use super::*;
 use annulet_protocol::clock::Stamp;
 use std::collections::BTreeSet;
 
-/// How long the first write of this client waits once its round was outbid.
+/// The backoff of this client's first write after its round was preempted.
 fn wait_ms(client: u128) -> u64 {
     let client = Incarnation(client.to_be_bytes());
     let core = Core::new(client, strong_view(1), Home::default());
@@ -12,19 +12,19 @@ fn wait_ms(client: u128) -> u64 {
     for node in asked(&rig) {
         rig.answer(node, outbid(u64::MAX / 2));
     }
-    let wake_ms = rig.machine.next_wake_ms().expect("it tries again");
+    let wake_ms = rig.machine.next_wake_ms().expect("a retry is scheduled");
     wake_ms - rig.now.mono_ms
 }
 
 #[test]
-fn clients_that_are_outbid_together_do_not_come_back_together() {
+fn preempted_clients_retry_with_jitter() {
     // The first wait is 5 to 10 ms.
     let waits: BTreeSet<_> = (1..=32).map(wait_ms).collect();
     assert!(waits.len() > 3, "{waits:?}");
 }
 
-/// For so long a read finds this at each owner that it asks.
-fn finds(rig: &mut StrongRig, ms: u64, shown: &Promise) {
+/// For `ms` milliseconds, every replica that the read asks answers with `shown`.
+fn answer_polls(rig: &mut StrongRig, ms: u64, shown: &Promise) {
     for _ in 0..ms / 20 {
         for node in asked(rig) {
             rig.answer(node, answer(shown.clone()));
@@ -34,14 +34,14 @@ fn finds(rig: &mut StrongRig, ms: u64, shown: &Promise) {
 }
 
 #[test]
-fn a_read_waits_for_a_round_that_has_just_begun_and_not_for_a_client_that_has_stopped() {
+fn read_waits_for_a_recent_round_but_takes_over_a_stalled_one() {
     let begun = Ballot {
         number: Stamp::at(NOW.wall_ms).0,
         ..ballot(0)
     };
     let open = shows(5, &SHORT, Some(begun));
     let mut rig = start(read());
-    finds(&mut rig, 400, &open);
+    answer_polls(&mut rig, 400, &open);
     let sent = rig.sent_since(0);
     assert!(sent.iter().all(|(_, kind)| *kind == "look"), "{sent:?}");
     let is_whole = |send: &&Outgoing| match &send.operation {
@@ -49,18 +49,18 @@ fn a_read_waits_for_a_round_that_has_just_begun_and_not_for_a_client_that_has_st
         _ => false,
     };
     let whole = rig.sent.iter().filter(is_whole).count();
-    assert_eq!(whole, 2, "a long value does not come with each look");
+    assert_eq!(whole, 2, "polls must not fetch a large value again");
     let newer = Bytes::from_static(b"newer");
-    finds(&mut rig, 20, &shows(begun.number, &newer, None));
+    answer_polls(&mut rig, 20, &shows(begun.number, &newer, None));
     assert_eq!(rig.value(), Some(newer));
-    // Nothing comes of it.
+    // The open round never finishes.
     let mut rig = start(read());
-    finds(&mut rig, STOPPED_MS + 20, &open);
+    answer_polls(&mut rig, STOPPED_MS + 20, &open);
     assert_eq!(rig.sent_since(rig.sent.len() - 1)[0].1, "prepare");
 }
 
 #[test]
-fn a_write_of_open_fate_looks_at_once_and_gives_others_the_time_of_a_round_before_the_next() {
+fn in_doubt_write_reads_promptly_then_backs_off_for_up_to_a_round() {
     let mut waits = BTreeSet::new();
     for client in 1..=16u128 {
         let client = Incarnation(client.to_be_bytes());
@@ -71,7 +71,7 @@ fn a_write_of_open_fate_looks_at_once_and_gives_others_the_time_of_a_round_befor
         rig.promise(first, &Promise::default());
         rig.promise(second, &Promise::default());
         rig.pass(50);
-        // One accepts it, and somebody else's round came before it at the others.
+        // One replica accepts the write. Another client's round preempts it at the others.
         rig.answer(first, ACCEPTED);
         for node in (1..=3).filter(|node| *node != first) {
             rig.answer(node, outbid(u64::MAX / 2));
@@ -87,7 +87,7 @@ fn a_write_of_open_fate_looks_at_once_and_gives_others_the_time_of_a_round_befor
             rig.answer(node, answer(Promise::default()));
         }
         let sent = rig.sent.len();
-        let wake_ms = rig.machine.next_wake_ms().expect("it tries again");
+        let wake_ms = rig.machine.next_wake_ms().expect("a retry is scheduled");
         waits.insert(wake_ms - rig.now.mono_ms);
         rig.pass(200);
         assert_eq!(rig.sent_since(sent)[0].1, "prepare");
@@ -98,7 +98,7 @@ fn a_write_of_open_fate_looks_at_once_and_gives_others_the_time_of_a_round_befor
 }
 
 #[test]
-fn a_write_that_was_outbid_goes_ahead_of_those_that_come_now() {
+fn preempted_write_gains_a_bounded_ballot_lead_over_new_writes() {
     let mut rig = start(set("v", Condition::Always));
     let ahead_ms = |rig: &StrongRig| Stamp(rig.ballot().number).millis() - rig.now.wall_ms;
     assert_eq!(ahead_ms(&rig), 0);
@@ -117,7 +117,7 @@ fn a_write_that_was_outbid_goes_ahead_of_those_that_come_now() {
 }
 
 #[test]
-fn a_read_that_was_outbid_looks_again_soon_however_many_write_the_key() {
+fn preempted_read_retries_soon_despite_contention() {
     let mut core = core();
     let slot = (BUCKET, Bytes::from_static(KEY));
     (0..20).for_each(|_| core.proposer.note_round(&slot, true));

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Such a round, which one of the two owners that hold the value has accepted.
+/// A failed condition whose round one of the two replicas with the value has accepted.
 fn accepted_by_one() -> StrongRig {
     let mut rig = start(set("v", Condition::Absent));
     for node in [1, 2] {
@@ -13,7 +13,7 @@ fn accepted_by_one() -> StrongRig {
 }
 
 #[test]
-fn the_third_owner_is_brought_the_value_where_one_that_holds_it_fails() {
+fn third_replica_is_sent_the_value_when_one_that_has_it_fails() {
     let mut rig = accepted_by_one();
     rig.respond(2, 1, Err(unanswered()));
     let sent = rig.sent.len();
@@ -22,7 +22,7 @@ fn the_third_owner_is_brought_the_value_where_one_that_holds_it_fails() {
     let mut whole = shows(5, &long(), None);
     rig.promise(1, &whole);
     rig.promise(3, &Promise::default());
-    whole.accepted.as_mut().expect("it is there").value = Some(long());
+    whole.accepted.as_mut().expect("an accepted register").value = Some(long());
     rig.answer(1, answer(whole));
     assert_eq!(rig.accept(3).value, long());
     for node in [1, 3] {
@@ -33,7 +33,7 @@ fn the_third_owner_is_brought_the_value_where_one_that_holds_it_fails() {
 }
 
 #[test]
-fn an_owner_that_takes_its_time_is_waited_for_and_one_that_has_stopped_is_not() {
+fn round_waits_for_a_slow_replica_but_restarts_after_a_stall() {
     let mut rig = accepted_by_one();
     let sent = rig.sent.len();
     rig.pass(STOPPED_MS - 1);
@@ -43,7 +43,7 @@ fn an_owner_that_takes_its_time_is_waited_for_and_one_that_has_stopped_is_not() 
 }
 
 #[test]
-fn owners_that_nobody_can_stand_in_for_are_waited_for() {
+fn round_keeps_waiting_when_no_other_replica_can_substitute() {
     let mut rig = start_in(accepted_by(&[1, 2]), set("w", Condition::Absent));
     let accepts = [1, 2, 3].map(|node| (node, "accept"));
     assert_eq!(rig.sent_since(0), accepts);
@@ -51,7 +51,11 @@ fn owners_that_nobody_can_stand_in_for_are_waited_for() {
     for node in [1, 2] {
         rig.answer(node, ACCEPTED);
     }
-    assert_eq!(rig.sent_since(0), accepts, "another round takes as long");
+    assert_eq!(
+        rig.sent_since(0),
+        accepts,
+        "another round would be no faster"
+    );
     let conflict = (ErrorKind::Conflict, Some(Outcome::NotApplied), false);
     assert_eq!(rig.outcome(), conflict);
 }

@@ -3,7 +3,7 @@
 use super::*;
 use annulet_protocol::session::Known;
 
-/// A stale read in a session that has seen what round 5 made.
+/// A stale read in a session that has seen the version of round 5.
 fn stale_read() -> StrongRig {
     let mut core = core();
     let call = Call {
@@ -12,17 +12,17 @@ fn stale_read() -> StrongRig {
         level: None,
         timeout_ms: TIMEOUT_MS,
     };
-    let start = core.begin(NOW, Side::Read, call).expect("a sound call");
+    let start = core.begin(NOW, Side::Read, call).expect("a valid call");
     let read = Task::Read {
         head_only: false,
         stale: true,
     };
-    let machine = StrongOperation::new(start, read).expect("a sound task");
+    let machine = StrongOperation::new(start, read).expect("a valid task");
     Rig::new(core, machine.at_least(&Known::Register(ballot(5))))
 }
 
 #[test]
-fn an_owner_to_be_answers_no_stale_read() {
+fn incoming_replica_is_not_asked_by_a_stale_read() {
     let mut core = Core::new(Incarnation([7; 16]), strong(&joint_view()), Home::default());
     core.peers.note_time(Side::Read, NodeId(4), NOW.mono_ms, 1);
     let read = Task::Read {
@@ -35,11 +35,15 @@ fn an_owner_to_be_answers_no_stale_read() {
         rig.answer(rig.sent[next].node.0, refusal(RefusalKind::Damaged));
     }
     assert_eq!(rig.sent_since(0), [1, 2, 3].map(|node| (node, "look")));
-    assert_eq!(rig.outcome().0, ErrorKind::Unavailable, "at once");
+    assert_eq!(
+        rig.outcome().0,
+        ErrorKind::Unavailable,
+        "the read must fail fast"
+    );
 }
 
 #[test]
-fn a_read_of_a_joint_partition_needs_both_lists() {
+fn joint_read_needs_a_quorum_of_both_replica_sets() {
     let joint = Core::new(CLIENT, strong(&joint_view()), Home::default());
     let mut rig = start_in(joint, read());
     assert_eq!(rig.sent_since(0), [1, 2].map(|node| (node, "look")));
@@ -47,22 +51,25 @@ fn a_read_of_a_joint_partition_needs_both_lists() {
     for node in [1, 3] {
         rig.answer(node, answer(shows(5, &SHORT, None)));
     }
-    assert_eq!(rig.done, None, "one of the list to be");
+    assert_eq!(
+        rig.done, None,
+        "only one node of the new replica set answered"
+    );
     rig.answer(4, answer(shows(5, &SHORT, None)));
     assert_eq!(rig.value(), Some(SHORT));
 }
 
 #[test]
-fn any_one_owner_will_do_that_has_what_the_session_has_seen() {
+fn stale_read_accepts_one_replica_that_has_the_session_version() {
     let mut rig = stale_read();
     rig.answer(rig.sent[0].node.0, answer(shows(5, &SHORT, None)));
     assert_eq!((rig.value(), rig.sent.len()), (Some(SHORT), 1));
-    let done = rig.result().as_ref().expect("it is done");
+    let done = rig.result().as_ref().expect("the read succeeded");
     assert!(done.stale);
 }
 
 #[test]
-fn what_is_older_than_what_the_session_has_seen_is_not_shown() {
+fn stale_read_older_than_the_session_widens_to_a_quorum() {
     let newer = Bytes::from_static(b"newer");
     for old in [Promise::default(), shows(4, &SHORT, None)] {
         let mut rig = stale_read();
@@ -73,7 +80,7 @@ fn what_is_older_than_what_the_session_has_seen_is_not_shown() {
             rig.answer(rig.sent[next].node.0, answer(shows(6, &newer, None)));
         }
         assert_eq!((rig.value(), rig.sent.len()), (Some(newer.clone()), 3));
-        let done = rig.result().as_ref().expect("it is done");
-        assert!(!done.stale, "a quorum agrees on it");
+        let done = rig.result().as_ref().expect("the read succeeded");
+        assert!(!done.stale, "a quorum agrees on the value");
     }
 }

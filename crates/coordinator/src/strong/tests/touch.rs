@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// What a touch is told that one owner accepted, and after which another client made this change.
+/// The result of a touch that one replica accepted before another client applied `later`.
 fn touched_before(later: Change) -> StrongDone {
     let expires_at_ms = Some(NOW.wall_ms + 60_000);
     let touch = Change::Touch { expires_at_ms };
@@ -39,11 +39,11 @@ fn touched_before(later: Change) -> StrongDone {
     for node in [1, 2] {
         rig.answer(node, answer(shown.clone()));
     }
-    rig.result().clone().expect("it was touched")
+    rig.result().clone().expect("the touch succeeded")
 }
 
 #[test]
-fn a_touch_that_is_found_done_says_whether_others_have_written_since() {
+fn touch_found_applied_reports_whether_it_was_superseded() {
     let condition = Condition::Always;
     let put = touched_before(Change::Set {
         value: SHORT,
@@ -53,7 +53,7 @@ fn a_touch_that_is_found_done_says_whether_others_have_written_since() {
     let theirs = Some(ballot(u64::MAX / 2));
     assert_eq!((put.written, put.superseded), (theirs, true));
     let deleted = touched_before(Change::Delete { condition });
-    assert_eq!(deleted.written, None, "there is no value any more");
+    assert_eq!(deleted.written, None, "the value was deleted");
     let nothing = touched_before(Change::Identity);
     assert_eq!(
         (nothing.written, nothing.superseded),

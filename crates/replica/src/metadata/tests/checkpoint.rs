@@ -4,18 +4,18 @@ use super::super::checkpoint::EVERY;
 use super::*;
 use annulet_protocol::metadata::{MemberChange, MemberGone, SetBucket};
 
-/// The epoch that most of these tests go on to: some way past the first view that is stored.
+/// The epoch that most of these tests advance to, some way past the first checkpoint.
 const LAST: u64 = EVERY + 20;
 
-/// Whether a step stores the view as a whole.
+/// Whether a step writes a checkpoint.
 fn stores(step: &Step) -> bool {
     let key = layout::checkpoint_key();
     let stores = |change: &Change| matches!(change, Change::Put(_, of, _) if *of == key);
     step.batch.iter().any(stores)
 }
 
-/// Goes on until this epoch is acted under. Gives those whose view was stored whole.
-fn go_on(server: &mut Server, last: u64) -> Vec<u64> {
+/// Applies epochs up to `last`. Returns those at which a checkpoint was written.
+fn advance_to(server: &mut Server, last: u64) -> Vec<u64> {
     let mut stored = Vec::new();
     while server.chain.view().epoch < last {
         let now = server.chain.view();
@@ -39,15 +39,15 @@ fn flip(server: &Server, key: &Bytes) {
     server.store.damage(Family::Notes, key, flip);
 }
 
-/// What makes stored bytes unreadable.
-type Spoil = fn(&mut Vec<u8>);
+/// A function that makes stored bytes unreadable.
+type Corrupt = fn(&mut Vec<u8>);
 
 #[test]
-fn a_start_applies_only_what_came_after_it() {
+fn startup_replays_only_epochs_after_the_checkpoint() {
     let mut server = Server::new(1, &view(3, |_| {}));
-    go_on(&mut server, LAST);
+    advance_to(&mut server, LAST);
     let before = Arc::clone(server.chain.view());
-    // Whoever applies this record finds that it is damaged.
+    // Startup would fail if it replayed this corrupt record.
     let early = layout::record_key(5);
     flip(&server, &early);
     server.reopen();
@@ -59,17 +59,17 @@ fn a_start_applies_only_what_came_after_it() {
     assert_eq!(
         (deltas.first, deltas.records.len()),
         all,
-        "others ask for them"
+        "earlier records must be kept for other nodes"
     );
-    go_on(&mut server, LAST + 1);
+    advance_to(&mut server, LAST + 1);
 }
 
 #[test]
-fn without_a_sound_one_all_records_are_applied_and_it_is_stored_anew() {
+fn unusable_checkpoint_is_rebuilt_by_a_full_replay() {
     let damaged = |stored: &mut Vec<u8>| stored[30] ^= 1;
-    // As a version leaves it that knows more.
+    // A checkpoint from a newer version, with an unknown field.
     let newer = |stored: &mut Vec<u8>| {
-        // The view is a map, and gets one entry more.
+        // The view is a map, which gets one more entry.
         stored.truncate(stored.len() - 4);
         stored[16] += 1;
         stored.extend(b"\xa4news\xc0");
@@ -77,14 +77,14 @@ fn without_a_sound_one_all_records_are_applied_and_it_is_stored_anew() {
         *stored = sealed.to_vec();
     };
     let (key, early) = (layout::checkpoint_key(), layout::record_key(5));
-    let spoils: [Option<Spoil>; 3] = [Some(damaged), Some(newer), None];
+    let spoils: [Option<Corrupt>; 3] = [Some(damaged), Some(newer), None];
     for spoil in spoils {
         let mut server = Server::new(1, &view(3, |_| {}));
-        go_on(&mut server, LAST);
+        advance_to(&mut server, LAST);
         let before = Arc::clone(server.chain.view());
         match spoil {
             Some(spoil) => server.store.damage(Family::Notes, &key, spoil),
-            // As the version before leaves it.
+            // The previous version wrote no checkpoint.
             None => {
                 let gone = vec![Change::Delete(Family::Notes, key.clone())];
                 server.store.write(gone).unwrap();
@@ -106,29 +106,32 @@ fn without_a_sound_one_all_records_are_applied_and_it_is_stored_anew() {
 }
 
 #[test]
-fn servers_store_theirs_at_epochs_of_their_own() {
+fn nodes_checkpoint_at_staggered_epochs() {
     let first = view(3, |_| {});
     let stored = [1, 2, 3].map(|node| {
         let mut server = Server::new(node, &first);
         server.chain.checkpoint_epochs = 8;
-        go_on(&mut server, 17)
+        advance_to(&mut server, 17)
     });
     assert_eq!(stored, [[7, 15], [6, 14], [5, 13]]);
 }
 
 #[test]
-fn a_crash_leaves_the_one_before_or_the_next() {
+fn crash_during_a_checkpoint_leaves_the_old_or_the_new_epoch() {
     let mut server = Server::new(1, &view(3, |_| {}));
-    // The last epoch before it is the turn of server 1 again.
+    // The last epoch before node 1 writes its next checkpoint.
     let last = 2 * EVERY - 2;
-    assert_eq!(go_on(&mut server, last), [EVERY - 1]);
+    assert_eq!(advance_to(&mut server, last), [EVERY - 1]);
     let offer = ChainQuestion::Offer(Offer {
         records: vec![create(server.chain.view(), "a")],
         settled: last + 1,
         ..Offer::question()
     });
     let step = server.chain.handle(&server.store, &offer).unwrap();
-    assert!(stores(&step), "with the record");
+    assert!(
+        stores(&step),
+        "the checkpoint must be in the record's batch"
+    );
     for is_synced in [false, true] {
         server.store.write(step.batch.clone()).unwrap();
         if is_synced {
@@ -141,9 +144,9 @@ fn a_crash_leaves_the_one_before_or_the_next() {
 }
 
 #[test]
-fn addresses_are_those_that_the_cluster_file_has_now() {
+fn cluster_file_addresses_override_those_in_the_checkpoint() {
     let mut server = Server::new(1, &view(3, |_| {}));
-    go_on(&mut server, LAST);
+    advance_to(&mut server, LAST);
     let elsewhere = "elsewhere:1";
     server.file = view(3, |plan| plan.members[0].address = elsewhere.into());
     let opened = open(&server.store, NodeId(1), Some(server.file.clone())).unwrap();
@@ -155,7 +158,7 @@ fn addresses_are_those_that_the_cluster_file_has_now() {
 }
 
 #[test]
-fn who_has_left_long_ago_knows_it() {
+fn decommission_before_the_checkpoint_is_remembered() {
     let first = view(3, |_| {});
     let mut server = Server::new(9, &first);
     let member = Member {
@@ -175,8 +178,8 @@ fn who_has_left_long_ago_knows_it() {
         };
         server.offer(&[record.encode()], now.number + 1);
     }
-    go_on(&mut server, LAST);
+    advance_to(&mut server, LAST);
     let opened = open(&server.store, NodeId(9), None).unwrap();
     assert_eq!(opened.chain.view().epoch, LAST);
-    assert!(opened.left, "it would join again under its id");
+    assert!(opened.left, "the node would rejoin under its old id");
 }

@@ -26,7 +26,7 @@ pub(super) fn accept(server: &mut Server, number: u64, record: &Bytes) -> ChainA
     server.ask(ChainQuestion::Accept(accept)).answer
 }
 
-/// Servers take a record and act under it.
+/// Each node appends `record` and applies it.
 pub(super) fn take(servers: &mut [Server], record: &Bytes) {
     let number = EpochRecord::decode(record).unwrap().number;
     for server in servers {
@@ -34,7 +34,8 @@ pub(super) fn take(servers: &mut [Server], record: &Bytes) {
     }
 }
 
-/// The server at `at` recovers with those that are there; nobody answers `silent` once sealed.
+/// Runs a forced reconfiguration from the node at `at`. Only the nodes in `there` are reachable,
+/// and `silent` does not answer the request to fence itself.
 pub(super) fn recover(
     servers: &mut [Server],
     at: usize,
@@ -74,13 +75,13 @@ pub(super) fn recover(
             Doing::Done(report) => return *report,
         }
     }
-    panic!("it is never over");
+    panic!("the forced reconfiguration did not finish");
 }
 
-/// What was begun goes to its keepers and is settled; all that are there hear of it.
+/// Sends the pending epoch to its voters and commits it. All reachable nodes then catch up.
 pub(super) fn spread(servers: &mut [Server], at: usize, there: &[usize]) {
     let Some(Unfinished::Held(record)) = servers[at].chain.unfinished() else {
-        panic!("nothing is begun");
+        panic!("no epoch is pending");
     };
     let mut proposer = Proposer::spreading(servers[at].chain.view(), record);
     let mut doing = VecDeque::from(proposer.start());
@@ -100,7 +101,7 @@ pub(super) fn spread(servers: &mut [Server], at: usize, there: &[usize]) {
             other => panic!("{other:?}"),
         };
         let to = question.node.0 as usize - 1;
-        assert!(there.contains(&to), "no keeper is away");
+        assert!(there.contains(&to), "a voter is unreachable");
         let answer = servers[to].ask(asked).answer;
         doing.extend(proposer.handle_answer(question, answer));
     }
@@ -113,7 +114,7 @@ pub(super) fn spread(servers: &mut [Server], at: usize, there: &[usize]) {
     }
 }
 
-/// One server takes what another has more. Gives why it must stop.
+/// Node `to` catches up from node `from`. Returns the reason if it must exit.
 fn follow(servers: &mut [Server], to: usize, from: usize) -> Option<String> {
     let after = servers[to].chain.newest();
     let from = &servers[from];
@@ -126,7 +127,7 @@ fn follow(servers: &mut [Server], to: usize, from: usize) -> Option<String> {
 }
 
 #[test]
-fn who_is_sealed_votes_on_and_learns_nothing_and_says_where_it_stands() {
+fn fenced_node_refuses_votes_and_epochs_and_reports_its_state() {
     let mut servers = servers(3);
     let file = View::clone(servers[0].chain.view());
     let record = create(&file, "a");
@@ -144,7 +145,11 @@ fn who_is_sealed_votes_on_and_learns_nothing_and_says_where_it_stands() {
     let stands = ChainAnswer::Stands(Box::new(stands));
     assert_eq!(seal(server, 2), stands);
     server.reopen();
-    assert_eq!(server.chain.unfinished(), None, "nothing is finished here");
+    assert_eq!(
+        server.chain.unfinished(),
+        None,
+        "a fenced node must not resume a proposal"
+    );
     for _ in 0..2 {
         let refused = |answer| matches!(answer, ChainAnswer::Refused(why) if why.contains("2"));
         let (of, ballot) = (file.point(), ballot(9));
@@ -154,10 +159,14 @@ fn who_is_sealed_votes_on_and_learns_nothing_and_says_where_it_stands() {
         let step = server.offer(std::slice::from_ref(&record), 2);
         assert!(refused(step.answer) && step.batch.is_empty() && step.fork.is_none());
         let held = ChainAnswer::Holds(file.point());
-        assert_eq!(server.offer(&[], 1).answer, held, "what is held is told");
+        assert_eq!(
+            server.offer(&[], 1).answer,
+            held,
+            "the log head must be reported"
+        );
         assert_eq!(seal(server, 1), ChainAnswer::SealedAbove(2));
         assert_eq!(seal(server, 2), ChainAnswer::SealedAbove(2));
-        assert_eq!(seal(server, 0), stands, "who only asks seals nothing");
+        assert_eq!(seal(server, 0), stands, "a query must not change the fence");
         server.reopen();
     }
     assert!(matches!(seal(server, u64::MAX), ChainAnswer::Refused(_)));
@@ -165,7 +174,7 @@ fn who_is_sealed_votes_on_and_learns_nothing_and_says_where_it_stands() {
 }
 
 #[test]
-fn what_is_held_is_not_settled_by_who_is_sealed() {
+fn fenced_node_does_not_apply_a_stored_epoch() {
     let mut servers = servers(3);
     let record = create(servers[0].chain.view(), "a");
     let server = &mut servers[0];
@@ -177,10 +186,10 @@ fn what_is_held_is_not_settled_by_who_is_sealed() {
 }
 
 #[test]
-fn those_that_are_left_go_on_and_a_keeper_that_comes_back_joins_them() {
+fn survivors_continue_the_log_and_a_returning_voter_catches_up() {
     let mut servers = servers(5);
     let record = create(servers[0].chain.view(), "a");
-    // The last one lags behind.
+    // The last node lags behind.
     take(&mut servers[..4], &record);
     let before = servers[0].chain.newest();
     let report = recover(&mut servers, 3, &[3, 4], None, false);
@@ -196,7 +205,7 @@ fn those_that_are_left_go_on_and_a_keeper_that_comes_back_joins_them() {
     assert_eq!(
         servers[3].chain.view().point(),
         before,
-        "not acted under yet"
+        "the new epoch was applied too early"
     );
     servers[3].reopen();
     assert_eq!(servers[3].chain.newest(), anew.epoch);
@@ -205,7 +214,7 @@ fn those_that_are_left_go_on_and_a_keeper_that_comes_back_joins_them() {
     assert_eq!((view.tip.generation, view.epoch), (1, 3));
     let made = servers[3].chain.made(&servers[3].store, ID).unwrap();
     assert_eq!(made.map(|record| record.number), Some(3));
-    // One of the lost is back, hears of it, and joins; the chain goes on among the new keepers.
+    // A lost voter returns and catches up. The log continues among the new voters.
     let own = &servers[0];
     let ahead = own.chain.relation(&own.store, anew.epoch).unwrap();
     assert_eq!(ahead, Relation::Ahead);
@@ -219,12 +228,15 @@ fn those_that_are_left_go_on_and_a_keeper_that_comes_back_joins_them() {
         ..EpochRecord::decode(&record).unwrap()
     };
     let answer = accept(&mut servers[3], 2, &higher.encode());
-    assert!(matches!(answer, ChainAnswer::Refused(_)), "by no vote");
+    assert!(
+        matches!(answer, ChainAnswer::Refused(_)),
+        "a vote must not raise the generation"
+    );
 }
 
-/// Three servers that hold the first epoch, the third also those that made a fourth an active
-/// member; and that one, whose chain begins with the last of these.
-fn with_one_that_joined() -> Vec<Server> {
+/// Four nodes. The first three hold epoch 1, and the third also holds the epochs that made the
+/// fourth an active member. The log of the fourth begins with the last of those epochs.
+fn cluster_with_late_joiner() -> Vec<Server> {
     let mut servers = servers(3);
     let file = View::clone(servers[0].chain.view());
     let joins = Member {
@@ -244,9 +256,9 @@ fn with_one_that_joined() -> Vec<Server> {
 }
 
 #[test]
-fn who_joined_later_recovers_with_those_that_it_can_bring_along() {
-    let mut servers = with_one_that_joined();
-    // The first holds less than the chain of the fourth begins with.
+fn late_joiner_picks_only_voters_that_it_can_catch_up() {
+    let mut servers = cluster_with_late_joiner();
+    // The log of the first node ends before that of the fourth begins.
     let report = recover(&mut servers, 3, &[0, 3], None, true);
     let Ended::Begun(_, anew) = &report.outcome else {
         panic!("{report:?}");
@@ -256,7 +268,7 @@ fn who_joined_later_recovers_with_those_that_it_can_bring_along() {
 }
 
 #[test]
-fn a_recovery_knows_all_that_are_to_be_asked() {
+fn recovery_is_refused_without_the_full_membership() {
     let refused = |servers: &mut [Server], at: usize, there: &[usize]| {
         let report = recover(servers, at, there, None, true);
         assert!(servers.iter().all(|server| server.chain.sealed == 0));
@@ -265,12 +277,12 @@ fn a_recovery_knows_all_that_are_to_be_asked() {
             other => panic!("{other:?}"),
         }
     };
-    // The third tells the first of the fourth, which nobody asked.
-    let mut servers = with_one_that_joined();
+    // The first node learns from the third of a fourth member, which it did not ask.
+    let mut servers = cluster_with_late_joiner();
     let why = refused(&mut servers, 0, &[0, 2, 3]);
     assert!(why.contains("joined after epoch 1"), "{why}");
-    // Nobody that answers tells the first how the fourth came to its epoch.
-    let mut servers = with_one_that_joined();
+    // No reachable node can give the first node the epochs that lead to the fourth's.
+    let mut servers = cluster_with_late_joiner();
     let records = servers[2].chain.records(&servers[2].store, 1, 3).unwrap();
     servers[0].offer(&records[..1], 2);
     let why = refused(&mut servers, 0, &[0, 3]);
@@ -278,13 +290,13 @@ fn a_recovery_knows_all_that_are_to_be_asked() {
 }
 
 #[test]
-fn who_holds_what_was_given_up_stops_and_nobody_else_does() {
+fn only_a_node_with_abandoned_epochs_must_exit() {
     let mut servers = servers(5);
     let record = create(servers[0].chain.view(), "a");
     take(&mut servers[..1], &record);
     let more = create(servers[0].chain.view(), "b");
     take(&mut servers[..1], &more);
-    // Nobody that answers knows of either.
+    // No reachable node knows either epoch.
     recover(&mut servers, 3, &[3, 4], None, true);
     spread(&mut servers, 3, &[3, 4]);
     let (old, new) = (servers[0].chain.newest(), servers[3].chain.newest());
@@ -294,10 +306,21 @@ fn who_holds_what_was_given_up_stops_and_nobody_else_does() {
         own.chain.relation(&own.store, theirs).unwrap()
     };
     assert_eq!(relation(&servers, 3, old), Relation::Abandoned);
-    assert_eq!(relation(&servers, 0, new), Relation::Ahead, "it asks");
-    assert!(follow(&mut servers, 0, 3).is_some(), "and stops");
-    assert_eq!(follow(&mut servers, 3, 0), None, "the other goes on");
-    // What leads on from elsewhere stops it, too; what was given up stops nobody.
+    assert_eq!(
+        relation(&servers, 0, new),
+        Relation::Ahead,
+        "the old log must catch up"
+    );
+    assert!(
+        follow(&mut servers, 0, 3).is_some(),
+        "the diverged node must exit"
+    );
+    assert_eq!(
+        follow(&mut servers, 3, 0),
+        None,
+        "the recovered node must continue"
+    );
+    // An offer from the new log also stops that node. An abandoned epoch stops no node.
     let anew = servers[3]
         .chain
         .record(&servers[3].store, 2)
@@ -317,7 +340,7 @@ fn who_holds_what_was_given_up_stops_and_nobody_else_does() {
 }
 
 #[test]
-fn a_majority_that_answers_has_nothing_to_recover() {
+fn recovery_is_refused_with_a_majority_unless_a_node_is_fenced() {
     let mut servers = servers(5);
     let report = recover(&mut servers, 0, &[0, 1, 2], None, true);
     let refused = |report: &Report| match &report.outcome {
@@ -326,25 +349,28 @@ fn a_majority_that_answers_has_nothing_to_recover() {
     };
     assert!(refused(&report), "{report:?}");
     assert!(servers.iter().all(|server| server.chain.sealed == 0));
-    // Unless somebody has begun: what is sealed must be brought to an end.
+    // The exception: once a node is fenced, the reconfiguration must be completed.
     seal(&mut servers[1], 1);
     let report = recover(&mut servers, 0, &[0, 1, 2], None, true);
     assert!(matches!(report.outcome, Ended::Begun(..)), "{report:?}");
     spread(&mut servers, 0, &[0, 1, 2]);
     assert_eq!(servers[0].chain.view().tip.generation, 2);
     let report = recover(&mut servers, 0, &[0, 1, 2], None, true);
-    assert!(refused(&report), "it is over: {report:?}");
+    assert!(
+        refused(&report),
+        "a finished recovery was repeated: {report:?}"
+    );
 }
 
 #[test]
-fn what_was_accepted_at_the_highest_ballot_is_taken_over_and_acted_under_late() {
+fn recovery_adopts_the_highest_ballot_and_applies_it_after_commit() {
     let mut servers = servers(5);
     let file = View::clone(servers[0].chain.view());
     let (low, high) = (create(&file, "low"), create(&file, "high"));
     accept(&mut servers[2], 3, &low);
     accept(&mut servers[3], 7, &high);
     let report = recover(&mut servers, 4, &[2, 3, 4], None, true);
-    // Three of five keepers answer: nothing is lost.
+    // Three of five voters answer, so no recovery is needed.
     assert!(matches!(report.outcome, Ended::Refused(_)), "{report:?}");
     let report = recover(&mut servers, 4, &[3, 4], None, true);
     assert!(matches!(report.outcome, Ended::Begun(..)), "{report:?}");
@@ -352,7 +378,7 @@ fn what_was_accepted_at_the_highest_ballot_is_taken_over_and_acted_under_late() 
     let taken = server.chain.record(&server.store, 2).unwrap();
     assert_eq!(taken, Some(high));
     for _ in 0..2 {
-        // Its own keepers hold neither it nor what follows.
+        // The epoch's own voters hold neither it nor its successor.
         assert_eq!(server.chain.view().epoch, 1);
         assert_eq!(server.chain.newest().number, 3);
         server.reopen();
@@ -363,7 +389,7 @@ fn what_was_accepted_at_the_highest_ballot_is_taken_over_and_acted_under_late() 
 }
 
 #[test]
-fn a_higher_generation_is_asked_for_where_one_is_sealed() {
+fn recovery_picks_a_generation_above_an_existing_fence() {
     let mut servers = servers(5);
     seal(&mut servers[4], 6);
     let report = recover(&mut servers, 3, &[3, 4], None, true);
@@ -371,7 +397,7 @@ fn a_higher_generation_is_asked_for_where_one_is_sealed() {
         panic!("{report:?}");
     };
     assert_eq!(anew.epoch.generation, 7);
-    // Whoever was sealed for less before takes it.
+    // A node that was fenced at a lower generation accepts the new epoch.
     seal(&mut servers[2], 1);
     spread(&mut servers, 3, &[3, 4]);
     assert_eq!(follow(&mut servers, 2, 3), None);
@@ -379,7 +405,7 @@ fn a_higher_generation_is_asked_for_where_one_is_sealed() {
 }
 
 #[test]
-fn a_member_that_falls_silent_ends_it() {
+fn unresponsive_member_interrupts_recovery_and_a_retry_completes() {
     let mut servers = servers(5);
     let report = recover(&mut servers, 3, &[3, 4], Some(4), true);
     assert!(
@@ -388,20 +414,24 @@ fn a_member_that_falls_silent_ends_it() {
     );
     let sealed: Vec<_> = servers.iter().map(|server| server.chain.sealed).collect();
     assert_eq!(sealed, [0, 0, 0, 1, 0]);
-    // Asked for again, it comes to its end, whoever is there by now.
+    // A second attempt completes, even though all nodes are reachable again.
     let report = recover(&mut servers, 4, &[0, 1, 2, 3, 4], None, true);
     assert!(matches!(report.outcome, Ended::Begun(..)), "{report:?}");
     spread(&mut servers, 4, &[0, 1, 2, 3, 4]);
 }
 
 #[test]
-fn what_one_holds_beyond_the_others_goes_on() {
+fn recovery_keeps_an_epoch_that_only_one_survivor_holds() {
     let mut servers = servers(5);
     let record = create(servers[0].chain.view(), "a");
-    // Decided, held by one that is left, and acted under by nobody.
+    // The epoch is decided and one survivor holds it, but no node has applied it.
     servers[4].offer(std::slice::from_ref(&record), 1);
     recover(&mut servers, 3, &[3, 4], None, true);
-    assert_eq!(servers[3].chain.view().epoch, 1, "its keepers are lost");
+    assert_eq!(
+        servers[3].chain.view().epoch,
+        1,
+        "applied although its voters are lost"
+    );
     spread(&mut servers, 3, &[3, 4]);
     assert_eq!(servers[3].chain.view().epoch, 3);
     assert!(servers[3].chain.view().bucket_named("a").is_some());

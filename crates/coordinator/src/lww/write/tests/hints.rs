@@ -7,7 +7,7 @@ fn wide(level: Level) -> Rig<WriteOperation> {
     put_by(core_of(wide_view()), level)
 }
 
-/// The hints sent so far: to whom, for whom, whether first hand.
+/// The hints sent so far: receiving node, target replicas, and whether it is a client write.
 fn hints(rig: &Rig<WriteOperation>) -> Vec<(u64, Vec<u64>, bool)> {
     let hint = |send: &Outgoing| match &send.operation {
         Operation::Hint(hint) => Some((
@@ -20,24 +20,28 @@ fn hints(rig: &Rig<WriteOperation>) -> Vec<(u64, Vec<u64>, bool)> {
     rig.sent.iter().filter_map(hint).collect()
 }
 
-/// An owner has too much to do, and is not asked again.
-fn lose(rig: &mut Rig<WriteOperation>, node: u64) {
+/// Fails a replica as overloaded, with no retry budget left.
+fn fail_replica(rig: &mut Rig<WriteOperation>, node: u64) {
     while rig.core.retries.spend() {}
     rig.respond(node, 1, Err(too_busy()));
 }
 
 #[test]
-fn an_owner_that_cannot_be_reached_gets_the_record_from_a_fallback() {
+fn failed_replica_gets_a_hint_once_the_write_succeeds() {
     let mut rig = wide(Level::Quorum);
-    lose(&mut rig, 3);
-    assert_eq!(hints(&rig), [], "the write is not done yet");
+    fail_replica(&mut rig, 3);
+    assert_eq!(
+        hints(&rig),
+        [],
+        "a hint was sent before the write succeeded"
+    );
     rig.answer(1, WRITTEN);
     rig.answer(2, WRITTEN);
     assert!(matches!(rig.done, Some(Ok(_))));
     assert_eq!(
         hints(&rig),
         [(4, vec![3], false)],
-        "owners have checked the stamp"
+        "the replicas have already checked the timestamp"
     );
     assert!(!rig.machine.is_finished());
     rig.answer(4, WRITTEN);
@@ -46,7 +50,7 @@ fn an_owner_that_cannot_be_reached_gets_the_record_from_a_fallback() {
 }
 
 #[test]
-fn an_owner_that_does_not_answer_for_long_gets_it_too() {
+fn slow_replica_gets_a_hint_after_a_delay() {
     let mut rig = wide(Level::Quorum);
     rig.answer(1, WRITTEN);
     rig.answer(2, WRITTEN);
@@ -55,13 +59,13 @@ fn an_owner_that_does_not_answer_for_long_gets_it_too() {
     rig.pass(1);
     assert_eq!(hints(&rig), [(4, vec![3], false)]);
     rig.answer(4, WRITTEN);
-    assert!(!rig.machine.is_finished(), "it may still answer");
+    assert!(!rig.machine.is_finished(), "the replica may still answer");
     rig.answer(3, WRITTEN);
     assert!(rig.machine.is_finished());
 }
 
 #[test]
-fn a_long_value_is_not_sent_again_while_it_is_on_its_way() {
+fn large_value_is_not_hinted_while_it_may_be_in_transit() {
     let mut view = View::clone(&wide_view());
     view.value_bytes_max = 1 << 20;
     let mut core = core_of(Arc::new(view));
@@ -73,17 +77,21 @@ fn a_long_value_is_not_sent_again_while_it_is_on_its_way() {
     };
     let value = Bytes::from(vec![7; 1 << 20]);
     let machine = WriteOperation::new(start, origin, Some(value), None);
-    let mut rig = Rig::new(core, machine.expect("a sound write"));
+    let mut rig = Rig::new(core, machine.expect("a valid write"));
     rig.answer(1, WRITTEN);
     rig.answer(2, WRITTEN);
     rig.pass(2 * HINT_AFTER_MS);
     assert_eq!(hints(&rig), []);
     rig.pass(HINT_AFTER_MS);
-    assert_eq!(hints(&rig), [(4, vec![3], false)], "it has stopped");
+    assert_eq!(
+        hints(&rig),
+        [(4, vec![3], false)],
+        "a stalled transfer needs a hint"
+    );
 }
 
 #[test]
-fn refusals_that_stay_leave_no_hint() {
+fn permanent_refusals_leave_no_hint() {
     for (kind, passing) in [
         (RefusalKind::SkewedClock, false),
         (RefusalKind::BadChecksum, false),
@@ -99,21 +107,21 @@ fn refusals_that_stay_leave_no_hint() {
 }
 
 #[test]
-fn a_hint_counts_at_no_other_level_than_available() {
+fn quorum_write_does_not_fall_back_to_hints() {
     let mut rig = wide(Level::Quorum);
-    lose(&mut rig, 2);
-    lose(&mut rig, 3);
+    fail_replica(&mut rig, 2);
+    fail_replica(&mut rig, 3);
     rig.answer(1, WRITTEN);
     assert_eq!(
         failure(&rig),
         Some((ErrorKind::Overloaded, Outcome::Unknown))
     );
-    assert_eq!(hints(&rig), [], "a failed write is not spread");
+    assert_eq!(hints(&rig), [], "a failed write must leave no hint");
     assert!(rig.machine.is_finished());
 }
 
 #[test]
-fn at_available_one_fallback_is_enough_and_the_owners_get_it_after() {
+fn available_write_succeeds_with_one_hint_for_all_replicas() {
     let mut rig = wide(Level::Available);
     for node in 1..=3 {
         rig.respond(node, 1, Err(not_sent()));
@@ -125,7 +133,7 @@ fn at_available_one_fallback_is_enough_and_the_owners_get_it_after() {
             (5, vec![2, 1, 3], true),
             (6, vec![3, 1, 2], true)
         ],
-        "each may be the only one to take it"
+        "each hint may be the only copy, so it must name all replicas"
     );
     assert_eq!(rig.done, None);
     rig.answer(5, WRITTEN);
@@ -133,45 +141,48 @@ fn at_available_one_fallback_is_enough_and_the_owners_get_it_after() {
 }
 
 #[test]
-fn at_available_slow_owners_are_not_waited_for() {
+fn available_write_sends_hints_when_replicas_are_slow() {
     let mut rig = wide(Level::Available);
     rig.pass(FALL_BACK_AFTER_MS);
     assert_eq!(hints(&rig).len(), 3);
     rig.answer(2, WRITTEN);
-    assert!(matches!(rig.done, Some(Ok(_))), "an owner is as good");
+    assert!(
+        matches!(rig.done, Some(Ok(_))),
+        "a late replica must count too"
+    );
 }
 
 #[test]
-fn the_next_fallback_is_asked_for_one_that_fails_and_one_may_keep_it_for_several() {
+fn remaining_fallback_takes_over_the_hints_of_failed_ones() {
     let mut rig = wide(Level::Available);
     for node in 1..=3 {
-        lose(&mut rig, node);
+        fail_replica(&mut rig, node);
     }
     rig.answer(4, refusal(RefusalKind::Full));
     rig.respond(5, 1, Err(too_busy()));
-    assert_eq!(hints(&rig).len(), 3, "nobody else is left");
+    assert_eq!(hints(&rig).len(), 3, "no other fallback is left");
     rig.answer(6, WRITTEN);
     assert!(matches!(rig.done, Some(Ok(_))));
     assert_eq!(
         hints(&rig)[3..],
         [(6, vec![1], true)],
-        "one after the other"
+        "further hints must be sent one at a time"
     );
     rig.answer(6, WRITTEN);
     assert_eq!(hints(&rig)[4..], [(6, vec![2], true)]);
 }
 
-/// Owner 3 has missed a write that the others have taken.
+/// A write that replicas 1 and 2 acknowledged and replica 3 missed.
 fn missed_by_one(core: Core) -> Rig<WriteOperation> {
     let mut rig = put_by(core, Level::Quorum);
-    lose(&mut rig, 3);
+    fail_replica(&mut rig, 3);
     rig.answer(1, WRITTEN);
     rig.answer(2, WRITTEN);
     rig
 }
 
 #[test]
-fn who_has_no_room_is_offered_another_record_only_if_nobody_has_that() {
+fn full_node_is_offered_a_hint_only_if_no_replica_has_the_write() {
     let mut rig = missed_by_one(core_of(wide_view()));
     for holder in [4, 5, 6] {
         rig.answer(holder, refusal(RefusalKind::Full));
@@ -180,7 +191,7 @@ fn who_has_no_room_is_offered_another_record_only_if_nobody_has_that() {
     assert_eq!(
         hints(&rig),
         [(1, vec![3], false)],
-        "who had no room is passed over"
+        "full nodes must be skipped"
     );
     rig.answer(1, refusal(RefusalKind::Full));
     rig.answer(2, refusal(RefusalKind::Full));
@@ -190,14 +201,14 @@ fn who_has_no_room_is_offered_another_record_only_if_nobody_has_that() {
 
     let mut rig = put_by(rig.core, Level::Available);
     for node in 1..=3 {
-        lose(&mut rig, node);
+        fail_replica(&mut rig, node);
     }
     let asked: Vec<_> = hints(&rig).into_iter().map(|(holder, ..)| holder).collect();
     assert_eq!(asked, [4, 5, 6]);
 }
 
 #[test]
-fn an_owner_keeps_it_for_another_if_no_fallback_is_there() {
+fn replica_stores_the_hint_when_no_fallback_is_reachable() {
     let mut vast = View::clone(&wide_view());
     let member = |id| Member {
         id: NodeId(id),
@@ -209,7 +220,7 @@ fn an_owner_keeps_it_for_another_if_no_fallback_is_there() {
     let first = vast.hash(BUCKET, KEY).partition(4);
     let list = |partition: u32| (0..3).map(move |place| (partition + 4 - first) % 4 * 3 + place);
     vast.table.regions[0] = RegionTable::new("", 3, 12, (0..4).flat_map(list));
-    vast.validate().expect("a sound view");
+    vast.validate().expect("a valid view");
 
     let mut rig = missed_by_one(core_of(Arc::new(vast)));
     let holder = |rig: &Rig<WriteOperation>| hints(rig).last().map(|(holder, ..)| *holder);
@@ -220,16 +231,23 @@ fn an_owner_keeps_it_for_another_if_no_fallback_is_there() {
     rig.respond(1, 1, Err(not_sent()));
     assert_eq!(holder(&rig), Some(2));
     rig.respond(2, 1, Err(not_sent()));
-    assert!(rig.machine.is_finished(), "there is nobody else");
+    assert!(
+        rig.machine.is_finished(),
+        "no node is left to store the hint"
+    );
 }
 
 #[test]
-fn in_a_small_cluster_an_owner_keeps_it_for_another() {
+fn replica_stores_the_hint_in_a_cluster_without_fallbacks() {
     let mut rig = put(Level::Quorum);
-    lose(&mut rig, 3);
+    fail_replica(&mut rig, 3);
     rig.answer(1, WRITTEN);
     rig.answer(2, WRITTEN);
-    assert_eq!(hints(&rig), [(1, vec![3], false)], "there is nobody else");
+    assert_eq!(
+        hints(&rig),
+        [(1, vec![3], false)],
+        "the cluster has no fallback"
+    );
     rig.respond(1, 1, Err(too_busy()));
     assert_eq!(hints(&rig)[1..], [(2, vec![3], false)]);
     rig.answer(2, WRITTEN);
@@ -237,7 +255,7 @@ fn in_a_small_cluster_an_owner_keeps_it_for_another() {
 }
 
 #[test]
-fn where_nobody_can_be_reached_an_available_write_fails_by_its_deadline() {
+fn available_write_fails_by_its_deadline_when_no_node_answers() {
     let mut rig = wide(Level::Available);
     while rig.core.retries.spend() {}
     for node in 1..=6 {
@@ -255,19 +273,19 @@ fn where_nobody_can_be_reached_an_available_write_fails_by_its_deadline() {
 }
 
 #[test]
-fn a_new_view_counts_no_hint_of_the_old_one() {
+fn fallback_that_becomes_a_replica_completes_an_available_write() {
     let mut rig = put_by(core(), Level::Available);
     for node in 1..=3 {
         rig.respond(node, 1, Err(not_sent()));
     }
     rig.view(&view(2));
     rig.answer(4, WRITTEN);
-    assert!(matches!(rig.done, Some(Ok(_))), "now it is an owner");
+    assert!(matches!(rig.done, Some(Ok(_))), "node 4 is now a replica");
     assert!(hints(&rig).iter().all(|(holder, ..)| *holder == 4));
 }
 
 #[test]
-fn an_owner_whose_certificate_has_ended_gets_the_record_from_a_fallback() {
+fn replica_with_an_expired_certificate_gets_a_hint() {
     let mut rig = wide(Level::Quorum);
     let ended = Error::new(ErrorKind::Unauthorized, "its certificate has ended");
     rig.respond(3, 1, Err(SendFailure::Rejected(ended, None)));
