@@ -1,7 +1,7 @@
-//! Everything that reads bytes from outside, against the corpus and seeded mutations of it.
+//! Runs every decoder of untrusted bytes against the corpus and seeded mutations of it.
 //!
-//! `MUTATIONS=n` makes n of them for each decoder, `SEED=n` begins at that seed, and `TARGET=name`
-//! takes one decoder alone; a failure prints all three and the bytes.
+//! `MUTATIONS=n` sets the number of mutations per decoder, `SEED=n` the first seed, and
+//! `TARGET=name` selects one decoder. A failure prints all three and the input.
 
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
@@ -17,13 +17,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// Mutations that a thread takes at a time.
-const SHARE: u64 = 2_000;
-/// So many mutations must show each decoder at work: one in so many is read, and one is refused.
-const SHOWN_IN: u64 = 1_000;
-/// Failures that are enough to look at.
+/// The number of mutations that a thread claims at a time.
+const BATCH: u64 = 2_000;
+/// Each decoder must accept at least one in this many mutations, and reject at least as many.
+const AT_LEAST_ONE_IN: u64 = 1_000;
+/// The number of failures after which a run stops.
 const FAILURES_MAX: usize = 10;
-/// Largest corpus of all decoders, in bytes.
+/// The size limit of the whole corpus, in bytes.
 const CORPUS_BYTES_MAX: usize = 200 << 10;
 
 #[test]
@@ -49,7 +49,7 @@ fn the_corpus_holds_every_seed() {
 }
 
 #[test]
-fn the_corpus_has_a_folder_for_each_decoder_and_stays_small() {
+fn corpus_has_a_directory_for_each_decoder_and_stays_small() {
     let mut names: Vec<_> = DECODERS.iter().map(|decoder| decoder.name).collect();
     names.sort_unstable();
     assert_eq!(corpus::folders().unwrap(), names);
@@ -91,7 +91,7 @@ fn lists_of_many_short_entries_take_little_memory() {
     {
         let decoder = named(decoder).expect("a seed names a decoder");
         match attempt(decoder, &bytes) {
-            Ok(read) => println!("{}, {name}: read {read}", decoder.name),
+            Ok(read) => println!("{}, {name}: decoded {read}", decoder.name),
             Err(why) => failed.push(format!("{name}: {why}")),
         }
     }
@@ -148,15 +148,15 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Takes shares of the mutations until none is left.
+    /// Claims and runs batches of mutations until none is left.
     fn help(&self) {
         while self.failed.lock().unwrap().len() < FAILURES_MAX {
-            let first = self.next.fetch_add(SHARE, Ordering::Relaxed);
+            let first = self.next.fetch_add(BATCH, Ordering::Relaxed);
             if first >= self.end {
                 return;
             }
             let mut read = 0;
-            for seed in first..self.end.min(first + SHARE) {
+            for seed in first..self.end.min(first + BATCH) {
                 match attempt(self.decoder, &self.mutator.mutation(seed)) {
                     Ok(was_read) => read += u64::from(was_read),
                     Err(why) => self.failed.lock().unwrap().push((seed, why)),
@@ -166,7 +166,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// What failed first, each with how to see it again.
+    /// Returns the first failures, each with a command that reproduces it.
     fn failures(&self) -> Vec<String> {
         let mut failed = self.failed.lock().unwrap().clone();
         failed.sort();
@@ -185,23 +185,26 @@ impl<'a> Run<'a> {
         failed.into_iter().map(tell).collect()
     }
 
-    /// Says how many were read, and fails where the decoder was hardly reached at all.
+    /// Prints the number of accepted mutations. Fails if almost none or almost all were accepted.
     fn report(&self, count: u64) {
         let name = self.decoder.name;
         let read = self.read.load(Ordering::Relaxed);
-        println!("{name}: {read} of {count} mutations were read");
-        let least = count / SHOWN_IN;
-        assert!(read >= least, "{name}: only {read} of {count} were read");
+        println!("{name}: {read} of {count} mutations were accepted");
+        let least = count / AT_LEAST_ONE_IN;
+        assert!(
+            read >= least,
+            "{name}: only {read} of {count} were accepted"
+        );
         let refused = count - read;
         assert!(
             refused >= least,
-            "{name}: only {refused} of {count} were refused"
+            "{name}: only {refused} of {count} were rejected"
         );
     }
 }
 
 #[test]
-fn a_mutation_follows_from_its_seed() {
+fn mutation_is_determined_by_its_seed() {
     for decoder in DECODERS {
         let corpus = entries(decoder);
         let mutator = Mutator::new(decoder.shape, &corpus);
@@ -215,7 +218,7 @@ fn a_mutation_follows_from_its_seed() {
 }
 
 #[test]
-fn memory_that_is_taken_is_counted() {
+fn counting_allocator_reports_peak_memory() {
     let (kept, peak) = peak_of(|| {
         drop(vec![1u8; 1_000_000]);
         vec![2u8; 1_000]
@@ -226,7 +229,7 @@ fn memory_that_is_taken_is_counted() {
     assert_eq!(peak, 0);
 }
 
-/// What is kept for a decoder.
+/// Returns a decoder's corpus, which must not be empty.
 fn entries(decoder: &Decoder) -> Vec<Entry> {
     let entries = corpus::of(decoder.name).unwrap();
     assert!(
@@ -237,11 +240,11 @@ fn entries(decoder: &Decoder) -> Vec<Entry> {
     entries
 }
 
-/// Lets a decoder read bytes; a panic anywhere in it is a failure that says why.
+/// Runs a decoder on the bytes, and turns a panic into an error with its message.
 fn attempt(decoder: &Decoder, bytes: &[u8]) -> Result<bool, String> {
     catch_unwind(AssertUnwindSafe(|| decoder.read(bytes))).map_err(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-        text.unwrap_or_else(|| "it panicked, see above".into())
+        text.unwrap_or_else(|| "the decoder panicked, see above".into())
     })
 }

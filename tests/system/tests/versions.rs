@@ -1,9 +1,9 @@
-//! Servers and clients of the version before, of this one and of the next work together. Messages
-//! of other versions are made of the seeds of every decoder: each field more, each field less, each
-//! kind and name that nobody knows.
+//! Nodes and clients of the previous, current and next version interoperate. Messages of other
+//! versions are derived from each decoder's seeds by adding fields, removing fields, and
+//! substituting unknown kinds and names.
 //!
-//! What a message must have, and which names alone are taken, stand in two lists beside this file.
-//! `WRITE_VERSIONS=1` writes them anew; whether they may change is said where a test fails.
+//! Two files in `versions/` list the required fields and the accepted names of each message.
+//! `WRITE_VERSIONS=1` regenerates them. A failing test explains whether they may change.
 
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
@@ -23,7 +23,7 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// Reads a message and writes what it was read as.
+/// Decodes a message and encodes the result.
 type Rewrite = fn(&[u8]) -> Result<Vec<u8>, DecodeError>;
 
 const MESSAGES: &[(&str, Rewrite)] = &[
@@ -89,16 +89,16 @@ const MESSAGES: &[(&str, Rewrite)] = &[
     }),
 ];
 
-/// What a session has in front of its map.
+/// The prefix before the map of a session token.
 const SESSION: &[u8] = &[1];
 
-/// What is read only by who knows all that it says. A later version's is refused; that of the
-/// version before, in which new fields are missing, is read.
+/// Records that a reader must understand completely. A record of a later version is rejected. One
+/// of the previous version, which lacks the new fields, is accepted.
 const RECORDS: &[(&str, Rewrite)] = &[("epoch_record", |bytes| {
     Ok(EpochRecord::decode(bytes)?.encode().into())
 })];
 
-/// Lists, which have no fields, and what begins with the number of its format.
+/// Lists, which have no fields, and formats that start with a format number.
 const WITHOUT_FIELDS: &[&str] = &["set", "counter", "stored_siblings", "kept_record"];
 
 fn again<M: Serialize>(read: Result<M, DecodeError>) -> Result<Vec<u8>, DecodeError> {
@@ -113,12 +113,12 @@ struct Seed {
     tree: Tree,
 }
 
-/// Those of [`MESSAGES`].
+/// Returns the seeds of [`MESSAGES`].
 fn seeds() -> Vec<Seed> {
     seeds_of(MESSAGES)
 }
 
-/// What these decoders read that is well-formed and has names.
+/// Returns the seeds of these decoders that are well-formed and have named fields.
 fn seeds_of(messages: &'static [(&'static str, Rewrite)]) -> Vec<Seed> {
     let mut found = Vec::new();
     for seeds::Seed {
@@ -135,7 +135,7 @@ fn seeds_of(messages: &'static [(&'static str, Rewrite)]) -> Vec<Seed> {
             "session" => bytes.strip_prefix(SESSION).unwrap_or_default(),
             _ => &bytes,
         };
-        // Lists of values are read as well, and are of no version.
+        // Decoders also accept positional lists, which no version writes.
         if rewrite(bytes).is_ok_and(|written| written == bytes) {
             let tree = Tree::read(bytes).unwrap();
             let rewrite = *rewrite;
@@ -162,7 +162,7 @@ impl Seed {
 }
 
 #[test]
-fn every_message_is_looked_at() {
+fn every_message_decoder_is_covered() {
     let messages = DECODERS
         .iter()
         .filter(|decoder| decoder.shape == Shape::Message);
@@ -170,7 +170,7 @@ fn every_message_is_looked_at() {
     let with_fields = || MESSAGES.iter().chain(RECORDS);
     let known = with_fields().map(|(name, _)| *name);
     let known: BTreeSet<_> = known.chain(WITHOUT_FIELDS.iter().copied()).collect();
-    assert_eq!(known, messages, "all that have fields are in a list");
+    assert_eq!(known, messages, "every message decoder must be in a list");
     let mut seeds = seeds();
     seeds.extend(seeds_of(RECORDS));
     for (name, _) in with_fields() {
@@ -215,7 +215,7 @@ fn fields_that_a_later_version_adds_are_ignored() {
 }
 
 #[test]
-fn kinds_that_a_later_version_adds_are_taken_as_unknown() {
+fn kinds_that_a_later_version_adds_decode_as_unknown() {
     let kind = |name: &str, body: &[u8]| {
         let kind = Tree::Map(vec![(name.into(), Tree::Other(body.to_vec()))]);
         (body.escape_ascii().to_string(), kind)
@@ -252,7 +252,7 @@ fn kinds_that_a_later_version_adds_are_taken_as_unknown() {
 }
 
 #[test]
-fn no_field_is_required_that_the_version_before_does_not_write() {
+fn required_fields_match_the_previous_version() {
     let lack = |place: &str, tree: &Tree| match tree {
         Tree::Map(entries) if !is_kind(place) => {
             let without = |at| {
@@ -264,7 +264,7 @@ fn no_field_is_required_that_the_version_before_does_not_write() {
         }
         _ => Vec::new(),
     };
-    // A field may be missed where another one is there. It is required if it is missed always.
+    // A field may be required only along with another. It counts as required if it always is.
     let mut optional = BTreeSet::new();
     let mut required = BTreeMap::<_, BTreeSet<_>>::new();
     for seed in seeds().into_iter().chain(seeds_of(RECORDS)) {
@@ -282,14 +282,14 @@ fn no_field_is_required_that_the_version_before_does_not_write() {
     compare(
         "required",
         &required,
-        "The version before writes no field that is new: give it a `#[serde(default)]`, and in a \
-         record of an epoch a `skip_serializing_if`, too. And it misses one that is gone, or that \
-         was required and is left out: go on writing it.",
+        "The previous version does not write a new field: give the field `#[serde(default)]`, and \
+         in an epoch record `skip_serializing_if` too. The previous version also fails if a field \
+         that it requires is removed or omitted: keep writing that field.",
     );
 }
 
 #[test]
-fn names_that_the_version_before_does_not_know_are_none_that_it_refuses() {
+fn closed_sets_of_names_match_the_previous_version() {
     let rename = |_: &str, tree: &Tree| match tree {
         Tree::Text(_) => vec![(String::new(), Tree::Text("news".into()))],
         _ => Vec::new(),
@@ -297,23 +297,25 @@ fn names_that_the_version_before_does_not_know_are_none_that_it_refuses() {
     let mut known = BTreeMap::<_, BTreeSet<_>>::new();
     for seed in seeds() {
         for Variant { place, tree, .. } in seed.variants(rename) {
-            // What breaks another rule is no name that is not known.
+            // Other errors are not caused by an unknown name.
             let Err(DecodeError::Malformed(why)) = seed.read(&tree) else {
                 continue;
             };
-            let (_, names) = why.split_once("expected one of: ").expect("what is taken");
+            let (_, names) = why
+                .split_once("expected one of: ")
+                .expect("the accepted names");
             known.entry(place).or_default().insert(names.to_owned());
         }
     }
     compare(
         "names",
         &known,
-        "The version before refuses a message with a name here that it does not know. So let this \
-         version read the new name, and write it from the next version on.",
+        "The previous version rejects a message with an unknown name in this position. Let this \
+         version read the new name, and write it only from the next version on.",
     );
 }
 
-/// Compares what stands in these places with the list that is kept.
+/// Compares the names found at each position with the checked-in list.
 fn compare(name: &str, found: &BTreeMap<String, BTreeSet<String>>, advice: &str) {
     let line = |(place, names): (&String, &BTreeSet<String>)| {
         let names = Vec::from_iter(names.iter().map(String::as_str));
@@ -331,8 +333,8 @@ fn compare(name: &str, found: &BTreeMap<String, BTreeSet<String>>, advice: &str)
     let (new, gone) = (Vec::from_iter(new), Vec::from_iter(gone));
     assert!(
         new.is_empty() && gone.is_empty(),
-        "{advice}\nOnly what was never released may change in {}, by WRITE_VERSIONS=1.\n\
-         it has: {gone:#?}\nfound: {new:#?}",
+        "{advice}\nOnly unreleased entries may change in {}, with WRITE_VERSIONS=1.\n\
+         listed: {gone:#?}\nfound: {new:#?}",
         path.display()
     );
 }

@@ -1,4 +1,4 @@
-//! What operations show, and whether it is what a case expects.
+//! The results of operations, and their comparison with a case's expectations.
 
 use annulet::facade::BucketPolicy;
 use annulet::{Entry, Error, Resolved, Statistics, Written};
@@ -6,36 +6,36 @@ use bytes::Bytes;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-/// A part of what an operation shows.
+/// One field of a result.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Item {
-    /// Nothing.
+    /// An absent field.
     None,
     /// A flag.
     Flag(bool),
     /// A number.
     Number(u64),
-    /// A name, a version, a message.
+    /// A name, version or message.
     Text(String),
-    /// A value, a context, a token.
+    /// A value, context or token.
     Bytes(Bytes),
     /// Values in any order.
     Set(Vec<Bytes>),
 }
 
-/// The parts by their names.
+/// The fields of a result by name.
 pub type Items = BTreeMap<&'static str, Item>;
 
-/// What an operation shows.
+/// The result of an operation.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Shown {
-    /// Nothing, or no value.
+    /// No result, or an absent value.
     None,
-    /// Whether something is so.
+    /// A boolean result.
     Flag(bool),
-    /// Something with parts.
+    /// A result with fields.
     Items(Items),
-    /// An error, with parts.
+    /// An error and its fields.
     Failed(Items),
     /// The results of a multi-call.
     Each(Vec<Shown>),
@@ -159,7 +159,7 @@ fn number(number: Option<u64>) -> Item {
     number.map_or(Item::None, Item::Number)
 }
 
-/// Bytes as a case writes them: text, `{"hex": digits}`, or `{"repeat": text, "times": n}`.
+/// Parses a case's notation for bytes: text, `{"hex": digits}` or `{"repeat": text, "times": n}`.
 pub fn bytes(written: &Value) -> Option<Bytes> {
     match written {
         Value::String(text) => Some(text.clone().into()),
@@ -179,10 +179,10 @@ pub fn bytes(written: &Value) -> Option<Bytes> {
     }
 }
 
-/// What is shown but not expected; `saved` are the items that earlier steps have saved.
+/// Compares a result with its expectation. `saved` holds the items saved by earlier steps.
 ///
 /// # Errors
-/// Says what differs.
+/// Describes the first difference.
 pub fn expect(
     expected: &Value,
     shown: &Shown,
@@ -231,7 +231,7 @@ fn is_expected(name: &str, expected: &Value, item: &Item, saved: &BTreeMap<Strin
     match (expected, item) {
         (Value::Null, Item::None) => true,
         (Value::Bool(flag), Item::Flag(shown)) => flag == shown,
-        // Whether there is one.
+        // A boolean expectation for any other field tests its presence.
         (Value::Bool(flag), item) => *flag == (*item != Item::None),
         (Value::Number(number), Item::Number(shown)) => number.as_u64() == Some(*shown),
         (Value::String(text), Item::Text(shown)) if name == "says" => shown.contains(text.as_str()),
@@ -243,7 +243,7 @@ fn is_expected(name: &str, expected: &Value, item: &Item, saved: &BTreeMap<Strin
             shown.sort();
             values == shown
         }
-        // Any of them.
+        // A list of alternatives.
         (Value::Array(values), item) => {
             let mut values = values.iter();
             values.any(|value| is_expected(name, value, item, saved))
@@ -253,7 +253,7 @@ fn is_expected(name: &str, expected: &Value, item: &Item, saved: &BTreeMap<Strin
     }
 }
 
-/// Megabytes help nobody who reads why a case failed.
+/// Formats a value for a failure message, truncated to 600 characters.
 pub fn short(shown: &impl std::fmt::Debug) -> String {
     format!("{shown:?}").chars().take(600).collect()
 }

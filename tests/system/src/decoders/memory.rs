@@ -1,24 +1,24 @@
-//! How much memory a piece of code takes.
+//! Measures the peak memory use of a closure.
 
-// An allocator cannot be written without; this one only counts and leaves the work to the system.
-#![expect(unsafe_code, reason = "the trait of allocators is unsafe")]
+// An allocator needs `unsafe`. This one only counts, and delegates to the system allocator.
+#![expect(unsafe_code, reason = "`GlobalAlloc` is an unsafe trait")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
-/// An allocator that counts. Where a program does not make it the global one, nothing is counted
-/// and [`peak_of`] says 0.
+/// A counting allocator. Unless a program installs it as the global allocator, [`peak_of`]
+/// returns 0.
 #[derive(Debug)]
 pub struct Counting;
 
-// A thread's own count, so that tests side by side do not disturb each other. Constants without
-// destructors: reading them never allocates.
+// The counters are per thread, so that parallel tests do not interfere. They are `const` and have
+// no destructors, so reading them never allocates.
 thread_local! {
     static HELD: Cell<isize> = const { Cell::new(0) };
     static PEAK: Cell<isize> = const { Cell::new(0) };
 }
 
-/// Runs this, and says how many bytes of memory it held at most beyond what was held before.
+/// Runs the closure, and returns its result and its peak additional memory in bytes.
 pub fn peak_of<T>(run: impl FnOnce() -> T) -> (T, usize) {
     let before = HELD.get();
     PEAK.set(before);
@@ -26,37 +26,37 @@ pub fn peak_of<T>(run: impl FnOnce() -> T) -> (T, usize) {
     (result, usize::try_from(PEAK.get() - before).unwrap_or(0))
 }
 
-/// Notes that so many bytes more are held, or fewer.
-fn note(bytes: isize) {
+/// Records a change in the number of allocated bytes.
+fn record_change(bytes: isize) {
     let held = HELD.get() + bytes;
     HELD.set(held);
     PEAK.set(PEAK.get().max(held));
 }
 
-// SAFETY: every call is handed to the system's allocator as it came.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        note(layout.size() as isize);
-        // SAFETY: the caller keeps the promises of `GlobalAlloc::alloc`.
+        record_change(layout.size() as isize);
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        note(layout.size() as isize);
+        record_change(layout.size() as isize);
         // SAFETY: as above.
         unsafe { System.alloc_zeroed(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        note(-(layout.size() as isize));
-        // SAFETY: as above; the pointer is of the system's allocator, as all are.
+        record_change(-(layout.size() as isize));
+        // SAFETY: as above; every pointer comes from the system allocator.
         unsafe { System.dealloc(pointer, layout) }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // Both may be held at once while the content moves.
-        note(size as isize);
-        note(-(layout.size() as isize));
+        // Both allocations may be live while the contents are copied.
+        record_change(size as isize);
+        record_change(-(layout.size() as isize));
         // SAFETY: as above.
         unsafe { System.realloc(pointer, layout, size) }
     }

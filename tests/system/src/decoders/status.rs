@@ -1,4 +1,4 @@
-//! Checks of the decoders of what servers say of themselves.
+//! Checks for the decoders of node status messages.
 
 use super::messages::round_trip;
 use annulet_protocol::codec::{decode_status, decode_stop_reply};
@@ -26,7 +26,7 @@ pub(super) fn stop_reply(bytes: &[u8]) -> bool {
     };
     assert!(reply.reasons.len() <= STOP_REASONS_MAX);
     let content: usize = reply.reasons.iter().map(|one| one.message.len()).sum();
-    assert!(content <= bytes.len(), "{content} bytes out of nothing");
+    assert!(content <= bytes.len(), "{content} bytes exceed the input");
     true
 }
 

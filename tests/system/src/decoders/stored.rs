@@ -1,7 +1,7 @@
-//! Checks of what reads a store's entries.
+//! Checks for the decoders of stored entries.
 //!
-//! An entry ends with a checksum, which hardly any mutation matches. So these bytes are read as
-//! they are, and once more with the checksums put right: then all that is behind them is reached.
+//! An entry ends with a checksum, which almost no mutation matches. Each input is therefore decoded
+//! twice: unchanged, and with corrected checksums, to reach the code behind the checksum test.
 
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{parse_storage_key, storage_key};
@@ -17,7 +17,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 const CHECKSUM_BYTES: usize = 4;
-/// Bytes before the ids of the owners of a kept record: format, flags, time, epoch, number.
+/// The bytes before the replica ids in a stored hint: format, flags, time, epoch, count.
 const KEPT_HEAD_BYTES: usize = 20;
 const VERSION_BYTES: usize = 32;
 /// The flag of a stored record whose operation's client is not its writer.
@@ -25,8 +25,11 @@ const OTHER_CLIENT: u8 = 1 << 2;
 
 pub(super) fn record(bytes: &[u8]) -> bool {
     let as_it_is = layout::decode(Bytes::copy_from_slice(bytes));
-    assert!(as_it_is.is_err() || is_sealed(bytes), "damage went unseen");
-    let Ok(stored) = layout::decode(sealed(bytes)) else {
+    assert!(
+        as_it_is.is_err() || is_sealed(bytes),
+        "undetected corruption"
+    );
+    let Ok(stored) = layout::decode(with_checksum(bytes)) else {
         return false;
     };
     if let Ok(as_it_is) = as_it_is {
@@ -39,14 +42,17 @@ pub(super) fn record(bytes: &[u8]) -> bool {
         StoredValue::Gone => layout::encode_gone(&stored.head),
     };
     check_same_bytes(bytes, &again, &stored.head);
-    assert_eq!(layout::decode(again), Ok(stored), "written and read again");
+    assert_eq!(layout::decode(again), Ok(stored), "round trip");
     true
 }
 
-/// There is one way to write an entry, but that a client that is the writer may be spelt out.
+/// The encoding is canonical, except that a client equal to the writer may be spelled out.
 fn check_same_bytes(bytes: &[u8], again: &[u8], head: &Head) {
     let spelt_out = bytes[1] & OTHER_CLIENT != 0 && head.op.client == head.version.writer;
-    assert!(spelt_out || again == sealed(bytes), "written otherwise");
+    assert!(
+        spelt_out || again == with_checksum(bytes),
+        "encoding differs"
+    );
 }
 
 fn is_apart(stored: &Stored) -> bool {
@@ -60,8 +66,8 @@ fn whole(stored: &Stored, value: Bytes) -> Bytes {
     })
 }
 
-/// The bytes are the version that is looked for (32), the length that the head says (8), then what
-/// is stored.
+/// The input is the expected version (32 bytes), the length from the record header (8 bytes), and
+/// then the stored bytes.
 pub(super) fn value(bytes: &[u8]) -> bool {
     let Some((version, rest)) = bytes.split_first_chunk::<VERSION_BYTES>() else {
         return false;
@@ -80,8 +86,8 @@ pub(super) fn value(bytes: &[u8]) -> bool {
     true
 }
 
-/// A value that is long enough belongs to the version it begins with, has the length it has, and
-/// no other.
+/// A stored value that is long enough decodes only with the version that it starts with, and only
+/// with its own length.
 fn check_own_value(stored: &[u8]) {
     let Some((version, rest)) = stored.split_first_chunk::<VERSION_BYTES>() else {
         return;
@@ -92,12 +98,15 @@ fn check_own_value(stored: &[u8]) {
     };
     let value = read(&version, rest.len()).expect("its own version and length");
     assert_eq!(value, rest);
-    assert!(read(&version, rest.len() + 1).is_err(), "another length");
+    assert!(
+        read(&version, rest.len() + 1).is_err(),
+        "wrong length accepted"
+    );
     let other = Version {
         checksum: !version.checksum,
         ..version
     };
-    assert!(read(&other, rest.len()).is_err(), "another version");
+    assert!(read(&other, rest.len()).is_err(), "wrong version accepted");
     let head = Head {
         version,
         op: OpId::default(),
@@ -123,14 +132,17 @@ fn version_of(bytes: &[u8; VERSION_BYTES]) -> Version {
 
 pub(super) fn siblings(bytes: &[u8]) -> bool {
     let as_it_is = siblings_layout::decode(Bytes::copy_from_slice(bytes));
-    assert!(as_it_is.is_err() || is_sealed(bytes), "damage went unseen");
-    let Ok(stored) = siblings_layout::decode(sealed(bytes)) else {
+    assert!(
+        as_it_is.is_err() || is_sealed(bytes),
+        "undetected corruption"
+    );
+    let Ok(stored) = siblings_layout::decode(with_checksum(bytes)) else {
         return false;
     };
     for now_ms in [1, u64::MAX] {
         let mut values = stored.record.iter();
         let expired = values.any(|one| one.write.is_expired(now_ms));
-        let told = siblings_layout::first_expiry_ms(sealed(bytes));
+        let told = siblings_layout::first_expiry_ms(with_checksum(bytes));
         let told = told.map(|ms| ms.is_some_and(|ms| ms <= now_ms));
         assert_eq!(told, Ok(expired), "at {now_ms}");
     }
@@ -138,18 +150,17 @@ pub(super) fn siblings(bytes: &[u8]) -> bool {
         Some(apart) => siblings_layout::encode_apart(&stored.record, apart, stored.marks),
         None => siblings_layout::encode_whole(&stored.record, stored.marks),
     };
-    assert_eq!(
-        siblings_layout::decode(again),
-        Ok(stored),
-        "written and read again"
-    );
+    assert_eq!(siblings_layout::decode(again), Ok(stored), "round trip");
     true
 }
 
 pub(super) fn register(bytes: &[u8]) -> bool {
     let as_it_is = register::decode(Bytes::copy_from_slice(bytes));
-    assert!(as_it_is.is_err() || is_sealed(bytes), "damage went unseen");
-    let Ok(stored) = register::decode(sealed(bytes)) else {
+    assert!(
+        as_it_is.is_err() || is_sealed(bytes),
+        "undetected corruption"
+    );
+    let Ok(stored) = register::decode(with_checksum(bytes)) else {
         return false;
     };
     if let Ok(as_it_is) = as_it_is {
@@ -164,12 +175,8 @@ pub(super) fn register(bytes: &[u8]) -> bool {
         assert!(inline <= bytes.len());
     }
     let again = register::encode(&stored);
-    assert_eq!(again, sealed(bytes), "written otherwise");
-    assert_eq!(
-        register::decode(again),
-        Ok(stored),
-        "written and read again"
-    );
+    assert_eq!(again, with_checksum(bytes), "encoding differs");
+    assert_eq!(register::decode(again), Ok(stored), "round trip");
     true
 }
 
@@ -180,11 +187,11 @@ pub(super) fn log(bytes: &[u8]) -> bool {
     let entries: Vec<_> = log.iter().collect();
     assert!(entries.len() <= LOG_MAX);
     if let Some(last) = entries.last().filter(|_| entries.len() < LOG_MAX) {
-        // One more entry writes them all again.
+        // Appending an entry re-encodes all of them.
         let mut more = log.clone();
         let at = last.at.next(last.at.proposer);
         more.push(Entry { at, ..*last });
-        assert!(more.bytes().starts_with(bytes), "written otherwise");
+        assert!(more.bytes().starts_with(bytes), "encoding differs");
     }
     for entry in entries {
         assert!(log.is_complete_since(entry.at) && log.find(&entry.op).is_some());
@@ -194,8 +201,11 @@ pub(super) fn log(bytes: &[u8]) -> bool {
 
 pub(super) fn kept(bytes: &[u8]) -> bool {
     let as_it_is = StoredHint::decode(Bytes::copy_from_slice(bytes));
-    assert!(as_it_is.is_err() || is_sealed(bytes), "damage went unseen");
-    let Ok(kept) = StoredHint::decode(sealed(&with_inner_checksum(bytes))) else {
+    assert!(
+        as_it_is.is_err() || is_sealed(bytes),
+        "undetected corruption"
+    );
+    let Ok(kept) = StoredHint::decode(with_checksum(&with_inner_checksum(bytes))) else {
         return false;
     };
     assert!(kept.owners.len() <= OWNERS_MAX);
@@ -208,23 +218,19 @@ pub(super) fn kept(bytes: &[u8]) -> bool {
     let mut tally = Tally::default();
     tally.add(b"key", &kept);
     tally.remove(b"key", &kept);
-    assert_eq!(tally, Tally::default(), "added and removed");
+    assert_eq!(tally, Tally::default(), "remove must undo add");
     let again = kept.encode();
     let record = KEPT_HEAD_BYTES + 8 * kept.owners.len();
-    assert_eq!(again[..record], bytes[..record], "written otherwise");
+    assert_eq!(again[..record], bytes[..record], "encoding differs");
     let record = |bytes: &[u8]| bytes[record..bytes.len() - CHECKSUM_BYTES].to_vec();
     if let HintRecord::Lww(of) = &kept.record {
         check_same_bytes(&record(bytes), &record(&again), &of.head);
     }
-    assert_eq!(
-        StoredHint::decode(again),
-        Ok(kept),
-        "written and read again"
-    );
+    assert_eq!(StoredHint::decode(again), Ok(kept), "round trip");
     true
 }
 
-/// The bytes of a kept record with the checksum of the record in it put right.
+/// Returns the stored hint with the checksum of its inner record corrected.
 fn with_inner_checksum(bytes: &[u8]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     let Some(owners) = bytes.get(KEPT_HEAD_BYTES - 2..KEPT_HEAD_BYTES) else {
@@ -233,7 +239,7 @@ fn with_inner_checksum(bytes: &[u8]) -> Vec<u8> {
     let start = KEPT_HEAD_BYTES + 8 * usize::from(u16::from_be_bytes([owners[0], owners[1]]));
     let end = bytes.len().saturating_sub(CHECKSUM_BYTES);
     if let Some(record) = bytes.get_mut(start..end) {
-        let right = sealed(record);
+        let right = with_checksum(record);
         record.copy_from_slice(&right[..record.len()]);
     }
     bytes
@@ -241,27 +247,30 @@ fn with_inner_checksum(bytes: &[u8]) -> Vec<u8> {
 
 pub(super) fn tally(bytes: &[u8]) -> bool {
     let as_it_is = Tally::decode(Bytes::copy_from_slice(bytes));
-    assert!(as_it_is.is_err() || is_sealed(bytes), "damage went unseen");
-    let Ok(tally) = Tally::decode(sealed(bytes)) else {
+    assert!(
+        as_it_is.is_err() || is_sealed(bytes),
+        "undetected corruption"
+    );
+    let Ok(tally) = Tally::decode(with_checksum(bytes)) else {
         return false;
     };
     assert!(tally.waiting.len() * 16 <= bytes.len());
     let again = Tally::decode(tally.encode());
-    assert_eq!(again, Ok(tally), "written and read again");
+    assert_eq!(again, Ok(tally), "round trip");
     true
 }
 
 pub(super) fn key(bytes: &[u8]) -> bool {
     let Some((hash, bucket, key)) = parse_storage_key(bytes) else {
-        assert!(bytes.len() < 12, "long enough");
+        assert!(bytes.len() < 12, "a key of valid length was rejected");
         return false;
     };
     assert_eq!(storage_key(hash, bucket, key), bytes);
     true
 }
 
-/// The bytes with a last word that is the checksum over what is before it.
-fn sealed(bytes: &[u8]) -> Bytes {
+/// Returns the bytes with the trailing checksum corrected.
+fn with_checksum(bytes: &[u8]) -> Bytes {
     let content = &bytes[..bytes.len().saturating_sub(CHECKSUM_BYTES)];
     [content, &checksum(content)].concat().into()
 }

@@ -1,9 +1,9 @@
-//! The cases that clients of all languages have in common, by the façade that their packages wrap.
+//! Runs the conformance cases of all client languages against the facade that the bindings wrap.
 
 use annulet_tests::conformance::{Scene, run};
 
 #[test]
-fn the_facade_does_what_every_language_does() {
+fn facade_passes_the_conformance_cases() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let scene = runtime.block_on(Scene::start());
     let failed: Vec<_> = run(&scene)

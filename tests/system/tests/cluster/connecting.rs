@@ -1,4 +1,4 @@
-//! Clients in deployments: started before their servers, behind tunnels, and with certificates
+//! Clients in deployments: started before their nodes, behind tunnels, and with certificates
 //! that are renewed while they run.
 
 use annulet::{BucketOptions, ConnectOptions, ErrorKind, Level, Mode, Outcome, ScanOptions};
@@ -19,7 +19,7 @@ fn lazy(options: ConnectOptions) -> ConnectOptions {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_that_start_before_their_servers_work_once_those_are_up() {
+async fn clients_started_before_the_cluster_work_once_it_is_up() {
     let mut cluster = Cluster::prepared(Options::servers(1));
     let options = ConnectOptions::from(cluster.admin_profile());
     let once = options.connect().await.unwrap_err();
@@ -45,7 +45,7 @@ async fn clients_that_start_before_their_servers_work_once_those_are_up() {
         tokio::join!(waiting.get("k"), patient.connect(), cluster.start_all());
     assert_eq!(got, Ok(None));
     assert_eq!(connected.unwrap().view().members.len(), 1);
-    until("the hasty client works", async || {
+    until("the client with the short timeout works", async || {
         hasty.put("k", "v").await.is_ok()
     })
     .await;
@@ -78,7 +78,7 @@ async fn any_call_may_be_the_first_of_a_lazy_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_behind_a_tunnel_is_told_of_the_address_map_and_works_with_it() {
+async fn error_behind_a_tunnel_suggests_the_address_map_which_fixes_it() {
     let options = Options {
         relays: true,
         ..Options::servers(1)
@@ -114,7 +114,7 @@ async fn a_client_behind_a_tunnel_is_told_of_the_address_map_and_works_with_it()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_program_connects_from_environment_variables_alone() {
+async fn cli_connects_from_environment_variables_alone() {
     let cluster = Cluster::start(1).await;
     let (profile, empty) = (cluster.profile(), tempfile::tempdir().unwrap());
     let url = format!("annulet://{}/single", cluster.address(0));
@@ -137,10 +137,10 @@ async fn the_program_connects_from_environment_variables_alone() {
     assert_eq!(std::fs::read_dir(empty.path()).unwrap().count(), 0);
 }
 
-/// Replaces the certificate of the cluster's client by one that expires in three seconds.
+/// Replaces the test client's certificate with one that expires in three seconds.
 #[expect(
     clippy::disallowed_methods,
-    reason = "real servers check it by their clock"
+    reason = "real nodes check the expiry against their clocks"
 )]
 fn shorten_certificate(cluster: &Cluster) {
     let profile = cluster.profile();
@@ -192,14 +192,14 @@ async fn long_tier_a_renewed_certificate_is_used_without_a_restart_or_a_failed_c
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_that_were_cancelled_together_do_not_cost_the_connection() {
+async fn burst_of_cancelled_requests_does_not_close_the_connection() {
     let cluster = Cluster::start(1).await;
     let mut tls = (*wire::tls(&cluster, Some("tester"))).clone();
     tls.alpn_protocols = vec![b"h2".to_vec()];
     let mut stream = wire::connect(&cluster.address(0), &tls.into())
         .await
         .unwrap();
-    // A node finds them like this after a pause.
+    // After a pause, a node receives cancelled requests in a burst like this.
     let mut requests = frames::preface();
     for id in (1..400).step_by(2) {
         requests.extend(frames::headers(id, &frames::get("/healthz"), true));

@@ -1,4 +1,4 @@
-//! Servers on small disks: what is refused, what still works, and that nothing is lost.
+//! Nodes with full disks reject new data, keep serving reads and deletes, and lose nothing.
 
 use crate::capacity::expiring;
 use annulet::admin::BucketSpec;
@@ -14,7 +14,7 @@ const NODES: usize = 3;
 const DISK_BYTES: u64 = 160 << 20;
 const VALUE_BYTES: usize = 64 << 10;
 
-/// Three servers, each on a small disk of its own. `None` where the test goes without.
+/// Starts three nodes, each on its own small disk. Returns `None` if the test is skipped.
 async fn start() -> Option<(Vec<Disk>, Cluster)> {
     start_with(NODES).await
 }
@@ -45,7 +45,7 @@ async fn start_with(nodes: usize) -> Option<(Vec<Disk>, Cluster)> {
 }
 
 fn value(number: usize) -> Bytes {
-    // Not to be made smaller by compression.
+    // Pseudo-random, so that compression cannot shrink it.
     let mut state = number as u64 ^ 0x9e37_79b9_7f4a_7c15;
     let random = std::iter::repeat_with(|| {
         state ^= state << 13;
@@ -56,21 +56,21 @@ fn value(number: usize) -> Bytes {
     random.take(VALUE_BYTES).collect()
 }
 
-/// Puts values until they are refused, and gives how many were taken.
+/// Writes values until one is rejected, and returns the number accepted.
 async fn fill(bucket: &Bucket) -> usize {
     for number in 0.. {
         let all = write_at(Level::All);
         let put = bucket.put_with(format!("k{number}"), value(number), &all);
         if let Err(error) = put.await {
             assert_eq!(error.kind(), ErrorKind::Overloaded, "{error}");
-            assert!(error.message().contains("disk"), "it says why: {error}");
-            assert!(error.is_retryable(), "somebody may make room: {error}");
+            assert!(error.message().contains("disk"), "no reason given: {error}");
+            assert!(error.is_retryable(), "space may be freed later: {error}");
             return number;
         }
         let most = DISK_BYTES as usize / VALUE_BYTES;
-        assert!(number < most, "more was taken than there is room for");
+        assert!(number < most, "more was accepted than fits on the disk");
     }
-    unreachable!("the numbers do not end");
+    unreachable!("the range is unbounded");
 }
 
 async fn states(client: &Client) -> Vec<&'static str> {
@@ -82,8 +82,8 @@ async fn states(client: &Client) -> Vec<&'static str> {
         .collect()
 }
 
-/// Checks that all that was taken is there, on each server.
-async fn all_there(bucket: &Bucket, deleted: usize, taken: usize) {
+/// Reads all `taken` keys at `all`. The first `deleted` must be absent, and the rest intact.
+async fn check_all_readable(bucket: &Bucket, deleted: usize, taken: usize) {
     for number in 0..taken {
         let key = format!("k{number}");
         let entry = bucket.get_with(&key, &read_at(Level::All)).await;
@@ -94,16 +94,16 @@ async fn all_there(bucket: &Bucket, deleted: usize, taken: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_full_disks_take_deletes_and_lose_nothing() {
+async fn long_tier_full_disks_accept_deletes_and_lose_nothing() {
     let Some((_disks, mut cluster)) = start().await else {
         return;
     };
     let client = cluster.client().await;
     let bucket = client.bucket("default");
     let taken = fill(&bucket).await;
-    assert!(taken >= 300, "only {taken} values were taken");
+    assert!(taken >= 300, "only {taken} values were accepted");
     let (mut more, noise) = (0, value(0));
-    until("all say that they are full", async || {
+    until("two nodes report a full disk", async || {
         // A full node frees its write-ahead log and overwritten values, so only new keys refill it.
         while bucket.put(format!("m{more}"), noise.clone()).await.is_ok() {
             more += 1;
@@ -116,9 +116,9 @@ async fn long_tier_full_disks_take_deletes_and_lose_nothing() {
             >= 2
     })
     .await;
-    all_there(&bucket, 0, taken).await;
+    check_all_readable(&bucket, 0, taken).await;
 
-    // As a crash finds it.
+    // Crash and restart with full disks.
     for node in 0..NODES {
         cluster.kill(node);
     }
@@ -127,7 +127,7 @@ async fn long_tier_full_disks_take_deletes_and_lose_nothing() {
     }
     let client = cluster.client().await;
     let bucket = client.bucket("default");
-    all_there(&bucket, 0, taken).await;
+    check_all_readable(&bucket, 0, taken).await;
     let deleted = taken * 3 / 4;
     for number in 0..deleted {
         bucket
@@ -135,16 +135,16 @@ async fn long_tier_full_disks_take_deletes_and_lose_nothing() {
             .await
             .unwrap();
     }
-    all_there(&bucket, deleted, taken).await;
-    until("deletes make room", async || {
+    check_all_readable(&bucket, deleted, taken).await;
+    until("deletes free space", async || {
         bucket.put("after", value(0)).await.is_ok()
     })
     .await;
-    all_there(&bucket, deleted, taken).await;
+    check_all_readable(&bucket, deleted, taken).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_a_server_whose_disk_others_filled_comes_up_and_serves() {
+async fn long_tier_node_starts_and_serves_on_a_disk_filled_by_other_files() {
     let Some((disks, mut cluster)) = start().await else {
         return;
     };
@@ -160,7 +160,7 @@ async fn long_tier_a_server_whose_disk_others_filled_comes_up_and_serves() {
     for node in 0..NODES {
         let unflushed =
             async || wire::metric_of(&cluster, node, "annulet_store_memtable_bytes").await;
-        until("the flushes end", async || {
+        until("the flushes finish", async || {
             unflushed().await < f64::from(1 << 20)
         })
         .await;
@@ -176,21 +176,21 @@ async fn long_tier_a_server_whose_disk_others_filled_comes_up_and_serves() {
     }
     let client = cluster.client().await;
     let bucket = client.bucket("default");
-    until("all say that they are full", async || {
+    until("all nodes report a full disk", async || {
         states(&client).await == ["full"; NODES]
     })
     .await;
-    all_there(&bucket, 0, taken).await;
+    check_all_readable(&bucket, 0, taken).await;
     bucket
         .delete_with("k0", &write_at(Level::All))
         .await
         .unwrap();
-    all_there(&bucket, 1, taken).await;
+    check_all_readable(&bucket, 1, taken).await;
 
     for path in junk {
         std::fs::remove_file(path).unwrap();
     }
-    until("there is room again", async || {
+    until("writes are accepted again", async || {
         bucket.put("k0", "v").await.is_ok()
     })
     .await;
@@ -199,7 +199,7 @@ async fn long_tier_a_server_whose_disk_others_filled_comes_up_and_serves() {
 
 /// Values of this size are stored inside their records, so a delete overwrites them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_a_disk_full_of_small_values_takes_new_ones_after_deletes_and_stops() {
+async fn long_tier_deleting_small_values_frees_a_full_disk() {
     const BATCH: usize = 16;
     const SMALL_BYTES: usize = 4_000;
     let Some((_disks, mut cluster)) = start_with(1).await else {
@@ -225,7 +225,7 @@ async fn long_tier_a_disk_full_of_small_values_takes_new_ones_after_deletes_and_
         deleted.unwrap();
     }
     for batch in batches + 1..batches * 7 / 4 {
-        until("deletes make room", async || is_taken(batch).await).await;
+        until("deletes free space", async || is_taken(batch).await).await;
     }
     assert!(cluster.stop(0), "{}", cluster.log(0));
 }

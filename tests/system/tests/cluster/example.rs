@@ -16,7 +16,7 @@ async fn sessions(bucket: &Bucket) -> Vec<ScanEntry> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_login_outlives_the_app_and_a_server_and_ends_with_a_logout() {
+async fn login_survives_an_app_restart_and_a_node_crash_until_logout() {
     let mut cluster = Cluster::start(3).await;
     for name in ["default", "strong"] {
         let mut visitor = Visitor::default();
@@ -109,7 +109,7 @@ impl App {
             .expect("`make test-cluster` builds the examples");
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
         let line = timeout(PATIENCE, lines.next_line()).await.unwrap();
-        let line = line.unwrap().expect("it listens");
+        let line = line.unwrap().expect("the example printed no address");
         let address = line.strip_prefix("listening on http://");
         let address = address.unwrap_or_else(|| panic!("{line}")).to_owned();
         Self {
@@ -145,7 +145,7 @@ impl Visitor {
         self.ask(app, &format!("POST {path}"), form).await
     }
 
-    /// Status and text of the answer.
+    /// Sends a request, and returns the status and body of the response.
     async fn ask(&mut self, app: &App, what: &str, form: &str) -> String {
         let request = format!(
             "{what} HTTP/1.1\r\nhost: {}\r\ncookie: {}\r\ncontent-length: {}\r\n\
@@ -159,7 +159,7 @@ impl Visitor {
         let mut answer = String::new();
         let read = timeout(PATIENCE, stream.read_to_string(&mut answer));
         read.await.unwrap().unwrap();
-        let (head, text) = answer.split_once("\r\n\r\n").expect("an answer");
+        let (head, text) = answer.split_once("\r\n\r\n").expect("an HTTP response");
         if let Some((_, changed)) = head.split_once("set-cookie: ") {
             self.cookie = changed.split(';').next().unwrap().to_owned();
         }

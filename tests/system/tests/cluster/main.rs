@@ -1,4 +1,4 @@
-//! Real server processes. One program for them all: each would compile and link the client anew.
+//! Tests on real node processes. They share one binary, so the client is built and linked once.
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
 mod access;

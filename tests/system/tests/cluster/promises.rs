@@ -1,4 +1,4 @@
-//! Real server processes under a real client: what is acknowledged survives, deadlines hold.
+//! Basic guarantees on real nodes: acknowledged writes survive, and deadlines hold.
 
 use crate::buckets::write_file_at_base_level;
 use annulet::{Client, ErrorKind, Level, Outcome, ReadOptions, WriteOptions};
@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// Writers that put one key after the other at quorum and remember what was acknowledged.
+/// Writers that put new keys at quorum and record the acknowledged writes.
 struct Load {
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicUsize>,
@@ -50,10 +50,10 @@ impl Load {
         }
     }
 
-    /// Waits for so many more acknowledgements.
+    /// Waits for this many more acknowledgements.
     async fn goes_on(&self, more: usize) {
         let target = self.acknowledged.load(Ordering::Relaxed) + more;
-        until("the load goes on", async || {
+        until("more writes are acknowledged", async || {
             self.acknowledged.load(Ordering::Relaxed) >= target
         })
         .await;
@@ -70,7 +70,7 @@ impl Load {
     }
 }
 
-async fn all_there(client: &Client, kept: &[(String, Bytes)], options: &ReadOptions) {
+async fn check_all_readable(client: &Client, kept: &[(String, Bytes)], options: &ReadOptions) {
     let keys = kept.iter().map(|(key, _)| Bytes::from(key.clone()));
     let found = client.bucket("default").multi_get_with(keys, options).await;
     for ((key, value), entry) in kept.iter().zip(found) {
@@ -84,7 +84,7 @@ async fn all_there(client: &Client, kept: &[(String, Bytes)], options: &ReadOpti
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_acknowledged_write_is_lost_when_a_server_is_killed_and_comes_back() {
+async fn no_acknowledged_write_is_lost_when_nodes_are_killed_and_restarted() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let load = Load::start(&client, 16);
@@ -94,27 +94,27 @@ async fn no_acknowledged_write_is_lost_when_a_server_is_killed_and_comes_back() 
     cluster.restart(1).await;
     load.goes_on(500).await;
     let kept = load.stop().await;
-    all_there(&client, &kept, &read_at(Level::Quorum)).await;
-    // Reads at `all` bring the server that was away up to date ...
-    all_there(&client, &kept, &read_at(Level::All)).await;
-    // ... so that any one of the others may go now.
+    check_all_readable(&client, &kept, &read_at(Level::Quorum)).await;
+    // Reads at `all` repair the node that was down ...
+    check_all_readable(&client, &kept, &read_at(Level::All)).await;
+    // ... so that either of the others can fail now.
     for node in [0, 2] {
         cluster.kill(node);
-        all_there(&client, &kept, &read_at(Level::Quorum)).await;
+        check_all_readable(&client, &kept, &read_at(Level::Quorum)).await;
         cluster.restart(node).await;
     }
-    // All at once: what was acknowledged was on disk.
+    // Kill all nodes at once, to show that acknowledged writes were on disk.
     for node in 0..3 {
         cluster.kill(node);
     }
     for node in 0..3 {
         cluster.restart(node).await;
     }
-    all_there(&client, &kept, &read_at(Level::Quorum)).await;
+    check_all_readable(&client, &kept, &read_at(Level::Quorum)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn deadlines_hold_while_servers_are_stopped() {
+async fn deadlines_hold_while_nodes_are_paused() {
     let cluster = Cluster::start(3).await;
     // A call that waits for a stopped node, or ignores its own timeout, outlasts `PATIENCE`.
     let mut profile = cluster.profile();
@@ -125,9 +125,12 @@ async fn deadlines_hold_while_servers_are_stopped() {
     cluster.signal(0, "STOP");
     for round in 0..20 {
         let put = timeout(PATIENCE, bucket.put(format!("k{round}"), "v")).await;
-        put.expect("in time").expect("two of three are enough");
+        put.expect("the put hung")
+            .expect("two of three are a quorum");
         let entry = timeout(PATIENCE, bucket.get("k")).await;
-        let entry = entry.expect("in time").expect("two of three are enough");
+        let entry = entry
+            .expect("the get hung")
+            .expect("two of three are a quorum");
         assert_eq!(entry.unwrap().value, "v");
     }
     let limit = Duration::from_millis(500);
@@ -141,7 +144,7 @@ async fn deadlines_hold_while_servers_are_stopped() {
     };
     let error = timeout(PATIENCE, bucket.put_with("k", "w", &all))
         .await
-        .expect("in time");
+        .expect("the put hung");
     let error = error.unwrap_err();
     assert_eq!(
         (error.kind(), error.outcome()),
@@ -150,7 +153,7 @@ async fn deadlines_hold_while_servers_are_stopped() {
     cluster.signal(1, "STOP");
     for _ in 0..3 {
         let get = timeout(PATIENCE, bucket.get_with("k", &reads)).await;
-        let error = get.expect("in time").unwrap_err();
+        let error = get.expect("the get hung").unwrap_err();
         assert!(error.is_retryable(), "{error}");
     }
     cluster.signal(0, "CONT");
@@ -162,7 +165,7 @@ async fn deadlines_hold_while_servers_are_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_is_not_applied_when_no_server_can_be_reached() {
+async fn write_is_not_applied_when_no_node_is_reachable() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let bucket = client.bucket("default");
@@ -183,8 +186,8 @@ async fn a_write_is_not_applied_when_no_server_can_be_reached() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_was_away_is_repaired_by_reads() {
-    // Without hints and anti-entropy, only reads can bring it what it misses.
+async fn read_repair_updates_a_replica_that_was_unreachable() {
+    // Without hints and anti-entropy, only read repair can update the stale replica.
     let mut cluster = Cluster::start_with(Options {
         limits: "hint_bytes = 0\nrepair_ms = 600000".into(),
         relays: true,
@@ -198,7 +201,7 @@ async fn a_server_that_was_away_is_repaired_by_reads() {
         .await
         .unwrap();
     cluster.relay(2).set(Passage::Refused);
-    // The write itself goes on looking for the third owner until its deadline; let that pass.
+    // The write retries the third replica until its deadline, so wait for that to pass.
     let limit = Duration::from_millis(100);
     let write = WriteOptions {
         timeout: Some(limit),
@@ -220,8 +223,8 @@ async fn a_server_that_was_away_is_repaired_by_reads() {
     until("a repair is sent", async || client.statistics().repairs > 0).await;
     cluster.kill(0);
     cluster.kill(1);
-    // The read had enough owners to return; the repair of the last one was on its way.
-    until("the last server has it", async || {
+    // The read returned once enough replicas had the value. The last repair may be in flight.
+    until("the last replica has the value", async || {
         let entry = bucket.get_with("k", &read_at(Level::One)).await;
         entry.is_ok_and(|entry| entry.is_some_and(|entry| entry.value == "new"))
     })
@@ -231,7 +234,7 @@ async fn a_server_that_was_away_is_repaired_by_reads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn values_of_every_size_come_back_as_they_were() {
+async fn values_of_every_size_round_trip() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let bucket = client.bucket("default");
@@ -327,7 +330,7 @@ async fn idle_connections_are_closed_and_resumed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_connection_makes_room_for_another_at_once() {
+async fn idle_connection_is_evicted_at_the_client_connection_limit() {
     let cluster = Cluster::start(1).await;
     let client = cluster
         .client_with(|config| config.connections_max = 1)
@@ -344,7 +347,7 @@ async fn an_idle_connection_makes_room_for_another_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_cached_view_finds_the_cluster_when_the_seeds_are_gone_unless_they_were_changed() {
+async fn cached_view_replaces_dead_seeds_unless_the_seed_list_changed() {
     let mut cluster = Cluster::start(3).await;
     let cache = cluster.folder().join("view.cache");
     let mut profile = cluster.profile();
@@ -361,7 +364,7 @@ async fn the_cached_view_finds_the_cluster_when_the_seeds_are_gone_unless_they_w
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_of_another_authority_is_told_so() {
+async fn mismatched_ca_is_reported_as_unauthorized() {
     let cluster = Cluster::start(1).await;
     let other = Cluster::start(1).await;
     let mut profile = cluster.profile();
@@ -382,7 +385,7 @@ async fn a_client_of_another_authority_is_told_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn buckets_and_levels_that_cannot_be_are_refused() {
+async fn unknown_buckets_and_impossible_levels_are_rejected() {
     let cluster = Cluster::start(2).await;
     let client = cluster.client().await;
     let error = client.bucket("nowhere").get("k").await.unwrap_err();
@@ -421,7 +424,7 @@ async fn a_client_follows_a_newer_cluster_file() {
         ErrorKind::InvalidInput
     );
     write_file_at_base_level(&cluster, 2, "[[bucket]]\nnumber = 9\nname = \"fresh\"\n");
-    // One after the other: in between, servers of two epochs answer, and no quorum mixes them.
+    // Restart one at a time. Meanwhile nodes of two epochs answer, and no quorum mixes them.
     for node in 0..3 {
         assert!(cluster.stop(node), "{}", cluster.log(node));
         cluster.restart(node).await;
@@ -437,7 +440,7 @@ async fn a_client_follows_a_newer_cluster_file() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn closing_a_client_waits_for_the_last_owner() {
+async fn closing_a_client_waits_for_the_last_replica() {
     let cluster = Cluster::start(3).await;
     for number in 0..30 {
         let client = cluster.client().await;
@@ -448,7 +451,7 @@ async fn closing_a_client_waits_for_the_last_owner() {
             .unwrap();
         client.close().await;
     }
-    // Every single owner has every key.
+    // Each replica has every key.
     let client = cluster.client_with(|config| config.check_one_in = 0).await;
     for node in 0..3 {
         for other in (0..3).filter(|other| *other != node) {
@@ -469,7 +472,7 @@ async fn closing_a_client_waits_for_the_last_owner() {
     }
 }
 
-/// Collects the names of the spans that begin.
+/// Collects the names of new spans.
 #[derive(Clone, Default)]
 struct Spans(Arc<std::sync::Mutex<Vec<&'static str>>>);
 

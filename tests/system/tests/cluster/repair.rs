@@ -1,4 +1,4 @@
-//! Anti-entropy between real servers, with no hints and no read repair.
+//! Anti-entropy between real nodes, with no hints and no read repair.
 
 use annulet::{BucketOptions, Client, Level, Mode, ReadOptions, WriteOptions};
 use annulet_tests::cluster::calls::{read_at, until, until_within};
@@ -27,7 +27,7 @@ async fn start_without_hints() -> Cluster {
     Cluster::start_with(options).await
 }
 
-/// Waits until a restarted server has everything that the other two hold.
+/// Waits until a restarted node has everything that the other two hold.
 async fn until_compared(cluster: &Cluster, node: usize) {
     until_within(Duration::from_secs(60), "a comparison", async || {
         let lags = wire::repair_report(cluster, node).await.lags;
@@ -48,7 +48,7 @@ async fn a_replica_that_missed_writes_gets_them_in_every_mode() {
     }
     admin.close().await;
     assert!(cluster.stop(2));
-    // The writer's retries end with its runtime, or they would reach the restarted server.
+    // The writer's retries stop with its runtime, or they would reach the restarted node.
     let profile = cluster.profile();
     let write = async move {
         let client = Client::connect(profile).await.unwrap();
@@ -63,7 +63,7 @@ async fn a_replica_that_missed_writes_gets_them_in_every_mode() {
     };
     let writer = move || tokio::runtime::Runtime::new().unwrap().block_on(write);
     tokio::task::spawn_blocking(writer).await.unwrap();
-    until("the lag shows", async || {
+    until("repair lag is reported", async || {
         wire::metric_of(&cluster, 0, "annulet_repair_lag_seconds").await >= 1.0
     })
     .await;

@@ -1,4 +1,4 @@
-//! Scans of a bucket on real servers, and times to live that are renewed.
+//! Bucket scans and TTL renewal on real nodes.
 
 use annulet::{
     Bucket, ErrorKind, Level, ReadOptions, Scan, ScanEntry, ScanOptions, Ttl, WriteOptions,
@@ -9,10 +9,11 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Longer than what comes along with its key.
+/// Too large for a scan to return inline with its key.
 const LONG: usize = 100_000;
 
-/// Puts so many keys, some with long values, some with times to live, and deletes a few.
+/// Writes `keys` entries, some with large values, and returns them. Also writes keys that expire
+/// at once and keys that it deletes.
 async fn fill(bucket: &Bucket, keys: usize) -> BTreeMap<Bytes, Bytes> {
     let value = |number: usize| match number % 50 {
         7 => Bytes::from(vec![number as u8; LONG + number]),
@@ -41,8 +42,8 @@ async fn fill(bucket: &Bucket, keys: usize) -> BTreeMap<Bytes, Bytes> {
     all.into_iter().collect()
 }
 
-/// All entries to the end, however often a page has to be asked for.
-async fn rest(scan: &mut Scan) -> Vec<ScanEntry> {
+/// Collects all remaining entries, retrying pages that fail.
+async fn collect_remaining(scan: &mut Scan) -> Vec<ScanEntry> {
     let mut entries = Vec::new();
     loop {
         match scan.next_page().await {
@@ -60,12 +61,12 @@ fn values(entries: Vec<ScanEntry>) -> BTreeMap<Bytes, Bytes> {
     let count = entries.len();
     let value = |entry: ScanEntry| (entry.key, entry.value.expect("a value"));
     let values: BTreeMap<_, _> = entries.into_iter().map(value).collect();
-    assert_eq!(values.len(), count, "no key comes twice");
+    assert_eq!(values.len(), count, "a key was returned twice");
     values
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_scan_gives_everything_once_and_goes_on_from_any_cursor() {
+async fn scan_returns_each_key_once_and_resumes_from_a_cursor() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let bucket = client.bucket("default");
@@ -88,7 +89,7 @@ async fn a_scan_gives_everything_once_and_goes_on_from_any_cursor() {
     let all: Vec<_> = pages.iter().flat_map(|page| page.entries.clone()).collect();
     assert_eq!(values(all.clone()), expected);
 
-    // Another client goes on where this one was, with other pages.
+    // Another client resumes from the cursor, with a different page size.
     let seen = &pages[..3];
     let other = cluster.client().await;
     let mut scan = other
@@ -100,7 +101,7 @@ async fn a_scan_gives_everything_once_and_goes_on_from_any_cursor() {
         })
         .unwrap();
     let mut joined: Vec<_> = seen.iter().flat_map(|page| page.entries.clone()).collect();
-    joined.extend(rest(&mut scan).await);
+    joined.extend(collect_remaining(&mut scan).await);
     assert_eq!(joined, all, "in the same order");
 
     let mut keys = bucket
@@ -109,7 +110,7 @@ async fn a_scan_gives_everything_once_and_goes_on_from_any_cursor() {
             ..few
         })
         .unwrap();
-    let keys = rest(&mut keys).await;
+    let keys = collect_remaining(&mut keys).await;
     assert!(keys.iter().all(|entry| entry.value.is_none()));
     let order = |entries: &[ScanEntry]| -> Vec<_> {
         entries
@@ -125,7 +126,7 @@ async fn a_scan_reads_each_long_value_once() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let bucket = client.bucket("default");
-    // Side by side on the ring, so that they are read at the same time; three of them fill a page.
+    // The keys are adjacent on the ring, so they are read concurrently. Three fill a page.
     let view = client.view();
     let number = view.bucket_named("default").unwrap().number;
     let is_first = |key: &Bytes| view.hash(number, key).partition(view.table.partitions) == 0;
@@ -135,12 +136,12 @@ async fn a_scan_reads_each_long_value_once() {
         bucket.put(key, value.clone()).await.unwrap();
     }
     let mut scan = bucket.scan(ScanOptions::default()).unwrap();
-    let found = rest(&mut scan).await.len();
+    let found = collect_remaining(&mut scan).await.len();
     assert_eq!((found, client.statistics().reads), (4, 4));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_a_scan_misses_nothing_while_servers_die_and_come_back() {
+async fn long_tier_scan_misses_nothing_while_nodes_crash_and_restart() {
     let mut cluster = Cluster::start(5).await;
     let client = cluster.client().await;
     let bucket = client.bucket("default");
@@ -153,10 +154,10 @@ async fn long_tier_a_scan_misses_nothing_while_servers_die_and_come_back() {
     let scans = tokio::spawn(async move {
         for _ in 0..4 {
             let mut scan = bucket.scan(options.clone()).unwrap();
-            assert_eq!(values(rest(&mut scan).await), expected);
+            assert_eq!(values(collect_remaining(&mut scan).await), expected);
         }
     });
-    // One after the other, until the scans are done.
+    // Restart the nodes in turn until the scans finish.
     for node in (0..5).cycle() {
         cluster.kill(node);
         tokio::time::sleep(Duration::from_millis(30)).await;
@@ -183,14 +184,18 @@ async fn buckets_of_every_mode_are_scanned() {
         let bucket = client.bucket(name);
         let expected = fill(&bucket, 300).await;
         let mut scan = bucket.scan(few.clone()).unwrap();
-        assert_eq!(values(rest(&mut scan).await), expected, "{name}");
+        assert_eq!(
+            values(collect_remaining(&mut scan).await),
+            expected,
+            "{name}"
+        );
         cluster.kill(0);
         let keys_only = ScanOptions {
             keys_only: true,
             ..few.clone()
         };
         let mut scan = bucket.scan(keys_only).unwrap();
-        let keys = rest(&mut scan).await;
+        let keys = collect_remaining(&mut scan).await;
         assert!(keys.iter().all(|entry| entry.value.is_none()), "{name}");
         let keys: BTreeSet<_> = keys.into_iter().map(|entry| entry.key).collect();
         assert_eq!(keys, expected.into_keys().collect(), "{name}");
@@ -199,7 +204,7 @@ async fn buckets_of_every_mode_are_scanned() {
 
     other.bucket("carts").put("k5", "beside").await.unwrap();
     let mut scan = client.bucket("carts").scan(few.clone()).unwrap();
-    let entries = rest(&mut scan).await;
+    let entries = collect_remaining(&mut scan).await;
     let (merged, unmerged): (Vec<_>, Vec<_>) =
         entries.into_iter().partition(|entry| entry.is_merged);
     assert_eq!((merged.len(), unmerged.len()), (299, 1));
@@ -217,7 +222,7 @@ async fn buckets_of_every_mode_are_scanned() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn giving_up_on_a_page_loses_nothing() {
+async fn cancelling_a_page_request_loses_no_entries() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let bucket = client.bucket("default");
@@ -237,7 +242,7 @@ async fn giving_up_on_a_page_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_touch_renews_a_session_without_sending_it() {
+async fn touch_renews_the_ttl_and_keeps_the_value_and_version() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let bucket = client.bucket("default");
@@ -255,15 +260,15 @@ async fn a_touch_renews_a_session_without_sending_it() {
         .await
         .unwrap()
         .unwrap();
-    assert_eq!(touched, written, "the version stays");
-    until("the other one is over", async || {
+    assert_eq!(touched, written, "a touch must keep the version");
+    until("the untouched key expires", async || {
         bucket.get("over").await.unwrap().is_none()
     })
     .await;
     assert_eq!(
         bucket.touch("over", after(10)).await.unwrap(),
         None,
-        "it stays over"
+        "a touch must not revive an expired key"
     );
     for level in [Level::One, Level::Quorum, Level::All] {
         let options = ReadOptions {

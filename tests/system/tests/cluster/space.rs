@@ -1,4 +1,4 @@
-//! Disk space returns by itself on a real server, and at once on request.
+//! A real node reclaims disk space in the background, and immediately on request.
 
 use annulet::{Bucket, ErrorKind};
 use annulet_tests::cluster::calls::until_within;
@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 const VALUE_BYTES: u64 = 64 << 10;
 const VALUES: u64 = 500;
 
-/// One server with [`VALUES`] large values.
+/// Starts one node with [`VALUES`] large values.
 async fn filled() -> (Cluster, Bucket) {
     let options = Options {
         settings: format!("write_buffer_bytes = {}", 4 << 20),
@@ -63,10 +63,10 @@ fn used(cluster: &Cluster) -> u64 {
 }
 
 #[tokio::test]
-async fn long_tier_an_idle_server_frees_the_space_of_deleted_large_values() {
+async fn long_tier_idle_node_frees_the_space_of_deleted_large_values() {
     let (cluster, bucket) = filled().await;
     delete_most(&bucket).await;
-    until_within(Duration::from_secs(90), "the space returns", async || {
+    until_within(Duration::from_secs(90), "the space is freed", async || {
         used(&cluster) < VALUES * VALUE_BYTES / 4
     })
     .await;
@@ -74,7 +74,7 @@ async fn long_tier_an_idle_server_frees_the_space_of_deleted_large_values() {
 }
 
 #[tokio::test]
-async fn long_tier_an_admin_gets_the_space_back_at_once() {
+async fn long_tier_manual_compaction_frees_space_immediately() {
     let (cluster, bucket) = filled().await;
     delete_most(&bucket).await;
     let (client, admin) = (cluster.client().await, cluster.admin().await);
@@ -88,7 +88,7 @@ async fn long_tier_an_admin_gets_the_space_back_at_once() {
 }
 
 #[tokio::test]
-async fn long_tier_sigterm_during_compactions_stops_the_server_cleanly() {
+async fn long_tier_sigterm_during_compactions_stops_the_node_cleanly() {
     let (mut cluster, bucket) = filled().await;
     delete_most(&bucket).await;
     let admin = cluster.admin().await;
@@ -115,7 +115,7 @@ async fn long_tier_sigterm_during_compactions_stops_the_server_cleanly() {
 }
 
 #[tokio::test]
-async fn long_tier_the_space_of_a_bucket_that_was_just_written_returns_when_it_is_deleted() {
+async fn long_tier_deleting_a_recently_written_bucket_frees_its_space() {
     let cluster = Cluster::start(1).await;
     let admin = cluster.admin().await;
     let bucket = admin.bucket("single");
@@ -126,7 +126,7 @@ async fn long_tier_the_space_of_a_bucket_that_was_just_written_returns_when_it_i
     }
     assert!(used(&cluster) > 10 << 20);
     admin.delete_bucket("single").await.unwrap();
-    until_within(Duration::from_secs(60), "the space returns", async || {
+    until_within(Duration::from_secs(60), "the space is freed", async || {
         used(&cluster) < 1 << 20
     })
     .await;

@@ -1,15 +1,15 @@
-//! Raw bytes to a real server process, written down here by hand and apart from our client and
-//! codec: what is asked wrongly gets its documented answer, and the server lives on.
+//! Raw requests to a real node, encoded without the client and its codec. Each invalid request
+//! gets its documented response, and the node keeps running.
 
 use annulet_simulator::versions::later;
 use annulet_tests::cluster::wire::{ask, connect, http, say, tls};
 use annulet_tests::cluster::{CLUSTER, Cluster, connect_tcp};
 use std::sync::Arc;
 
-/// Longest value, as `VALUE_BYTES_DEFAULT` documents it.
+/// The largest value, as documented for `VALUE_BYTES_DEFAULT`.
 const VALUE_BYTES_MAX: usize = 16 << 20;
 
-// MessagePack by hand: the few kinds that a request is made of.
+// A minimal MessagePack encoder for the types that a request uses.
 fn map(entries: &[(&str, Vec<u8>)]) -> Vec<u8> {
     let mut bytes = vec![0x80 | u8::try_from(entries.len()).unwrap()];
     for (name, value) in entries {
@@ -62,7 +62,7 @@ fn read(key: &[u8]) -> Vec<u8> {
     map(&[("read", map(&[("bucket", number(1)), ("key", bin(key))]))])
 }
 
-/// A write whose checksum is not right, for what is refused before or because of it.
+/// A write with a wrong checksum. The node rejects it for that, unless an earlier check fails.
 fn write(value: &[u8]) -> Vec<u8> {
     let writer = bin(&[7; 16]);
     let version = map(&[
@@ -97,17 +97,17 @@ fn holds(answer: &[u8], part: &str) -> bool {
     part.is_empty() || windows.any(|window| window == part.as_bytes())
 }
 
-/// A request, and what its answer must hold.
+/// A request and its expected response.
 struct Case {
     what: &'static str,
-    /// Whose certificate it comes with.
+    /// The name of the client certificate to present.
     name: Option<&'static str>,
     bytes: Vec<u8>,
     status: u16,
     part: &'static str,
 }
 
-/// A case of the client `tester`.
+/// A case that presents the certificate of the client `tester`.
 fn case(what: &'static str, bytes: Vec<u8>, status: u16, part: &'static str) -> Case {
     Case {
         what,
@@ -119,14 +119,14 @@ fn case(what: &'static str, bytes: Vec<u8>, status: u16, part: &'static str) -> 
 }
 
 /// A case without a certificate.
-fn stranger(what: &'static str, bytes: Vec<u8>, status: u16, part: &'static str) -> Case {
+fn anonymous_case(what: &'static str, bytes: Vec<u8>, status: u16, part: &'static str) -> Case {
     Case {
         name: None,
         ..case(what, bytes, status, part)
     }
 }
 
-/// What the paths, methods and roles are asked.
+/// Cases for paths, methods and roles.
 fn cases_of_http() -> Vec<Case> {
     let get = |path| http("GET", path, MSGPACK, 0, b"");
     let body = request(read(b"k"));
@@ -137,22 +137,22 @@ fn cases_of_http() -> Vec<Case> {
     let cut = http("POST", "/v1/ops", MSGPACK, body.len(), &body[..20]);
     let no_http = b"\0\x01\x02 hello\r\n\r\n".to_vec();
     vec![
-        stranger("no certificate", ops(&body), 401, "Unauthorized"),
-        case("a client among peers", to_peers, 403, "Unauthorized"),
+        anonymous_case("no certificate", ops(&body), 401, "Unauthorized"),
+        case("a client on a peer path", to_peers, 403, "Unauthorized"),
         case("a body too long", huge, 413, "InvalidInput"),
-        case("a body cut short", cut, 400, "InvalidInput"),
-        case("another path", get("/v1/nothing"), 404, "NotFound"),
-        case("another method", get("/v1/ops"), 405, "NotFound"),
-        case("another type", as_text, 415, "InvalidInput"),
+        case("a truncated body", cut, 400, "InvalidInput"),
+        case("an unknown path", get("/v1/nothing"), 404, "NotFound"),
+        case("a wrong method", get("/v1/ops"), 405, "NotFound"),
+        case("a wrong content type", as_text, 415, "InvalidInput"),
         case("no HTTP at all", no_http, 400, ""),
-        stranger("health without a certificate", get("/healthz"), 200, "ok"),
-        stranger("readiness without a certificate", get("/readyz"), 200, ""),
+        anonymous_case("health without a certificate", get("/healthz"), 200, "ok"),
+        anonymous_case("readiness without a certificate", get("/readyz"), 200, ""),
         case("the view", get("/v1/view"), 200, "members"),
         case("the metrics", get("/metrics"), 200, "annulet_"),
     ]
 }
 
-/// What the endpoint for data is asked.
+/// Cases for the data endpoint.
 fn cases_of_operations() -> Vec<Case> {
     let body = request(read(b"k"));
     let asked = |operation| ops(&request(operation));
@@ -170,16 +170,16 @@ fn cases_of_operations() -> Vec<Case> {
         ),
         case("a value too long", too_long, 200, "too_large"),
         case("a wrong checksum", asked(write(b"v")), 200, "bad_checksum"),
-        case("a message cut short", ops(&body[..20]), 400, "InvalidInput"),
+        case("a truncated message", ops(&body[..20]), 400, "InvalidInput"),
         case("noise", ops(&[0xc1; 300]), 400, "InvalidInput"),
-        case("an operation of later", asked(of_later), 200, "unsupported"),
-        case("fields of later", ops(&later(&body)), 200, "absent"),
+        case("an unknown operation", asked(of_later), 200, "unsupported"),
+        case("unknown fields", ops(&later(&body)), 200, "absent"),
         case("another cluster", foreign, 421, "WrongCluster"),
     ]
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_asked_wrongly_gets_its_documented_answer_and_the_server_lives_on() {
+async fn invalid_requests_get_documented_responses_and_the_node_survives() {
     let cluster = Cluster::start(1).await;
     let process = cluster.process(0);
     let good = ops(&request(read(b"k")));
@@ -196,7 +196,7 @@ async fn what_is_asked_wrongly_gets_its_documented_answer_and_the_server_lives_o
         let shown = String::from_utf8_lossy(&answer[..answer.len().min(300)]).into_owned();
         assert!(answer.starts_with(line.as_bytes()), "{what}: {shown}");
         assert!(holds(&answer, part), "{what}: {shown}");
-        // The next one in line is served as if nothing had been.
+        // The next request is unaffected.
         let next = ask(&cluster, 0, Some("tester"), &good).await;
         assert!(
             next.starts_with(b"HTTP/1.1 200 ") && holds(&next, "absent"),
@@ -212,11 +212,11 @@ async fn what_is_asked_wrongly_gets_its_documented_answer_and_the_server_lives_o
     let bucket = cluster.client().await.bucket("default");
     bucket.put("k", "v").await.unwrap();
     assert_eq!(bucket.get("k").await.unwrap().unwrap().value, "v");
-    assert_eq!(cluster.process(0), process, "the very same process");
+    assert_eq!(cluster.process(0), process, "the node restarted");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_certificate_of_another_authority_opens_nothing() {
+async fn certificate_from_another_ca_is_rejected() {
     let cluster = Cluster::start(1).await;
     let other = Cluster::start(1).await;
     let mut config = (*tls(&cluster, None)).clone();
@@ -225,11 +225,11 @@ async fn a_certificate_of_another_authority_opens_nothing() {
         .clone();
     let stream = connect(&cluster.address(0), &Arc::new(config)).await;
     let answer = match stream {
-        // With TLS 1.3 the server's refusal comes after the client's part of the handshake.
+        // With TLS 1.3, the node's rejection arrives after the client finishes its handshake.
         Ok(stream) => say(stream, &http("GET", "/healthz", MSGPACK, 0, b"")).await,
         Err(_) => Vec::new(),
     };
-    assert_eq!(answer, b"", "not even what is open to everyone");
+    assert_eq!(answer, b"", "even a public endpoint must not respond");
     let next = ask(&cluster, 0, Some("tester"), &ops(&request(read(b"k")))).await;
     assert!(next.starts_with(b"HTTP/1.1 200 "));
 }
