@@ -1,5 +1,5 @@
-//! Changes of buckets while everything else goes on: administrators ask servers for them, which
-//! propose them to the keepers, die in the middle, and finish what others began.
+//! Bucket changes under load. Administrators send commands to nodes, which propose them to the
+//! metadata voters, crash midway, and finish the proposals of other nodes.
 
 use super::metadata::{ChainEvent, Message, Then};
 use super::scenario::Micros;
@@ -17,25 +17,25 @@ use annulet_ring::metadata::{self, Rejection};
 use bytes::Bytes;
 use rand::Rng;
 
-/// How long an answer is waited for.
+/// Timeout for one answer.
 pub(crate) const PATIENCE_US: Micros = 200_000;
-/// How long a server tries to make a change.
+/// How long a node retries a change.
 const CHANGE_US: Micros = 1_500_000;
-/// How long others are given for what they began.
+/// How long a node waits before it finishes another node's proposal.
 const FINISH_AFTER_US: Micros = 500_000;
-/// Names that buckets are given, few enough that they meet.
+/// Number of bucket names. It is small so that commands collide.
 const NAMES: u32 = 5;
 
-/// One attempt of a server.
+/// One proposal attempt of a node.
 #[derive(Debug)]
 pub(crate) struct Attempt {
     number: u64,
     proposer: Proposer,
-    /// For whom; nobody: something is finished, or follows by itself.
+    /// The requested change. `None` for an automatic step, or for finishing an earlier proposal.
     change: Option<Change>,
 }
 
-/// What an administrator asked for.
+/// An administrator's bucket command.
 #[derive(Clone, Debug)]
 pub(crate) struct Change {
     id: ChangeId,
@@ -44,8 +44,8 @@ pub(crate) struct Change {
 }
 
 impl World {
-    /// An administrator asks a server for something, and now and then another server for the same
-    /// or for something else at once.
+    /// Sends a bucket command to a node, and sometimes the same or another command to a second
+    /// node at the same time.
     pub(crate) fn ask_for_change(&mut self, deletes: bool) {
         let command = self.draw_command(deletes);
         let change = self.new_change(command);
@@ -100,7 +100,7 @@ impl World {
         self.begin_change(server, change);
     }
 
-    /// A server begins to make a change, unless it is at another one.
+    /// Starts a change on a node, unless the node is busy with another one.
     pub(crate) fn begin_change(&mut self, server: usize, change: Change) {
         let at = &self.servers[server];
         let Some(part) = &at.part else { return };
@@ -117,7 +117,7 @@ impl World {
             return self.schedule(1_000, Event::Chain(event));
         }
         let made = part.chain.made(&at.store, change.id);
-        if let Some(record) = made.expect("notes are never damaged here") {
+        if let Some(record) = made.expect("metadata is never corrupt here") {
             return self.acknowledge(server, &change, &record);
         }
         match metadata::propose(&at.view, change.id, &change.command) {
@@ -150,7 +150,7 @@ impl World {
         self.carry_out_attempt(server, number, effects);
     }
 
-    /// The attempt of this number, if it is still under way.
+    /// The attempt with this number, if it is still in progress.
     fn attempt_of(&mut self, server: usize, number: u64) -> Option<&mut Attempt> {
         let attempt = self.servers[server].part.as_mut()?.attempt.as_mut()?;
         (attempt.number == number).then_some(attempt)
@@ -164,7 +164,7 @@ impl World {
                     let at = &self.servers[server];
                     let Some(part) = &at.part else { return };
                     let offer = part.chain.offer_after(&at.store, after);
-                    let offer = offer.expect("notes are never damaged here");
+                    let offer = offer.expect("metadata is never corrupt here");
                     self.coverage.hit("chain", "brought");
                     match offer {
                         Some(offer) => {
@@ -239,8 +239,8 @@ impl World {
         self.carry_out_attempt(server, attempt, effects);
     }
 
-    /// Whoever proposes may die at every step, and others with it. Whoever asked for something goes
-    /// to another server then, and so do those that want something else.
+    /// Sometimes crashes the proposer at this step, and other nodes with it. The same command or a
+    /// different one is then sent to other nodes.
     fn may_die(&mut self, server: usize) {
         if self.quiet || !self.rng.random_bool(self.scenario.proposer_dies) {
             return;
@@ -270,7 +270,7 @@ impl World {
         }
     }
 
-    /// A question is not waited for any longer.
+    /// A request of an attempt has failed or timed out.
     pub(crate) fn attempt_fails(&mut self, server: usize, attempt: u64, question: Question) {
         if let Some(under_way) = self.attempt_of(server, attempt) {
             let effects = under_way.proposer.handle_failure(question);
@@ -345,12 +345,12 @@ impl World {
         }
     }
 
-    /// A settled record is acted under here: the others are told.
+    /// Broadcasts a settled record that this node has installed.
     pub(crate) fn attempt_concluded(&mut self, server: usize, record: EpochRecord) {
         let point = record.point();
         let offer = ChainQuestion::Offer(Offer::new(vec![record.encode()], point, point));
         for other in (0..self.servers.len()).filter(|other| *other != server) {
-            // Nobody waits for the answer.
+            // The answer is ignored.
             let question = Question {
                 node: self.servers[other].replica.node,
                 name: 0,
@@ -376,12 +376,12 @@ impl World {
         });
         let before = self.decided.acknowledged.insert(number, change.id);
         if before.is_some_and(|before| before != change.id) {
-            let why = format!("epoch {number} made two changes");
+            let why = format!("epoch {number} was acknowledged for two changes");
             self.oracle.fail("acknowledged", why);
         }
     }
 
-    /// Finishes what somebody began, and has not finished for some time.
+    /// Finishes a proposal that has been left unfinished for some time.
     pub(crate) fn finish_chain(&mut self, server: usize) {
         let now_us = self.now_us;
         let Some(part) = &mut self.servers[server].part else {

@@ -14,7 +14,7 @@ use annulet_replica::storage::memory::MemoryStore;
 use annulet_replica::storage::{Family, Store};
 use bytes::Bytes;
 
-/// What a store holds of a key, if it can be read.
+/// The record that a store holds for a key, if it is readable.
 pub(crate) fn held(store: &MemoryStore, storage_key: &Bytes) -> Option<Copy> {
     let keys = [storage_key.clone()];
     let entry = store.read(Family::Records, &keys).pop()?.ok()??;
@@ -38,7 +38,7 @@ pub(crate) fn held(store: &MemoryStore, storage_key: &Bytes) -> Option<Copy> {
     })
 }
 
-/// The concurrent values that a store holds of a key, if they can be read.
+/// The siblings that a store holds for a key, if they are readable.
 pub(crate) fn held_siblings(store: &MemoryStore, storage_key: &Bytes) -> Option<StoredSiblings> {
     let keys = [storage_key.clone()];
     let entry = store.read(Family::Records, &keys).pop()?.ok()??;
@@ -50,7 +50,7 @@ pub(crate) fn held_siblings(store: &MemoryStore, storage_key: &Bytes) -> Option<
     Some(stored)
 }
 
-/// Whether what a store holds of a key cannot be read or is not what was written.
+/// Whether a store's record for a key is unreadable or fails its checksum.
 pub(crate) fn damaged(store: &MemoryStore, bucket: u32, key: &[u8], storage_key: &Bytes) -> bool {
     let entry = store
         .read(Family::Records, std::slice::from_ref(storage_key))
@@ -85,8 +85,8 @@ pub(crate) fn damaged(store: &MemoryStore, bucket: u32, key: &[u8], storage_key:
 }
 
 impl World {
-    /// Whether a server holds anything that is damaged. To look at all of it takes long, and in
-    /// most runs no bit ever flips.
+    /// Whether a node holds any corrupt record. The full scan is slow, so it is skipped in the
+    /// many runs in which no bit has flipped.
     pub(crate) fn any_damaged(&self, at: &Server) -> bool {
         if !self.operator.has_damaged {
             return false;

@@ -1,5 +1,5 @@
-//! Clients that die in the middle of something: how far their operations had come. What they have
-//! sent takes effect, and nobody goes on with it.
+//! Coverage of client crashes: the step that each operation had reached. Messages that were already
+//! sent take effect, but no client finishes the operation.
 
 use super::client::{Machine, Running};
 use super::world::World;
@@ -14,11 +14,11 @@ use std::collections::BTreeSet;
 pub(crate) struct Sent {
     to: NodeId,
     purpose: Purpose,
-    /// What it asks for was done.
+    /// Whether the node carried out the request.
     is_done: bool,
 }
 
-/// What a message is sent for.
+/// The role of a message within its operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
     Read,
@@ -26,14 +26,14 @@ enum Purpose {
     Write,
     Touch,
     Mint,
-    /// To bring the other owners what one has minted.
+    /// Replicates a coordinated write to the other replicas.
     Spread,
-    /// To tell the minter that they have it.
+    /// Tells the coordinating replica that the others have the write.
     Confirm,
     Repair,
-    /// To have it kept for an owner that could not be reached.
+    /// Stores a hint for an unreachable replica.
     Hint,
-    /// To see what was promised and accepted.
+    /// Reads a register's promised and accepted state.
     Look,
     Prepare(Ballot),
     Accept(Ballot),
@@ -48,7 +48,7 @@ impl Sent {
         }
     }
 
-    /// Notes what became of it.
+    /// Records the response to this message.
     pub(crate) fn take(&mut self, response: &Response) {
         let refused = |answer: &Answer| {
             matches!(
@@ -85,8 +85,8 @@ impl Purpose {
         }
     }
 
-    /// The step of an operation that waits for an answer to this. `begun`: another server has done
-    /// it; `completed`: the application has its result.
+    /// The step of an operation that awaits the answer to this message. `begun`: another node has
+    /// carried it out; `completed`: the application has its result.
     fn step(self, begun: bool, completed: bool) -> &'static str {
         match (self, begun, completed) {
             (Self::Read, _, false) => "reading",
@@ -117,7 +117,7 @@ impl Purpose {
 }
 
 impl Running {
-    /// The steps that it is at: it may wait for several things.
+    /// The operation's current steps. It may be waiting for several kinds of answer.
     fn steps(&self) -> BTreeSet<&'static str> {
         let mut steps = BTreeSet::new();
         for (attempt, sent) in &self.sent {
@@ -138,7 +138,7 @@ impl Running {
 }
 
 impl World {
-    /// A client has died in the middle of this.
+    /// Records coverage for an operation whose client has crashed.
     pub(crate) fn note_death(&mut self, running: &Running) {
         for step in running.steps() {
             self.coverage.hit("client dies", step);

@@ -1,4 +1,4 @@
-//! The end of a run: everything heals, everything is read, and then the owners must agree.
+//! The end of a run: all faults heal, every key is read, and then the replicas must agree.
 
 use super::corruption::{damaged, held, held_siblings};
 use super::oracle::{KeyId, freshness};
@@ -18,21 +18,21 @@ use std::sync::Arc;
 
 /// Longer than any timeout and any time to live.
 const QUIET_US: Micros = 4_000_000;
-/// How long a client waits for an answer then, at least.
+/// Minimum time that a client waits for an answer in the quiet phase.
 const QUIET_PATIENCE_MS: u64 = 300;
-/// How long everything may take to be read and repaired.
+/// Time allowed for the final reads and their repairs.
 const READ_US: Micros = 2_500_000;
 pub(crate) const READ_TIMEOUT_MS: u64 = 2_000;
 
 impl World {
-    /// From now on nothing goes wrong.
+    /// Begins the quiet phase: heals all faults and injects no more.
     pub(crate) fn become_quiet(&mut self) {
         (self.quiet, self.quiet_ms) = (true, self.true_ms());
         let now_us = self.now_us;
         self.trace.line(now_us, || "quiet".into());
         self.network.calm();
         self.scenario.from_the_future = 0.0;
-        // Who takes every answer for lost that took a sync gets nothing done.
+        // A client that times out on every answer that needs a sync would make no progress.
         self.scenario.patience_ms = self.scenario.patience_ms.max(QUIET_PATIENCE_MS);
         for at in &mut self.servers {
             at.queue_max = QUEUE_MAX;
@@ -56,7 +56,7 @@ impl World {
         self.schedule(QUIET_US, Event::ReadEverything);
     }
 
-    /// Every server hears of every other one, as it does all the time.
+    /// Delivers a heartbeat from every node to every other, as a real cluster does continuously.
     fn greet_all(&mut self) {
         let nodes: Vec<_> = self.servers.iter().map(|at| at.replica.node).collect();
         for at in &mut self.servers {
@@ -66,7 +66,7 @@ impl World {
         }
     }
 
-    /// A new client reads every key from every owner that can answer.
+    /// Has a new client read every key from every replica that can answer.
     pub(crate) fn read_everything(&mut self) {
         if !self.members_are_done() || !self.replicas_have_settled() {
             return;
@@ -97,8 +97,8 @@ impl World {
                     continue;
                 }
                 let healthy = self.healthy_owners(bucket.number, key).len();
-                // An owner whose copy is damaged shows its head all the same, so that a read may
-                // ask it in place of another, and they need not agree.
+                // A replica with a corrupt copy still returns its record header, so a read may use
+                // it in place of another replica, and the replicas need not agree.
                 if healthy < self.owners_there(bucket.number, key) {
                     self.coverage.hit("upkeep", "damaged_to_the_end");
                     self.given_up.insert((bucket.number, key));
@@ -118,7 +118,7 @@ impl World {
                     level: Some(level),
                     timeout_ms: READ_TIMEOUT_MS,
                     action: Action::Get,
-                    // What is found must be held by all but `read - 1` owners before it is shown.
+                    // All but `read - 1` replicas must hold the result before it is returned.
                     must_succeed: owners < 2 * read,
                 };
                 self.call(client, errand);
@@ -127,7 +127,7 @@ impl World {
         self.schedule(READ_US, Event::Compare);
     }
 
-    /// Whether a replica of a key cannot recover it, because another one is gone or damaged.
+    /// Whether a replica of a key cannot recover it, because another one is lost or corrupt.
     fn is_stuck_recovering(&self, bucket: &Bucket, key: usize) -> bool {
         let hash = self.operator.view.hash(bucket.number, &key_bytes(key));
         let owners = ReplicaSet::of(&self.operator.view, bucket, hash);
@@ -138,7 +138,7 @@ impl World {
         })
     }
 
-    /// Servers that own a key and can say what they hold.
+    /// The replicas of a key that are neither lost nor corrupt.
     pub(crate) fn healthy_owners(&self, bucket: u32, key: usize) -> Vec<usize> {
         let view = &self.operator.view;
         let key = key_bytes(key);
@@ -157,7 +157,7 @@ impl World {
             .collect()
     }
 
-    /// How many servers own a key that have not perished.
+    /// How many replicas of a key are not permanently lost.
     fn owners_there(&self, bucket: u32, key: usize) -> usize {
         let view = &self.operator.view;
         let hash = view.hash(bucket, &key_bytes(key));
@@ -169,11 +169,11 @@ impl World {
             .count()
     }
 
-    /// What an owner has minted in its present life has come to the others by now, and without any
-    /// client, unless one of them is damaged or gone.
+    /// Checks that background replication has delivered every write that a replica coordinated in
+    /// its current incarnation to the other replicas, unless one of them is corrupt or lost.
     fn check_spread(&mut self) {
         let view = Arc::clone(&self.operator.view);
-        // Where writes are acknowledged before they are durable, a crash takes away what was told.
+        // In `async` buckets, a crash can lose writes that were already replicated.
         let lasting = |b: &&Bucket| b.durability == Durability::Group;
         let siblings = view.buckets.iter().filter(|b| b.mode == Mode::Siblings);
         let siblings = siblings.filter(lasting);
@@ -206,13 +206,13 @@ impl World {
         }
     }
 
-    /// Owners that can answer hold the same concurrent values of a key.
+    /// Checks that the healthy replicas of a key hold the same siblings.
     fn compare_siblings(&mut self, key: KeyId, healthy: &[usize], storage_key: &Bytes) {
         let record = |server: &usize| {
             let stored = held_siblings(&self.servers[*server].store, storage_key);
             stored.map(|stored| stored.record).unwrap_or_default()
         };
-        // What has expired goes here sooner and there later.
+        // Replicas remove expired siblings at different times.
         let until_ms = self.true_ms();
         let all: Vec<_> = healthy.iter().map(record).collect();
         let rest: Vec<_> = all
@@ -228,10 +228,10 @@ impl World {
         }
     }
 
-    /// Owners that can answer hold the same bytes of every key.
+    /// Checks that the healthy replicas of every key hold the same bytes.
     pub(crate) fn compare(&mut self) {
         let view = Arc::clone(&self.operator.view);
-        // The owners of a strong key need not all hold the same.
+        // The replicas of a strong key need not all hold the same state.
         for bucket in view.buckets.iter().filter(|b| b.mode != Mode::Strong) {
             for key in 0..self.scenario.keys {
                 let bytes = key_bytes(key);
@@ -247,7 +247,7 @@ impl World {
                     continue;
                 }
                 let held = |server: &usize| held(&self.servers[*server].store, &storage_key);
-                // A dead record is purged here sooner and there later.
+                // Replicas purge a dead record at different times.
                 let (id, now_ms) = ((bucket.number, key), self.true_ms());
                 let is_kept = |copy: &Copy| {
                     copy.head.is_live(now_ms + self.oracle.expiry_margin_ms())
@@ -256,7 +256,7 @@ impl World {
                 let all = healthy.iter().map(|server| held(server).filter(is_kept));
                 let all: Vec<_> = all.collect();
                 let head = |copy: &Option<Copy>| copy.as_ref().map(|copy| copy.head);
-                // A value that expired long ago is gone here sooner and there later.
+                // Replicas drop a long-expired value at different times.
                 let values = all.iter().flatten().filter_map(|copy| copy.value.as_ref());
                 let values: BTreeSet<_> = values.collect();
                 // A dead record that awaits its purge still supersedes older ones.
@@ -280,7 +280,7 @@ impl World {
         self.check_lists();
         self.check_chain();
         if let Some((op, _)) = self.clients.iter().flat_map(|c| &c.operations).next() {
-            let why = format!("operation {op} goes on for ever");
+            let why = format!("operation {op} never finishes");
             self.oracle.fail("deadline", why);
         }
     }

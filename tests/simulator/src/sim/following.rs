@@ -1,5 +1,5 @@
-//! What follows by itself where members come and go: the controller itself sees to it, by what
-//! servers say of themselves, and in the end nothing is left to follow.
+//! Automatic steps in elastic runs. The real controller derives them from the nodes' reports, and
+//! none may remain at the end.
 
 use super::corruption::held;
 use super::oracle::freshness;
@@ -26,15 +26,15 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Time between two looks whether everything is as it should be in the end, and how many there are.
-const LOOK_US: Micros = 1_000_000;
-const LOOKS_MAX: u32 = 60;
-/// Most partitions that they are cut into here: each should have keys.
+/// Interval between the convergence checks at the end of a run, and their maximum number.
+const RECHECK_US: Micros = 1_000_000;
+const RECHECKS_MAX: u32 = 60;
+/// Maximum number of partitions after splits. It is low so that each partition has keys.
 const PARTITIONS_MAX: u32 = 16;
 
 impl World {
-    /// What is to follow a view by itself, by what its members say. `keeper`: who leads, if it is
-    /// not the operator.
+    /// The next automatic step after a view, based on its members' reports. `keeper` is the node
+    /// that acts as controller, or `None` for the operator.
     pub(crate) fn following(
         &mut self,
         keeper: Option<usize>,
@@ -57,7 +57,7 @@ impl World {
         }
     }
 
-    /// What those say that are there.
+    /// The answers of the members that are up.
     fn answers(&self, members: Vec<NodeId>, asked: &ChainQuestion) -> Vec<(NodeId, ChainAnswer)> {
         let there = members.into_iter().filter(|id| self.is_up(*id));
         let answer = |id| match asked {
@@ -109,26 +109,26 @@ impl World {
         Some(record)
     }
 
-    /// Whether partitions may be cut in halves now.
+    /// Whether partitions may be split now.
     pub(crate) fn may_cut(&self, view: &View) -> bool {
         let few = view.table.partitions < PARTITIONS_MAX;
         few && self.operator.members.cuts > 0 && !self.quiet
     }
 
-    /// Nobody waits for a member any more: what it still has is not handed over.
+    /// Stops waiting for a member. Its remaining data is not handed off.
     fn give_up(&mut self, id: NodeId) {
         let server = self.server_of(id);
         self.carried.forgive(Some(server));
         self.operator.members.forgiven.push(id);
     }
 
-    /// Whether a server has handed over all that it owned, and all that it kept for others.
+    /// Whether a node has drained all its ranges and delivered all its hints.
     fn has_nothing(&self, id: NodeId) -> bool {
         let store = &self.servers[self.server_of(id)].store;
-        drain::is_over(store).expect("notes are never damaged here")
+        drain::is_over(store).expect("metadata is never corrupt here")
     }
 
-    /// Counts what becomes of members.
+    /// Records coverage of membership changes.
     pub(crate) fn note_members(&mut self, view: &View, record: &EpochRecord) {
         for change in &record.members {
             let name = match change {
@@ -184,18 +184,18 @@ impl World {
         }
     }
 
-    /// Whether a server answers.
+    /// Whether a node is up.
     pub(crate) fn is_up(&self, id: NodeId) -> bool {
         self.servers[self.server_of(id)].state == State::Up
     }
 
-    /// Members that do not answer.
+    /// Members that are not up.
     pub(crate) fn absent(&self, view: &View) -> Vec<NodeId> {
         let members = view.members.iter().map(|member| member.id);
         members.filter(|id| !self.is_up(*id)).collect()
     }
 
-    /// A server that finds itself a member no more ends.
+    /// Stops a node that finds that it is no longer a member.
     pub(crate) fn may_leave(&mut self, server: usize) {
         let at = &self.servers[server];
         let id = at.replica.node;
@@ -206,7 +206,7 @@ impl World {
         let returns = at.waiting();
         self.servers[server].go_down(State::Perished);
         if self.operator.members.forgiven.contains(&id) {
-            // What it had goes with it, and what it kept for others.
+            // Its records and hints are lost with it.
             self.carried.forgive(Some(server));
             self.oracle.promises_end();
         } else {
@@ -218,13 +218,13 @@ impl World {
         }
     }
 
-    /// A server has left: what was acknowledged because it kept it is elsewhere by now.
+    /// Checks that writes acknowledged as hints on a removed node now exist elsewhere.
     fn check_kept(&mut self, server: usize) {
         let store = &self.servers[server].store;
-        let tally = Tally::of(store).expect("notes are never damaged here");
+        let tally = Tally::of(store).expect("metadata is never corrupt here");
         let waiting = tally.waiting.keys().map(|owner| {
             let waiting = store::waiting_for(store, *owner, b"", usize::MAX);
-            waiting.expect("notes are never damaged here")
+            waiting.expect("metadata is never corrupt here")
         });
         let keys: BTreeSet<_> = waiting.flatten().map(|waiting| waiting.key).collect();
         let there = self.servers.iter().filter(|at| at.state != State::Perished);
@@ -252,8 +252,8 @@ impl World {
         }
     }
 
-    /// In the end all that has to follow has followed. Says whether it has; else it is looked again
-    /// later.
+    /// Whether all automatic steps have finished at the end of a run. If not, schedules another
+    /// check.
     pub(crate) fn members_are_done(&mut self) -> bool {
         if !self.scenario.elastic {
             return true;
@@ -264,7 +264,7 @@ impl World {
             arriving: 1,
             giving: 1,
         };
-        // While anything moves or is to go, it is not over anyway.
+        // These inputs can be empty: a move or a decommission in progress fails the check anyway.
         let nothing: (&[u32], &[NodeId]) = (&[], &[]);
         let (change, missing) = (ChangeId::default(), Missing::default());
         let more = reconcile::follow_uncut(&view, change, nothing, missing, limits);
@@ -276,7 +276,7 @@ impl World {
             && self.operator.members.wishes.is_empty()
             && view.members.iter().all(active)
             && !self.is_impaired()
-            // What was lost last may still have to be handed over.
+            // The ranges that were lost last may still have to be drained.
             && noted.all(|noted| noted == Ok(RangeOwnership::default()));
         if still && more.is_none() && self.is_spread() {
             return true;
@@ -284,16 +284,16 @@ impl World {
         self.unblock_recoveries();
         let looks = &mut self.operator.members.looks;
         *looks += 1;
-        if *looks > LOOKS_MAX {
-            let why = format!("{more:?} is still to follow: {view:?}");
+        if *looks > RECHECKS_MAX {
+            let why = format!("rebalancing has not finished, next step {more:?}: {view:?}");
             self.oracle.fail("lists", why);
         }
-        self.schedule(LOOK_US, Event::ReadEverything);
+        self.schedule(RECHECK_US, Event::ReadEverything);
         false
     }
 }
 
-/// What a store keeps of a key for others, where the last write wins.
+/// The header of the `lww` hint that a store holds for a key.
 fn kept(store: &MemoryStore, key: &Bytes) -> Option<Head> {
     let kept = store::read(store, std::slice::from_ref(key))
         .pop()?

@@ -1,12 +1,12 @@
-//! What must hold of strong buckets: the operations on each key have one order that explains them.
+//! The oracle for strong buckets: the operations on each key must be linearizable.
 //!
-//! Every operation is noted with its times and what came of it, and in the end the checker of
-//! histories looks for that order. What an operation proposes is noted as well, by the version that
-//! it makes: so reads that show no value, and those of what any one owner has, can be checked too.
+//! Every operation is recorded with its times and outcome, and the history checker searches for a
+//! linearization at the end. Proposals are recorded too, by the version that they create, so that
+//! reads without a value and stale reads from a single replica can also be checked.
 //!
-//! In a register a value does not go by itself, so keys whose values expire are not part of it.
-//! Their versions must rise, and nothing may be shown that is over, or said to be absent before a
-//! round has settled that.
+//! The register model has no expiry, so keys with expiring values are left out of that check. Their
+//! versions must increase, an expired value must not be returned, and a key must not be reported
+//! absent before a Paxos round has decided that.
 
 mod increments;
 
@@ -25,30 +25,30 @@ use annulet_protocol::register::{Fate, Head, Log};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Versions of a key that somebody remembers.
+/// Number of recent versions that are remembered per key.
 const REMEMBERED_MAX: usize = 6;
 
-/// See the module.
+/// The recorded operations and proposals of all strong keys.
 #[derive(Debug, Default)]
 pub(crate) struct Histories {
     under_way: BTreeMap<u64, Asked>,
-    /// What is over, by the number of the operation.
+    /// Finished operations, by number.
     operations: BTreeMap<u64, Operation>,
-    /// What a round may make of a key, by its version.
+    /// The proposals for each key, by version.
     proposed: BTreeMap<(KeyId, Ballot), Proposed>,
-    /// Every end of a value that a round may have set.
+    /// Every expiry that a round may have set.
     ends: BTreeSet<(KeyId, Ballot, Option<u64>)>,
-    /// The version that an operation was said to have made.
+    /// The version that an operation was reported to have created.
     applied: BTreeMap<ids::OpId, Ballot>,
     not_applied: BTreeSet<ids::OpId>,
     /// Writes whose value was shown as the newest.
     shown: BTreeSet<ids::OpId>,
     /// Writes of unknown outcome, with their keys.
     open: BTreeMap<u64, (KeyId, OpId)>,
-    /// What was said of these.
+    /// The resolved outcomes of those writes.
     resolved: BTreeMap<u64, (ids::OpId, Option<Resolved<Ballot>>)>,
     seen: BTreeMap<KeyId, Vec<Ballot>>,
-    /// The highest version of each key that was shown or made.
+    /// The highest version of each key that was read or written.
     highest: BTreeMap<KeyId, Ballot>,
     increments: increments::Increments,
 }
@@ -59,38 +59,38 @@ pub(crate) struct Asked {
     pub(crate) key: KeyId,
     pub(crate) name: ids::OpId,
     pub(crate) what: What,
-    /// Who calls it, a client in one of its lives.
+    /// The caller: one incarnation of a client.
     pub(crate) process: u64,
     pub(crate) start_us: Micros,
     /// Values of the key expire.
     pub(crate) expires: bool,
-    /// Rounds that it began by asking for promises.
+    /// Ballots for which the operation sent a prepare.
     pub(crate) prepared: BTreeSet<Ballot>,
-    /// It proposed before anybody promised anything.
+    /// Whether the operation proposed without a prepare phase.
     pub(crate) by_reserved: bool,
     proposed: bool,
-    /// The network doubled what it proposes: that may be refused once and accepted once.
+    /// Whether the network duplicated its proposal, which may be refused once and accepted once.
     doubled: bool,
     /// The highest version of the key when it was called.
     floor: Ballot,
 }
 
-/// What is asked of a key.
+/// The kind of an operation on a key.
 #[derive(Clone, Debug)]
 pub(crate) enum What {
-    /// The value, or only whether there is one; of any owner, or the newest.
+    /// Reads the value or its existence: from any replica if `stale`, otherwise the newest.
     Read { stale: bool },
-    /// A put or a delete, on whatever condition.
+    /// A put or a delete, with any condition.
     Write(Op),
-    /// Another end for the value.
+    /// Sets a new expiry.
     Touch,
-    /// What became of a write.
+    /// Resolves the unknown outcome of a write.
     Resolve { write: u64 },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Proposed {
-    /// Who made it.
+    /// The operation that proposed it.
     by: ids::OpId,
     /// `None`: there is no value.
     value: Option<Bytes>,
@@ -157,7 +157,7 @@ impl Histories {
         self.under_way.get(&op)
     }
 
-    /// An operation asks for promises. Says whether it was outbid before.
+    /// Records a prepare. Returns whether the operation was preempted before.
     pub(crate) fn prepares(&mut self, op: u64, ballot: Ballot) -> bool {
         self.under_way.get_mut(&op).is_some_and(|asked| {
             let again = !asked.prepared.is_empty() || asked.proposed;
@@ -165,7 +165,7 @@ impl Histories {
         })
     }
 
-    /// An operation proposes something.
+    /// Records and checks a proposal.
     pub(crate) fn proposes(&mut self, op: u64, accept: &Accept) -> Wrong {
         let Some(asked) = self.under_way.get_mut(&op) else {
             return Ok(());
@@ -197,7 +197,7 @@ impl Histories {
         }
     }
 
-    /// The network doubled what an operation proposes.
+    /// The network duplicated an operation's proposal.
     pub(crate) fn doubled(&mut self, op: u64) {
         if let Some(asked) = self.under_way.get_mut(&op) {
             asked.doubled = true;
@@ -224,13 +224,14 @@ impl Histories {
         let Some(proposed) = self.proposed.get(&(asked.key, head.version)).cloned() else {
             return wrong(
                 "phantom",
-                format!("read {op} shows {head:?}, which nobody wrote"),
+                format!("read {op} shows {head:?}, which was never written"),
             );
         };
         let same = proposed.value.is_some() == (head.kind == Kind::Value);
         let value = done.value.as_ref();
         if !same || value.is_some_and(|value| Some(value) != proposed.value.as_ref()) {
-            let why = format!("read {op} shows {head:?} with {value:?}, written was {proposed:?}");
+            let why =
+                format!("read {op} shows {head:?} with {value:?}, but {proposed:?} was written");
             return wrong("phantom", why);
         }
         self.check_end(op, &asked, (&head, done.live), moment)?;
@@ -238,13 +239,13 @@ impl Histories {
             return Ok(());
         }
         self.sees(op, &asked, head.version, false)?;
-        // Whoever finds that a value is over puts a tombstone in its place, and may want no more.
+        // An operation that finds an expired value writes a tombstone, which may not be its effect.
         let is_effect = proposed.value.is_some() || !asked.expires;
         if is_effect {
             self.shown.insert(proposed.by);
         }
         if is_effect && self.not_applied.contains(&proposed.by) {
-            let why = format!("read {op} shows {head:?}, said not to be applied");
+            let why = format!("read {op} shows {head:?}, which was reported as not applied");
             return wrong("not-applied", why);
         }
         let answer = match proposed.value.filter(|_| done.live) {
@@ -258,7 +259,7 @@ impl Histories {
         Ok(())
     }
 
-    /// A scan says that a key has no value, and not which version that is.
+    /// A scan reports that a key has no value, without giving a version.
     pub(crate) fn is_absent(&mut self, op: u64, now_us: Micros) {
         if let Some(asked) = self.under_way.remove(&op) {
             self.answered(op, &asked, Answer::Absent, now_us);
@@ -288,7 +289,7 @@ impl Histories {
             || ends.any(|(of, at, end)| is_covered(*of, at) && is_over(end))
     }
 
-    /// What is over is not shown, and not said to be over before a round has settled that.
+    /// Checks that a value is neither returned after its expiry nor hidden before a round decides.
     fn check_end(
         &self,
         op: u64,
@@ -302,7 +303,7 @@ impl Histories {
         {
             return wrong(
                 "phantom",
-                format!("read {op} shows an end that nobody set: {head:?}"),
+                format!("read {op} shows an expiry that was never set: {head:?}"),
             );
         }
         let Moment {
@@ -313,13 +314,13 @@ impl Histories {
             .is_some_and(|end| end + margin_ms < at_ms);
         let settled = matches!(asked.what, What::Read { stale: false });
         if live && over || settled && !live && head.kind == Kind::Value {
-            let why = format!("read {op} at {at_ms} says live={live} of {head:?}");
+            let why = format!("read {op} at {at_ms} has live={live} for {head:?}");
             return wrong("expired", why);
         }
         Ok(())
     }
 
-    /// An operation has shown or made a version.
+    /// Records a version that an operation read or created, and checks that it is monotonic.
     fn sees(&mut self, op: u64, asked: &Asked, version: Ballot, made: bool) -> Wrong {
         let highest = self.highest.entry(asked.key).or_default();
         *highest = version.max(*highest);
@@ -359,7 +360,7 @@ impl Histories {
         if !self.proposed.contains_key(&(asked.key, version)) {
             return wrong(
                 "phantom",
-                format!("write {op} made {version}, which nobody proposed"),
+                format!("write {op} created {version}, which was never proposed"),
             );
         }
         self.sees(op, &asked, version, made)?;
@@ -380,15 +381,14 @@ impl Histories {
         if !matches!(asked.what, What::Write(Op::Cas { .. })) {
             return wrong(
                 "not-applied",
-                format!("{op} has no condition that could not hold"),
+                format!("{op} reports a failed condition, but has no condition"),
             );
         }
         self.answered(op, &asked, Answer::NotHeld, now_us);
         Ok(())
     }
 
-    /// An operation failed; a write with this outcome, and its name if anybody can ask what became
-    /// of it.
+    /// An operation failed. A write has an outcome, and an id if that outcome can be resolved.
     pub(crate) fn failed(
         &mut self,
         op: u64,
@@ -415,9 +415,9 @@ impl Histories {
                 annulet_history::Outcome::Unknown
             }
             (Some(Outcome::Unknown), None) => {
-                return wrong("not-applied", format!("nobody can ask about write {op}"));
+                return wrong("not-applied", format!("write {op} has no id to resolve"));
             }
-            (None, _) => return wrong("not-applied", format!("write {op} says nothing")),
+            (None, _) => return wrong("not-applied", format!("write {op} reports no outcome")),
         };
         if let (Some(what), false) = (what, asked.expires) {
             self.operations
@@ -427,19 +427,19 @@ impl Histories {
         Ok(())
     }
 
-    /// A write was said not to be applied, now and for ever.
+    /// A write was reported as not applied, which is final.
     fn is_not_applied(&mut self, op: u64, name: ids::OpId) -> Wrong {
         self.not_applied.insert(name);
         match self.shown.contains(&name) {
             true => wrong(
                 "not-applied",
-                format!("write {op} was shown, and is not applied"),
+                format!("write {op} was read, but is reported as not applied"),
             ),
             false => Ok(()),
         }
     }
 
-    /// Nobody will hear of an operation any more: its client died, or does not wait.
+    /// An operation's outcome will never be known: its client crashed or cancelled it.
     pub(crate) fn forget(&mut self, op: u64) {
         let Some(asked) = self.under_way.remove(&op) else {
             return;
@@ -451,7 +451,7 @@ impl Histories {
         }
     }
 
-    /// It was said what became of a write.
+    /// The unknown outcome of a write was resolved.
     pub(crate) fn resolved(&mut self, op: u64, said: &Resolved<Ballot>, now_us: Micros) -> Wrong {
         let Some(asked) = self.under_way.remove(&op) else {
             return Ok(());
@@ -468,7 +468,7 @@ impl Histories {
                 (_, Resolved::Forgotten) | (Resolved::Forgotten, _)
             )
         {
-            let why = format!("write {write} was {before:?}, and is {said:?}");
+            let why = format!("write {write} was resolved as {before:?}, and now as {said:?}");
             return wrong("not-applied", why);
         }
         self.resolved.insert(write, (name, Some(said.clone())));
@@ -498,25 +498,25 @@ impl Histories {
         match self.not_applied.contains(&name) {
             true => wrong(
                 "not-applied",
-                format!("write {write} was not applied, and is"),
+                format!("write {write} was reported as not applied, and now as applied"),
             ),
             false => Ok(()),
         }
     }
 
-    /// Writes of a key of which nobody knows what became of them.
+    /// The writes of a key whose outcome is unknown.
     pub(crate) fn open(&self, key: KeyId) -> Vec<(u64, OpId)> {
         let open = self.open.iter().filter(|(_, (of, _))| *of == key);
         open.map(|(write, (_, name))| (*write, *name)).collect()
     }
 
-    /// Versions of a key that somebody has seen, the last one at the end.
+    /// The recently observed versions of a key, oldest first.
     pub(crate) fn seen(&self, key: KeyId) -> &[Ballot] {
         self.seen.get(&key).map_or(&[], |seen| seen)
     }
 
-    /// What a majority holds in the end remembers the last operations: each was applied at most
-    /// once, and none of those that were said not to be.
+    /// Checks the operation log that a majority holds at the end: each operation was applied at
+    /// most once, and none that was reported as not applied.
     pub(crate) fn remembers(&self, key: KeyId, log: &Log) -> Wrong {
         let mut applied = BTreeSet::new();
         for entry in log.iter().filter(|entry| entry.fate == Fate::Applied) {
@@ -525,7 +525,7 @@ impl Histories {
             }
             let told = self.applied.get(&entry.op);
             if self.not_applied.contains(&entry.op) || told.is_some_and(|told| *told != entry.at) {
-                let why = format!("{key:?}: {entry:?} was applied, and told was {told:?}");
+                let why = format!("{key:?}: {entry:?} was applied, but reported as {told:?}");
                 return wrong("not-applied", why);
             }
         }
@@ -538,7 +538,7 @@ impl Histories {
         Ok(())
     }
 
-    /// One order explains all that was answered.
+    /// Checks that the whole history is linearizable.
     pub(crate) fn check(&mut self) -> Wrong {
         for op in self.under_way.keys().copied().collect::<Vec<_>>() {
             self.forget(op);

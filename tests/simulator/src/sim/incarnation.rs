@@ -26,24 +26,24 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Time until a server that starts greets those again that have not answered.
-const AGAIN_US: Micros = 20_000;
-/// Time until a server that was refused is started again.
-const STARTED_AGAIN_US: Range<Micros> = 1_000..100_000;
+/// Delay until a starting node resends heartbeats to peers that have not answered.
+const HEARTBEAT_RETRY_US: Micros = 20_000;
+/// Delay until a rejected node is restarted.
+const RESTART_DELAY_US: Range<Micros> = 1_000..100_000;
 
-/// By which data a server knows the members, itself too.
+/// The store incarnations that a node knows, including its own.
 #[derive(Debug, Default)]
 pub(crate) struct Known {
     marks: StoreIncarnations,
-    /// While it greets the others after a start: since when, and who has answered.
+    /// During the startup heartbeats: when they began, and which peers have answered.
     greets: Option<(Micros, BTreeSet<usize>)>,
-    /// Whether its disk is an old copy or an empty one, and it has not been replaced.
+    /// Whether the disk is rolled back or empty, and the node has not been replaced.
     pub(crate) is_old: bool,
-    /// Who has refused it last with that disk.
+    /// The peer that last rejected the node with that disk.
     refused_by: Option<usize>,
 }
 
-/// What a server had on its disk, and the view that it acted under.
+/// A snapshot of a node's disk, and the node's view at that time.
 #[derive(Debug)]
 pub(crate) struct DiskCopy {
     server: usize,
@@ -69,12 +69,12 @@ impl DiskCopy {
 }
 
 impl Server {
-    /// The data that it has.
+    /// The incarnation of this node's own store.
     fn own_mark(&self) -> Option<StoreMark> {
         self.known.marks.of(self.replica.node)
     }
 
-    /// Notes durably by which data a member is known.
+    /// Durably records a member's store incarnation.
     fn note_mark(&mut self, node: NodeId, mark: StoreMark) {
         let written = self.store.write(vec![incarnation::note(node, mark)]);
         let noted = written.and_then(|()| self.store.sync());
@@ -82,18 +82,18 @@ impl Server {
         self.known.marks.set(node, mark);
     }
 
-    /// Notes that its data is in use.
+    /// Increments the age of this node's store, to record that it is in use.
     fn age(&mut self) {
         if let Some(own) = self.own_mark() {
             self.note_mark(self.replica.node, incarnation::aged(own));
         }
     }
 
-    /// What a server begins with that has this store.
+    /// The known incarnations and the node's own, if it starts with `store`.
     fn mark_at_start(&self, store: &MemoryStore) -> (StoreIncarnations, StoreMark) {
-        let marks = StoreIncarnations::load(store).expect("notes are never damaged here");
+        let marks = StoreIncarnations::load(store).expect("metadata is never corrupt here");
         let noted = marks.of(self.replica.node);
-        // Who finds nothing at the beginning of a run is the first of its member.
+        // An empty store at the start of a run is the member's first one.
         let may_replace = self.known.is_old;
         let own = incarnation::at_start(noted, self.replica.incarnation, may_replace);
         (marks, own)
@@ -101,7 +101,7 @@ impl Server {
 }
 
 impl World {
-    /// A server opens its store.
+    /// Loads the store incarnations when a node opens its store.
     pub(crate) fn begin_marks(&mut self, server: usize) {
         if !self.scenario.returns_disks {
             return;
@@ -112,12 +112,12 @@ impl World {
         at.note_mark(at.replica.node, own);
     }
 
-    /// A server has started, and greets the others before it answers anybody else.
+    /// Begins the heartbeats that a starting node sends before it serves any request.
     pub(crate) fn begin_greetings(&mut self, server: usize) {
         let now_us = self.now_us;
         let at = &mut self.servers[server];
         if at.known.greets.is_some() {
-            // It had begun when the quiet did.
+            // The node was already starting when the quiet phase began.
             return;
         }
         at.known.greets = Some((now_us, BTreeSet::new()));
@@ -126,7 +126,7 @@ impl World {
         self.greet_first(server, life);
     }
 
-    /// Greets those that have not answered yet, until this server may answer, too.
+    /// Sends heartbeats to the peers that have not answered, until this node may serve.
     pub(crate) fn greet_first(&mut self, server: usize, life: u32) {
         let at = &self.servers[server];
         let greets = at.known.greets.clone().filter(|_| at.life == life);
@@ -139,14 +139,14 @@ impl World {
                 heard.insert(*other);
             }
             if self.servers[server].life != life {
-                // That one knows better.
+                // That peer has seen a newer store, so this node has exited.
                 return;
             }
         }
         let own = self.servers[server].own_mark();
         let is_new = own.is_some_and(|own| own.age == 0);
-        // Who is down may be about to start. One that is lost would be waited for in vain, and time
-        // is short here.
+        // A peer that is down may be about to start. A lost peer is not awaited, because it
+        // never answers and runs are short.
         let may_come = |other: usize| match is_new {
             true => self.listens(other),
             false => self.servers[other].state != State::Perished,
@@ -163,10 +163,10 @@ impl World {
             return self.end_greetings(server, greetings);
         }
         self.servers[server].known.greets = Some((since_us, heard));
-        self.schedule(AGAIN_US, Event::ServerGreets { server, life });
+        self.schedule(HEARTBEAT_RETRY_US, Event::ServerGreets { server, life });
     }
 
-    /// Nobody had an objection.
+    /// Finishes the startup heartbeats after no peer has objected.
     fn end_greetings(&mut self, server: usize, greetings: Greetings) {
         let is_old = std::mem::take(&mut self.servers[server].known.is_old);
         if is_old && !self.options.fault.takes_old_copies() {
@@ -181,13 +181,13 @@ impl World {
         self.come_up(server);
     }
 
-    /// What a server does at times: it greets the other members.
+    /// Sends a node's periodic heartbeats to the other members.
     pub(crate) fn greet_members(&mut self, server: usize) {
         if !self.scenario.returns_disks {
             return;
         }
         let copy = self.operator.members.copy.as_ref();
-        // Where nobody has a copy, it does not matter how old the data is: time is short here.
+        // A store's age matters only if a snapshot of it exists. Skipping the rest saves time.
         if copy.is_some_and(|copy| copy.server == server) {
             self.servers[server].age();
         }
@@ -196,26 +196,26 @@ impl World {
         }
     }
 
-    /// The servers of all other members, as far as a server knows.
+    /// The nodes of all other members in a node's view.
     fn other_members(&self, server: usize) -> Vec<usize> {
         let members = &self.servers[server].view.members;
         let others = members.iter().map(|member| self.server_of(member.id));
         others.filter(|other| *other != server).collect()
     }
 
-    /// Whether a server takes greetings, be it that it has just started.
+    /// Whether a node accepts heartbeats, which it already does while starting.
     fn listens(&self, server: usize) -> bool {
         let at = &self.servers[server];
         at.is_running() || at.state == State::Down && at.known.greets.is_some()
     }
 
-    /// A server greets another one. Says whether that answers.
+    /// Exchanges heartbeats between two nodes. Returns whether `other` answered.
     fn greet(&mut self, server: usize, other: usize) -> bool {
         self.hears(other, server) && self.hears(server, other)
     }
 
-    /// A server is told by another one which data that has, and which it knows itself by. Says
-    /// whether it hears that, and goes on.
+    /// Delivers a heartbeat with the store incarnations that `speaker` knows for itself and for
+    /// the receiver. Returns whether the receiver got it and keeps running.
     fn hears(&mut self, server: usize, speaker: usize) -> bool {
         let rests = self.servers[server].stalled_until_us > self.now_us;
         if !self.listens(server) || rests {
@@ -248,7 +248,8 @@ impl World {
                 false
             }
             None if refused_before => {
-                let why = format!("server {speaker} has refused server {server}, and takes it now");
+                let why =
+                    format!("node {speaker} rejected node {server} before, but now accepts it");
                 self.oracle.fail("marks", why);
                 false
             }
@@ -256,12 +257,12 @@ impl World {
         }
     }
 
-    /// A server is told that it lacks what its member had: it ends, and is started again as it is,
-    /// or replaced.
+    /// Stops a node that a peer reports as having lost data. It is then restarted unchanged, or
+    /// replaced.
     fn end_for(&mut self, server: usize, speaker: usize, why: Objection) {
         let at = &mut self.servers[server];
         if !at.known.is_old {
-            let why = format!("server {server} has all that it had, and is told: {why}");
+            let why = format!("node {server} has lost no data, but is rejected: {why}");
             return self.oracle.fail("marks", why);
         }
         let before = at.known.refused_by.replace(speaker);
@@ -282,16 +283,16 @@ impl World {
         at.known.greets = None;
         at.go_down(State::Down);
         let life = at.life;
-        let down_us = self.operator.rng.random_range(STARTED_AGAIN_US);
+        let down_us = self.operator.rng.random_range(RESTART_DELAY_US);
         self.schedule(down_us, Event::Restart { server, life });
     }
 
-    /// A server that is down finds its disk empty, every other time that one is lost, if a cluster
-    /// file gives it the id that it had. Says whether it does.
+    /// For half of the disk losses, restarts the node with an empty disk, provided that a cluster
+    /// file gives it its former id. Returns whether it did.
     pub(crate) fn empty_disk(&mut self, server: usize) -> bool {
         let listed = self.scenario.nodes * self.scenario.regions;
         let may = self.scenario.returns_disks && !self.options.fault.takes_old_copies();
-        // It has read its disk already.
+        // A node that is sending its startup heartbeats has already read its disk.
         let greets = self.servers[server].known.greets.is_some();
         if !may || greets || server >= listed || self.operator.rng.random_bool(0.5) {
             return false;
@@ -306,7 +307,7 @@ impl World {
         true
     }
 
-    /// Whether anybody who is there would refuse a server with this data.
+    /// Whether any running peer would reject a node with this store incarnation.
     fn is_refused(&self, server: usize, own: StoreMark) -> bool {
         let id = self.servers[server].replica.node;
         let objects = |other: usize| {
@@ -318,7 +319,7 @@ impl World {
         self.other_members(server).into_iter().any(objects)
     }
 
-    /// Somebody copies a disk, or puts the last copy back where it comes from.
+    /// Takes a snapshot of a disk, or restores the last snapshot to its node.
     pub(crate) fn copy_disk(&mut self) {
         if let Some(copy) = self.operator.members.copy.take() {
             return self.put_back(copy);
@@ -329,7 +330,7 @@ impl World {
         self.operator.members.copy = one.map(|(server, at)| DiskCopy::of(*server, at));
     }
 
-    /// A server crashes, and finds its disk as it was. If it is not there, the copy is given up.
+    /// Crashes a node and rolls its disk back. If the node is not up, the snapshot is discarded.
     fn put_back(&mut self, copy: DiskCopy) {
         let server = copy.server;
         let at = &self.servers[server];

@@ -1,6 +1,6 @@
-//! Lists that change hands by way of joint partitions, while servers and clients go on.
+//! Partition moves through joint configurations, while nodes and clients keep running.
 //!
-//! The operator says which, and closes what those who are to own it say they have copied.
+//! The operator chooses the moves, and closes those that the new replicas report as streamed.
 
 use super::network::Link;
 use super::operator::Trouble;
@@ -22,16 +22,15 @@ use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// How long a partition stays joint at least before it is looked whether it can be closed, and
-/// between two such looks.
+/// Delay before the first check whether a joint configuration can be closed, and between checks.
 const JOINT_US: std::ops::Range<u64> = 5_000..100_000;
-/// How long an owner is stranded: longer than others wait for it until they go on without it.
+/// How long a replica is cut off: longer than the others wait before they continue without it.
 const STRANDED_US: std::ops::Range<u64> = 700_000..1_200_000;
-/// Operations before the first one is: there must be something to lose.
+/// Operations before the first replica is cut off, so that there is data to lose.
 const STRANDED_AFTER: u32 = 40;
 
 impl World {
-    /// Some partitions become joint, are aimed at others, or stay as they are after all.
+    /// Opens, retargets or aborts the moves of some partitions.
     pub(crate) fn change_lists(&mut self) {
         let owners = self.scenario.list_length * self.scenario.regions;
         if self.servers.len() <= owners {
@@ -64,9 +63,9 @@ impl World {
         self.close_later();
     }
 
-    /// The first owner of a partition is to lose it, and no other server can reach it for some
-    /// time. In a bucket of one replica nobody else has anything. Every other time clients cannot
-    /// reach that owner either: else they soon bring the next one what they read and write.
+    /// Moves a partition away from its first replica, and cuts that replica off from all other
+    /// nodes for a while. In a single-replica bucket it holds the only copy. In half of the cases
+    /// clients are cut off too, because their reads and writes would soon fill the new replica.
     pub(crate) fn strand_owner(&mut self) {
         let before = Arc::clone(&self.operator.view);
         if self.operations_begun < STRANDED_AFTER || !before.table.joint.is_empty() {
@@ -107,7 +106,7 @@ impl World {
         self.schedule(delay_us, Event::ListsClose);
     }
 
-    /// Joint partitions get their next lists, if all that are to own them have copied them.
+    /// Closes the joint configurations that all new replicas have finished streaming.
     pub(crate) fn close_lists(&mut self) {
         let view = Arc::clone(&self.operator.view);
         if view.table.joint.is_empty() {
@@ -119,7 +118,7 @@ impl World {
             .into_iter()
             .filter(|_| quiet || rng.random_bool(0.7))
             .collect();
-        // Who is gone for good, or damaged, would keep partitions joint to the end.
+        // A lost or corrupt node would keep partitions joint until the end of the run.
         let aborts = quiet && !self.scenario.elastic && self.is_impaired();
         let mut closed = false;
         self.change_view("closed", |view, _| {
@@ -142,14 +141,14 @@ impl World {
 
     pub(crate) fn is_impaired(&self) -> bool {
         let view = &self.operator.view;
-        // Of those that are members still, where they come and go.
+        // In elastic runs, only current members count.
         let counts =
             |at: &&Server| !self.scenario.elastic || view.member(at.replica.node).is_some();
         let mut servers = self.servers.iter().filter(counts);
         servers.any(|at| at.state == State::Perished || self.any_damaged(at))
     }
 
-    /// Joint partitions that can be closed, by what those say who are to own them.
+    /// Joint partitions that can be closed, according to the reports of their new replicas.
     pub(crate) fn copied(&self, view: &View) -> Vec<u32> {
         let joint = &view.table.joint;
         let owners = joint.iter().flat_map(|joint| next_lists(view, joint));
@@ -171,7 +170,7 @@ impl World {
         over.map(|joint| joint.partition).collect()
     }
 
-    /// What a server says that it has copied. That is durable.
+    /// A node's report of the ranges that it has streamed durably.
     pub(crate) fn copies_of(&self, id: NodeId) -> CopiesOver {
         let at = &self.servers[self.server_of(id)];
         CopiesOver {
@@ -183,7 +182,7 @@ impl World {
         }
     }
 
-    /// Every server gets the newest view.
+    /// Installs the newest view on every node.
     pub(crate) fn install_everywhere(&mut self) {
         let epoch = self.operator.view.epoch;
         for server in 0..self.servers.len() {
@@ -191,12 +190,12 @@ impl World {
         }
     }
 
-    /// Gives a server the view that follows its own, durably.
+    /// Durably installs the next view on a node.
     pub(crate) fn install(&mut self, server: usize, view: &Arc<View>) {
         let fault = self.options.fault;
         let at = &self.servers[server];
-        let noted = RangeOwnership::load(&at.store).expect("notes are never damaged here");
-        let damaged = ownership::damaged(&at.store).expect("notes are never damaged here");
+        let noted = RangeOwnership::load(&at.store).expect("metadata is never corrupt here");
+        let damaged = ownership::damaged(&at.store).expect("metadata is never corrupt here");
         let mut changed = RangeOwnership::between(&at.view, view, at.replica.node);
         if !fault.empties_early() {
             changed.keep(&[&noted], &damaged);
@@ -224,12 +223,12 @@ impl World {
         }
         if !changed.lost.is_empty() {
             self.coverage.hit("view", "arc_lost");
-            // What too few others have is not read until it has been handed over.
+            // Reads miss data that too few other replicas have until it has been drained.
             self.oracle.moved();
         }
     }
 
-    /// In the end no partition is joint, and nobody has what others own, if all are there.
+    /// Checks at the end, if no node is impaired, that no partition is joint or left to drain.
     pub(crate) fn check_lists(&mut self) {
         if self.is_impaired() || !self.scenario.moves_lists() {
             return;
@@ -241,9 +240,9 @@ impl World {
         let gone = |at: &Server| self.scenario.elastic && at.state == State::Perished;
         let servers = self.servers.iter().enumerate();
         for (server, at) in servers.filter(|(_, at)| !gone(at)) {
-            let noted = RangeOwnership::load(&at.store).expect("notes are never damaged here");
+            let noted = RangeOwnership::load(&at.store).expect("metadata is never corrupt here");
             if noted != RangeOwnership::default() {
-                let why = format!("s{server} has not done with {noted:?}");
+                let why = format!("s{server} has not finished rebalancing: {noted:?}");
                 return self.oracle.fail("lists", why);
             }
         }
@@ -251,7 +250,7 @@ impl World {
         self.check_places();
     }
 
-    /// Each list is of its region, and has no more owners in a zone than it must.
+    /// Checks that each preference list stays in its region and within the limit per zone.
     fn check_places(&mut self) {
         let view = Arc::clone(&self.operator.view);
         for table in &view.table.regions {
@@ -285,7 +284,7 @@ impl World {
     }
 }
 
-/// Another list for the first partition, with another first owner.
+/// A move of the first partition that replaces its first replica.
 fn without_first(view: &View, rng: &mut ChaCha8Rng) -> Option<Joint> {
     let region = view.table.regions.first()?;
     let mut next: Vec<_> = region.list(0).map(|owner| owner as u32).collect();
@@ -299,7 +298,7 @@ fn without_first(view: &View, rng: &mut ChaCha8Rng) -> Option<Joint> {
     })
 }
 
-/// Another list for a partition in one region: with one other owner, or in another order.
+/// A move of a partition in one region that replaces one replica or reorders the list.
 fn next_list(view: &View, partition: u32, rng: &mut ChaCha8Rng) -> Option<Joint> {
     let View { table, members, .. } = view;
     let region = table.regions.choose(rng)?;

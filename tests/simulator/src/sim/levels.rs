@@ -1,5 +1,5 @@
-//! Which quorums overlap, and who answers no read alone: counted here anew, so that a mistake in
-//! the counting of the core shows.
+//! Which quorums overlap, and which nodes must not answer a read alone. The arithmetic is
+//! reimplemented here, so that a mistake in the client core is detected.
 
 use super::client::Step;
 use super::world::{World, key_bytes};
@@ -7,21 +7,21 @@ use annulet_protocol::level::Level;
 use annulet_protocol::siblings::Siblings;
 use annulet_ring::placement::replicas::ReplicaSet;
 
-/// Most regions that the simulator makes.
+/// Maximum number of simulated regions.
 pub(crate) const REGIONS_MAX: usize = 3;
 
-/// Owners of a key in each region.
+/// Number of a key's replicas in each region.
 pub(crate) type PerRegion = [u8; REGIONS_MAX];
 
-/// How many owners of a key answered, or hold a record, at least.
+/// The minimum number of a key's replicas that answered, or that hold a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Needs {
-    /// Of all.
+    /// Across all regions.
     pub(crate) total: u8,
-    /// Of each region.
+    /// In each region.
     pub(crate) regions: PerRegion,
-    /// It is a read at `one`, which takes one owner's word even while lists change hands: that one
-    /// may be behind them, and what it shows may be nowhere else.
+    /// Whether this is a read at `one`, which trusts one replica even during a move. That replica
+    /// may have a stale view, and the record that it returns may exist nowhere else.
     pub(crate) alone: bool,
 }
 
@@ -33,7 +33,7 @@ pub(crate) enum Side {
 }
 
 impl Needs {
-    /// What a level asks of the owners. `None` if there are not so many.
+    /// The replicas that a level requires, or `None` if there are too few.
     pub(crate) fn of(level: Level, side: Side, owners: PerRegion, home: usize) -> Option<Self> {
         let all: u8 = owners.iter().sum();
         let of_all = |total| Self {
@@ -46,7 +46,7 @@ impl Needs {
                 alone: side == Side::Read,
                 ..of_all(1)
             },
-            // Fallbacks will do: it promises nothing of owners.
+            // Fallback nodes suffice, so this level guarantees nothing about replicas.
             Level::Available => of_all(0),
             Level::Quorum => of_all(all / 2 + 1),
             Level::All => of_all(all),
@@ -73,9 +73,9 @@ impl Needs {
         (needs.total <= all).then_some(needs)
     }
 
-    /// How many hold what a read at this level has returned: as many as showed it where all that
-    /// answered agreed, or as many as it was written back to. Each of the two may be the case.
-    /// What was read at `one` nobody has to hold.
+    /// How many replicas hold the result of a read at this level: the lesser of the number that
+    /// answered, for a read on which all agreed, and the number that read repair wrote to. No
+    /// replica has to hold the result of a read at `one`.
     pub(crate) fn held_after_read(self, owners: PerRegion) -> Self {
         if self.alone {
             return Self {
@@ -96,8 +96,8 @@ impl Needs {
         }
     }
 
-    /// Whether this many owners and that many have one in common, whichever they are: there is no
-    /// room for both beside each other.
+    /// Whether the two quorums always intersect, because there are too few replicas for them to be
+    /// disjoint.
     pub(crate) fn meets(self, other: Self, owners: PerRegion) -> bool {
         let least = |needs: Self| needs.total.max(needs.regions.iter().sum());
         let mut regions = self.regions.iter().zip(other.regions).zip(owners);
@@ -105,7 +105,7 @@ impl Needs {
             || regions.any(|((one, other), owners)| one + other > owners)
     }
 
-    /// Whether so many of each region are enough.
+    /// Whether these counts per region satisfy the quorum.
     pub(crate) fn is_met(self, held: PerRegion) -> bool {
         held.iter().sum::<u8>() >= self.total
             && held
@@ -114,8 +114,8 @@ impl Needs {
                 .all(|(held, need)| *held >= need)
     }
 
-    /// Whether a read that goes by the lists of one epoch may miss what was taken by those of
-    /// another one: newer ones, by which the one owner whose word it takes may own the key no more.
+    /// Whether a read under the preference lists of epoch `by` may miss a write under those of
+    /// `taken_by`. Newer lists may no longer include the one replica that the read trusts.
     pub(crate) fn may_miss(self, by: u64, taken_by: u64) -> bool {
         self.alone && by < taken_by
     }
@@ -131,8 +131,8 @@ impl Needs {
         several.is_majority(owners)
     }
 
-    /// Whether this is more than half of all, or of those of a region: new owners have asked so
-    /// many in each.
+    /// Whether this is a majority overall or in one region. New replicas stream from a majority in
+    /// each region.
     pub(crate) fn is_majority(self, owners: PerRegion) -> bool {
         let all: u8 = owners.iter().sum();
         let mut regions = self.regions.iter().zip(owners);
@@ -141,8 +141,8 @@ impl Needs {
 }
 
 impl World {
-    /// Who is only to own a key may have copied nothing of it yet: by the word of such servers
-    /// alone no read finds that there is nothing, and no stale read finds anything.
+    /// Checks that no empty or stale read rests only on the new replicas of a moving partition,
+    /// which may not have streamed the key yet.
     pub(crate) fn check_newcomers(&mut self, client: usize, op: u64, step: &Step) {
         let needs_owner = match step {
             Step::Read(Ok(done)) => done.head.is_none(),
@@ -169,7 +169,7 @@ impl World {
         let is_joint = owners.next.is_some() && !answered.is_empty();
         let by_others = answered.iter().any(|node| !owners.contains(*node));
         if is_joint && !by_others && !current.any(|node| answered.contains(node)) {
-            let why = format!("read {op} took the word of {answered:?}, who are only to own it");
+            let why = format!("read {op} relied only on the pending replicas {answered:?}");
             self.oracle.fail("newcomer", why);
         }
     }
@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_overlap_as_the_design_says() {
+    fn consistency_levels_overlap_as_documented() {
         let meets = |write: Level, read: Level, owners: PerRegion| {
             let write = Needs::of(write, Side::Write, owners, 0).unwrap();
             let read = Needs::of(read, Side::Read, owners, 1).unwrap();
@@ -195,7 +195,7 @@ mod tests {
         assert!(!meets(Level::Quorum, Level::LocalQuorum, [3, 3, 0]));
     }
 
-    /// All that can be needed of so many owners.
+    /// Every possible quorum requirement for these replica counts.
     fn all_of(owners: PerRegion) -> Vec<Needs> {
         let mut all = Vec::new();
         for regions in (0..=owners[0]).flat_map(|x| (0..=owners[1]).map(move |y| [x, y, 0])) {
@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn quorums_overlap_unless_there_are_two_sets_without_a_common_member() {
-        // By their numbers in a region.
+        // Disjoint pairs of sets within a region, by their sizes.
         let apart = |n: u8| (0..=n).flat_map(move |x| (0..=n - x).map(move |y| (x, y)));
         for owners in [[1, 0, 0], [3, 0, 0], [2, 1, 0], [3, 3, 0]] {
             let all = all_of(owners);
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_read_at_one_promises_nothing_to_later_reads() {
+    fn read_at_one_gives_no_guarantee_to_later_reads() {
         let owners = [1, 0, 0];
         let read = |level| Needs::of(level, Side::Read, owners, 0).unwrap();
         let promises = |level| {

@@ -1,8 +1,8 @@
-//! Members that come and go, and servers that lose their disks and are replaced, with all that they
-//! hold, while everything else goes on.
+//! Membership changes under load: nodes join, are decommissioned, or lose their disks and are
+//! replaced.
 //!
-//! In most runs the operator takes the place of the keepers, who decide what is asked for and what
-//! is to follow; in the others they do (`keepers`).
+//! In most runs the operator stands in for the metadata voters, and decides both the requested
+//! changes and the automatic steps that follow. In the other runs the voters decide (`keepers`).
 
 use super::incarnation::DiskCopy;
 use super::levels::REGIONS_MAX;
@@ -25,38 +25,38 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Most servers of a run of one region and of two, with those that have left.
+/// Maximum number of nodes in a run, by number of regions. Nodes that have left count too.
 const SERVERS_MAX: [usize; REGIONS_MAX] = [9, 13, 16];
-/// Time between two looks at what is to follow.
+/// Interval between two checks for the next automatic step.
 const TURN_US: Range<Micros> = 2_000..50_000;
-/// How long it takes until somebody sees that a disk is lost.
-const SEEN_US: Range<Micros> = 10_000..500_000;
-/// Nobody waits for who is to leave and is silent for so long, in milliseconds.
+/// Delay until the operator detects a lost disk.
+const DETECTION_DELAY_US: Range<Micros> = 10_000..500_000;
+/// Milliseconds after which a silent decommissioning node is no longer awaited.
 const SILENT_MS: u64 = 250;
-/// The same of who had still to hand over.
-const HANDING_MS: u64 = 300;
+/// The same limit for a node that still had data to hand off.
+const HANDOFF_MS: u64 = 300;
 
-/// What the operator knows of members.
+/// The operator's membership state.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
-    /// What people ask for.
+    /// Pending membership commands.
     pub(crate) wishes: VecDeque<Wish>,
-    /// Sees to what follows by itself, where no keepers do.
+    /// Drives the automatic steps in runs without voters.
     pub(crate) controller: Controller,
-    /// The member whose disk is lost, until it is one no more.
+    /// The member whose disk is lost, until it is removed.
     pub(crate) lost: Option<NodeId>,
-    /// A server's disk as it was some time ago, if somebody has a copy.
+    /// An earlier snapshot of one node's disk, if there is one.
     pub(crate) copy: Option<DiskCopy>,
-    /// How often partitions may still be cut in halves.
+    /// How many more times the partitions may be split.
     pub(crate) cuts: u32,
-    /// Most moves at a time.
+    /// Maximum number of concurrent moves.
     pub(crate) moves: usize,
     pub(crate) looks: u32,
-    /// Those that were gone before they had handed over all that they had.
+    /// Members that were removed before they had handed off all their data.
     pub(crate) forgiven: Vec<NodeId>,
 }
 
-/// What somebody asks for.
+/// A membership command.
 #[derive(Clone, Debug)]
 pub(crate) enum Wish {
     Join {
@@ -64,15 +64,15 @@ pub(crate) enum Wish {
         replaces: Option<NodeId>,
     },
     Leave(NodeId),
-    /// Nobody is to wait any more for what only this member had.
+    /// Accepts the loss of the data that only this member held.
     AcceptLoss(NodeId),
     Set(NodeId, u32),
 }
 
-/// Whoever sees to what follows by itself begins with this.
+/// A new controller with the simulator's timeouts.
 pub(crate) fn controller() -> Controller {
     let mut controller = Controller::default();
-    (controller.silent_ms, controller.handing_ms) = (SILENT_MS, HANDING_MS);
+    (controller.silent_ms, controller.handing_ms) = (SILENT_MS, HANDOFF_MS);
     controller
 }
 
@@ -88,7 +88,7 @@ impl World {
         }
     }
 
-    /// Members of the newest view that own something and are to go on with it.
+    /// Active members of the newest view that have their data and are not about to leave.
     fn staying(&self) -> Vec<NodeId> {
         let view = &self.operator.view;
         let wishes = &self.operator.members.wishes;
@@ -104,7 +104,7 @@ impl World {
         view.members.iter().filter(stays).map(|m| m.id).collect()
     }
 
-    /// Those of them that can be spared: more stay in their region than each list has owners.
+    /// Staying members whose region has more of them than the preference list length.
     fn spare(&self) -> Vec<NodeId> {
         let staying = self.staying();
         let region = |id: &NodeId| self.server_of(*id) % self.scenario.regions;
@@ -115,12 +115,12 @@ impl World {
         staying.iter().copied().filter(is_spare).collect()
     }
 
-    /// Somebody starts another server.
+    /// Starts an additional node.
     pub(crate) fn arrive(&mut self) {
         self.start_server(None);
     }
 
-    /// A server with an empty disk comes, with the view of another one.
+    /// Starts a node with an empty disk and the view of a running node.
     fn start_server(&mut self, replaces: Option<NodeId>) {
         let up: Vec<_> = self.servers.iter().collect();
         let up: Vec<_> = up.into_iter().filter(|at| at.state == State::Up).collect();
@@ -159,7 +159,7 @@ impl World {
         self.log(|| format!("s{server} arrives, in the place of {replaces:?}"));
     }
 
-    /// A member is told to leave.
+    /// Decommissions a spare member.
     pub(crate) fn depart(&mut self) {
         let spare = self.spare();
         let one = spare.choose(&mut self.operator.rng);
@@ -167,7 +167,7 @@ impl World {
         wishes.extend(one.map(|id| Wish::Leave(*id)));
     }
 
-    /// A member is to own more, or less, of all.
+    /// Changes a member's capacity.
     pub(crate) fn set_capacity(&mut self) {
         let staying = self.staying();
         let rng = &mut self.operator.rng;
@@ -186,10 +186,10 @@ impl World {
         is_lost || is_old
     }
 
-    /// Whether what a server has may be lost now: one at a time.
+    /// Whether a disk may be lost now. Only one is lost at a time.
     pub(crate) fn may_lose_a_disk(&self) -> bool {
         let view = &self.operator.view;
-        // Without the only keeper nothing is ever decided again.
+        // After the loss of the only voter, no epoch could be decided again.
         let decides = !self.scenario.decides_views || view.tip.keepers.len() > 1;
         !self.quiet
             && !self.has_lost_a_disk()
@@ -198,12 +198,12 @@ impl World {
             && !self.is_any_log_torn()
     }
 
-    /// Whether there is somebody to take a server's place.
+    /// Whether enough other nodes remain to replace this one.
     pub(crate) fn can_do_without(&self, id: NodeId) -> bool {
         self.spare().contains(&id) || !self.staying().contains(&id)
     }
 
-    /// A server is gone for good, with its disk.
+    /// Permanently fails a node together with its disk.
     pub(crate) fn lose_disk(&mut self) {
         if !self.may_lose_a_disk() {
             return;
@@ -211,7 +211,10 @@ impl World {
         let view = Arc::clone(&self.operator.view);
         let there = self.servers.iter().filter(|at| at.state != State::Perished);
         let there: Vec<_> = there.map(|at| at.replica.node).collect();
-        let copying: Vec<_> = there.iter().filter(|id| copies(&view, **id)).collect();
+        let copying: Vec<_> = there
+            .iter()
+            .filter(|id| is_gaining_a_partition(&view, **id))
+            .collect();
         let rng = &mut self.operator.rng;
         let id = match copying.choose(rng).filter(|_| rng.random_bool(0.4)) {
             Some(id) => Some(**id),
@@ -221,7 +224,7 @@ impl World {
             return;
         };
         let server = self.server_of(id);
-        if copies(&view, id) {
+        if is_gaining_a_partition(&view, id) {
             self.coverage.hit("members", "disk_lost_while_copying");
         }
         self.log(|| format!("s{server} loses its disk"));
@@ -232,13 +235,13 @@ impl World {
             return;
         }
         match self.empty_disk(server) {
-            // It is started again, and refused.
+            // The node restarts and is rejected.
             true => self.forgive(server),
             false => self.lose(server),
         }
     }
 
-    /// What a server had is lost, and it does not come back.
+    /// Marks a node and its data as permanently lost.
     pub(crate) fn lose(&mut self, server: usize) {
         let id = self.servers[server].replica.node;
         self.operator.members.lost = Some(id);
@@ -247,11 +250,11 @@ impl World {
         }
         self.servers[server].go_down(State::Perished);
         self.forgive(server);
-        let seen_us = self.operator.rng.random_range(SEEN_US);
+        let seen_us = self.operator.rng.random_range(DETECTION_DELAY_US);
         self.schedule(seen_us, Event::Replace { server });
     }
 
-    /// Nobody has to hand over what was on a disk that is lost.
+    /// Relaxes the oracles for the data that was on a lost disk.
     fn forgive(&mut self, server: usize) {
         // Where writes are not durable before they are acknowledged, it counts as a crash.
         self.oracle.lost_unsynced(false);
@@ -259,8 +262,7 @@ impl World {
         self.carried.forgive(Some(server));
     }
 
-    /// Somebody sees that a disk is lost: another server comes, as a rule, and the lost one is to
-    /// leave.
+    /// Handles a detected disk loss: usually starts a replacement, and decommissions the lost node.
     pub(crate) fn replace(&mut self, server: usize) {
         let lost = self.servers[server].replica.node;
         if self.operator.rng.random_bool(0.8) {
@@ -269,7 +271,7 @@ impl World {
         self.operator.members.wishes.push_back(Wish::Leave(lost));
     }
 
-    /// What is to follow the newest view follows.
+    /// Applies the next command or automatic step to the newest view.
     pub(crate) fn members_turn(&mut self) {
         let delay_us = self.operator.rng.random_range(TURN_US);
         self.schedule(delay_us, Event::MembersTurn);
@@ -282,7 +284,7 @@ impl World {
         let view = Arc::clone(&self.operator.view);
         let change = ChangeId(u128::from(self.next_number()).to_be_bytes());
         let controller = &self.operator.members.controller;
-        // To plan takes long, and most of a run nothing is left to plan.
+        // Planning is slow, and for most of a run there is nothing to plan.
         let is_done = controller.is_done_with(&view) && !self.may_cut(&view);
         if self.operator.members.wishes.is_empty() && is_done {
             return;
@@ -303,11 +305,11 @@ impl World {
         self.spread_view("planned", next);
     }
 
-    /// Nothing follows a view now. Where nothing is under way either, that stays so.
+    /// Called when a view has no next step. If nothing is in progress, the controller goes idle.
     fn note_rest(&mut self, view: &View) {
         let is_active = |member: &Member| member.state == MemberState::Active;
         if view.table.joint.is_empty() && view.members.iter().all(is_active) {
-            // When it looks again is drawn at random here.
+            // The simulator draws the time of the next check at random.
             let controller = &mut self.operator.members.controller;
             controller.handle_end(view, false, 0);
         }
@@ -329,7 +331,7 @@ impl World {
         self.following(keeper, view, change)
     }
 
-    /// What somebody has asked for, if it can be.
+    /// The epoch record for the next pending command, if that command can be applied.
     fn wished(&mut self, view: &View, change: ChangeId) -> Option<EpochRecord> {
         let wish = self.operator.members.wishes.pop_front()?;
         let absent = self.absent(view);
@@ -367,14 +369,14 @@ impl World {
         match made {
             Ok(record) => {
                 if self.scenario.decides_views {
-                    // Until it is so: this may not be decided.
+                    // The proposal may not be decided, so the command stays queued until it is.
                     self.operator.members.wishes.push_back(wish);
                 }
                 Some(record)
             }
-            // It is so already, or whom it is about is gone.
+            // The command has already taken effect, or its member is gone.
             Err(Rejection::Conflict(_)) => None,
-            // Nobody answers who could be a keeper in its place: it is asked for again.
+            // No reachable node could replace the member as a voter, so the command is retried.
             Err(Rejection::Invalid(_)) => {
                 self.coverage.hit("members", "asked_again");
                 self.operator.members.wishes.push_back(wish);
@@ -383,7 +385,7 @@ impl World {
         }
     }
 
-    /// Something is copied to a server.
+    /// Records coverage when data is streamed to a node.
     pub(crate) fn note_copied(&mut self, server: usize) {
         let first = self.scenario.nodes * self.scenario.regions;
         if server >= first && self.scenario.elastic {
@@ -391,14 +393,14 @@ impl World {
         }
     }
 
-    /// A server crashes.
+    /// Records coverage when a node crashes.
     pub(crate) fn note_crash(&mut self) {
         if self.scenario.elastic && !self.operator.view.table.joint.is_empty() {
             self.coverage.hit("members", "crash_while_moving");
         }
     }
 
-    /// A client begins with this view.
+    /// Records coverage when a client starts with this view.
     pub(crate) fn note_old_client(&mut self, view: &View) {
         if view.epoch + MANY <= self.operator.view.epoch {
             self.coverage.hit("view", "client_far_behind");
@@ -412,7 +414,7 @@ impl World {
         }
     }
 
-    /// A client asks a server that is not there.
+    /// Records coverage when a client sends a request to an unreachable node.
     pub(crate) fn note_unreachable(&mut self, server: usize) {
         let id = self.servers[server].replica.node;
         if self.operator.view.member(id).is_none() {
@@ -426,8 +428,8 @@ impl World {
     }
 }
 
-/// Whether a member is to own something that it does not yet.
-fn copies(view: &View, id: NodeId) -> bool {
+/// Whether a member is a new replica of a moving partition.
+fn is_gaining_a_partition(view: &View, id: NodeId) -> bool {
     let Some(place) = view.place(id) else {
         return false;
     };

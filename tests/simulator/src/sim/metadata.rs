@@ -26,32 +26,32 @@ use rand::Rng;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Longest time that a server that starts asks others for newer epochs.
-const BEGIN_US: Micros = 100_000;
-/// Epochs from one view that a server stores whole to the next: a run has few.
+/// Longest time that a starting node spends asking others for newer epochs.
+const STARTUP_TIMEOUT_US: Micros = 100_000;
+/// Epochs between two checkpoints of the full view. It is small because a run has few epochs.
 const CHECKPOINT_EPOCHS: u64 = 4;
 
-/// A server's part in the chain.
+/// A node's metadata log and the related state.
 #[derive(Debug)]
 pub(crate) struct Part {
     pub(crate) chain: MetadataLog,
-    /// Sees to what follows by itself while this server leads.
+    /// Drives the automatic steps while this node is the controller.
     pub(crate) controller: Controller,
     /// The view of the cluster file.
     file: View,
     fault: Fault,
     pending: VecDeque<Pending>,
-    /// The end of what it wrote about the chain, and of what is durable.
+    /// Store positions up to which the log is written, and up to which it is durable.
     written: Mark,
     synced: Mark,
-    /// The newest epoch that it holds durably.
+    /// The newest epoch that the node holds durably.
     pub(crate) durable: u64,
-    /// The attempt under way.
+    /// The proposal in progress.
     pub(crate) attempt: Option<Attempt>,
-    /// The highest ballot that it heard of.
+    /// The highest ballot that the node has seen.
     pub(crate) turn: Ballot,
     pub(crate) unfinished_us: Option<Micros>,
-    /// It has asked others for newer epochs since it started; else how many have answered.
+    /// Whether the startup query for newer epochs has finished. `answered` counts the replies.
     pub(crate) begun: bool,
     answered: usize,
     /// Its log may have lost a synced write, and the end of its recovery is not durable yet.
@@ -59,40 +59,40 @@ pub(crate) struct Part {
     pub(crate) resync: Option<Round>,
 }
 
-/// What waits until everything before it is durable.
+/// The effects of a step, deferred until all earlier writes are durable.
 #[derive(Debug)]
 struct Pending {
     mark: Mark,
     installed: Option<Arc<View>>,
     newest: EpochId,
-    /// On which epoch's successor, and at which ballot, it is a vote.
+    /// For a vote: the epoch whose successor is voted on, and the ballot.
     vote: Option<(EpochHash, Ballot)>,
     answer: ChainAnswer,
     then: Then,
 }
 
-/// What comes then.
+/// The action that follows once a step is durable.
 #[derive(Debug)]
 pub(crate) enum Then {
     Nothing,
-    /// An answer goes to another server, or to this one itself.
+    /// Sends the answer to another node, or to this node itself.
     Answer {
         to: usize,
         life: u32,
         attempt: u64,
         question: Question,
     },
-    /// A decided record is held.
+    /// A decided record has been stored.
     Taken(u64),
-    /// A settled record is acted under.
+    /// A settled record has taken effect.
     Concluded(Box<EpochRecord>),
-    /// An answer goes to a server that is recovering.
+    /// Sends the answer to a recovering node.
     Report(usize, QuestionId),
-    /// This server has recovered.
+    /// This node has recovered.
     Recovered,
 }
 
-/// Something that happens at its time.
+/// A scheduled event of the metadata protocol.
 #[derive(Debug)]
 pub(crate) enum ChainEvent {
     Arrives {
@@ -125,7 +125,7 @@ pub(crate) enum ChainEvent {
     },
 }
 
-/// What one server says to another.
+/// A metadata message between two nodes.
 #[derive(Clone, Debug)]
 pub(crate) enum Message {
     Ask {
@@ -150,14 +150,14 @@ pub(crate) enum Message {
     Report(QuestionId, ChainAnswer),
 }
 
-/// What was decided, as far as anybody has seen it.
+/// The decisions that any node has seen.
 #[derive(Debug, Default)]
 pub(crate) struct Decided {
     /// Hashes by number.
     epochs: BTreeMap<u64, EpochHash>,
-    /// Every bucket that was ever made, with the epoch that made it.
+    /// Every bucket that was ever created, with the epoch that created it.
     pub(crate) numbers: BTreeMap<u32, u64>,
-    /// The highest ballots that a server has told that it promised and accepted, by the epoch whose
+    /// The highest ballots that a node has reported as promised and accepted, by the epoch whose
     /// successor was voted on.
     told: BTreeMap<(usize, EpochHash), (Ballot, Ballot)>,
     /// Changes that were acknowledged, by the epochs that made them.
@@ -165,7 +165,7 @@ pub(crate) struct Decided {
 }
 
 impl Decided {
-    /// A server has lost a synced write. Only the votes that a majority shares are recovered.
+    /// A node has lost a synced write. Only the votes that a majority shares are recovered.
     pub(crate) fn forget_votes(&mut self, server: usize) {
         self.told.retain(|(of, _), _| *of != server);
     }
@@ -174,7 +174,7 @@ impl Decided {
 impl Part {
     pub(crate) fn new(store: &LoggedStore, node: NodeId, file: View, fault: Fault) -> Self {
         let opened =
-            open(store, node, Some(file.clone())).expect("a sound file and an empty store");
+            open(store, node, Some(file.clone())).expect("a valid file and an empty store");
         let is_first = !opened.batch.is_empty();
         let writes = "a store in memory does not fail";
         store.write(opened.batch).expect(writes);
@@ -205,13 +205,13 @@ impl Part {
         part
     }
 
-    /// What a server notes that joins by this one under a view: the changes made before.
+    /// The changes before `view`, as stored by a node that joins through this one.
     pub(crate) fn earlier(&self, store: &MemoryStore, view: &View) -> Batch {
         let told = self.chain.deltas(store, EpochId::default());
-        earlier(view, &told.expect("notes are never damaged here").records)
+        earlier(view, &told.expect("metadata is never corrupt here").records)
     }
 
-    /// What is left after a stop of any kind.
+    /// Reloads the durable state after a stop of any kind.
     pub(crate) fn reopen(&mut self, store: &LoggedStore, node: NodeId) {
         let file = self.file.clone();
         let opened = Self::new(store, node, file, self.fault);
@@ -266,12 +266,12 @@ impl World {
         }
     }
 
-    /// Asks a server, which answers once all that its answer rests on is durable.
+    /// Sends a request to a node, which answers once all state behind its answer is durable.
     pub(crate) fn ask_chain(&mut self, server: usize, asked: &ChainQuestion, then: Then) {
         let at = &mut self.servers[server];
         let Some(part) = &mut at.part else { return };
         let step = part.chain.handle(&at.store, asked);
-        let step = step.expect("notes are never damaged here");
+        let step = step.expect("metadata is never corrupt here");
         let vote = match asked {
             ChainQuestion::Prepare(prepare) => Some((prepare.of.hash, prepare.ballot)),
             ChainQuestion::Accept(accept) => Some((accept.of.hash, accept.ballot)),
@@ -298,11 +298,11 @@ impl World {
             batch,
             installed,
             fork,
-            // It is found out anew, epoch by epoch.
+            // The simulator recomputes this epoch by epoch.
             changed: _,
         } = step;
         let writes = !batch.is_empty();
-        // What the notes say of lists must not be read under the view before.
+        // The stored ownership state must not be read under the previous view.
         let at_once = self.scenario.elastic && installed.is_some();
         if writes {
             let written = at.store.write(batch);
@@ -322,7 +322,7 @@ impl World {
             then,
         });
         if let Some(why) = fork {
-            let why = format!("server {server}: {why}");
+            let why = format!("node {server}: {why}");
             return self.oracle.fail("agreement", why);
         }
         match writes && !at_once {
@@ -331,7 +331,7 @@ impl World {
         }
     }
 
-    /// What was written up to here is durable.
+    /// Called when the writes up to `mark` have become durable.
     pub(crate) fn chain_synced(&mut self, server: usize, mark: Mark) {
         if let Some(part) = &mut self.servers[server].part {
             part.synced = part.synced.max(mark);
@@ -339,13 +339,13 @@ impl World {
         }
     }
 
-    /// Whether something about the chain is not durable yet.
+    /// Whether a write to the metadata log is not durable yet.
     pub(crate) fn chain_is_busy(&self, server: usize) -> bool {
         let part = self.servers[server].part.as_ref();
         part.is_some_and(|part| !part.pending.is_empty())
     }
 
-    /// Does what waited for what is durable now.
+    /// Runs the deferred effects of the steps that are now durable.
     fn release_chain(&mut self, server: usize) {
         loop {
             let Some(part) = &mut self.servers[server].part else {
@@ -417,7 +417,7 @@ impl World {
         }
     }
 
-    /// A view takes effect at a server.
+    /// Installs a view on a node.
     fn chain_installs(&mut self, server: usize, view: Arc<View>) {
         let epoch = view.epoch;
         let now_us = self.now_us;
@@ -429,7 +429,7 @@ impl World {
             part.as_ref().is_some_and(|part| part.durable >= epoch)
         };
         if keepers.iter().filter(holds).count() <= keepers.len() / 2 {
-            let why = format!("server {server} acts under epoch {epoch}, which too few hold");
+            let why = format!("node {server} installs epoch {epoch}, which too few voters hold");
             self.oracle.fail("settled", why);
         }
         self.coverage.hit("chain", "installed");
@@ -442,7 +442,7 @@ impl World {
         }
     }
 
-    /// A view that nobody has acted under before.
+    /// Registers a view that no node has installed before.
     pub(crate) fn know_view(&mut self, view: &Arc<View>) {
         let before = Arc::clone(&self.operator.view);
         for bucket in &view.buckets {
@@ -471,17 +471,17 @@ impl World {
         self.operator.view = Arc::clone(view);
     }
 
-    /// All servers hold the same epoch of one number.
+    /// Checks that all nodes hold the same epoch for each number.
     fn note_decided(&mut self, server: usize, newest: EpochId) {
         let known = self.decided.epochs.entry(newest.number);
         let known = *known.or_insert(newest.hash);
         if known != newest.hash {
-            let why = format!("server {server} holds {newest:?}, another one {known}");
+            let why = format!("node {server} holds {newest:?}, but another node holds {known}");
             self.oracle.fail("agreement", why);
         }
     }
 
-    /// What a keeper has told of its votes holds for ever, whatever it lost since.
+    /// Checks that a voter never contradicts a vote that it has reported, even after a crash.
     fn note_vote(&mut self, server: usize, vote: (EpochHash, Ballot), answer: &ChainAnswer) {
         let (of, ballot) = vote;
         let (promised, accepted) = self.decided.told.entry((server, of)).or_default();
@@ -495,12 +495,12 @@ impl World {
             *accepted = ballot.max(*accepted);
         }
         if broken {
-            let why = format!("server {server} forgot what it told, and says {answer:?}");
+            let why = format!("node {server} forgot an earlier vote and answers {answer:?}");
             self.oracle.fail("promise", why);
         }
     }
 
-    /// Sends one server's message to another.
+    /// Sends a message from one node to another.
     pub(crate) fn tell(&mut self, from: usize, to: usize, message: Message) {
         let message = self.heard(from, message);
         for delay_us in self.network.fate(Link::Peer(from, to)).copies {
@@ -518,7 +518,7 @@ impl World {
         if matches!(at.state, State::Down | State::Perished) {
             return;
         }
-        // What is looked up waits until what was written is durable.
+        // Lookups wait until earlier writes are durable.
         let looks = matches!(message, Message::Hello { .. } | Message::Want(_));
         let busy = looks && self.chain_is_busy(server);
         let wake_us = at.stalled_until_us.max(self.now_us + u64::from(busy) * 500);
@@ -555,7 +555,7 @@ impl World {
             Message::Want(after) => {
                 let Some(part) = &at.part else { return };
                 let deltas = part.chain.deltas(&at.store, after);
-                let deltas = deltas.expect("notes are never damaged here");
+                let deltas = deltas.expect("metadata is never corrupt here");
                 self.tell(server, from, Message::Deltas(deltas));
             }
             Message::Deltas(deltas) => self.deltas_arrive(server, deltas),
@@ -564,12 +564,12 @@ impl World {
         }
     }
 
-    /// A server tells another where its chain ends.
+    /// Handles a heartbeat with another node's log head.
     fn chain_heard(&mut self, server: usize, from: usize, newest: EpochId, first: u64) {
         let at = &self.servers[server];
         let Some(part) = &at.part else { return };
         let relation = part.chain.relation(&at.store, newest);
-        match relation.expect("notes are never damaged here") {
+        match relation.expect("metadata is never corrupt here") {
             Relation::Ahead => {
                 let after = part.chain.newest();
                 self.tell(server, from, Message::Want(after));
@@ -577,7 +577,7 @@ impl World {
             Relation::Same => self.settle_up_to(server, newest),
             Relation::Behind | Relation::Abandoned => {}
             Relation::Fork if newest.number > first => {
-                let why = format!("servers {server} and {from} hold other epochs");
+                let why = format!("the metadata logs of nodes {server} and {from} have diverged");
                 self.oracle.fail("agreement", why);
             }
             Relation::Fork => {}
@@ -605,7 +605,7 @@ impl World {
         }
     }
 
-    /// A server that has started asks the keepers for newer epochs before it serves.
+    /// Makes a starting node ask the voters for newer epochs before it serves.
     pub(crate) fn begin_chain(&mut self, server: usize) {
         let at = &mut self.servers[server];
         let Some(part) = &mut at.part else { return };
@@ -614,16 +614,19 @@ impl World {
         let (newest, life) = (part.chain.newest(), at.life);
         let view = Arc::clone(&at.view);
         self.note_decided(server, newest);
-        // It may have been durable before the crash, and not yet acted under.
+        // The view may have become durable before the crash without being installed.
         if view.epoch > self.operator.view.epoch {
             self.know_view(&view);
         }
         self.ask_keepers(server, Message::Want(newest));
-        self.schedule(BEGIN_US, Event::Chain(ChainEvent::Begins { server, life }));
+        self.schedule(
+            STARTUP_TIMEOUT_US,
+            Event::Chain(ChainEvent::Begins { server, life }),
+        );
         self.begin_resync(server);
     }
 
-    /// It has asked for long enough.
+    /// Ends the startup query for newer epochs after its timeout.
     fn chain_begins(&mut self, server: usize, life: u32) {
         let at = &mut self.servers[server];
         if at.life == life
@@ -644,7 +647,7 @@ impl World {
         }
     }
 
-    /// A request names an epoch that a server does not know.
+    /// Fetches newer epochs after a request has named one that the node does not know.
     pub(crate) fn look_up(&mut self, server: usize) {
         if let Some(part) = &self.servers[server].part {
             let after = part.chain.newest();
@@ -653,7 +656,7 @@ impl World {
         }
     }
 
-    /// What a server does by itself about the chain, at times: it tells another where it stands.
+    /// Sends a node's periodic heartbeat, with its log head, to a random peer.
     pub(crate) fn greet_one(&mut self, server: usize) {
         let Some(part) = &self.servers[server].part else {
             return;
@@ -666,12 +669,12 @@ impl World {
         }
     }
 
-    /// In the end all servers act under the same epoch, and what was acknowledged is in the chain.
+    /// Checks at the end that all nodes have the same epoch and every acknowledged change.
     pub(crate) fn check_chain(&mut self) {
         let view = Arc::clone(&self.operator.view);
         let keepers = &view.tip.keepers;
         let there = |node: &&NodeId| self.servers[self.server_of(**node)].state != State::Perished;
-        // What only those knew that are gone for good, nobody hears of any more.
+        // Epochs that only permanently lost voters knew cannot be learned any more.
         if keepers.iter().filter(there).count() <= keepers.len() / 2 {
             return self.coverage.hit("chain", "keepers_lost");
         }
@@ -681,16 +684,16 @@ impl World {
                 continue;
             }
             if at.view.point() != view.point() || part.chain.newest() != view.point() {
-                let why = format!("server {server} is at {:?}", at.view.point());
+                let why = format!("node {server} has not converged: {:?}", at.view.point());
                 return self.oracle.fail("chain", why);
             }
             let made = |change| part.chain.made(&at.store, change);
-            // Who joined later knows them, too.
+            // Nodes that joined later must know these changes too.
             let known = view.epoch.saturating_sub(LOOKED_BACK)..;
             for (number, change) in self.decided.acknowledged.range(known) {
-                let record = made(*change).expect("notes are never damaged here");
+                let record = made(*change).expect("metadata is never corrupt here");
                 if record.is_none_or(|record| record.number != *number) {
-                    let why = format!("{change} is not in epoch {number} at server {server}");
+                    let why = format!("{change} is not in epoch {number} on node {server}");
                     return self.oracle.fail("acknowledged", why);
                 }
             }
@@ -699,7 +702,7 @@ impl World {
                 parse_storage_key(key).is_some_and(|(_, bucket, _)| view.had_bucket(bucket))
             });
             if let Some((key, _)) = gone.filter(|_| !self.any_damaged(at)) {
-                let why = format!("server {server} still holds {key:?}");
+                let why = format!("node {server} still holds {key:?}");
                 return self.oracle.fail("deleted", why);
             }
         }

@@ -1,14 +1,14 @@
-//! Whether a rule that is broken on purpose is noticed.
+//! Checks that the oracles detect deliberately injected bugs.
 
 use super::{Fault, Options, run};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Seeds after which a fault must have been noticed: as many as are simulated without one. Most
-/// are noticed within some hundred.
+/// Seeds within which a fault must be detected: as many as are simulated without a fault. Most
+/// faults are detected within a few hundred.
 const SEEDS: u64 = 10_000;
 
-/// What sees that something was lost with an owner, or on the way to another one.
+/// The oracles that detect data lost with a replica, or during a move.
 pub const LOST: &[&str] = &[
     "lost",
     "monotonic",
@@ -32,7 +32,7 @@ pub fn noticed(hint: u64, fault: Fault, oracles: &[&str]) {
     search(options, (hint, SEEDS), oracles);
 }
 
-/// The same as [`noticed`] in runs in which members come and go.
+/// The same as [`noticed`] in runs with membership changes.
 ///
 /// # Panics
 /// If none does.
@@ -71,7 +71,7 @@ pub fn noticed_with_repair(hint: u64, fault: Fault, oracles: &[&str]) {
     search(options, (hint, SEEDS), oracles);
 }
 
-/// Goes round so many seeds, beginning with a hint.
+/// Searches `seeds` seeds, starting at `hint` and wrapping around.
 fn search(options: Options, (hint, seeds): (u64, u64), oracles: &[&str]) {
     let fault = options.fault;
     let seed = |turn: u64| (hint + turn) % seeds;
@@ -95,8 +95,8 @@ fn search(options: Options, (hint, seeds): (u64, u64), oracles: &[&str]) {
         }
     });
     let first = first.into_inner();
-    assert!(first < seeds, "{fault:?} was not noticed in {seeds} seeds");
-    let oracle = attempt(seed(first), options).expect("it was noticed once");
+    assert!(first < seeds, "{fault:?} was not detected in {seeds} seeds");
+    let oracle = attempt(seed(first), options).expect("the violation did not reproduce");
     println!(
         "{fault:?}: noticed by `{oracle}` at seed {}, after {} seeds",
         seed(first),

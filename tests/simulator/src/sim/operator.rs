@@ -1,4 +1,4 @@
-//! What goes wrong, and what people do to a cluster.
+//! Fault injection and operator actions.
 
 use super::corruption::damaged;
 use super::coverage::MINUTE_MS;
@@ -16,10 +16,10 @@ use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Longest times that a server that crashed is down.
+/// Upper bounds on the downtime of a crashed node.
 const DOWN_US: [u64; 2] = [20_000, 800_000];
 
-/// A kind of trouble.
+/// A kind of injected fault or operator action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trouble {
     Crash,
@@ -75,7 +75,7 @@ impl Trouble {
     ];
 }
 
-/// What the operator knows.
+/// The operator's state.
 #[derive(Debug)]
 pub(crate) struct Operator {
     pub(crate) rng: ChaCha8Rng,
@@ -83,14 +83,14 @@ pub(crate) struct Operator {
     pub(crate) view: Arc<View>,
     /// All views, by epoch.
     pub(crate) views: BTreeMap<u64, Arc<View>>,
-    /// Servers with a temporary trouble, by its number.
+    /// Nodes with a temporary fault, by the fault's number.
     afflicted: BTreeMap<u64, usize>,
-    /// The server whose clock is off, and how far it was off before.
+    /// The node whose clock has jumped, and its skew before the jump.
     clock: Option<(usize, i64)>,
     pub(crate) buckets_made: u32,
     /// Whether a bit has flipped on any disk.
     pub(crate) has_damaged: bool,
-    /// The server that last lost a synced write.
+    /// The node that last lost a synced write.
     pub(crate) torn: Option<usize>,
     pub(crate) members: Members,
 }
@@ -112,7 +112,7 @@ impl Operator {
 }
 
 impl World {
-    /// Something goes wrong, and something else later.
+    /// Injects one fault, and schedules the next.
     pub(crate) fn trouble(&mut self) {
         if self.quiet {
             return;
@@ -202,7 +202,7 @@ impl World {
         }
     }
 
-    /// A server loses what it has in memory, and what it has not synced.
+    /// Crashes a node, which loses its memory and unsynced writes.
     pub(crate) fn crash(&mut self, server: usize) {
         let at = &mut self.servers[server];
         if self.quiet || !matches!(at.state, State::Up | State::Stopping) {
@@ -236,7 +236,7 @@ impl World {
                 self.connection_breaks(from);
             }
         }
-        // Some are back before what was sent to them is given up.
+        // Some nodes restart before the requests sent to them time out.
         let longest_us = DOWN_US.choose(&mut self.operator.rng).copied();
         let longest_us = longest_us.expect("not empty");
         let down_us = self.operator.rng.random_range(1_000..longest_us);
@@ -291,7 +291,7 @@ impl World {
         }
     }
 
-    /// A server that has started answers from now on.
+    /// Makes a started node begin to serve requests.
     pub(crate) fn come_up(&mut self, server: usize) {
         self.servers[server].state = State::Up;
         if self.options.fault.renews_incarnation() {
@@ -345,7 +345,7 @@ impl World {
         self.schedule_at(until_us, Event::TroubleEnds { trouble, number });
     }
 
-    /// No client reaches a server for a while, but the other servers do.
+    /// Cuts a node off from all clients for a while, but not from the other nodes.
     fn isolate(&mut self, server: usize, until_us: u64) {
         let (trouble, number) = (Trouble::Partition, self.next_number());
         for client in 0..self.clients.len() {
@@ -389,7 +389,7 @@ impl World {
         }
     }
 
-    /// A bit flips on a disk, at one owner of a key only.
+    /// Flips a bit on a disk. At most one replica of a key is corrupt at a time.
     fn damage_one(&mut self, server: usize) {
         let family = match self.operator.rng.random_bool(0.5) {
             true => Family::Records,
@@ -422,7 +422,7 @@ impl World {
         });
     }
 
-    /// A server is gone for good, with its disk.
+    /// Permanently fails a node together with its disk.
     fn perish(&mut self, server: usize) {
         let gone = self.servers.iter().any(|at| at.state == State::Perished);
         let rarely = self.operator.rng.random_bool(0.2);
@@ -436,7 +436,7 @@ impl World {
         self.coverage.hit("fault", "perish");
     }
 
-    /// A server's clock jumps, by seconds or by minutes. The server notices a little later.
+    /// Makes a node's clock jump by seconds or minutes. The node detects this a little later.
     fn set_clock_off(&mut self, server: usize) {
         if self.operator.clock.is_some() {
             return;
@@ -465,7 +465,7 @@ impl World {
         self.schedule(delay_us, Event::TroubleEnds { trouble, number });
     }
 
-    /// First the server distrusts its clock, then somebody sets it.
+    /// On the first call the node distrusts its clock. On the second the clock is corrected.
     fn clock_noticed(&mut self) {
         let Some((server, _)) = self.operator.clock else {
             return;

@@ -1,15 +1,15 @@
-//! What must hold, checked while it happens.
+//! Consistency invariants, checked during the run.
 //!
-//! A **fact** is a freshness that at least so many owners of a key hold durably: an acknowledged
-//! write makes one, and so does a completed read. A read must show at least every fact that was
-//! there when it began and whose holders its own quorum must meet.
+//! A **fact** states that at least a given number of a key's replicas durably hold a record of some
+//! freshness. An acknowledged write creates one, and so does a completed read. A read must reflect
+//! every fact that existed when it began and whose holders must intersect its own quorum.
 //!
-//! Facts of `async` buckets end when a crash loses unsynced writes; facts of less than a majority
-//! end when the key's owners change. Both are what the design promises.
+//! Facts of `async` buckets are dropped when a crash loses unsynced writes. Facts of less than a
+//! majority are dropped when the key's replicas change. Both match the documented guarantees.
 //!
-//! Reads at `one` may be stale: such a read takes the word of one owner, by the lists that its
-//! client knows. It need not show what was taken by newer lists, by which that one may own the key
-//! no more, and it makes no fact. What all owners had by the same lists or older ones it must show.
+//! Reads at `one` may be stale: they trust one replica from the preference lists that the client
+//! knows. Such a read creates no fact. It may miss writes made under newer lists, which may no
+//! longer include that replica. It must return what all replicas held under the same or older ones.
 
 mod order;
 
@@ -21,45 +21,45 @@ use annulet_protocol::clock::Stamp;
 use annulet_protocol::record::{Expiry, Head, Kind, Record, Version};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A key: the number of its bucket, and its own.
+/// A key: the number of its bucket, and its index in that bucket.
 pub(crate) type KeyId = (u32, usize);
 
-/// What decides which of two records is kept.
+/// The ordering that decides which of two records is kept.
 pub(crate) type Freshness = (Version, Option<(Stamp, u64)>);
 
-/// See the module.
+/// The facts and pending operations of a run, and its first violation.
 #[derive(Debug, Default)]
 pub(crate) struct Oracle {
     keys: BTreeMap<KeyId, Key>,
-    /// Reads and writes under way, by number.
+    /// Reads and writes in progress, by number.
     pending: BTreeMap<u64, Pending>,
     /// The record of every write that was begun.
     minted: BTreeMap<Version, (u64, Record)>,
     /// Every expiry that a touch was to set.
     expiries: BTreeSet<(Version, Stamp, u64)>,
-    /// Versions that a server holds or held.
+    /// Versions that a node holds or held.
     stored: BTreeSet<Version>,
-    /// Those of them that a server could have returned.
+    /// The stored versions that a node could have returned.
     readable: BTreeSet<Version>,
-    /// Versions of writes that were said not to be applied.
+    /// Versions of writes that were reported as not applied.
     not_applied: BTreeSet<Version>,
-    /// Versions of writes that were acknowledged by servers that keep them for the owners.
+    /// Versions of writes that were acknowledged as hints on fallback nodes.
     kept: BTreeSet<Version>,
-    /// Writes that the network doubled: they may be refused once and applied once. No real client
-    /// meets that: it writes a request once, to a connection of TLS without early data, which
-    /// delivers nothing twice, and what it sends anew is another message that it knows of.
+    /// Writes that the network duplicated, so they may be refused once and applied once. This
+    /// cannot happen to a real client: TLS without early data delivers nothing twice, and a retry
+    /// is a separate message that the client tracks.
     doubled: BTreeSet<Version>,
-    /// Times that a crash lost something.
+    /// Number of crashes that lost data.
     losses: u64,
-    /// Times that owners changed.
+    /// Number of times that replicas changed.
     moves: u64,
-    /// Somebody is so far behind that it may take what others own by now.
+    /// Whether a view is so stale that a write may go to former replicas.
     lags: bool,
-    /// Furthest that a clock sample of a client was off, in milliseconds.
+    /// Largest error of a client's clock sample, in milliseconds.
     clock_error_ms: u64,
     /// The highest `closed` mark and floor of each bucket.
     marks: BTreeMap<u32, (Stamp, Stamp)>,
-    /// The same of concurrent values.
+    /// The corresponding oracle for siblings.
     pub(crate) causal: Causal,
     /// Outcomes of touches.
     pub(crate) touches: Touches,
@@ -72,7 +72,7 @@ struct Key {
     /// Whether its writes are durable before they are acknowledged.
     group: bool,
     facts: BTreeMap<Needs, Fact>,
-    /// The newest write that was acknowledged and that no owner had then: it is kept for them.
+    /// The newest write that was acknowledged as a hint while no replica had it.
     promise: Option<(Freshness, u64)>,
     /// The versions that were sent, with their operations.
     versions: BTreeMap<Version, (u64, Kind)>,
@@ -92,10 +92,10 @@ pub(crate) struct Buried {
 struct Fact {
     fresh: Freshness,
     tombstone: bool,
-    /// The operation that it comes from.
+    /// The operation that created the fact.
     by: u64,
     by_read: bool,
-    /// The epoch that set the lists by which that went.
+    /// The epoch that set the preference lists which that operation used.
     since: u64,
 }
 
@@ -107,11 +107,11 @@ struct Pending {
     losses: u64,
     moves: u64,
     lags: bool,
-    /// The epoch that set the lists by which it goes, once that is known.
+    /// The epoch that set the preference lists which the operation uses, once that is known.
     since: u64,
 }
 
-/// Half of what servers take: a client's clock follows stamps that far ahead.
+/// Half of the skew that nodes accept. A client's clock follows timestamps this far ahead.
 const CLOCK_FOLLOWS_MS: u64 = 500;
 
 impl Oracle {
@@ -123,7 +123,7 @@ impl Oracle {
         self.violation.take()
     }
 
-    /// Notes a key of a bucket with so many owners in each region.
+    /// Registers a key with its number of replicas in each region.
     pub(crate) fn know(&mut self, key: KeyId, owners: PerRegion, group: bool) {
         self.causal.know(key, owners, group);
         let facts = BTreeMap::new();
@@ -161,7 +161,7 @@ impl Oracle {
         );
     }
 
-    /// An operation ends that went by the lists which this epoch has set.
+    /// Records the epoch that set the preference lists which a finishing operation used.
     pub(crate) fn went_by(&mut self, op: u64, since: u64) {
         if let Some(pending) = self.pending.get_mut(&op) {
             pending.since = since;
@@ -186,7 +186,7 @@ impl Oracle {
         }
     }
 
-    /// An operation succeeds with so many answers of one epoch from each region.
+    /// Checks that a successful operation had a quorum of answers from one epoch in each region.
     pub(crate) fn counted(&mut self, op: u64, answered: PerRegion) {
         let needs = self.pending.get(&op).map(|pending| pending.needs);
         if let Some(needs) = needs.filter(|needs| !needs.is_met(answered)) {
@@ -240,7 +240,7 @@ impl Oracle {
         self.settle(op, &pending, pending.needs, &head, false);
     }
 
-    /// A write was acknowledged by servers that keep it for the owners, of which none has it yet.
+    /// A write was acknowledged as a hint, and no replica has it yet.
     pub(crate) fn promised(&mut self, op: u64, version: Version) {
         let Some(pending) = self.pending.get(&op) else {
             return;
@@ -261,17 +261,17 @@ impl Oracle {
         key.promise = Some((freshness(head), head.op.sequence));
     }
 
-    /// Whether a write was acknowledged by servers that keep it for the owners.
+    /// Whether a write was acknowledged as a hint on fallback nodes.
     pub(crate) fn is_kept(&self, version: Version) -> bool {
         self.kept.contains(&version)
     }
 
-    /// The only copy of something may be gone: what was promised may be, too.
+    /// Drops the guarantees for hinted writes, because their only copy may be gone.
     pub(crate) fn promises_end(&mut self) {
         self.keys.values_mut().for_each(|key| key.promise = None);
     }
 
-    /// In the end the owners of a key hold this, or it was overdue and is quarantined.
+    /// Checks that hinted writes are in a key's final record, or were overdue and are quarantined.
     pub(crate) fn held(&mut self, key: KeyId, head: Option<&Head>, at_ms: u64) {
         let promise = self.keys.get(&key).and_then(|key| key.promise);
         if let Some((fresh, op)) = promise
@@ -279,12 +279,12 @@ impl Oracle {
             && !self.may_be_purged(key, fresh, at_ms)
         {
             let why =
-                format!("write {op} of {key:?} was to be handed over, and they hold {head:?}");
+                format!("hinted write {op} of {key:?} was not delivered: replicas hold {head:?}");
             self.fail("handed-over", why);
         }
     }
 
-    /// A write failed, and was said not to be applied.
+    /// A write failed, and was reported as not applied.
     pub(crate) fn not_applied(&mut self, op: u64) {
         self.pending.remove(&op);
         let minted = self.minted.iter().find(|(_, (by, _))| *by == op);
@@ -292,28 +292,28 @@ impl Oracle {
             return;
         };
         if self.stored.contains(&version) && !self.doubled.contains(&version) {
-            let why = format!("operation {op} was said not to be applied, and a server has it");
+            let why = format!("operation {op} was reported as not applied, but a node has it");
             self.fail("not-applied", why);
         }
         self.not_applied.insert(version);
     }
 
-    /// An operation failed, or its client is gone: nothing is known of it.
+    /// An operation failed, or its client is gone, so its outcome is unknown.
     pub(crate) fn forget(&mut self, op: u64) {
         self.pending.remove(&op);
     }
 
-    /// The network doubled a message with this write.
+    /// The network duplicated a message with this write.
     pub(crate) fn doubled(&mut self, version: Version) {
         self.doubled.insert(version);
     }
 
-    /// A server accepted a record. It is not readable there if the server had a higher version.
+    /// A node accepted a record. It is not readable there if the node had a higher version.
     pub(crate) fn stored(&mut self, version: Version, is_readable: bool) {
         self.readable.extend(is_readable.then_some(version));
         self.stored.insert(version);
         if self.not_applied.contains(&version) && !self.doubled.contains(&version) {
-            let why = format!("{version:?} was said not to be applied, and a server stored it");
+            let why = format!("{version:?} was reported as not applied, but a node stored it");
             self.fail("not-applied", why);
         }
     }
@@ -355,7 +355,7 @@ impl Oracle {
         }
         let Some(head) = head else {
             if live || done.value.is_some() {
-                self.fail("phantom", format!("read {op} shows nothing, and a value"));
+                self.fail("phantom", format!("read {op} has a value but no record"));
             }
             return;
         };
@@ -368,14 +368,14 @@ impl Oracle {
         if done.value.as_ref() != due {
             self.fail(
                 "phantom",
-                format!("read {op} returned another value than was written"),
+                format!("read {op} returned a value that differs from the written one"),
             );
         }
         let held = pending.needs.held_after_read(owners);
         self.settle(op, &pending, held, head, true);
     }
 
-    /// What is shown was written, and is not over.
+    /// Checks that a returned record was written, and that its expiry is judged correctly.
     fn check_head(&mut self, op: u64, head: &Head, at_ms: u64, live: bool) {
         let version = head.version;
         let touched = |expiry: Option<Expiry>| {
@@ -391,16 +391,16 @@ impl Oracle {
         if !known {
             self.fail(
                 "phantom",
-                format!("read {op} shows {head:?}, which nobody wrote"),
+                format!("read {op} shows {head:?}, which was never written"),
             );
         }
         if self.not_applied.contains(&version) && !self.doubled.contains(&version) {
-            let why = format!("read {op} shows {version:?}, which was said not to be applied");
+            let why = format!("read {op} shows {version:?}, which was reported as not applied");
             self.fail("not-applied", why);
         }
         let Some(expiry) = head.expiry.filter(|_| head.kind == Kind::Value) else {
             if live != (head.kind == Kind::Value) {
-                self.fail("expired", format!("read {op} says live={live} of {head:?}"));
+                self.fail("expired", format!("read {op} has live={live} for {head:?}"));
             }
             return;
         };
@@ -414,12 +414,12 @@ impl Oracle {
         let over = at_ms > expiry.at_ms + margin;
         let early = at_ms + margin + CLOCK_FOLLOWS_MS < expiry.at_ms;
         if live && over || !live && early {
-            let why = format!("read {op} at {at_ms} says live={live} of {head:?}, margin {margin}");
+            let why = format!("read {op} at {at_ms} has live={live} for {head:?}, margin {margin}");
             self.fail("expired", why);
         }
     }
 
-    /// Notes that at least so many owners hold a head.
+    /// Records the fact that at least `needs` replicas hold a record.
     fn settle(&mut self, op: u64, pending: &Pending, needs: Needs, head: &Head, by_read: bool) {
         let Some(key) = self.keys.get_mut(&pending.key) else {
             return;
@@ -498,13 +498,13 @@ impl Oracle {
         }
     }
 
-    /// Whether somebody is so far behind that it may take what others own by now. What fewer than
-    /// a majority have taken then may be with those who own it no more.
+    /// Sets whether a view is so stale that a write may go to former replicas. A write to less
+    /// than a majority may then exist only on those.
     pub(crate) fn lags(&mut self, lags: bool) {
         (self.lags, self.causal.lags) = (lags, lags);
     }
 
-    /// The owners of keys changed.
+    /// The replicas of some keys changed.
     pub(crate) fn moved(&mut self) {
         self.moves += 1;
         self.promises_end();
@@ -516,7 +516,7 @@ impl Oracle {
         }
     }
 
-    /// A bucket is gone, and what was known of it.
+    /// Forgets all facts about a deleted bucket.
     pub(crate) fn bucket_deleted(&mut self, bucket: u32) {
         self.causal.bucket_deleted(bucket);
         self.keys.retain(|(of, _), _| *of != bucket);
@@ -532,7 +532,7 @@ impl Oracle {
         self.clock_error_ms
     }
 
-    /// A client took a sample of a server's clock that was this far off.
+    /// A client sampled a node's clock with this error.
     pub(crate) fn clock_sample(&mut self, error_ms: u64) {
         self.clock_error_ms = self.clock_error_ms.max(error_ms);
     }
@@ -551,8 +551,8 @@ mod tests {
     use annulet_protocol::record::Origin;
     use bytes::Bytes;
 
-    /// What is said of a read that shows nothing, by the lists of this epoch, after the only owner
-    /// by the lists of epoch 5 has taken a write.
+    /// The oracle, if any, that an empty read under the preference lists of epoch `since` violates
+    /// after the only replica under the lists of epoch 5 has accepted a write.
     fn shows_nothing(level: Level, since: u64) -> Option<&'static str> {
         let (key, owners) = ((4, 0), [1, 0, 0]);
         let needs = |level, side| Needs::of(level, side, owners, 0).unwrap();
@@ -582,7 +582,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_read_at_one_by_older_lists_may_be_stale() {
+    fn only_a_read_at_one_under_older_preference_lists_may_be_stale() {
         assert_eq!(shows_nothing(Level::One, 4), None);
         assert_eq!(shows_nothing(Level::One, 5), Some("lost"));
         assert_eq!(shows_nothing(Level::One, 6), Some("lost"));

@@ -1,20 +1,19 @@
-//! What is still to happen, in order.
+//! The queue of scheduled events.
 
 use super::scenario::Micros;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// Things that happen at their time; of those at the same time, the one with the lowest number
-/// comes first.
+/// Events ordered by time, and by number within the same time.
 ///
-/// A run has tens of thousands of them, and hundreds at a time. They stay where they are while
-/// their order changes: only what says when they happen is moved.
+/// A run has tens of thousands of events, and hundreds at a time. The heap reorders only their
+/// small keys, so the events themselves never move.
 #[derive(Debug)]
 pub(crate) struct Queue<T> {
-    /// When each happens, its number, and its place among the things.
+    /// The time, number and slot in `things` of each event.
     order: BinaryHeap<Reverse<(Micros, u64, usize)>>,
     things: Vec<Option<T>>,
-    /// Places where no thing is.
+    /// Empty slots in `things`.
     free: Vec<usize>,
 }
 
@@ -27,7 +26,7 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Adds something that happens at this time and has this number, which nothing else has.
+    /// Schedules an event at this time. Its number must be unique.
     pub(crate) fn push(&mut self, (at_us, number): (Micros, u64), thing: T) {
         let place = self.free.pop().unwrap_or(self.things.len());
         match self.things.get_mut(place) {
@@ -37,7 +36,7 @@ impl<T> Queue<T> {
         self.order.push(Reverse((at_us, number, place)));
     }
 
-    /// What happens next, with its time and its number.
+    /// Removes the next event, and returns it with its time and number.
     pub(crate) fn pop(&mut self) -> Option<((Micros, u64), T)> {
         let Reverse((at_us, number, place)) = self.order.pop()?;
         self.free.push(place);
@@ -51,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_due_first_comes_first_and_at_one_time_the_lowest_number() {
+    fn events_pop_in_order_of_time_then_number() {
         let mut queue = Queue::new();
         for at in [(7, 1), (5, 2), (7, 3), (9, 4)] {
             queue.push(at, at);

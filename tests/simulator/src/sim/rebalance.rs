@@ -21,22 +21,22 @@ use bytes::Bytes;
 use std::sync::Arc;
 
 impl World {
-    /// A server that starts goes on where its notes say.
+    /// Resumes streaming on a starting node from its stored progress.
     pub(crate) fn begin_copying(&mut self, server: usize) {
         let at = &mut self.servers[server];
         #[cfg(feature = "faults")]
         let fault = at.upkeep.copier.fault;
-        let mut copier = Streamer::load(&at.store).expect("notes are never damaged here");
-        // Moves are soon over here, and a majority is asked only now and then.
+        let mut copier = Streamer::load(&at.store).expect("metadata is never corrupt here");
+        // Moves are short here, so streaming would otherwise rarely fall back to a majority.
         (copier.pause_ms, copier.failures_max) = (20, 1);
         at.upkeep.copier = copier;
         #[cfg(feature = "faults")]
         (at.upkeep.copier.fault = fault);
-        let noted = RangeOwnership::load(&at.store).expect("notes are never damaged here");
+        let noted = RangeOwnership::load(&at.store).expect("metadata is never corrupt here");
         at.unready = noted.unready;
     }
 
-    /// The next steps of it.
+    /// Runs a node's next clearing, streaming and draining steps.
     pub(crate) fn copy(&mut self, server: usize) {
         let at = &mut self.servers[server];
         let (view, own) = (Arc::clone(&at.view), at.replica.node);
@@ -61,7 +61,7 @@ impl World {
                 return;
             };
             if errand.compare(&at.store, &at.fingerprints, &view).is_err() {
-                // What is damaged here is brought back first.
+                // Corrupt local records are repaired first.
                 copier.put_off(&errand, now_ms);
                 continue;
             }
@@ -73,7 +73,7 @@ impl World {
         }
     }
 
-    /// An owner has told what it holds, or why it does not.
+    /// Handles a replica's answer to a page request: the page, or a refusal.
     pub(crate) fn page_comes(&mut self, server: usize, errand: &PageRequest, answers: Vec<Answer>) {
         let Some(Answer::Copied(page)) = answers.into_iter().next() else {
             return self.servers[server].upkeep.copier.handle_failure(errand);
@@ -109,11 +109,11 @@ impl World {
             return;
         }
         let (view, own) = (Arc::clone(&at.view), at.replica.node);
-        let noted = RangeOwnership::load(&at.store).expect("notes are never damaged here");
+        let noted = RangeOwnership::load(&at.store).expect("metadata is never corrupt here");
         at.upkeep.has_lost_nothing = noted.lost.is_empty().then_some(written);
         let handover = &mut at.upkeep.handover;
         let round = handover.round(&at.store, &view, own, &noted, now_ms);
-        // What is damaged is nobody's to hand over.
+        // Corrupt records are not drained.
         if let Ok(Some(round)) = round {
             self.handover_goes_on(server, round);
         }
@@ -146,8 +146,8 @@ impl World {
         }
     }
 
-    /// A server is about to gain arcs of which it still has something of an earlier time: what was
-    /// deleted and forgotten elsewhere in the meantime.
+    /// Plants stale records ("ghosts") in the token ranges that a node is about to gain. They stand
+    /// for leftover data that the other replicas have since deleted and purged.
     pub(crate) fn make_ghosts(&mut self, server: usize, view: &View, gained: &[OwnershipChange]) {
         let Some(bucket) = view.bucket(GROUP) else {
             return;
@@ -187,7 +187,7 @@ impl World {
         store.write(batch).expect("a store in memory does not fail");
     }
 
-    /// Nobody who owns an arc holds what was forgotten before it was theirs.
+    /// Checks that no node still holds a stale record from before it gained the range.
     pub(crate) fn check_ghosts(&mut self) {
         for (server, at) in self.servers.iter().enumerate() {
             if at.state == State::Perished {
@@ -206,7 +206,7 @@ impl World {
     }
 }
 
-/// The beginning of a key that nobody wrote in this run.
+/// The prefix of ghost keys, which no client writes.
 const GHOST: &str = "ghost ";
-/// How many of them there are, all over the ring.
+/// Number of ghost keys, spread over the ring.
 const GHOSTS: usize = 16;

@@ -1,12 +1,12 @@
-//! A majority of the keepers is lost for good, and an operator has the others go on, as by
-//! `annulet cluster recover`: they begin the chain anew, and the loss is accepted.
+//! Forced reconfiguration, as with `annulet cluster recover`: a majority of the metadata voters is
+//! permanently lost, the survivors restart the metadata log, and the operator accepts the loss.
 //!
-//! That happens when all else is over, so every owner has what was written last. What one of them
-//! still has must be there in the end, and of strong keys what a majority of them has. One of the
-//! keepers is only away: it comes back once the others have gone on, and answers no request of an
-//! epoch that was given up.
+//! This happens at the end of a run, when every replica has the latest writes. Data on any
+//! surviving replica must remain, and so must a strong key with a surviving majority. One voter is
+//! only down: it restarts after the reconfiguration, and must not serve requests of an abandoned
+//! epoch.
 //!
-//! Nothing else goes wrong meanwhile. What may cross a recovery is tried out in `recoveries`.
+//! No other fault is injected meanwhile. `recoveries` covers faults during a recovery.
 
 use super::members::Wish;
 use super::metadata::Then;
@@ -28,20 +28,20 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Time until the keeper that was away is back.
-const BACK_US: Range<Micros> = 100_000..400_000;
-/// Time until it is looked whether all is over again.
-const LOOK_US: Micros = 1_000_000;
-/// Most moves at a time: nobody waits for anything else.
+/// Delay until the voter that was down restarts.
+const RESTART_DELAY_US: Range<Micros> = 100_000..400_000;
+/// Delay until the next check that the cluster has converged again.
+const RECHECK_US: Micros = 1_000_000;
+/// Maximum number of concurrent moves. It is high because the run waits for nothing else.
 const MOVES: usize = 16;
 
 impl World {
-    /// Loses a majority of the keepers, and maybe other members, in runs in which keepers decide
-    /// and enough are left to own everything. Says whether it does.
+    /// Permanently fails a majority of the voters, and possibly other members, if voters decide
+    /// views and enough nodes remain to hold every replica. Returns whether it did.
     pub(crate) fn lose_keepers(&mut self) -> bool {
         let view = Arc::clone(&self.operator.view);
         let mut keepers = view.tip.keepers.clone();
-        // With the one that is away they are a majority.
+        // Together with the voter that is down, the lost voters are a majority.
         let least = keepers.len() / 2;
         let spare = view.members.len().saturating_sub(self.scenario.list_length);
         let by_keepers = self.scenario.elastic && self.scenario.decides_views;
@@ -72,11 +72,11 @@ impl World {
         self.recover(self.server_of(by));
         let members = &mut self.operator.members;
         (members.looks, members.moves) = (0, MOVES);
-        self.schedule(LOOK_US, Event::ReadEverything);
+        self.schedule(RECHECK_US, Event::ReadEverything);
         true
     }
 
-    /// Of some keys nothing is promised any more.
+    /// Exempts from all guarantees the keys that have lost too many replicas.
     fn give_keys_up(&mut self, view: &View) {
         for bucket in &view.buckets {
             for key in 0..self.scenario.keys {
@@ -97,7 +97,7 @@ impl World {
         }
     }
 
-    /// Has a server begin the chain anew.
+    /// Runs a forced reconfiguration on the node `by`.
     fn recover(&mut self, by: usize) {
         let change = ChangeId(u128::from(self.next_number()).to_be_bytes());
         let at = &self.servers[by];
@@ -119,7 +119,7 @@ impl World {
                 }
                 Effect::Done(report) => {
                     return match report.outcome {
-                        // It is held here, and goes to its keepers now.
+                        // This node has stored the record, and now sends it to the new voters.
                         Outcome::Begun(record, _) => self.begin_attempt(by, record, None),
                         other => self.oracle.fail("recovered", format!("{other:?}")),
                     };
@@ -129,8 +129,8 @@ impl World {
         }
     }
 
-    /// What a member answers that is asked where it stands, and how that is to the chain of who
-    /// asks. `None`: it does not answer.
+    /// Asks a member for its log state. Returns the answer and its relation to the metadata log of
+    /// the node `by`, or `None` if the member does not answer.
     fn stands(
         &mut self,
         by: usize,
@@ -144,7 +144,7 @@ impl World {
             return None;
         }
         let step = at.part.as_mut()?.chain.handle(&at.store, &asked);
-        let step = step.expect("notes are never damaged here");
+        let step = step.expect("metadata is never corrupt here");
         let written = at.store.write(step.batch).and_then(|()| at.store.sync());
         written.expect("a store in memory does not fail");
         let answer = self.answer_heard(server, step.answer);
@@ -152,36 +152,36 @@ impl World {
         let relation = match &answer {
             ChainAnswer::Stands(stands) => {
                 let relation = at.part.as_ref()?.chain.relation(&at.store, stands.newest);
-                relation.expect("notes are never damaged here")
+                relation.expect("metadata is never corrupt here")
             }
             _ => Relation::Same,
         };
         Some((answer, relation))
     }
 
-    /// The chain goes on anew: whoever was away comes back.
+    /// Restarts the nodes that were down, once the forced reconfiguration has succeeded.
     pub(crate) fn go_on_anew(&mut self) {
         self.coverage.hit("members", "begun_anew");
         for server in 0..self.servers.len() {
             let at = &self.servers[server];
             if at.state == State::Down {
                 let life = at.life;
-                let delay_us = self.operator.rng.random_range(BACK_US);
+                let delay_us = self.operator.rng.random_range(RESTART_DELAY_US);
                 self.schedule(delay_us, Event::Restart { server, life });
             }
         }
     }
 
-    /// A server answers from now on. If it was away while the chain was begun anew, those that are
-    /// lost are given up now, with what only they had.
+    /// Called when a node starts serving. If it was down during the forced reconfiguration, the
+    /// operator now accepts the loss of the lost members and of the data that only they held.
     pub(crate) fn note_begun(&mut self, server: usize) {
         let view = Arc::clone(&self.operator.view);
         if view.tip.generation == 0 {
             return;
         }
-        // The number alone would do if nothing had been given up.
+        // The epoch number alone would be enough if no epoch had been abandoned.
         if self.takes(server, view.epoch) {
-            let why = format!("server {server} answers by an epoch that was given up");
+            let why = format!("node {server} serves requests of an abandoned epoch");
             return self.oracle.fail("recovered", why);
         }
         let is_lost = |id: &&NodeId| self.servers[self.server_of(**id)].state == State::Perished;
@@ -190,7 +190,7 @@ impl World {
         self.operator.members.wishes.extend(lost);
     }
 
-    /// Whether a server takes a request of an epoch for one that it can answer.
+    /// Whether a node accepts a request of the given epoch.
     fn takes(&self, server: usize, epoch: u64) -> bool {
         let at = &self.servers[server];
         let moment = at.moment(self.server_ms(server));

@@ -1,4 +1,4 @@
-//! What a seed draws: the cluster, and the faults with their rates.
+//! The parameters drawn from a seed: the cluster, and the faults with their rates.
 
 use super::before::Past;
 use super::operator::Trouble;
@@ -14,13 +14,13 @@ use rand_chacha::ChaCha8Rng;
 /// Microseconds of virtual time.
 pub(crate) type Micros = u64;
 
-/// See the module.
+/// The cluster, workload and faults of one run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Scenario {
     pub(crate) regions: usize,
-    /// Servers in each region.
+    /// Nodes in each region.
     pub(crate) nodes: usize,
-    /// Owners in each list.
+    /// Replicas in each preference list.
     pub(crate) list_length: usize,
     pub(crate) partitions: u32,
     pub(crate) clients: usize,
@@ -30,13 +30,13 @@ pub(crate) struct Scenario {
     pub(crate) scans: f64,
     /// How often an operation is one on a strong bucket.
     pub(crate) strong: f64,
-    /// The buckets of all others; none are all that there are.
+    /// The buckets of all other operations. Empty means every bucket.
     pub(crate) only_buckets: &'static [u32],
     /// The level of every operation that has one.
     pub(crate) only_level: Option<Level>,
-    /// How often it asks what became of a write, where there is something to ask.
+    /// How often an operation resolves the unknown outcome of a write, if there is one.
     pub(crate) resolves: f64,
-    /// How often an owner that accepts something brings it to another one.
+    /// How often a replica that accepts a value forwards it to another replica.
     pub(crate) repairs: f64,
     /// Whether values of the second strong bucket expire.
     pub(crate) strong_ends: bool,
@@ -46,56 +46,55 @@ pub(crate) struct Scenario {
     pub(crate) gap_us: Micros,
     /// Longest timeout of an operation, in milliseconds.
     pub(crate) timeout_ms_max: u64,
-    /// How long a client waits before it takes a message for unanswered, in milliseconds.
+    /// How long a client waits before it treats a message as unanswered, in milliseconds.
     pub(crate) patience_ms: u64,
     pub(crate) network: Rates,
-    /// Longest time that a server needs for a request.
+    /// Longest time that a node needs for a request.
     pub(crate) service_us_max: Micros,
     /// Longest time that a sync takes.
     pub(crate) sync_us_max: Micros,
-    /// Furthest that a server's clock is off while it counts as right, in milliseconds.
+    /// Largest skew of a node's clock that still counts as correct, in milliseconds.
     pub(crate) server_skew_ms_max: i64,
-    /// How far a server's clock jumps at most, where that is among the troubles.
+    /// Largest jump of a node's clock, in runs that inject clock jumps.
     pub(crate) server_jump_ms_max: i64,
-    /// Furthest that a client's clock is off, in milliseconds.
+    /// Largest skew of a client's clock, in milliseconds.
     pub(crate) client_skew_ms_max: i64,
-    /// Chance that the next view does not wait until the last one has reached everybody.
+    /// Chance that the next view is issued before the last one has reached every node.
     pub(crate) hurry: f64,
-    /// What goes wrong, besides the network.
+    /// The injected faults, apart from network faults.
     pub(crate) troubles: Vec<Trouble>,
-    /// Mean time between two troubles.
+    /// Mean time between two injected faults.
     pub(crate) trouble_gap_us: Micros,
-    /// Whether views are decided by the servers; else the operator changes them, and moves
-    /// partitions.
+    /// Whether the nodes decide views. Otherwise the operator changes views and moves partitions.
     pub(crate) decides_views: bool,
-    /// Whether members come and go, and what follows is planned.
+    /// Whether members join and leave, with planned rebalancing.
     pub(crate) elastic: bool,
-    /// Whether lists begin with fewer owners than they are to have.
+    /// Whether preference lists start shorter than their target length.
     pub(crate) grows: bool,
-    /// Whether servers lose their disks and are replaced: then each bucket has three replicas at
-    /// least, since nothing replaces the only copy.
+    /// Whether nodes lose their disks and are replaced. Each bucket then has at least three
+    /// replicas, because an only copy cannot be restored.
     pub(crate) loses_disks: bool,
-    /// Whether they also come back with their disks as these were some time ago.
+    /// Whether nodes also restart with their disks rolled back.
     pub(crate) returns_disks: bool,
-    /// Chance that a server that proposes an epoch crashes at some step.
+    /// Chance that a node that proposes an epoch crashes at some step.
     pub(crate) proposer_dies: f64,
-    /// Chance that a server that acknowledged a write crashes at once.
+    /// Chance that a node crashes right after it acknowledges a write.
     pub(crate) crash_after_ack: f64,
-    /// Chance that a server answers as a newer version would.
+    /// Chance that a node answers as a newer version would.
     pub(crate) from_the_future: f64,
     /// How long the value of an expired record is kept, in milliseconds.
     pub(crate) expired_kept_ms: u64,
-    /// From how many concurrent values on a put leaves out those that are over.
+    /// Number of siblings at which a put starts to drop the expired ones.
     pub(crate) siblings_tidied: usize,
     /// Chance that an operation has the level of its bucket.
     pub(crate) plain_level: f64,
-    /// Whether every other client goes through the cluster in a session.
+    /// Whether every second client uses a session.
     pub(crate) sessions: bool,
     /// Whether their scans are in that session, too.
     pub(crate) scans_in_sessions: bool,
-    /// Chance that another client reads what an operation has just shown or written.
+    /// Chance that another client reads a key that an operation has just read or written.
     pub(crate) follow: f64,
-    /// What some keys have behind them.
+    /// The history that some keys have before the run starts.
     pub(crate) past: Past,
     /// The fewest replicas of a bucket, whether or not disks are lost.
     pub(crate) replicas_min: u8,
@@ -103,7 +102,7 @@ pub(crate) struct Scenario {
     pub(crate) repair: Option<Repair>,
 }
 
-/// Mostly some chance up to this, now and then none.
+/// Usually a random rate up to `most`, sometimes zero.
 fn rate_of(rng: &mut ChaCha8Rng, most: f64) -> f64 {
     match rng.random_bool(0.7) {
         true => most * rng.random::<f64>(),
@@ -111,7 +110,7 @@ fn rate_of(rng: &mut ChaCha8Rng, most: f64) -> f64 {
     }
 }
 
-/// How bad the network is.
+/// Fault rates and delays of the network.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Rates {
     pub(crate) lost: f64,
@@ -122,34 +121,34 @@ pub(crate) struct Rates {
     pub(crate) delay_us_max: Micros,
     /// Longest time of any message.
     pub(crate) spike_us_max: Micros,
-    /// Messages between servers are neither lost nor late, unless their link is cut.
+    /// Messages between nodes are neither lost nor late, unless their link is cut.
     pub(crate) spares_peers: bool,
     pub(crate) thin_links: Option<super::network::ThinLinks>,
 }
 
-/// By how much clocks of clients may be off where they are off by some seconds.
+/// Largest client clock skew in runs with a skew of a few seconds.
 const CLIENT_SKEW_MS: i64 = 5_000;
 
 /// Fewest operations of a run.
 pub(crate) const OPERATIONS_MIN: u32 = 100;
-/// Servers of most clusters, at least.
+/// Minimum number of nodes in most clusters.
 pub(crate) const SERVERS: usize = 5;
-/// How many of the smaller clusters stay as they were drawn, for what only they show.
+/// Share of the smaller clusters that keep their size, because some bugs appear only there.
 const STAY_SMALL: f64 = 0.2;
-/// In one of so many seeds an owner that nobody reaches is to lose what only it has.
+/// One seed in this many moves a partition away from its only replica while that is unreachable.
 const STRANDING: u64 = 50;
-/// In one of so many seeds clients scan in their sessions. None of them is one near which a
-/// deliberate fault is looked for.
+/// One seed in this many has clients scan in their sessions. None of these seeds is near one that
+/// is used to detect a deliberate fault.
 const SCANNING: u64 = 10;
-/// In one of so many seeds in which members come and go a cluster grows from its first server on.
+/// One elastic seed in this many grows a cluster from its first node.
 const GROWING: u64 = 10;
-/// In one of so many seeds buckets are deleted while hints for them wait.
+/// One seed in this many deletes buckets while hints for them are pending.
 const CHURNING: u64 = 200;
-/// Zones of each of two regions in which members come and go.
+/// Zones per region in elastic runs with several regions.
 const ZONES: usize = 3;
 
-/// How the network is, how often a server crashes after an answer, and how often a stamp is from
-/// the future.
+/// Draws the network's fault rates, the chance that a node crashes after an acknowledgement, and
+/// the value of `from_the_future`.
 fn draw_rates(rng: &mut ChaCha8Rng) -> (Rates, f64, f64) {
     let mut rate = |chance: f64, most: f64| match rng.random_bool(chance) {
         true => most * rng.random::<f64>(),
@@ -172,7 +171,7 @@ fn draw_rates(rng: &mut ChaCha8Rng) -> (Rates, f64, f64) {
 }
 
 impl Scenario {
-    /// The server of this number, as a member.
+    /// The member for the node with this index.
     pub(crate) fn member(&self, index: usize) -> Member {
         let zone = match self.elastic && self.regions > 1 {
             true => format!("z{}", index / self.regions % ZONES),
@@ -189,7 +188,7 @@ impl Scenario {
         self.replicas_min.max(if self.loses_disks { 3 } else { 1 })
     }
 
-    /// Whether partitions change hands.
+    /// Whether partitions move between nodes.
     pub(crate) fn moves_lists(&self) -> bool {
         self.elastic || !self.decides_views
     }
@@ -256,7 +255,7 @@ impl Scenario {
         drawn.special(rng)
     }
 
-    /// Some seeds are about one thing more than about others.
+    /// Biases some seeds towards one kind of situation.
     fn special(self, rng: &mut ChaCha8Rng) -> Self {
         let mut drawn = match rng.random_bool(0.55) {
             true => self.moving(rng),
@@ -270,20 +269,20 @@ impl Scenario {
         } else if rng.random_bool(0.15) {
             drawn.thin_out(rng);
         }
-        // Pages that end in the middle of what is there.
+        // Scan pages that end in the middle of the data.
         if rng.random_bool(0.25) {
             (drawn.keys, drawn.partitions) = (rng.random_range(5..=9), 1);
             drawn.scans = 0.4;
         }
-        // A server whose clock jumps must not take away what has not expired; nor what a client
-        // whose clock is behind has put, and still sees.
+        // A node whose clock jumps must not remove unexpired values, nor a value that a client
+        // with a slow clock has written and still sees.
         let behind = drawn.client_skew_ms_max == CLIENT_SKEW_MS;
         let jumps = drawn.troubles.contains(&Trouble::ServerClock);
         if jumps && rng.random_bool(0.5) {
             drawn.server_jump_ms_max = 300_000;
         }
         if jumps {
-            // A client whose clock follows that server's would agree with it.
+            // A client whose clock follows that node's would agree with it.
             drawn.siblings_tidied = SIBLINGS_WARNED;
         }
         drawn.expired_kept_ms = match jumps {
@@ -296,7 +295,7 @@ impl Scenario {
         drawn
     }
 
-    /// A cluster whose servers decide their views.
+    /// A cluster whose nodes decide their views.
     fn deciding(mut self, rng: &mut ChaCha8Rng) -> Self {
         self.decides_views = true;
         self.proposer_dies = match rng.random_bool(0.5) {
@@ -312,14 +311,14 @@ impl Scenario {
         self
     }
 
-    /// A cluster with so many writes of few strong keys that what became of the first ones is
-    /// forgotten, and rounds come between each other.
+    /// So many writes to few strong keys that the outcomes of the first ones are forgotten, and
+    /// Paxos rounds preempt each other.
     fn contending(mut self, rng: &mut ChaCha8Rng) -> Self {
         (self.keys, self.strong, self.resolves) = (1, 0.9, 0.02);
         self.repairs = *[0.3, 0.9].choose(rng).expect("not empty");
         self.clients = 4;
         if rng.random_bool(0.5) {
-            // Clients begin with ballots of the same far time, and go on from each other's.
+            // Clients start with ballots of the same distant time, and build on each other's.
             self.client_skew_ms_max = 3_600_000;
         }
         (self.gap_us, self.timeout_ms_max) = (10_000, 2_000);
@@ -334,7 +333,7 @@ impl Scenario {
         self
     }
 
-    /// A network in which what was asked comes again when others have gone on from it.
+    /// A network that redelivers requests after later writes have superseded them.
     fn linger(&mut self) {
         (self.keys, self.strong, self.only_buckets) = (2, 0.02, &[SIBLINGS, HASTY]);
         (self.clients, self.operations) = (4, 200);
@@ -348,7 +347,7 @@ impl Scenario {
         };
     }
 
-    /// Few owners have what was written last: much is lost on the way, and writes do not wait.
+    /// Few replicas have the latest write: many messages are lost, and writes do not wait.
     fn thin_out(&mut self, rng: &mut ChaCha8Rng) {
         let level = match rng.random_bool(0.8) {
             true => Level::Explicit { read: 2, write: 1 },
@@ -361,8 +360,8 @@ impl Scenario {
         (self.network.lost, self.network.delay_us_max) = (0.3, 5_000);
     }
 
-    /// Partitions are joint most of the time, of keys that are written and read elsewhere at once,
-    /// while some servers know what the others do not.
+    /// Partitions are in joint configuration most of the time, keys are read elsewhere right after
+    /// they are written, and nodes have different views.
     fn join(&mut self, rng: &mut ChaCha8Rng) {
         self.troubles.extend([Trouble::Joint; 8]);
         self.trouble_gap_us = 20_000;
@@ -375,7 +374,7 @@ impl Scenario {
                 .expect("not empty");
         }
         if rng.random_bool(0.5) {
-            // Few more than a majority have what was written last, and nobody repairs it.
+            // Barely more than a majority has the latest write, and nothing repairs it.
             (self.keys, self.strong) = (1, *[0.02, 0.9].choose(rng).expect("not empty"));
             (self.nodes, self.partitions) = (4, *[1, 2].choose(rng).expect("not empty"));
             (self.scans, self.gap_us, self.timeout_ms_max) = (0.0, 4_000, 600);
@@ -403,10 +402,10 @@ impl Scenario {
         self
     }
 
-    /// Makes most small clusters larger, and gives some keys a past. That is drawn from a source of
-    /// its own: all else of a seed stays as it was.
+    /// Enlarges most small clusters, and gives some keys a history. This uses a separate random
+    /// source, so that the rest of a seed's scenario is unchanged.
     pub(crate) fn completed(mut self, rng: &mut ChaCha8Rng) -> Self {
-        // A level that is asked of everybody may need more owners than a small cluster has.
+        // A level that is forced on all operations may need more replicas than a small cluster has.
         let stays = rng.random_bool(STAY_SMALL) && self.only_level.is_none();
         if self.nodes * self.regions < SERVERS && !stays {
             (self.nodes, self.list_length) = (SERVERS, self.list_length.max(3));
@@ -415,7 +414,7 @@ impl Scenario {
         self
     }
 
-    /// Some seeds are about one thing alone, whatever they drew.
+    /// Dedicates some seeds to one situation, overriding the drawn parameters.
     pub(crate) fn devote(&mut self, seed: u64) {
         if self.elastic {
             if seed % GROWING == 3 {
@@ -434,8 +433,8 @@ impl Scenario {
         }
     }
 
-    /// A cluster that begins with one server or two, as all do, while clients are at work: lists
-    /// get longer, and with them quorums.
+    /// A cluster that starts with one or two nodes, as real ones do, and grows under load.
+    /// Preference lists get longer, and so do quorums.
     fn grow(&mut self, seed: u64) {
         (self.regions, self.nodes) = (1, 1 + (seed / GROWING % 2) as usize);
         (self.grows, self.only_level) = (true, Some(Level::Quorum));
@@ -447,8 +446,8 @@ impl Scenario {
         (self.gap_us, self.trouble_gap_us) = (10_000, 20_000);
     }
 
-    /// Clients scan in their sessions, which other processes go on with, and one owner alone may
-    /// have what was written last.
+    /// Clients scan in sessions that other processes resume, while only one replica may have the
+    /// latest write.
     fn scan_in_sessions(&mut self) {
         (self.sessions, self.scans_in_sessions, self.scans) = (true, true, 0.3);
         (self.keys, self.partitions, self.strong) = (3, 1, 0.2);
@@ -467,13 +466,13 @@ impl Scenario {
         self.troubles = [buckets, [Trouble::Crash; 2]].concat();
     }
 
-    /// What a bucket of one replica has is to move, and its owner cannot be reached.
+    /// The data of a single-replica bucket has to move while its replica is unreachable.
     fn strand(&mut self) {
         (self.regions, self.nodes, self.list_length) = (1, SERVERS, 3);
         (self.keys, self.partitions, self.strong) = (8, 1, 0.0);
         (self.only_buckets, self.only_level) = (&[NARROW], None);
         (self.scans, self.follow) = (0.0, 0.3);
-        // It goes on for longer than servers wait for each other, and then something is read.
+        // The run outlasts the timeouts between nodes, and reads follow after those expire.
         (self.operations, self.gap_us, self.timeout_ms_max) = (400, 10_000, 200);
         (self.troubles, self.trouble_gap_us) = (vec![Trouble::Strand], 50_000);
         (self.service_us_max, self.sync_us_max) = (200, 300);
@@ -483,7 +482,7 @@ impl Scenario {
         };
     }
 
-    /// A cluster whose members come and go, and lose their disks.
+    /// A cluster whose members join, leave and lose their disks.
     pub(crate) fn elastic(mut self, rng: &mut ChaCha8Rng) -> Self {
         (self.elastic, self.decides_views) = (true, false);
         (self.nodes, self.list_length) = (rng.random_range(4..=6), 3);
@@ -491,10 +490,10 @@ impl Scenario {
         self.proposer_dies = 0.0;
         self.loses_disks = rng.random_bool(0.7);
         if self.regions > 1 {
-            // One more in each region than a list has owners, so that one can be lost.
+            // One more node per region than the preference list length, so that one can be lost.
             self.nodes = 4;
         }
-        // What is damaged may be the only copy that is left.
+        // Corruption could hit the only remaining copy.
         let ends = [Trouble::Damage, Trouble::Perish, Trouble::Joint];
         self.troubles.retain(|trouble| !ends.contains(trouble));
         if rng.random_bool(0.3) {
@@ -513,15 +512,15 @@ impl Scenario {
         if rng.random_bool(0.25) {
             self.keep(rng);
         }
-        // Last, so that all else of a seed stays as it was.
+        // Drawn last, so that the rest of a seed's scenario is unchanged.
         if self.loses_disks && rng.random_bool(0.5) {
             self.return_disks(rng);
         }
         self
     }
 
-    /// Servers come back with an old copy of their disk, every other time while few more than a
-    /// majority have what was written last.
+    /// Nodes restart with a rolled-back disk. In half of the runs, barely more than a majority has
+    /// the latest write.
     fn return_disks(&mut self, rng: &mut ChaCha8Rng) {
         self.returns_disks = true;
         self.troubles.extend([Trouble::CopyDisk; 6]);
@@ -533,7 +532,7 @@ impl Scenario {
         }
     }
 
-    /// What becomes of members and lists is decided by the keepers.
+    /// The metadata voters decide changes to members and preference lists.
     fn keep(&mut self, rng: &mut ChaCha8Rng) {
         self.decides_views = true;
         // A move takes many epochs, and each of them many steps.

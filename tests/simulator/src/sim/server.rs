@@ -1,5 +1,5 @@
-//! A simulated server: the replica's rules and gate, over a store that forgets what was not
-//! synced, behind a queue.
+//! A simulated node: the replica's rules and durability barrier behind a request queue, on a store
+//! that loses unsynced writes.
 
 use super::Fault;
 use super::background::Upkeep;
@@ -39,25 +39,25 @@ use rand::Rng;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Time between the syncs of what need not be synced before it is acknowledged.
+/// Interval between the syncs of writes that are acknowledged before they are durable.
 const ASYNC_SYNC_US: Micros = 10_000;
-/// Requests that are worked on together at most.
-const TOGETHER_MAX: usize = 4;
-/// Requests that wait at most while a server has room.
+/// Maximum number of requests that are processed as one batch.
+const BATCH_MAX: usize = 4;
+/// Maximum length of the request queue of a node that is not overloaded.
 pub(crate) const QUEUE_MAX: usize = 64;
 
-/// Whether a server answers.
+/// A node's lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
     Up,
-    /// It refuses what comes, and goes down when it is ready.
+    /// The node refuses requests, and goes down once it has drained.
     Stopping,
     Down,
-    /// It will not come back.
+    /// The node is permanently lost.
     Perished,
 }
 
-/// See the module.
+/// The state of one simulated node.
 #[derive(Debug)]
 pub(crate) struct Server {
     pub(crate) replica: Replica,
@@ -65,18 +65,18 @@ pub(crate) struct Server {
     pub(crate) marks: RangeMarks,
     pub(crate) fingerprints: Fingerprints,
     pub(crate) tasks: Tasks,
-    /// What its next start will find that it may have lost.
+    /// The possible data loss that its next start will detect.
     pub(crate) suspects: Option<Loss>,
     pub(crate) gate: DurabilityBarrier,
-    /// Stamps what is minted in this life.
+    /// Provides the timestamps of the writes that the node coordinates until it restarts.
     clock: HybridClock,
     pub(crate) view: Arc<View>,
-    /// Its part in the chain of epochs, in runs in which views are decided.
+    /// Its metadata log, in runs in which the nodes decide views.
     pub(crate) part: Option<Part>,
-    /// By which data it knows the members, where disks come back as they were.
+    /// The store incarnations that it knows, in runs that roll disks back.
     pub(crate) known: Known,
     pub(crate) state: State,
-    /// Counts its starts; what belonged to an earlier one is ignored.
+    /// Counts its starts. Events from an earlier start are ignored.
     pub(crate) life: u32,
     pub(crate) skew_ms: i64,
     /// The part of the skew that is a step forward, which safe time does not follow.
@@ -87,9 +87,9 @@ pub(crate) struct Server {
     pub(crate) disk_full: bool,
     pub(crate) full_quotas: Vec<FullQuota>,
     pub(crate) upkeep: Upkeep,
-    /// What its view gives it to own and what has still to be emptied.
+    /// Ranges that it has gained in its view and still has to clear.
     pub(crate) unready: Vec<OwnershipChange>,
-    /// The view before its own.
+    /// Its previous view.
     pub(crate) view_before: Arc<View>,
     pub(crate) queue_max: usize,
     pub(crate) stalled_until_us: Micros,
@@ -104,18 +104,18 @@ pub(crate) struct Server {
     pub(crate) sync_again: bool,
 }
 
-/// Who waits for an answer.
+/// The caller that waits for an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Return {
     /// A client: its number, its life, the call.
     Client(usize, u32, u64),
     /// The probe of this number.
     Probe(usize),
-    /// Another server: its number, its life, what it asked.
+    /// Another node: its number, its life, the request number.
     Peer(usize, u32, u64),
 }
 
-/// What a request asks.
+/// A read-only operation of a request.
 #[derive(Clone, Copy, Debug)]
 enum Question<'a> {
     Read(&'a Read),
@@ -192,7 +192,7 @@ impl Server {
         }
     }
 
-    /// Whether it is there, be it about to stop.
+    /// Whether the node is up or stopping.
     pub(crate) fn is_running(&self) -> bool {
         matches!(self.state, State::Up | State::Stopping)
     }
@@ -203,7 +203,7 @@ impl Server {
         part.is_none_or(|part| part.begun && !part.recovers)
     }
 
-    /// The state that it decides a read under.
+    /// The context in which the node evaluates a read.
     pub(crate) fn moment(&self, now_ms: u64) -> Moment<'_> {
         Moment {
             now_ms,
@@ -220,7 +220,7 @@ impl Server {
         }
     }
 
-    /// Who waits for an answer of this server.
+    /// The callers that wait for an answer from this node.
     pub(crate) fn waiting(&self) -> Vec<Return> {
         let queued = self.queue.iter().map(|queued| queued.from);
         queued
@@ -228,7 +228,7 @@ impl Server {
             .collect()
     }
 
-    /// Forgets what is only in memory, as a stop of any kind does.
+    /// Drops all in-memory state, as a stop of any kind does.
     pub(crate) fn go_down(&mut self, state: State) {
         self.state = state;
         self.life += 1;
@@ -279,7 +279,7 @@ impl World {
         self.schedule_at(at_us, Event::ServerRuns { server, life });
     }
 
-    /// Works on the oldest requests, together.
+    /// Processes the oldest requests as one batch.
     pub(crate) fn server_runs(&mut self, server: usize, life: u32) {
         let at = &mut self.servers[server];
         if at.life != life {
@@ -289,7 +289,7 @@ impl World {
             let at_us = at.stalled_until_us;
             return self.schedule_at(at_us, Event::ServerRuns { server, life });
         }
-        let together = at.queue.len().min(self.rng.random_range(1..=TOGETHER_MAX));
+        let together = at.queue.len().min(self.rng.random_range(1..=BATCH_MAX));
         let batch: Vec<_> = at.queue.drain(..together).collect();
         let stopping = at.state == State::Stopping;
         let mut admitted = Vec::new();
@@ -301,7 +301,7 @@ impl World {
             } else if stopping {
                 self.refuse_all(server, *from, request, RefusalKind::Stopping);
             } else if !self.servers[server].has_begun() {
-                // It still asks the others for newer epochs.
+                // The node is still asking its peers for newer epochs.
                 self.refuse_all(server, *from, request, RefusalKind::Overloaded);
             } else if self.rng.random_bool(self.scenario.from_the_future) {
                 self.answer_from_the_future(server, *from, request);
@@ -321,7 +321,7 @@ impl World {
         }
     }
 
-    /// Decides requests by the rules, and parks the answers until they may be given.
+    /// Applies the replica rules to requests, and parks the answers until they are durable.
     fn decide(&mut self, server: usize, mut batch: Vec<Queued>) {
         let unfold = |queued: &mut Queued| batch::unfold(&mut queued.request.operations);
         let folds: Vec<_> = batch.iter_mut().map(unfold).collect();
@@ -350,7 +350,7 @@ impl World {
                     point = point.max(read_point);
                     found.next().expect("one answer for each read")
                 }
-                // The server does not hold these answers back for a sync.
+                // The node does not hold these answers back for a sync.
                 Operation::Repair(_) => found.next().expect("one answer for each read"),
                 Operation::Spread(spread) => {
                     self.servers[server].confirm(request.epoch, spread);
@@ -382,7 +382,7 @@ impl World {
         self.release(server);
     }
 
-    /// Nothing is told of buckets that are no more.
+    /// Checks that reads of deleted buckets are refused.
     fn check_deleted(&mut self, server: usize, asked: &[(u64, Question<'_>)], found: &[Answer]) {
         let view = Arc::clone(&self.servers[server].view);
         for ((_, question), answer) in asked.iter().zip(found) {
@@ -394,7 +394,7 @@ impl World {
             };
             let refused = matches!(answer, Answer::Refused(_));
             if view.had_bucket(bucket) && !refused {
-                let why = format!("server {server} tells {answer:?} of bucket {bucket}");
+                let why = format!("node {server} returns {answer:?} from deleted bucket {bucket}");
                 self.oracle.fail("deleted", why);
             }
         }
@@ -407,7 +407,7 @@ impl World {
     ) -> (Vec<Answer>, SyncPoint) {
         let now_ms = self.server_ms(server);
         let at = &mut self.servers[server];
-        // Each by itself, in the order of the request: as one moment it is all the same.
+        // Reads run one by one in request order. They share one moment, so this equals a batch.
         let mut all = Vec::new();
         let mut point = SyncPoint::NONE;
         for (epoch, question) in asked {
@@ -492,7 +492,7 @@ impl World {
         let checked = self.oracle.causal.dropped(&dropped, latest_ms);
         self.check(checked);
         if let Some(head) = ahead {
-            let why = format!("server {server} at {now_ms} took {head:?}");
+            let why = format!("node {server} at {now_ms} accepted {head:?}");
             self.oracle.fail("skew", why);
         }
         for ((_, mutation), answer) in writes.iter().zip(&decided.answers) {
@@ -507,7 +507,7 @@ impl World {
         (decided.answers, point)
     }
 
-    /// Notes what a server took, and what it had no room for.
+    /// Records an accepted write, and checks that a node with a full disk accepts no new value.
     fn note_taken(&mut self, server: usize, mutation: &Mutation, answer: &Answer) {
         if matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Closed) {
             self.coverage.hit("purge", "late_handoff_refused");
@@ -521,7 +521,7 @@ impl World {
         }
         if let (Mutation::Mint(mint), Answer::Minted(_)) = (mutation, answer) {
             if self.servers[server].disk_full {
-                let why = format!("server {server} minted {mint:?}");
+                let why = format!("node {server} coordinated {mint:?}");
                 self.oracle.fail("full", why);
             }
             let checked = self.oracle.causal.stored(&mint.write.value);
@@ -530,7 +530,7 @@ impl World {
         if let (Mutation::Accept(accept), Answer::Accepted(_)) = (mutation, answer) {
             let new = accept.head.version == accept.ballot && !accept.value.is_empty();
             if new && self.servers[server].disk_full {
-                let why = format!("server {server} accepted {accept:?}");
+                let why = format!("node {server} accepted {accept:?}");
                 self.oracle.fail("full", why);
             }
             self.repair_register(server, (accept.bucket, &accept.key));
@@ -539,14 +539,14 @@ impl World {
             let new = write.source == Source::FirstHand && !write.record.value.is_empty();
             if new && self.servers[server].disk_full {
                 self.oracle
-                    .fail("full", format!("server {server} took {write:?}"));
+                    .fail("full", format!("node {server} accepted {write:?}"));
             }
             let is_readable = written.superseded.is_none();
             self.oracle.stored(write.record.head.version, is_readable);
         }
     }
 
-    /// Notes an end of a value that a server took.
+    /// Records an expiry that a node accepted.
     fn note_end_taken(&mut self, mutation: &Mutation) {
         let (version, expiry) = match mutation {
             Mutation::Touch(touch) => (touch.version, Some(touch.expiry)),
@@ -558,7 +558,7 @@ impl World {
         self.check(checked);
     }
 
-    /// Notes what a server finds out by itself, or is brought by hand.
+    /// Applies mutations that the node generates itself, or that the simulator injects.
     pub(crate) fn note(&mut self, server: usize, mutations: &[Mutation]) {
         let epoch = self.servers[server].view.ordinal();
         let mutations: Vec<_> = mutations.iter().map(|m| (epoch, m.clone())).collect();
@@ -614,7 +614,7 @@ impl World {
         self.answer(server, from, epoch, results);
     }
 
-    /// What this version does not know.
+    /// Answers as a newer version would, with a variant that this version does not know.
     fn answer_from_the_future(&mut self, server: usize, from: Return, request: &Request) {
         if self.rng.random_bool(0.5) {
             return self.refuse_all(server, from, request, RefusalKind::Other);
@@ -698,7 +698,7 @@ impl World {
         }
     }
 
-    /// Whoever waits on the other end of a connection finds it broken soon.
+    /// Makes a waiting client detect a broken connection shortly afterwards.
     pub(crate) fn connection_breaks(&mut self, from: Return) {
         let Return::Client(client, life, call) = from else {
             return;
@@ -708,15 +708,15 @@ impl World {
     }
 }
 
-/// A record that a server took first hand from further ahead than it may. `at`: the server before
-/// it stored them.
+/// The header of an accepted client write whose timestamp exceeds the allowed skew. `at` is the
+/// node before it stored the writes.
 fn too_far_ahead(
     at: &Server,
     now_ms: u64,
     writes: &[(u64, Mutation)],
     answers: &[Answer],
 ) -> Option<Head> {
-    // What an earlier write of the same batch has stored counts as stored.
+    // A record from an earlier write of the same batch counts as stored.
     let mut taken: Vec<(u32, &Bytes, u64)> = Vec::new();
     for ((_, write), answer) in writes.iter().zip(answers) {
         let (Mutation::Write(write), Answer::Written(_)) = (write, answer) else {
@@ -746,7 +746,7 @@ fn too_far_ahead(
 /// Each with the epoch of its request.
 type WithEpoch<T> = Vec<(u64, T)>;
 
-/// What requests read and what they change, in order.
+/// Splits requests into their reads and their mutations, in order.
 fn split(batch: &[Queued]) -> (WithEpoch<Question<'_>>, WithEpoch<Mutation>) {
     let (mut reads, mut writes) = (Vec::new(), Vec::new());
     for Queued { request, .. } in batch {
