@@ -1,17 +1,17 @@
-//! What the planner does with large clusters: `make scale`.
+//! Benchmarks the planner on large clusters: `make scale`.
 //!
-//! Servers of capacities 1, 1, 2 and 4 in 12 zones, lists of three. Printed for each size: how long
-//! the first table takes; and for one and for a hundred servers that join, how long the next table
-//! takes and the choice of the first moves, what moves against what must, and the load of the
-//! fullest server against its fair share.
+//! Nodes have capacities 1, 1, 2 and 4 in 12 zones, with preference lists of three. The first table
+//! shows, for each cluster size, the time to build the initial partition table. For 1 and for 100
+//! joining nodes it adds the time to plan the next table and to choose the first moves, the
+//! replicas moved against the minimum, and the load of the fullest node against its fair share.
 //!
-//! Then, for each size, the view: its bytes, what it takes in memory, how long it takes to look up
-//! the owners of a key, beside one bare read of a table as large, and to apply an epoch; and the
-//! epochs of one join, from the newcomer's admission until it owns its share, with their bytes.
-//! They are planned as by a keeper that has heard of nobody yet.
+//! The second table covers the view: its encoded and in-memory size, the time to look up a key's
+//! replicas beside one bare read of an equally large table, and the time to apply an epoch. It also
+//! shows the number and size of the epochs of one join, from admission until the node owns its
+//! share. These are planned as by a metadata voter that has not yet heard from any node.
 //!
-//! At the end, each target for the largest size with what was measured. One that is missed ends the
-//! program with an error, unless it is a time, which depends on the machine.
+//! The last table compares each target for the largest size with its measurement. A missed target
+//! makes the program exit with an error, unless it is a time, which depends on the machine.
 #![allow(clippy::unwrap_used)] // A benchmark that fails may as well stop.
 #![allow(clippy::disallowed_methods)] // It measures time.
 
@@ -33,10 +33,10 @@ use annulet_ring::placement::replicas::ReplicaSet;
 use annulet_ring::rebalance::sources::CopyRules;
 use large::{Join, LIMITS, fullest, mixed, moved, present, server, view, wish};
 
-/// How many servers there are; the targets are those of the last size.
+/// Cluster sizes in nodes. The targets apply to the last one.
 const SIZES: [u32; 3] = [1_000, 10_000, 50_000];
 
-/// What is to be reached, and what was measured.
+/// An upper bound and the measured value.
 struct Target {
     what: &'static str,
     most: f64,
@@ -78,7 +78,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// What it gives, and how long that took.
+/// Runs `work` and returns its result and duration.
 fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     let began = Instant::now();
     let made = work();
@@ -126,7 +126,7 @@ fn plan_tables() -> Vec<Target> {
     ]
 }
 
-/// Bytes that a view takes in memory, without what the allocator adds.
+/// The in-memory size of a view in bytes, excluding allocator overhead.
 fn in_memory(view: &View) -> usize {
     let texts = |m: &Member| m.address.capacity() + m.zone.capacity() + m.region.capacity();
     let bytes = |m: &Member| size_of::<Member>() + size_of::<NodeId>() + texts(m);
@@ -135,7 +135,7 @@ fn in_memory(view: &View) -> usize {
     members.sum::<usize>() + lists.sum::<usize>()
 }
 
-/// Nanoseconds to find the owners of a key.
+/// Nanoseconds to look up the replicas of a key.
 fn look_up(view: &View) -> f64 {
     const LOOKUPS: u64 = 2_000_000;
     let bucket = &view.buckets[0];
@@ -147,8 +147,8 @@ fn look_up(view: &View) -> f64 {
     took.as_nanos() as f64 / LOOKUPS as f64
 }
 
-/// Nanoseconds for one read at a random place of so many bytes, which the next one waits for: what
-/// this machine's memory takes, whatever is looked up.
+/// Nanoseconds per dependent random read in a buffer of `bytes`. This is the machine's memory
+/// latency, the baseline for any lookup.
 fn memory_read(bytes: usize) -> f64 {
     const READS: u64 = 2_000_000;
     let memory: Vec<u8> = (0..bytes).map(|at| at as u8).collect();
@@ -160,7 +160,7 @@ fn memory_read(bytes: usize) -> f64 {
     took.as_nanos() as f64 / READS as f64
 }
 
-/// The bytes of the records of one join, and how long the slowest took to make and to apply.
+/// The sizes of the epoch records of one join, and the longest times to plan and to apply one.
 fn join(view: View) -> (Vec<usize>, Duration, Duration) {
     let mut join = Join::begin(view);
     let mut bytes = Vec::new();

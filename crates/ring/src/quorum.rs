@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_count_distinct_owners() {
+    fn levels_count_distinct_replicas() {
         let three: &[&[u64]] = &[&[1, 2, 3]];
         assert!(met(Level::One, Side::Read, three, &[2]));
         assert!(!met(Level::One, Side::Read, three, &[9]));
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_that_asks_for_more_owners_than_there_are_is_refused() {
+    fn level_that_needs_more_replicas_than_exist_is_refused() {
         let explicit = Level::Explicit { read: 3, write: 3 };
         let error = Quorum::of(explicit, Side::Read, &owners(&[&[1, 2]]), None);
         assert_eq!(
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_without_a_region_is_refused_once_a_second_one_is_to_own_the_key() {
+    fn local_quorum_needs_a_client_region_once_a_second_region_is_joining() {
         let owners = joint(&[&[1, 2, 3]], &[&[1, 2, 3], &[4]]);
         let local = |home| Quorum::of(Level::LocalQuorum, Side::Read, &owners, home);
         assert_eq!(local(None), Err(LevelError::NoRegion));
@@ -353,7 +353,7 @@ mod tests {
                 &[2],
                 &[4],
             ),
-            // An owner to be may have nothing yet.
+            // A future replica may have no data yet.
             (Level::One, Side::Read, &[1], &[4]),
             (Level::Available, Side::Write, &[1], &[9]),
         ] {
@@ -377,14 +377,14 @@ mod tests {
 
     #[test]
     fn a_joint_quorum_of_two_regions_needs_both_lists_of_each() {
-        // 7 is to take the place of 6 in the second region.
+        // Node 7 replaces node 6 in the second region.
         let owners = joint(&[&[1, 2, 3], &[4, 5, 6]], &[&[1, 2, 3], &[4, 5, 7]]);
         let met = |level, side, home, ids: &[u64]| {
             let quorum = Quorum::of(level, side, &owners, Some(home)).unwrap();
             quorum.is_met(|node| ids.contains(&node.0))
         };
         for (level, side, home, met_by, not_by) in [
-            // Four of six, as they are and as they are to be.
+            // Four of six, in both the old and the new replica set.
             (
                 Level::Quorum,
                 Side::Write,
@@ -413,7 +413,7 @@ mod tests {
                 &[1, 3, 5, 6, 7],
                 &[1, 2, 3, 5, 7],
             ),
-            // The lists of the other region count for nothing.
+            // The lists of the other region are ignored.
             (
                 Level::LocalQuorum,
                 Side::Write,
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_owner_has_lost_is_told_by_a_majority_of_the_others() {
+    fn restoring_a_replica_needs_a_majority_made_up_of_the_others() {
         for (regions, told, silent) in [
             (&[&[1, 2, 3][..]][..], &[2, 3][..], &[2][..]),
             (&[&[1, 2]], &[2], &[]),
@@ -471,12 +471,12 @@ mod tests {
         assert!(witnesses.is_met(|node| [1, 3, 4].contains(&node.0)));
         assert!(
             !witnesses.is_met(|node| [1, 3].contains(&node.0)),
-            "two of each list"
+            "two other replicas of each list are needed"
         );
     }
 
     #[test]
-    fn a_copy_takes_a_majority_of_the_first_owners_or_all_that_are_not_given_up() {
+    fn streaming_needs_a_majority_or_all_replicas_not_marked_lost() {
         let is_enough = |replicas, has: &[u64], given_up: &[u64]| {
             let [has, given_up] = [has, given_up].map(|ids| move |id: u64| ids.contains(&id));
             is_enough_to_copy(&[1, 2, 3], replicas, has, given_up)
@@ -493,18 +493,18 @@ mod tests {
                 "{replicas}: {too_few:?}"
             );
         }
-        assert!(is_enough(1, &[], &[1]), "nobody is left to ask");
+        assert!(is_enough(1, &[], &[1]), "no replica is left to ask");
         assert!(is_enough(3, &[3], &[1, 2]));
-        assert!(!is_enough(3, &[3], &[1]), "another one may have more");
+        assert!(!is_enough(3, &[3], &[1]), "replica 2 may have newer data");
         assert!(
             is_enough_to_copy(&[0; 0], 3, |_| false, |_| false),
-            "nobody owns it"
+            "an empty list needs no source"
         );
     }
 
     proptest! {
         #[test]
-        fn every_set_that_meets_a_quorum_meets_a_holder_of_its_blocking_set(
+        fn every_quorum_intersects_every_blocking_set(
             n in 1usize..8, need in 1usize..8, reads: u8, holds: u8
         ) {
             prop_assume!(need <= n);
@@ -518,7 +518,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_met_stays_possible(mask: u8, lost: u8) {
+        fn quorum_met_by_surviving_nodes_is_possible(mask: u8, lost: u8) {
             let five = owners(&[&[0, 1, 2, 3, 4]]);
             let quorum = Quorum::of(Level::Quorum, Side::Read, &five, None).unwrap();
             let has = |mask: u8| move |node: NodeId| mask >> node.0 & 1 == 1;

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_counts_by_the_part_that_is_there_and_what_is_there_goes_on_counting() {
+    fn rate_counts_partial_and_completed_incoming_moves() {
         let view = three_of_four(Vec::new());
         let mut pace = RateMeter::default();
         pace.follow(&view, OWN);
@@ -144,7 +144,7 @@ mod tests {
         assert_eq!(pace.rate(), Rate::default());
         let moves = opened(&view, &[0, 1, 3]);
         pace.follow(&moves, OWN);
-        pace.sample(9_900, || panic!("it is not time yet"), 0);
+        pace.sample(9_900, || panic!("sampled before the interval elapsed"), 0);
         pace.sample(10_500, || state(100_000), 2_000);
         let first = Rate {
             copied_ppm: 100_000,
@@ -162,7 +162,7 @@ mod tests {
             bytes: 2_500,
         };
         assert_eq!(pace.rate(), second);
-        // Nothing is left to come.
+        // No incoming moves remain.
         for second in 14..50 {
             pace.sample(second * 1_000 + 500, Vec::new, 10_000);
         }
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_get_and_what_is_only_compared_is_no_progress_here() {
+    fn rate_ignores_moves_on_a_node_that_is_already_a_replica() {
         let view = opened(&three_of_four(Vec::new()), &[0, 1, 3]);
         let mut pace = RateMeter::default();
         pace.follow(&view, NodeId(1));
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_that_was_given_up_and_a_minute_ago_count_no_more() {
+    fn rate_forgets_aborted_moves_and_samples_older_than_a_minute() {
         let view = opened(&three_of_four(Vec::new()), &[0, 1, 3]);
         let mut pace = RateMeter::default();
         pace.follow(&view, OWN);

@@ -323,7 +323,7 @@ mod tests {
     use crate::storage::memory::MemoryStore;
 
     #[test]
-    fn what_was_minted_a_while_ago_and_is_not_known_to_be_everywhere_is_counted() {
+    fn backlog_counts_old_writes_not_known_to_be_replicated() {
         let store = MemoryStore::default();
         let minted = |ms: u64, keys: &[&'static str]| {
             let stamp = Stamp::at(ms);

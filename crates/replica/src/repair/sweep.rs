@@ -216,7 +216,7 @@ mod tests {
     use annulet_protocol::bucket::Bucket;
     use std::collections::BTreeSet;
 
-    /// Steps that it takes to look at all records of [`filled`].
+    /// The number of steps needed to sweep all records of [`filled`].
     const STEPS: usize = 10;
 
     /// Corrupt records all over the ring, and their keys.
@@ -230,7 +230,7 @@ mod tests {
         (store, keys)
     }
 
-    /// Strikes out what the next step finds, and says whether everything was looked at.
+    /// Removes the keys that the next step finds from `left`. Returns whether the pass is complete.
     fn step(sweep: &mut Sweep, store: &MemoryStore, left: &mut BTreeSet<Bytes>) -> bool {
         let view = three_of_four(vec![Bucket::new(1, "swept")]);
         let found = sweep.step(store, &view, 0).unwrap();
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_is_always_restarted_half_way_comes_to_everything_in_the_end() {
+    fn sweep_that_always_restarts_halfway_eventually_covers_every_record() {
         let (store, mut left) = filled();
         for start in 1..=10_u64 {
             // Multiples of the golden ratio lie all over the ring.
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_look_is_over_when_it_has_come_to_everything_wherever_it_began() {
+    fn sweep_pass_covers_every_record_from_any_starting_point() {
         for random in [0, u64::MAX / 3, u64::MAX] {
             let (store, mut left) = filled();
             let mut sweep = Sweep::default().beginning_anywhere(random);

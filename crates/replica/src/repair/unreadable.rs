@@ -139,7 +139,7 @@ mod tests {
     use crate::storage::memory::MemoryStore;
     use crate::testing::Torn;
 
-    /// A hundred records that lie evenly in a part of the ring, and their keys.
+    /// A hundred records spaced evenly over a part of the ring, and their keys.
     fn filled() -> (MemoryStore, Vec<Bytes>) {
         let key = |place: u64| storage_key(KeyHash(place << 50), 1, b"k");
         let keys: Vec<_> = (1..=100).map(key).collect();
@@ -149,7 +149,7 @@ mod tests {
         (store, keys)
     }
 
-    /// The keys of all that can be read, and why the rest cannot.
+    /// The keys of all readable records, and the error of each unreadable gap.
     fn read_all(store: &impl Store) -> (Vec<Bytes>, Vec<StoreError>) {
         let ring = OwnershipChange {
             from: KeyHash(0),
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_between_two_damaged_parts_is_read() {
+    fn records_between_two_corrupt_spans_are_read() {
         let (store, keys) = filled();
         for between in 3..20 {
             let damaged = [&keys[20..40], &keys[40 + between..60 + between]].concat();
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_well_is_no_part_of_what_is_damaged_before_it() {
+    fn transient_read_error_is_a_separate_gap_from_adjacent_corruption() {
         let (store, keys) = filled();
         let damaged = Torn::new(&store, &keys[20..40]);
         let torn = Torn::closed(&damaged, Family::Records, &keys[40..]);

@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_crash_loses_what_was_not_synced_and_nothing_else() {
+    fn crash_loses_exactly_the_unsynced_writes() {
         let store = MemoryStore::default();
         let put = |k: &'static str, v: &'static str| {
             store
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_is_removed_and_comes_back_with_a_crash() {
+    fn crash_undoes_an_unsynced_range_delete() {
         let store = MemoryStore::default();
         let put = |f, k: &'static str| Change::Put(f, k.into(), "1".into());
         let records = [put(Family::Records, "a"), put(Family::Records, "b")];
@@ -224,13 +224,13 @@ mod tests {
         assert!(keys(Family::Records).eq(["a", "c"]));
         store.write(vec![range(None)]).unwrap();
         assert!(keys(Family::Records).eq(["a"]));
-        assert!(keys(Family::Values).eq(["b"]), "another family");
+        assert!(keys(Family::Values).eq(["b"]), "another family was changed");
         store.crash();
         assert!(keys(Family::Records).eq(["a", "b", "c"]));
     }
 
     #[test]
-    fn a_sync_covers_what_was_written_before_it_began() {
+    fn sync_covers_only_writes_made_before_it_started() {
         let store = MemoryStore::default();
         let put = |k: &'static str| {
             store
@@ -248,10 +248,10 @@ mod tests {
         store.sync_to(mark);
         assert_eq!(store.unsynced(), 2);
         store.crash_keeping(1);
-        assert_eq!(keys(), ["a", "b"], "the log ended after `b`");
+        assert_eq!(keys(), ["a", "b"], "the log should end after `b`");
         assert_eq!(store.unsynced(), 0);
         put("d");
         store.sync_to(mark);
-        assert_eq!(store.unsynced(), 1, "an old sync ends late");
+        assert_eq!(store.unsynced(), 1, "a stale sync covered a newer write");
     }
 }

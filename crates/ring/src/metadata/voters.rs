@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn keepers_are_an_odd_number_spread_over_places() {
+    fn voters_are_an_odd_number_spread_over_zones_and_regions() {
         check(&[("", "")], &[1]);
         check(&[("", ""); 2], &[1]);
         check(&[("", ""); 4], &[1, 2, 3]);
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn keepers_stay_as_long_as_they_can() {
+    fn existing_voters_are_kept_where_possible() {
         let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
         let mut members = members(&[("", ""); 6]);
         let before = ids(&[2, 3, 4, 5, 6]);
@@ -149,12 +149,20 @@ mod tests {
         assert_eq!(follow(&members, &before), ids(&[1, 2, 3, 5, 6]));
         members[4].state = MemberState::Leaving;
         assert_eq!(follow(&members, &before), ids(&[2, 3, 6]));
-        assert_eq!(follow(&members[..1], &ids(&[1])), ids(&[1]), "one goes on");
-        assert_eq!(follow(&members, &ids(&[1])), ids(&[1, 2, 3]), "one grows");
+        assert_eq!(
+            follow(&members[..1], &ids(&[1])),
+            ids(&[1]),
+            "a single node should stay the voter"
+        );
+        assert_eq!(
+            follow(&members, &ids(&[1])),
+            ids(&[1, 2, 3]),
+            "one voter should grow to three"
+        );
     }
 
     #[test]
-    fn keepers_spread_over_places_that_come_later() {
+    fn voters_spread_to_zones_and_regions_added_later() {
         let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
         let (eu, us, ap) = (("eu", "a"), ("us", "a"), ("ap", "a"));
         let regions = members(&[eu, eu, eu, us, us, us, ap, ap]);
@@ -162,10 +170,14 @@ mod tests {
         assert_eq!(
             follow(&regions[..6], &before, &[]),
             before,
-            "3 of 5 is even"
+            "3 of 5 in one of two regions is already balanced"
         );
         let spread = follow(&regions, &before, &[]);
-        assert_eq!(spread, ids(&[1, 2, 4, 5, 7]), "one goes, and no more");
+        assert_eq!(
+            spread,
+            ids(&[1, 2, 4, 5, 7]),
+            "exactly one voter should be replaced"
+        );
         assert_eq!(follow(&regions, &spread, &[]), spread);
         assert_eq!(follow(&regions, &before, &ids(&[7, 8])), before);
         let zones = members(&[("", "a"), ("", "a"), ("", "a"), ("", "b")]);
@@ -173,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_answer_becomes_no_keeper_and_stays_one() {
+    fn unreachable_node_is_neither_promoted_to_voter_nor_demoted() {
         let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
         let mut members = members(&[("", ""); 5]);
         let lost = ids(&[1, 2, 3]);
@@ -181,7 +193,7 @@ mod tests {
         assert_eq!(
             follow(&members, &all, &lost),
             all,
-            "a pause changes nothing"
+            "unreachable voters should stay voters"
         );
         assert_eq!(after_recovery(&members, &all, &ids(&[4, 5])), ids(&[4]));
         assert_eq!(follow(&members, &ids(&[4]), &lost), ids(&[4]));
@@ -190,12 +202,12 @@ mod tests {
         assert_eq!(follow(&members, &ids(&[4]), &lost[..1]), ids(&[2, 3, 4]));
         assert!(
             after_recovery(&members, &all, &lost[..1]).is_empty(),
-            "none is active"
+            "no surviving node is active"
         );
     }
 
     #[test]
-    fn who_is_not_active_keeps_nothing() {
+    fn only_active_nodes_are_chosen_as_voters() {
         let mut members = members(&[("", ""); 3]);
         members[0].state = MemberState::Joining;
         members[1].state = MemberState::Leaving;

@@ -1,4 +1,4 @@
-//! A cluster that grows, shrinks and is changed, by nothing but the records that follow its views.
+//! Tests of a cluster that grows, shrinks and changes, driven only by the reconciler's epochs.
 
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::ids::{ChangeId, ClusterId, NodeId};
@@ -42,20 +42,20 @@ fn set(member: &Member, state: MemberState) -> MemberChange {
 
 struct Cluster {
     view: View,
-    /// Of members that are to come.
+    /// Generates the ids of joining nodes.
     next_id: u64,
-    /// They do not answer any more, and copy nothing.
+    /// Nodes that are permanently down and stream nothing.
     lost: Vec<NodeId>,
-    /// Does not answer, and may come back.
+    /// A node that is down and may return.
     away: Option<NodeId>,
-    /// Has a disk that is filling up.
+    /// A node whose disk is filling up.
     filling: Option<NodeId>,
-    /// Has still to hand over what it owned.
+    /// A node that has not finished draining.
     hands_over: Option<NodeId>,
 }
 
 impl Cluster {
-    /// Of one server.
+    /// A single-node cluster.
     fn bootstrapped() -> Self {
         let first = Member {
             state: MemberState::Active,
@@ -92,7 +92,7 @@ impl Cluster {
 
     fn go_on(&mut self, record: &EpochRecord) {
         let next = apply(&self.view, record).unwrap();
-        // What cannot be over while somebody does not answer counts for nothing.
+        // Moves that are blocked by an unreachable node do not count towards the limit.
         let all_answer = self.lost.is_empty() && self.away.is_none();
         let most = LIMITS.total * [2, 1][usize::from(all_answer)];
         assert!(next.table.joint.len() <= most.max(2 * self.view.table.joint.len()));
@@ -102,7 +102,7 @@ impl Cluster {
         self.view = next;
     }
 
-    /// No list loses an owner that it could keep.
+    /// Checks that no preference list drops a replica that it could keep.
     fn check_lengths(&self, next: &View) {
         for table in &next.table.regions {
             let members = next.members.iter().filter(|m| m.region == table.region);
@@ -129,8 +129,8 @@ impl Cluster {
         member.is_some_and(|member| self.is_there(member.id))
     }
 
-    /// Whether a move can be over now: every owner to be answers, and in every region a majority of
-    /// the owners of each bucket, or all whose loss is not accepted.
+    /// Whether a move can finish now. Every future replica must answer. In every region, so must a
+    /// majority of each bucket's replicas, or all replicas whose loss has not been accepted.
     fn can_be_over(&self, joint: &Joint) -> bool {
         let given_up = |index: usize| self.view.members[index].state == MemberState::Lost;
         let is_told = |list: &[usize], replicas: usize| {
@@ -149,7 +149,7 @@ impl Cluster {
             && lists.all(|list| buckets.iter().all(|b| is_told(&list, b.replicas.into())))
     }
 
-    /// Where a member stands in the lists of the first region that name it.
+    /// The node's positions in the preference lists of the first region that contain it.
     fn positions(&self, node: NodeId) -> Vec<usize> {
         let (place, table) = (self.view.place(node), &self.view.table);
         let position = |partition| {
@@ -159,8 +159,8 @@ impl Cluster {
         (0..table.partitions).filter_map(position).collect()
     }
 
-    /// Those that answer have a quorum of both lists of what moves, where they have one of the
-    /// first.
+    /// Checks that whenever the reachable nodes are a quorum of a move's old list, they are also a
+    /// quorum of its new list.
     fn check_quorums(&self) {
         for joint in &self.view.table.joint {
             let list = self.view.table.regions[0].list(joint.partition);
@@ -188,7 +188,7 @@ impl Cluster {
     fn change(&mut self, members: Vec<MemberChange>) {
         let mut record = self.record();
         record.members = members;
-        // Whoever leaves keeps nothing any more.
+        // A decommissioning node stops being a metadata voter.
         let leaves = |keeper: &NodeId| {
             record.members.iter().any(|change| {
                 matches!(change, MemberChange::Set(MemberSettings { id, state, .. })
@@ -203,7 +203,7 @@ impl Cluster {
         self.go_on(&record);
     }
 
-    /// What follows by itself, for so many epochs, or until nothing does.
+    /// Reconciles for up to `most` rounds, or until nothing changes. Returns the rounds used.
     fn settle(&mut self, most: usize) -> Result<usize, PlanError> {
         for round in 0..most {
             let joint = self.view.table.joint.iter();
@@ -236,14 +236,14 @@ impl Cluster {
         Ok(most)
     }
 
-    /// All is as it should be, and nothing would move any more.
+    /// Checks that the cluster has converged and that the planner would move nothing.
     fn check_settled(&self) {
         let view = &self.view;
         assert!(view.table.joint.is_empty());
         assert_eq!(
             self.active().len(),
             view.members.len(),
-            "nobody is to leave"
+            "a node is still not active"
         );
         let length = usize::from(view.table.list_length);
         assert!(view.table.partitions >= partitions_for(view.members.len(), length));
@@ -279,14 +279,14 @@ impl Cluster {
         assert_eq!(view.tip.keepers.len(), keepers);
         assert!(
             !reconcile::lacks_keepers(view),
-            "they are spread over places"
+            "the metadata voters are not spread over failure domains"
         );
     }
 }
 
-/// What an operator asks for.
+/// An operator's command.
 #[derive(Clone, Debug)]
-enum Wanted {
+enum OperatorCommand {
     Join(u32, u8, u8),
     Leave(usize),
     Capacity(usize, u32),
@@ -294,32 +294,32 @@ enum Wanted {
 }
 
 impl Cluster {
-    fn ask(&mut self, wanted: &Wanted) {
+    fn ask(&mut self, wanted: &OperatorCommand) {
         let chosen = |index: usize| {
             let active = self.active();
             active[index % active.len()].clone()
         };
         match *wanted {
-            Wanted::Join(capacity, zone, region) => {
-                // An id may lie before or behind those of others.
+            OperatorCommand::Join(capacity, zone, region) => {
+                // A new id may sort before or after the existing ones.
                 self.next_id = self.next_id * 48_271 % 2_147_483_647;
                 let member = member(self.next_id, (capacity, zone, region));
                 self.change(vec![MemberChange::Joined(member.clone())]);
                 self.change(vec![set(&member, MemberState::Active)]);
             }
-            Wanted::Leave(_) if self.active().len() == 1 => {}
-            Wanted::Leave(index) => {
+            OperatorCommand::Leave(_) if self.active().len() == 1 => {}
+            OperatorCommand::Leave(index) => {
                 let leaves = set(&chosen(index), MemberState::Leaving);
                 self.change(vec![leaves]);
             }
-            Wanted::Capacity(index, capacity) => {
+            OperatorCommand::Capacity(index, capacity) => {
                 let other = Member {
                     capacity,
                     ..chosen(index)
                 };
                 self.change(vec![set(&other, MemberState::Active)]);
             }
-            Wanted::Length(length) => {
+            OperatorCommand::Length(length) => {
                 let mut record = self.record();
                 record.list_length = Some(length);
                 self.go_on(&record);
@@ -329,17 +329,17 @@ impl Cluster {
 }
 
 #[test]
-fn a_server_grows_to_nine_and_shrinks_to_four() {
+fn cluster_grows_from_one_node_to_nine_and_shrinks_to_four() {
     let mut cluster = Cluster::bootstrapped();
     for joined in 0..8 {
-        cluster.ask(&Wanted::Join(1 + joined % 3, joined as u8 % 3, 0));
+        cluster.ask(&OperatorCommand::Join(1 + joined % 3, joined as u8 % 3, 0));
     }
     cluster.settle(10_000).unwrap();
     cluster.check_settled();
     assert_eq!(cluster.view.members.len(), 9);
     assert_eq!(cluster.view.table.partitions, 256);
     for _ in 0..5 {
-        cluster.ask(&Wanted::Leave(0));
+        cluster.ask(&OperatorCommand::Leave(0));
     }
     cluster.settle(10_000).unwrap();
     cluster.check_settled();
@@ -348,20 +348,24 @@ fn a_server_grows_to_nine_and_shrinks_to_four() {
 }
 
 #[test]
-fn who_leaves_is_a_member_until_it_has_handed_over_or_is_lost() {
+fn decommissioning_node_stays_a_member_until_drained_or_lost() {
     for is_lost in [false, true] {
         let mut cluster = Cluster::bootstrapped();
         for _ in 0..3 {
-            cluster.ask(&Wanted::Join(1, 0, 0));
+            cluster.ask(&OperatorCommand::Join(1, 0, 0));
         }
         cluster.settle(10_000).unwrap();
         let leaves = cluster.active()[1].id;
         cluster.hands_over = Some(leaves);
-        cluster.ask(&Wanted::Leave(1));
+        cluster.ask(&OperatorCommand::Leave(1));
         cluster.settle(10_000).unwrap();
         assert!(cluster.view.table.joint.is_empty());
         assert_eq!(reconcile::emptied(&cluster.view), [leaves]);
-        assert_eq!(cluster.view.members.len(), 4, "it may have what nobody has");
+        assert_eq!(
+            cluster.view.members.len(),
+            4,
+            "the node was removed before it drained"
+        );
         match is_lost {
             true => cluster.lost = vec![leaves],
             false => cluster.hands_over = None,
@@ -373,16 +377,16 @@ fn who_leaves_is_a_member_until_it_has_handed_over_or_is_lost() {
 }
 
 #[test]
-fn a_region_comes_and_goes() {
+fn region_can_be_added_and_removed() {
     let mut cluster = Cluster::bootstrapped();
-    cluster.ask(&Wanted::Join(1, 0, 1));
-    cluster.ask(&Wanted::Join(1, 1, 1));
+    cluster.ask(&OperatorCommand::Join(1, 0, 1));
+    cluster.ask(&OperatorCommand::Join(1, 1, 1));
     cluster.settle(10_000).unwrap();
     cluster.check_settled();
     assert_eq!(cluster.view.table.regions.len(), 2);
     let there = |view: &View| view.members.iter().position(|m| m.region == "r1");
     while let Some(index) = there(&cluster.view) {
-        cluster.ask(&Wanted::Leave(index));
+        cluster.ask(&OperatorCommand::Leave(index));
         cluster.settle(10_000).unwrap();
     }
     cluster.check_settled();
@@ -390,9 +394,9 @@ fn a_region_comes_and_goes() {
 }
 
 #[test]
-fn a_move_to_somebody_who_leaves_is_aborted() {
+fn move_to_a_decommissioning_node_is_aborted() {
     let mut cluster = Cluster::bootstrapped();
-    cluster.ask(&Wanted::Join(2, 1, 0));
+    cluster.ask(&OperatorCommand::Join(2, 1, 0));
     cluster.settle(4).unwrap();
     assert!(!cluster.view.table.joint.is_empty());
     let newcomer = cluster
@@ -400,7 +404,7 @@ fn a_move_to_somebody_who_leaves_is_aborted() {
         .members
         .iter()
         .position(|m| m.id != NodeId(1_000));
-    cluster.ask(&Wanted::Leave(newcomer.unwrap()));
+    cluster.ask(&OperatorCommand::Leave(newcomer.unwrap()));
     let nothing: (&[u32], &[NodeId]) = (&[], &[]);
     let record = reconcile::follow(
         &cluster.view,
@@ -418,71 +422,77 @@ fn a_move_to_somebody_who_leaves_is_aborted() {
 }
 
 #[test]
-fn who_is_lost_while_lists_change_keeps_nobody_waiting() {
+fn decommissioning_a_node_lost_mid_rebalance_unblocks_the_moves() {
     let mut cluster = Cluster::bootstrapped();
     cluster.view.buckets[0].replicas = 3;
     for _ in 0..4 {
-        cluster.ask(&Wanted::Join(2, 0, 0));
+        cluster.ask(&OperatorCommand::Join(2, 0, 0));
         cluster.settle(10_000).unwrap();
     }
     let [leaves, lost] = [1, 3].map(|at| cluster.active()[at].id);
     let leave = |cluster: &mut Cluster, id| {
         let at = cluster.active().iter().position(|m| m.id == id);
-        cluster.ask(&Wanted::Leave(at.unwrap()));
+        cluster.ask(&OperatorCommand::Leave(at.unwrap()));
     };
     leave(&mut cluster, leaves);
     cluster.settle(3).unwrap();
-    // Its disk is gone in the middle, and it stands in lists that are to be.
+    // The node loses its disk mid-rebalance, while it is in the new lists of some moves.
     cluster.lost = vec![lost];
     let rounds = cluster.settle(200).unwrap();
-    assert_eq!(rounds, 200, "it may come back, so all wait for it");
+    assert_eq!(rounds, 200, "moves should wait for a node that may return");
     leave(&mut cluster, lost);
     let rounds = cluster.settle(500).unwrap();
-    assert!(rounds < 500, "nobody waits for who is lost");
+    assert!(rounds < 500, "moves still wait for the lost node");
     cluster.check_settled();
     assert_eq!(cluster.view.members.len(), 3);
 }
 
 #[test]
-fn who_is_lost_while_it_takes_a_lost_ones_place_is_replaced_as_well() {
+fn replacement_that_is_lost_mid_rebalance_can_be_replaced() {
     let mut cluster = Cluster::bootstrapped();
     cluster.view.buckets[0].replicas = 3;
     for _ in 0..2 {
-        cluster.ask(&Wanted::Join(2, 0, 0));
+        cluster.ask(&OperatorCommand::Join(2, 0, 0));
         cluster.settle(10_000).unwrap();
     }
     let replace = |cluster: &mut Cluster, id| {
-        cluster.ask(&Wanted::Join(2, 0, 0));
+        cluster.ask(&OperatorCommand::Join(2, 0, 0));
         let at = cluster.active().iter().position(|m| m.id == id);
-        cluster.ask(&Wanted::Leave(at.unwrap()));
+        cluster.ask(&OperatorCommand::Leave(at.unwrap()));
     };
     let first = cluster.active()[0].id;
     cluster.lost = vec![first];
     replace(&mut cluster, first);
     cluster.settle(2).unwrap();
     let second = NodeId(cluster.next_id);
-    assert!(!cluster.positions(second).is_empty(), "it owns something");
-    assert!(!cluster.view.table.joint.is_empty(), "and copies the rest");
+    assert!(
+        !cluster.positions(second).is_empty(),
+        "the replacement owns nothing"
+    );
+    assert!(
+        !cluster.view.table.joint.is_empty(),
+        "no move is in progress"
+    );
     cluster.lost.push(second);
     let rounds = cluster.settle(200).unwrap();
-    assert!(rounds < 200, "nothing is aimed at it any more");
+    assert!(rounds < 200, "moves still target the lost replacement");
     assert!(
         !cluster.positions(first).is_empty(),
-        "its place is not taken"
+        "the first lost node should still be in some lists"
     );
     replace(&mut cluster, second);
     let rounds = cluster.settle(500).unwrap();
-    assert!(rounds < 500, "nobody waits for either of them");
+    assert!(rounds < 500, "moves still wait for a lost node");
     cluster.check_settled();
     assert_eq!(cluster.view.members.len(), 3);
 }
 
 #[test]
-fn who_is_lost_in_one_region_keeps_no_other_one_waiting() {
+fn lost_node_in_one_region_does_not_block_moves_in_another() {
     let mut cluster = Cluster::bootstrapped();
     cluster.view.buckets[0].replicas = 3;
     for region in [0, 0, 0, 1, 1, 1, 1] {
-        cluster.ask(&Wanted::Join(2, 0, region));
+        cluster.ask(&OperatorCommand::Join(2, 0, region));
     }
     cluster.settle(10_000).unwrap();
     let first_of = |cluster: &Cluster, region: &str| {
@@ -490,25 +500,25 @@ fn who_is_lost_in_one_region_keeps_no_other_one_waiting() {
         members.position(|member| member.region == region).unwrap()
     };
     let (grows, leaves) = (first_of(&cluster, "r0"), first_of(&cluster, "r1"));
-    cluster.ask(&Wanted::Capacity(grows, 16));
+    cluster.ask(&OperatorCommand::Capacity(grows, 16));
     cluster.settle(1).unwrap();
     assert!(!cluster.view.table.joint.is_empty());
-    // Who has to say that these moves are over is lost in the middle of them.
+    // A node that must confirm these moves is lost while they are in progress.
     cluster.lost = vec![cluster.active()[leaves].id];
-    cluster.ask(&Wanted::Leave(leaves));
+    cluster.ask(&OperatorCommand::Leave(leaves));
     let rounds = cluster.settle(1_000).unwrap();
-    assert!(rounds < 1_000, "nobody waits for who is lost");
+    assert!(rounds < 1_000, "moves still wait for the lost node");
     cluster.check_settled();
 }
 
-/// One is lost, and while others take its places another one that owns the same partitions. Each
-/// waits for the other, until it is accepted that the first is gone for good.
+/// Loses one node and, while it is being replaced, another replica of the same partitions. Each
+/// decommission blocks the other until the loss of the first node is accepted.
 fn lose_two(regions: &[u8], length: u8) {
     let mut cluster = Cluster::bootstrapped();
-    cluster.ask(&Wanted::Length(length));
+    cluster.ask(&OperatorCommand::Length(length));
     cluster.view.buckets[0].replicas = length;
     for region in regions {
-        cluster.ask(&Wanted::Join(2, 0, *region));
+        cluster.ask(&OperatorCommand::Join(2, 0, *region));
     }
     cluster.settle(10_000).unwrap();
     let members: Vec<Member> = cluster.active().into_iter().cloned().collect();
@@ -522,81 +532,99 @@ fn lose_two(regions: &[u8], length: u8) {
     cluster.lost.push(second.id);
     cluster.change(vec![set(second, MemberState::Leaving)]);
     let rounds = cluster.settle(200).unwrap();
-    assert_eq!(rounds, 200, "nobody may say which of them is gone");
+    assert_eq!(rounds, 200, "moves should block until a loss is accepted");
     cluster.change(vec![set(first, MemberState::Lost)]);
     let rounds = cluster.settle(1_000).unwrap();
-    assert!(rounds < 1_000, "one of them goes after the other");
+    assert!(
+        rounds < 1_000,
+        "accepting one loss did not unblock the moves"
+    );
     cluster.check_settled();
     assert_eq!(cluster.view.members.len(), regions.len() - 1);
 }
 
 #[test]
-fn of_two_that_are_lost_in_two_regions_it_is_enough_to_give_up_one() {
+fn accepting_one_of_two_losses_in_two_regions_unblocks_the_moves() {
     lose_two(&[0, 0, 0, 1, 1, 1, 1], 3);
 }
 
 #[test]
-fn of_two_that_are_lost_in_a_list_of_five_it_is_enough_to_give_up_one() {
+fn accepting_one_of_two_losses_in_a_list_of_five_unblocks_the_moves() {
     lose_two(&[0; 7], 5);
 }
 
 #[test]
-fn what_only_a_lost_server_had_holds_nothing_else_up() {
+fn unrecoverable_partitions_do_not_block_other_moves() {
     let mut cluster = Cluster::bootstrapped();
     for _ in 0..4 {
-        cluster.ask(&Wanted::Join(2, 0, 0));
+        cluster.ask(&OperatorCommand::Join(2, 0, 0));
         cluster.settle(10_000).unwrap();
     }
     let lost = cluster.active()[1].clone();
     cluster.lost = vec![lost.id];
-    cluster.ask(&Wanted::Leave(1));
+    cluster.ask(&OperatorCommand::Leave(1));
     cluster.settle(200).unwrap();
-    // The bucket has one replica, so what it had as the first of a list is nowhere else.
+    // The bucket has one replica, so partitions whose list starts with the node have no other copy.
     let left = cluster.positions(lost.id);
     assert!(left.iter().all(|position| *position == 0), "{left:?}");
-    assert!(left.len() > LIMITS.total, "all of them would be in the way");
-    cluster.ask(&Wanted::Join(2, 0, 0));
+    assert!(
+        left.len() > LIMITS.total,
+        "too few blocked moves to fill the limit"
+    );
+    cluster.ask(&OperatorCommand::Join(2, 0, 0));
     cluster.settle(200).unwrap();
     let gained = cluster.positions(NodeId(cluster.next_id)).len();
-    assert!(gained > LIMITS.total, "who joins gets its share: {gained}");
+    assert!(
+        gained > LIMITS.total,
+        "the joining node gained only {gained}"
+    );
     cluster.change(vec![set(&lost, MemberState::Lost)]);
     let rounds = cluster.settle(1_000).unwrap();
-    assert!(rounds < 1_000, "the loss is accepted");
+    assert!(
+        rounds < 1_000,
+        "accepting the loss did not unblock the moves"
+    );
     cluster.check_settled();
     assert_eq!(cluster.view.members.len(), 5);
 }
 
 #[test]
-fn no_move_takes_a_quorum_from_those_that_answer() {
+fn no_move_takes_a_quorum_from_the_reachable_nodes() {
     for (at, is_lost) in (0..5).flat_map(|at| [(at, false), (at, true)]) {
         let mut cluster = Cluster::bootstrapped();
         cluster.view.buckets[0].replicas = 3;
         for _ in 0..4 {
-            cluster.ask(&Wanted::Join(2, 0, 0));
+            cluster.ask(&OperatorCommand::Join(2, 0, 0));
             cluster.settle(10_000).unwrap();
         }
         let [leaves, away] = [at, (at + 2) % 5].map(|at| cluster.active()[at].id);
-        cluster.ask(&Wanted::Leave(at));
+        cluster.ask(&OperatorCommand::Leave(at));
         cluster.lost.extend(is_lost.then_some(leaves));
         cluster.away = Some(away);
         for _ in 0..200 {
             cluster.settle(1).unwrap();
             cluster.check_quorums();
         }
-        assert!(cluster.view.member(away).is_some(), "it may come back");
+        assert!(
+            cluster.view.member(away).is_some(),
+            "the down node was removed"
+        );
         cluster.away = None;
         let rounds = cluster.settle(500).unwrap();
-        assert!(rounds < 500, "it is back, and all goes on");
+        assert!(
+            rounds < 500,
+            "the moves did not resume after the node returned"
+        );
         cluster.check_settled();
         assert_eq!(cluster.view.members.len(), 4);
     }
 }
 
 #[test]
-fn what_does_not_move_waits_for_who_is_away() {
+fn blocked_moves_are_attributed_to_the_down_node() {
     let mut cluster = Cluster::bootstrapped();
     for _ in 0..3 {
-        cluster.ask(&Wanted::Join(2, 0, 0));
+        cluster.ask(&OperatorCommand::Join(2, 0, 0));
         cluster.settle(10_000).unwrap();
     }
     let away = cluster.active()[0].id;
@@ -604,9 +632,9 @@ fn what_does_not_move_waits_for_who_is_away() {
         let waiting = reconcile::waiting(&cluster.view, &[away]).unwrap();
         Vec::from_iter(waiting)
     };
-    assert_eq!(waiting(&cluster), [], "nothing is to move");
+    assert_eq!(waiting(&cluster), [], "no move is pending");
     cluster.away = Some(away);
-    cluster.ask(&Wanted::Join(2, 0, 0));
+    cluster.ask(&OperatorCommand::Join(2, 0, 0));
     cluster.settle(1_000).unwrap();
     let [(node, moves)] = waiting(&cluster)[..] else {
         panic!("{:?}", waiting(&cluster));
@@ -620,23 +648,26 @@ fn what_does_not_move_waits_for_who_is_away() {
 }
 
 #[test]
-fn to_a_disk_that_fills_up_comes_only_what_is_missing() {
+fn node_with_a_filling_disk_gains_partitions_only_after_a_node_loss() {
     let mut cluster = Cluster::bootstrapped();
     cluster.view.buckets[0].replicas = 3;
     for _ in 0..4 {
-        cluster.ask(&Wanted::Join(2, 0, 0));
+        cluster.ask(&OperatorCommand::Join(2, 0, 0));
         cluster.settle(10_000).unwrap();
     }
     let [filling, lost] = [1, 3].map(|at| cluster.active()[at].id);
     let before = cluster.positions(filling).len();
     cluster.filling = Some(filling);
-    cluster.ask(&Wanted::Capacity(1, 16));
+    cluster.ask(&OperatorCommand::Capacity(1, 16));
     let rounds = cluster.settle(1_000).unwrap();
-    assert!(rounds < 1_000, "what waits for room does not move others");
+    assert!(
+        rounds < 1_000,
+        "moves that wait for disk space keep causing others"
+    );
     let after = cluster.positions(filling).len();
     assert!(after <= before, "{before}, then {after}");
     cluster.lost = vec![lost];
-    cluster.ask(&Wanted::Leave(3));
+    cluster.ask(&OperatorCommand::Leave(3));
     let rounds = cluster.settle(1_000).unwrap();
     assert!(rounds < 1_000 && cluster.view.member(lost).is_none());
     let with_lost = cluster.positions(filling).len();
@@ -647,22 +678,26 @@ fn to_a_disk_that_fills_up_comes_only_what_is_missing() {
 }
 
 #[test]
-fn moves_wait_for_who_is_away_and_alone_has_what_they_copy() {
+fn moves_wait_while_their_only_source_is_down() {
     let mut cluster = Cluster::bootstrapped();
-    cluster.ask(&Wanted::Length(1));
-    cluster.ask(&Wanted::Join(2, 0, 0));
+    cluster.ask(&OperatorCommand::Length(1));
+    cluster.ask(&OperatorCommand::Join(2, 0, 0));
     cluster.settle(10_000).unwrap();
     let away = cluster.active()[0].id;
-    cluster.ask(&Wanted::Capacity(1, 16));
+    cluster.ask(&OperatorCommand::Capacity(1, 16));
     cluster.settle(1).unwrap();
     let begun = cluster.view.table.joint.len();
-    // It is to own nothing of what moves.
+    // The down node is in none of the new lists of the moves.
     cluster.away = Some(away);
     cluster.settle(100).unwrap();
-    assert_eq!(cluster.view.table.joint.len(), begun, "no more of them");
+    assert_eq!(
+        cluster.view.table.joint.len(),
+        begun,
+        "the number of open moves changed"
+    );
     let waiting = reconcile::waiting(&cluster.view, &[away]).unwrap();
     let [(node, moves)] = Vec::from_iter(waiting)[..] else {
-        panic!("nobody is waited for")
+        panic!("expected moves to wait for exactly one node")
     };
     assert!(
         node == away && moves > begun && begun > 0,
@@ -673,12 +708,12 @@ fn moves_wait_for_who_is_away_and_alone_has_what_they_copy() {
     cluster.check_settled();
 }
 
-fn wanted() -> impl Strategy<Value = Wanted> {
+fn wanted() -> impl Strategy<Value = OperatorCommand> {
     prop_oneof![
-        4 => (1u32..=8, 0u8..4, 0u8..2).prop_map(|(c, z, r)| Wanted::Join(c, z, r)),
-        3 => (0usize..40).prop_map(Wanted::Leave),
-        2 => (0usize..40, 1u32..=16).prop_map(|(index, c)| Wanted::Capacity(index, c)),
-        1 => (1u8..=5).prop_map(Wanted::Length),
+        4 => (1u32..=8, 0u8..4, 0u8..2).prop_map(|(c, z, r)| OperatorCommand::Join(c, z, r)),
+        3 => (0usize..40).prop_map(OperatorCommand::Leave),
+        2 => (0usize..40, 1u32..=16).prop_map(|(index, c)| OperatorCommand::Capacity(index, c)),
+        1 => (1u8..=5).prop_map(OperatorCommand::Length),
     ]
 }
 
@@ -690,7 +725,7 @@ proptest! {
     })]
 
     #[test]
-    fn whatever_is_asked_for_in_the_middle_of_moves_it_comes_to_rest(
+    fn rebalance_converges_after_any_commands_during_moves(
         steps in prop::collection::vec((wanted(), 0usize..12), 1..9)
     ) {
         let mut cluster = Cluster::bootstrapped();
@@ -699,7 +734,7 @@ proptest! {
             cluster.settle(*rounds).unwrap();
         }
         let rounds = cluster.settle(10_000).unwrap();
-        prop_assert!(rounds < 10_000, "it comes to rest");
+        prop_assert!(rounds < 10_000, "the rebalance never finishes");
         cluster.check_settled();
     }
 }
@@ -712,7 +747,7 @@ proptest! {
     })]
 
     #[test]
-    fn moves_come_to_rest_while_a_member_is_away_or_its_disk_fills_up(
+    fn moves_stop_while_a_node_is_down_or_its_disk_fills_and_then_resume(
         steps in prop::collection::vec((wanted(), 0usize..12), 1..9),
         hindered in 0usize..40,
         is_away in any::<bool>(),
@@ -724,19 +759,19 @@ proptest! {
 #[test]
 fn no_list_is_reordered_back_and_forth_while_moves_wait_for_disk_space() {
     let steps = [
-        (Wanted::Capacity(0, 5), 2),
-        (Wanted::Join(3, 2, 0), 3),
-        (Wanted::Join(7, 2, 0), 2),
-        (Wanted::Join(2, 0, 0), 4),
-        (Wanted::Capacity(0, 5), 6),
-        (Wanted::Leave(19), 8),
-        (Wanted::Join(1, 1, 0), 0),
+        (OperatorCommand::Capacity(0, 5), 2),
+        (OperatorCommand::Join(3, 2, 0), 3),
+        (OperatorCommand::Join(7, 2, 0), 2),
+        (OperatorCommand::Join(2, 0, 0), 4),
+        (OperatorCommand::Capacity(0, 5), 6),
+        (OperatorCommand::Leave(19), 8),
+        (OperatorCommand::Join(1, 1, 0), 0),
     ];
     check_moves_end(&steps, 27, false);
 }
 
 /// After `steps`, one member is down or short of disk space. Moves must stop, and resume with it.
-fn check_moves_end(steps: &[(Wanted, usize)], hindered: usize, is_away: bool) {
+fn check_moves_end(steps: &[(OperatorCommand, usize)], hindered: usize, is_away: bool) {
     let mut cluster = Cluster::bootstrapped();
     for (wanted, rounds) in steps {
         cluster.ask(wanted);
@@ -748,7 +783,7 @@ fn check_moves_end(steps: &[(Wanted, usize)], hindered: usize, is_away: bool) {
         true => cluster.away = hindered,
         false => cluster.filling = hindered,
     }
-    // Within three rounds every move is seen to be over that can be.
+    // Every move that can finish is reported as done within three rounds.
     let mut looks = (0..1_000).map(|_| {
         let before = cluster.view.epoch;
         cluster.settle(3).unwrap();

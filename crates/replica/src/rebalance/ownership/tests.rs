@@ -24,7 +24,7 @@ fn whole(least: u8, most: u8) -> OwnershipChange {
     }
 }
 
-/// What a server gains and loses.
+/// Checks the ranges that a node gains and loses between two views.
 fn check(
     before: &View,
     after: &View,
@@ -38,7 +38,7 @@ fn check(
 }
 
 #[test]
-fn who_takes_a_place_gains_the_arc_and_who_gave_it_up_loses_it_at_the_end() {
+fn range_is_gained_when_a_move_starts_and_lost_when_it_ends() {
     let before = view();
     let joint = opened(&before, &[0, 1, 3]);
     check(&before, &joint, 4, &[whole(3, u8::MAX)], &[]);
@@ -54,7 +54,7 @@ fn who_takes_a_place_gains_the_arc_and_who_gave_it_up_loses_it_at_the_end() {
 }
 
 #[test]
-fn another_place_in_the_list_counts_in_buckets_of_few_replicas() {
+fn reordering_a_list_affects_only_buckets_with_few_replicas() {
     let before = view();
     let joint = opened(&before, &[2, 1, 0]);
     check(&before, &joint, 3, &[whole(1, 2)], &[]);
@@ -72,7 +72,7 @@ fn another_place_in_the_list_counts_in_buckets_of_few_replicas() {
 }
 
 #[test]
-fn aiming_at_others_changes_only_who_is_new_or_is_not_any_more() {
+fn retargeting_a_move_changes_only_the_affected_ownership() {
     let first = opened(&view(), &[0, 1, 3]);
     let second = opened(&first, &[3, 1, 2]);
     check(&first, &second, 4, &[whole(1, 2)], &[]);
@@ -82,7 +82,7 @@ fn aiming_at_others_changes_only_who_is_new_or_is_not_any_more() {
 }
 
 #[test]
-fn doubling_alone_changes_nothing_and_halves_are_told_apart() {
+fn partition_split_keeps_ownership_and_halves_move_separately() {
     let before = opened(&view(), &[0, 1, 3]);
     let mut doubled = before.clone();
     doubled.epoch += 1;
@@ -102,7 +102,7 @@ fn doubling_alone_changes_nothing_and_halves_are_told_apart() {
 }
 
 #[test]
-fn what_is_gained_where_something_is_still_handed_over_is_not_emptied() {
+fn gained_range_that_is_still_draining_is_not_cleared() {
     let half = |partition, least, most| {
         let (from, until) = KeyHash::arc(partition, 2);
         OwnershipChange {
@@ -127,15 +127,15 @@ fn what_is_gained_where_something_is_still_handed_over_is_not_emptied() {
     assert_eq!(left(&[], &[]), halves);
     assert_eq!(left(&[], &[half(0, 3, u8::MAX)]), halves[1..]);
     assert_eq!(left(&[], &[whole(1, 2)]), []);
-    // It was gained before, and lost again before it was emptied.
+    // The range was gained earlier, and lost again before it was cleared.
     let before = half(0, 3, u8::MAX);
     assert_eq!(left(&[before], &[before]), halves);
-    // What is emptied key by key takes nothing else with it.
+    // A range that is cleared key by key removes no other records.
     assert_eq!(left(&[half(0, 1, 2)], &[before]), halves[1..]);
 }
 
 #[test]
-fn what_is_gained_in_buckets_of_few_replicas_only_is_emptied_where_something_may_be_left() {
+fn partially_gained_range_is_cleared_only_if_it_may_hold_stale_data() {
     let is_emptied = |unready: &[OwnershipChange], damaged: &[OwnershipChange]| {
         let changed = |unready: &[OwnershipChange]| RangeOwnership {
             unready: unready.to_vec(),
@@ -147,12 +147,12 @@ fn what_is_gained_in_buckets_of_few_replicas_only_is_emptied_where_something_may
     };
     assert!(!is_emptied(&[], &[]));
     assert!(is_emptied(&[], &[whole(1, 2)]));
-    // That goes with all that lies there.
+    // A range that is cleared as a whole loses the records of every bucket.
     assert!(is_emptied(&[whole(3, u8::MAX)], &[]));
 }
 
 #[test]
-fn what_is_noted_is_read_again() {
+fn ownership_changes_round_trip_through_the_store() {
     let store = MemoryStore::default();
     assert_eq!(
         RangeOwnership::load(&store).unwrap(),

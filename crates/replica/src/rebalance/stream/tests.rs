@@ -64,7 +64,7 @@ impl Cluster {
         }
     }
 
-    /// The next epoch gives the partition this next list.
+    /// Starts moving the partition to the list `next`, in a new epoch.
     fn open(&mut self, next: &[u32]) {
         self.view = opened(&self.view, next);
     }
@@ -158,7 +158,7 @@ impl Cluster {
         Some(next)
     }
 
-    /// Takes a page. Gives how many entries came.
+    /// Fetches and applies one page. Returns the number of entries received.
     fn take(&self, copier: &mut Streamer, server: usize, errand: &PageRequest) -> usize {
         let Answer::Copied(page) = self.ask(errand) else {
             copier.handle_failure(errand);
@@ -172,7 +172,7 @@ impl Cluster {
         count
     }
 
-    /// Copies all that a server is to own from those that answer. Gives how many entries came.
+    /// Streams all ranges that the node is to own. Returns the number of entries received.
     fn copy(&self, copier: &mut Streamer, server: usize) -> usize {
         copier.follow(&self.view, NodeId(server as u64));
         let mut count = 0;
@@ -194,7 +194,7 @@ fn damaged(entry: &Bytes) -> Bytes {
 }
 
 #[test]
-fn a_newcomer_has_all_that_a_majority_has_and_keeps_its_promises() {
+fn new_replica_receives_the_records_and_promises_of_a_majority() {
     let mut cluster = Cluster::new();
     cluster.put(1, LWW, "a", Some("of one"));
     cluster.put(3, LWW, "b", None);
@@ -220,21 +220,21 @@ fn a_newcomer_has_all_that_a_majority_has_and_keeps_its_promises() {
     let keys = cluster.servers[3].1.entries(Family::Records);
     assert!(
         keys.iter().all(|(key, _)| !key.ends_with(b"d")),
-        "it has two owners"
+        "node 4 is not a replica of the bucket with two replicas"
     );
     let lower = cluster.prepare(4, "s", promised - 1);
     assert!(matches!(lower, Answer::Outbid(_)), "{lower:?}");
 }
 
 #[test]
-fn an_owner_that_stays_is_sent_only_what_is_different() {
+fn remaining_replica_receives_entries_only_if_it_differs() {
     let mut cluster = Cluster::new();
     for key in ["a", "b", "c"] {
         (1..=3).for_each(|server| cluster.put(server, LWW, key, Some("v")));
     }
     cluster.open(&[0, 1, 3]);
     let mut copier = Streamer::default();
-    assert_eq!(cluster.copy(&mut copier, 1), 0, "all have the same");
+    assert_eq!(cluster.copy(&mut copier, 1), 0, "nothing differs");
     assert!(cluster.done(&copier, 1));
     cluster.put(3, LWW, "d", Some("v"));
     let mut again = Streamer::default();
@@ -243,7 +243,7 @@ fn an_owner_that_stays_is_sent_only_what_is_different() {
 }
 
 #[test]
-fn many_partitions_are_asked_of_all_owners_at_once_and_of_none_too_much() {
+fn page_requests_use_all_sources_within_the_per_source_limit() {
     for (owners, most) in [
         (&[0][..], PAGES_PER_SOURCE_MAX),
         (&[0, 1, 2], UNDER_WAY_MAX),
@@ -267,7 +267,7 @@ fn many_partitions_are_asked_of_all_owners_at_once_and_of_none_too_much() {
 }
 
 #[test]
-fn a_newcomer_begins_with_owners_in_its_own_region() {
+fn new_replica_streams_from_its_own_region_first() {
     let before = two_regions(vec![Bucket::new(LWW, "lww")]);
     let mut view = opened_in("south", &before, &[3, 4, 6]);
     (0..4).for_each(|_| view.table.halve());
@@ -283,7 +283,7 @@ fn a_newcomer_begins_with_owners_in_its_own_region() {
 }
 
 #[test]
-fn what_one_owner_nearby_tells_is_asked_of_no_other_region_unless_nothing_comes_of_it() {
+fn remote_region_is_asked_only_after_the_local_source_fails_or_defers() {
     let mut before = two_regions(vec![Bucket::new(LWW, "lww")]);
     before.table.regions[1].set(0, &[3]);
     let mut view = opened_in("south", &before, &[3, 6]);
@@ -305,14 +305,14 @@ fn what_one_owner_nearby_tells_is_asked_of_no_other_region_unless_nothing_comes_
         let [other, far] = &after[..] else {
             panic!("{after:?}");
         };
-        assert_eq!(other.owner, NodeId(4), "it is asked for another arc");
+        assert_eq!(other.owner, NodeId(4), "expected another range");
         assert_ne!(far.owner, NodeId(4));
         assert_eq!(far.asked.from, near[0].asked.from);
     }
 }
 
 #[test]
-fn a_majority_of_every_prefix_is_asked_and_who_is_away_is_waited_for() {
+fn streaming_waits_for_a_majority_at_every_replication_factor() {
     let mut cluster = Cluster::new();
     cluster.put(1, LWW, "a", Some("v"));
     cluster.open(&[0, 3, 2]);
@@ -329,7 +329,7 @@ fn a_majority_of_every_prefix_is_asked_and_who_is_away_is_waited_for() {
         assert_eq!(cluster.next(&mut copier, 4, now_ms), None, "one at a time");
         assert!(
             !cluster.done(&copier, 4) || failures >= 2,
-            "2 may still answer"
+            "finished while node 2 may still answer"
         );
         match errand.owner == NodeId(2) {
             true => copier.handle_failure(&errand),
@@ -337,9 +337,9 @@ fn a_majority_of_every_prefix_is_asked_and_who_is_away_is_waited_for() {
         }
         failures += u32::from(errand.owner == NodeId(2));
     }
-    assert!(failures > 2, "it is asked on and on");
-    // Of the two owners of `narrow`, 1 and 2, both are a majority.
-    assert!(!cluster.done(&copier, 4), "2 owns what has two owners");
+    assert!(failures > 2, "node 2 was not retried");
+    // `narrow` has replicas 1 and 2, so a majority needs both.
+    assert!(!cluster.done(&copier, 4), "no majority for `narrow`");
     cluster
         .view
         .buckets
@@ -348,14 +348,14 @@ fn a_majority_of_every_prefix_is_asked_and_who_is_away_is_waited_for() {
 }
 
 #[test]
-fn a_majority_of_each_region_is_asked_whichever_list_changes() {
+fn streaming_needs_a_majority_in_every_region() {
     let before = two_regions(vec![Bucket::new(LWW, "lww")]);
     let view = opened_in("south", &before, &[3, 4, 6]);
     for (own, told, done) in [
         (7, &[1, 2, 3, 4][..], false),
         (7, &[1, 4, 5, 6], false),
         (7, &[1, 2, 4, 5], true),
-        // Who stays compares, be it in the other region, and has what it has itself.
+        // A replica that stays also compares, even from the other region, and counts its own copy.
         (1, &[4, 5, 6], false),
         (1, &[2, 3, 4], false),
         (1, &[2, 4, 6], true),
@@ -373,15 +373,15 @@ fn a_majority_of_each_region_is_asked_whichever_list_changes() {
             }
         }
         let over = !copier.done(&view, NodeId(own)).is_empty();
-        assert_eq!(over, done, "{own} was told by {told:?}");
+        assert_eq!(over, done, "{own} streamed from {told:?}");
     }
     let mut copier = Streamer::default();
     copier.follow(&view, NodeId(6));
-    assert!(copier.jobs.is_empty(), "who goes copies nothing");
+    assert!(copier.jobs.is_empty(), "the outgoing replica has jobs");
 }
 
 #[test]
-fn of_whom_the_loss_is_accepted_nobody_waits_and_a_majority_of_the_others_is_asked_still() {
+fn accepted_loss_unblocks_streaming_but_survivors_are_still_required() {
     for (lost, others_do) in [(&[2][..], &[1, 3][..]), (&[1, 2], &[3])] {
         let mut cluster = Cluster::new();
         cluster.put(1, LWW, "a", Some("v"));
@@ -402,13 +402,13 @@ fn of_whom_the_loss_is_accepted_nobody_waits_and_a_majority_of_the_others_is_ask
             }
             asked.insert(errand.owner.0);
         }
-        assert_eq!(asked.len(), 3, "everybody is asked");
-        assert!(!cluster.done(&copier, 4), "they may come back");
+        assert_eq!(asked.len(), 3, "not every replica was asked");
+        assert!(!cluster.done(&copier, 4), "down replicas may return");
         for id in lost {
             cluster.view.members[*id as usize - 1].state = MemberState::Lost;
         }
         assert!(cluster.done(&copier, 4));
-        // Those that are left are asked all the same.
+        // The surviving replicas are still required.
         let set = |copier: &mut Streamer, owner: u64, over: bool| {
             let mut jobs = copier.jobs.iter_mut();
             let known = jobs.find(|(job, _)| job.source == NodeId(owner));
@@ -416,23 +416,23 @@ fn of_whom_the_loss_is_accepted_nobody_waits_and_a_majority_of_the_others_is_ask
         };
         for other in others_do {
             set(&mut copier, *other, false);
-            assert!(!cluster.done(&copier, 4), "{other} was not asked");
+            assert!(!cluster.done(&copier, 4), "done without node {other}");
             set(&mut copier, *other, true);
         }
-        // One that is back does not stand for one that is left.
+        // A lost replica that returns does not substitute for a surviving one.
         if let [other] = others_do {
             set(&mut copier, lost[0], true);
             set(&mut copier, *other, false);
-            assert!(!cluster.done(&copier, 4), "{other} was not asked");
+            assert!(!cluster.done(&copier, 4), "done without node {other}");
         }
     }
 }
 
 #[test]
-fn a_move_goes_on_without_a_damaged_acceptor_where_the_others_are_a_quorum() {
+fn move_proceeds_without_a_corrupt_acceptor_if_the_rest_are_a_quorum() {
     for (next, others_do) in [(&[0, 1, 3][..], true), (&[0, 1], false)] {
         let mut cluster = Cluster::new();
-        // Of two owners, one that tells nothing would be missed.
+        // A bucket with two replicas would need the corrupt one for its majority.
         let buckets = &mut cluster.view.buckets;
         buckets.retain(|bucket| bucket.number != NARROW);
         let promised = Stamp::at(NOW_MS).0;
@@ -455,14 +455,14 @@ fn a_move_goes_on_without_a_damaged_acceptor_where_the_others_are_a_quorum() {
             assert_eq!(cluster.done(&copier, server), over, "{server} of {next:?}");
         }
         let left = cluster.servers[0].1.entries(Family::Records).remove(0).1;
-        assert_eq!(left, entry, "what it had promised is not made up");
+        assert_eq!(left, entry, "the corrupt promise was overwritten");
         let answer = cluster.prepare(1, "s", promised + 1);
         assert!(matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Damaged));
     }
 }
 
 #[test]
-fn who_cannot_read_what_too_few_others_have_is_named() {
+fn corrupt_source_is_reported_only_when_it_blocks_the_move() {
     for (bucket, expected) in [(LWW, vec![]), (NARROW, vec![NodeId(1)])] {
         let mut cluster = Cluster::new();
         cluster.view.buckets.retain(|one| one.number == bucket);
@@ -471,7 +471,7 @@ fn who_cannot_read_what_too_few_others_have_is_named() {
         let (key, entry) = store.entries(Family::Records).remove(0);
         let damage = Change::Put(Family::Records, key.clone(), damaged(&entry));
         store.write(vec![damage]).unwrap();
-        // It gets the place of 2.
+        // Node 4 replaces node 2.
         cluster.open(&[0, 3, 2]);
         let mut copier = Streamer::default();
         copier.follow(&cluster.view, NodeId(4));
@@ -487,11 +487,11 @@ fn who_cannot_read_what_too_few_others_have_is_named() {
                 _ => _ = cluster.take(&mut copier, 4, &errand),
             }
         }
-        assert_eq!(news, 1, "it is told once");
+        assert_eq!(news, 1, "the corruption should be reported once");
         assert_eq!(cluster.done(&copier, 4), expected.is_empty());
         let named = copier.damaged(&cluster.view, NodeId(4));
         assert_eq!(Vec::from_iter(named), expected);
-        // Once it can read it again, nothing is in the way.
+        // Once the source can read the record again, the move finishes.
         let store = &cluster.servers[0].1;
         let mended = Change::Put(Family::Records, key, entry);
         store.write(vec![mended]).unwrap();
@@ -503,7 +503,7 @@ fn who_cannot_read_what_too_few_others_have_is_named() {
 }
 
 #[test]
-fn who_could_not_read_is_asked_again_before_all_else_is_copied() {
+fn corrupt_source_is_retried_before_the_other_ranges_finish() {
     let mut cluster = Cluster::new();
     cluster.open(&[0, 1, 3]);
     (0..5).for_each(|_| cluster.view.table.halve());
@@ -516,13 +516,13 @@ fn who_could_not_read_is_asked_again_before_all_else_is_copied() {
         copier.put_off(&errand, now_ms);
         errand == first
     };
-    assert!(!is_asked(NOW_MS + 1_000), "others were never asked");
+    assert!(!is_asked(NOW_MS + 1_000), "retried too early");
     assert!(is_asked(NOW_MS + 100_000));
-    assert!(!is_asked(NOW_MS + 101_000), "others have their turn, too");
+    assert!(!is_asked(NOW_MS + 101_000), "retries starve others");
 }
 
 #[test]
-fn only_those_who_act_under_the_very_lists_tell_and_take() {
+fn pages_are_served_and_applied_only_under_the_same_preference_lists() {
     let mut cluster = Cluster::new();
     (1..=3).for_each(|server| cluster.put(server, LWW, "a", Some("v")));
     cluster.open(&[0, 1, 3]);
@@ -530,7 +530,7 @@ fn only_those_who_act_under_the_very_lists_tell_and_take() {
     copier.follow(&cluster.view, NodeId(4));
     let errand = cluster.next(&mut copier, 4, NOW_MS).unwrap();
     let Answer::Copied(page) = cluster.ask(&errand) else {
-        panic!("it tells");
+        panic!("the source returned no page");
     };
     cluster.open(&[0, 3, 2]);
     let refused = |answer: &Answer| match answer {
@@ -553,7 +553,7 @@ fn only_those_who_act_under_the_very_lists_tell_and_take() {
 }
 
 #[test]
-fn a_copy_goes_on_after_a_restart_and_over_a_doubling() {
+fn streaming_resumes_after_a_restart_and_a_partition_split() {
     let mut cluster = Cluster::new();
     let long = "x".repeat(60_000);
     for name in (0..40).map(|number| format!("key {number}")) {
@@ -564,7 +564,7 @@ fn a_copy_goes_on_after_a_restart_and_over_a_doubling() {
     copier.follow(&cluster.view, NodeId(4));
     let errand = cluster.next(&mut copier, 4, NOW_MS).unwrap();
     let first = cluster.take(&mut copier, 4, &errand);
-    assert!((2..40).contains(&first), "a page has an end: {first}");
+    assert!((2..40).contains(&first), "no partial page: {first}");
     let states = copier.states(&cluster.view, NodeId(4));
     let [state] = states[..] else {
         panic!("{states:?}")
@@ -574,7 +574,7 @@ fn a_copy_goes_on_after_a_restart_and_over_a_doubling() {
         !state.over && state.since == cluster.view.epoch,
         "{state:?}"
     );
-    assert_eq!(copier.states(&cluster.view, NodeId(3)), [], "it leaves");
+    assert_eq!(copier.states(&cluster.view, NodeId(3)), [], "3 is outgoing");
     cluster.view.epoch += 1;
     cluster.view.table.halve();
     let mut copier = Streamer::load(&cluster.servers[3].1).unwrap();
@@ -587,7 +587,7 @@ fn a_copy_goes_on_after_a_restart_and_over_a_doubling() {
     assert_eq!(
         copier.done(&cluster.view, NodeId(4)).len(),
         2,
-        "both halves"
+        "both halves should be done"
     );
     cluster.view.epoch += 1;
     let epoch = cluster.view.epoch;
@@ -598,12 +598,12 @@ fn a_copy_goes_on_after_a_restart_and_over_a_doubling() {
     assert_eq!(
         stale.len(),
         6,
-        "nothing is left of three owners of two halves"
+        "the progress of three sources for two halves should be dropped"
     );
 }
 
 #[test]
-fn a_new_owner_is_as_far_as_with_the_first_that_it_asks() {
+fn progress_of_a_new_replica_is_that_of_its_first_source() {
     let mut cluster = Cluster::new();
     (1..=3).for_each(|server| cluster.put(server, LWW, "k", Some("v")));
     cluster.open(&[0, 1, 3]);
@@ -618,7 +618,7 @@ fn a_new_owner_is_as_far_as_with_the_first_that_it_asks() {
 }
 
 #[test]
-fn what_was_gained_is_emptied_before_anything_is_answered_or_taken() {
+fn gained_range_is_cleared_before_it_serves_reads_or_streams() {
     let mut cluster = Cluster::new();
     let before = cluster.view.clone();
     cluster.put(1, LWW, "a", Some("v"));
@@ -629,7 +629,7 @@ fn what_was_gained_is_emptied_before_anything_is_answered_or_taken() {
     let found = cluster.found(4, LWW, "of old");
     assert!(matches!(found, Answer::Refused(refusal) if refusal.kind == RefusalKind::Behind));
     let mut copier = Streamer::default();
-    assert_eq!(cluster.copy(&mut copier, 4), 0, "it waits");
+    assert_eq!(cluster.copy(&mut copier, 4), 0, "not cleared yet");
     let store = &cluster.servers[3].1;
     let tasks = RangeClearer::default().step(store, &cluster.view, &cluster.unready);
     let mutations: Vec<_> = tasks.unwrap().into_iter().map(Mutation::Task).collect();
@@ -640,7 +640,7 @@ fn what_was_gained_is_emptied_before_anything_is_answered_or_taken() {
 }
 
 #[test]
-fn what_does_not_lie_where_it_is_said_to_is_not_taken() {
+fn streamed_entry_with_a_wrong_key_hash_is_refused() {
     let mut cluster = Cluster::new();
     (1..=3).for_each(|server| cluster.put(server, LWW, "a", Some("v")));
     cluster.open(&[0, 1, 3]);
@@ -648,7 +648,7 @@ fn what_does_not_lie_where_it_is_said_to_is_not_taken() {
     copier.follow(&cluster.view, NodeId(4));
     let errand = cluster.next(&mut copier, 4, NOW_MS).unwrap();
     let Answer::Copied(mut page) = cluster.ask(&errand) else {
-        panic!("it tells");
+        panic!("the source returned no page");
     };
     let mut key = page.entries[0].key.to_vec();
     key[7] ^= 1;
@@ -657,13 +657,13 @@ fn what_does_not_lie_where_it_is_said_to_is_not_taken() {
     let mutations: Vec<_> = tasks.into_iter().map(Mutation::Task).collect();
     let answers = cluster.decide(4, &mutations);
     let Answer::Refused(refusal) = &answers[0] else {
-        panic!("it was taken: {answers:?}");
+        panic!("the entry was accepted: {answers:?}");
     };
     assert_eq!(refusal.kind, RefusalKind::BadChecksum);
 }
 
 #[test]
-fn a_page_of_which_something_was_refused_is_not_noted_as_copied() {
+fn page_with_a_refused_entry_is_not_recorded_as_streamed() {
     let mut cluster = Cluster::new();
     for key in ["a", "b"] {
         (1..=3).for_each(|server| cluster.put(server, LWW, key, Some("v")));
@@ -673,13 +673,13 @@ fn a_page_of_which_something_was_refused_is_not_noted_as_copied() {
     copier.follow(&cluster.view, NodeId(4));
     while let Some(errand) = cluster.next(&mut copier, 4, NOW_MS) {
         let Answer::Copied(mut page) = cluster.ask(&errand) else {
-            panic!("it tells");
+            panic!("the source returned no page");
         };
-        assert_eq!(page.reached, None, "it is the last page");
+        assert_eq!(page.reached, None, "expected the last page");
         assert_eq!(page.entries.len(), 2);
         page.entries[0].entry = damaged(&page.entries[0].entry);
         let tasks = copier.handle_answer(&errand, page);
-        // What another page brings in the same batch, before and after, changes nothing.
+        // Tasks of another page, before and after these in the same batch, have no effect.
         let sound = Mutation::Task(Task::Note {
             key: Bytes::from_static(b"another"),
             value: None,
@@ -698,16 +698,16 @@ fn a_page_of_which_something_was_refused_is_not_noted_as_copied() {
     }
     let mut copier = Streamer::load(&cluster.servers[3].1).unwrap();
     copier.follow(&cluster.view, NodeId(4));
-    assert!(!cluster.done(&copier, 4), "one of them was never taken");
+    assert!(!cluster.done(&copier, 4), "one entry was refused");
     let taken = cluster.servers[3].1.entries(Family::Records);
-    assert_eq!(taken.len(), 1, "the other one was");
-    // Told once more, and well this time, it is taken.
+    assert_eq!(taken.len(), 1, "the intact entry should be stored");
+    // The page is accepted when it is sent again intact.
     assert!(cluster.copy(&mut copier, 4) > 0);
     assert!(cluster.done(&copier, 4));
 }
 
 #[test]
-fn what_is_left_of_an_earlier_time_is_no_answer_for_whoever_asks_every_server() {
+fn hinted_read_ignores_leftover_records_on_a_former_replica() {
     let mut cluster = Cluster::new();
     cluster.put(3, LWW, "a", Some("of old"));
     cluster.view.table.regions[0].set(0, &[0, 1, 3]);
@@ -721,7 +721,7 @@ fn what_is_left_of_an_earlier_time_is_no_answer_for_whoever_asks_every_server() 
 }
 
 #[test]
-fn a_full_disk_takes_no_copies() {
+fn full_disk_refuses_streamed_entries() {
     let mut cluster = Cluster::new();
     (1..=3).for_each(|server| cluster.put(server, LWW, "k", Some("v")));
     cluster.open(&[0, 1, 3]);
@@ -745,12 +745,12 @@ fn a_full_disk_takes_no_copies() {
     assert!(refused(&decided.answers[0]));
     assert!(
         decided.batch.is_empty(),
-        "nor is it noted how far the copy is"
+        "neither entries nor progress should be stored"
     );
 }
 
 #[test]
-fn a_newcomer_does_not_go_on_without_what_it_cannot_read() {
+fn corrupt_register_on_the_new_replica_blocks_the_move() {
     let mut cluster = Cluster::new();
     for server in 1..=3 {
         cluster.prepare(server, "s", Stamp::at(NOW_MS).0);

@@ -5,21 +5,21 @@ use std::collections::VecDeque;
 
 const PAGE: usize = 256 << 10;
 const STEP_US: u64 = 1_000;
-/// The bytes of pages of so many steps make requests slow.
+/// The number of steps for which streamed pages slow requests down.
 const LASTING: usize = 100;
 
-/// Moves pages at `most` bytes a second, where requests take longer the more pages move.
+/// Streams pages at up to `most` bytes per second. Request latency grows with the streaming rate.
 struct Machine {
     throttle: Throttle,
     now_us: u64,
     most: f64,
     /// Time between two requests.
     every_us: u64,
-    /// What a request takes, by the rate of pages.
+    /// Request latency as a function of the streaming rate.
     took_us: fn(f64) -> f64,
-    /// When requests that are under way began, and when they will end.
+    /// The start and end times of the requests in flight.
     under_way: Vec<(u64, u64)>,
-    /// Bytes of the pages of each of the last steps.
+    /// The bytes streamed in each of the last steps.
     moved: VecDeque<f64>,
     total: f64,
     priority: Priority,
@@ -40,7 +40,7 @@ impl Machine {
         }
     }
 
-    /// What moved in a second, of late.
+    /// The recent streaming rate, in bytes per second.
     fn rate(&self) -> f64 {
         self.moved.iter().sum::<f64>() * 1e6 / (LASTING as f64 * STEP_US as f64)
     }
@@ -61,7 +61,7 @@ impl Machine {
         });
     }
 
-    /// Bytes a second over so many seconds.
+    /// Runs for `seconds` and returns the average streaming rate in bytes per second.
     fn run(&mut self, seconds: u64) -> f64 {
         let before = self.total;
         for _ in 0..seconds * 1_000_000 / STEP_US {
@@ -86,30 +86,30 @@ impl Machine {
     }
 }
 
-/// Nobody asks for anything.
+/// A request interval that means no client load.
 const NEVER: u64 = u64::MAX / 4;
 
 #[test]
-fn where_nobody_asks_for_anything_pages_soon_move_as_fast_as_they_can() {
+fn streaming_reaches_full_speed_without_client_load() {
     let mut machine = Machine::new(NEVER, |_| 0.0);
     machine.run(3);
     assert!(machine.run(5) > 0.95 * machine.most);
 }
 
 #[test]
-fn clients_that_do_not_notice_slow_nothing_down() {
+fn streaming_stays_fast_while_client_latency_is_unaffected() {
     for every_us in [500, 20_000] {
         let mut machine = Machine::new(every_us, |_| 4_000.0);
         machine.run(20);
-        // Pauses remain.
+        // The throttle still pauses to measure the baseline latency.
         let rate = machine.run(20);
         assert!(rate > 0.85 * machine.most, "{every_us}: {rate}");
     }
 }
 
 #[test]
-fn pages_move_as_fast_as_requests_hardly_take_longer() {
-    // They take 1.5 times as long at 100 MB/s, and five times as long at twice that.
+fn rate_settles_where_client_latency_starts_to_rise() {
+    // Requests take 1.5 times as long at 100 MB/s, and five times as long at 200 MB/s.
     let took = |rate: f64| 4_000.0 * (1.0 + 0.5 * (rate / 100e6).powi(3));
     for every_us in [500, 20_000] {
         let mut machine = Machine::new(every_us, took);
@@ -120,7 +120,7 @@ fn pages_move_as_fast_as_requests_hardly_take_longer() {
 }
 
 #[test]
-fn where_requests_are_slow_because_of_pages_alone_these_move_at_the_least_rate() {
+fn rate_falls_to_the_minimum_when_any_streaming_slows_clients() {
     for least in [BYTES_PER_SECOND_MIN, 100_000_000] {
         let mut machine = Machine::new(500, |rate| if rate > 0.0 { 90_000.0 } else { 1_000.0 });
         machine.throttle = Throttle::new(least, REBUILD_BYTES_PER_SECOND_MIN);
@@ -131,7 +131,7 @@ fn where_requests_are_slow_because_of_pages_alone_these_move_at_the_least_rate()
 }
 
 #[test]
-fn pages_that_cannot_reach_the_least_rate_do_not_pause() {
+fn streaming_below_the_minimum_rate_never_pauses() {
     let mut machine = Machine::new(500, |rate| if rate > 0.0 { 90_000.0 } else { 1_000.0 });
     machine.throttle = Throttle::new(2 * machine.most as u64, REBUILD_BYTES_PER_SECOND_MIN);
     machine.run(2);
@@ -139,7 +139,7 @@ fn pages_that_cannot_reach_the_least_rate_do_not_pause() {
 }
 
 #[test]
-fn requests_that_take_longer_than_a_pause_settles_are_not_taken_for_what_it_is_without_pages() {
+fn requests_that_outlast_the_settling_time_do_not_skew_the_baseline() {
     let took = |rate: f64| if rate > 20e6 { 250_000.0 } else { 5_000.0 };
     let mut machine = Machine::new(2_000, took);
     machine.run(10);
@@ -148,7 +148,7 @@ fn requests_that_take_longer_than_a_pause_settles_are_not_taken_for_what_it_is_w
 }
 
 #[test]
-fn where_no_request_ends_any_more_pages_do_not_move_faster() {
+fn rate_does_not_rise_while_requests_are_stalled() {
     let took = |rate: f64| if rate > 20e6 { 20e6 } else { 5_000.0 };
     let mut machine = Machine::new(10_000, took);
     machine.run(3);
@@ -158,7 +158,7 @@ fn where_no_request_ends_any_more_pages_do_not_move_faster() {
 }
 
 #[test]
-fn what_makes_requests_slow_besides_pages_does_not_slow_pages_down_for_long() {
+fn unrelated_latency_increase_throttles_streaming_only_briefly() {
     let mut machine = Machine::new(500, |_| 4_000.0);
     machine.run(10);
     machine.took_us = |_| 40_000.0;
@@ -168,7 +168,7 @@ fn what_makes_requests_slow_besides_pages_does_not_slow_pages_down_for_long() {
 
 #[test]
 fn the_rate_recovers_after_the_last_request() {
-    // Each interval leaves another number of samples over.
+    // Each interval leaves a different number of unused samples.
     for every_us in [1_000, 30_000, 70_000, 1_500_000] {
         let mut machine = Machine::new(every_us, |rate| 1_000.0 + rate);
         machine.run(20);
@@ -180,7 +180,7 @@ fn the_rate_recovers_after_the_last_request() {
 }
 
 #[test]
-fn a_few_requests_are_enough() {
+fn light_client_load_is_enough_to_throttle_streaming() {
     let took = |rate: f64| if rate > 50e6 { 90_000.0 } else { 1_000.0 };
     let mut machine = Machine::new(50_000, took);
     machine.run(60);
@@ -188,17 +188,20 @@ fn a_few_requests_are_enough() {
 }
 
 #[test]
-fn of_requests_of_which_nothing_is_known_yet_none_makes_pages_faster() {
+fn rate_does_not_rise_before_the_baseline_latency_is_known() {
     let mut machine = Machine::new(100_000, |_| 1_000.0);
     machine.run(15);
     assert!(machine.throttle.rate() <= INITIAL_RATE);
 }
 
 #[test]
-fn a_page_is_paid_for_by_what_it_had() {
+fn page_is_charged_by_its_actual_size() {
     let mut throttle = Throttle::new(BYTES_PER_SECOND_MIN, REBUILD_BYTES_PER_SECOND_MIN);
     let first = throttle.turn(PAGE, Priority::Normal, false, 0);
-    assert!(matches!(first, Permit::Wait(_)), "a pause comes first");
+    assert!(
+        matches!(first, Permit::Wait(_)),
+        "streaming should start with a pause"
+    );
     let at_us = WINDOW_US + SETTLING_US;
     let count = |throttle: &mut Throttle, bytes, at_us| {
         let mut count = 0;
@@ -217,13 +220,13 @@ fn a_page_is_paid_for_by_what_it_had() {
     let later_us = at_us + 100_000;
     assert_eq!(count(&mut throttle, 100 * PAGE, later_us), 1);
     let Permit::Wait(us) = throttle.turn(PAGE, Priority::Normal, false, later_us) else {
-        panic!("a long page was not paid for");
+        panic!("an oversized page was not charged");
     };
     assert!((500_000..=DEBT_MAX_US as u64).contains(&us), "{us}");
 }
 
 #[test]
-fn what_was_measured_is_forgotten_once_no_page_moves() {
+fn measurements_reset_once_streaming_is_idle() {
     let took = |rate: f64| if rate > 10e6 { 90_000.0 } else { 1_000.0 };
     let mut machine = Machine::new(500, took);
     machine.run(20);

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn what_every_owner_has_goes_from_the_notes_that_it_is_about() {
+    fn confirmed_writes_are_removed_from_their_notes() {
         let mut confirmed = Confirmed::default();
         for (name, stamp) in [("a", 5), ("a", 3), ("b", 8)] {
             confirmed.hold(&key(name), Stamp(stamp));
@@ -109,13 +109,13 @@ mod tests {
         assert_eq!(first, note(&[("c", 5)]));
         let mut later = note(&[("a", 6), ("b", 8)]);
         assert!(confirmed.take_from(&mut later));
-        assert_eq!(later, note(&[("a", 6)]), "it was minted later");
+        assert_eq!(later, note(&[("a", 6)]), "a newer write should remain");
         assert!(!confirmed.take_from(&mut later));
-        assert_eq!(confirmed.count(), 0, "nothing is left behind");
+        assert_eq!(confirmed.count(), 0, "used confirmations remain");
     }
 
     #[test]
-    fn what_is_remembered_is_bounded() {
+    fn number_of_stored_confirmations_is_bounded() {
         let mut confirmed = Confirmed::default();
         for number in 0..2 * KEYS_MAX {
             confirmed.hold(&key(&number.to_string()), Stamp(5));
@@ -124,6 +124,9 @@ mod tests {
         for number in [2 * KEYS_MAX - 1, 2 * KEYS_MAX - KEYS_MAX / 2] {
             assert!(confirmed.take_from(&mut note(&[(&number.to_string(), 5)])));
         }
-        assert!(!confirmed.take_from(&mut note(&[("1", 5)])), "long ago");
+        assert!(
+            !confirmed.take_from(&mut note(&[("1", 5)])),
+            "an old confirmation was not evicted"
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Records kept for others, from the server's own point of view and the courier's. Of bucket 4 each
-//! key has one owner, so the other server keeps hints for it.
+//! Tests of storing and replaying hints. Each key of bucket 4 has one replica, so the other node
+//! stores its hints.
 
 use super::*;
 use crate::hints::replay::Replayer;
@@ -7,12 +7,12 @@ use crate::hints::store::{StoredHint, Tally, Waiting, waiting_for};
 use crate::rebalance::drain;
 use crate::repair::marks::Marks;
 
-/// A key of bucket 4 that server 2 owns.
+/// A key of bucket 4 whose replica is node 2.
 fn foreign(rig: &Rig) -> String {
     key_of(rig, NodeId(2), 0)
 }
 
-/// The n-th key of bucket 4 that a server owns.
+/// The n-th key of bucket 4 whose replica is `owner`.
 fn key_of(rig: &Rig, owner: NodeId, n: usize) -> String {
     let bucket = rig.view.bucket(NARROW).unwrap();
     let owned = |key: &String| {
@@ -44,7 +44,7 @@ fn hint(key: &str, stamp_ms: u64, value: Option<Bytes>) -> Hint {
 }
 
 #[test]
-fn a_server_that_keeps_something_for_others_is_not_done() {
+fn drain_is_not_finished_while_the_node_stores_hints() {
     let mut rig = Rig::new();
     assert_eq!(drain::is_over(&rig.store), Ok(true));
     let key = foreign(&rig);
@@ -56,7 +56,7 @@ fn a_server_that_keeps_something_for_others_is_not_done() {
 }
 
 #[test]
-fn a_server_that_is_about_to_go_keeps_nothing_more() {
+fn decommissioning_node_without_ranges_refuses_hints() {
     let mut rig = Rig::new();
     let key = foreign(&rig);
     let leaves = rig.view.place(rig.replica.node).unwrap();
@@ -64,7 +64,7 @@ fn a_server_that_is_about_to_go_keeps_nothing_more() {
     assert_eq!(
         rig.keep(&hint(&key, NOW_MS, text("v"))),
         WRITTEN,
-        "it owns something"
+        "a node that still owns ranges should accept hints"
     );
     for partition in 0..rig.view.table.partitions {
         rig.view.table.regions[0].set(partition, &[1 - leaves as u32]);
@@ -104,7 +104,7 @@ impl Rig {
         )
     }
 
-    /// Lets the courier do what it can, with an owner that answers like this.
+    /// Replays all due hints to a replica that always gives `answer`. Returns the writes sent.
     fn deliver(&mut self, courier: &mut Replayer, answer: &Answer) -> Vec<Write> {
         let mut sent = Vec::new();
         for owner in courier.due(&self.tally(), self.now_ms) {
@@ -132,7 +132,7 @@ impl Rig {
 }
 
 #[test]
-fn a_hint_is_kept_until_its_owner_has_it() {
+fn hint_is_stored_until_its_replica_acknowledges_it() {
     let mut rig = Rig::new();
     let mut courier = Replayer::default();
     let key = foreign(&rig);
@@ -145,14 +145,18 @@ fn a_hint_is_kept_until_its_owner_has_it() {
     assert_eq!(
         refused(&rig.read(EPOCH, NARROW, &key, false)),
         Some(RefusalKind::NotOwner),
-        "a hint makes nobody an owner"
+        "a hint must not make its holder a replica"
     );
     assert_eq!(rig.read_hinted(&key), Answer::Found(hint.record.clone()));
     assert_eq!(rig.tally().waiting, [(NodeId(2), 1)].into());
 
     let busy = Answer::Refused(Refusal::new(RefusalKind::Overloaded, "busy"));
     assert_eq!(rig.deliver(&mut courier, &busy).len(), 1);
-    assert_eq!(rig.deliver(&mut courier, &WRITTEN), [], "it pauses");
+    assert_eq!(
+        rig.deliver(&mut courier, &WRITTEN),
+        [],
+        "the retry was not delayed"
+    );
     rig.now_ms += 60_000;
     let sent = rig.deliver(&mut courier, &WRITTEN);
     assert_eq!(sent.len(), 1);
@@ -169,7 +173,7 @@ fn a_hint_is_kept_until_its_owner_has_it() {
 }
 
 #[test]
-fn of_two_hints_the_fresher_is_kept_for_all_who_wait() {
+fn newer_of_two_hints_for_a_key_is_kept_in_any_order() {
     let mut rig = Rig::new();
     let key = foreign(&rig);
     let (old, new) = (
@@ -189,7 +193,7 @@ fn of_two_hints_the_fresher_is_kept_for_all_who_wait() {
         assert_eq!(
             rig.store.entries(Family::Notes).len(),
             2,
-            "a note and the tally"
+            "expected one note and the tally"
         );
     }
     // Both in one batch.
@@ -203,7 +207,7 @@ fn of_two_hints_the_fresher_is_kept_for_all_who_wait() {
 }
 
 #[test]
-fn a_fresher_hint_that_comes_during_a_delivery_stays() {
+fn newer_hint_that_arrives_during_delivery_is_kept() {
     let mut rig = Rig::new();
     let mut courier = Replayer::default();
     let key = foreign(&rig);
@@ -223,7 +227,7 @@ fn a_fresher_hint_that_comes_during_a_delivery_stays() {
 }
 
 #[test]
-fn hints_that_cannot_be_are_refused() {
+fn invalid_hints_are_refused() {
     let mut rig = Rig::new();
     let key = foreign(&rig);
     let own = key_of(&rig, NodeId(1), 0);
@@ -257,12 +261,12 @@ fn hints_that_cannot_be_are_refused() {
     assert_eq!(
         rig.keep(&seen_elsewhere),
         WRITTEN,
-        "an owner has checked it"
+        "a replica has already checked the timestamp of a repair write"
     );
 }
 
 #[test]
-fn hints_take_no_more_room_than_they_may() {
+fn hints_stay_within_their_size_limit() {
     let mut rig = Rig::new();
     rig.replica.hint_bytes_max = 3_000;
     let keys: Vec<_> = (0..9).map(|n| key_of(&rig, NodeId(2), n)).collect();
@@ -275,7 +279,11 @@ fn hints_take_no_more_room_than_they_may() {
     let more = hint(&keys[taken], NOW_MS, value());
     assert_eq!(refused(&rig.keep(&more)), Some(RefusalKind::Full));
     let newer = hint(&keys[0], NOW_MS + 1, value());
-    assert_eq!(rig.keep(&newer), WRITTEN, "it takes the place of another");
+    assert_eq!(
+        rig.keep(&newer),
+        WRITTEN,
+        "replacing a hint needs no extra space"
+    );
     assert!(rig.tally().bytes <= 3_000);
     let both = keys[..2].iter().map(|key| {
         Mutation::Task(Task::Discard {
@@ -289,7 +297,7 @@ fn hints_take_no_more_room_than_they_may() {
 }
 
 #[test]
-fn what_is_set_aside_is_listed_and_not_handed_over() {
+fn quarantined_hint_is_listed_and_not_delivered() {
     let mut rig = Rig::new();
     let mut courier = Replayer::default();
     let key = foreign(&rig);
@@ -307,26 +315,26 @@ fn what_is_set_aside_is_listed_and_not_handed_over() {
     );
     let tally = rig.tally();
     assert_eq!((tally.aside, tally.waiting.len()), (1, 0));
-    // Its key may have been deleted and purged since.
+    // The key may have been deleted and purged since, so reads ignore the hint.
     assert!(matches!(rig.read_hinted(&key), Answer::Absent(_)));
     let newer = hint(&key, NOW_MS + 1, text("newer"));
     assert_eq!(rig.keep(&newer), WRITTEN);
     assert_eq!(
         rig.deliver(&mut courier, &WRITTEN).len(),
         1,
-        "a fresher one goes"
+        "a newer hint should be delivered"
     );
     assert_eq!(rig.tally(), Tally::default());
 }
 
 #[test]
-fn hints_go_to_those_who_took_the_owners_place() {
+fn hint_is_delivered_to_the_node_that_replaced_its_target() {
     let mut rig = Rig::new();
     let mut courier = Replayer::default();
     let key = foreign(&rig);
     let hint = hint(&key, NOW_MS, text("v"));
     rig.keep(&hint);
-    // Now this server owns all of it.
+    // This node becomes the replica of every key.
     (0..2).for_each(|partition| rig.view.table.regions[0].set(partition, &[0, 1]));
     assert_eq!(rig.deliver(&mut courier, &WRITTEN), []);
     assert_eq!(rig.found(NARROW, &key), Some(hint.record));
@@ -334,7 +342,7 @@ fn hints_go_to_those_who_took_the_owners_place() {
 }
 
 #[test]
-fn what_others_own_by_now_does_not_wait_for_an_owner_that_is_gone() {
+fn hints_of_a_moved_partition_do_not_wait_for_the_down_former_replica() {
     let mut rig = Rig::new();
     rig.view.table.halve();
     let mut courier = Replayer::default();
@@ -346,7 +354,7 @@ fn what_others_own_by_now_does_not_wait_for_an_owner_that_is_gone() {
         let parcel = courier.parcel(&rig.store, &rig.view, NodeId(1), NodeId(2));
         courier.handle_answers(&parcel.unwrap(), None, rig.now_ms, 0);
     }
-    // This server takes over the partition of the last key that waits.
+    // This node takes over the partition of the last pending hint.
     let partitions = rig.view.table.partitions;
     let partition_of = |waiting: &Waiting| {
         let (hash, ..) = annulet_protocol::hash::parse_storage_key(&waiting.key).unwrap();
@@ -365,7 +373,7 @@ fn what_others_own_by_now_does_not_wait_for_an_owner_that_is_gone() {
 }
 
 #[test]
-fn of_long_values_that_this_server_takes_itself_few_are_in_memory_at_once() {
+fn large_hints_are_applied_locally_in_bounded_batches() {
     let mut rig = Rig::new();
     rig.view.value_bytes_max = 2 << 20;
     let mut courier = Replayer::default();
@@ -374,7 +382,7 @@ fn of_long_values_that_this_server_takes_itself_few_are_in_memory_at_once() {
         let key = key_of(&rig, NodeId(2), n);
         assert_eq!(rig.keep(&hint(&key, NOW_MS, Some(value.clone()))), WRITTEN);
     }
-    // Now this server owns all of it.
+    // This node becomes the replica of every key.
     (0..2).for_each(|partition| rig.view.table.regions[0].set(partition, &[0, 1]));
     assert_eq!(rig.deliver(&mut courier, &WRITTEN), []);
     assert_eq!(rig.tally().waiting, [(NodeId(2), 2)].into());
@@ -406,7 +414,7 @@ fn a_hint_that_is_too_old_for_its_holder_as_the_only_replica_is_quarantined() {
 }
 
 #[test]
-fn hints_of_a_bucket_that_is_gone_are_discarded_and_those_of_one_to_come_are_not() {
+fn hints_of_deleted_buckets_are_discarded_but_not_of_future_buckets() {
     let mut rig = Rig::new();
     let mut courier = Replayer::default();
     let key = foreign(&rig);
@@ -417,7 +425,7 @@ fn hints_of_a_bucket_that_is_gone_are_discarded_and_those_of_one_to_come_are_not
     assert_eq!(
         rig.tally().waiting.len(),
         1,
-        "its number may be one to come"
+        "the bucket may be one that this view does not know yet"
     );
     rig.view.buckets.push(Bucket {
         number: bucket.number + 1,
@@ -429,7 +437,7 @@ fn hints_of_a_bucket_that_is_gone_are_discarded_and_those_of_one_to_come_are_not
 }
 
 #[test]
-fn many_hints_go_in_parcels_and_in_order() {
+fn hints_are_delivered_in_batches_in_hash_order() {
     let mut rig = Rig::new();
     let mut courier = Replayer::default();
     let keys: Vec<_> = (0..300).map(|n| key_of(&rig, NodeId(2), n)).collect();
@@ -454,7 +462,7 @@ fn many_hints_go_in_parcels_and_in_order() {
 }
 
 #[test]
-fn an_owner_that_cannot_be_reached_is_tried_less_and_less_often() {
+fn delivery_to_an_unreachable_replica_backs_off() {
     let mut rig = Rig::new();
     let mut courier = Replayer::default();
     rig.keep(&hint(&foreign(&rig), NOW_MS, text("v")));
@@ -465,7 +473,11 @@ fn an_owner_that_cannot_be_reached_is_tried_less_and_less_often() {
             let parcel = courier
                 .parcel(&rig.store, &rig.view, NodeId(1), owner)
                 .unwrap();
-            assert_eq!(courier.due(&rig.tally(), rig.now_ms), [], "one at a time");
+            assert_eq!(
+                courier.due(&rig.tally(), rig.now_ms),
+                [],
+                "only one batch may be in flight"
+            );
             courier.handle_answers(&parcel, None, rig.now_ms, rig.now_ms);
             tries.push(rig.now_ms);
         }
@@ -476,7 +488,7 @@ fn an_owner_that_cannot_be_reached_is_tried_less_and_less_often() {
 }
 
 #[test]
-fn a_record_that_an_owner_cannot_take_does_not_keep_others_back() {
+fn undeliverable_hint_does_not_block_the_others() {
     let mut rig = Rig::new();
     let mut courier = Replayer::default();
     let names: Vec<String> = (0..2_000).map(|number| number.to_string()).collect();
@@ -488,7 +500,7 @@ fn a_record_that_an_owner_cannot_take_does_not_keep_others_back() {
     for name in &foreign {
         rig.keep(&hint(name, NOW_MS, text("v")));
     }
-    // A request that has this record in it is answered by nothing.
+    // Any request that contains this record gets no answer.
     let poison = rig.storage_key(NARROW, &foreign[17]);
     let mut taken = 0;
     for _ in 0..200 {
@@ -530,7 +542,7 @@ fn write_of(operation: annulet_protocol::message::Operation) -> Option<Write> {
 }
 
 #[test]
-fn who_was_tried_last_is_tried_last() {
+fn most_recently_tried_targets_are_retried_last() {
     let rig = Rig::new();
     let mut courier = Replayer::default();
     let tally = Tally {
@@ -546,21 +558,24 @@ fn who_was_tried_last_is_tried_last() {
 }
 
 #[test]
-fn others_go_on_while_a_parcel_is_packed() {
+fn other_targets_stay_due_while_a_batch_is_being_built() {
     let mut courier = Replayer::default();
     let tally = Tally {
         waiting: [(NodeId(2), 1), (NodeId(3), 1)].into(),
         ..Tally::default()
     };
     let part = courier.part(NodeId(2)).unwrap();
-    assert!(courier.part(NodeId(2)).is_none(), "one at a time");
+    assert!(
+        courier.part(NodeId(2)).is_none(),
+        "only one batch per target at a time"
+    );
     assert_eq!(courier.due(&tally, 0), [NodeId(3)]);
     courier.join(part);
     assert_eq!(courier.due(&tally, 0).len(), 2);
 }
 
 #[test]
-fn a_hint_stays_if_its_keeper_became_the_owner_and_is_none_any_more() {
+fn hint_is_kept_if_its_holder_stops_being_the_replica_mid_delivery() {
     let mut rig = Rig::new();
     let mut courier = Replayer::default();
     let key = foreign(&rig);
@@ -569,7 +584,7 @@ fn a_hint_stays_if_its_keeper_became_the_owner_and_is_none_any_more() {
     (0..2).for_each(|partition| rig.view.table.regions[0].set(partition, &[0, 1]));
     let parcel = courier.parcel(&rig.store, &rig.view, NodeId(1), NodeId(2));
     let parcel = parcel.unwrap();
-    // The lists change while the parcel is on its way.
+    // The preference lists change while the batch is in flight.
     rig.view = before;
     let tasks = courier.handle_answers(&parcel, None, rig.now_ms, 0);
     let tasks = parcel.tasks.into_iter().chain(tasks).map(Mutation::Task);

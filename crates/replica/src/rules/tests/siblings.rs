@@ -1,4 +1,4 @@
-//! Concurrent values at one server, and on their way to another.
+//! Tests of siblings on one node, and of their replication to another.
 
 use super::*;
 use crate::hints::replay::Replayer;
@@ -62,36 +62,40 @@ fn kind(answer: &Answer) -> Option<RefusalKind> {
 }
 
 impl Rig {
-    /// What is stored under the one key.
+    /// The record stored under the test key.
     pub(super) fn record(&self) -> Siblings {
         match self.read(EPOCH, SIBLINGS, "k", false) {
             Answer::Siblings(found) if !found.bare => {
-                Siblings::unseal(SIBLINGS, b"k", &found.record).expect("a sound record")
+                Siblings::unseal(SIBLINGS, b"k", &found.record).expect("the record is corrupt")
             }
             Answer::Absent(_) => Siblings::default(),
-            other => panic!("a read gave {other:?}"),
+            other => panic!("unexpected answer to a read: {other:?}"),
         }
     }
 
-    /// A put that is done: the record that came back, with the value filled in.
+    /// Runs a put that must succeed. Returns the record in its answer, with the value filled in.
     pub(super) fn minted(&mut self, mint: &Mint) -> Siblings {
         match self.mutate(Mutation::Mint(mint.clone())) {
             Answer::Minted(minted) => {
                 let record = Siblings::unseal(mint.bucket, &mint.key, &minted.record);
-                let record = record.expect("a sound record");
+                let record = record.expect("the record is corrupt");
                 record.with_value(&mint.write.op, mint.write.value.clone())
             }
-            other => panic!("a put gave {other:?}"),
+            other => panic!("unexpected answer to a put: {other:?}"),
         }
     }
 }
 
 #[test]
-fn a_put_replaces_what_its_writer_saw_and_nothing_else() {
+fn put_replaces_exactly_the_values_in_its_context() {
     let mut rig = Rig::new();
     let nothing = Siblings::default();
     let first = rig.minted(&mint(1, &nothing));
-    assert_eq!(first, rig.record(), "the whole record comes back");
+    assert_eq!(
+        first,
+        rig.record(),
+        "the answer should hold the whole record"
+    );
     rig.minted(&mint(2, &nothing));
     assert_eq!(numbers(&rig.record()), [1, 2]);
     rig.minted(&mint(3, &first.context()));
@@ -101,18 +105,26 @@ fn a_put_replaces_what_its_writer_saw_and_nothing_else() {
         rig.mutate(Mutation::Merge(merge(Source::FirstHand, &all))),
         WRITTEN
     );
-    assert_eq!(numbers(&rig.record()), [0; 0], "a delete is what was seen");
+    assert_eq!(
+        numbers(&rig.record()),
+        [0; 0],
+        "merging the context should delete its values"
+    );
     rig.minted(&mint(3, &nothing));
-    assert_eq!(numbers(&rig.record()), [0; 0], "an operation is done once");
+    assert_eq!(
+        numbers(&rig.record()),
+        [0; 0],
+        "a retried put was applied twice"
+    );
 }
 
 #[test]
-fn the_answer_waits_for_the_sync_of_all_that_it_rests_on() {
+fn answer_waits_for_the_sync_of_every_write_it_depends_on() {
     let mut rig = Rig::new();
     let put = mint(1, &Siblings::default());
     let (_, point) = rig.mutate_all(EPOCH, &[Mutation::Mint(put.clone())]);
     assert!(!rig.gate.is_open(point));
-    // The same again changes nothing, and shows what is not yet durable.
+    // A retry changes nothing, but its answer reveals state that is not yet durable.
     let (_, again) = rig.mutate_all(EPOCH, &[Mutation::Mint(put)]);
     assert_eq!(again, point);
     let compare = Mutation::Compare(Compare {
@@ -134,7 +146,7 @@ fn the_answer_waits_for_the_sync_of_all_that_it_rests_on() {
 }
 
 #[test]
-fn dots_of_one_batch_and_of_two_starts_differ() {
+fn dots_are_unique_within_a_batch_and_across_restarts() {
     let mut rig = Rig::new();
     let nothing = Siblings::default();
     let both: Vec<_> = [1, 2].map(|n| Mutation::Mint(mint(n, &nothing))).into();
@@ -144,7 +156,7 @@ fn dots_of_one_batch_and_of_two_starts_differ() {
     };
     let before = dots(&rig.record());
     assert_ne!(before[0].dot.stamp, before[1].dot.stamp);
-    // The second start has lost everything, and its clock stands where the first began.
+    // The second incarnation has lost all data, and its clock is where the first one started.
     let mut again = Rig::new();
     again.replica.incarnation = Incarnation([2; 16]);
     again.mutate_all(EPOCH, &both[..1]);
@@ -158,7 +170,7 @@ fn dots_of_one_batch_and_of_two_starts_differ() {
 }
 
 #[test]
-fn what_is_too_much_or_from_far_ahead_is_refused_and_nothing_dropped() {
+fn writes_beyond_sibling_size_or_clock_limits_are_refused() {
     let mut rig = Rig::new();
     let nothing = Siblings::default();
     for number in 1..=SIBLINGS_MAX as u64 {
@@ -186,7 +198,10 @@ fn what_is_too_much_or_from_far_ahead_is_refused_and_nothing_dropped() {
         assert_eq!(kind(&answer), expected, "{source:?}");
     }
     let answer = rig.mutate(Mutation::Merge(merge(Source::FirstHand, &early)));
-    assert_eq!(answer, WRITTEN, "the key has one as far ahead by now");
+    assert_eq!(
+        answer, WRITTEN,
+        "the key already holds an equally late timestamp"
+    );
     let mut based = Siblings::default();
     rig.now_ms = 2 * GRACE_MS;
     based.raise(Stamp::at(rig.now_ms - GRACE_MS + 2_000));
@@ -197,7 +212,7 @@ fn what_is_too_much_or_from_far_ahead_is_refused_and_nothing_dropped() {
 }
 
 #[test]
-fn what_is_damaged_or_of_another_key_is_refused() {
+fn write_with_a_bad_checksum_or_wrong_mode_is_refused() {
     let mut rig = Rig::new();
     let nothing = Siblings::default();
     let good = mint(1, &nothing);
@@ -228,7 +243,7 @@ fn what_is_damaged_or_of_another_key_is_refused() {
 }
 
 #[test]
-fn long_values_lie_apart_and_are_left_out_of_what_need_not_carry_them() {
+fn large_values_are_stored_separately_and_omitted_from_header_reads() {
     let mut rig = Rig::new();
     let nothing = Siblings::default();
     let long = Mint {
@@ -250,9 +265,9 @@ fn long_values_lie_apart_and_are_left_out_of_what_need_not_carry_them() {
         },
     ] {
         let Answer::Siblings(found) = rig.answer(EPOCH, &read) else {
-            panic!("it is there");
+            panic!("the record is missing");
         };
-        let bare = Siblings::unseal(SIBLINGS, b"k", &found.record).expect("a sound record");
+        let bare = Siblings::unseal(SIBLINGS, b"k", &found.record).expect("the record is corrupt");
         assert!(found.bare && bare == record.bare());
         assert_eq!(bare.fingerprint(), record.fingerprint());
     }
@@ -261,11 +276,11 @@ fn long_values_lie_apart_and_are_left_out_of_what_need_not_carry_them() {
     let values = rig
         .store
         .read(Family::Values, &[rig.storage_key(SIBLINGS, "k")]);
-    assert_eq!(values, [Ok(None)], "no long value is left");
+    assert_eq!(values, [Ok(None)], "the large value was not removed");
 }
 
 #[test]
-fn many_concurrent_values_are_counted() {
+fn sibling_explosions_are_counted() {
     let rig = Rig::new();
     let nothing = Siblings::default();
     let all: Vec<_> = (1..=SIBLINGS_WARNED as u64 + 2)
@@ -274,38 +289,38 @@ fn many_concurrent_values_are_counted() {
     let with_epoch = all.iter().map(|mutation| (EPOCH, mutation));
     let decided = rig.replica.decide(&rig.store, rig.moment(), with_epoch);
     assert_eq!(decided.unwrap().crowded, [SIBLINGS, SIBLINGS]);
-    assert_eq!(rig.record(), nothing, "it was only decided");
+    assert_eq!(rig.record(), nothing, "deciding alone must not write");
 }
 
 impl Rig {
-    /// Damages what is stored under the one key.
+    /// Corrupts the record of the test key.
     fn damage_record(&mut self) {
         let key = self.storage_key(SIBLINGS, "k");
         let damage = Change::Put(Family::Records, key, "damaged".into());
         self.store.write(vec![damage]).unwrap();
     }
 
-    /// Puts it together from what another owner says of it.
+    /// Restores the record from another replica's answer.
     fn restore_record(&mut self, said: Answer) {
         let key = self.storage_key(SIBLINGS, "k");
         let mut restorer = CorruptionRepair::new(0);
         restorer.note(key, NOW_MS);
         let inquiry = restorer
             .due(&self.view, NodeId(1), NOW_MS)
-            .expect("it is known");
+            .expect("no repair is due");
         let answers = vec![(NodeId(2), said)];
         let task = restorer.handle_answers(&self.view, NodeId(1), &inquiry, answers);
-        let task = Mutation::Task(task.expect("a majority of the others has said it"));
+        let task = Mutation::Task(task.expect("no repair although the other replica answered"));
         let (_, point) = self.mutate_all(EPOCH, &[task]);
         assert!(
             !self.gate.is_open(point),
-            "it is durable before it is shown"
+            "the restored record is visible before it is durable"
         );
     }
 }
 
 #[test]
-fn a_record_that_was_lost_is_put_together_under_another_actor() {
+fn corrupt_record_is_restored_under_a_new_actor() {
     let mut rig = Rig::new();
     let nothing = Siblings::default();
     let elsewhere = rig.minted(&mint(1, &nothing));
@@ -322,27 +337,27 @@ fn a_record_that_was_lost_is_put_together_under_another_actor() {
     ));
     assert_eq!(rig.record(), elsewhere);
     rig.minted(&mint(3, &nothing));
-    // What was lost here is still on its way to others: it is not taken for overwritten.
+    // The write lost here may still reach other replicas, so it must not count as overwritten.
     assert_eq!(numbers(&rig.record().merge(&lost)), [1, 2, 3]);
 }
 
 #[test]
-fn a_record_of_which_nobody_else_has_anything_is_put_together_all_the_same() {
+fn corrupt_record_that_no_peer_has_is_reset_under_a_new_actor() {
     let mut rig = Rig::new();
     let nothing = Siblings::default();
     let lost = rig.minted(&mint(1, &nothing));
     rig.damage_record();
     rig.restore_record(Answer::Absent(Default::default()));
-    assert_eq!(rig.record(), nothing, "it is damaged no longer");
-    // A delete of what was nothing leaves nothing, and not the actor of before.
+    assert_eq!(rig.record(), nothing, "the record was not repaired");
+    // A delete with an empty context must not bring back the previous actor.
     rig.mutate(Mutation::Merge(merge(Source::FirstHand, &nothing)));
     rig.minted(&mint(2, &nothing));
-    // What was lost here alone is kept by a fallback.
+    // A fallback node may still hold the write that only this replica had.
     assert_eq!(numbers(&rig.record().merge(&lost)), [1, 2]);
 }
 
 #[test]
-fn expired_values_go_by_themselves() {
+fn sweep_removes_expired_siblings() {
     let mut rig = Rig::new();
     let nothing = Siblings::default();
     let op = mint(1, &nothing).write.op;
@@ -362,10 +377,14 @@ fn expired_values_go_by_themselves() {
     let before = rig.record();
     rig.mutate(Mutation::Task(found[0].clone()));
     assert_eq!(numbers(&rig.record()), [2]);
-    assert_eq!(numbers(&before.merge(&rig.record())), [2], "here and there");
+    assert_eq!(
+        numbers(&before.merge(&rig.record())),
+        [2],
+        "a merge resurrected the expired value"
+    );
 }
 
-/// A put at this time of a value that is over 10 ms later.
+/// A put at `at_ms` of a value that expires 10 ms later.
 fn brief(sequence: u64, at_ms: u64, bytes: usize) -> Mint {
     let nothing = Siblings::default();
     let mut op = mint(sequence, &nothing).write.op;
@@ -378,8 +397,8 @@ fn brief(sequence: u64, at_ms: u64, bytes: usize) -> Mint {
 }
 
 #[test]
-fn values_that_are_over_keep_nobody_from_writing() {
-    // By their number, and by their bytes, of which 10,000 fit.
+fn expired_siblings_do_not_block_new_writes() {
+    // Covers the limit on the number of siblings, and the limit of 10,000 bytes.
     for (bytes, times) in [(1, 3 * SIBLINGS_MAX as u64), (3_000, 20)] {
         let mut rig = Rig::new();
         for number in 1..=times {
@@ -393,13 +412,13 @@ fn values_that_are_over_keep_nobody_from_writing() {
 }
 
 #[test]
-fn values_are_over_only_by_two_clocks() {
+fn put_drops_siblings_only_if_expired_by_client_and_node_clocks() {
     let mut rig = Rig::new();
     let many = SIBLINGS_WARNED as u64;
     for number in 1..=many {
         rig.minted(&brief(number, NOW_MS, 1));
     }
-    // The writer's clock is behind, or this server's.
+    // Either the writer's clock or this node's is behind.
     rig.minted(&brief(many + 1, NOW_MS, 1));
     rig.now_ms += 100;
     let record = rig.minted(&brief(many + 2, NOW_MS + 9, 1));
@@ -413,7 +432,7 @@ fn values_are_over_only_by_two_clocks() {
 }
 
 #[test]
-fn a_record_is_kept_for_owners_with_values_minted_in_their_place() {
+fn fallback_node_coordinates_writes_and_delivers_them_as_a_hint() {
     let mut rig = Rig::new();
     let nothing = Siblings::default();
     let mut keys = (0..).map(|n| format!("key {n}"));
@@ -421,7 +440,7 @@ fn a_record_is_kept_for_owners_with_values_minted_in_their_place() {
         let answer = rig.read(EPOCH, NARROW_SIBLINGS, key, false);
         kind(&answer) == Some(RefusalKind::NotOwner)
     });
-    let key = key.expect("half of them are");
+    let key = key.expect("half of the keys belong to the other node");
     let kept = |number| Mint {
         owners: vec![NodeId(2)],
         ..mint_in(NARROW_SIBLINGS, &key, number, &nothing)
@@ -437,21 +456,21 @@ fn a_record_is_kept_for_owners_with_values_minted_in_their_place() {
         ..Read::new(NARROW_SIBLINGS, Bytes::copy_from_slice(key.as_bytes()))
     };
     let Answer::Siblings(found) = rig.answer(EPOCH, &hinted) else {
-        panic!("it is kept");
+        panic!("the hint is missing");
     };
     let shown = Siblings::unseal(NARROW_SIBLINGS, key.as_bytes(), &found.record);
     assert_eq!(shown.unwrap(), both);
 
-    // It is handed over, and what came in the meantime waits for the next time.
+    // The hint is delivered. A write that arrives meanwhile waits for the next delivery.
     let mut courier = Replayer::default();
     let parcel = courier
         .parcel(&rig.store, &rig.view, NodeId(1), NodeId(2))
         .unwrap();
     let [item] = &parcel.items[..] else {
-        panic!("one record")
+        panic!("expected one hint")
     };
     let Operation::Merge(sent) = &item.operation else {
-        panic!("it is merged")
+        panic!("expected a merge")
     };
     let sent = Siblings::unseal(NARROW_SIBLINGS, key.as_bytes(), &sent.record);
     assert_eq!(sent.unwrap(), both);
@@ -471,13 +490,13 @@ fn a_record_is_kept_for_owners_with_values_minted_in_their_place() {
         rig.mutate(Mutation::Task(task));
     }
     assert_eq!(Tally::of(&rig.store).unwrap(), Tally::default());
-    // Another record of the key begins, under another actor: it knows nothing of the first.
+    // A new hint for the key starts under another actor, and does not supersede the first.
     let anew = rig.minted(&kept(4));
     assert_eq!(numbers(&anew.merge(&both)), [1, 2, 4]);
 }
 
 #[test]
-fn a_context_brings_no_values() {
+fn context_that_contains_siblings_is_refused() {
     let mut rig = Rig::new();
     let mut other = Rig::new();
     let seen = other.minted(&mint(1, &Siblings::default()));
@@ -491,7 +510,7 @@ fn a_context_brings_no_values() {
 }
 
 #[test]
-fn a_context_does_not_bring_more_actors_than_can_be_read_back() {
+fn context_that_would_exceed_the_actor_limit_is_refused() {
     let mut rig = Rig::new();
     let actors = |nodes: std::ops::Range<u64>| {
         let mut all = Siblings::default();
@@ -504,7 +523,7 @@ fn a_context_does_not_bring_more_actors_than_can_be_read_back() {
             let mut one = Siblings::default();
             let write = (value(SIBLINGS, "k", node, Bytes::new()), false);
             let put = one.put(&Siblings::default(), write, (actor, Stamp::at(NOW_MS)), 1);
-            put.expect("it is alone");
+            put.expect("a put to an empty record failed");
             let mut context = one.context();
             context.forget_past(u64::MAX);
             all.absorb(&context);
@@ -517,13 +536,13 @@ fn a_context_does_not_bring_more_actors_than_can_be_read_back() {
     let put = mint(1, &actors(9_000..18_000));
     let answer = rig.mutate(Mutation::Mint(put));
     assert_eq!(kind(&answer), Some(RefusalKind::Full));
-    assert_eq!(rig.record(), held, "and it can be read");
+    assert_eq!(rig.record(), held, "the record changed");
 }
 
 #[test]
-fn dots_are_near_the_clock_although_it_was_ahead() {
+fn dots_stay_near_the_clock_after_it_is_set_back() {
     let mut rig = Rig::new();
-    // Stamps rise, also after a clock that was minutes ahead is set right.
+    // Timestamps keep rising after a clock that was minutes ahead is corrected.
     rig.stamp = Stamp::at(NOW_MS + 20 * 60_000);
     for number in 1..=2 {
         let record = rig.minted(&mint(number, &Siblings::default()));
@@ -531,13 +550,13 @@ fn dots_are_near_the_clock_although_it_was_ahead() {
         assert_eq!(
             record.iter().len(),
             number as usize,
-            "under a dot of its own"
+            "each write should get its own dot"
         );
     }
 }
 
 #[test]
-fn what_could_not_be_sent_any_more_is_not_merged() {
+fn merge_that_would_make_the_record_unreplicable_is_refused() {
     let mut rig = Rig::new();
     rig.view.value_bytes_max = 1_000;
     let long = |number: u64| {
@@ -550,7 +569,7 @@ fn what_could_not_be_sent_any_more_is_not_merged() {
         let mut record = Siblings::default();
         let nothing = Siblings::default();
         let minted = record.put(&nothing, (write, false), (actor, Stamp::at(NOW_MS)), 1_000);
-        minted.expect("it is alone");
+        minted.expect("a put to an empty record failed");
         record
     };
     for number in 1..=4 {
@@ -563,7 +582,7 @@ fn what_could_not_be_sent_any_more_is_not_merged() {
     assert_eq!(rig.record(), held);
     let seen = Mutation::Merge(merge(Source::FirstHand, &held.context()));
     assert_eq!(rig.mutate(seen), WRITTEN);
-    assert_eq!(rig.mutate(fifth), WRITTEN, "there is room again");
+    assert_eq!(rig.mutate(fifth), WRITTEN, "the delete should free space");
     let ahead = Stamp::at(NOW_MS + 400 * 24 * 3_600_000);
     let actor = Actor {
         node: NodeId(1),
@@ -583,18 +602,22 @@ fn what_could_not_be_sent_any_more_is_not_merged() {
         None,
     );
     let put = record.put(&Siblings::default(), (write, false), (actor, ahead), 1_000);
-    put.expect("it is alone");
+    put.expect("a put to an empty record failed");
     let merge = merge(Source::Repair, &record);
     let answer = rig.mutate(Mutation::Merge(merge));
     assert_eq!(kind(&answer), Some(RefusalKind::BadChecksum));
 }
 
 #[test]
-fn a_page_calls_absent_what_has_no_value() {
+fn listing_marks_a_record_without_values_as_absent() {
     let mut rig = Rig::new();
     assert_eq!(rig.listed(SIBLINGS, b"k"), None);
     rig.minted(&mint(1, &Siblings::default()));
-    let absent = |rig: &Rig| rig.listed(SIBLINGS, b"k").expect("it is listed").absent;
+    let absent = |rig: &Rig| {
+        rig.listed(SIBLINGS, b"k")
+            .expect("the key is not listed")
+            .absent
+    };
     assert_eq!(absent(&rig), None);
     let seen = rig.record().context();
     rig.mutate(Mutation::Merge(merge(Source::FirstHand, &seen)));
@@ -602,7 +625,7 @@ fn a_page_calls_absent_what_has_no_value() {
 }
 
 #[test]
-fn a_batch_finds_only_so_much_and_the_rest_comes_again() {
+fn puts_beyond_the_batch_read_budget_are_refused_and_can_be_retried() {
     let mut rig = Rig::new();
     rig.view.value_bytes_max = 8 << 20;
     let nothing = Siblings::default();
@@ -629,10 +652,10 @@ fn a_batch_finds_only_so_much_and_the_rest_comes_again() {
     }
 }
 
-/// A store that is asked for few records at a time.
+/// A store that asserts that each read asks for few records.
 struct Watched<'a> {
     store: &'a MemoryStore,
-    /// How often it was asked for what is long.
+    /// The number of reads of large values and hints.
     long: Cell<usize>,
 }
 
@@ -658,7 +681,7 @@ impl Store for Watched<'_> {
 }
 
 #[test]
-fn what_a_batch_has_no_room_for_is_not_even_read() {
+fn records_beyond_the_batch_read_budget_are_not_read() {
     let mut rig = Rig::new();
     rig.view.value_bytes_max = 8 << 20;
     let nothing = Siblings::default();
@@ -692,7 +715,7 @@ fn what_a_batch_has_no_room_for_is_not_even_read() {
         };
         let batch = batch.iter().map(|asked| (EPOCH, asked));
         let decided = rig.replica.decide(&store, rig.moment(), batch);
-        let answers = decided.expect("a store in memory does not fail").answers;
+        let answers = decided.expect("the in-memory store failed").answers;
         let is_refused = |a: &&Answer| kind(a) == Some(RefusalKind::Overloaded);
         assert_eq!(answers.iter().filter(is_refused).count(), 97);
         assert_eq!(store.long.get(), 3);
@@ -700,7 +723,7 @@ fn what_a_batch_has_no_room_for_is_not_even_read() {
 }
 
 #[test]
-fn a_batch_finds_only_so_much_also_of_records_without_a_byte_of_value() {
+fn batch_read_budget_counts_records_with_empty_values() {
     let nothing = Siblings::default();
     let alone = |number: u64| {
         let actor = Actor {
@@ -711,7 +734,7 @@ fn a_batch_finds_only_so_much_also_of_records_without_a_byte_of_value() {
         let write = value(SIBLINGS, "k", number, Bytes::new());
         let mut record = Siblings::default();
         let put = record.put(&nothing, (write, false), (actor, Stamp::at(NOW_MS)), 0);
-        put.expect("it is alone");
+        put.expect("a put to an empty record failed");
         record
     };
     let mut records: Vec<_> = (0..1 << 13).map(alone).collect();
@@ -729,7 +752,7 @@ fn a_batch_finds_only_so_much_also_of_records_without_a_byte_of_value() {
 }
 
 #[test]
-fn who_lost_an_arc_and_has_it_again_mints_as_another_actor() {
+fn node_assigns_dots_as_a_new_actor_after_an_aborted_move() {
     let mut rig = Rig::new();
     let first = rig.minted(&mint(1, &Siblings::default()));
     let partition = rig.view.hash(SIBLINGS, b"k").partition(2);

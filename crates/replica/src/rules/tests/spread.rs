@@ -1,4 +1,4 @@
-//! What a server minted, on its way to the other owners without a client.
+//! Tests of the background replication of `siblings` writes from their coordinator.
 
 use super::siblings::{mint, mint_in};
 use super::*;
@@ -12,21 +12,21 @@ const WRITTEN: Answer = Answer::Written(Written { superseded: None });
 
 fn round(rig: &Rig, spreader: &mut SiblingRepair) -> (Round, Vec<Task>) {
     let round = spreader.round(&rig.store, &rig.view, NodeId(1), rig.now_ms, |_| false);
-    round.expect("a store in memory does not fail")
+    round.expect("the in-memory store failed")
 }
 
-/// How many notes there are.
+/// The number of notes of pending replication in the store.
 fn notes(rig: &Rig) -> usize {
     let span = Span::prefix(&[], 9_999, usize::MAX);
     rig.store.range(Family::Notes, &span).unwrap().entries.len()
 }
 
-/// The keys that the other owner is asked about.
+/// The keys that the round asks the other replica to compare.
 fn keys(round: &Round) -> Vec<String> {
     let asked = round.questions().flat_map(|(_, operations)| operations);
     let key = |operation| match operation {
         Operation::Compare(compare) => String::from_utf8(compare.key.to_vec()).unwrap(),
-        other => panic!("it asks {other:?}"),
+        other => panic!("expected a compare, got {other:?}"),
     };
     asked.map(key).collect()
 }
@@ -38,7 +38,7 @@ impl Rig {
         }
     }
 
-    /// Mints at keys, in one batch.
+    /// Coordinates a write to each key, in one batch.
     fn mint_all(&mut self, keys: &[&str]) {
         let nothing = Siblings::default();
         let mint = |(key, n): (&&str, u64)| Mutation::Mint(mint_in(SIBLINGS, key, n, &nothing));
@@ -48,7 +48,7 @@ impl Rig {
 }
 
 #[test]
-fn what_only_the_minter_has_is_sent_on_by_it() {
+fn coordinator_replicates_writes_that_only_it_has() {
     let mut rig = Rig::new();
     let nothing = Siblings::default();
     let mut other = Rig::new();
@@ -58,10 +58,10 @@ fn what_only_the_minter_has_is_sent_on_by_it() {
     rig.minted(&mint(1, &nothing));
     assert!(
         round(&rig, &mut spreader).0.is_empty(),
-        "its client may be at it"
+        "the client may still be replicating the write"
     );
     rig.now_ms += client_has_ms;
-    // Written again and again, it is due all the same.
+    // A later write to the key does not postpone its replication.
     rig.minted(&mint(2, &nothing));
     for (step, sends) in [(1, false), (2, true)] {
         let (mut asked, tasks) = match step {
@@ -77,12 +77,12 @@ fn what_only_the_minter_has_is_sent_on_by_it() {
         assert_eq!(tasks, []);
         let questions: Vec<_> = asked.questions().collect();
         let [(NodeId(2), operations)] = &questions[..] else {
-            panic!("the other owner is asked: {questions:?}")
+            panic!("expected one request to the other replica: {questions:?}")
         };
         let mutation = match &operations[..] {
             [Operation::Compare(compare)] if !sends => Mutation::Compare(compare.clone()),
             [Operation::Merge(merge)] if sends => Mutation::Merge(merge.clone()),
-            other => panic!("it sends {other:?}"),
+            other => panic!("unexpected operations {other:?}"),
         };
         let answer = other.mutate(mutation);
         asked.take(NodeId(2), &[answer]);
@@ -91,43 +91,46 @@ fn what_only_the_minter_has_is_sent_on_by_it() {
         rig.note(tasks);
     }
     assert_eq!(other.record(), rig.record());
-    assert_eq!(notes(&rig), 1, "of the second");
+    assert_eq!(notes(&rig), 1, "the note of the second write should remain");
     spreader = SiblingRepair::default();
     rig.now_ms += client_has_ms;
     let (mut asked, _) = round(&rig, &mut spreader);
     asked.take(NodeId(2), &[WRITTEN]);
     rig.note(asked.end().0);
-    assert_eq!(notes(&rig), 0, "all have both");
+    assert_eq!(notes(&rig), 0, "all replicas have both writes");
 }
 
 #[test]
-fn what_a_client_left_behind_is_sent_on_well_within_a_minute() {
-    // `docs/consistency.md` promises a minute to whoever reads the other owners after that.
+fn replication_of_an_abandoned_write_starts_within_30_seconds() {
+    // `docs/consistency.md` promises that the other replicas have the write after a minute.
     let mut rig = Rig::new();
     let mut spreader = SiblingRepair::default();
     let minted_ms = rig.now_ms;
     rig.mint_all(&["k"]);
     while round(&rig, &mut spreader).0.is_empty() {
         rig.now_ms += 1_000;
-        assert!(rig.now_ms <= minted_ms + 30_000, "nobody sends it on");
+        assert!(
+            rig.now_ms <= minted_ms + 30_000,
+            "the write was not replicated"
+        );
     }
 }
 
-/// The view, with a third server that owns everything, too.
-fn three_owners() -> View {
+/// The test view with a third node, which also replicates every partition.
+fn three_replica_view() -> View {
     let mut view = view();
     view.members = [1, 2, 3].map(member).to_vec().into();
     view.table.list_length = 3;
     view.table.regions = vec![RegionTable::new("", 3, 3, [0, 1, 2, 1, 0, 2])];
     view.buckets.retain(|bucket| bucket.number == SIBLINGS);
     view.buckets[0].replicas = 3;
-    view.validate().expect("a sound view");
+    view.validate().expect("the view is invalid");
     view
 }
 
-/// One round in which server 3 has everything and server 2 is away: who was asked, and of which
-/// keys server 3.
-fn without_the_second(rig: &mut Rig, spreader: &mut SiblingRepair) -> (Vec<u64>, Vec<String>) {
+/// Runs one round in which node 3 has every write and node 2 is down. Returns the nodes that were
+/// asked, and the keys that node 3 was asked about.
+fn round_with_node_2_down(rig: &mut Rig, spreader: &mut SiblingRepair) -> (Vec<u64>, Vec<String>) {
     let (mut asked, tasks) = round(rig, spreader);
     rig.note(tasks);
     let owners = asked.questions().map(|(owner, _)| owner.0).collect();
@@ -141,69 +144,69 @@ fn without_the_second(rig: &mut Rig, spreader: &mut SiblingRepair) -> (Vec<u64>,
 }
 
 #[test]
-fn what_is_new_is_not_held_up_by_all_that_an_owner_lacks_that_is_away() {
+fn backlog_of_a_down_replica_does_not_delay_new_writes() {
     let mut rig = Rig::new();
-    rig.view = three_owners();
+    rig.view = three_replica_view();
     let mut spreader = SiblingRepair::default();
     let names: Vec<_> = (0..5_000).map(|number| number.to_string()).collect();
     for some in names.chunks(500) {
         rig.mint_all(&some.iter().map(String::as_str).collect::<Vec<_>>());
     }
     rig.now_ms += spreader.client_has_ms;
-    let (first, mut seen) = without_the_second(&mut rig, &mut spreader);
+    let (first, mut seen) = round_with_node_2_down(&mut rig, &mut spreader);
     assert_eq!(first, [2, 3]);
     while seen.len() < names.len() {
-        let (next, more) = without_the_second(&mut rig, &mut spreader);
-        assert_eq!(next, [3], "nobody waits for the other one again");
+        let (next, more) = round_with_node_2_down(&mut rig, &mut spreader);
+        assert_eq!(next, [3], "the down replica was asked again");
         seen.extend(more);
     }
-    assert_eq!(notes(&rig), 10, "it lacks all of them");
+    assert_eq!(notes(&rig), 10, "the down replica lacks every batch");
     rig.mint_all(&["new"]);
     rig.now_ms += spreader.client_has_ms;
-    let (next, keys) = without_the_second(&mut rig, &mut spreader);
+    let (next, keys) = round_with_node_2_down(&mut rig, &mut spreader);
     assert_eq!((next, &keys[0][..]), (vec![3], "new"));
-    // Once it may be back, it is asked again.
+    // After the backoff, the down replica is asked again.
     rig.now_ms += spreader.client_has_ms;
-    let (next, keys) = without_the_second(&mut rig, &mut spreader);
+    let (next, keys) = round_with_node_2_down(&mut rig, &mut spreader);
     assert_eq!((next, keys.len()), (vec![2, 3], 1_024));
 }
 
 #[test]
-fn who_failed_for_a_moment_is_soon_asked_about_what_was_new_then() {
+fn write_missed_in_a_brief_outage_is_retried_soon() {
     let mut rig = Rig::new();
-    rig.view = three_owners();
+    rig.view = three_replica_view();
     let mut spreader = SiblingRepair::default();
     let has_ms = spreader.client_has_ms;
     let names: Vec<_> = (0..5_000).map(|number| number.to_string()).collect();
     rig.mint_all(&names.iter().map(String::as_str).collect::<Vec<_>>());
     rig.now_ms += has_ms;
     for _ in 0..5 {
-        without_the_second(&mut rig, &mut spreader);
+        round_with_node_2_down(&mut rig, &mut spreader);
     }
     rig.mint_all(&["new"]);
     rig.now_ms += has_ms;
-    // Nobody answers when it is looked at first.
+    // No replica answers the first round that includes the new key.
     let (asked, _) = round(&rig, &mut spreader);
     assert_eq!(keys(&asked)[0], "new");
     spreader.handle_answers(&asked, rig.now_ms);
     rig.note(asked.end().0);
     rig.now_ms += 2 * has_ms;
-    let (_, first) = without_the_second(&mut rig, &mut spreader);
-    let (_, then) = without_the_second(&mut rig, &mut spreader);
+    let (_, first) = round_with_node_2_down(&mut rig, &mut spreader);
+    let (_, then) = round_with_node_2_down(&mut rig, &mut spreader);
     assert!(
         !first.contains(&"new".into()) && then[0] == "new",
         "{first:?}"
     );
 }
 
-/// One look, as a server does it, where the other owner gives these answers one after the other.
-/// Says whether the next look should come soon.
-fn look(rig: &mut Rig, spreader: &mut SiblingRepair, answers: &[Answer]) -> bool {
+/// Runs one replication step as a node does, with the other replica giving `answers` in order.
+/// Returns whether the next step should follow soon.
+fn replicate_step(rig: &mut Rig, spreader: &mut SiblingRepair, answers: &[Answer]) -> bool {
     let (mut asked, tasks) = round(rig, spreader);
     rig.note(tasks);
     for answer in answers {
         let count: usize = asked.questions().map(|(_, asked)| asked.len()).sum();
-        assert!(count > 0, "it is asked");
+        assert!(count > 0, "the replica was not asked");
         asked.take(NodeId(2), &vec![answer.clone(); count]);
         spreader.handle_answers(&asked, rig.now_ms);
         let (tasks, next) = asked.end();
@@ -215,7 +218,7 @@ fn look(rig: &mut Rig, spreader: &mut SiblingRepair, answers: &[Answer]) -> bool
 }
 
 #[test]
-fn what_an_owner_lacks_that_was_away_for_long_is_sent_on_without_pauses() {
+fn backlog_after_a_long_outage_is_replicated_without_pauses() {
     let mut rig = Rig::new();
     let mut spreader = SiblingRepair::default();
     let names: Vec<_> = (0..4_000).map(|number| number.to_string()).collect();
@@ -224,19 +227,23 @@ fn what_an_owner_lacks_that_was_away_for_long_is_sent_on_without_pauses() {
     let refused = Answer::Refused(Refusal::new(RefusalKind::Full, "later"));
     let lacking = Answer::Lacking(Default::default());
     for (answers, soon) in [
-        // Whoever cannot take it is not asked again and again.
+        // A replica that refuses the writes is not retried immediately.
         (vec![lacking.clone(), refused], false),
         (vec![lacking, WRITTEN], true),
         (vec![WRITTEN], true),
-        // The rest, and what was refused waits for the next time.
+        // The last keys. The refused ones wait for the next pass.
         (vec![WRITTEN], false),
     ] {
-        assert_eq!(look(&mut rig, &mut spreader, &answers), soon, "{answers:?}");
+        assert_eq!(
+            replicate_step(&mut rig, &mut spreader, &answers),
+            soon,
+            "{answers:?}"
+        );
     }
 }
 
 #[test]
-fn a_note_is_about_a_batch_and_keeps_what_is_left_of_it() {
+fn note_covers_a_batch_and_retains_its_unreplicated_keys() {
     let mut rig = Rig::new();
     let mut spreader = SiblingRepair::default();
     rig.mint_all(&["b", "a", "c", "a"]);
@@ -246,7 +253,7 @@ fn a_note_is_about_a_batch_and_keeps_what_is_left_of_it() {
     let (mut asked, _) = round(&rig, &mut spreader);
     let mut names = keys(&asked);
     names.sort_unstable();
-    assert_eq!(names, ["a", "b", "c"], "each once");
+    assert_eq!(names, ["a", "b", "c"], "each key should appear once");
     let answer = |name: &String| match name.as_str() {
         "b" => Answer::Refused(Refusal::new(RefusalKind::Overloaded, "later")),
         _ => WRITTEN,
@@ -254,18 +261,21 @@ fn a_note_is_about_a_batch_and_keeps_what_is_left_of_it() {
     let answers: Vec<_> = keys(&asked).iter().map(answer).collect();
     asked.take(NodeId(2), &answers);
     let (tasks, next) = asked.end();
-    assert!(next.is_empty(), "nobody lacks anything");
+    assert!(next.is_empty(), "no replica reported a missing write");
     rig.note(tasks);
     assert_eq!(notes(&rig), 1);
-    assert!(round(&rig, &mut spreader).0.is_empty(), "it pauses");
+    assert!(
+        round(&rig, &mut spreader).0.is_empty(),
+        "the retry was not delayed"
+    );
     rig.now_ms += spreader.client_has_ms;
     let (asked, _) = round(&rig, &mut spreader);
     assert_eq!(keys(&asked), ["b"]);
 }
 
 #[test]
-fn a_pass_takes_as_many_rounds_as_it_needs_and_passes_over_who_does_not_answer() {
-    // A round ends within a note, and where one ends.
+fn pass_covers_every_key_in_bounded_rounds_without_answers() {
+    // Rounds end both inside a note and at a note boundary.
     for batch in [700, 512, 1] {
         check_pass(batch);
     }
@@ -286,13 +296,16 @@ fn check_pass(batch: usize) {
         assert!(keys(&asked).len() <= 1_024);
         all.extend(keys(&asked));
     }
-    assert!(round(&rig, &mut spreader).0.is_empty(), "the pass is over");
+    assert!(
+        round(&rig, &mut spreader).0.is_empty(),
+        "the pass did not finish"
+    );
     all.sort_unstable();
     assert_eq!(all, names);
 }
 
 #[test]
-fn what_clients_vouched_for_does_not_fill_a_round() {
+fn client_confirmed_writes_do_not_count_towards_the_round_limit() {
     let mut rig = Rig::new();
     for number in 0..3_000 {
         rig.mint_all(&[&number.to_string()]);
@@ -305,14 +318,18 @@ fn what_clients_vouched_for_does_not_fill_a_round() {
         note.clear();
         true
     });
-    let (asked, tasks) = round.expect("a store in memory does not fail");
+    let (asked, tasks) = round.expect("the in-memory store failed");
     assert!(asked.is_empty());
     rig.note(tasks);
-    assert_eq!(notes(&rig), 0, "a second has more puts than one look takes");
+    assert_eq!(
+        notes(&rig),
+        0,
+        "one round should clear every confirmed note"
+    );
 }
 
 #[test]
-fn what_was_minted_by_a_clock_that_was_ahead_is_sent_on_all_the_same() {
+fn write_coordinated_while_the_clock_was_ahead_is_replicated() {
     let mut rig = Rig::new();
     let mut spreader = SiblingRepair::default();
     let now_ms = rig.now_ms;
@@ -326,7 +343,7 @@ fn what_was_minted_by_a_clock_that_was_ahead_is_sent_on_all_the_same() {
 }
 
 #[test]
-fn what_is_gone_leaves_its_note() {
+fn removed_key_is_dropped_from_its_note() {
     let mut rig = Rig::new();
     let mut spreader = SiblingRepair::default();
     rig.mint_all(&["gone", "k"]);
@@ -336,23 +353,27 @@ fn what_is_gone_leaves_its_note() {
     rig.now_ms += 2 * spreader.client_has_ms;
     let (asked, tasks) = round(&rig, &mut spreader);
     assert_eq!(keys(&asked), ["k"]);
-    assert_eq!(tasks.len(), 1, "the other one is not waited for");
+    assert_eq!(
+        tasks.len(),
+        1,
+        "the removed key should be dropped from the note"
+    );
     rig.note(tasks);
     let mut later = SiblingRepair::default();
     assert_eq!(keys(&round(&rig, &mut later).0), ["k"]);
 }
 
 #[test]
-fn what_a_client_says_that_all_have_is_not_asked_for() {
+fn valid_client_confirmation_skips_background_replication() {
     let own = Incarnation([1; 16]);
     let cases = [
         (EPOCH, own, 0, true),
-        // The owners are those of epoch 5.
+        // The replica set dates from epoch 5.
         (5, own, 0, true),
         (4, own, 0, false),
         (EPOCH + 1, own, 0, false),
         (EPOCH, Incarnation([2; 16]), 0, false),
-        // Of what was minted before: another client may have died since.
+        // Confirms only an earlier write. The client of the later one may have crashed.
         (EPOCH, own, 1, false),
     ];
     for (epoch, incarnation, less, settled) in cases {
@@ -375,16 +396,20 @@ fn what_a_client_says_that_all_have_is_not_asked_for() {
         let round = spreader.round(store, view, NodeId(1), now_ms, |note| {
             confirmed.take_from(note)
         });
-        let (asked, tasks) = round.expect("a store in memory does not fail");
+        let (asked, tasks) = round.expect("the in-memory store failed");
         assert_eq!(keys(&asked).contains(&"k".into()), !settled);
-        assert_eq!(tasks.len(), usize::from(settled), "the note is shorter");
+        assert_eq!(
+            tasks.len(),
+            usize::from(settled),
+            "only a confirmation shortens the note"
+        );
         rig.note(tasks);
-        assert_eq!(notes(&rig), 1, "of the other key");
+        assert_eq!(notes(&rig), 1, "the note of the other key should remain");
     }
 }
 
 #[test]
-fn what_no_put_can_be_about_takes_no_memory() {
+fn confirmation_for_an_invalid_key_or_bucket_is_not_stored() {
     let rig = Rig::new();
     let own = Incarnation([1; 16]);
     let mut confirmed = Confirmed::default();

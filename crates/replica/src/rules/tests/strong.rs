@@ -1,4 +1,4 @@
-//! The acceptor of a key of bucket 6, which is strong and has owners 1 and 2, over a store.
+//! Tests of the Paxos acceptor over a store, for a key of strong bucket 6 with replicas 1 and 2.
 
 use super::*;
 use annulet_protocol::ballot::Ballot;
@@ -33,12 +33,12 @@ fn prepare(number: u64) -> Mutation {
     })
 }
 
-/// What the round of this ballot makes of an unwritten key.
+/// The register and value that the round with this ballot produces from an unwritten key.
 fn made(number: u64, value: Option<Bytes>) -> (Register, Bytes) {
     made_of(&Register::unwritten(STRONG, &KEY), number, value)
 }
 
-/// What it makes of this register.
+/// Like `made`, but starts from the register `before`.
 fn made_of(before: &Register, number: u64, value: Option<Bytes>) -> (Register, Bytes) {
     let turn = Turn {
         ballot: ballot(number),
@@ -62,7 +62,7 @@ fn made_of(before: &Register, number: u64, value: Option<Bytes>) -> (Register, B
     let changed = before.change((STRONG, &KEY), &turn, &change);
     match changed.value {
         NewValue::Is(value) => (changed.register, value),
-        NewValue::Kept => panic!("set or deleted"),
+        NewValue::Kept => panic!("expected a set or a delete"),
     }
 }
 
@@ -84,7 +84,7 @@ fn accept(number: u64, value: Option<Bytes>) -> Mutation {
     Mutation::Accept(Box::new(accept_of(number, value, None)))
 }
 
-/// Settles in round `number` what round `held` made, without its value.
+/// An accept in round `number` of the state from round `held`, without its value.
 fn settle(number: u64, held: u64, value: Option<Bytes>) -> Mutation {
     Mutation::Accept(Box::new(Accept {
         ballot: ballot(number),
@@ -98,7 +98,7 @@ fn learn(number: u64, value: Option<Bytes>) -> Mutation {
     learn_of(number, number, value)
 }
 
-/// Brings what round `made_in` made as accepted in round `number`.
+/// A learn of the state from round `made_in`, as accepted in round `number`.
 fn learn_of(number: u64, made_in: u64, value: Option<Bytes>) -> Mutation {
     let (Register { head, log }, value) = made(made_in, value);
     Mutation::Learn(Box::new(Learn {
@@ -132,10 +132,10 @@ impl Rig {
             .replica
             .read_registers(&self.store, self.moment(), reads);
         assert_eq!(read.touched, [self.view.hash(STRONG, &KEY)]);
-        read.answers.pop().expect("one answer")
+        read.answers.pop().expect("the read has no answer")
     }
 
-    /// Promise, accepted ballot and value, as a read shows them.
+    /// The promised ballot, the accepted ballot and the value, as a read returns them.
     fn state(&self) -> (u64, u64, Option<Bytes>) {
         match self.register(None) {
             Answer::Promise(promise) => {
@@ -143,13 +143,13 @@ impl Rig {
                 let at = accepted.as_ref().map_or(0, |shown| shown.ballot.number);
                 (promised.number, at, accepted.and_then(|shown| shown.value))
             }
-            other => panic!("a read gave {other:?}"),
+            other => panic!("unexpected answer to a read: {other:?}"),
         }
     }
 }
 
 #[test]
-fn promises_and_accepts_are_kept_and_shown() {
+fn promises_and_accepts_are_stored_and_returned() {
     let mut rig = Rig::strong();
     assert_eq!(rig.register(None), Answer::Promise(Box::default()));
     let promise = |number, accepted| {
@@ -191,7 +191,7 @@ fn promises_and_accepts_are_kept_and_shown() {
 }
 
 #[test]
-fn promises_wait_for_their_sync_and_reads_of_them_too() {
+fn acceptor_state_changes_need_a_sync_but_repeats_do_not() {
     for (mutation, syncs) in [
         (prepare(5), true),
         (prepare(5), false),
@@ -204,10 +204,12 @@ fn promises_wait_for_their_sync_and_reads_of_them_too() {
     .scan(Rig::strong(), |rig, (mutation, syncs)| {
         let moment = rig.moment();
         let decided = rig.replica.decide(&rig.store, moment, [(EPOCH, mutation)]);
-        let decided = decided.expect("a store in memory does not fail");
+        let decided = decided.expect("the in-memory store failed");
         assert_eq!(decided.touched, [rig.view.hash(STRONG, &KEY)]);
         let needs = decided.needs_sync;
-        rig.store.write(decided.batch).expect("it does not fail");
+        rig.store
+            .write(decided.batch)
+            .expect("the in-memory store failed");
         Some((needs, *syncs))
     }) {
         assert_eq!(mutation, syncs);
@@ -232,7 +234,7 @@ fn later_mutations_of_a_batch_see_the_earlier_ones() {
 }
 
 #[test]
-fn a_long_value_lies_apart_and_is_neither_promised_nor_rewritten() {
+fn large_value_is_stored_separately_and_not_returned_or_rewritten() {
     let mut rig = Rig::strong();
     let values = |rig: &Rig| {
         let keys = [rig.storage_key(STRONG, "k")];
@@ -242,12 +244,12 @@ fn a_long_value_lies_apart_and_is_neither_promised_nor_rewritten() {
     let apart = values(&rig);
     assert!(matches!(&apart, Ok(Some(value)) if value.len() == LONG + 32));
     let Answer::Promise(promise) = rig.mutate(prepare(6)) else {
-        panic!("it is above");
+        panic!("a higher ballot was not promised");
     };
     assert_eq!(promise.accepted.and_then(|shown| shown.value), None);
     assert_eq!(rig.state().2, long(1));
     let Answer::Promise(promise) = rig.register(Some(4_096)) else {
-        panic!("a read gives it");
+        panic!("the read returned no register");
     };
     assert_eq!(promise.accepted.and_then(|shown| shown.value), None);
     let (answers, _) = rig.mutate_all(EPOCH, &[settle(6, 5, long(1))]);
@@ -259,7 +261,7 @@ fn a_long_value_lies_apart_and_is_neither_promised_nor_rewritten() {
 }
 
 #[test]
-fn what_a_deleted_key_leaves_is_short_however_long_its_value_was() {
+fn deleted_register_is_small_whatever_the_size_of_its_value() {
     let stored = |rig: &Rig| -> usize {
         let all = Family::ALL.map(|family| rig.store.entries(family));
         all.iter().flatten().map(|(_, entry)| entry.len()).sum()
@@ -285,30 +287,42 @@ fn what_a_deleted_key_leaves_is_short_however_long_its_value_was() {
 }
 
 #[test]
-fn an_accept_without_its_value_is_taken_only_where_that_very_ballot_is_held() {
+fn accept_without_a_value_requires_the_exact_held_ballot() {
     let lacking = Answer::Lacking(annulet_protocol::message::Lacking {});
     let mut rig = Rig::strong();
-    assert_eq!(rig.mutate(settle(6, 5, long(1))), lacking, "nothing there");
+    assert_eq!(
+        rig.mutate(settle(6, 5, long(1))),
+        lacking,
+        "nothing was accepted"
+    );
     rig.mutate(accept(3, long(3)));
-    assert_eq!(rig.mutate(settle(6, 5, long(1))), lacking, "an older one");
+    assert_eq!(
+        rig.mutate(settle(6, 5, long(1))),
+        lacking,
+        "an older ballot is held"
+    );
     rig.mutate(accept(5, long(1)));
-    // Another value under that ballot is a fault of the proposer.
+    // A different value under the same ballot is a bug in the proposer.
     assert_eq!(rig.mutate(settle(6, 5, long(2))), lacking);
     assert_eq!(rig.mutate(settle(6, 5, long(1))), ACCEPTED);
     assert_eq!(rig.mutate(settle(6, 5, long(1))), ACCEPTED, "again");
-    assert_eq!(rig.mutate(settle(7, 5, long(1))), lacking, "a newer one");
+    assert_eq!(
+        rig.mutate(settle(7, 5, long(1))),
+        lacking,
+        "a newer ballot is held"
+    );
     assert_eq!(rig.state(), (6, 6, long(1)));
 }
 
 #[test]
-fn what_is_learned_leaves_a_higher_promise_alone() {
+fn learn_preserves_a_higher_promise() {
     let mut rig = Rig::strong();
     rig.mutate(prepare(9));
     assert_eq!(rig.mutate(learn(5, text("v"))), WRITTEN);
     assert_eq!(rig.state(), (9, 5, text("v")));
     assert_eq!(rig.mutate(learn(4, text("u"))), WRITTEN, "older");
     assert_eq!(rig.state(), (9, 5, text("v")));
-    // Its proposer does not count this owner: the promise came first.
+    // The proposer cannot count this replica, because the higher promise came first.
     assert_eq!(rig.mutate(accept(5, text("v"))), outbid(9));
     assert_eq!(rig.mutate(learn(12, text("w"))), WRITTEN);
     assert_eq!(rig.state(), (12, 12, text("w")));
@@ -322,7 +336,7 @@ fn operations_of_another_mode_are_refused_both_ways() {
     assert_eq!(refused(&answer), wrong);
     assert_eq!(refused(&rig.read(EPOCH, STRONG, "k", false)), wrong);
     let Mutation::Prepare(prepare) = prepare(5) else {
-        panic!("it is one");
+        panic!("`prepare` returns a prepare");
     };
     for bucket in [GROUP, SIBLINGS] {
         let prepare = Prepare {
@@ -340,7 +354,7 @@ fn operations_of_another_mode_are_refused_both_ways() {
 }
 
 #[test]
-fn what_no_round_makes_is_refused() {
+fn malformed_oversized_or_far_future_proposals_are_refused() {
     let mut rig = Rig::strong();
     let good = accept_of(5, text("v"), Some(6));
     let changed = |change: fn(&mut Accept)| {
@@ -373,7 +387,7 @@ fn what_no_round_makes_is_refused() {
 }
 
 #[test]
-fn a_full_disk_takes_deletes_and_repairs_only() {
+fn full_disk_accepts_only_register_deletes_and_repairs() {
     let mut rig = Rig::strong();
     rig.mutate(accept(5, text("v")));
     rig.disk_full = true;
@@ -399,31 +413,31 @@ fn a_full_disk_takes_deletes_and_repairs_only() {
 }
 
 #[test]
-fn a_damaged_register_answers_nothing_any_more() {
+fn corrupt_register_refuses_every_operation() {
     let mut rig = Rig::strong();
     rig.mutate(accept(5, text("v")));
     let key = rig.storage_key(STRONG, "k");
     let damaged = Bytes::from_static(b"\x03damage");
     let batch = vec![Change::Put(Family::Records, key.clone(), damaged)];
-    rig.store.write(batch).expect("it does not fail");
+    rig.store.write(batch).expect("the in-memory store failed");
     let kind = Some(RefusalKind::Damaged);
     assert_eq!(refused(&rig.register(None)), kind);
     for mutation in [prepare(9), accept(9, None), learn(9, text("w"))] {
         assert_eq!(refused(&rig.mutate(mutation)), kind);
     }
-    // Nobody else can say what was promised here: it is never asked for.
+    // No other replica knows this acceptor's promises, so repair never asks for the register.
     let mut restorer = crate::repair::corruption::CorruptionRepair::new(0);
     restorer.note(key.clone(), 0);
     assert_eq!(restorer.due(&rig.view, NodeId(1), NOW_MS), None);
-    assert_eq!(restorer.count(), 1, "and stays known");
+    assert_eq!(restorer.count(), 1, "the corruption was forgotten");
     assert!(!restorer.note(key, 0), "once");
 }
 
 #[test]
-fn damaged_registers_keep_no_other_record_from_coming_back() {
+fn corrupt_registers_do_not_block_repair_of_other_records() {
     let rig = Rig::strong();
     let mut restorer = crate::repair::corruption::CorruptionRepair::new(0);
-    // As many as are remembered, and more.
+    // More corrupt registers than the repairer can track.
     for number in 0..10_100 {
         restorer.note(rig.storage_key(STRONG, &number.to_string()), 0);
     }
@@ -435,7 +449,7 @@ fn damaged_registers_keep_no_other_record_from_coming_back() {
 }
 
 #[test]
-fn a_register_that_can_be_read_again_is_known_as_damaged_no_more() {
+fn register_that_is_readable_again_no_longer_counts_as_corrupt() {
     let mut rig = Rig::strong();
     rig.mutate(accept(5, long(7)));
     let keys = ["k", "other"].map(|key| rig.storage_key(STRONG, key));
@@ -461,7 +475,7 @@ fn a_register_that_can_be_read_again_is_known_as_damaged_no_more() {
 }
 
 #[test]
-fn a_look_at_everything_leaves_registers_alone() {
+fn sweep_leaves_registers_unchanged() {
     let mut rig = Rig::strong();
     rig.mutate(accept(5, None));
     let look = |rig: &Rig| {
@@ -473,16 +487,19 @@ fn a_look_at_everything_leaves_registers_alone() {
 }
 
 #[test]
-fn numbers_that_no_round_has_come_to_are_refused() {
+fn impossible_ballot_numbers_are_refused() {
     let mut rig = Rig::new();
     let is_refused = |rig: &mut Rig, mutation| matches!(rig.mutate(mutation), Answer::Refused(_));
     let learn = |number, made_in| learn_of(number, made_in, text("v"));
     assert!(
         is_refused(&mut rig, learn(u64::MAX, 5)),
-        "numbers are not used up"
+        "a ballot that exhausts the numbers was accepted"
     );
-    assert!(is_refused(&mut rig, learn(4, 5)), "of a later round");
-    // Round 9 has refused an operation, and left the version of round 5.
+    assert!(
+        is_refused(&mut rig, learn(4, 5)),
+        "state from a later round was accepted"
+    );
+    // Round 9 rejected an operation and kept the version of round 5.
     let turn = Turn {
         ballot: ballot(9),
         op: OpId {
@@ -508,19 +525,26 @@ fn numbers_that_no_round_has_come_to_are_refused() {
     };
     assert!(
         is_refused(&mut rig, later(7)),
-        "its log is of a later round"
+        "a log from a later round was accepted"
     );
     assert!(!is_refused(&mut rig, learn(5, 5)));
-    assert!(!is_refused(&mut rig, prepare(6)), "it goes on");
+    assert!(
+        !is_refused(&mut rig, prepare(6)),
+        "a valid prepare was refused"
+    );
     assert!(!is_refused(&mut rig, later(9)));
 }
 
 #[test]
-fn a_page_calls_absent_what_is_deleted_and_settled() {
+fn listing_marks_a_settled_delete_as_absent() {
     let mut rig = Rig::strong();
     rig.mutate(prepare(5));
     assert_eq!(rig.listed(STRONG, &KEY), None, "nothing was accepted");
-    let absent = |rig: &Rig| rig.listed(STRONG, &KEY).expect("it is listed").absent;
+    let absent = |rig: &Rig| {
+        rig.listed(STRONG, &KEY)
+            .expect("the key is not listed")
+            .absent
+    };
     rig.mutate(accept(5, text("v")));
     assert_eq!(absent(&rig), None);
     rig.mutate(accept(6, None));
@@ -530,13 +554,13 @@ fn a_page_calls_absent_what_is_deleted_and_settled() {
     assert_eq!(
         absent(&rig),
         None,
-        "another round may go on from another value"
+        "the prepared round may continue from another value"
     );
     rig.mutate(Mutation::Accept(Box::new(accept_of(8, None, Some(9)))));
     let second = absent(&rig);
     assert!(
         second.is_some(),
-        "what is promised goes on from this very register"
+        "the reserved ballot continues from this register"
     );
     assert_ne!(first, second);
 }

@@ -1,4 +1,4 @@
-//! Expiry: touched, swept, and what is left of a record whose time is over. And what is damaged.
+//! Tests of expiry (touches, sweeps and the headers of expired records) and corruption repair.
 
 use super::*;
 use crate::repair::corruption::CorruptionRepair;
@@ -6,7 +6,7 @@ use crate::repair::sweep::Sweep;
 use annulet_protocol::message::Lacking;
 use annulet_protocol::record::Expiry;
 
-/// A touch of what a write has written.
+/// A touch of the version that `write` stores.
 fn touch(write: &Write, stamp_ms: u64, at_ms: u64) -> Mutation {
     let version = version(write);
     let stamp = Stamp::at(stamp_ms);
@@ -31,12 +31,12 @@ fn expiring(key: &str, value: Option<Bytes>, at_ms: u64) -> Write {
 
 impl Rig {
     fn expiry_ms(&self, key: &str) -> Option<u64> {
-        let record = self.found(GROUP, key).expect("it is there");
+        let record = self.found(GROUP, key).expect("the record is missing");
         assert_eq!(record.verify(GROUP, key.as_bytes()), Ok(()));
         record.head.expiry.map(|expiry| expiry.at_ms)
     }
 
-    /// Looks at everything once, and does what was found.
+    /// Runs one full sweep, applies its tasks and returns their number.
     fn sweep(&mut self) -> usize {
         let mut sweep = Sweep::default();
         let mut tasks = Vec::new();
@@ -66,7 +66,11 @@ fn a_touch_sets_the_expiry_of_exactly_its_version() {
         assert_eq!(rig.mutate(touch(&write, NOW_MS + 1, NOW_MS + 50)), WRITTEN);
         assert_eq!(rig.expiry_ms("k"), Some(NOW_MS + 50));
         assert_eq!(rig.mutate(touch(&write, NOW_MS, NOW_MS + 90)), WRITTEN);
-        assert_eq!(rig.expiry_ms("k"), Some(NOW_MS + 50), "it was set earlier");
+        assert_eq!(
+            rig.expiry_ms("k"),
+            Some(NOW_MS + 50),
+            "an older touch took effect"
+        );
         assert_eq!(rig.mutate(touch(&write, NOW_MS + 2, 0)), WRITTEN);
         assert_eq!(rig.expiry_ms("k"), Some(0), "never");
         assert_eq!(rig.found(GROUP, "k").unwrap().value, write.record.value);
@@ -78,7 +82,7 @@ fn a_touch_neither_overwrites_nor_undeletes() {
     let mut rig = Rig::new();
     let old = put(GROUP, "k", NOW_MS, text("old"));
     let answer = rig.mutate(touch(&old, NOW_MS, NOW_MS + 50));
-    assert_eq!(answer, Answer::Lacking(Lacking {}), "nothing is there");
+    assert_eq!(answer, Answer::Lacking(Lacking {}), "no record is stored");
     for newer in [text("new"), None] {
         let newer = put(GROUP, "k", NOW_MS + 1, newer);
         rig.write(&newer);
@@ -89,7 +93,11 @@ fn a_touch_neither_overwrites_nor_undeletes() {
     }
     let to_come = put(GROUP, "k", NOW_MS + 9, text("to come"));
     let answer = rig.mutate(touch(&to_come, NOW_MS, NOW_MS + 50));
-    assert_eq!(answer, Answer::Lacking(Lacking {}), "an older one is there");
+    assert_eq!(
+        answer,
+        Answer::Lacking(Lacking {}),
+        "only an older version is stored"
+    );
 }
 
 #[test]
@@ -100,7 +108,7 @@ fn a_touch_is_checked_like_a_write() {
     let ahead = rig.mutate(touch(&write, NOW_MS + 5_000, NOW_MS + 9_000));
     assert_eq!(refused(&ahead), Some(RefusalKind::SkewedClock));
     let Mutation::Touch(mut touch) = touch(&write, NOW_MS, NOW_MS + 50) else {
-        unreachable!("it makes touches");
+        unreachable!("`touch` returns a touch");
     };
     touch.expiry.at_ms += 1;
     let damaged = rig.mutate(Mutation::Touch(touch));
@@ -123,7 +131,7 @@ fn a_touch_in_a_batch_sees_the_write_before_it() {
 }
 
 #[test]
-fn the_value_of_what_expired_long_ago_goes_and_its_head_stays() {
+fn sweep_drops_a_long_expired_value_and_keeps_its_header() {
     for length in [1, 5_000] {
         let mut rig = Rig::new();
         let write = expiring("k", Some(vec![7; length].into()), NOW_MS + 50);
@@ -131,7 +139,7 @@ fn the_value_of_what_expired_long_ago_goes_and_its_head_stays() {
         rig.write(&put(GROUP, "for ever", NOW_MS, text("v")));
         rig.write(&put(GROUP, "deleted", NOW_MS, None));
         rig.now_ms += 3_600_000;
-        assert_eq!(rig.sweep(), 0, "a clock may be off");
+        assert_eq!(rig.sweep(), 0, "swept within the margin for clock skew");
         rig.now_ms += 51;
         assert_eq!(rig.sweep(), 1);
         assert_eq!(rig.store.entries(Family::Values), []);
@@ -152,7 +160,7 @@ fn the_value_of_what_expired_long_ago_goes_and_its_head_stays() {
         assert_eq!(
             late,
             Answer::Lacking(Lacking {}),
-            "the value must come first"
+            "a touch cannot renew a record without its value"
         );
         let mut renewed = repair(write);
         let version = version(&renewed);
@@ -165,7 +173,7 @@ fn the_value_of_what_expired_long_ago_goes_and_its_head_stays() {
 }
 
 #[test]
-fn a_head_without_its_value_is_brought_only_when_it_has_expired() {
+fn header_only_repair_write_is_accepted_only_after_expiry() {
     let mut rig = Rig::new();
     let write = repair(expiring("k", text("v"), NOW_MS + 50));
     let mut gone = Write {
@@ -197,13 +205,13 @@ fn a_head_without_its_value_is_brought_only_when_it_has_expired() {
     assert_eq!(
         rig.write(&write),
         WRITTEN,
-        "the same record changes nothing"
+        "rewriting the same record should succeed"
     );
     assert_eq!(rig.read(EPOCH, GROUP, "k", false), answer);
 }
 
 #[test]
-fn a_record_renewed_since_it_was_looked_at_keeps_its_value() {
+fn record_renewed_after_the_sweep_found_it_keeps_its_value() {
     let mut rig = Rig::new();
     let write = expiring("k", text("v"), NOW_MS + 50);
     rig.write(&write);
@@ -220,7 +228,7 @@ fn a_record_renewed_since_it_was_looked_at_keeps_its_value() {
 }
 
 #[test]
-fn records_of_buckets_that_are_gone_go_and_those_of_buckets_to_come_stay() {
+fn records_of_deleted_buckets_are_removed_but_not_of_future_buckets() {
     let mut rig = Rig::new();
     rig.write(&put(GROUP, "k", NOW_MS, Some(vec![7; 5_000].into())));
     rig.write(&put(LAZY, "k", NOW_MS, text("v")));
@@ -254,7 +262,7 @@ fn hints_are_not_quarantined_for_their_age() {
 }
 
 #[test]
-fn a_full_disk_takes_deletes_repairs_and_touches_only() {
+fn full_disk_accepts_only_deletes_repairs_and_touches() {
     let mut rig = Rig::new();
     let write = put(GROUP, "k", NOW_MS, text("v"));
     rig.write(&write);
@@ -269,20 +277,20 @@ fn a_full_disk_takes_deletes_repairs_and_touches_only() {
     assert_eq!(rig.write(&put(GROUP, "k", NOW_MS + 2, None)), WRITTEN);
 }
 
-/// What the other owner says of a damaged record, and what is stored then.
+/// Repairs a corrupt record from the other replica's `answer`, and returns what is then stored.
 fn restored(rig: &mut Rig, restorer: &mut CorruptionRepair, answer: Answer) -> Option<Answer> {
     let key = rig.storage_key(GROUP, "k");
     assert!(restorer.note(key.clone(), rig.now_ms));
     assert!(!restorer.note(key, rig.now_ms), "once");
     let due = restorer.due(&rig.view, NodeId(1), rig.now_ms);
-    assert_eq!(due, None, "operations may be under way");
+    assert_eq!(due, None, "repair should wait for operations in flight");
     rig.now_ms += restorer.wait_ms;
     let inquiry = restorer.due(&rig.view, NodeId(1), rig.now_ms).unwrap();
     assert_eq!(inquiry.owners[..], [NodeId(2)]);
     assert_eq!(
         restorer.due(&rig.view, NodeId(1), rig.now_ms),
         None,
-        "one at a time"
+        "only one inquiry may be in flight"
     );
     let answers = vec![(NodeId(2), answer)];
     let task = restorer.handle_answers(&rig.view, NodeId(1), &inquiry, answers)?;
@@ -292,7 +300,7 @@ fn restored(rig: &mut Rig, restorer: &mut CorruptionRepair, answer: Answer) -> O
 }
 
 #[test]
-fn what_is_damaged_comes_back_from_the_other_owners() {
+fn corrupt_record_is_restored_from_the_other_replicas() {
     let value = Some(Bytes::from(vec![7; 5_000]));
     for family in [Family::Records, Family::Values] {
         let held = put(GROUP, "k", NOW_MS, value.clone()).record;
@@ -316,7 +324,7 @@ fn what_is_damaged_comes_back_from_the_other_owners() {
 }
 
 #[test]
-fn a_damaged_record_that_nobody_else_has_is_gone() {
+fn corrupt_record_that_no_other_replica_has_is_removed() {
     let mut rig = Rig::new();
     rig.write(&put(GROUP, "k", NOW_MS, text("v")));
     let key = rig.storage_key(GROUP, "k");
@@ -328,7 +336,7 @@ fn a_damaged_record_that_nobody_else_has_is_gone() {
 }
 
 #[test]
-fn an_owner_that_is_alone_cannot_be_told_what_it_has_lost_and_goes_on_with_the_rest() {
+fn corruption_repair_skips_a_key_without_other_replicas() {
     let mut rig = Rig::new();
     let mut restorer = CorruptionRepair::default();
     let hash = |key: &str| rig.view.hash(NARROW, key.as_bytes());
@@ -346,7 +354,7 @@ fn an_owner_that_is_alone_cannot_be_told_what_it_has_lost_and_goes_on_with_the_r
 }
 
 #[test]
-fn what_is_asked_for_in_vain_keeps_no_other_record_damaged() {
+fn unanswered_inquiry_does_not_block_repair_of_other_records() {
     let rig = Rig::new();
     let mut restorer = CorruptionRepair::new(0);
     for key in 0..12 {

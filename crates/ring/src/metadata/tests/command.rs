@@ -29,7 +29,7 @@ fn newcomer(id: u64) -> Member {
 }
 
 #[test]
-fn who_leaves_is_no_keeper_and_owns_what_it_owned_for_now() {
+fn decommission_removes_a_voter_but_leaves_the_table_unchanged() {
     let view = first(4);
     let keeper = view.tip.keepers[0];
     let after = made(&view, &leave(keeper));
@@ -72,7 +72,7 @@ fn a_decommission_can_be_cancelled_unless_the_node_is_lost_or_its_address_is_tak
 }
 
 #[test]
-fn somebody_stays_to_own_everything() {
+fn last_active_node_cannot_be_decommissioned() {
     let mut view = first(4);
     let ids: Vec<_> = view.members.iter().map(|member| member.id).collect();
     let (last, others) = ids.split_last().unwrap();
@@ -84,7 +84,7 @@ fn somebody_stays_to_own_everything() {
 }
 
 #[test]
-fn what_is_left_out_of_a_change_stays() {
+fn member_update_keeps_omitted_settings() {
     let view = first(4);
     let before = view.members[1].clone();
     let set = SetMember {
@@ -107,7 +107,7 @@ fn what_is_left_out_of_a_change_stays() {
 }
 
 #[test]
-fn lists_get_longer_and_shorter_but_never_too_short_for_a_bucket() {
+fn list_length_can_change_but_not_below_a_replication_factor() {
     let set = |length| MemberCommand::ListLength(SetListLength { length });
     let refused =
         |view: &View, command: &MemberCommand| match propose_member(view, CHANGE, command, &[])
@@ -138,14 +138,14 @@ fn lists_get_longer_and_shorter_but_never_too_short_for_a_bucket() {
 }
 
 #[test]
-fn what_only_a_newer_version_knows_is_refused() {
+fn unknown_member_command_is_refused() {
     let refused = propose_member(&first(3), CHANGE, &MemberCommand::Unknown, &[]);
     let why = refused.unwrap_err().to_string();
     assert!(why.contains("version does not support"), "{why}");
 }
 
 #[test]
-fn who_joins_owns_its_share_only_once_it_holds_the_view() {
+fn joining_node_is_activated_only_once_it_holds_the_view() {
     let view = first(4);
     let joined = made(&view, &MemberCommand::Join(newcomer(50)));
     assert_eq!(
@@ -154,7 +154,11 @@ fn who_joins_owns_its_share_only_once_it_holds_the_view() {
     );
     assert_eq!(activate(&joined, CHANGE, &[]), None);
     let known = view.members[0].id;
-    assert_eq!(activate(&joined, CHANGE, &[known]), None, "it is active");
+    assert_eq!(
+        activate(&joined, CHANGE, &[known]),
+        None,
+        "the node is already active"
+    );
     let record = activate(&joined, CHANGE, &[NodeId(50)]).unwrap();
     let set = MemberChange::Set(MemberSettings {
         id: NodeId(50),
@@ -182,7 +186,7 @@ fn who_joins_owns_its_share_only_once_it_holds_the_view() {
 }
 
 #[test]
-fn a_server_does_not_begin_a_region_by_having_none() {
+fn node_without_a_region_cannot_join_a_cluster_with_regions() {
     let unnamed = first(3);
     let mut view = unnamed.clone();
     let members = view.members.iter_mut();
@@ -191,7 +195,7 @@ fn a_server_does_not_begin_a_region_by_having_none() {
     let refused = propose_join(&view, CHANGE, &newcomer(50), None);
     let why = refused.unwrap_err().to_string();
     assert!(why.contains("`region`") && why.contains("eu"), "{why}");
-    // One with a name may be new, also beside those without: so a cluster gets its second one.
+    // A named region may be new, even beside unnamed nodes. This is how a second region is added.
     let named = |region: &str| Member {
         region: region.into(),
         ..newcomer(50)
@@ -203,7 +207,7 @@ fn a_server_does_not_begin_a_region_by_having_none() {
 }
 
 #[test]
-fn who_is_given_up_stays_so_and_is_the_last_of_nobody() {
+fn accepted_loss_is_permanent_and_refused_for_the_last_node() {
     let view = first(3);
     let id = view.members[0].id;
     let lost = MemberCommand::AcceptLoss(LeaveMember { id });
@@ -211,7 +215,10 @@ fn who_is_given_up_stays_so_and_is_the_last_of_nobody() {
     for before in [&view, &leaving] {
         let after = made(before, &lost);
         assert_eq!(after.members[0].state, MemberState::Lost);
-        assert!(!after.tip.keepers.contains(&id), "it keeps no epochs");
+        assert!(
+            !after.tip.keepers.contains(&id),
+            "the lost node is still a voter"
+        );
         for again in [&lost, &MemberCommand::Leave(LeaveMember { id })] {
             let refused = propose_member(&after, CHANGE, again, &[]);
             assert!(
@@ -238,7 +245,7 @@ fn who_is_given_up_stays_so_and_is_the_last_of_nobody() {
             })],
             ..EpochRecord::default()
         };
-        assert!(apply(&after, &back).is_err(), "it comes back");
+        assert!(apply(&after, &back).is_err(), "a lost node was reactivated");
     }
     let alone = first(1);
     let id = alone.members[0].id;
@@ -248,7 +255,7 @@ fn who_is_given_up_stays_so_and_is_the_last_of_nobody() {
 }
 
 #[test]
-fn a_server_takes_over_an_address_only_from_whom_it_replaces() {
+fn joining_node_may_reuse_only_the_address_of_the_node_it_replaces() {
     let view = first(3);
     let old = view.members[0].clone();
     let new = Member {
@@ -267,11 +274,15 @@ fn a_server_takes_over_an_address_only_from_whom_it_replaces() {
     let joined = apply(&view, &record).unwrap();
     let state = |id| joined.member(id).map(|member| member.state);
     assert_eq!(state(new.id), Some(MemberState::Joining));
-    assert_eq!(state(old.id), Some(MemberState::Active), "until it can go");
+    assert_eq!(
+        state(old.id),
+        Some(MemberState::Active),
+        "the replaced node should stay active for now"
+    );
 }
 
 #[test]
-fn a_server_takes_over_an_address_that_was_taken_over_before() {
+fn address_can_be_reused_by_a_second_replacement() {
     let lost = first(3).members[0].clone();
     let joins = |view: &View, id, replaces| {
         let new = Member {
@@ -283,18 +294,18 @@ fn a_server_takes_over_an_address_that_was_taken_over_before() {
     let second = NodeId(50);
     let record = joins(&first(3), second.0, lost.id).unwrap();
     let view = apply(&first(3), &record).unwrap();
-    // The second one is lost as well, before the first is gone.
+    // The replacement is lost as well, before the first node has been removed.
     for replaces in [lost.id, second] {
         let refused = joins(&view, 60, replaces);
         assert!(
             matches!(refused, Err(Rejection::Conflict(_))),
-            "the other one is to stay: {refused:?}"
+            "the other node with this address is not leaving: {refused:?}"
         );
     }
     let view = made(&view, &leave(lost.id));
     assert!(
         joins(&view, 60, lost.id).is_err(),
-        "the second may be there"
+        "the first replacement may still be running"
     );
     let record = joins(&view, 60, second).unwrap();
     assert!(apply(&view, &record).unwrap().member(NodeId(60)).is_some());

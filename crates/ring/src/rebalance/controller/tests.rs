@@ -16,8 +16,8 @@ const LIMITS: Limits = Limits {
     arriving: 4,
     giving: 8,
 };
-/// Who comes to three others.
-const NEWCOMER: NodeId = NodeId(4);
+/// The node that joins a cluster of three.
+const NEW_NODE: NodeId = NodeId(4);
 
 fn member(id: u64) -> Member {
     Member {
@@ -53,44 +53,44 @@ fn after(view: &View, record: &EpochRecord) -> Arc<View> {
     Arc::new(apply(view, record).unwrap())
 }
 
-/// The newcomer has joined, and owns nothing yet.
+/// The view in which the new node has joined and owns nothing yet.
 fn joined() -> Arc<View> {
     let view = first(3);
-    let record = propose_join(&view, ChangeId::default(), &member(NEWCOMER.0), None);
+    let record = propose_join(&view, ChangeId::default(), &member(NEW_NODE.0), None);
     after(&view, &record.unwrap())
 }
 
-/// It is to own its share.
+/// The view in which the new node is active and due its share.
 fn active() -> Arc<View> {
     followed(&joined())
 }
 
-/// Some of that moves.
+/// The view in which partitions are moving to the new node.
 fn moving() -> Arc<View> {
     let view = followed(&active());
     assert!(!view.table.joint.is_empty());
     view
 }
 
-/// It is to leave before any of that.
+/// The view in which the new node is decommissioned before any move has started.
 fn leaving() -> Arc<View> {
     leaving_from(&active())
 }
 
 fn leaving_from(view: &View) -> Arc<View> {
-    let leave = MemberCommand::Leave(LeaveMember { id: NEWCOMER });
+    let leave = MemberCommand::Leave(LeaveMember { id: NEW_NODE });
     let record = propose_member(view, ChangeId::default(), &leave, &[]);
     after(view, &record.unwrap())
 }
 
-/// What follows a view by itself while all are there.
+/// The view that the controller proposes next when every node is reachable.
 fn followed(view: &Arc<View>) -> Arc<View> {
     let says = |_, question: &ChainQuestion| Some(answer(view, question));
     let record = look(&mut Controller::default(), view, 0, says);
     after(view, &record.unwrap())
 }
 
-/// The answer of who holds a view, has copied nothing, and has nothing to hand over.
+/// The answer of a node that holds `view`, has streamed nothing and has nothing to drain.
 fn answer(view: &View, question: &ChainQuestion) -> ChainAnswer {
     match question {
         ChainQuestion::Copies(_) => ChainAnswer::Copied(CopiesOver {
@@ -102,7 +102,7 @@ fn answer(view: &View, question: &ChainQuestion) -> ChainAnswer {
     }
 }
 
-/// A whole look. `says`: what a member answers; nothing: it is not there.
+/// Runs one controller pass. `says` returns a node's answer, or `None` if it is unreachable.
 fn look(
     controller: &mut Controller,
     view: &Arc<View>,
@@ -135,7 +135,7 @@ fn look(
 }
 
 #[test]
-fn the_first_keeper_that_is_there_leads() {
+fn first_reachable_voter_is_the_controller() {
     let view = first(6);
     assert_eq!(view.tip.keepers, [1, 2, 3, 4, 5].map(NodeId));
     let leaders = |there: &[u64]| -> Vec<u64> {
@@ -145,24 +145,24 @@ fn the_first_keeper_that_is_there_leads() {
     };
     assert_eq!(leaders(&[1, 2, 3, 4, 5, 6]), [1]);
     assert_eq!(leaders(&[3, 5, 6]), [3]);
-    assert!(leaders(&[6]).is_empty(), "it is no keeper");
+    assert!(leaders(&[6]).is_empty(), "node 6 is not a metadata voter");
 }
 
 #[test]
-fn who_has_joined_is_to_own_its_share_once_it_holds_the_view() {
+fn joining_node_becomes_active_once_it_holds_the_view() {
     let (before, view) = (first(3), joined());
     let state = |held: &View| {
         let says = |_, question: &ChainQuestion| Some(answer(held, question));
         let record = look(&mut Controller::default(), &view, 0, says);
         let next = record.map_or_else(|| Arc::clone(&view), |record| after(&view, &record));
-        next.member(NEWCOMER).map(|member| member.state)
+        next.member(NEW_NODE).map(|member| member.state)
     };
     assert_eq!(state(&before), Some(MemberState::Joining));
     assert_eq!(state(&view), Some(MemberState::Active));
 }
 
 #[test]
-fn a_move_is_over_when_every_owner_to_be_says_so() {
+fn move_finishes_when_every_future_replica_confirms_it() {
     let view = moving();
     let joint = &view.table.joint[0];
     let place = ListPlace {
@@ -184,14 +184,14 @@ fn a_move_is_over_when_every_owner_to_be_says_so() {
     let owners = reconcile::awaited(&view, joint);
     assert_eq!(owners.len(), 3);
     for owner in owners {
-        assert!(!is_closed(Some(owner)), "{owner} has not copied it");
+        assert!(!is_closed(Some(owner)), "the move finished without {owner}");
     }
 }
 
 #[test]
-fn those_that_are_copied_from_are_asked_as_well() {
+fn controller_also_polls_the_sources_of_a_move() {
     let mut view = View::clone(&moving());
-    // Who gives its place to the newcomer in one partition may be asked for another one.
+    // Keep one move, so that its outgoing replica is not asked on behalf of another partition.
     let joint = &mut view.table.joint;
     joint.retain(|joint| joint.next.contains(&3));
     joint.truncate(1);
@@ -206,7 +206,7 @@ fn those_that_are_copied_from_are_asked_as_well() {
 }
 
 #[test]
-fn who_leaves_is_gone_when_it_has_handed_over_what_it_had() {
+fn decommissioning_node_is_removed_once_it_has_drained() {
     let view = leaving();
     let is_gone = |epoch, hands_over| {
         let says = |_, question: &ChainQuestion| {
@@ -220,29 +220,33 @@ fn who_leaves_is_gone_when_it_has_handed_over_what_it_had() {
         record.is_some_and(|record| record.members == [left()])
     };
     assert!(!is_gone(view.ordinal(), true));
-    assert!(!is_gone(view.ordinal() - 1, false), "it may lose more yet");
+    assert!(
+        !is_gone(view.ordinal() - 1, false),
+        "a node with a stale view may lose more ranges"
+    );
     assert!(is_gone(view.ordinal(), false));
 }
 
 fn left() -> MemberChange {
-    MemberChange::Left(MemberGone { id: NEWCOMER })
+    MemberChange::Left(MemberGone { id: NEW_NODE })
 }
 
-/// Whether who leaves is gone after a look. `is_there`: it says that it has still to hand over.
+/// Whether one pass removes the decommissioning node. With `is_there`, the node reports that it is
+/// still draining. Otherwise it is unreachable.
 fn is_gone(controller: &mut Controller, view: &Arc<View>, now_ms: u64, is_there: bool) -> bool {
     let says = |id: NodeId, question: &ChainQuestion| {
         let mut answer = answer(view, question);
         if let ChainAnswer::Copied(said) = &mut answer {
             said.hands_over = true;
         }
-        (is_there || id != NEWCOMER).then_some(answer)
+        (is_there || id != NEW_NODE).then_some(answer)
     };
     let record = look(controller, view, now_ms, says);
     record.is_some_and(|record| record.members == [left()])
 }
 
 #[test]
-fn nobody_waits_for_ever_for_who_leaves_and_does_not_answer() {
+fn unreachable_decommissioning_node_is_removed_after_a_timeout() {
     let (view, mut controller) = (leaving(), Controller::default());
     let mut is_gone = |now_ms| is_gone(&mut controller, &view, now_ms, false);
     assert!(!is_gone(0));
@@ -251,12 +255,12 @@ fn nobody_waits_for_ever_for_who_leaves_and_does_not_answer() {
 }
 
 #[test]
-fn moves_wait_no_longer_for_who_leaves_than_for_others() {
+fn moves_wait_only_the_normal_timeout_for_a_decommissioning_node() {
     let (owns, emptied) = (leaving_from(&moving()), leaving());
     let mut controller = Controller::default();
     for (now_ms, is_there) in [(0, true), (1, false), (SILENT_MS + 1, false)] {
         let says = |id, question: &ChainQuestion| {
-            (is_there || id != NEWCOMER).then(|| answer(&owns, question))
+            (is_there || id != NEW_NODE).then(|| answer(&owns, question))
         };
         look(&mut controller, &owns, now_ms, says);
     }
@@ -265,12 +269,15 @@ fn moves_wait_no_longer_for_who_leaves_than_for_others() {
         let (look, _) = Look::begin(&mut controller, view, ChangeId([1; 16]), SILENT_MS + 1);
         controller.findings(&look).lost
     };
-    assert_eq!(lost(&owns), [NEWCOMER]);
-    assert!(lost(&emptied).is_empty(), "it has more time to hand over");
+    assert_eq!(lost(&owns), [NEW_NODE]);
+    assert!(
+        lost(&emptied).is_empty(),
+        "a draining node should get more time"
+    );
 }
 
 #[test]
-fn who_had_still_to_hand_over_may_start_again_unless_it_was_given_up() {
+fn draining_node_gets_time_to_restart_unless_its_loss_was_accepted() {
     let mut given_up = View::clone(&leaving());
     given_up.members[3].state = MemberState::Lost;
     for (view, most_ms) in [(leaving(), HANDING_MS), (Arc::new(given_up), SILENT_MS)] {
@@ -278,7 +285,10 @@ fn who_had_still_to_hand_over_may_start_again_unless_it_was_given_up() {
         let mut is_gone = |now_ms, is_there| is_gone(&mut controller, &view, now_ms, is_there);
         assert!(!is_gone(0, true));
         assert!(!is_gone(1, false));
-        assert!(!is_gone(SILENT_MS, true), "it is back");
+        assert!(
+            !is_gone(SILENT_MS, true),
+            "the node was removed although it returned"
+        );
         let since_ms = SILENT_MS + 1;
         for now_ms in (since_ms..since_ms + most_ms).step_by(5_000) {
             assert!(!is_gone(now_ms, false), "{now_ms}");
@@ -288,24 +298,24 @@ fn who_had_still_to_hand_over_may_start_again_unless_it_was_given_up() {
 }
 
 #[test]
-fn a_silence_of_before_a_long_rest_does_not_count() {
+fn unreachability_timer_resets_after_a_long_controller_pause() {
     let view = leaving();
     let mut controller = Controller::default();
     let mut is_gone = |now_ms| {
         let says =
-            |id: NodeId, asked: &ChainQuestion| (id != NEWCOMER).then(|| answer(&view, asked));
+            |id: NodeId, asked: &ChainQuestion| (id != NEW_NODE).then(|| answer(&view, asked));
         let record = look(&mut controller, &view, now_ms, says);
         record.is_some_and(|record| record.members == [left()])
     };
     assert!(!is_gone(0));
-    // Another keeper has led, and may have heard it all the time.
+    // Another voter was the controller meanwhile, and may have heard from the node throughout.
     let later = 100 * SILENT_MS;
     assert!(!is_gone(later));
     assert!(!is_gone(later + SILENT_MS - 1));
     assert!(is_gone(later + SILENT_MS));
 }
 
-/// Those that a look asks what they have copied. Nobody answers, which takes so long.
+/// The nodes that one pass asks for their progress. All of them time out after `took_ms`.
 fn asked(controller: &mut Controller, view: &Arc<View>, now_ms: u64, took_ms: u64) -> Vec<NodeId> {
     let change = ChangeId::default();
     let (mut look, _) = Look::begin(controller, Arc::clone(view), change, now_ms);
@@ -318,7 +328,7 @@ fn asked(controller: &mut Controller, view: &Arc<View>, now_ms: u64, took_ms: u6
 }
 
 #[test]
-fn who_is_away_is_asked_seldom_and_a_few_at_a_time() {
+fn down_nodes_are_retried_with_backoff_in_bounded_batches() {
     let view = Arc::new(first(200));
     let away: Vec<_> = (1..=100).map(NodeId).collect();
     let mut controller = Controller::default();
@@ -333,8 +343,11 @@ fn who_is_away_is_asked_seldom_and_a_few_at_a_time() {
     }
     let next = asked(&mut controller, &view, again_ms, 0);
     let others = &away[RETRIED_MAX..];
-    assert!(others.iter().all(|node| next.contains(node)), "by turns");
-    // Where they are refused at once, they hold nobody up.
+    assert!(
+        others.iter().all(|node| next.contains(node)),
+        "the retries do not rotate"
+    );
+    // Requests that fail immediately delay nothing, so they need no backoff.
     assert_eq!(
         asked(&mut controller, &view, again_ms, 0).len(),
         RETRIED_MAX
@@ -342,7 +355,7 @@ fn who_is_away_is_asked_seldom_and_a_few_at_a_time() {
 }
 
 #[test]
-fn owners_are_asked_in_every_look_but_for_those_that_do_not_answer() {
+fn every_pass_polls_the_replicas_except_those_in_backoff() {
     let view = moving();
     let owners = reconcile::awaited(&view, &view.table.joint[0]);
     let (away, others) = owners.split_first().unwrap();
@@ -362,7 +375,7 @@ fn owners_are_asked_in_every_look_but_for_those_that_do_not_answer() {
 }
 
 #[test]
-fn who_joins_and_does_not_answer_is_asked_with_the_others_that_are_away() {
+fn unreachable_joining_node_is_retried_like_other_down_nodes() {
     let view = joined();
     let mut controller = Controller::default();
     look(&mut controller, &view, 0, |_, _| None);
@@ -372,52 +385,58 @@ fn who_joins_and_does_not_answer_is_asked_with_the_others_that_are_away() {
         let says = |_, question: &ChainQuestion| Some(answer(&view, question));
         let record = look(&mut controller, &view, 1, says);
         let next = record.map(|record| after(&view, &record));
-        let member = next.and_then(|next| next.member(NEWCOMER).cloned());
+        let member = next.and_then(|next| next.member(NEW_NODE).cloned());
         member.is_some_and(|member| member.state == MemberState::Active)
     };
-    assert!(!is_active(), "it is only seen to be back");
+    assert!(
+        !is_active(),
+        "the first pass should only detect that the node is back"
+    );
     assert!(is_active());
 }
 
 #[test]
-fn nothing_begins_to_move_to_who_does_not_answer() {
+fn no_move_starts_to_an_unreachable_node() {
     let view = active();
     let moves = |is_there: bool| {
         let says = |id: NodeId, question: &ChainQuestion| {
-            (is_there || id != NEWCOMER).then(|| answer(&view, question))
+            (is_there || id != NEW_NODE).then(|| answer(&view, question))
         };
         let record = look(&mut Controller::default(), &view, 0, says);
-        record.is_some_and(|record| owners_moved(&view, &record).contains(&NEWCOMER))
+        record.is_some_and(|record| owners_moved(&view, &record).contains(&NEW_NODE))
     };
     assert!(moves(true));
     assert!(!moves(false));
 }
 
 #[test]
-fn nothing_begins_to_move_to_a_disk_that_fills_up_until_there_is_room() {
+fn no_move_starts_to_a_filling_disk_until_space_is_freed() {
     let view = active();
     let moves = |controller: &mut Controller, fills_up: bool| {
         let says = |id: NodeId, question: &ChainQuestion| {
             let mut answer = answer(&view, question);
             if let ChainAnswer::Copied(said) = &mut answer {
-                said.fills_up = fills_up && id == NEWCOMER;
+                said.fills_up = fills_up && id == NEW_NODE;
             }
             Some(answer)
         };
         let record = look(controller, &view, 0, says);
-        record.is_some_and(|record| owners_moved(&view, &record).contains(&NEWCOMER))
+        record.is_some_and(|record| owners_moved(&view, &record).contains(&NEW_NODE))
     };
     let mut controller = Controller::default();
     for _ in 0..2 {
         assert!(!moves(&mut controller, true));
         controller.handle_end(&view, false, 0);
-        assert!(!controller.is_done_with(&view), "there may be room later");
+        assert!(
+            !controller.is_done_with(&view),
+            "disk space may be freed later"
+        );
     }
     assert!(moves(&mut controller, false));
 }
 
 #[test]
-fn disks_that_fill_up_are_asked_a_few_at_a_time_and_nothing_is_planned_until_there_is_room() {
+fn filling_disks_are_polled_in_batches_and_planning_waits_for_space() {
     let view = Arc::new(first(200));
     let says = |nodes: &[NodeId], fills_up| {
         let said = CopiesOver {
@@ -455,11 +474,14 @@ fn disks_that_fill_up_are_asked_a_few_at_a_time_and_nothing_is_planned_until_the
     );
     assert_eq!(next, Effect::Done(None));
     let (_, next) = look(3, false);
-    assert!(matches!(next, Effect::Plan(_)), "there is room: {next:?}");
+    assert!(
+        matches!(next, Effect::Plan(_)),
+        "no plan although space was freed: {next:?}"
+    );
 }
 
 #[test]
-fn looks_get_rarer_while_what_is_under_way_is_not_over() {
+fn passes_back_off_while_moves_are_unfinished() {
     let view = moving();
     let mut controller = Controller::default();
     assert_eq!(controller.handle_end(&view, true, 0), SOON_MS);
@@ -471,25 +493,31 @@ fn looks_get_rarer_while_what_is_under_way_is_not_over() {
     }
     assert_eq!(pause_ms, EVERY_MS);
     let long = controller.handle_end(&view, true, 300);
-    assert_eq!(long, 300, "a look that takes long is not made more often");
+    assert_eq!(long, 300, "the pause should be as long as a slow pass");
     assert_eq!(controller.handle_end(&view, false, 0), SOON_MS);
 }
 
 #[test]
-fn a_view_that_nothing_follows_is_not_looked_at_again() {
+fn converged_view_needs_no_further_pass() {
     let view = first(3);
     let rests = |view: &View, silent: &[NodeId]| {
         let mut controller = Controller::default();
         controller.note(silent, &[], 0);
         assert_eq!(controller.handle_end(view, false, 0), EVERY_MS);
-        assert!(!controller.is_done_with(&joined()), "it is another view");
+        assert!(
+            !controller.is_done_with(&joined()),
+            "a different view needs a new pass"
+        );
         controller.is_done_with(view)
     };
     assert!(rests(&view, &[]));
-    assert!(!rests(&view, &[NodeId(2)]), "it may come back");
+    assert!(
+        !rests(&view, &[NodeId(2)]),
+        "the unreachable node may return"
+    );
     let mut few = view.clone();
     few.tip.keepers.truncate(1);
-    assert!(!rests(&few, &[]), "others may become keepers yet");
+    assert!(!rests(&few, &[]), "more nodes may still become voters");
 }
 
 #[test]
@@ -502,7 +530,7 @@ fn the_limit_on_moves_grows_with_the_cluster() {
 fn long_step() -> (Arc<View>, EpochRecord) {
     let change = ChangeId::default();
     let mut view = Arc::new(partitioned(3, 2_048));
-    for id in [NEWCOMER.0, 5] {
+    for id in [NEW_NODE.0, 5] {
         view = after(
             &view,
             &propose_join(&view, change, &member(id), None).unwrap(),
@@ -517,7 +545,7 @@ fn long_step() -> (Arc<View>, EpochRecord) {
     let step = reconcile::follow(
         &view,
         change,
-        (&[], &[NEWCOMER]),
+        (&[], &[NEW_NODE]),
         Missing::default(),
         limits,
     );

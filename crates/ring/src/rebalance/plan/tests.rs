@@ -51,7 +51,7 @@ fn join(zone: &str, capacity: u32) -> RingChange {
     })
 }
 
-/// The view when all has moved that servers move by themselves, and how many copies were fetched.
+/// Runs the rebalance to completion. Returns the final view and the number of replicas streamed.
 fn settled(mut view: View) -> (View, u64) {
     let limits = Limits {
         total: 64,
@@ -83,7 +83,7 @@ fn settled(mut view: View) -> (View, u64) {
         };
         view = apply(&view, &record).unwrap();
     }
-    panic!("it moves for ever");
+    panic!("the rebalance never finishes");
 }
 
 fn after(view: &View, change: impl FnOnce(&mut View)) -> View {
@@ -93,7 +93,7 @@ fn after(view: &View, change: impl FnOnce(&mut View)) -> View {
 }
 
 #[test]
-fn without_a_wish_nothing_moves_in_a_balanced_ring() {
+fn balanced_ring_without_changes_plans_no_moves() {
     let forecast = of(&zoned(4), &[]);
     assert!(forecast.is_still(), "{forecast:?}");
     assert_eq!((forecast.replicas, forecast.moving), (768, 0));
@@ -101,11 +101,11 @@ fn without_a_wish_nothing_moves_in_a_balanced_ring() {
     assert_eq!(forecast.zones[0].shared, 0);
     let held: Vec<_> = forecast.members.iter().map(|m| m.replicas).collect();
     assert_eq!(held, [192; 4]);
-    assert_eq!(forecast.moving_bytes, None, "nobody says how much it holds");
+    assert_eq!(forecast.moving_bytes, None, "no node reported its size");
 }
 
 #[test]
-fn who_leaves_gives_all_that_it_has_to_the_others() {
+fn decommission_moves_all_of_a_nodes_replicas_to_the_others() {
     let view = zoned(4);
     let forecast = of(&view, &[RingChange::Leave(NodeId(4))]);
     assert_eq!((forecast.moving, forecast.dropped), (192, 0));
@@ -119,15 +119,18 @@ fn who_leaves_gives_all_that_it_has_to_the_others() {
     assert!((gone.share_before - 0.25).abs() < 1e-9);
     let leaving = after(&view, |view| view.members[3].state = MemberState::Leaving);
     let (then, fetched) = settled(leaving.clone());
-    assert_eq!(fetched, forecast.moving, "the servers do what was told");
+    assert_eq!(
+        fetched, forecast.moving,
+        "the rebalance differs from the plan"
+    );
     assert!(of(&then, &[]).is_still());
     let now = of(&leaving, &[]);
-    assert_eq!(now.moving, 192, "it is still to move");
+    assert_eq!(now.moving, 192, "the moves are still pending");
     assert!(!now.is_still());
 }
 
 #[test]
-fn of_who_is_to_come_it_is_told_what_it_gets_and_from_whom() {
+fn plan_reports_transfers_and_unusable_capacity_of_joining_nodes() {
     let view = zoned(3);
     let forecast = of(&view, &[join("z9", 1), join("z8", 3)]);
     let to = |number| {
@@ -135,7 +138,7 @@ fn of_who_is_to_come_it_is_told_what_it_gets_and_from_whom() {
         let moved = forecast.transfers.iter().filter(to);
         moved.map(|one| one.replicas).sum::<u64>()
     };
-    // Seven shares: the second stands in every list, and the rest is shared by four.
+    // Of seven shares, the second joining node is in every list, and four nodes share the rest.
     assert_eq!((to(0), to(1)), (128, 256));
     assert_eq!(forecast.idle.len(), 1);
     assert_eq!(forecast.idle[0].holder, PlanNode::Newcomer(1));
@@ -145,7 +148,7 @@ fn of_who_is_to_come_it_is_told_what_it_gets_and_from_whom() {
 }
 
 #[test]
-fn what_moves_already_counts_until_it_is_there() {
+fn moves_in_progress_count_until_they_finish() {
     let view = after(&zoned(4), |view| view.members[0].capacity = 2);
     let (first, other) = (of(&view, &[]), zoned(4));
     assert!(first.moving > 30, "{}", first.moving);
@@ -168,7 +171,7 @@ fn what_moves_already_counts_until_it_is_there() {
     let back = of(&view, &[RingChange::Capacity(NodeId(1), 1)]);
     assert!(
         back.moving <= 16,
-        "hardly more than is begun: {}",
+        "reverting should move little beyond the started moves: {}",
         back.moving
     );
     assert_eq!(
@@ -178,11 +181,11 @@ fn what_moves_already_counts_until_it_is_there() {
 }
 
 #[test]
-fn zones_are_kept_apart_where_there_are_enough_of_them() {
+fn replicas_use_distinct_zones_when_there_are_enough() {
     let view = view(&[(1, "a"), (1, "b"), (1, "c"), (1, "c")]);
     let forecast = of(&view, &[]);
     assert_eq!((forecast.zones[0].zones, forecast.zones[0].shared), (3, 0));
-    // The only server of its zone is in every list; the two others have half of it each.
+    // The only node of a zone is in every list. The two nodes of zone c are in half each.
     let moved = of(&view, &[RingChange::Zone(NodeId(2), "a".into())]);
     let zones = &moved.zones[0];
     assert_eq!((zones.zones, zones.shared_before), (2, 0));
@@ -198,7 +201,7 @@ fn zones_are_kept_apart_where_there_are_enough_of_them() {
 }
 
 #[test]
-fn bytes_are_those_that_the_owners_say_they_hold() {
+fn moving_bytes_are_estimated_from_reported_node_sizes() {
     let view = zoned(4);
     let leave = [RingChange::Leave(NodeId(4))];
     let told = |stored: &[(u64, u64)]| {
@@ -212,13 +215,13 @@ fn bytes_are_those_that_the_owners_say_they_hold() {
     assert_eq!(
         told(&[(1, 19_200)]).moving_bytes,
         Some(19_200),
-        "as one says"
+        "should be extrapolated from one node"
     );
     assert_eq!(told(&[]).moving_bytes, None);
 }
 
 #[test]
-fn more_servers_cut_the_ring_into_more_partitions() {
+fn adding_many_nodes_doubles_the_partition_count() {
     let joins: Vec<_> = (0..40).map(|at| join(&format!("n{at}"), 1)).collect();
     let forecast = of(&zoned(3), &joins);
     assert_eq!(
@@ -227,13 +230,13 @@ fn more_servers_cut_the_ring_into_more_partitions() {
     );
     assert_eq!(forecast.replicas, 3 * 512);
     let before: u64 = forecast.members.iter().map(|m| m.replicas_before).sum();
-    assert_eq!(before, 3 * 512, "counted alike");
+    assert_eq!(before, 3 * 512, "should be counted in the new partitions");
     let shares: f64 = forecast.members.iter().map(|m| m.share_before).sum();
     assert!((shares - 1.0).abs() < 1e-9);
 }
 
 #[test]
-fn lists_become_longer_and_shorter_with_the_number_of_servers() {
+fn preference_lists_grow_and_shrink_with_the_node_count() {
     let forecast = of(&zoned(2), &[join("z9", 1)]);
     assert_eq!((forecast.moving, forecast.dropped), (256, 0));
     assert!(forecast.transfers.iter().all(|one| one.from.is_none()));
@@ -242,14 +245,17 @@ fn lists_become_longer_and_shorter_with_the_number_of_servers() {
 }
 
 #[test]
-fn lists_that_are_told_to_be_longer_get_further_owners() {
+fn changing_the_list_length_adds_or_drops_replicas() {
     let view = zoned(5);
     let forecast = of(&view, &[RingChange::ListLength(5)]);
     assert_eq!((forecast.moving, forecast.replicas), (512, 5 * 256));
     assert!(forecast.transfers.iter().all(|one| one.from.is_none()));
     let longer = after(&view, |view| view.table.list_length = 5);
     let (longer, fetched) = settled(longer);
-    assert_eq!(fetched, forecast.moving, "the servers do what was told");
+    assert_eq!(
+        fetched, forecast.moving,
+        "the rebalance differs from the plan"
+    );
     let back = of(&longer, &[RingChange::ListLength(3)]);
     assert_eq!((back.moving, back.dropped), (0, 512));
     let (back, fetched) = settled(after(&longer, |view| view.table.list_length = 3));
@@ -258,7 +264,7 @@ fn lists_that_are_told_to_be_longer_get_further_owners() {
 }
 
 #[test]
-fn a_wish_that_cannot_be_says_why() {
+fn invalid_change_is_rejected_with_its_reason() {
     let view = zoned(3);
     let error = |changes: &[RingChange]| RebalancePlan::of(&view, changes, &BTreeMap::new()).err();
     let (one, none) = (NodeId(1), NodeId(9));

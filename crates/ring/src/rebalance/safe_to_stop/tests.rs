@@ -7,7 +7,7 @@ use annulet_protocol::ids::ClusterId;
 use annulet_protocol::placement::Joint;
 use annulet_protocol::view::{Member, MemberState};
 
-/// Members of these regions, from id 1, with buckets of these replicas.
+/// A view with nodes in `regions`, from id 1, and one bucket per replication factor in `replicas`.
 fn view(regions: &[&str], replicas: &[u8]) -> View {
     let member = |(id, region): (u64, &&str)| Member {
         id: NodeId(id),
@@ -39,7 +39,7 @@ fn one_region(servers: usize) -> View {
     view(&vec![""; servers], &[3])
 }
 
-/// What member 1 says while these others answer, at the epoch of the view.
+/// The reasons not to stop node 1 while `others` are up and at the view's epoch.
 fn asked(view: &View, others: &[u64]) -> Vec<Reason> {
     let peers = others.iter().map(|id| (NodeId(*id), view.epoch)).collect();
     asked_of(view, &peers)
@@ -78,7 +78,7 @@ fn missing(reasons: &[Reason]) -> BTreeSet<u64> {
 }
 
 #[test]
-fn a_stop_is_safe_while_all_others_answer() {
+fn stop_is_safe_while_all_other_nodes_are_up() {
     let view = one_region(3);
     assert_eq!(asked(&view, &[2, 3]), []);
     let asked_them: Vec<_> = to_ask(&view, NodeId(1)).into_iter().collect();
@@ -86,7 +86,7 @@ fn a_stop_is_safe_while_all_others_answer() {
 }
 
 #[test]
-fn with_another_owner_away_it_has_to_wait() {
+fn stop_is_unsafe_while_another_replica_is_down() {
     let view = one_region(3);
     let reasons = asked(&view, &[2]);
     let [quorum, keepers] = &reasons[..] else {
@@ -107,8 +107,8 @@ fn with_another_owner_away_it_has_to_wait() {
     assert!(keepers.describe(&view).contains("one of 3 metadata voters"));
 }
 
-/// What member 1 says while all others answer, and these take no writes.
-fn asked_beside(view: &View, hindered: &[(u64, WriteBlock)]) -> Vec<Reason> {
+/// The reasons not to stop node 1 while all peers are up and the `hindered` nodes refuse writes.
+fn reasons_with_write_blocks(view: &View, hindered: &[(u64, WriteBlock)]) -> Vec<Reason> {
     let others = view.members.ids()[1..].iter();
     let peers = others.map(|node| (*node, view.epoch)).collect();
     let hindered = hindered.iter().map(|(id, why)| (NodeId(*id), *why));
@@ -120,10 +120,10 @@ fn asked_beside(view: &View, hindered: &[(u64, WriteBlock)]) -> Vec<Reason> {
 }
 
 #[test]
-fn an_owner_that_takes_no_writes_is_no_part_of_their_quorums() {
+fn replica_that_refuses_writes_does_not_count_towards_a_quorum() {
     let view = one_region(3);
     for (hindrance, advice) in [(WriteBlock::Disk, "disk"), (WriteBlock::Clock, "clock")] {
-        let reasons = asked_beside(&view, &[(3, hindrance)]);
+        let reasons = reasons_with_write_blocks(&view, &[(3, hindrance)]);
         assert_eq!(reasons, [Reason::Hindered(NodeId(3), hindrance)]);
         let text = reasons[0].describe(&view);
         assert!(
@@ -134,22 +134,25 @@ fn an_owner_that_takes_no_writes_is_no_part_of_their_quorums() {
 }
 
 #[test]
-fn who_takes_no_writes_itself_is_missed_by_none() {
+fn stop_is_safe_when_every_replica_already_refuses_writes() {
     let full = [1, 2, 3].map(|id| (id, WriteBlock::Disk));
-    assert_eq!(asked_beside(&one_region(3), &full), []);
+    assert_eq!(reasons_with_write_blocks(&one_region(3), &full), []);
 }
 
 #[test]
-fn one_that_takes_no_writes_and_owns_nothing_with_it_does_not_matter() {
+fn write_block_on_a_node_without_shared_partitions_is_ignored() {
     let mut view = one_region(5);
     for partition in 0..16 {
         view.table.regions[0].set(partition, &[0, 1, 2]);
     }
-    assert_eq!(asked_beside(&view, &[(5, WriteBlock::Clock)]), []);
+    assert_eq!(
+        reasons_with_write_blocks(&view, &[(5, WriteBlock::Clock)]),
+        []
+    );
 }
 
 #[test]
-fn lists_of_others_are_none_of_its_business() {
+fn partitions_that_the_node_does_not_replicate_are_ignored() {
     let mut view = one_region(5);
     let table = &mut view.table.regions[0];
     for partition in 0..16 {
@@ -163,21 +166,25 @@ fn lists_of_others_are_none_of_its_business() {
         );
     }
     view.tip.keepers = vec![NodeId(5)];
-    assert_eq!(asked(&view, &[2, 3]), [], "4 and 5 are away");
+    assert_eq!(
+        asked(&view, &[2, 3]),
+        [],
+        "down nodes 4 and 5 should not matter"
+    );
     assert_eq!(missing(&asked(&view, &[2, 4, 5])), BTreeSet::from([3]));
     let asked_them: Vec<_> = to_ask(&view, NodeId(1)).into_iter().collect();
     assert_eq!(asked_them, [NodeId(2), NodeId(3)]);
 }
 
 #[test]
-fn every_region_and_both_lists_of_what_moves_count() {
+fn check_covers_every_region_and_both_lists_of_a_move() {
     let two = view(&["eu", "eu", "eu", "us", "us", "us"], &[3]);
     let all = [2, 3, 4, 5, 6];
     assert_eq!(asked(&two, &all), []);
     assert_eq!(missing(&asked(&two, &[2, 4, 5, 6])), BTreeSet::from([3]));
-    // Three of six would be left: no majority of all.
+    // Only three of six would remain, which is no majority across regions.
     assert_eq!(missing(&asked(&two, &[2, 3, 4])), BTreeSet::from([5, 6]));
-    // All regions together have no quorum, with or without this server.
+    // There is no cross-region quorum, with or without this node.
     assert_eq!(missing(&asked(&two, &[2, 3])), BTreeSet::new());
 
     let mut moves = one_region(4);
@@ -194,30 +201,34 @@ fn every_region_and_both_lists_of_what_moves_count() {
     assert_eq!(
         missing(&asked(&moves, &[2, 3])),
         BTreeSet::from([4]),
-        "it is to own it"
+        "node 4 is a future replica"
     );
     assert_eq!(asked(&moves, &[2, 3, 4]), []);
-    // Who does not know the lists yet is no help, though it answers.
+    // A reachable node does not count if it does not know the new lists yet.
     let mut peers: BTreeMap<_, _> = [2, 3, 4].map(|id| (NodeId(id), moves.epoch)).into();
     peers.insert(NodeId(2), moves.epoch - 1);
     assert_eq!(missing(&asked_of(&moves, &peers)), BTreeSet::from([2]));
 }
 
 #[test]
-fn a_majority_in_its_region_is_not_enough_for_a_quorum_of_all_regions() {
+fn local_majority_is_not_enough_for_a_cross_region_quorum() {
     let mut view = view(&["eu", "eu", "eu", "us"], &[3]);
     view.tip.keepers = vec![NodeId(2)];
     let asked_them: Vec<_> = to_ask(&view, NodeId(1)).into_iter().collect();
     assert_eq!(asked_them, [NodeId(2), NodeId(3), NodeId(4)]);
     assert_eq!(asked(&view, &[2, 3, 4]), []);
     let reasons = asked(&view, &[2, 3]);
-    assert_eq!(missing(&reasons), BTreeSet::from([4]), "two of four");
+    assert_eq!(
+        missing(&reasons),
+        BTreeSet::from([4]),
+        "two of four are no quorum"
+    );
     let text = reasons[0].describe(&view);
     assert!(text.contains("wait for host-4:7400 to be up"), "{text}");
 }
 
 #[test]
-fn buckets_of_few_replicas_cannot_do_without_any_of_their_owners() {
+fn buckets_with_one_or_two_replicas_make_a_stop_unsafe() {
     let view = view(&["", "", ""], &[1, 2, 3]);
     let reasons = asked(&view, &[2, 3]);
     let replicas: Vec<_> = reasons
@@ -235,7 +246,7 @@ fn buckets_of_few_replicas_cannot_do_without_any_of_their_owners() {
 }
 
 #[test]
-fn what_it_holds_alone_goes_first() {
+fn unreplicated_data_and_undecided_state_delay_a_stop() {
     let view = one_region(3);
     let peers: BTreeMap<_, _> = [2, 3].map(|id| (NodeId(id), view.epoch)).into();
     let hints = BTreeMap::from([(NodeId(2), 0), (NodeId(3), 7)]);
@@ -271,7 +282,7 @@ fn what_it_holds_alone_goes_first() {
 }
 
 #[test]
-fn who_does_not_know_how_things_are_says_so() {
+fn starting_or_stale_node_reports_that_a_stop_is_unsafe() {
     let view = one_region(3);
     let (peers, hints) = (
         BTreeMap::from([(NodeId(2), 6), (NodeId(3), 5)]),
@@ -285,7 +296,7 @@ fn who_does_not_know_how_things_are_says_so() {
 }
 
 #[test]
-fn the_only_server_of_a_cluster_is_needed() {
+fn stopping_the_only_node_is_unsafe() {
     let view = view(&[""], &[1]);
     let reasons = asked(&view, &[]);
     assert_eq!(reasons.len(), 2, "{reasons:?}");
@@ -293,7 +304,7 @@ fn the_only_server_of_a_cluster_is_needed() {
 }
 
 #[test]
-fn the_guide_shows_reasons_as_they_are_told() {
+fn upgrade_guide_quotes_the_actual_reasons() {
     let mut view = one_region(3);
     view.members[2].address = "kv-3:7400".into();
     view.buckets[0].name = "default".into();

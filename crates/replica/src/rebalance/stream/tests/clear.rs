@@ -6,7 +6,7 @@ use crate::testing::Torn;
 
 const OWN: usize = 4;
 
-/// A part of a ring of two partitions, or both.
+/// An ownership change for one or both partitions of a two-partition ring.
 fn holding(partitions: std::ops::RangeInclusive<u32>, least: u8, most: u8) -> OwnershipChange {
     OwnershipChange {
         from: KeyHash::arc(*partitions.start(), 2).0,
@@ -16,12 +16,12 @@ fn holding(partitions: std::ops::RangeInclusive<u32>, least: u8, most: u8) -> Ow
     }
 }
 
-/// Every order of some things.
-fn orders<T: Clone>(things: &[T]) -> Vec<Vec<T>> {
+/// All permutations of `things`.
+fn permutations<T: Clone>(things: &[T]) -> Vec<Vec<T>> {
     let Some((first, rest)) = things.split_first() else {
         return vec![Vec::new()];
     };
-    let rest = orders(rest);
+    let rest = permutations(rest);
     let insert = |order: Vec<T>| {
         (0..=order.len()).map(move |at| {
             let mut order = order.clone();
@@ -32,7 +32,7 @@ fn orders<T: Clone>(things: &[T]) -> Vec<Vec<T>> {
     rest.into_iter().flat_map(insert).collect()
 }
 
-/// The next tasks, done. What is ready then is taken note of, as servers do.
+/// Applies the clearer's next tasks, and marks the finished ranges as ready as a node does.
 fn step(cluster: &mut Cluster, emptier: &mut RangeClearer) {
     let (replica, store) = &cluster.servers[OWN - 1];
     let tasks = emptier
@@ -47,7 +47,7 @@ fn step(cluster: &mut Cluster, emptier: &mut RangeClearer) {
         .retain(|holding| !decided.ready.contains(holding));
 }
 
-/// Keys that lie in what is to be emptied.
+/// The keys in ranges that have yet to be cleared.
 fn closed_keys(cluster: &Cluster) -> BTreeSet<(u32, String)> {
     let keys = [LWW, NARROW].into_iter().flat_map(|number| {
         let keys = (0..8).map(|key| format!("key {key}"));
@@ -61,7 +61,7 @@ fn closed_keys(cluster: &Cluster) -> BTreeSet<(u32, String)> {
     keys.filter(is_closed).collect()
 }
 
-/// Empties all of it in this order, and writes under each key as soon as that is taken.
+/// Clears the ranges in this order, and writes each key as soon as its range is ready.
 fn empty(order: &[OwnershipChange]) {
     let mut cluster = Cluster::new();
     cluster.view.table.halve();
@@ -107,7 +107,7 @@ fn empty(order: &[OwnershipChange]) {
 }
 
 #[test]
-fn what_was_taken_stays_in_whatever_order_the_rest_is_emptied() {
+fn new_writes_survive_the_clearing_of_other_ranges_in_any_order() {
     let whole = |partitions, least| holding(partitions, least, u8::MAX);
     for gained in [
         &[holding(0..=1, 1, 2), whole(0..=1, 3)][..],
@@ -115,12 +115,12 @@ fn what_was_taken_stays_in_whatever_order_the_rest_is_emptied() {
         &[whole(0..=1, 3), whole(0..=1, 1), holding(1..=1, 1, 2)],
         &[holding(0..=1, 1, 2), whole(1..=1, 3), holding(1..=1, 1, 2)],
     ] {
-        orders(gained).iter().for_each(|order| empty(order));
+        permutations(gained).iter().for_each(|order| empty(order));
     }
 }
 
 #[test]
-fn all_that_was_gained_as_a_whole_is_emptied_in_one_step() {
+fn wholly_gained_ranges_are_cleared_in_one_step() {
     let mut cluster = Cluster::new();
     cluster.view.table.halve();
     cluster.unready = vec![holding(0..=0, 1, u8::MAX), holding(1..=1, 3, u8::MAX)];
@@ -129,7 +129,7 @@ fn all_that_was_gained_as_a_whole_is_emptied_in_one_step() {
 }
 
 #[test]
-fn an_arc_is_removed_only_where_something_is_left_in_it() {
+fn range_delete_is_issued_only_for_a_nonempty_range() {
     for left in [None, Some(Family::Records), Some(Family::Values)] {
         let mut cluster = Cluster::new();
         cluster.unready = vec![holding(0..=1, 1, u8::MAX)];
@@ -151,7 +151,7 @@ fn an_arc_is_removed_only_where_something_is_left_in_it() {
 }
 
 #[test]
-fn what_is_noted_in_order_of_keys_is_emptied_as_it_was_gained() {
+fn ranges_reloaded_in_key_order_are_cleared_correctly() {
     let gained = [holding(0..=1, 3, u8::MAX), holding(0..=1, 1, 2)];
     let store = MemoryStore::default();
     let noted = RangeOwnership {
@@ -160,12 +160,12 @@ fn what_is_noted_in_order_of_keys_is_emptied_as_it_was_gained() {
     };
     store.write(noted.notes()).unwrap();
     let loaded = RangeOwnership::load(&store).unwrap().unready;
-    assert_ne!(loaded, gained, "notes lie in order of keys");
+    assert_ne!(loaded, gained, "notes should load in key order");
     empty(&loaded);
 }
 
 #[test]
-fn what_cannot_be_read_keeps_nothing_else_from_being_emptied() {
+fn unreadable_records_do_not_block_the_clearing_of_others() {
     let mut cluster = Cluster::new();
     cluster.view.table.regions[0].set(0, &[3, 0, 1]);
     for number in 0..40 {
@@ -187,7 +187,7 @@ fn what_cannot_be_read_keeps_nothing_else_from_being_emptied() {
 }
 
 #[test]
-fn what_cannot_be_read_any_more_once_it_was_found_goes_all_the_same() {
+fn record_that_becomes_unreadable_after_the_scan_is_still_cleared() {
     let mut cluster = Cluster::new();
     cluster.view.table.regions[0].set(0, &[3, 0, 1]);
     cluster.put(OWN, NARROW, "k", Some("of old"));

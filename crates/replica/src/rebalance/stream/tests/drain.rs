@@ -13,10 +13,10 @@ use annulet_protocol::register::message::Learn;
 use annulet_protocol::register::{Change as Turned, Condition, NewValue, Register, Turn};
 use std::cell::Cell;
 
-const LOSER: NodeId = NodeId(3);
+const FORMER_REPLICA: NodeId = NodeId(3);
 const LATER_MS: u64 = NOW_MS + 60_000;
 
-/// The next epoch gives the partitions these lists. Gives what server 3 loses by that.
+/// Sets the partitions' preference lists in a new epoch. Returns node 3's ownership changes.
 pub(super) fn settle(cluster: &mut Cluster, lists: &[&[u32]]) -> RangeOwnership {
     let before = cluster.view.clone();
     cluster.view.epoch += 1;
@@ -25,10 +25,10 @@ pub(super) fn settle(cluster: &mut Cluster, lists: &[&[u32]]) -> RangeOwnership 
         table.regions[0].set(partition, list);
     }
     table.epoch = cluster.view.epoch;
-    RangeOwnership::between(&before, &cluster.view, LOSER)
+    RangeOwnership::between(&before, &cluster.view, FORMER_REPLICA)
 }
 
-/// Begins a round at server 3.
+/// Starts a drain round on node 3.
 pub(super) fn begin(
     cluster: &Cluster,
     handover: &mut Drain,
@@ -36,16 +36,16 @@ pub(super) fn begin(
     now_ms: u64,
 ) -> Round {
     let store = &cluster.servers[2].1;
-    let round = handover.round(store, &cluster.view, LOSER, noted, now_ms);
-    round.unwrap().expect("there is something to do")
+    let round = handover.round(store, &cluster.view, FORMER_REPLICA, noted, now_ms);
+    round.unwrap().expect("no drain round started")
 }
 
-/// Asks the owners that are not silent, and goes on until the round is over.
+/// Runs the round to completion. Every replica except `silent` answers.
 pub(super) fn carry_out(cluster: &Cluster, round: Round, silent: Option<NodeId>) -> Ended {
     carry_out_from(&cluster.servers[2].1, cluster, round, silent)
 }
 
-/// The same of what this store has.
+/// Like `carry_out`, but drains `store`.
 fn carry_out_from(
     store: &impl Store,
     cluster: &Cluster,
@@ -87,7 +87,7 @@ fn answer(cluster: &Cluster, owner: NodeId, operation: Operation) -> Answer {
     }
 }
 
-/// Does at server 3 what a round came to.
+/// Applies the tasks of a finished round on node 3.
 pub(super) fn conclude(cluster: &Cluster, handover: &mut Drain, ended: Ended, now_ms: u64) {
     let tasks = handover.handle_end(ended, now_ms);
     let mutations: Vec<_> = tasks.into_iter().map(Mutation::Task).collect();
@@ -95,7 +95,7 @@ pub(super) fn conclude(cluster: &Cluster, handover: &mut Drain, ended: Ended, no
 }
 
 #[test]
-fn what_was_lost_is_brought_to_its_owners_before_it_goes() {
+fn lost_range_is_sent_to_its_new_replicas_before_deletion() {
     let mut cluster = Cluster::new();
     (1..=3).for_each(|server| cluster.put(server, LWW, "a", Some("everywhere")));
     cluster.put(3, LWW, "b", Some("here alone"));
@@ -112,7 +112,10 @@ fn what_was_lost_is_brought_to_its_owners_before_it_goes() {
             "{server}"
         );
     }
-    assert!(store.entries(Family::Records).is_empty(), "it has gone");
+    assert!(
+        store.entries(Family::Records).is_empty(),
+        "drained records remain"
+    );
     assert_eq!(
         RangeOwnership::load(store).unwrap(),
         RangeOwnership::default()
@@ -121,7 +124,7 @@ fn what_was_lost_is_brought_to_its_owners_before_it_goes() {
 }
 
 #[test]
-fn what_was_found_out_before_it_was_lost_neither_keeps_it_nor_brings_it_back() {
+fn stale_expire_and_restore_tasks_do_not_resurrect_a_drained_record() {
     let mut cluster = Cluster::new();
     cluster.put(3, LWW, "k", Some("v"));
     let (key, entry) = cluster.servers[2].1.entries(Family::Records).remove(0);
@@ -139,7 +142,7 @@ fn what_was_found_out_before_it_was_lost_neither_keeps_it_nor_brings_it_back() {
     let mut handover = Drain::default();
     let round = begin(&cluster, &mut handover, &noted, NOW_MS);
     let ended = carry_out(&cluster, round, None);
-    // Before it goes, in one batch with that, and after it.
+    // Apply stale tasks before the deletion, in the same batch, and after it.
     cluster.decide(3, std::slice::from_ref(&expired));
     let tasks = handover.handle_end(ended, NOW_MS).into_iter();
     let last = [expired, restored.clone()];
@@ -150,7 +153,7 @@ fn what_was_found_out_before_it_was_lost_neither_keeps_it_nor_brings_it_back() {
 }
 
 #[test]
-fn what_cannot_be_read_any_more_once_others_have_it_stays_and_is_noted() {
+fn record_unreadable_at_deletion_stays_and_is_marked_corrupt() {
     let mut cluster = Cluster::new();
     cluster.put(3, LWW, "k", Some("v"));
     let noted = settle(&mut cluster, &[&[0, 1, 3]]);
@@ -179,7 +182,7 @@ fn what_cannot_be_read_any_more_once_others_have_it_stays_and_is_noted() {
 }
 
 #[test]
-fn what_nobody_takes_stays() {
+fn unanswered_drain_deletes_nothing_and_retries_after_a_pause() {
     let mut cluster = Cluster::new();
     cluster.put(3, LWW, "b", Some("here alone"));
     let noted = settle(&mut cluster, &[&[0, 1, 3]]);
@@ -188,13 +191,13 @@ fn what_nobody_takes_stays() {
     let store = &cluster.servers[2].1;
     let ended = round.end(store, &cluster.view).unwrap_err();
     assert_eq!(handover.handle_end(ended, NOW_MS), []);
-    let pause = handover.round(store, &cluster.view, LOSER, &noted, NOW_MS + 1);
+    let pause = handover.round(store, &cluster.view, FORMER_REPLICA, &noted, NOW_MS + 1);
     assert!(pause.unwrap().is_none());
     begin(&cluster, &mut handover, &noted, LATER_MS);
 }
 
 #[test]
-fn what_was_lost_once_more_meanwhile_is_looked_at_once_more() {
+fn range_lost_again_during_a_drain_is_drained_again() {
     let mut cluster = Cluster::new();
     let noted = settle(&mut cluster, &[&[0, 1, 3]]);
     let store = &cluster.servers[2].1;
@@ -207,7 +210,7 @@ fn what_was_lost_once_more_meanwhile_is_looked_at_once_more() {
         tasks.into_iter().map(Mutation::Task).collect::<Vec<_>>()
     };
     let tasks = pass(&cluster);
-    // It was gained and lost again before the tasks were done.
+    // The range is gained and lost again before the tasks are applied.
     let mut later = Cluster::new();
     later.view = cluster.view.clone();
     later.view.epoch += 2;
@@ -230,7 +233,7 @@ fn what_was_lost_once_more_meanwhile_is_looked_at_once_more() {
 }
 
 #[test]
-fn what_is_brought_at_once_is_bounded_by_what_lies_apart_too() {
+fn drain_batch_limit_counts_separately_stored_values() {
     let mut cluster = Cluster::new();
     let long = "x".repeat(1 << 20);
     let keys: Vec<_> = (0..10).map(|number| format!("key {number}")).collect();
@@ -248,7 +251,7 @@ fn what_is_brought_at_once_is_bounded_by_what_lies_apart_too() {
         for (owner, operations) in round.questions() {
             let brings = |asked: &&Operation| matches!(asked, Operation::Write(_));
             let brought = operations.iter().filter(brings).count();
-            assert!(brought <= 1, "{owner} is brought {brought} records at once");
+            assert!(brought <= 1, "{owner} is sent {brought} records at once");
             sent += brought;
         }
         ask(&cluster, &mut round, None);
@@ -270,7 +273,7 @@ fn what_is_brought_at_once_is_bounded_by_what_lies_apart_too() {
 }
 
 #[test]
-fn what_is_of_no_bucket_any_more_is_brought_to_nobody_and_is_not_taken_for_damaged() {
+fn record_of_a_deleted_bucket_is_neither_sent_nor_reported_corrupt() {
     let mut cluster = Cluster::new();
     cluster.put(3, LWW, "k", Some("v"));
     let noted = settle(&mut cluster, &[&[0, 1, 3]]);
@@ -279,12 +282,12 @@ fn what_is_of_no_bucket_any_more_is_brought_to_nobody_and_is_not_taken_for_damag
     ask(&cluster, &mut round, None);
     cluster.view.buckets.retain(|bucket| bucket.number != LWW);
     let ended = round.end(&cluster.servers[2].1, &cluster.view);
-    let ended = ended.expect_err("nothing is brought");
+    let ended = ended.expect_err("the round should end without sending records");
     assert_eq!(ended.damaged(), <[Bytes; 0]>::default());
 }
 
 #[test]
-fn under_other_lists_nothing_more_is_brought_and_all_is_looked_at_anew() {
+fn preference_list_change_aborts_and_restarts_the_drain() {
     let mut cluster = Cluster::new();
     cluster.put(3, LWW, "k", Some("v"));
     let noted = settle(&mut cluster, &[&[0, 1, 3]]);
@@ -293,13 +296,13 @@ fn under_other_lists_nothing_more_is_brought_and_all_is_looked_at_anew() {
     ask(&cluster, &mut round, None);
     settle(&mut cluster, &[&[0, 3, 1]]);
     let ended = round.end(&cluster.servers[2].1, &cluster.view);
-    let ended = ended.expect_err("nothing is brought");
+    let ended = ended.expect_err("the round should end without sending records");
     assert_eq!(handover.handle_end(ended, NOW_MS), []);
     begin(&cluster, &mut handover, &noted, LATER_MS);
 }
 
 #[test]
-fn values_that_all_owners_have_are_not_read_again() {
+fn drain_does_not_read_values_that_a_quorum_already_has() {
     let mut cluster = Cluster::new();
     let long = "x".repeat(10_000);
     for server in 1..=3 {
@@ -308,24 +311,27 @@ fn values_that_all_owners_have_are_not_read_again() {
     let noted = settle(&mut cluster, &[&[0, 1, 3]]);
     let store = &cluster.servers[2].1;
     store.write(noted.notes()).unwrap();
-    // Servers 1 and 2 are a quorum without server 4.
+    // Nodes 1 and 2 are a quorum without node 4.
     let mut handover = Drain::default();
     let counted = Counted(store, Cell::new(0), Cell::new(0));
-    let round = handover.round(&counted, &cluster.view, LOSER, &noted, NOW_MS);
-    let round = round.unwrap().expect("there is something to do");
+    let round = handover.round(&counted, &cluster.view, FORMER_REPLICA, &noted, NOW_MS);
+    let round = round.unwrap().expect("no drain round started");
     let ended = carry_out_from(&counted, &cluster, round, Some(NodeId(4)));
     assert_eq!(counted.2.get(), 0);
     conclude(&cluster, &mut handover, ended, NOW_MS);
-    assert!(store.entries(Family::Records).is_empty(), "they have gone");
+    assert!(
+        store.entries(Family::Records).is_empty(),
+        "drained records remain"
+    );
 }
 
 #[test]
-fn what_is_damaged_holds_nothing_else_up() {
+fn corrupt_record_does_not_block_the_drain_of_others() {
     let long = "x".repeat(10_000);
     let probe = Cluster::new();
     probe.put(3, LWW, "b", Some("v"));
     let length = probe.servers[2].1.entries(Family::Records)[0].1.len();
-    // A byte of a record, or of a value that lies apart.
+    // Corrupt each byte of a record in turn, then one byte of a separately stored value.
     let bytes = (0..length).map(|at| (Family::Records, at, "v"));
     for (family, at, value) in bytes.chain([(Family::Values, 9, &long[..])]) {
         let mut cluster = Cluster::new();
@@ -361,7 +367,7 @@ fn what_is_damaged_holds_nothing_else_up() {
 }
 
 #[test]
-fn what_cannot_be_read_is_looked_at_twice_and_passed_over_with_nothing_beside_it() {
+fn drain_tries_unreadable_records_twice_and_skips_only_those() {
     for part in [0..20, 150..170, 280..300] {
         let mut cluster = Cluster::new();
         for number in 0..300 {
@@ -382,8 +388,8 @@ fn what_cannot_be_read_is_looked_at_twice_and_passed_over_with_nothing_beside_it
             if RangeOwnership::load(store).unwrap() != noted {
                 break;
             }
-            let round = handover.round(&torn, &cluster.view, LOSER, &noted, now_ms);
-            let round = round.unwrap().expect("there is something to do");
+            let round = handover.round(&torn, &cluster.view, FORMER_REPLICA, &noted, now_ms);
+            let round = round.unwrap().expect("no drain round started");
             let ended = carry_out(&cluster, round, None);
             told += usize::from(ended.unreadable().is_some());
             conclude(&cluster, &mut handover, ended, now_ms);
@@ -398,23 +404,35 @@ fn what_cannot_be_read_is_looked_at_twice_and_passed_over_with_nothing_beside_it
         let taken = cluster.servers[3].1.entries(Family::Records);
         assert_eq!(taken.len(), 280);
 
-        // So it is when the arc is gained and lost once more.
+        // The same holds when the token range is gained and lost again.
         store.write(noted.notes()).unwrap();
-        let again = handover.round(&torn, &cluster.view, LOSER, &noted, NOW_MS + 1_000_000);
-        let (mut round, mut told) = (again.unwrap().expect("there is something to do"), 0);
+        let again = handover.round(
+            &torn,
+            &cluster.view,
+            FORMER_REPLICA,
+            &noted,
+            NOW_MS + 1_000_000,
+        );
+        let (mut round, mut told) = (again.unwrap().expect("no drain round started"), 0);
         while told == 0 {
             let ended = carry_out(&cluster, round, None);
             told += usize::from(ended.unreadable().is_some());
             conclude(&cluster, &mut handover, ended, NOW_MS + 1_000_000);
-            let next = handover.round(&torn, &cluster.view, LOSER, &noted, NOW_MS + 1_100_000);
-            round = next.unwrap().expect("it is looked at twice");
+            let next = handover.round(
+                &torn,
+                &cluster.view,
+                FORMER_REPLICA,
+                &noted,
+                NOW_MS + 1_100_000,
+            );
+            round = next.unwrap().expect("the unreadable part was not retried");
         }
         assert_eq!(RangeOwnership::load(store).unwrap(), noted);
     }
 }
 
 #[test]
-fn what_cannot_be_read_and_may_be_well_is_tried_until_it_can_be() {
+fn drain_retries_a_transient_read_error_until_it_clears() {
     let long = "x".repeat(10_000);
     for family in [Family::Records, Family::Values] {
         let mut cluster = Cluster::new();
@@ -426,8 +444,8 @@ fn what_cannot_be_read_and_may_be_well_is_tried_until_it_can_be() {
         let closed = Torn::closed(store, family, &keys);
         let mut handover = Drain::default();
         for now_ms in (NOW_MS..LATER_MS).step_by(10_000) {
-            let round = handover.round(&closed, &cluster.view, LOSER, &noted, now_ms);
-            let round = round.unwrap().expect("it is tried again");
+            let round = handover.round(&closed, &cluster.view, FORMER_REPLICA, &noted, now_ms);
+            let round = round.unwrap().expect("the drain was not retried");
             let ended = carry_out_from(&closed, &cluster, round, None);
             conclude(&cluster, &mut handover, ended, now_ms);
             assert_eq!(RangeOwnership::load(store).unwrap(), noted, "{family:?}");
@@ -444,7 +462,7 @@ fn what_cannot_be_read_and_may_be_well_is_tried_until_it_can_be() {
 }
 
 #[test]
-fn what_cannot_be_read_keeps_nothing_else_from_being_swept() {
+fn unreadable_records_do_not_block_the_sweep_of_others() {
     let cluster = Cluster::new();
     for number in 0..40 {
         cluster.put(1, LWW, &format!("key {number}"), Some("v"));
@@ -468,7 +486,7 @@ fn what_cannot_be_read_keeps_nothing_else_from_being_swept() {
 }
 
 #[test]
-fn an_arc_that_nobody_takes_holds_no_other_one_up() {
+fn blocked_token_range_does_not_delay_the_drain_of_another() {
     let mut cluster = Cluster::new();
     cluster.view.table.halve();
     for partition in 0..2 {
@@ -485,7 +503,7 @@ fn an_arc_that_nobody_takes_holds_no_other_one_up() {
     let keys = [key_in(0), key_in(1)];
     keys.iter()
         .for_each(|key| cluster.put(3, NARROW, key, Some("v")));
-    // What has two owners is now of 4 and 1 in the first half, and of 2 and 1 in the second.
+    // With two replicas, the first half now belongs to nodes 4 and 1, and the second to 2 and 1.
     let noted = settle(&mut cluster, &[&[3, 0, 1], &[1, 0, 3]]);
     assert_eq!(noted.lost.len(), 2, "{noted:?}");
     let store = &cluster.servers[2].1;
@@ -503,7 +521,7 @@ fn an_arc_that_nobody_takes_holds_no_other_one_up() {
     let stuck = storage_key(hash, NARROW, keys[0].as_bytes());
     let left = store.entries(Family::Records).into_iter();
     assert_eq!(left.map(|(key, _)| key).collect::<Vec<_>>(), [stuck]);
-    // It is tried again, and goes as soon as it can.
+    // The blocked range is retried, and drains once node 4 answers.
     let noted = RangeOwnership::load(store).unwrap();
     assert_eq!(noted.lost.len(), 1);
     let round = begin(&cluster, &mut handover, &noted, LATER_MS);
@@ -520,14 +538,14 @@ fn an_arc_that_nobody_takes_holds_no_other_one_up() {
 }
 
 #[test]
-fn who_was_given_up_brings_its_records_but_nothing_that_was_decided_by_ballots() {
+fn node_marked_lost_drains_its_records_but_not_its_registers() {
     for is_gone in [false, true] {
-        check_given_up(is_gone);
+        check_drain_after_accepted_loss(is_gone);
     }
 }
 
-/// Server 3 was given up. `is_gone`: when it comes back it is no member any more.
-fn check_given_up(is_gone: bool) {
+/// The loss of node 3 was accepted. With `is_gone`, it is no longer a member when it returns.
+fn check_drain_after_accepted_loss(is_gone: bool) {
     let mut cluster = Cluster::new();
     cluster.put(3, LWW, "b", Some("here alone"));
     let ballot = Ballot {
@@ -551,7 +569,7 @@ fn check_given_up(is_gone: bool) {
     };
     let changed = Register::unwritten(STRONG, b"s").change((STRONG, b"s"), &turn, &change);
     let NewValue::Is(value) = changed.value else {
-        panic!("it was set");
+        panic!("the change did not set a value");
     };
     let learn = Mutation::Learn(Box::new(Learn {
         bucket: STRONG,
@@ -567,21 +585,24 @@ fn check_given_up(is_gone: bool) {
     let noted = settle(&mut cluster, &[&[0, 1, 3]]);
     if is_gone {
         cluster.view.members.remove(2);
-        // Server 4 stands in its place among the members.
+        // Node 4 now has node 3's index in the member list.
         settle(&mut cluster, &[&[0, 1, 2]]);
     }
     let store = &cluster.servers[2].1;
     store.write(noted.notes()).unwrap();
     let mut handover = Drain::default();
     let round = begin(&cluster, &mut handover, &noted, NOW_MS);
-    // No owner is asked about a register, nor sent one: that would not be answered here.
+    // The drain must neither query nor send a register: `answer` panics on register operations.
     let ended = carry_out(&cluster, round, None);
     conclude(&cluster, &mut handover, ended, NOW_MS);
     for server in [1, 2, 4] {
         let found = cluster.found(server, LWW, "b");
         assert!(matches!(found, Answer::Found(_)), "{server}: {found:?}");
     }
-    assert!(store.entries(Family::Records).is_empty(), "it has gone");
+    assert!(
+        store.entries(Family::Records).is_empty(),
+        "drained records remain"
+    );
     assert_eq!(
         RangeOwnership::load(store).unwrap(),
         RangeOwnership::default()
@@ -589,13 +610,13 @@ fn check_given_up(is_gone: bool) {
 }
 
 #[test]
-fn an_owner_whose_disk_is_full_is_brought_deletes_and_not_all_that_it_lacks() {
+fn replica_with_a_full_disk_is_sent_tombstones_but_no_further_values() {
     let mut cluster = Cluster::new();
     let long = "x".repeat(1 << 20);
     for number in 0..10 {
         cluster.put(3, LWW, &format!("key {number}"), Some(&long));
     }
-    // They come after the first value.
+    // These tombstones sort after the first value.
     for key in ["gone", "gone too"] {
         cluster.put(3, LWW, key, None);
     }

@@ -18,7 +18,7 @@ fn op(sequence: u64) -> OpId {
     }
 }
 
-/// Server 4 copies all that it is to own.
+/// Streams all ranges that node 4 is to own.
 fn copy_all(cluster: &Cluster) {
     let mut copier = Streamer::default();
     cluster.copy(&mut copier, 4);
@@ -26,7 +26,7 @@ fn copy_all(cluster: &Cluster) {
 }
 
 #[test]
-fn a_newcomer_has_the_end_that_was_set_last() {
+fn new_replica_receives_the_latest_expiry() {
     let mut cluster = Cluster::new();
     let origin = Origin {
         stamp: Stamp::at(NOW_MS - 10),
@@ -52,7 +52,7 @@ fn a_newcomer_has_the_end_that_was_set_last() {
     assert_eq!(cluster.found(4, LWW, "k"), Answer::Found(renewed));
 }
 
-/// Four servers that have a bucket of concurrent values besides.
+/// The four-node cluster with an additional `siblings` bucket.
 fn with_siblings() -> Cluster {
     let mut cluster = Cluster::new();
     cluster.view.buckets.push(Bucket {
@@ -76,13 +76,13 @@ fn mint(cluster: &Cluster, server: usize, value: &'static str) {
 }
 
 #[test]
-fn a_newcomer_has_all_concurrent_values_and_knows_their_dots() {
+fn new_replica_receives_all_siblings_with_their_dots() {
     let mut cluster = with_siblings();
     mint(&cluster, 1, "a");
     mint(&cluster, 2, "b");
     let held = |cluster: &Cluster, server: usize| match cluster.found(server, SIBLINGS, "k") {
         Answer::Siblings(found) => Siblings::unseal(SIBLINGS, &KEY, &found.record).unwrap(),
-        other => panic!("server {server}: {other:?}"),
+        other => panic!("node {server}: {other:?}"),
     };
     let both = held(&cluster, 1).merge(&held(&cluster, 2));
     assert_eq!(both.iter().len(), 2);
@@ -98,7 +98,7 @@ fn ballot(number: u64) -> Ballot {
     }
 }
 
-/// What the round of this ballot makes of the unwritten key.
+/// The register that a round with this ballot produces from the unwritten key.
 fn accepted(number: u64, value: &str) -> Learn {
     let value = Bytes::copy_from_slice(value.as_bytes());
     let turn = Turn {
@@ -130,7 +130,7 @@ fn learn(cluster: &Cluster, server: usize, number: u64, value: &str) {
 }
 
 #[test]
-fn what_was_accepted_with_a_reserved_ballot_is_sent_once() {
+fn register_accepted_with_a_reserved_ballot_is_streamed_once() {
     let mut cluster = Cluster::new();
     let made = accepted(5, "v");
     let accept = Accept {
@@ -153,7 +153,7 @@ fn what_was_accepted_with_a_reserved_ballot_is_sent_once() {
 }
 
 #[test]
-fn a_newcomer_has_what_was_accepted_last_though_it_has_promised_more() {
+fn new_replica_receives_the_last_accepted_value_despite_a_higher_promise() {
     let mut cluster = Cluster::new();
     learn(&cluster, 1, 5, "old");
     learn(&cluster, 2, 7, "new");
@@ -173,7 +173,10 @@ fn a_newcomer_has_what_was_accepted_last_though_it_has_promised_more() {
         panic!("{:?}", read.answers)
     };
     assert_eq!(promise.promised, ballot(9));
-    let shown = promise.accepted.clone().expect("it was copied");
+    let shown = promise
+        .accepted
+        .clone()
+        .expect("the accepted value was not streamed");
     assert_eq!(
         (shown.ballot, shown.value),
         (ballot(7), Some(Bytes::from("new")))
@@ -181,12 +184,12 @@ fn a_newcomer_has_what_was_accepted_last_though_it_has_promised_more() {
 }
 
 #[test]
-fn what_an_owner_finds_damaged_while_it_tells_a_page_is_known_there() {
+fn source_reports_corruption_that_it_finds_while_serving_a_page() {
     for (asks, bucket, family) in [
         (4, LWW, Family::Records),
         (4, LWW, Family::Values),
         (4, STRONG, Family::Values),
-        // It stays, so it has something to compare.
+        // Node 1 remains a replica, so it has records to compare.
         (1, SIBLINGS, Family::Records),
     ] {
         let mut cluster = with_siblings();

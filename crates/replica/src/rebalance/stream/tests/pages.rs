@@ -5,7 +5,7 @@ use crate::rebalance::page::stored;
 use crate::storage::{Batch, Slice, Span};
 use std::cell::Cell;
 
-/// A store that counts the entries that are looked at, and the values that are read.
+/// A store that counts the entries scanned and the values read.
 pub(super) struct Counted<'a>(
     pub(super) &'a MemoryStore,
     pub(super) Cell<usize>,
@@ -36,7 +36,7 @@ impl Store for Counted<'_> {
 }
 
 #[test]
-fn a_page_of_long_values_looks_at_few_entries_that_it_does_not_tell() {
+fn page_of_large_values_scans_few_entries_that_it_does_not_return() {
     let mut cluster = Cluster::new();
     let long = "x".repeat(10_000);
     for number in 0..300 {
@@ -70,7 +70,7 @@ fn a_page_of_long_values_looks_at_few_entries_that_it_does_not_tell() {
 }
 
 #[test]
-fn a_damaged_value_is_read_once_and_takes_no_more_memory_than_another() {
+fn corrupt_value_is_read_only_once() {
     let cluster = Cluster::new();
     cluster.put(1, LWW, "k", Some(&"x".repeat(10_000)));
     let store = &cluster.servers[0].1;
@@ -83,7 +83,7 @@ fn a_damaged_value_is_read_once_and_takes_no_more_memory_than_another() {
 }
 
 #[test]
-fn who_cannot_read_what_it_has_asks_for_all_of_it() {
+fn node_with_an_unreadable_range_requests_it_without_a_digest() {
     let mut cluster = Cluster::new();
     cluster.open(&[0, 1, 3]);
     let mut copier = Streamer::default();

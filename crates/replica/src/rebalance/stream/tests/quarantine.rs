@@ -38,8 +38,8 @@ fn write(cluster: &Cluster, server: usize, record: &Record) {
     assert!(matches!(answers[..], [Answer::Written(_)]), "{answers:?}");
 }
 
-/// Server 4 keeps something, and sets it aside.
-fn set_aside(cluster: &Cluster, bucket: u32, kept: Mutation) {
+/// Stores a hint on node 4 and quarantines it.
+fn quarantine_hint(cluster: &Cluster, bucket: u32, kept: Mutation) {
     let key = storage_key(cluster.view.hash(bucket, &KEY), bucket, &KEY);
     cluster.decide(4, &[kept, Mutation::Task(Task::SetAside { key })]);
     assert_eq!(tally(cluster).aside, 1);
@@ -59,8 +59,8 @@ fn tally(cluster: &Cluster) -> Tally {
     Tally::of(&cluster.servers[3].1).unwrap()
 }
 
-/// Server 4 looks at what it has set aside, and does what comes of it.
-fn look(cluster: &Cluster, review: &mut QuarantineReview, silent: Option<NodeId>) {
+/// Runs one review of node 4's quarantined hints and applies the resulting tasks.
+fn run_review(cluster: &Cluster, review: &mut QuarantineReview, silent: Option<NodeId>) {
     let round = review
         .round(&cluster.servers[3].1, &cluster.view, NOW_MS)
         .unwrap();
@@ -70,41 +70,41 @@ fn look(cluster: &Cluster, review: &mut QuarantineReview, silent: Option<NodeId>
 }
 
 #[test]
-fn what_an_owner_still_has_the_others_get_and_its_keeper_lets_go() {
+fn hint_that_a_replica_still_has_is_delivered_and_dropped() {
     let cluster = Cluster::new();
     let old = record(NOW_MS - 1);
     write(&cluster, 1, &old);
     write(&cluster, 2, &record(NOW_MS));
-    set_aside(&cluster, LWW, hint(&[3], &old));
+    quarantine_hint(&cluster, LWW, hint(&[3], &old));
     let mut review = QuarantineReview::default();
     for away in 1..=3 {
-        look(&cluster, &mut review, Some(NodeId(away)));
-        assert_eq!(tally(&cluster).aside, 1, "server {away} may not have it");
+        run_review(&cluster, &mut review, Some(NodeId(away)));
+        assert_eq!(tally(&cluster).aside, 1, "node {away} may lack the record");
         assert!(matches!(cluster.found(3, LWW, "k"), Answer::Absent(_)));
     }
-    look(&cluster, &mut review, None);
+    run_review(&cluster, &mut review, None);
     assert_eq!(cluster.found(3, LWW, "k"), Answer::Found(old));
     assert_eq!(tally(&cluster), Tally::default());
 }
 
 #[test]
-fn what_no_owner_has_any_more_is_not_brought_back_and_goes_with_the_next_write() {
+fn hint_that_no_replica_has_is_withheld_until_a_write_supersedes_it() {
     let cluster = Cluster::new();
-    set_aside(&cluster, LWW, hint(&[1, 2, 3], &record(NOW_MS - 1)));
+    quarantine_hint(&cluster, LWW, hint(&[1, 2, 3], &record(NOW_MS - 1)));
     let mut review = QuarantineReview::default();
-    look(&cluster, &mut review, None);
+    run_review(&cluster, &mut review, None);
     assert_eq!(tally(&cluster).aside, 1);
     for server in 1..=3 {
         let found = cluster.found(server, LWW, "k");
         assert!(matches!(found, Answer::Absent(_)), "{found:?}");
         write(&cluster, server, &record(NOW_MS));
     }
-    look(&cluster, &mut review, None);
+    run_review(&cluster, &mut review, None);
     assert_eq!(tally(&cluster), Tally::default());
 }
 
 #[test]
-fn concurrent_values_that_no_owner_has_are_brought_to_all() {
+fn sibling_that_no_replica_has_is_delivered_to_all_replicas() {
     let mut cluster = Cluster::new();
     cluster.view.buckets.push(Bucket {
         mode: Mode::Siblings,
@@ -119,8 +119,8 @@ fn concurrent_values_that_no_owner_has_are_brought_to_all() {
         again: true,
         owners: (1..=3).map(NodeId).collect(),
     };
-    set_aside(&cluster, SIBLINGS, Mutation::Mint(mint));
-    look(&cluster, &mut QuarantineReview::default(), None);
+    quarantine_hint(&cluster, SIBLINGS, Mutation::Mint(mint));
+    run_review(&cluster, &mut QuarantineReview::default(), None);
     for server in 1..=3 {
         let found = cluster.found(server, SIBLINGS, "k");
         assert!(matches!(found, Answer::Siblings(_)), "{found:?}");
@@ -129,11 +129,11 @@ fn concurrent_values_that_no_owner_has_are_brought_to_all() {
 }
 
 #[test]
-fn what_was_set_aside_goes_with_its_bucket() {
+fn quarantined_hint_is_dropped_with_its_bucket() {
     let mut cluster = Cluster::new();
-    set_aside(&cluster, LWW, hint(&[3], &record(NOW_MS)));
+    quarantine_hint(&cluster, LWW, hint(&[3], &record(NOW_MS)));
     cluster.view.buckets.retain(|bucket| bucket.number != LWW);
-    look(&cluster, &mut QuarantineReview::default(), None);
+    run_review(&cluster, &mut QuarantineReview::default(), None);
     assert_eq!(tally(&cluster), Tally::default());
 }
 
@@ -151,8 +151,8 @@ fn is_dropped(late: &Record, held: &[&Record], silent: Option<NodeId>) -> bool {
     for (server, record) in (1..).zip(held) {
         write(&cluster, server, record);
     }
-    set_aside(&cluster, LWW, hint(&[3], late));
-    look(&cluster, &mut QuarantineReview::default(), silent);
+    quarantine_hint(&cluster, LWW, hint(&[3], late));
+    run_review(&cluster, &mut QuarantineReview::default(), silent);
     tally(&cluster) == Tally::default()
 }
 
@@ -202,10 +202,10 @@ fn a_discard_spares_a_write_that_arrived_after_the_listing() {
     };
     cluster.decide(4, &[hint(&[2, 3], &record(40))]);
     assert_eq!(listed(), [], "a pending hint is not listed");
-    set_aside(&cluster, LWW, hint(&[3], &record(50)));
+    quarantine_hint(&cluster, LWW, hint(&[3], &record(50)));
     let first = listed();
     let (overtaken, _) = operator::discard(store, &first).unwrap();
-    set_aside(&cluster, LWW, hint(&[3], &record(60)));
+    quarantine_hint(&cluster, LWW, hint(&[3], &record(60)));
     assert_eq!(operator::discard(store, &first), Ok((Vec::new(), 1)));
     run(overtaken);
     assert_eq!(may_leave(store), Ok(false));

@@ -9,14 +9,14 @@ use annulet_protocol::siblings::Siblings;
 
 const SIBLINGS: u32 = 4;
 
-/// The most that an owner is asked at once.
+/// The largest number of operations that the round sends to one replica.
 fn most(round: &Round) -> usize {
     let counts = round.questions().map(|(_, operations)| operations.len());
     counts.max().unwrap_or(0)
 }
 
 #[test]
-fn a_round_has_many_records_but_fewer_of_concurrent_values() {
+fn drain_round_holds_fewer_siblings_records_than_lww_records() {
     for (bucket, expected) in [(LWW, ROUND_MAX), (SIBLINGS, 128)] {
         let mut cluster = Cluster::new();
         cluster.view.buckets.push(Bucket {
@@ -51,13 +51,13 @@ fn a_round_has_many_records_but_fewer_of_concurrent_values() {
         assert_eq!(found, expected);
         assert!(
             store.entries(Family::Records).is_empty(),
-            "none was left out"
+            "some records were not drained"
         );
     }
 }
 
 #[test]
-fn a_long_arc_that_nobody_takes_keeps_no_other_one_waiting() {
+fn large_blocked_token_range_does_not_starve_another() {
     let mut cluster = Cluster::new();
     cluster.view.table.halve();
     for partition in 0..2 {
@@ -66,7 +66,7 @@ fn a_long_arc_that_nobody_takes_keeps_no_other_one_waiting() {
     for number in 0..3 * ROUND_MAX {
         cluster.put(3, NARROW, &format!("key {number}"), Some("v"));
     }
-    // What has two owners is now of 4 and 1 in the first half, and of 2 and 1 in the second.
+    // With two replicas, the first half now belongs to nodes 4 and 1, and the second to 2 and 1.
     let noted = settle(&mut cluster, &[&[3, 0, 1], &[1, 0, 3]]);
     let store = &cluster.servers[2].1;
     store.write(noted.notes()).unwrap();
@@ -85,8 +85,15 @@ fn a_long_arc_that_nobody_takes_keeps_no_other_one_waiting() {
     (0..3).for_each(|_| _ = pass(Some(NodeId(4))));
     assert_eq!(RangeOwnership::load(store).unwrap().lost, noted.lost[..1]);
     let rest = pass(None);
-    assert!(rest < ROUND_MAX, "it goes on where it was: {rest}");
-    assert_eq!(pass(None), ROUND_MAX, "and looks at the others again");
+    assert!(
+        rest < ROUND_MAX,
+        "the drain did not resume at its cursor: {rest}"
+    );
+    assert_eq!(
+        pass(None),
+        ROUND_MAX,
+        "the skipped records were not retried"
+    );
     assert_eq!(
         RangeOwnership::load(store).unwrap(),
         RangeOwnership::default()
@@ -94,7 +101,7 @@ fn a_long_arc_that_nobody_takes_keeps_no_other_one_waiting() {
 }
 
 #[test]
-fn who_did_not_answer_is_passed_over_for_a_while_where_the_others_do() {
+fn unreachable_replica_is_skipped_for_a_while_if_the_rest_are_a_quorum() {
     for (bucket, soon, later) in [
         (LWW, &[1, 2][..], &[1, 2, 4][..]),
         (NARROW, &[1, 4], &[1, 4]),
