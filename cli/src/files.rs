@@ -181,9 +181,9 @@ mod tests {
     use std::os::unix::net::UnixListener;
 
     #[test]
-    fn a_file_stays_where_its_successor_cannot_be_written() {
+    fn failed_overwrite_keeps_the_old_file() {
         let folder = tempfile::tempdir().unwrap();
-        // The name of the new file would be too long.
+        // The name of the temporary file would be too long.
         let path = folder.path().join("k".repeat(255));
         write_new(&path, "old", Access::Private, false).unwrap();
         assert!(write_new(&path, "new", Access::Private, true).is_err());
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_take_its_place_leaves_nothing_beside_it() {
+    fn failed_replace_leaves_no_temporary_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("session");
         std::fs::create_dir(&path).unwrap();
@@ -200,11 +200,11 @@ mod tests {
     }
 
     #[test]
-    fn what_another_command_writes_beside_a_file_is_left_alone() {
+    fn replace_leaves_temporary_files_of_other_commands_alone() {
         let folder = tempfile::tempdir().unwrap();
         let beside = |name: String| folder.path().join(name);
         let path = beside("session".into());
-        // In another container, it may have the id of this process.
+        // A command in another container may have the same process id.
         let others = [0, std::process::id()].map(|number| beside(format!("session.{number}.new")));
         for other in &others {
             std::fs::write(other, "other").unwrap();
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn only_files_are_replaced() {
+    fn replace_follows_symlinks_and_rejects_special_files() {
         let folder = tempfile::tempdir().unwrap();
         let [file, link, socket] = ["file", "link", "socket"].map(|name| folder.path().join(name));
         std::fs::write(&file, "old").unwrap();

@@ -291,32 +291,32 @@ mod tests {
     }
 
     #[test]
-    fn a_state_is_of_one_process_at_a_time() {
+    fn state_file_is_locked_exclusively() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("state.json");
         let open = || StateFile::open_alone::<Vec<u64>>(&path, of("b"));
         let (state, _) = open().unwrap();
         state.begin(&[0]).unwrap();
         let Err(refused) = open() else {
-            panic!("two at once");
+            panic!("the state file was opened twice");
         };
         assert!(refused.to_string().contains("in use"), "{refused}");
         drop(state);
         let (state, done) = open().unwrap();
-        assert_eq!(done, Some(vec![0]), "as after a stop");
+        assert_eq!(done, Some(vec![0]), "the saved progress should be resumed");
         state.remove().unwrap();
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
     }
 
     #[test]
-    fn a_state_is_kept_until_everything_is_done() {
+    fn state_file_keeps_progress_until_it_is_removed() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("state.json");
         let (mut state, done) = open(&path, "b").unwrap();
         assert_eq!(done, None);
         state.begin(&[0]).unwrap();
         assert_eq!(open(&path, "b").unwrap().1, Some(vec![0]));
-        assert!(state.is_due(), "the first step is remembered at once");
+        assert!(state.is_due(), "the first step should be saved immediately");
         save(&mut state, &[1, 2]).unwrap();
         assert!(!state.is_due());
         save(&mut state, &[3]).unwrap();
@@ -325,11 +325,11 @@ mod tests {
         assert_eq!(done, Some(vec![3]));
         state.remove().unwrap();
         let left = std::fs::read_dir(folder.path()).unwrap().count();
-        assert_eq!(left, 0, "nothing is left behind");
+        assert_eq!(left, 0, "a file was left behind");
     }
 
     #[test]
-    fn what_a_state_does_not_belong_to_is_named() {
+    fn mismatched_state_file_error_names_the_differing_field() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("state.json");
         let (mut state, _) = open(&path, "carts").unwrap();
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_state_is_neither_believed_nor_overwritten() {
+    fn invalid_state_file_is_rejected_and_not_overwritten() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("data.jsonl");
         for text in [
@@ -365,19 +365,19 @@ mod tests {
     }
 
     #[test]
-    fn a_state_that_cannot_be_written_leaves_the_old_one() {
+    fn failed_save_keeps_the_previous_state() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("state.json");
         let (mut state, _) = open(&path, "b").unwrap();
         save(&mut state, &[1]).unwrap();
-        // Where the new file would be is a folder.
+        // A directory blocks the path of the temporary file.
         std::fs::create_dir(folder.path().join("state.json.new")).unwrap();
         assert_eq!(save(&mut state, &[2]).unwrap_err().exit(), Exit::Failed);
         assert_eq!(open(&path, "b").unwrap().1, Some(vec![1]));
     }
 
     #[test]
-    fn a_state_that_would_be_in_the_way_is_refused() {
+    fn state_path_that_overlaps_the_data_path_is_rejected() {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
         std::fs::create_dir_all(at("data/deep")).unwrap();
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slash_at_the_end_of_a_path_does_not_matter() {
+    fn trailing_slash_in_a_path_is_ignored() {
         assert_eq!(path_in_state(Path::new("/a/b/")), "/a/b");
         assert_eq!(
             path_in_state(Path::new("b/")),

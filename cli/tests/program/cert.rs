@@ -1,4 +1,4 @@
-//! `annulet cert`: what stands in the files, and who may read them.
+//! `annulet cert`: the contents and permissions of the files that it writes.
 
 use crate::support::Place;
 use std::os::unix::fs::PermissionsExt;
@@ -14,7 +14,7 @@ fn place_with_authority() -> Place {
     place
 }
 
-/// Calls `check` with a certificate of the place.
+/// Calls `check` with the certificate in the file `name`.
 fn with_certificate(place: &Place, name: &str, check: impl FnOnce(&X509Certificate<'_>)) {
     let file = std::fs::read(place.path(name)).unwrap();
     let pem = Pem::iter_from_buffer(&file).next().unwrap().unwrap();
@@ -35,7 +35,7 @@ fn names(certificate: &X509Certificate<'_>) -> Vec<String> {
 }
 
 #[test]
-fn an_authority_names_its_cluster_and_may_sign() {
+fn ca_names_its_cluster_and_can_sign_certificates() {
     let place = place_with_authority();
     with_certificate(&place, "certs/ca.pem", |ca| {
         assert!(ca.is_ca());
@@ -45,7 +45,7 @@ fn an_authority_names_its_cluster_and_may_sign() {
 }
 
 #[test]
-fn a_certificate_carries_its_role_and_a_servers_its_hosts() {
+fn certificates_carry_their_role_and_peer_certificates_their_hosts() {
     let place = place_with_authority();
     let hosts = ["--host", "db1.example", "--host", "10.0.0.7"];
     place
@@ -81,14 +81,14 @@ fn a_certificate_carries_its_role_and_a_servers_its_hosts() {
         assert_eq!(curve, "1.2.840.10045.3.1.7", "the key is on P-256");
         let validity = client.validity();
         let seconds = validity.not_after.timestamp() - validity.not_before.timestamp();
-        // From an hour ago, since clocks differ.
+        // Validity starts an hour early, to allow for clock skew.
         assert_eq!(seconds, 30 * 24 * 60 * 60 + 60 * 60);
         assert!(validity.is_valid());
     });
 }
 
 #[test]
-fn no_certificate_outlives_its_authority() {
+fn no_certificate_outlives_its_ca() {
     let place = Place::new();
     place.run(&["cert", "ca", "--days", "10"]).expect(0);
     place
@@ -102,7 +102,7 @@ fn no_certificate_outlives_its_authority() {
 }
 
 #[test]
-fn keys_are_for_their_owner_only() {
+fn private_keys_are_readable_only_by_their_owner() {
     let place = place_with_authority();
     place.run(&["cert", "client", "ann"]).expect(0);
     for name in ["ca", "ann"] {
@@ -147,7 +147,7 @@ fn nothing_is_replaced_without_force() {
 }
 
 #[test]
-fn nobody_is_told_to_replace_an_authority() {
+fn advice_discourages_replacing_a_ca() {
     let place = place_with_authority();
     let to_do = |args: &[&str]| {
         let refused = place.run(args).expect(2);
@@ -155,14 +155,14 @@ fn nobody_is_told_to_replace_an_authority() {
         to_do.to_owned()
     };
     assert!(to_do(&["cert", "ca"]).contains("with --force its key is lost"));
-    // As on a server: the key is kept elsewhere.
+    // As on a node, where the CA's key is kept on another machine.
     std::fs::remove_file(place.path("certs/ca.key")).unwrap();
     let elsewhere = to_do(&["cert", "admin", "ann"]);
     assert!(elsewhere.contains("on the machine that has the CA's key"));
 }
 
 #[test]
-fn names_and_hosts_that_cannot_be_are_refused() {
+fn invalid_names_and_hosts_are_rejected() {
     let place = place_with_authority();
     for args in [
         &["cert", "client", "a/b"][..],
@@ -175,11 +175,11 @@ fn names_and_hosts_that_cannot_be_are_refused() {
         place.run(args).expect(2);
     }
     let files = std::fs::read_dir(place.path("certs")).unwrap();
-    assert_eq!(files.count(), 2, "only the authority's files are there");
+    assert_eq!(files.count(), 2, "only the CA's files should exist");
 }
 
 #[test]
-fn json_says_where_the_files_are() {
+fn json_output_has_the_cluster_role_and_file_paths() {
     let place = place_with_authority();
     let object = place
         .run(&["cert", "client", "ann", "--json"])
@@ -199,12 +199,12 @@ fn json_says_where_the_files_are() {
     assert_ne!(
         drawn("one"),
         drawn("two"),
-        "each cluster has an id of its own"
+        "two CAs got the same cluster id"
     );
 }
 
 #[test]
-fn the_key_of_another_ca_issues_nothing_and_a_bundle_is_searched_for_its_own() {
+fn ca_key_must_match_a_certificate_in_the_ca_bundle() {
     let place = place_with_authority();
     let next = [
         "cert",

@@ -1,4 +1,4 @@
-//! `annulet init`, and how the servers that it configures found, join and rejoin their cluster.
+//! `annulet init`, and how the nodes that it configures found, join and rejoin their cluster.
 
 mod expiry;
 mod lost_disks;
@@ -14,7 +14,7 @@ use std::process::Command;
 
 const FOUNDS: &str = "founding the cluster";
 
-/// Servers of `annulet init`. They are numbered by address, so the first one founds the cluster.
+/// Nodes of `annulet init`. They are numbered by address, so the first one founds the cluster.
 struct Servers {
     running: Vec<Option<Running>>,
     addresses: Vec<String>,
@@ -91,7 +91,7 @@ impl Servers {
         self.running[server].as_ref().unwrap().signal(name);
     }
 
-    /// The log of the server's latest start.
+    /// The log of the node's latest start.
     fn log(&self, server: usize) -> String {
         std::fs::read_to_string(self.place.path(&format!("{server}.log"))).unwrap()
     }
@@ -105,7 +105,7 @@ impl Servers {
         self.place.run(args)
     }
 
-    /// Waits until the cluster is healthy with all servers, and returns their ids.
+    /// Waits until the cluster is healthy with all nodes, and returns their ids.
     #[track_caller]
     fn await_healthy(&self) -> Vec<String> {
         let nodes = format!("--nodes={}", self.addresses.len());
@@ -141,7 +141,7 @@ impl Servers {
 }
 
 #[test]
-fn init_writes_the_settings_of_each_server_and_keeps_keys_private() {
+fn init_writes_the_settings_of_each_node_and_keeps_keys_private() {
     let place = Place::new();
     let flags = ["--zone", "B:7400=rack \"2\"", "--capacity", "b=3"];
     place
@@ -204,7 +204,7 @@ fn init_writes_nothing_if_its_input_is_invalid() {
 }
 
 #[test]
-fn servers_found_one_cluster_once_all_have_started() {
+fn nodes_form_one_cluster_once_all_have_started() {
     let mut servers = Servers::new(3);
     let wait = ["cluster", "status", "--json", "--wait", "--timeout"];
     let waiting = Running::start(servers.place.command(&[&wait[..], &["60"]].concat()));
@@ -227,7 +227,7 @@ fn servers_found_one_cluster_once_all_have_started() {
 }
 
 #[test]
-fn a_server_runs_from_the_environment_alone() {
+fn node_can_be_configured_by_environment_variables_alone() {
     let servers = Servers::new(1);
     let (address, config) = (
         &servers.addresses[0],

@@ -1,5 +1,5 @@
-//! `scan`, `export` and `import` against a real local cluster: everything comes back as it was,
-//! also where the program is killed in the middle or servers are away for a while.
+//! `scan`, `export` and `import` against a real local cluster. Data survives a round trip, even if
+//! the CLI is killed midway or nodes are temporarily down.
 
 use crate::support::{Dev, Done, Place, signal, wait_until};
 use base64::Engine as _;
@@ -15,7 +15,7 @@ use std::process::Stdio;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 #[test]
-fn a_scan_gives_every_key_once_and_ends_where_it_is_told() {
+fn scan_returns_every_key_once_and_honors_limit_and_cursor() {
     let dev = Dev::start();
     assert!(dev.run(&["scan"]).expect(0).stdout.is_empty());
     let pairs: Vec<String> = (0..3_000)
@@ -86,7 +86,7 @@ fn scan_as_json(dev: &Dev) {
 }
 
 #[test]
-fn concurrent_values_are_exported_one_by_one_and_stand_side_by_side_again() {
+fn siblings_are_exported_individually_and_imported_as_siblings() {
     let dev = Dev::start();
     for name in ["carts", "again"] {
         let create = ["bucket", "create", name, "--mode", "siblings"];
@@ -101,11 +101,15 @@ fn concurrent_values_are_exported_one_by_one_and_stand_side_by_side_again() {
     assert_eq!(expire, [true, false], "{lines:?}");
     let import = ["import", "--bucket", "again", "carts.jsonl"];
     dev.run(&import).expect(0);
-    assert_eq!(exported(&dev, "again"), lines, "each keeps its own end");
+    assert_eq!(
+        exported(&dev, "again"),
+        lines,
+        "each sibling keeps its expiry"
+    );
     let got = dev.run(&["--json", "scan", "--bucket", "again"]).expect(0);
     let pages = got.objects();
     let entry = &pages[0]["entries"][0];
-    assert_eq!(entry["value"], Value::Null, "neither is the value");
+    assert_eq!(entry["value"], Value::Null, "siblings have no single value");
     let siblings = entry["siblings"].as_array().unwrap();
     let mut siblings: Vec<_> = siblings.iter().map(|one| one.as_str().unwrap()).collect();
     siblings.sort_unstable();
@@ -127,7 +131,7 @@ fn concurrent_values_are_exported_one_by_one_and_stand_side_by_side_again() {
     assert!(left_out.stderr.contains("2 concurrent"), "{left_out:?}");
 }
 
-/// Exports a bucket to a file of its name, and gives the lines in order of keys and values.
+/// Exports a bucket to a file of the same name, and returns the sorted lines.
 fn exported(dev: &Dev, bucket: &str) -> Vec<String> {
     let file = format!("{bucket}.jsonl");
     dev.run(&["export", "--bucket", bucket, &file]).expect(0);
@@ -138,7 +142,7 @@ fn exported(dev: &Dev, bucket: &str) -> Vec<String> {
 }
 
 #[test]
-fn long_tier_servers_that_are_away_only_make_it_slower_until_patience_ends() {
+fn long_tier_transfers_retry_while_nodes_are_down_and_can_be_resumed() {
     let dev = Dev::start();
     let lines: String = (0..3_000)
         .map(|i| format!("{}\n", json!({ "key": format!("k{i}"), "value": "v" })))
@@ -187,11 +191,11 @@ fn long_tier_servers_that_are_away_only_make_it_slower_until_patience_ends() {
     assert_eq!(Done::of(patient).expect(0).text().lines().count(), 3_000);
 }
 
-/// Keys, with values and when they expire.
+/// The value and expiry time of each key.
 type Records = BTreeMap<Vec<u8>, (Vec<u8>, Option<u64>)>;
 
 #[test]
-fn long_tier_records_come_back_as_they_were_although_the_program_is_killed() {
+fn long_tier_records_round_trip_although_the_cli_is_killed() {
     let dev = Dev::start();
     let records = records();
     let lines: String = records.iter().map(line).collect();
@@ -274,7 +278,7 @@ fn records() -> Records {
             _ => bytes(&mut random, 300),
         };
         let value = match number % 2_000 {
-            // Too long to come along with its key.
+            // Too large to be returned inline with its key.
             7 => [value, vec![0xfe; 70_000]].concat(),
             8 => ",\"\n".repeat(30_000).into_bytes(),
             _ => value,
@@ -291,7 +295,7 @@ fn records() -> Records {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "a record of a test expires some time from now"
+    reason = "test records expire relative to the current time"
 )]
 fn now_ms() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
@@ -304,7 +308,7 @@ fn bytes(random: &mut ChaCha8Rng, most: usize) -> Vec<u8> {
     bytes
 }
 
-/// A record as a line that import reads, written without the program's help.
+/// Formats a record as an import line, independently of the CLI's encoder.
 fn line((key, (value, expires_at_ms)): (&Vec<u8>, &(Vec<u8>, Option<u64>))) -> String {
     let mut object = json!({});
     for (name, bytes) in [("key", key), ("value", value)] {
@@ -332,12 +336,12 @@ fn read_lines(path: &Path) -> Records {
         };
         let record = (bytes("value"), object["expires_at_ms"].as_u64());
         let twice = records.insert(bytes("key"), record);
-        assert!(twice.is_none(), "{line} comes twice");
+        assert!(twice.is_none(), "duplicate key in {line}");
     }
     records
 }
 
-/// Every byte is the same, and every time of expiry.
+/// Asserts that all keys, values and expiry times are equal.
 #[track_caller]
 fn assert_same(got: &Records, expected: &Records) {
     assert_eq!(got.len(), expected.len());
@@ -346,8 +350,8 @@ fn assert_same(got: &Records, expected: &Records) {
     }
 }
 
-/// Starts the program and kills it as soon as its state shows progress: this value in it, which is
-/// nothing at the start. Where it was faster, everything is done again.
+/// Starts the CLI and kills it as soon as the state file's field at the path `progress` is neither
+/// null nor zero. Starts over if the command finishes first.
 #[track_caller]
 fn killed_half_way(place: &Place, args: &[&str], progress: &[&str]) {
     let state = place.path("state");
@@ -362,7 +366,10 @@ fn killed_half_way(place: &Place, args: &[&str], progress: &[&str]) {
         if has_progress(&state, progress) {
             return;
         }
-        assert!(!state.exists(), "it did not end well");
+        assert!(
+            !state.exists(),
+            "the command exited and left its state file"
+        );
         if args[0] == "export" {
             let path = place.path(args[1]);
             std::fs::remove_file(&path)
@@ -370,14 +377,14 @@ fn killed_half_way(place: &Place, args: &[&str], progress: &[&str]) {
                 .unwrap();
         }
     }
-    panic!("{args:?} is never half way");
+    panic!("{args:?} always finished before it could be killed");
 }
 
 fn has_progress(state: &Path, progress: &[&str]) -> bool {
     let Ok(text) = std::fs::read_to_string(state) else {
         return false;
     };
-    let state: Value = serde_json::from_str(&text).expect("a state is written at once");
+    let state: Value = serde_json::from_str(&text).expect("the state file is written atomically");
     let mut value = &state["done"];
     for name in progress {
         value = &value[name];
@@ -386,7 +393,7 @@ fn has_progress(state: &Path, progress: &[&str]) -> bool {
 }
 
 #[test]
-fn long_tier_files_come_back_as_they_were_although_the_program_is_killed() {
+fn long_tier_files_round_trip_although_the_cli_is_killed() {
     let dev = Dev::start();
     let files = files();
     let source = dev.place.path("source");
@@ -426,7 +433,7 @@ fn long_tier_files_come_back_as_they_were_although_the_program_is_killed() {
     hostile_keys(&dev);
 }
 
-/// Paths of files, and what is in them.
+/// File contents by path.
 type Files = BTreeMap<String, Vec<u8>>;
 
 /// 1,000 files of 0 bytes to 1 MiB, and some longer ones.
@@ -475,8 +482,8 @@ fn read_files(folder: &Path, prefix: &str, into: &mut Files) {
     }
 }
 
-/// Keys that would lead out of the folder are left out and told; nothing else happens. Which of two
-/// keys that clash is left out is up to their hashes.
+/// Keys that would escape the directory are skipped and reported, with no other effect. Of two
+/// conflicting keys, their hashes determine which is skipped.
 fn hostile_keys(dev: &Dev) {
     let outside = dev.place.path("outside");
     let keys = [
@@ -518,9 +525,9 @@ fn hostile_keys(dev: &Dev) {
 }
 
 #[test]
-fn a_backup_is_replaced_by_a_whole_one_only() {
+fn export_replaces_a_file_only_when_it_completes() {
     let dev = Dev::start();
-    // An owner that is asked alone may lack something: for a backup a majority is.
+    // A single replica may be stale, so an export reads a quorum despite the bucket's default.
     dev.run(&["bucket", "set", "default", "--read", "one"])
         .expect(0);
     dev.run(&["put", "k", "v"]).expect(0);
@@ -538,11 +545,14 @@ fn a_backup_is_replaced_by_a_whole_one_only() {
     dev.run(&failing).expect(3);
     assert_eq!(backup(), after);
     let beside = dev.place.path("b.jsonl.annulet-new");
-    assert!(!beside.exists(), "nothing is left of what failed");
+    assert!(
+        !beside.exists(),
+        "the failed export left its temporary file"
+    );
 }
 
 #[test]
-fn of_two_rows_with_one_key_the_later_stays_in_a_strong_bucket_too() {
+fn last_row_of_a_duplicate_key_wins_in_a_strong_bucket() {
     let dev = Dev::start();
     let line = |key: u32, value: &str| {
         let entry = json!({ "key": format!("k{key}"), "value": value });
@@ -570,7 +580,7 @@ fn of_two_rows_with_one_key_the_later_stays_in_a_strong_bucket_too() {
 }
 
 #[test]
-fn an_import_does_not_go_on_in_a_bucket_that_was_made_anew() {
+fn import_does_not_resume_into_a_recreated_bucket() {
     let dev = Dev::start();
     let create = ["bucket", "create", "carts", "--mode", "lww"];
     dev.run(&create).expect(0);
@@ -581,18 +591,18 @@ fn an_import_does_not_go_on_in_a_bucket_that_was_made_anew() {
     dev.run(&import).expect(3);
     dev.run(&["bucket", "delete", "carts"]).expect(0);
     dev.run(&create).expect(0);
-    // Else the first row would be taken for stored. A server may hear a moment later that the name
-    // is another bucket's now.
+    // Resuming would treat the first row as already stored. A node may learn a moment later that
+    // the name now belongs to another bucket.
     let differs = "bucket_number was 2 and is 3";
     wait_until(|| dev.run(&import).stderr.contains(differs));
 }
 
 #[test]
-fn an_import_that_goes_on_puts_no_value_beside_itself() {
+fn resumed_import_creates_no_duplicate_siblings() {
     let dev = Dev::start();
     dev.run(&["bucket", "create", "carts", "--mode", "siblings"])
         .expect(0);
-    // Each key has two values that stand side by side, of which one expires.
+    // Each key has two siblings, of which one expires.
     let values = |number| {
         let key = format!("k{number}");
         let brief = json!({ "key": key, "value": "v", "expires_at_ms": 4_102_444_800_000_u64 });

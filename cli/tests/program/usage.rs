@@ -1,11 +1,11 @@
-//! What needs no cluster: wrong arguments, missing profiles, broken files.
+//! Tests that need no cluster: invalid arguments, missing profiles and malformed files.
 
 use crate::support::{Place, listen, signal, wait_until};
 use std::cell::RefCell;
 use std::process::Stdio;
 
 #[test]
-fn a_command_line_that_cannot_be_ends_with_2_and_says_what_is_wrong() {
+fn invalid_command_line_exits_with_2_and_explains_the_error() {
     let place = Place::new();
     place.write("rows.csv", "id,name\n1,a\n");
     place.write("rows.txt", "");
@@ -18,7 +18,7 @@ fn a_command_line_that_cannot_be_ends_with_2_and_says_what_is_wrong() {
 }
 
 #[test]
-fn errors_are_objects_with_json() {
+fn json_flag_prints_errors_as_objects() {
     let place = Place::new();
     for (args, message) in [
         (&["get", "k", "--json"][..], "no profile found"),
@@ -34,7 +34,7 @@ fn errors_are_objects_with_json() {
 }
 
 #[test]
-fn help_and_version_are_no_errors() {
+fn help_and_version_exit_successfully() {
     let place = Place::new();
     let help = place.run(&["--help"]).expect(0);
     assert!(help.text().contains("Exit codes"), "{}", help.text());
@@ -49,7 +49,7 @@ fn help_and_version_are_no_errors() {
 }
 
 #[test]
-fn a_cluster_that_does_not_answer_is_a_failure_and_not_a_usage_error() {
+fn unreachable_cluster_is_a_failure_and_not_a_usage_error() {
     let place = with_seed("127.0.0.1:1");
     let args = ["--profile", "profile.toml", "--json", "get", "k"];
     let error = place.run(&args).expect(3).error();
@@ -60,7 +60,7 @@ fn a_cluster_that_does_not_answer_is_a_failure_and_not_a_usage_error() {
 }
 
 #[test]
-fn where_no_server_answers_a_signal_ends_an_export_or_import_at_once() {
+fn sigterm_kills_an_export_or_import_that_is_still_connecting() {
     for args in [["export", "new.jsonl"], ["import", "rows.jsonl"]] {
         let server = listen("127.0.0.1:0");
         server.set_nonblocking(true).unwrap();
@@ -76,11 +76,11 @@ fn where_no_server_answers_a_signal_ends_an_export_or_import_at_once() {
         });
         signal(asking.id(), "TERM");
         let code = asking.wait().unwrap().code();
-        assert_eq!(code, None, "{args:?}: the signal itself has ended it");
+        assert_eq!(code, None, "{args:?}: the signal should kill the process");
     }
 }
 
-/// A place with a profile of this seed.
+/// A working directory with a profile for this seed.
 fn with_seed(seed: &str) -> Place {
     let place = Place::new();
     place.run(&["cert", "ca"]).expect(0);
@@ -90,7 +90,7 @@ fn with_seed(seed: &str) -> Place {
     place
 }
 
-/// Arguments, and what the error says about them.
+/// Invalid arguments, and a substring of the expected error.
 const REFUSED: &[(&[&str], &str)] = &[
     (&["frobnicate"], "unrecognized subcommand"),
     (&[], "Usage"),

@@ -375,7 +375,7 @@ mod tests {
     use annulet_protocol::ids::OpId;
 
     #[test]
-    fn a_scan_tells_when_each_of_the_concurrent_values_expires() {
+    fn scan_reports_the_expiry_of_each_sibling() {
         let ends = [Some(7), None, Some(9)];
         let sibling = |expires_at_ms| Sibling {
             write: Write::seal(1, b"k", OpId::default(), Bytes::new(), expires_at_ms),
@@ -391,6 +391,6 @@ mod tests {
         let entry = scanned("k".into(), done, false).expect("it has values");
         let told: Vec<_> = entry.siblings_with_expiry().map(|(_, end)| end).collect();
         assert_eq!(told, ends);
-        assert_eq!(entry.expires_at_ms, None, "one of them stays");
+        assert_eq!(entry.expires_at_ms, None, "one sibling never expires");
     }
 }

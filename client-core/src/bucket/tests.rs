@@ -1,4 +1,4 @@
-//! Operations that no server answers: what they have noted and how long they take.
+//! Tests of operations against unresponsive nodes: session state and timeouts.
 
 use super::*;
 use crate::testing::Silent;
@@ -14,7 +14,7 @@ use annulet_protocol::view::View;
 
 const SHORT: Duration = Duration::from_millis(50);
 
-/// What another process has seen of a key.
+/// A session token's entry for one key.
 fn seen(hash: KeyHash, known: Known) -> Seen {
     Seen {
         hash,
@@ -23,15 +23,15 @@ fn seen(hash: KeyHash, known: Known) -> Seen {
     }
 }
 
-/// A session in which another process has seen this.
-fn handed_on(silent: &Silent, entries: Vec<Seen>) -> crate::session::Session {
+/// A session resumed from another process's token with these entries.
+fn resumed_session(silent: &Silent, entries: Vec<Seen>) -> crate::session::Session {
     let token = Token {
         cluster: silent.client.view().cluster,
         entries,
         ..Token::default()
     };
     let session = silent.client.session_from(&token.encode());
-    session.expect("a sound token")
+    session.expect("a valid token")
 }
 
 fn version(stamp: Stamp) -> Known {
@@ -42,58 +42,58 @@ fn version(stamp: Stamp) -> Known {
 }
 
 #[tokio::test]
-async fn a_write_in_a_session_is_stamped_after_what_another_process_saw() {
+async fn write_in_a_resumed_session_is_timestamped_after_its_versions() {
     let silent = Silent::new().await;
     let shared = silent.client.shared();
     let ahead = Stamp::at(shared.clock.now().wall_ms + 60_000);
-    let session = handed_on(&silent, vec![seen(silent.hash(), version(ahead))]);
+    let session = resumed_session(&silent, vec![seen(silent.hash(), version(ahead))]);
     let options = WriteOptions {
         timeout: Some(SHORT),
         ..WriteOptions::default()
     };
     let put = session.bucket("b").put_with(KEY, "new", &options).await;
-    assert!(put.is_err(), "nobody answers");
+    assert!(put.is_err(), "no node responds");
     let now = shared.clock.now();
     let next = shared.core().mint(silent.hash(), now);
     assert!(
         next > ahead.next(),
-        "the put was stamped just after it: {next:?}"
+        "the put was not timestamped after the session's version: {next:?}"
     );
 }
 
 #[tokio::test]
-async fn a_session_that_is_handed_on_moves_the_clock() {
+async fn resuming_a_session_advances_the_clock() {
     let silent = Silent::new().await;
     let shared = silent.client.shared();
     let ahead = Stamp::at(shared.clock.now().wall_ms + 400);
-    handed_on(&silent, vec![seen(silent.hash(), version(ahead))]);
+    resumed_session(&silent, vec![seen(silent.hash(), version(ahead))]);
     let now = shared.clock.now();
     assert!(shared.core().mint(KeyHash(1), now) > ahead);
 }
 
-/// A touch that is about to begin at level `one`.
+/// A touch at level `one` that has not started yet.
 async fn touching(silent: &Silent, bucket: &Bucket) -> (TouchOperation, OpContext, OpContext) {
     let call = bucket.call(Bytes::from_static(KEY), Some(Level::One), None);
     let start = bucket.begin_call(Side::Write, call).await.expect("sound");
     assert_eq!(start.hash, silent.hash());
-    let (touch, reading) = bucket.touching(&start, None).expect("a sound touch");
+    let (touch, reading) = bucket.touching(&start, None).expect("a valid touch");
     (touch, reading, start)
 }
 
 #[tokio::test]
-async fn a_touch_in_a_session_goes_on_from_what_it_has_seen() {
+async fn session_touch_asks_more_replicas_if_the_first_is_stale() {
     let silent = Silent::new().await;
-    let session = handed_on(&silent, vec![seen(silent.hash(), version(Stamp(5)))]);
+    let session = resumed_session(&silent, vec![seen(silent.hash(), version(Stamp(5)))]);
     let (touch, ..) = touching(&silent, &session.bucket("b")).await;
     let mut rig = Rig::new(core(), touch);
     let asked = rig.sent[0].node.0;
     rig.answer(asked, Answer::Absent(Absent::default()));
-    assert_eq!(rig.done, None, "there is more than this owner has");
+    assert_eq!(rig.done, None, "this replica is behind the session");
     assert_eq!(rig.core.counts.widened, 1);
 }
 
 #[tokio::test]
-async fn what_a_touch_has_found_is_seen_in_its_session() {
+async fn session_records_the_version_that_a_touch_found() {
     let silent = Silent::new().await;
     let found = |stamp| Version {
         stamp: Stamp(stamp),
@@ -121,7 +121,7 @@ async fn what_a_touch_has_found_is_seen_in_its_session() {
 }
 
 #[tokio::test]
-async fn a_delete_by_somebody_who_has_seen_nothing_asks_nobody_to_remove_anything() {
+async fn siblings_delete_with_an_empty_context_succeeds_without_replicas() {
     let mut view = View::clone(&annulet_coordinator::testing::view(1));
     view.buckets[0].mode = Mode::Siblings;
     let silent = Silent::of(view).await;
@@ -134,7 +134,7 @@ async fn a_delete_by_somebody_who_has_seen_nothing_asks_nobody_to_remove_anythin
     assert_eq!(deleted, Ok(Written::default()));
 }
 
-/// A session that remembers this of one key, and has forgotten others.
+/// A session that has `known` for one key and has dropped other keys.
 fn overflowed(silent: &Silent, known: Known) -> crate::session::Session {
     let token = Token {
         cluster: silent.client.view().cluster,
@@ -143,11 +143,11 @@ fn overflowed(silent: &Silent, known: Known) -> crate::session::Session {
         ..Token::default()
     };
     let session = silent.client.session_from(&token.encode());
-    session.expect("a sound token")
+    session.expect("a valid token")
 }
 
 #[tokio::test]
-async fn what_a_session_has_forgotten_is_read_at_quorum() {
+async fn overflowed_session_reads_untracked_keys_at_quorum() {
     for mode in [Mode::Lww, Mode::Siblings] {
         let mut view = View::clone(&annulet_coordinator::testing::view(1));
         view.buckets[0].mode = mode;
@@ -169,7 +169,7 @@ async fn what_a_session_has_forgotten_is_read_at_quorum() {
 }
 
 #[tokio::test]
-async fn what_a_session_has_forgotten_is_not_read_of_any_one_owner() {
+async fn overflowed_session_disallows_stale_reads_of_untracked_keys() {
     let mut view = View::clone(&annulet_coordinator::testing::view(1));
     view.buckets[0].mode = Mode::Strong;
     let silent = Silent::of(view).await;
@@ -183,7 +183,10 @@ async fn what_a_session_has_forgotten_is_not_read_of_any_one_owner() {
         let mut start = start.expect("sound");
         assert_eq!(bucket.may_be_stale(&start), stale);
         start.hash = KeyHash(1);
-        assert!(bucket.may_be_stale(&start), "it is remembered");
+        assert!(
+            bucket.may_be_stale(&start),
+            "a tracked key allows stale reads"
+        );
     }
 }
 
@@ -194,12 +197,12 @@ async fn failure<T>(
 ) -> (u64, ErrorKind) {
     let clock = silent.client.shared().clock;
     let began_ms = clock.mono_ms();
-    let failed = operation.await.err().expect("nobody answers");
+    let failed = operation.await.err().expect("no node responds");
     (clock.mono_ms() - began_ms, failed.kind())
 }
 
 #[tokio::test]
-async fn a_bucket_that_is_not_known_is_looked_for_in_the_time_of_the_operation() {
+async fn unknown_bucket_lookup_respects_the_operation_timeout() {
     let silent = Silent::new().await;
     let options = ReadOptions {
         timeout: Some(SHORT),
@@ -212,7 +215,7 @@ async fn a_bucket_that_is_not_known_is_looked_for_in_the_time_of_the_operation()
 }
 
 #[tokio::test]
-async fn a_crowded_session_settles_keys_once_the_operation_is_done() {
+async fn session_over_its_key_limit_settles_keys_in_the_background() {
     let silent = Silent::new().await;
     let session = silent.client.session();
     let bucket = session.bucket("b");
@@ -224,20 +227,20 @@ async fn a_crowded_session_settles_keys_once_the_operation_is_done() {
     }
     let state = bucket.session.as_ref().expect("its session");
     let again = state.lock().begins_to_settle(u64::MAX);
-    assert!(!again, "somebody is at it");
+    assert!(!again, "settling should already be in progress");
     tokio::time::sleep(SHORT).await;
     let next = state.lock().crowded().expect("no key was settled");
-    assert_ne!(next.hash, KeyHash(0), "the oldest is being read");
+    assert_ne!(next.hash, KeyHash(0), "the oldest key should be in flight");
 }
 
 #[tokio::test]
-async fn a_full_session_makes_room_though_the_owners_of_one_key_are_away() {
+async fn full_session_frees_an_entry_although_one_key_is_unavailable() {
     let silent = Silent::new().await;
     let session = silent.client.session();
     let bucket = session.bucket("b");
     let state = bucket.session.as_ref().expect("its session");
     for key in 0..KEYS_MAX as u64 {
-        // Nobody answers for the first one. Nobody has to: the bucket of the second was deleted.
+        // No replica answers for the first key. The second needs none: its bucket was deleted.
         let number = BUCKET + u32::from(key == 1);
         let mut memory = state.lock();
         memory.observe(KeyHash(key), version(Stamp(1)), false);
@@ -251,8 +254,8 @@ async fn a_full_session_makes_room_though_the_owners_of_one_key_are_away() {
 }
 
 #[tokio::test]
-async fn a_timeout_is_for_all_keys_of_a_multi_call_together() {
-    // More keys than are worked on at a time, and two values for one key.
+async fn batch_timeout_covers_all_keys_together() {
+    // More keys than the concurrency limit, and two values for one key.
     for (mode, entries, keys) in [(Mode::Lww, 1_025, 1_025), (Mode::Siblings, 2, 1)] {
         let mut view = View::clone(&annulet_coordinator::testing::view(1));
         view.buckets[0].mode = mode;
@@ -267,30 +270,30 @@ async fn a_timeout_is_for_all_keys_of_a_multi_call_together() {
             .multi_put_with((0..entries).map(entry), &options)
             .await;
         let last = written.pop().expect("a result for each");
-        let error = last.expect_err("nobody answers");
+        let error = last.expect_err("no node responds");
         let never_begun = (ErrorKind::Timeout, Some(Outcome::NotApplied));
         assert_eq!((error.kind(), error.outcome()), never_begun, "{mode}");
     }
 }
 
 #[tokio::test]
-async fn an_update_replaces_nothing_that_it_has_not_read() {
+async fn update_commit_without_a_read_is_rejected() {
     let mut view = View::clone(&annulet_coordinator::testing::view(1));
     view.buckets[0].mode = Mode::Strong;
     let silent = Silent::of(view).await;
     let (bucket, options) = (silent.bucket(), WriteOptions::default());
     let update = bucket.begin_update(KEY, &options).await;
-    let mut update = update.expect("a sound update");
+    let mut update = update.expect("a valid update");
     for value in [None, Some(Bytes::new())] {
         let committed = update.commit(value).await;
-        let error = committed.expect_err("it may remove what nobody has seen");
+        let error = committed.expect_err("the commit could remove an unread value");
         let refused = (ErrorKind::InvalidInput, Some(Outcome::NotApplied));
         assert_eq!((error.kind(), error.outcome()), refused);
     }
 }
 
 #[tokio::test]
-async fn a_touch_needs_a_time_to_live_from_its_caller_or_its_bucket() {
+async fn touch_needs_a_ttl_from_the_caller_or_the_bucket() {
     for mode in [Mode::Lww, Mode::Strong] {
         for (ttl_ms, ttl, kind) in [
             (None, Ttl::Bucket, ErrorKind::InvalidInput),
@@ -306,7 +309,7 @@ async fn a_touch_needs_a_time_to_live_from_its_caller_or_its_bucket() {
                 ..WriteOptions::default()
             };
             let touched = silent.bucket().touch_with(KEY, &options).await;
-            let error = touched.expect_err("nobody answers");
+            let error = touched.expect_err("no node responds");
             assert_eq!(error.kind(), kind, "{mode} {ttl_ms:?} {ttl:?}");
         }
     }

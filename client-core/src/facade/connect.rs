@@ -60,7 +60,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_time_without_end_is_the_longest_of_which_the_core_says_whether_it_takes_it() {
+    fn infinite_duration_saturates_and_is_then_validated() {
         for endless in [f64::INFINITY, 1e300] {
             let idle = ConnectOptions {
                 idle_after_ms: Some(endless),
@@ -73,7 +73,7 @@ mod tests {
                 ..ConnectOptions::default()
             };
             let config = timeout.typed().and_then(|typed| typed.config());
-            let error = config.expect_err("it is too long");
+            let error = config.expect_err("the timeout is out of range");
             assert!(error.message().contains("1 to 600000 ms"), "{error}");
         }
     }

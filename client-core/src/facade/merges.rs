@@ -75,7 +75,7 @@ mod tests {
     use annulet_coordinator::ErrorKind;
 
     #[test]
-    fn what_was_counted_and_collected_is_read_again() {
+    fn counters_and_sets_round_trip() {
         let two = counter_add(None, 2).unwrap();
         let one = counter_add(Some(&two), -1).unwrap();
         assert_eq!(counter_total(Some(&one)), Ok(1));

@@ -427,7 +427,7 @@ mod tests {
     use annulet_protocol::level::Level;
 
     #[test]
-    fn what_is_given_is_read_and_what_is_not_is_left_out() {
+    fn options_are_parsed_and_omitted_ones_get_defaults() {
         assert_eq!(
             ReadOptions::default().read(),
             Ok(options::ReadOptions::default())
@@ -469,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused_and_was_not_applied() {
+    fn invalid_options_are_rejected_as_not_applied() {
         let none = WriteOptions::default;
         let wrong = [
             WriteOptions {
@@ -511,7 +511,7 @@ mod tests {
             },
         ];
         for options in wrong {
-            let error = options.clone().read().expect_err("it is wrong");
+            let error = options.clone().read().expect_err("the options are invalid");
             assert_eq!(error.kind(), ErrorKind::InvalidInput, "{options:?}");
             assert_eq!(error.outcome(), Some(Outcome::NotApplied), "{options:?}");
         }
@@ -536,13 +536,13 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_told_to_give_a_moment_in_another_unit_than_their_languages() {
-        // Seconds of Python that were given as milliseconds are thousands of years.
+    fn out_of_range_expiry_error_states_the_value_in_milliseconds() {
+        // Milliseconds passed where Python expects seconds are thousands of years away.
         let late = WriteOptions {
             expires_at_ms: Some(1.7e21),
             ..WriteOptions::default()
         };
-        let error = late.read().expect_err("it is too late");
+        let error = late.read().expect_err("the expiry is out of range");
         let expected = "expiry time of 1700000000000000000000 ms since 1970";
         assert!(error.message().contains(expected), "{error}");
     }

@@ -209,7 +209,7 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(10);
 
-    /// Waits for what happens on other threads.
+    /// Waits until other threads make the condition true.
     fn until(is_so: impl Fn() -> bool) {
         let looked = async {
             while !is_so() {
@@ -221,18 +221,18 @@ mod tests {
     }
 
     #[test]
-    fn who_interrupts_a_caller_of_a_scan_does_not_wait_for_that_one() {
+    fn next_page_does_not_deadlock_on_a_suspended_earlier_call() {
         let silent = wait(async { Ok(Silent::new().await) }, || true);
-        let silent = silent.expect("it is waited for").expect("a client");
+        let silent = silent.expect("not interrupted").expect("a client");
         let options = scan::ScanOptions {
             timeout: Some(Duration::from_millis(200)),
             ..scan::ScanOptions::default()
         };
-        let scan = Scan::new(silent.bucket().scan(options).expect("sound options"));
+        let scan = Scan::new(silent.bucket().scan(options).expect("valid options"));
         let both = async {
             let mut first = std::pin::pin!(scan.next_page(0));
             assert!(first.as_mut().now_or_never().is_none());
-            // The first one stands still meanwhile.
+            // The first call is not polled in the meantime.
             let second = tokio::time::timeout(PATIENCE, scan.next_page(0)).await;
             Ok(second.is_ok())
         };
@@ -240,13 +240,13 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_that_is_left_amid_a_page_lets_go_of_what_was_fetched_ahead() {
+    fn scan_abandoned_mid_page_drops_its_prefetch() {
         let silent = wait(async { Ok(Silent::new().await) }, || true);
-        let silent = silent.expect("it is waited for").expect("a client");
+        let silent = silent.expect("not interrupted").expect("a client");
         let scan = silent.bucket().scan(scan::ScanOptions::default());
-        let scan = Scan::new(scan.expect("sound options"));
-        let pages = scan.owned.get().expect("it is ours");
-        let page = begin(scan.next_page(0), |_| ()).expect("it is begun");
+        let scan = Scan::new(scan.expect("valid options"));
+        let pages = scan.owned.get().expect("owned by this process");
+        let page = begin(scan.next_page(0), |_| ()).expect("failed to start");
         go();
         until(|| pages.try_lock().is_err());
         scan.leave();

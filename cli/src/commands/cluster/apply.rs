@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_and_zones_come_before_leaving_and_what_is_so_is_left_alone() {
+    fn settings_precede_decommissions_and_applied_changes_are_skipped() {
         let args = PlanArgs {
             leave: vec![
                 "host-2:7400".into(),
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_to_be_changed_must_be_there() {
+    fn change_to_an_unknown_node_is_rejected() {
         let args = PlanArgs {
             capacity: vec![("host-9:7400".into(), 3)],
             ..PlanArgs::default()

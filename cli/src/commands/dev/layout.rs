@@ -310,11 +310,11 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     #[test]
-    fn addresses_reach_every_file_though_their_writer_died() {
+    fn interrupted_address_change_is_completed_at_the_next_start() {
         let folder = tempfile::tempdir().unwrap();
         let prepare = || Layout::prepare(folder.path(), (Some(1), &[]), Some(0)).unwrap();
         let mut first = prepare();
-        // A change of the port comes as far as the cluster file.
+        // Simulate a crash after a port change has reached only the cluster file.
         let chosen = ports::choose(Some(0), &[0]).unwrap();
         first.cluster.members[0].address = format!("{HOST}:{}", chosen[0]);
         let text = first.cluster.to_text().unwrap();
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn the_folder_of_another_clusters_profile_stays_as_it_is() {
+    fn directory_of_another_cluster_is_refused_and_unchanged() {
         let folder = tempfile::tempdir().unwrap();
         let [profile, certs] = [PROFILE, "certs"].map(|name| folder.path().join(name));
         std::fs::create_dir(&certs).unwrap();
@@ -338,19 +338,19 @@ mod tests {
         std::fs::write(&key, "of an authority").unwrap();
         let is_refused = || Layout::prepare(folder.path(), (Some(1), &[]), Some(0)).is_err();
         assert!(is_refused());
-        // Out of the way, it is still not a cluster that was begun here.
+        // Without the profile, the directory is still not one that `dev` created.
         std::fs::remove_file(profile).unwrap();
         assert!(is_refused());
         assert_eq!(std::fs::read_to_string(key).unwrap(), "of an authority");
     }
 
     #[test]
-    fn a_cluster_starts_again_though_nothing_can_be_written() {
+    fn restart_succeeds_although_the_identity_file_cannot_be_rewritten() {
         let folder = tempfile::tempdir().unwrap();
         let prepare = || Layout::prepare(folder.path(), (Some(1), &[]), Some(0)).unwrap();
         let data = prepare().nodes()[0].config.with_file_name("data");
         std::fs::create_dir(&data).unwrap();
-        // The new file would be beside this one, and its name too long.
+        // Make rewriting fail: the name of the temporary file would be too long.
         let long = data.join("i".repeat(255));
         std::fs::write(&long, "born_ms = 7\n").unwrap();
         symlink(long, data.join("identity.toml")).unwrap();

@@ -77,14 +77,14 @@ mod tests {
         );
         assert!(
             choose(None, &[port]).is_err(),
-            "a cluster keeps its ports or says why not"
+            "a cluster must keep its ports or fail"
         );
         assert_ne!(choose(Some(0), &[port]).unwrap(), [port]);
         assert!(choose(Some(65_535), &[0, 0]).is_err());
     }
 
     #[test]
-    fn any_port_keeps_those_of_the_last_time() {
+    fn port_zero_reuses_the_previous_ports() {
         let ports = choose(Some(0), &[0, 0]).unwrap();
         assert_eq!(choose(Some(0), &ports).unwrap(), ports);
     }

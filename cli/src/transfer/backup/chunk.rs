@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_read_as_they_were_written() {
+    fn records_round_trip_through_a_chunk() {
         let records = [
             record(b"\0\xff", &[("", None)]),
             record(b"k", &[("a", Some(1)), ("a", None), ("b", Some(u64::MAX))]),

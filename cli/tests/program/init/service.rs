@@ -1,4 +1,4 @@
-//! What a service manager or a container engine sees of a node.
+//! Tests of a node's interface to service managers and container engines.
 
 use super::Servers;
 use crate::support::{Done, Running, wait_until};
@@ -8,7 +8,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 impl Servers {
-    /// Starts a server as systemd does, and returns the socket that it notifies.
+    /// Starts a node as systemd does, and returns the socket that it notifies.
     fn start_as_unit(&mut self, server: usize) -> UnixDatagram {
         let path = self.place.path(&format!("notify-{server}"));
         let socket = UnixDatagram::bind(&path).unwrap();
@@ -64,7 +64,7 @@ fn a_node_reports_its_start_while_it_waits_for_peers_and_is_healthy_once_ready()
 }
 
 #[test]
-fn only_a_node_that_asks_for_it_gets_a_distinct_exit_code_for_unusable_data() {
+fn distinct_exit_code_for_unusable_data_is_opt_in() {
     let servers = Servers::new(1);
     let data = servers
         .place
@@ -79,7 +79,7 @@ fn only_a_node_that_asks_for_it_gets_a_distinct_exit_code_for_unusable_data() {
 }
 
 #[test]
-fn an_invalid_setting_is_blamed_on_where_it_came_from() {
+fn invalid_setting_error_names_its_source() {
     let servers = Servers::new(1);
     for (name, value) in [
         ("ANNULET_SERVER_CACHE_BYTES", "5"),
@@ -97,11 +97,11 @@ fn an_invalid_setting_is_blamed_on_where_it_came_from() {
 }
 
 #[test]
-fn of_three_nodes_that_prepare_to_stop_at_once_only_one_may() {
+fn only_one_of_three_concurrent_prepare_stops_succeeds() {
     let mut servers = Servers::new(3);
     servers.start(&[0, 1, 2]);
     servers.await_healthy();
-    // Waiting cannot help these buckets, so they must not hold up a stop.
+    // Waiting cannot help these buckets, so they must not block a stop.
     for replicas in ["1", "2"] {
         let name = format!("of-{replicas}");
         let create = [

@@ -1,4 +1,4 @@
-//! Running the program, and a local cluster of it.
+//! Helpers that run the CLI and a local cluster.
 
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Write};
@@ -10,10 +10,10 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
 
-/// How long anything may take on a machine that has other things to do.
+/// The timeout for any step, generous enough for a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What a run of the program came to.
+/// The exit code and output of a finished command.
 pub(crate) struct Done {
     pub(crate) code: i32,
     pub(crate) stdout: Vec<u8>,
@@ -39,7 +39,7 @@ impl std::fmt::Debug for Done {
 }
 
 impl Done {
-    /// Waits for a process to end, and takes what it wrote to the pipes that are still there.
+    /// Waits for a process to exit, and collects the output from its remaining pipes.
     pub(crate) fn of(child: Child) -> Self {
         let Output {
             status,
@@ -47,7 +47,7 @@ impl Done {
             stderr,
         } = child.wait_with_output().unwrap();
         Self {
-            code: status.code().expect("it ends by itself"),
+            code: status.code().expect("the process was killed by a signal"),
             stdout,
             stderr: String::from_utf8(stderr).unwrap(),
         }
@@ -87,7 +87,7 @@ impl Done {
     }
 }
 
-/// A folder of a test, in which it runs the program; no profile of the user's is found from it.
+/// A test's working directory for the CLI, isolated from the user's profiles.
 pub(crate) struct Place {
     folder: TempDir,
     profile: Option<PathBuf>,
@@ -145,7 +145,7 @@ impl Place {
             .unwrap();
         let mut stdin = child.stdin.take().unwrap();
         let input = input.to_owned();
-        // A program that refuses its arguments does not read what it is given.
+        // A command that rejects its arguments does not read its input.
         let writer = std::thread::spawn(move || stdin.write_all(&input).ok());
         let done = Done::of(child);
         writer.join().unwrap();
@@ -175,7 +175,7 @@ impl Running {
         Self { child, lines }
     }
 
-    /// The next line; `None` if the process has ended.
+    /// The next line; `None` if the process has exited.
     pub(crate) fn line(&self) -> Option<String> {
         match self.lines.recv_timeout(PATIENCE) {
             Ok(line) => Some(line),
@@ -192,7 +192,7 @@ impl Running {
         signal(self.pid(), name);
     }
 
-    /// Waits for the process to end by itself.
+    /// Waits for the process to exit, and returns its exit code.
     pub(crate) fn ended(mut self) -> i32 {
         while self.line().is_some() {}
         let status = self.child.wait().unwrap();
@@ -207,17 +207,17 @@ impl Drop for Running {
     }
 }
 
-/// A local cluster, and a place whose commands go there.
+/// A local cluster, and a working directory whose commands use it.
 pub(crate) struct Dev {
     pub(crate) place: Place,
     pub(crate) running: Option<Running>,
-    /// Process id and address of each server.
+    /// Process id and address of each node.
     pub(crate) servers: Vec<(u32, String)>,
     pub(crate) profile: PathBuf,
 }
 
 impl Dev {
-    /// A cluster in a temporary folder, with free ports.
+    /// A cluster in a temporary directory, on free ports.
     pub(crate) fn start() -> Self {
         Self::start_with(&["--ephemeral"], Place::new())
     }
@@ -227,7 +227,7 @@ impl Dev {
         let running = Running::start(place.command(&all));
         let mut servers = Vec::new();
         let profile = loop {
-            let line = running.line().expect("it starts");
+            let line = running.line().expect("the cluster did not start");
             if let Some(profile) = line.strip_prefix("ready profile=") {
                 break PathBuf::from(profile);
             }
@@ -248,7 +248,7 @@ impl Dev {
         self.place.run(args)
     }
 
-    /// Asks it to stop and waits until it has.
+    /// Sends SIGTERM and waits for a clean exit.
     pub(crate) fn stop(mut self) -> Place {
         let running = self.running.take().unwrap();
         running.signal("TERM");
@@ -273,7 +273,7 @@ impl Drop for Dev {
 }
 
 impl Running {
-    /// Waits for its output to end; the process itself is seen to when this is dropped.
+    /// Waits for the output to close. Dropping `self` reaps the process.
     fn child_ended(&self) {
         while let Ok(_line) = self.lines.recv_timeout(PATIENCE) {}
     }
@@ -300,7 +300,7 @@ fn has_stopped(pid: u32) -> bool {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "whether a server is there shows by connecting"
+    reason = "connecting shows whether a node is listening"
 )]
 pub(crate) fn listens(address: &str) -> bool {
     let address = address.parse().unwrap();
@@ -309,7 +309,7 @@ pub(crate) fn listens(address: &str) -> bool {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "takes a port away from the program"
+    reason = "occupies a port so that the CLI cannot bind it"
 )]
 pub(crate) fn listen(address: &str) -> TcpListener {
     TcpListener::bind(address).unwrap()
@@ -338,16 +338,19 @@ pub(crate) fn reserve_addresses(count: usize) -> Vec<SocketAddr> {
     (0..count).map(reserve_one).collect()
 }
 
-/// Asks again and again until a condition holds, not longer than `PATIENCE`.
+/// Polls until the condition holds, for at most `PATIENCE`.
 #[expect(
     clippy::disallowed_methods,
-    reason = "a bounded wait for what other processes do"
+    reason = "a bounded wait for other processes"
 )]
 #[track_caller]
 pub(crate) fn wait_until(condition: impl Fn() -> bool) {
     let end = std::time::Instant::now() + PATIENCE;
     while !condition() {
-        assert!(std::time::Instant::now() < end, "it does not come true");
+        assert!(
+            std::time::Instant::now() < end,
+            "timed out waiting for the condition"
+        );
         std::thread::sleep(Duration::from_millis(20));
     }
 }

@@ -24,25 +24,25 @@ fn pooled(shared: &Arc<Shared>, node: NodeId) -> Arc<Link> {
 }
 
 #[tokio::test]
-async fn what_was_busy_when_its_client_was_closed_is_closed_later() {
+async fn connection_busy_at_client_close_is_closed_once_idle() {
     let silent = Silent::new().await;
     let shared = silent.client.shared();
     let link = pooled(shared, NodeId(1));
     link.open.store(true, Ordering::Relaxed);
     link.note_used(shared);
     shared.pool.sweep(shared);
-    assert!(link.is_open(), "it may be used again");
+    assert!(link.is_open(), "a recently used connection was closed");
     shared.close("");
     let busy = link.hold();
     shared.pool.sweep(shared);
-    assert!(link.is_open(), "it is busy");
+    assert!(link.is_open(), "a busy connection was closed");
     drop(busy);
     shared.pool.sweep(shared);
     assert!(!link.is_open());
 }
 
 #[tokio::test]
-async fn the_idle_connection_makes_room_that_was_used_least_recently() {
+async fn full_pool_evicts_the_least_recently_used_idle_connection() {
     let silent = Silent::capped(4).await;
     let shared = silent.client.shared();
     let mut links = Vec::new();
@@ -61,7 +61,7 @@ async fn the_idle_connection_makes_room_that_was_used_least_recently() {
 }
 
 #[tokio::test]
-async fn more_connections_than_configured_are_opened_one_by_one_while_all_are_busy() {
+async fn busy_pool_exceeds_its_limit_at_a_throttled_rate() {
     let silent = Silent::capped(8).await;
     let shared = silent.client.shared();
     let (server, address) = listen().await;
@@ -77,5 +77,8 @@ async fn more_connections_than_configured_are_opened_one_by_one_while_all_are_bu
         sockets.push(server.accept().await.expect("a connection"));
     }
     let took_ms = shared.clock.mono_ms() - begun_ms;
-    assert!(took_ms >= 8 * 20, "eight too many within {took_ms} ms");
+    assert!(
+        took_ms >= 8 * 20,
+        "opened eight extra connections in only {took_ms} ms"
+    );
 }

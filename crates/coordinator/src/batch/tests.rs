@@ -1,4 +1,4 @@
-//! Operations that go together, beside the same ones by themselves.
+//! Tests that compare batched operations with the same operations run individually.
 
 use super::collected::Collected;
 use super::*;
@@ -14,14 +14,14 @@ use annulet_ring::quorum::Side;
 use proptest::prelude::*;
 use std::fmt::Debug;
 
-/// What happens next.
+/// An input to the operations under test.
 #[derive(Clone, Debug)]
 enum Event {
-    /// The message of this place among those that are open is answered, or is not.
+    /// The sent message with this index gets a response or fails.
     Answer(usize, Response),
     Pass(u64),
     View(u64),
-    /// The caller of the part of this place goes.
+    /// The caller cancels the part with this index.
     Cancel(usize),
     /// The client is about to close.
     Hurry,
@@ -61,7 +61,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
     prop::collection::vec(event, 0..40)
 }
 
-/// Operations that go together, and the same ones by themselves.
+/// A batch, and the same operations run individually.
 struct Both<C: Coordinator> {
     now: Now,
     core: Core,
@@ -71,7 +71,7 @@ struct Both<C: Coordinator> {
     alone: Vec<C>,
     wanted: Vec<u64>,
     results: Vec<Option<Result<C::Done>>>,
-    /// Messages of both.
+    /// The messages sent so far, which are the same for both.
     sent: Vec<(NodeId, Attempt)>,
 }
 
@@ -101,7 +101,7 @@ where
         both
     }
 
-    /// Calls one of those by themselves; what it wants done, as it is named together.
+    /// Calls one individual operation, and returns its effects numbered as in the batch.
     fn one(
         &mut self,
         number: usize,
@@ -128,7 +128,7 @@ where
         all
     }
 
-    /// Calls each of those by themselves of which this holds.
+    /// Calls each individual operation that `concerns` selects.
     fn each(
         &mut self,
         concerns: impl Fn(&Self, usize) -> bool,
@@ -143,7 +143,7 @@ where
         all
     }
 
-    /// Whether both want the same done, and stand alike.
+    /// Asserts that the batch and the individual operations have the same effects and state.
     fn agree(&mut self, together: Effects<Vec<Result<C::Done>>>, each: Vec<Effect<()>>) {
         let mut all = Vec::new();
         for effect in together {
@@ -155,7 +155,7 @@ where
                 Effect::Cancel(node, attempt) => Effect::Cancel(node, attempt),
                 Effect::NeedView(epoch) => Effect::NeedView(epoch),
                 Effect::Complete(results) => {
-                    let results = results.expect("together they do not fail");
+                    let results = results.expect("a batch as a whole never fails");
                     assert!(self.told.replace(results).is_none(), "twice");
                     continue;
                 }
@@ -245,7 +245,7 @@ where
     }
 }
 
-/// Operations that go together do what each does alone, whatever happens.
+/// Checks that a batch behaves like its individual operations under `events`.
 fn check<C>(machines: impl Fn(&mut Core) -> Vec<C>, events: Vec<Event>)
 where
     C: Coordinator,
@@ -263,14 +263,14 @@ const LEVELS: [Level; 4] = [Level::One, Level::Quorum, Level::All, Level::Availa
 
 proptest! {
     #[test]
-    fn reads_that_go_together_do_what_each_does_alone(
+    fn batched_reads_behave_like_individual_reads(
         levels in prop::collection::vec(prop::sample::select(LEVELS.to_vec()), 1..5),
         events in events(),
     ) {
         let reads = |core: &mut Core| {
             let read = |level: &Level| {
                 let start = begin(core, Side::Read, *level);
-                ReadOperation::new(start, false).expect("a sound read")
+                ReadOperation::new(start, false).expect("a valid read")
             };
             levels.iter().map(read).collect()
         };
@@ -278,7 +278,7 @@ proptest! {
     }
 
     #[test]
-    fn writes_that_go_together_do_what_each_does_alone(
+    fn batched_writes_behave_like_individual_writes(
         levels in prop::collection::vec(prop::sample::select(LEVELS.to_vec()), 1..5),
         events in events(),
     ) {
@@ -288,7 +288,7 @@ proptest! {
                 let stamp = core.mint_after(&start, None, NOW);
                 let origin = Origin { stamp, op: start.op };
                 let value = Some(bytes::Bytes::from_static(b"v"));
-                WriteOperation::new(start, origin, value, None).expect("a sound write")
+                WriteOperation::new(start, origin, value, None).expect("a valid write")
             };
             levels.iter().map(write).collect()
         };
@@ -297,16 +297,16 @@ proptest! {
 }
 
 #[test]
-fn a_result_may_be_told_before_the_others_are_there() {
+fn each_result_is_delivered_as_soon_as_it_is_ready() {
     let mut core = core();
     let reads = [Level::One; 2].map(|level| {
         let start = begin(&mut core, Side::Read, level);
-        Box::new(ReadOperation::new(start, false).expect("a sound read"))
+        Box::new(ReadOperation::new(start, false).expect("a valid read"))
     });
     let (sender, told) = std::sync::mpsc::channel();
     let tell = move |number: usize, result: Result<ReadDone>| {
         let told = (number, result.map(|done| done.live));
-        sender.send(told).expect("the test listens");
+        sender.send(told).expect("an open channel");
     };
     let mut many = Batch::new(reads.into_iter().map(Ok), Box::new(tell));
     let asked = many.start(&mut core, NOW).into_iter();
@@ -325,27 +325,31 @@ fn a_result_may_be_told_before_the_others_are_there() {
 }
 
 #[test]
-fn whoever_is_told_learns_at_once_that_all_was_given_up() {
+fn cancelling_a_batch_drops_its_callback_immediately() {
     let mut core = core();
     let start = begin(&mut core, Side::Read, Level::One);
-    let read = Box::new(ReadOperation::new(start, false).expect("a sound read"));
+    let read = Box::new(ReadOperation::new(start, false).expect("a valid read"));
     let (sender, told) = std::sync::mpsc::channel();
     let tell = move |number: usize, _: Result<ReadDone>| {
-        sender.send(number).expect("the test listens");
+        sender.send(number).expect("an open channel");
     };
     let mut many = Batch::new([Ok(read)].into_iter(), Box::new(tell));
     assert_eq!(many.start(&mut core, NOW).len(), 1);
-    assert_eq!(many.cancel().len(), 1, "nobody waits for its answer");
+    assert_eq!(
+        many.cancel().len(),
+        1,
+        "the pending request should be cancelled"
+    );
     let nothing = std::sync::mpsc::TryRecvError::Disconnected;
     assert_eq!(told.try_recv(), Err(nothing));
 }
 
 #[test]
-fn a_part_waits_for_a_long_answer_and_the_others_do_not() {
+fn large_response_delays_failover_only_for_its_own_part() {
     let mut core = core();
     let reads = [Level::One; 2].map(|level| {
         let start = begin(&mut core, Side::Read, level);
-        Box::new(ReadOperation::new(start, false).expect("a sound read"))
+        Box::new(ReadOperation::new(start, false).expect("a valid read"))
     });
     let mut rig = Rig::new(
         core,
@@ -359,10 +363,10 @@ fn a_part_waits_for_a_long_answer_and_the_others_do_not() {
 }
 
 #[test]
-fn a_message_of_no_part_concerns_nobody() {
+fn response_for_an_unknown_part_is_ignored() {
     let mut core = core();
     let start = begin(&mut core, Side::Read, Level::One);
-    let read = ReadOperation::new(start, false).expect("a sound read");
+    let read = ReadOperation::new(start, false).expect("a valid read");
     let mut many = Batch::new([Ok(Box::new(read))].into_iter(), Box::new(|_, _| {}));
     many.start(&mut core, NOW);
     let stray = Attempt {
