@@ -1,4 +1,4 @@
-//! Checks of the decoders of the chain of epochs.
+//! Checks for the decoders of the metadata log.
 
 use super::messages::round_trip;
 use annulet_protocol::codec::{
@@ -18,7 +18,7 @@ pub(super) fn record(bytes: &[u8]) -> bool {
     assert!(bytes.len() <= EPOCH_BYTES_MAX);
     assert!(record.keepers.len() <= KEEPERS_MAX);
     assert!(record.buckets.len() <= BUCKET_CHANGES_MAX);
-    assert_eq!(record.encode(), bytes, "one record has one form");
+    assert_eq!(record.encode(), bytes, "the encoding must be canonical");
     assert_eq!(record.point().number, record.number);
     true
 }
@@ -39,7 +39,7 @@ pub(super) fn request(bytes: &[u8]) -> bool {
         | ChainQuestion::Seal(_)
         | ChainQuestion::Unknown => 0,
     };
-    assert!(content <= bytes.len(), "{content} bytes out of nothing");
+    assert!(content <= bytes.len(), "{content} bytes exceed the input");
     true
 }
 
@@ -64,7 +64,7 @@ pub(super) fn reply(bytes: &[u8]) -> bool {
         | ChainAnswer::SealedAbove(_)
         | ChainAnswer::Unknown => 0,
     };
-    assert!(content <= bytes.len(), "{content} bytes out of nothing");
+    assert!(content <= bytes.len(), "{content} bytes exceed the input");
     true
 }
 
@@ -74,7 +74,7 @@ pub(super) fn deltas(bytes: &[u8]) -> bool {
     };
     assert!(deltas.records.len() <= EPOCHS_MAX);
     let content: usize = deltas.records.iter().map(|record| record.len()).sum();
-    assert!(content <= bytes.len(), "{content} bytes out of nothing");
+    assert!(content <= bytes.len(), "{content} bytes exceed the input");
     true
 }
 

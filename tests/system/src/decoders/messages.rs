@@ -1,4 +1,4 @@
-//! Checks of the messages' decoders.
+//! Checks for the message decoders.
 
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::batch::{FoundMany, WrittenMany};
@@ -23,8 +23,8 @@ use serde::Serialize;
 use std::cmp::Ordering;
 use std::fmt::Debug;
 
-/// Longest value of the cluster that the requests are for. Short, so that requests over a limit
-/// fit into memory many times.
+/// The value size limit used to decode requests. It is small, so that many oversized requests fit
+/// in memory.
 const VALUE_BYTES_MAX: usize = 4_096;
 
 pub(super) fn request(bytes: &[u8]) -> bool {
@@ -36,11 +36,11 @@ pub(super) fn request(bytes: &[u8]) -> bool {
     let operations = request.operations.iter().map(Operation::count);
     assert!(operations.sum::<usize>() <= OPERATIONS_MAX);
     let content: usize = request.operations.iter().map(operation_bytes).sum();
-    assert!(content <= bytes.len(), "{content} bytes out of nothing");
+    assert!(content <= bytes.len(), "{content} bytes exceed the input");
     true
 }
 
-/// Bytes of keys, values and owners of an operation, each at least as long as it was on the wire.
+/// Counts the bytes of an operation's keys, values and replica lists, a lower bound on its size.
 fn operation_bytes(operation: &Operation) -> usize {
     match operation {
         Operation::Read(read) => read.key.len(),
@@ -111,7 +111,7 @@ pub(super) fn reply(bytes: &[u8]) -> bool {
     };
     assert!(reply.results.len() <= OPERATIONS_MAX);
     let content: usize = reply.results.iter().map(answer_bytes).sum();
-    assert!(content <= bytes.len(), "{content} bytes out of nothing");
+    assert!(content <= bytes.len(), "{content} bytes exceed the input");
     true
 }
 
@@ -183,13 +183,13 @@ fn answer_bytes(answer: &Answer) -> usize {
     }
 }
 
-/// Whatever a record says, it can be looked at.
+/// Checks that any decoded record can be inspected without a panic.
 fn check_record(bucket: u32, key: &[u8], record: &Record) {
     let _ = record.verify(bucket, key);
     check_head(bucket, key, &record.head);
 }
 
-/// Whatever a register says, it can be looked at and changed.
+/// Checks that any decoded register can be inspected and changed without a panic.
 fn check_register(head: &register::Head, log: &Log, value: &[u8]) {
     let _ = head.verify(1, b"key");
     let _ = head.verify_value(1, b"key", value);
@@ -242,7 +242,7 @@ pub(super) fn siblings(bytes: &[u8]) -> bool {
         return false;
     };
     let again = Siblings::decode(&record.encode());
-    assert_eq!(again.as_ref(), Ok(&record), "written and read again");
+    assert_eq!(again.as_ref(), Ok(&record), "round trip");
     assert_eq!(record.merge(&record), record);
     let sealed = record.seal(1, b"key");
     assert_eq!(Siblings::unseal(1, b"key", &sealed).as_ref(), Ok(&record));
@@ -250,7 +250,11 @@ pub(super) fn siblings(bytes: &[u8]) -> bool {
     assert_eq!(record.bare().fingerprint(), record.fingerprint());
     let context = record.context();
     assert_eq!(context.iter().len(), 0);
-    assert_eq!(record.merge(&context).iter().len(), 0, "all of it was seen");
+    assert_eq!(
+        record.merge(&context).iter().len(),
+        0,
+        "the context covers all"
+    );
     for sibling in record.iter() {
         assert!(record.has_done(&sibling.write.op));
         assert!(
@@ -269,9 +273,9 @@ pub(super) fn session(bytes: &[u8]) -> bool {
     };
     assert!(bytes.len() <= TOKEN_BYTES_MAX && token.entries.len() <= SESSION_KEYS_MAX);
     let written = token.encode();
-    // Ours may be longer than it came: some writers pack numbers more tightly.
+    // Our encoding may be longer than the input, because some encoders pack numbers more tightly.
     if written.len() <= TOKEN_BYTES_MAX {
-        assert_eq!(Token::decode(&written), Ok(token.clone()), "read again");
+        assert_eq!(Token::decode(&written), Ok(token.clone()), "round trip");
     }
     for Seen { known, .. } in &token.entries {
         if let Known::Siblings(record) = known {
@@ -286,7 +290,7 @@ pub(super) fn set(bytes: &[u8]) -> bool {
         return false;
     };
     let again = set.encode().map(|bytes| Set::decode(&bytes));
-    assert_eq!(again, Ok(Ok(set)), "written and read again");
+    assert_eq!(again, Ok(Ok(set)), "round trip");
     true
 }
 
@@ -296,7 +300,7 @@ pub(super) fn counter(bytes: &[u8]) -> bool {
     };
     counter.total();
     let again = counter.encode().map(|bytes| Counter::decode(&bytes));
-    assert_eq!(again, Ok(Ok(counter)), "written and read again");
+    assert_eq!(again, Ok(Ok(counter)), "round trip");
     true
 }
 
@@ -325,8 +329,8 @@ pub(super) fn view(bytes: &[u8]) -> bool {
     true
 }
 
-/// Reads a message. If it is one, it is written and read as the same, and it is none with less or
-/// more at its end.
+/// Decodes a message. A valid one must round-trip, and must be rejected with one byte removed or
+/// appended.
 pub(super) fn round_trip<M: Serialize + PartialEq + Debug>(
     bytes: &[u8],
     decode: impl Fn(&[u8]) -> Result<M, DecodeError>,
@@ -334,13 +338,13 @@ pub(super) fn round_trip<M: Serialize + PartialEq + Debug>(
     let message = decode(bytes).ok()?;
     let written = encode(&message);
     match decode(&written) {
-        // What came without the names of its fields is longer with them, and may be too long.
+        // A message that came without field names grows with them, and may exceed the limit.
         Err(DecodeError::Limit(_)) if written.len() > REQUEST_OVERHEAD_BYTES => {}
-        again => assert_eq!(again.as_ref(), Ok(&message), "written and read again"),
+        again => assert_eq!(again.as_ref(), Ok(&message), "round trip"),
     }
     let (_, shorter) = bytes.split_last()?;
-    assert!(decode(shorter).is_err(), "without its last byte");
+    assert!(decode(shorter).is_err(), "a truncated message was accepted");
     let longer = [bytes, &[0xc0]].concat();
-    assert!(decode(&longer).is_err(), "with a byte after its end");
+    assert!(decode(&longer).is_err(), "a trailing byte was accepted");
     Some(message)
 }

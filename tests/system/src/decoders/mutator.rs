@@ -1,4 +1,4 @@
-//! Bytes that are nearly right: a few changes to what the corpus holds, all from one seed.
+//! Nearly valid inputs: a few mutations of a corpus entry, determined by one seed.
 
 use super::Shape;
 use super::corpus::Entry;
@@ -7,7 +7,7 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeSet;
 
-/// Makes bytes out of a decoder's corpus.
+/// Generates inputs from a decoder's corpus.
 #[derive(Debug)]
 pub struct Mutator<'a> {
     shape: Shape,
@@ -16,9 +16,9 @@ pub struct Mutator<'a> {
 }
 
 impl<'a> Mutator<'a> {
-    /// `corpus`: not empty.
+    /// Creates a mutator. `corpus` must not be empty.
     pub fn new(shape: Shape, corpus: &'a [Entry]) -> Self {
-        assert!(!corpus.is_empty(), "nothing to change");
+        assert!(!corpus.is_empty(), "the corpus is empty");
         let mut tokens = BTreeSet::new();
         for entry in corpus {
             match shape {
@@ -40,14 +40,14 @@ impl<'a> Mutator<'a> {
         }
     }
 
-    /// The bytes of this seed, always the same while the corpus is the same.
+    /// Returns the input for this seed, which is deterministic for a given corpus.
     pub fn mutation(&self, seed: u64) -> Vec<u8> {
         let mut draw = Draw {
             random: ChaCha8Rng::seed_from_u64(seed),
             mutator: self,
         };
         let mut bytes = draw.entry().to_vec();
-        // Mostly one change, which leaves the rest to be read; sometimes many.
+        // Usually one mutation, so that the rest still decodes, and sometimes several.
         loop {
             draw.change(&mut bytes);
             bytes.truncate(BYTES_MAX);
@@ -58,7 +58,7 @@ impl<'a> Mutator<'a> {
     }
 }
 
-/// The seed's choices.
+/// The random choices of one seed.
 struct Draw<'a> {
     random: ChaCha8Rng,
     mutator: &'a Mutator<'a>,
@@ -70,12 +70,12 @@ impl Draw<'_> {
         entry.map_or(&[], |entry| &entry.bytes)
     }
 
-    /// A place in the bytes, or right behind them.
+    /// Picks an offset in the bytes, or their end.
     fn place(&mut self, bytes: &[u8]) -> usize {
         self.random.random_range(0..=bytes.len())
     }
 
-    /// A short stretch of the bytes.
+    /// Picks a short range of the bytes.
     fn stretch(&mut self, bytes: &[u8]) -> std::ops::Range<usize> {
         let start = self.place(bytes);
         let most = (bytes.len() - start).min(STRETCH_BYTES_MAX);
@@ -125,8 +125,8 @@ impl Draw<'_> {
         }
     }
 
-    /// Overwrites a number of 1, 2, 4 or 8 bytes by one at an edge of its range, or by what is
-    /// left or too much.
+    /// Overwrites 1, 2, 4 or 8 bytes with a boundary value, a small number, or the remaining
+    /// length or one more.
     fn put_number(&mut self, bytes: &mut [u8]) {
         let width = 1 << self.random.random_range(0..4);
         let Some(last) = bytes.len().checked_sub(width) else {
@@ -146,7 +146,7 @@ impl Draw<'_> {
         bytes[place..place + width].copy_from_slice(&number.to_be_bytes()[8 - width..]);
     }
 
-    /// The beginning of these and the end of other bytes.
+    /// Joins a prefix of these bytes to a suffix of another corpus entry.
     fn splice(&mut self, bytes: &mut Vec<u8>) {
         let other = self.entry().to_vec();
         bytes.truncate(self.place(bytes));
@@ -154,7 +154,7 @@ impl Draw<'_> {
         bytes.extend_from_slice(&other[place..]);
     }
 
-    /// Puts a token in place of another, over bytes or between them.
+    /// Inserts a token, overwrites bytes with it, or replaces another token with it.
     fn put_token(&mut self, bytes: &mut Vec<u8>) {
         let tokens = &self.mutator.tokens;
         let Some(token) = tokens.choose(&mut self.random) else {
@@ -166,7 +166,7 @@ impl Draw<'_> {
             0 => end = (start + token.len()).min(bytes.len()),
             1 => {}
             _ => {
-                // The next token from there on, of all that begin at that place the longest.
+                // Find the next token, and take the longest one that starts at that offset.
                 let at = |start: &usize| {
                     let starts = |token: &&Vec<u8>| bytes[*start..].starts_with(token);
                     tokens.iter().filter(starts).map(Vec::len).max()
@@ -181,7 +181,7 @@ impl Draw<'_> {
         bytes.splice(start..end, token.iter().copied());
     }
 
-    /// Changes the kind or the length of a value.
+    /// Changes the type or length of a MessagePack value.
     fn edit_marker(&mut self, bytes: &mut Vec<u8>) {
         let start = self.place(bytes);
         let is_marker = |byte: &u8| matches!(byte, 0x80..=0xdf);
@@ -190,7 +190,7 @@ impl Draw<'_> {
         };
         let place = start + found;
         match bytes[place] {
-            // The length of a map, a list or a text of few entries or bytes.
+            // The length of a short map, list or string.
             0x80..=0xbf if self.random.random() => {
                 let less = self.random.random();
                 let near = if less {
@@ -201,7 +201,7 @@ impl Draw<'_> {
                 bytes[place] = near;
             }
             0x80..=0x9f => {
-                // The same length, or any, in a wider field.
+                // The same or a random length, in a wider field.
                 let length = self.length(u32::from(bytes[place] & 0x0f));
                 let marker = if bytes[place] < 0x90 { 0xdf } else { 0xdd };
                 bytes.splice(place..=place, wide(marker, length));
@@ -248,7 +248,7 @@ fn wide(marker: u8, length: u32) -> [u8; 5] {
     [marker, a, b, c, d]
 }
 
-/// Short texts with their markers: names of fields, operations and kinds.
+/// Collects short strings with their markers: the names of fields, operations and kinds.
 fn collect_names(bytes: &[u8], tokens: &mut BTreeSet<Vec<u8>>) {
     for (place, marker) in bytes.iter().enumerate() {
         let length = usize::from(marker & 0x1f);
@@ -267,11 +267,11 @@ fn collect_words(bytes: &[u8], tokens: &mut BTreeSet<Vec<u8>>) {
     tokens.extend(words.map(<[u8]>::to_vec));
 }
 
-/// Longest bytes that are made.
+/// The longest generated input.
 const BYTES_MAX: usize = 4_096;
-/// Longest stretch that is removed or repeated.
+/// The longest range that is removed or repeated.
 const STRETCH_BYTES_MAX: usize = 64;
-/// How far a token to be replaced is looked for.
+/// How far to search for a token to replace.
 const SEARCH_BYTES_MAX: usize = 32;
 
 const MESSAGE_TOKENS: &[&[u8]] = &[

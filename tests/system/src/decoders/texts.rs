@@ -1,4 +1,4 @@
-//! Checks of what reads text: command lines, names in messages, files that people write.
+//! Checks for the text parsers: command lines, names in messages, and configuration files.
 
 use annulet::Profile;
 use annulet_history::{check, check_versions, lines};
@@ -11,10 +11,10 @@ use serde::Serialize;
 use std::fmt::{Debug, Display};
 use std::str::{self, FromStr};
 
-/// Largest cluster whose view is made. More take long, and all that is special is in few.
+/// The largest cluster whose view is built. Larger ones are slow and add no edge cases.
 const PARTITIONS_MAX: u32 = 64;
 const MEMBERS_MAX: usize = 16;
-/// Most that a history is searched; each step takes memory.
+/// The step limit for checking a history, because each step uses memory.
 const STEPS_MAX: usize = 100;
 
 pub(super) fn level(bytes: &[u8]) -> bool {
@@ -35,7 +35,7 @@ pub(super) fn node_id(bytes: &[u8]) -> bool {
     is_digits(named::<NodeId>(bytes))
 }
 
-/// An id is its digits and nothing else.
+/// Checks that a parsed id consists of exactly its digits.
 fn is_digits(read: Option<(&str, impl Display)>) -> bool {
     read.is_some_and(|(text, id)| {
         assert_eq!(id.to_string(), text.to_ascii_lowercase());
@@ -43,7 +43,7 @@ fn is_digits(read: Option<(&str, impl Display)>) -> bool {
     })
 }
 
-/// Reads a word. If it is one, it is printed and read as the same.
+/// Parses a name, and checks that a valid one round-trips through `Display`.
 fn named<T>(bytes: &[u8]) -> Option<(&str, T)>
 where
     T: FromStr + Display + PartialEq + Debug,
@@ -53,7 +53,7 @@ where
     match text.parse::<T>() {
         Ok(value) => {
             let again = value.to_string().parse::<T>().ok();
-            assert_eq!(again.as_ref(), Some(&value), "printed and read again");
+            assert_eq!(again.as_ref(), Some(&value), "round trip");
             Some((text, value))
         }
         Err(why) => {
@@ -122,7 +122,7 @@ fn to_toml<T: Serialize>(value: &T) -> Result<String, String> {
     toml::to_string(value).map_err(|error| error.to_string())
 }
 
-/// Reads a file's text. If it is one, it is written and read as the same.
+/// Parses a file, and checks that a valid one round-trips.
 fn file<T: PartialEq + Debug>(
     bytes: &[u8],
     parse: impl Fn(&str) -> Result<T, String>,
@@ -130,11 +130,7 @@ fn file<T: PartialEq + Debug>(
 ) -> Option<T> {
     let text = str::from_utf8(bytes).ok()?;
     let value = parse(text).ok()?;
-    let written = to_text(&value).expect("what was read can be written");
-    assert_eq!(
-        parse(&written).as_ref(),
-        Ok(&value),
-        "written and read again"
-    );
+    let written = to_text(&value).expect("a parsed file must serialize");
+    assert_eq!(parse(&written).as_ref(), Ok(&value), "round trip");
     Some(value)
 }

@@ -1,4 +1,4 @@
-//! Roles, scopes and revocation, over real server processes.
+//! Roles, scopes and revocation on real node processes.
 
 /// Runs each function against nodes with frames, and against nodes without. The first argument
 /// names the second test, and so selects its tier.
@@ -182,13 +182,13 @@ async fn a_revoked_certificate_loses_its_connections_on_every_node(frames: bool)
     for node in 0..3 {
         let status =
             async |name| call((&cluster, node), Some(name), ("GET", "/v1/view"), b"").await;
-        until("the node refuses it", async || {
+        until("the node rejects the certificate", async || {
             status("stolen").await.0 == 403
         })
         .await;
         assert_eq!(status("tester").await.0, 200);
     }
-    until("the client is told why", async || {
+    until("the client reports the revocation", async || {
         let error = stolen.bucket("default").get("k").await.unwrap_err();
         error.kind() == ErrorKind::Unauthorized && error.message().contains("was revoked")
     })

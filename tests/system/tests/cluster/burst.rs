@@ -1,4 +1,4 @@
-//! Bursts of calls with default settings, over links that need longer than the timeout for them.
+//! Bursts of calls with default settings, over links too slow to carry them within one timeout.
 
 use annulet::{Bucket, Config, ErrorKind, Outcome, Result};
 use annulet_tests::cluster::relay::Passage;
@@ -91,7 +91,7 @@ async fn long_tier_multi_calls_of_large_values_succeed() {
 }
 
 #[tokio::test(flavor = "current_thread")]
-async fn long_tier_a_write_that_waits_is_not_newer_than_a_later_one() {
+async fn long_tier_queued_write_does_not_overwrite_a_later_one() {
     let cluster = slow_cluster().await;
     let (bucket, large) = (bucket(&cluster, "default").await, vec![7; 3 << 20]);
     let (ahead, first, second) = tokio::join!(
@@ -105,7 +105,7 @@ async fn long_tier_a_write_that_waits_is_not_newer_than_a_later_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_a_burst_does_not_wait_its_turn_for_a_cluster_that_is_silent() {
+async fn long_tier_queued_calls_time_out_unsent_when_the_cluster_is_silent() {
     let cluster = slow_cluster().await;
     let (bucket, value) = (
         bucket(&cluster, "default").await,

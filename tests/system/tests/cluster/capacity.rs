@@ -69,7 +69,7 @@ async fn until_it_fits(cluster: &Cluster, node: usize, admin: &Client, name: &st
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cache_takes_ten_times_its_limit_and_keeps_what_is_read() {
+async fn cache_accepts_ten_times_its_limit_and_keeps_hot_keys() {
     let cluster = Cluster::start(3).await;
     let admin = cluster.admin().await;
     let name = "a\"b\\c";
@@ -156,7 +156,7 @@ async fn a_value_larger_than_the_cache_evicts_only_itself() {
             .put("export", vec![0; MAX_BYTES as usize])
             .await
             .unwrap();
-        until("it is evicted", async || {
+        until("the value is evicted", async || {
             !cache.exists("export").await.unwrap()
         })
         .await;
@@ -210,7 +210,7 @@ async fn long_tier_expired_values_that_wait_for_safe_time_are_named_with_the_rem
     let error = fill(&bucket, "page", &expiring(Duration::from_secs(1))).await;
     assert!(error.message().contains("trust-clocks"), "{error}");
     for args in [&[][..], &["--summary"]] {
-        until("the status says why", async || {
+        until("the status gives the cause and remedy", async || {
             let (code, text) = cluster.status(args);
             code == Some(1) && text.contains("expired values fill") && text.contains("trust-clocks")
         })
@@ -298,7 +298,7 @@ async fn a_quota_refuses_growth_in_every_mode() {
             lock.release().await.unwrap();
         }
         let mut keys = (0..).map(|number| Bytes::from(format!("page{number}")));
-        until("deletes make room", async || {
+        until("deletes free space", async || {
             for deleted in bucket.multi_delete(keys.by_ref().take(20)).await {
                 deleted.unwrap();
             }
@@ -326,14 +326,14 @@ async fn long_tier_expired_values_leave_a_quota_without_being_read() {
         buckets.push(bucket);
     }
     for bucket in buckets {
-        until_within(MINUTE, "there is room", async || {
+        until_within(MINUTE, "writes are accepted again", async || {
             bucket.put("after", PAGE).await.is_ok()
         })
         .await;
     }
 }
 
-/// Node 2 misses the renewals, and anti-entropy cannot tell it before it searches.
+/// Node 2 misses the renewals, and looks for expired values before anti-entropy can update it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[expect(
     clippy::disallowed_methods,

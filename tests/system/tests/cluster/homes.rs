@@ -38,7 +38,7 @@ async fn stored(cluster: &Cluster, node: usize, bucket: u32) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_homed_bucket_is_stored_only_at_home_whoever_writes_it() {
+async fn bucket_is_stored_only_in_its_home_region_when_written_remotely() {
     let (mut cluster, admin) = start(&["eu", "us"]).await;
     let mut buckets = Vec::new();
     for &mode in Mode::ALL {
@@ -49,7 +49,7 @@ async fn a_homed_bucket_is_stored_only_at_home_whoever_writes_it() {
         let created = admin.create_bucket_with(format!("us-{mode}"), &spec).await;
         buckets.push(created.unwrap());
     }
-    // Its hints must stay at home too.
+    // The buckets' hints must stay in the home region too.
     cluster.kill(5);
     for (bucket, key) in buckets.iter().flat_map(|b| (0..KEYS).map(move |k| (b, k))) {
         let bucket = admin.bucket(&bucket.name);
@@ -57,7 +57,7 @@ async fn a_homed_bucket_is_stored_only_at_home_whoever_writes_it() {
     }
     admin.close().await;
     for bucket in &buckets {
-        until("its home has every key", async || {
+        until("the home region has every key", async || {
             stored(&cluster, 3, bucket.number).await == KEYS
         })
         .await;
@@ -72,7 +72,7 @@ async fn a_homed_bucket_is_stored_only_at_home_whoever_writes_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_forward_a_local_write_after_its_client_and_they_themselves_were_gone() {
+async fn local_write_is_forwarded_after_the_client_exits_and_nodes_restart() {
     let (mut cluster, admin) = start(&["eu", "us"]).await;
     (3..6).for_each(|node| cluster.kill(node));
     let bucket = admin.bucket("default");
@@ -102,7 +102,7 @@ async fn nodes_forward_a_local_write_after_its_client_and_they_themselves_were_g
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_local_watch_sees_forwarded_writes_and_goes_on_without_the_other_region() {
+async fn local_watch_sees_forwarded_writes_and_survives_a_remote_outage() {
     let (mut cluster, eu) = start(&["eu", "us"]).await;
     let (us, local) = (client(&cluster, "us").await, write_at(Level::LocalQuorum));
     let options = WatchOptions {
@@ -137,7 +137,7 @@ async fn a_local_watch_sees_forwarded_writes_and_goes_on_without_the_other_regio
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_client_that_asks_for_it_fails_over_and_it_returns_with_its_region() {
+async fn region_failover_is_opt_in_and_ends_when_the_region_recovers() {
     let (mut cluster, plain) = start(&["eu", "us"]).await;
     let options = ConnectOptions {
         region: Some("eu".into()),
@@ -148,7 +148,7 @@ async fn only_a_client_that_asks_for_it_fails_over_and_it_returns_with_its_regio
     let client = options.connect().await.unwrap();
     let bucket = client.bucket("default");
     (0..2).for_each(|node| cluster.kill(node));
-    until("it has failed over", async || {
+    until("the client fails over", async || {
         bucket.put("k", "v").await.is_ok()
     })
     .await;
@@ -164,7 +164,7 @@ async fn only_a_client_that_asks_for_it_fails_over_and_it_returns_with_its_regio
     for node in 0..2 {
         cluster.restart(node).await;
     }
-    until("it reads the write in its own region", async || {
+    until("the client reads the write in its own region", async || {
         let before = client.statistics().failovers;
         let found = bucket.get("k").await;
         matches!(found, Ok(Some(_))) && client.statistics().failovers == before
@@ -231,7 +231,7 @@ async fn long_tier_a_dead_node_is_rebuilt_while_another_region_is_unreachable() 
         .into_iter()
         .for_each(|node| cluster.kill(node));
     admin.remove_member(id).await.unwrap();
-    // Without a spare it waits for the other region, and giving up data would not help.
+    // Without a spare, the move waits for the other region. Accepting data loss would not help.
     let (_, status) = cluster.status(&[]);
     assert!(status.contains("BLOCKED"), "{status}");
     assert!(!status.contains("--accept-loss"), "{status}");
@@ -240,10 +240,14 @@ async fn long_tier_a_dead_node_is_rebuilt_while_another_region_is_unreachable() 
         !cluster.status(&[]).1.contains("BLOCKED")
     })
     .await;
-    until_within(Duration::from_secs(240), "it is replaced", async || {
-        let view = admin.newest_view().await.unwrap();
-        view.member(id).is_none() && view.table.joint.is_empty()
-    })
+    until_within(
+        Duration::from_secs(240),
+        "the dead node is replaced",
+        async || {
+            let view = admin.newest_view().await.unwrap();
+            view.member(id).is_none() && view.table.joint.is_empty()
+        },
+    )
     .await;
     let number = view.bucket_named("default").unwrap().number;
     until("the spare has every key", async || {

@@ -1,4 +1,4 @@
-//! The migration from disk format 1, and the removal of a deleted bucket, on real servers.
+//! The migration from disk format 1, and the removal of a deleted bucket, on real nodes.
 
 use annulet::Level;
 use annulet_replica::storage::{Family, Span, Store};
@@ -57,7 +57,7 @@ async fn check_all(cluster: &Cluster, keys: u64) {
     }
 }
 
-/// Fills and stops the server, and rewrites its data directory in format 1, in many small files.
+/// Fills and stops the node, and rewrites its data directory in format 1, in many small files.
 async fn make_format_1(cluster: &mut Cluster, keys: u64) {
     cluster.start_all().await;
     fill(cluster, "single", keys).await;
@@ -184,7 +184,10 @@ async fn long_tier_a_deleted_bucket_is_removed_with_its_values_even_after_a_kill
     cluster.kill(0);
     cluster.restart(0).await;
     let said = format!("removed a deleted bucket's records bucket={number}");
-    until("it is removed", async || cluster.log(0).contains(&said)).await;
+    until("the records are removed", async || {
+        cluster.log(0).contains(&said)
+    })
+    .await;
     assert!(cluster.stop(0));
     let sizes = Sizes {
         cache: 8 << 20,

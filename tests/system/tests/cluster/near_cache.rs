@@ -1,4 +1,4 @@
-//! The near cache against real servers.
+//! The near cache against real nodes.
 
 use annulet::{
     Bucket, BucketOptions, Client, ErrorKind, Level, Mode, ReadOptions, Ttl, WriteOptions,

@@ -1,4 +1,4 @@
-//! Counters, locks, watches and bulk deletes over real server processes.
+//! Counters, locks, watches and bulk deletes on real node processes.
 
 mod locks;
 pub(crate) mod watch;
@@ -44,7 +44,7 @@ async fn count(client: Client, times: usize) -> (Vec<i64>, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_count_is_returned_twice_or_lost_while_a_server_is_killed() {
+async fn no_count_is_returned_twice_or_lost_while_a_node_is_killed() {
     let mut cluster = Cluster::start(3).await;
     let mut tasks = JoinSet::new();
     for _ in 0..5 {

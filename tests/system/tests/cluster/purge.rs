@@ -1,4 +1,4 @@
-//! Purging on real servers, with the shortest grace period.
+//! Purging on real nodes, with the shortest grace period.
 
 mod holders;
 
@@ -79,7 +79,7 @@ async fn purged(cluster: &Cluster, node: usize) -> usize {
     wire::metric_of(cluster, node, "annulet_purged_records_total").await as usize
 }
 
-/// Waits until each of the first three servers has purged `count` records since its start.
+/// Waits until each of the first three nodes has purged `count` records since its start.
 async fn until_purged(cluster: &Cluster, count: usize) {
     for node in 0..3 {
         let done = async || purged(cluster, node).await >= count;
@@ -108,7 +108,7 @@ async fn deleted_and_expired_keys_are_purged_in_every_mode_and_can_be_written_ag
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_dead_keys_give_their_disk_space_back() {
+async fn long_tier_purging_expired_keys_frees_their_disk_space() {
     const KEYS: usize = 100_000;
     let (cluster, admin) = start("").await;
     let bucket = create(&admin, "sessions", Mode::Lww).await;
@@ -127,24 +127,30 @@ async fn long_tier_dead_keys_give_their_disk_space_back() {
             .sum()
     };
     let is_small = async || data_bytes() < 10 * KEYS as u64;
-    until_within(PURGE_PATIENCE, "the space returns", is_small).await;
+    until_within(PURGE_PATIENCE, "the space is freed", is_small).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_a_replica_that_is_away_holds_the_purge_up_and_brings_nothing_back() {
+async fn long_tier_down_replica_delays_the_purge_and_resurrects_nothing() {
     let (mut cluster, admin) = start("hint_bytes = 0").await;
     let bucket = create(&admin, "sessions", Mode::Lww).await;
     put(&bucket, 0..100, &write_at(Level::All)).await;
     assert!(cluster.stop(2));
     delete(&bucket, 50..100).await;
     let away = admin.view().members[2].id;
-    until_within(PURGE_PATIENCE, "the status names it", async || {
-        let mut delays = wire::repair_report(&cluster, 0)
-            .await
-            .purge_delays
-            .into_iter();
-        delays.any(|delay| (delay.cause, delay.node) == (PurgeDelayCause::Unreachable, Some(away)))
-    })
+    until_within(
+        PURGE_PATIENCE,
+        "the status names the stopped node",
+        async || {
+            let mut delays = wire::repair_report(&cluster, 0)
+                .await
+                .purge_delays
+                .into_iter();
+            delays.any(|delay| {
+                (delay.cause, delay.node) == (PurgeDelayCause::Unreachable, Some(away))
+            })
+        },
+    )
     .await;
     assert_eq!(purged(&cluster, 0).await, 0);
     cluster.restart(2).await;
@@ -157,7 +163,7 @@ async fn long_tier_a_replica_that_is_away_holds_the_purge_up_and_brings_nothing_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_a_late_hint_is_quarantined_and_brings_no_deleted_value_back() {
+async fn long_tier_late_hint_is_quarantined_and_resurrects_no_deleted_value() {
     let (cluster, admin) = start("").await;
     let options = BucketOptions {
         replicas: Some(1),
@@ -251,7 +257,7 @@ async fn long_tier_a_session_outlives_the_grace_and_reaches_a_new_replica() {
     // Every old replica is replaced in some ranges, so the new one must have the old versions.
     let new = cluster.join(0, 1).await;
     until_balanced(&admin, 4).await;
-    until("the new server holds sessions", async || {
+    until("the new node holds sessions", async || {
         let shares = wire::repair_report(&cluster, new).await.buckets;
         shares.iter().any(|share| share.keys > 0)
     })

@@ -1,4 +1,4 @@
-//! The operator's commands for repair, run against real servers.
+//! The operator's commands for repair, run against real nodes.
 //!
 //! Commands block the test's thread, so the relays need a worker thread.
 
@@ -23,7 +23,7 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(90);
 const KEYS: u64 = 100;
 
-/// Three servers, and a profile `admin.toml` beside the client's `profile.toml`.
+/// Starts three nodes, and saves `admin.toml` next to the client's `profile.toml`.
 async fn start(limits: &str) -> Cluster {
     let options = Options {
         limits: limits.to_owned(),
@@ -207,7 +207,7 @@ async fn long_tier_a_node_that_is_down_delays_purging_and_fails_a_repair() {
     until_shown(&cluster, "bucket list --json", "\"keys\":100,").await;
 }
 
-/// Stores a quarantined hint for a write that no replica has, on a stopped server.
+/// Stores a quarantined hint for a write that no replica has, on a stopped node.
 fn plant_hint(cluster: &Cluster, key: &Bytes, name: &[u8]) {
     let op = OpId {
         client: Incarnation([5; 16]),
@@ -241,7 +241,7 @@ fn plant_hint(cluster: &Cluster, key: &Bytes, name: &[u8]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn long_tier_a_quarantined_hint_goes_when_its_key_is_deleted() {
+async fn long_tier_quarantined_hint_is_dropped_when_its_key_is_deleted() {
     let mut cluster = start("deliver_ms = 20").await;
     let hash = cluster.client().await.view().hash(1, b"k");
     assert!(cluster.stop(0));

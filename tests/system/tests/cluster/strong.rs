@@ -1,4 +1,4 @@
-//! Strong buckets over real server processes.
+//! `strong` buckets on real node processes.
 
 use annulet::{
     Bucket, Client, Committed, Error, ErrorKind, Level, Outcome, ReadOptions, Resolved, Ttl,
@@ -19,7 +19,7 @@ const STALE: ReadOptions = ReadOptions {
     stale: true,
 };
 
-/// Enough for many that write one key.
+/// A timeout that is long enough for many writers that contend for one key.
 const PATIENT: WriteOptions = WriteOptions {
     level: None,
     ttl: Ttl::Bucket,
@@ -32,13 +32,13 @@ async fn value(bucket: &Bucket, key: &str) -> Option<Bytes> {
     entry.map(|entry| entry.value)
 }
 
-/// The sum so far.
+/// Reads the counter. An absent key counts as 0.
 async fn sum(bucket: &Bucket, key: &str) -> u64 {
     value(bucket, key).await.map_or(0, |value| number(&value))
 }
 
-/// Adds one. Notes each number that it sees, and gives the one that it wrote and its version, or
-/// the one that it tried to write last.
+/// Increments the counter, and records each value that it reads. Returns the last value that it
+/// tried to write, and the new version or the error.
 async fn add(bucket: &Bucket, key: &str, counted: &mut Counted) -> (u64, Result<String, Error>) {
     let mut next = 0;
     let added = async {
@@ -52,7 +52,7 @@ async fn add(bucket: &Bucket, key: &str, counted: &mut Counted) -> (u64, Result<
             }
             let committed = update.commit(Some(next.to_string().into())).await?;
             if let Committed::Done(written) = committed {
-                return Ok(written.expect("there is a value").version);
+                return Ok(written.expect("the commit wrote a value").version);
             }
         }
     };
@@ -60,7 +60,7 @@ async fn add(bucket: &Bucket, key: &str, counted: &mut Counted) -> (u64, Result<
     (next, added)
 }
 
-/// Adds one, so often. An update of unknown outcome is asked about, and done again if it was not.
+/// Increments `times` times. An unknown outcome is resolved, and retried if it was not applied.
 async fn increment(bucket: &Bucket, key: &str, times: usize) -> Counted {
     let mut counted = Counted::default();
     let mut left = times;
@@ -81,7 +81,7 @@ async fn increment(bucket: &Bucket, key: &str, times: usize) -> Counted {
         match bucket.resolve(key, &op).await.unwrap() {
             Resolved::Applied { version } => counted.note_done(next, &version),
             Resolved::NotApplied => continue,
-            // Over 32 other writes came in between.
+            // More than 32 other writes have happened since.
             Resolved::Forgotten => counted.note_unknown(next),
         }
         left -= 1;
@@ -89,7 +89,7 @@ async fn increment(bucket: &Bucket, key: &str, times: usize) -> Counted {
     counted
 }
 
-/// Fails unless the sum under a key is that of the increments that were made. Gives it.
+/// Checks that the counter matches the recorded increments, and returns its value.
 async fn expect_sum(bucket: &Bucket, key: &str, counted: impl IntoIterator<Item = Counted>) -> u64 {
     let mut all = Counted::default();
     for one in counted {
@@ -99,7 +99,7 @@ async fn expect_sum(bucket: &Bucket, key: &str, counted: impl IntoIterator<Item 
         .get(key)
         .await
         .unwrap()
-        .expect("somebody has counted");
+        .expect("the counter is absent");
     all.expect_sum(&entry.value, &entry.version);
     number(&entry.value)
 }
@@ -113,7 +113,7 @@ async fn clients(cluster: &Cluster, count: usize) -> Vec<Client> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conditional_writes_hold_to_their_conditions() {
+async fn conditional_writes_enforce_their_conditions() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let bucket = client.bucket("strong");
@@ -130,7 +130,7 @@ async fn conditional_writes_hold_to_their_conditions() {
         .put_if_version("k", "2", &first.version)
         .await
         .unwrap();
-    // Another client sees it at once, and knows better than the first version.
+    // Another client sees the write at once, and the first version is now stale.
     let other = cluster.client().await;
     let theirs = other.bucket("strong");
     assert_eq!(value(&theirs, "k").await, Some("2".into()));
@@ -144,11 +144,11 @@ async fn conditional_writes_hold_to_their_conditions() {
     assert_eq!(value(&bucket, "k").await, None);
     assert!(!bucket.exists("k").await.unwrap());
     let again = bucket.put_if_absent("k", "4").await.unwrap();
-    // Versions of one key are compared as text, since they rise from the first digit.
+    // A key's versions sort as text in the order of their writes.
     let versions = [&first, &second, &deleted, &again].map(|written| &written.version);
     assert!(versions.is_sorted_by(|a, b| a < b), "{versions:?}");
-    // Any one owner may still be behind.
-    until("a stale read sees it", async || {
+    // Any single replica may still be behind.
+    until("a stale read returns the write", async || {
         let read = bucket.get_with("k", &STALE).await.unwrap();
         read.is_some_and(|entry| entry.value == "4")
     })
@@ -158,7 +158,7 @@ async fn conditional_writes_hold_to_their_conditions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_values_and_many_keys() {
+async fn large_values_and_batches_round_trip() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let bucket = client.bucket("strong");
@@ -203,7 +203,7 @@ async fn no_increment_of_32_clients_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn updates_that_one_client_makes_at_once_do_not_get_in_each_others_way() {
+async fn concurrent_updates_from_one_client_rarely_retry() {
     const UPDATES: usize = 64;
     let cluster = Cluster::start(3).await;
     let bucket = cluster.client().await.bucket("strong");
@@ -225,13 +225,13 @@ async fn updates_that_one_client_makes_at_once_do_not_get_in_each_others_way() {
     }
     tasks.join_all().await;
     assert_eq!(sum(&bucket, "n").await, UPDATES as u64);
-    // Together they would read the same value and try again, half as often as there are pairs.
+    // Unserialized, they would read the same value and retry about once per two pairs of updates.
     let tries = tries.load(Ordering::Relaxed);
     assert!(tries < 2 * UPDATES, "{tries} tries");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_increment_is_lost_while_servers_are_killed_and_stopped() {
+async fn no_increment_is_lost_while_nodes_are_killed_and_paused() {
     const CLIENTS: usize = 8;
     const EACH: usize = 25;
     let mut cluster = Cluster::start(3).await;
@@ -267,7 +267,7 @@ async fn no_increment_is_lost_while_servers_are_killed_and_stopped() {
         let counted = counted.into_iter().map(|(_, counted)| counted);
         sums.push(expect_sum(&watcher, key, counted).await);
     }
-    // Everything was on disk.
+    // Kill all nodes at once, to show that the writes were on disk.
     for node in 0..3 {
         cluster.kill(node);
     }
@@ -278,7 +278,7 @@ async fn no_increment_is_lost_while_servers_are_killed_and_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_strong_bucket_does_not_do_is_refused_clearly() {
+async fn options_of_another_bucket_mode_are_rejected_as_invalid() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let (strong, lww) = (client.bucket("strong"), client.bucket("default"));
@@ -320,7 +320,10 @@ async fn values_expire_and_are_touched() {
     assert_eq!(touched.map(|touched| touched.version), Some(put.version));
     let entry = bucket.get("k").await.unwrap().unwrap();
     assert!(entry.expires_at_ms.is_some());
-    until("it expires", async || value(&bucket, "k").await.is_none()).await;
+    until("the key expires", async || {
+        value(&bucket, "k").await.is_none()
+    })
+    .await;
     assert_eq!(bucket.touch_with("k", &ttl(1_000)).await.unwrap(), None);
     let other = cluster.client().await;
     let again = other
@@ -328,12 +331,15 @@ async fn values_expire_and_are_touched() {
         .put_if_absent("k", "w")
         .await
         .unwrap();
-    assert!(again.version > entry.version, "it rises all the same");
+    assert!(
+        again.version > entry.version,
+        "the version must rise after expiry"
+    );
     assert_eq!(value(&bucket, "k").await, Some("w".into()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_value_lives_as_long_as_its_bucket_says_unless_its_writer_does() {
+async fn bucket_ttl_applies_unless_the_write_overrides_it() {
     const LEASES: &str = r#"
 [[bucket]]
 number = 7
@@ -352,7 +358,10 @@ ttl_ms = 500
     };
     bucket.put_with("kept", "v", &for_good).await.unwrap();
     bucket.put("k", "v").await.unwrap();
-    until("it expires", async || value(&bucket, "k").await.is_none()).await;
+    until("the key expires", async || {
+        value(&bucket, "k").await.is_none()
+    })
+    .await;
     assert_eq!(value(&bucket, "kept").await, Some("v".into()));
 }
 
@@ -369,7 +378,7 @@ async fn a_write_of_unknown_outcome_is_resolved() {
         timeout: Some(Duration::from_millis(500)),
         ..WriteOptions::default()
     };
-    // The ballot that the first write reserved makes this one an accept at once.
+    // The first write reserved a ballot, so this one skips prepare and sends an accept.
     let written = bucket.put_if_version_with("k", "new", &old, &quick).await;
     let error = written.unwrap_err();
     assert_eq!(error.outcome(), Some(Outcome::Unknown), "{error}");
@@ -386,11 +395,11 @@ async fn a_write_of_unknown_outcome_is_resolved() {
     match &resolved {
         Resolved::Applied { .. } => assert_eq!(now, Some("new".into())),
         Resolved::NotApplied => assert_eq!(now, Some("old".into())),
-        Resolved::Forgotten => panic!("nothing came after it"),
+        Resolved::Forgotten => panic!("forgotten although no other write followed"),
     }
     assert_eq!(
         bucket.resolve("k", &op).await.unwrap(),
         resolved,
-        "for good"
+        "the resolution must be final"
     );
 }

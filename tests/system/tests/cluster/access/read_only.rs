@@ -26,7 +26,7 @@ async fn reader(cluster: &Cluster) -> Client {
     client(cluster, "reader", "client --read *").await
 }
 
-/// One operation at one node, by a client that may write.
+/// Sends one operation to one node, as a client with write access.
 async fn at(cluster: &Cluster, node: usize, operation: Operation) -> Answer {
     let reply = send((cluster, node), "tester", vec![operation]).await;
     let answer = reply.unwrap().results.remove(0);
@@ -34,7 +34,7 @@ async fn at(cluster: &Cluster, node: usize, operation: Operation) -> Answer {
     answer
 }
 
-/// An operation id with the servers' time.
+/// Returns an operation id that carries the cluster time.
 async fn op(cluster: &Cluster, sequence: u64) -> OpId {
     let reply = send((cluster, 0), "tester", Vec::new()).await.unwrap();
     OpId {
@@ -155,7 +155,7 @@ async fn an_expired_strong_key_is_deleted_on_a_majority_before_it_reads_as_absen
     let writer = cluster.client().await.bucket("strong");
     writer.put_with("lease", "held", &brief).await.unwrap();
     let bucket = reader(&cluster).await.bucket("strong");
-    until("it expires", async || {
+    until("the key expires", async || {
         bucket.get("lease").await.unwrap().is_none()
     })
     .await;
@@ -209,7 +209,7 @@ async fn a_strong_key_whose_writer_died_in_a_round_is_read_with_a_node_down(fram
     expect_no_records_sent(&cluster, 2).await;
 }
 
-async fn reads_of_keys_that_are_written_without_pause_never_go_back(frames: bool) {
+async fn reads_of_continuously_written_keys_are_monotonic(frames: bool) {
     let cluster = start(frames).await;
     let (writer, reader) = (cluster.client().await, reader(&cluster).await);
     for name in ["default", "strong"] {
@@ -269,6 +269,6 @@ on_both_transports!(
     replicas_with_different_siblings_end_with_all_of_them,
     an_expired_strong_key_is_deleted_on_a_majority_before_it_reads_as_absent,
     a_strong_key_whose_writer_died_in_a_round_is_read_with_a_node_down,
-    reads_of_keys_that_are_written_without_pause_never_go_back,
+    reads_of_continuously_written_keys_are_monotonic,
     a_watch_needs_only_read_access_and_ends_without_it,
 );

@@ -1,4 +1,4 @@
-//! Watches over real server processes.
+//! Watches on real node processes.
 
 use annulet::{
     BucketOptions, Client, Entry, ErrorKind, Mode, Ttl, Watch, WatchEvent, WriteOptions,
@@ -144,7 +144,7 @@ async fn a_slow_consumer_gets_only_the_latest_state() {
         assert_eq!(
             state(&slow).await,
             Ok(None),
-            "the cancelled call took nothing"
+            "the cancelled call must not consume an event"
         );
     }
 }
@@ -262,7 +262,7 @@ async fn long_tier_watches_work_beyond_the_poll_limit_of_a_node_and_closing_free
 }
 
 #[tokio::test]
-async fn a_watch_ends_when_it_its_bucket_or_its_client_is_gone() {
+async fn watch_ends_on_close_bucket_deletion_or_client_close() {
     let cluster = Cluster::start(1).await;
     let client = patient(&cluster).await;
     for (name, key) in [("missing", "k"), ("default", "")] {

@@ -10,14 +10,14 @@ use annulet_tests::cluster::relay::Passage;
 const HOLDER: usize = 3;
 const KEYS: usize = 40;
 
-struct Scene {
+struct Fixture {
     cluster: Cluster,
     admin: Client,
     buckets: [Bucket; 2],
     witness: Bucket,
 }
 
-impl Scene {
+impl Fixture {
     async fn start(limits: &str) -> Self {
         let mut options = Options {
             limits: format!("{LIMITS}\n{limits}"),
@@ -75,7 +75,7 @@ impl Scene {
                 bucket.put_with(key, "held", &options).await.unwrap();
             }
         };
-        // Even a closed client retries the other replicas, so it ends with a runtime of its own.
+        // Even a closed client retries the other replicas, so it gets its own runtime to drop.
         tokio::task::block_in_place(|| tokio::runtime::Runtime::new().unwrap().block_on(write));
         assert!(self.cluster.stop(HOLDER));
         self.set_others(Passage::Open, "CONT");
@@ -99,12 +99,16 @@ impl Scene {
             .unwrap();
         let number = self.admin.view().bucket_named("witness").unwrap().number;
         for keys in [1, 0] {
-            until_within(PURGE_PATIENCE, "the witness comes and goes", async || {
-                let shares = wire::repair_report(&self.cluster, 0).await.buckets;
-                shares
-                    .iter()
-                    .any(|share| (share.bucket, share.keys) == (number, keys))
-            })
+            until_within(
+                PURGE_PATIENCE,
+                "the witness is stored, then purged",
+                async || {
+                    let shares = wire::repair_report(&self.cluster, 0).await.buckets;
+                    shares
+                        .iter()
+                        .any(|share| (share.bucket, share.keys) == (number, keys))
+                },
+            )
             .await;
         }
         until_purged(&self.cluster, 1).await;
@@ -149,15 +153,15 @@ impl Scene {
 const DEAD: usize = 1_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_writes_at_available_survive_when_their_fallback_is_away_past_the_grace() {
-    let mut scene = Scene::start("").await;
+async fn long_tier_writes_at_available_survive_a_fallback_down_past_the_grace() {
+    let mut scene = Fixture::start("").await;
     let written = scene.write_to_holder(Level::Available, false).await;
     scene.check(written).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_tier_writes_at_one_survive_when_their_former_replica_is_away_past_the_grace() {
-    let mut scene = Scene::start("hint_bytes = 0").await;
+async fn long_tier_writes_at_one_survive_a_former_replica_down_past_the_grace() {
+    let mut scene = Fixture::start("hint_bytes = 0").await;
     let written = scene.write_to_holder(Level::One, true).await;
     let (admin, holder) = (&scene.admin, scene.admin.view().members[HOLDER].id);
     // A partition cannot move while the only replica of one of its buckets is down.
