@@ -1,24 +1,23 @@
-//! What other versions of Annulet say: messages with fields more, or less, than this one writes.
+//! Messages of other Annulet versions, with more or fewer fields than this version writes.
 //!
-//! Nobody has such messages yet, or nobody has them any more. So they are made: a message is read
-//! as a tree that knows no types, changed, and written again. `tests/system/tests/versions.rs` lets
-//! every decoder read them, and the simulator lets servers and clients of two versions work
-//! together.
+//! Such messages are synthesized: a message is parsed as an untyped tree, changed, and encoded
+//! again. `tests/system/tests/versions.rs` feeds them to every decoder, and the simulator uses them
+//! to run nodes and clients of two versions together.
 
 /// A message, or a part of one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tree {
-    /// Names and what stands under them.
+    /// Named entries.
     Map(Vec<(String, Tree)>),
-    /// One after the other.
+    /// A sequence.
     List(Vec<Tree>),
-    /// A name of a kind, or any other text.
+    /// An enum variant's name, or any other string.
     Text(String),
-    /// Anything else, as it is written.
+    /// Any other value, in its encoded form.
     Other(Vec<u8>),
 }
 
-/// Fields that hold one of many kinds: a map of one entry, whose name says which.
+/// Fields that hold an enum: a map with one entry, whose key names the variant.
 const KINDS: &[&str] = &[
     "answer",
     "command",
@@ -30,15 +29,15 @@ const KINDS: &[&str] = &[
     "topic",
 ];
 
-/// The same of lists of changes in a record of an epoch; elsewhere fields of these names hold other
-/// things.
+/// Like `KINDS`, for the lists of changes in an epoch record. Elsewhere, fields with these names
+/// hold other types.
 const KINDS_OF_RECORDS: &[&str] = &[
     "epoch_record.buckets",
     "epoch_record.members",
     "epoch_record.auto_remove",
 ];
 
-/// What a later version may put under a name that this one does not know.
+/// Values that a later version may put in an unknown field.
 pub const NEWS: &[&[u8]] = &[
     b"\xc0",
     b"\xc3",
@@ -53,7 +52,7 @@ pub const NEWS: &[&[u8]] = &[
 ];
 
 impl Tree {
-    /// Reads a message. `None`: it is none, or has what no message of ours has.
+    /// Parses a message. Returns `None` if it is malformed or uses a type that Annulet does not.
     pub fn read(mut bytes: &[u8]) -> Option<Self> {
         let tree = Self::take(&mut bytes)?;
         bytes.is_empty().then_some(tree)
@@ -103,7 +102,7 @@ impl Tree {
         entries.collect::<Option<_>>().map(Self::Map)
     }
 
-    /// Its bytes.
+    /// Encodes the tree.
     pub fn write(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         self.put(&mut bytes);
@@ -128,9 +127,9 @@ impl Tree {
         }
     }
 
-    /// Every message that differs from this one in a single part. `place`: the names that lead to
-    /// it; entries of a list stand where the list does. `vary`: what may stand in the place of a
-    /// part, each with what it is.
+    /// Every message that differs from this one in a single part. `place` is the path of field
+    /// names, which list entries share with their list. `vary` returns the replacements for a part,
+    /// each with a description.
     pub fn variants<V>(&self, place: &str, vary: &V) -> Vec<Variant>
     where
         V: Fn(&str, &Self) -> Vec<(String, Self)>,
@@ -172,7 +171,7 @@ impl Tree {
         found
     }
 
-    /// Puts new fields into every map of fields, in front of the others and behind them.
+    /// Adds unknown fields at the start and the end of every struct.
     fn grow(&mut self, name: &str, news: &mut impl Iterator<Item = Self>) {
         match self {
             Self::Map(entries) => {
@@ -192,29 +191,28 @@ impl Tree {
     }
 }
 
-/// A message in which one part is another.
+/// A message in which one part is replaced.
 #[derive(Clone, Debug)]
 pub struct Variant {
-    /// The names that lead to that part.
+    /// The path to that part.
     pub place: String,
-    /// What is different.
+    /// A description of the change.
     pub what: String,
     /// The whole message.
     pub tree: Tree,
 }
 
-/// Whether a map that stands here says by its only name which of many kinds it is. Else its names
-/// are those of fields.
+/// Whether a map at this path is an enum, whose only key names the variant. Otherwise it is a
+/// struct.
 pub fn is_kind(place: &str) -> bool {
     let name = place.rsplit('.').next();
     name.is_some_and(|name| KINDS.contains(&name)) || KINDS_OF_RECORDS.contains(&place)
 }
 
-/// The same message as a later version may write it, with fields everywhere that this one does not
-/// know.
+/// The same message as a later version may encode it, with unknown fields in every struct.
 ///
 /// # Panics
-/// If the bytes are no message.
+/// If the bytes are not a message.
 pub fn later(bytes: &[u8]) -> Vec<u8> {
     let mut tree = Tree::read(bytes).expect("a message");
     let mut news = NEWS.iter().cycle().map(|new| Tree::Other(new.to_vec()));
@@ -232,7 +230,7 @@ fn take_text(bytes: &mut &[u8], length: usize) -> Option<String> {
     String::from_utf8(bytes.split_off(..length)?.to_vec()).ok()
 }
 
-/// Puts how many entries follow: behind the second marker, or, if they are few, in the first.
+/// Encodes an entry count: in the marker `few` if it fits, and otherwise after the marker `many`.
 fn put_count(bytes: &mut Vec<u8>, (few, many): (u8, u8), count: usize) {
     match count {
         ..=0x0f => bytes.push(few | count as u8),
@@ -240,8 +238,8 @@ fn put_count(bytes: &mut Vec<u8>, (few, many): (u8, u8), count: usize) {
     }
 }
 
-/// Puts a length of two bytes behind this marker, or one of four behind the next. Every length is
-/// as short as it can be: a record of an epoch is read in no other form.
+/// Encodes a two-byte length after this marker, or a four-byte length after the next marker. The
+/// shortest form is always used, because epoch records are accepted in no other.
 fn put_length(bytes: &mut Vec<u8>, marker: u8, length: usize) {
     match u16::try_from(length) {
         Ok(length) => {

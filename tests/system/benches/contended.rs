@@ -1,8 +1,8 @@
-//! Figures of contention: clients that all change one key of a strong bucket, each again as soon as
-//! it is done. `make bench-contended` runs it.
+//! Contention benchmark: callers change one key of a `strong` bucket in a closed loop. Run with
+//! `make bench-contended`.
 //!
 //! The target is no timeouts, and 70% of one caller's rate.
-#![allow(clippy::unwrap_used)] // A benchmark that cannot go on ends.
+#![allow(clippy::unwrap_used)] // A benchmark aborts on any error.
 
 use annulet_tests::cluster::Cluster;
 use annulet_tests::cluster::load;
@@ -52,7 +52,7 @@ fn main() {
     });
 }
 
-/// One more.
+/// Increments a decimal value.
 fn added(value: Option<&Bytes>) -> Option<Bytes> {
     let number = value.map_or(0, |value| {
         let text = std::str::from_utf8(value).unwrap();

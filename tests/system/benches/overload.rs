@@ -1,12 +1,12 @@
-//! Figures of overload: what is still done when more is asked than can be done. `make
-//! bench-overload` runs it.
+//! Overload benchmark: goodput when the offered load exceeds capacity. Run with
+//! `make bench-overload`.
 //!
-//! Three servers share one core with neighbours that keep it busy, and clients have the others, so
-//! that what is too much for the servers is not too much for those who ask. Puts of 1 KiB at
-//! quorum, which must be done within a second: first as many as callers manage, which is the peak,
-//! then parts and multiples of that as an open loop, from few clients and from many. The bars are
-//! a goodput of four fifths of the peak at four times as much, and memory that stops growing.
-#![allow(clippy::unwrap_used)] // A benchmark that cannot go on ends.
+//! Three nodes share one core with busy threads, and the clients use the other cores, so that the
+//! nodes saturate before the clients do. The load is quorum puts of 1 KiB with a timeout of one
+//! second. A closed loop finds the peak. Open loops then offer fractions and multiples of it, from
+//! few clients and from many. The targets are a goodput of 80% of the peak at four times the peak
+//! load, and bounded memory.
+#![allow(clippy::unwrap_used)] // A benchmark aborts on any error.
 
 use annulet::{Client, WriteOptions};
 use annulet_tests::cluster::Cluster;
@@ -17,16 +17,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const KEYS: u64 = 10_000;
-/// Few clients have long queues of their own, many fill those of the servers.
+/// Few clients build long queues of their own. Many clients fill the nodes' queues.
 const CLIENTS: [usize; 2] = [4, 64];
-/// Goes before each round: clients learn from refusals how much to hold back.
-const LEARNING: Duration = Duration::from_secs(2);
+/// The warm-up before each round, in which refusals teach the clients how much to throttle.
+const WARM_UP: Duration = Duration::from_secs(2);
 const ROUND: Duration = Duration::from_secs(10);
-/// Callers of a closed loop: the best of these is the peak.
+/// The caller counts of the closed loops. The best result is the peak.
 const CALLERS: [u64; 3] = [64, 256, 1_024];
-/// Operations a second of the open loops, as parts of the peak.
+/// The rates of the open loops, as multiples of the peak.
 const OFFERED: [f64; 5] = [0.5, 1.0, 2.0, 4.0, 0.5];
-/// Threads that keep the servers' core busy.
+/// The number of threads that keep the nodes' core busy.
 const NEIGHBOURS: usize = 8;
 const MIB: u64 = 1 << 20;
 
@@ -37,7 +37,7 @@ fn main() {
         .enable_all()
         .build();
     runtime.unwrap().block_on(async {
-        // Processes get the cores of the thread that starts them, and that is this one.
+        // Child processes inherit this thread's CPU affinity.
         run_on([0]);
         for _ in 0..NEIGHBOURS {
             std::thread::spawn(|| {
@@ -80,8 +80,8 @@ async fn run(cluster: &Cluster, count: usize) {
         peak = peak.max(figures.rate());
     }
     for part in OFFERED {
-        puts.open(peak * part, LEARNING).await;
-        let (figures, memory) = watched(cluster, puts.open(peak * part, ROUND)).await;
+        puts.open(peak * part, WARM_UP).await;
+        let (figures, memory) = with_peak_memory(cluster, puts.open(peak * part, ROUND)).await;
         let good = figures.times.len() as f64 / ROUND.as_secs_f64();
         let [servers, own] = memory.map(|bytes| bytes / MIB);
         println!(
@@ -92,8 +92,11 @@ async fn run(cluster: &Cluster, count: usize) {
     }
 }
 
-/// Does something, and says how much memory the largest server and this process had meanwhile.
-async fn watched(cluster: &Cluster, load: impl Future<Output = Figures>) -> (Figures, [u64; 2]) {
+/// Runs a load, and also returns the peak memory of the largest node and of this process.
+async fn with_peak_memory(
+    cluster: &Cluster,
+    load: impl Future<Output = Figures>,
+) -> (Figures, [u64; 2]) {
     let mut load = std::pin::pin!(load);
     let mut most = [0, 0];
     let mut beat = tokio::time::interval(Duration::from_millis(200));
@@ -109,7 +112,7 @@ async fn watched(cluster: &Cluster, load: impl Future<Output = Figures>) -> (Fig
     }
 }
 
-/// What is asked.
+/// The workload.
 #[derive(Clone)]
 struct Puts {
     clients: Arc<[Client]>,

@@ -1,13 +1,13 @@
-//! Figures of tails: what one slow or stopped server does to everyone else. `make bench-tails`
-//! runs it.
+//! Tail latency benchmarks: the effect of one slow or paused node on the rest of the cluster. Run
+//! with `make bench-tails`.
 //!
-//! 1. Three servers, each behind a relay. By turns all are well and the answers of one come 50 ms
-//!    late. Reads at quorum, so many a second; the bar is a p99 within twice the healthy one's,
-//!    from the first moment on, and hedges for at most one read in twenty.
-//! 2. Four servers, three owners to a key. One server is stopped. Callers use all keys; the bar is
-//!    that the throughput of keys that it does not own falls by less than a tenth after the first
-//!    second.
-#![allow(clippy::unwrap_used)] // A benchmark that cannot go on ends.
+//! 1. Three nodes, each behind a relay, serve quorum reads at a fixed rate. Healthy rounds
+//!    alternate with rounds in which one node's replies are 50 ms late. The targets are a p99
+//!    within twice the healthy p99 from the start, and hedging of at most 5% of the reads.
+//! 2. One of four nodes is paused, at replication factor 3, while callers use all keys. The target
+//!    is that after the first second, throughput falls by less than 10% for the keys that have no
+//!    replica on that node.
+#![allow(clippy::unwrap_used)] // A benchmark aborts on any error.
 
 use annulet::{Bucket, Client, Level};
 use annulet_tests::cluster::calls::{owners, read_at};
@@ -21,9 +21,9 @@ const KEYS: u64 = 1_000;
 const LATE: Duration = Duration::from_millis(50);
 const ROUND: Duration = Duration::from_secs(10);
 const ROUNDS: usize = 3;
-/// Operations under way at most: far more than there should be.
-const MOST: usize = 10_000;
-/// Of what the machine can do, so that queues are not what is measured.
+/// The limit on in-flight operations, far above the expected number.
+const IN_FLIGHT_MAX: usize = 10_000;
+/// The load as a share of peak throughput, low enough to avoid measuring queues.
 const SHARE: f64 = 0.25;
 
 fn main() {
@@ -47,11 +47,11 @@ async fn store(bucket: &Bucket) {
     }
 }
 
-/// Reads at quorum, for a while.
+/// Runs quorum reads at `rate` for `time`.
 async fn reads(client: &Client, rate: f64, time: Duration) -> Figures {
     let bucket = client.bucket("default");
     let options = Arc::new(read_at(Level::Quorum));
-    load::open(rate, time, MOST, move |number| {
+    load::open(rate, time, IN_FLIGHT_MAX, move |number| {
         let (bucket, options) = (bucket.clone(), Arc::clone(&options));
         async move { bucket.get_with(key(number), &options).await.map(drop) }
     })
@@ -106,7 +106,7 @@ async fn slow() {
     );
 }
 
-/// Operations done so far, of keys that the stopped server does not own and of the others.
+/// Completed operations, split by whether the paused node is a replica of the key.
 #[derive(Debug, Default)]
 struct Done {
     other: AtomicU64,

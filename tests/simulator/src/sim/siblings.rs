@@ -1,4 +1,4 @@
-//! What clients do in buckets that keep concurrent writes, and what they are told.
+//! Client operations on `siblings` buckets, and the checks of their results.
 
 use super::causal::{Shown, Wrong};
 use super::client::Machine;
@@ -22,10 +22,10 @@ use rand::Rng;
 use rand::seq::IndexedRandom;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Contexts of a key that somebody remembers.
+/// The number of contexts that are remembered per key.
 const REMEMBERED_MAX: usize = 6;
 
-/// What an application remembers of a key: the context, and what it has seen by it.
+/// A context that an application remembers, and the puts that it covers.
 #[derive(Clone, Debug)]
 pub(crate) struct Memory {
     context: Bytes,
@@ -81,7 +81,7 @@ impl World {
         }
     }
 
-    /// A context that somebody remembers, mostly the last one.
+    /// Picks a remembered context, usually the latest.
     fn recall(&mut self, key: (u32, usize)) -> Option<Memory> {
         let kept = self.remembered.get(&key)?;
         match self.rng.random_range(0..10) {
@@ -119,7 +119,7 @@ impl World {
         self.oracle.counted(op, self.answered(client, op));
         self.follow(&errand);
         if exists {
-            // What it says of values is what a get says; it shows none.
+            // `exists` judges values as a get does, but returns none.
             self.coverage.hit("outcome", "siblings_exist");
             return self.oracle.causal.forget(op);
         }
@@ -131,7 +131,7 @@ impl World {
         self.coverage.hit("outcome", name);
         let record = done.record.iter();
         let causal = &self.oracle.causal;
-        // Where nothing lives, values may be left out of what is there.
+        // If no value is live, the record may omit values.
         let all: Vec<_> = record.map(|one| causal.value(&one.write)).collect();
         let key = (errand.bucket.number, errand.key);
         let shown = Shown {
@@ -220,7 +220,7 @@ impl World {
         }
     }
 
-    /// A session has deleted what this context has seen.
+    /// Records that a session has deleted the values that this context covers.
     fn session_deleted(&mut self, (client, op): (usize, u64), errand: &Errand, context: &Bytes) {
         let key = (errand.bucket.number, errand.key);
         let bytes = super::world::key_bytes(errand.key);
@@ -234,7 +234,7 @@ impl World {
         }
     }
 
-    /// What an operation's session had seen when it began, and the level that it is made at.
+    /// The session's state at the start of an operation, and the operation's level.
     pub(crate) fn floor_of(&self, client: usize, op: u64) -> (Floor, Level) {
         let running = self.clients[client].operations.get(&op);
         let floor = running.map(|running| running.floor.clone());
@@ -255,7 +255,7 @@ impl World {
                 self.oracle.causal.forget(op);
             }
             None => {
-                let why = format!("write {op} says nothing");
+                let why = format!("write {op} failed without an outcome");
                 self.oracle.fail("not-applied", why);
             }
         }
@@ -278,7 +278,7 @@ impl Default for Memory {
     }
 }
 
-/// The concurrent values that a server has or is brought, before it merges them.
+/// The siblings of the keys that a node is about to merge.
 #[derive(Debug, Default)]
 pub(crate) struct Kept {
     keys: BTreeMap<Bytes, BTreeSet<Bytes>>,
@@ -296,7 +296,7 @@ impl Kept {
                 merge.bucket,
                 &merge.key,
             );
-            // What is damaged, or refused as a whole, changes nothing.
+            // A corrupt record, or a merge that is refused entirely, changes nothing.
             let Some(stored) = held_siblings(store, &at).filter(|_| merge.owners.is_empty()) else {
                 continue;
             };
@@ -305,7 +305,7 @@ impl Kept {
         kept
     }
 
-    /// Which of them are not there any more.
+    /// The values that are no longer stored.
     pub(crate) fn dropped(&self, store: &MemoryStore) -> BTreeSet<Bytes> {
         let gone = self.keys.iter().flat_map(|(at, before)| {
             let after = held_siblings(store, at).map(|stored| values(&stored.record));

@@ -1,6 +1,6 @@
 //! Eviction and quotas on simulated nodes.
 //!
-//! The oracle takes an eviction for an unacknowledged renewal of one version. Its usual checks then
+//! The oracle treats an eviction as an unacknowledged renewal of one version. Its usual checks then
 //! show that no newer version is hidden and no older one is exposed.
 
 use super::repair_faults::RepairFault;

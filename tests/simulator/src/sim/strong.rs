@@ -1,4 +1,4 @@
-//! What clients do in strong buckets, and what they are told.
+//! Client operations on `strong` buckets, and the checks of their results.
 
 use super::Fault;
 use super::client::{Machine, Running};
@@ -29,17 +29,17 @@ use bytes::Bytes;
 use rand::Rng;
 use rand::seq::IndexedRandom;
 
-/// Writes of a key that are asked about at the end at most, the oldest first.
+/// The most writes per key that are resolved at the end of a run, oldest first.
 const RESOLVED_MAX: usize = 2;
 /// Large enough that different increments have different sums, and too small for an overflow.
 const AMOUNT_MAX: i64 = 1 << 50;
 
-/// What is asked of a key of a strong bucket.
+/// An operation on a key of a `strong` bucket.
 #[derive(Clone, Debug)]
 pub(crate) enum Ask {
-    /// What is there.
+    /// Read the key.
     Read { head_only: bool, stale: bool },
-    /// Put a value of so many bytes there.
+    /// Put a value of this size.
     Set {
         bytes: usize,
         ttl_ms: Option<u64>,
@@ -50,23 +50,23 @@ pub(crate) enum Ask {
         amounts: Vec<i64>,
         ttl_ms: Option<u64>,
     },
-    /// Remove what is there.
+    /// Delete the key.
     Delete { condition: Condition },
-    /// Set another end, in so many milliseconds.
+    /// Set a new TTL, in milliseconds.
     Touch { ttl_ms: Option<u64> },
-    /// What became of a write?
+    /// Determine the outcome of a write.
     Resolve { write: u64, name: OpId },
-    /// The read of an update, or its first.
+    /// The read of an update. `update` is `None` for the first read.
     Look { update: Option<Loop> },
     /// The write of an update.
     Commit { update: Loop },
 }
 
-/// An update under way.
+/// An update in progress.
 #[derive(Clone, Debug)]
 pub(crate) struct Loop {
     state: Update,
-    /// The life of its client: it ends with that.
+    /// The incarnation of its client. The update ends when the client restarts.
     life: u32,
 }
 
@@ -187,7 +187,7 @@ impl World {
         Ask::Increment { amounts, ttl_ms }
     }
 
-    /// A version that somebody has seen, mostly the last one.
+    /// Picks a version that a client has seen, usually the latest.
     fn recall_version(&mut self, key: KeyId) -> Option<Ballot> {
         let seen = self.histories.seen(key);
         match self.rng.random_bool(0.8) {
@@ -273,7 +273,7 @@ impl World {
             }),
             Ask::Resolve { name, .. } => Task::Resolve(*name),
         };
-        let what = what_of(ask, &task);
+        let what = history_entry(ask, &task);
         let deadline_us = self.at_mono(client, start.deadline_ms);
         let key = (errand.bucket.number, errand.key);
         let floor = self.session_floor(client, key, start.hash);
@@ -337,7 +337,7 @@ impl World {
         }
     }
 
-    /// Notes what an operation sends.
+    /// Records the Paxos messages that an operation sends.
     pub(crate) fn note_round(&mut self, op: u64, send: &Outgoing) {
         match &send.operation {
             Operation::Prepare(prepare) if self.histories.prepares(op, prepare.ballot) => {
@@ -397,7 +397,7 @@ impl World {
         }
     }
 
-    /// A session is shown what it had seen, or more, and notes that.
+    /// Checks that a session's read is not stale, and records the version that the session saw.
     fn session_goes_on(
         &mut self,
         (client, op): (usize, u64),
@@ -455,7 +455,7 @@ impl World {
         }
     }
 
-    /// The update that an operation belongs to goes on, or somebody follows.
+    /// Continues the update that an operation belongs to, or may schedule a follow-up operation.
     fn go_on(&mut self, client: usize, errand: &Errand, ask: Ask, done: &StrongDone) {
         if let Ask::Look {
             update: Some(mut update),
@@ -519,7 +519,7 @@ impl World {
         }
         self.note_error(op, error, errand.must_succeed && !is_purged);
         let conflict = error.kind() == ErrorKind::Conflict;
-        // Or somebody asked what had become of it.
+        // A conflict can also mean that a `resolve` has aborted the write.
         let not_held = conflict && error.message().contains("the condition does not hold");
         if not_held {
             self.coverage.hit("strong", "conflict");
@@ -557,7 +557,7 @@ impl World {
         }
     }
 
-    /// What an owner has just accepted may come to another one by itself, at any time.
+    /// Sometimes pushes the state that a replica has just accepted to another one, as repair may.
     pub(crate) fn repair_register(&mut self, server: usize, (bucket, key): (u32, &Bytes)) {
         if self.quiet || !self.rng.random_bool(self.scenario.repairs) {
             return;
@@ -578,7 +578,7 @@ impl World {
         }
     }
 
-    /// How many owners of a key can take part in rounds, of how many.
+    /// The states of a key's replicas that can take part in rounds, and the number of replicas.
     pub(crate) fn acceptors(&self, bucket: &Bucket, key: usize) -> (Vec<Option<Stored>>, usize) {
         let view = &self.operator.view;
         let bytes = key_bytes(key);
@@ -593,14 +593,14 @@ impl World {
         (stored.collect(), owners.len())
     }
 
-    /// The last calls of a run: as long as a majority of its owners can answer, a key is read and
-    /// written, and what became of its writes can be found out.
+    /// The final calls of a run. If a majority of a key's replicas can answer, the key must be
+    /// readable and writable, and its writes must be resolvable.
     pub(crate) fn call_at_the_end(&mut self, client: usize, bucket: &Bucket, key: usize) {
         let (there, owners) = self.acceptors(bucket, key);
         if there.len() < majority(owners) {
             return self.coverage.hit("strong", "majority_lost");
         }
-        // A long value that is damaged may have been the last one.
+        // A corrupt large value may have been the last copy.
         let readable = self.healthy_owners(bucket.number, key).len() == there.len();
         let read = Ask::Read {
             head_only: false,
@@ -628,7 +628,7 @@ impl World {
         }
     }
 
-    /// What a majority of the owners holds agrees with what was told.
+    /// Checks that the state on a majority of the replicas agrees with the clients' results.
     pub(crate) fn check_registers(&mut self) {
         let view = std::sync::Arc::clone(&self.operator.view);
         let strong = view.buckets.iter().filter(|b| b.mode == Mode::Strong);
@@ -659,8 +659,8 @@ impl World {
     }
 }
 
-/// What is noted of an operation.
-fn what_of(ask: &Ask, task: &Task) -> What {
+/// The history entry for an operation.
+fn history_entry(ask: &Ask, task: &Task) -> What {
     let write = |value: Option<Bytes>, condition: &Condition| {
         let condition = match condition {
             Condition::Always => {
@@ -690,7 +690,7 @@ fn what_of(ask: &Ask, task: &Task) -> What {
     }
 }
 
-/// What a store holds of a key of a strong bucket; an error if that cannot be read.
+/// A store's acceptor state for a `strong` key, or an error if it is unreadable.
 pub(crate) fn stored(store: &MemoryStore, storage_key: &Bytes) -> Result<Option<Stored>, String> {
     let keys = [storage_key.clone()];
     let entry = store.read(Family::Records, &keys).pop();
@@ -700,7 +700,7 @@ pub(crate) fn stored(store: &MemoryStore, storage_key: &Bytes) -> Result<Option<
     register::decode(bytes).map(Some)
 }
 
-/// The value of an acceptor that lies apart, if it has one; an error if that cannot be read.
+/// An acceptor's separately stored value, if any, or an error if it is unreadable.
 pub(crate) fn value_apart(
     store: &MemoryStore,
     storage_key: &Bytes,

@@ -1,9 +1,9 @@
-//! The story of a run, as lines if somebody reads them, and always as a hash.
+//! The trace of a run. It is always hashed, and kept as text only if tracing is enabled.
 
-/// Values are long and say little.
+/// Lines are truncated because values are long and uninformative.
 const LINE_CHARACTERS_MAX: usize = 500;
 
-/// See the module.
+/// The hash and the optional text of one run.
 #[derive(Debug)]
 pub(crate) struct Trace {
     enabled: bool,
@@ -20,7 +20,7 @@ impl Trace {
         }
     }
 
-    /// Adds numbers that say what happened to the hash.
+    /// Mixes numbers that identify an event into the hash.
     pub(crate) fn note(&mut self, numbers: &[u64]) {
         for number in numbers {
             let mixed = (self.hash ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -28,7 +28,7 @@ impl Trace {
         }
     }
 
-    /// Adds a line, made only if it is kept.
+    /// Adds a line, which is formatted only if tracing is enabled.
     pub(crate) fn line(&mut self, now_us: u64, text: impl FnOnce() -> String) {
         if self.enabled {
             let (ms, us) = (now_us / 1_000, now_us % 1_000);

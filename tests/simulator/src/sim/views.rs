@@ -1,7 +1,7 @@
-//! New views that the operator makes, and how they spread.
+//! Views that the operator creates, and their propagation.
 //!
-//! Whoever proposes an epoch acts under the one before, and nobody else has to: servers may be any
-//! number of epochs behind. One that is down learns nothing, and catches up when it is back.
+//! Only the proposer of an epoch must have installed the previous one, so other nodes may be any
+//! number of epochs behind. A node that is down learns nothing, and catches up when it restarts.
 
 use super::server::State;
 use super::strong::{stored, value_apart};
@@ -19,15 +19,15 @@ use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 use std::sync::Arc;
 
-/// Whoever is so many epochs behind is far behind.
+/// The lag in epochs at which a node counts as far behind.
 pub(crate) const MANY: u64 = 10;
-/// How long servers take at most to learn of a view.
-const SPREADS_US: [u64; 3] = [5_000, 50_000, 200_000];
-/// The same of one that starts and asks for it.
+/// The possible limits on the time until a view reaches a node.
+const PROPAGATION_US: [u64; 3] = [5_000, 50_000, 200_000];
+/// The limit on the time until a starting node receives the view that it requests.
 const ASKS_US: u64 = 50_000;
 
 impl World {
-    /// Makes another view, if it can follow the last one now, and spreads it.
+    /// Creates and propagates the next view, if one may follow now.
     pub(crate) fn change_view(
         &mut self,
         name: &'static str,
@@ -41,12 +41,12 @@ impl World {
         if !change(&mut view, &mut self.operator.rng) {
             return;
         }
-        view.validate().expect("a sound change of a sound view");
+        view.validate().expect("the changed view is valid");
         self.spread_view(name, view);
     }
 
-    /// Whether another view may follow the last one now: somebody acts under that. Now and then
-    /// it waits until everybody does, so that moves come to their end.
+    /// Whether the next view may be created, which needs a node that has installed the latest one.
+    /// Sometimes it waits for all nodes, so that moves can finish.
     pub(crate) fn may_follow(&mut self) -> bool {
         let epoch = self.operator.view.epoch;
         let mut up = self.servers.iter().filter(|at| at.state == State::Up);
@@ -55,15 +55,15 @@ impl World {
         known && (hurries || self.is_spread())
     }
 
-    /// Whether the last view has reached everybody who is there.
+    /// Whether the latest view has reached every running node.
     pub(crate) fn is_spread(&self) -> bool {
         let epoch = self.operator.view.epoch;
         let mut there = self.servers.iter().filter(|at| at.is_running());
         there.all(|at| at.view.epoch == epoch)
     }
 
-    /// Whether somebody is, or will be when it is back, so far behind that it may take what is
-    /// handed over already.
+    /// Whether a node, running or down, is so far behind that it may accept writes for a range
+    /// that has already moved.
     pub(crate) fn somebody_lags(&self) -> bool {
         let epoch = self.operator.view.epoch;
         let servers = self.servers.iter();
@@ -71,7 +71,7 @@ impl World {
         self.scenario.moves_lists() && left.any(|at| at.view.epoch + 1 < epoch)
     }
 
-    /// A server that starts asks for the newest view.
+    /// Schedules the delivery of the latest view to a starting node.
     pub(crate) fn ask_for_view(&mut self, server: usize) {
         if !self.scenario.decides_views {
             let epoch = self.operator.view.epoch;
@@ -80,7 +80,7 @@ impl World {
         }
     }
 
-    /// Another view goes to everybody.
+    /// Propagates a new view to all nodes.
     pub(crate) fn spread_view(&mut self, name: &'static str, view: View) {
         let epoch = view.epoch;
         let view = Arc::new(view);
@@ -88,7 +88,7 @@ impl World {
         self.operator.views.insert(epoch, Arc::clone(&view));
         self.operator.view = view;
         self.coverage.hit("view", name);
-        let spread = SPREADS_US.choose(&mut self.operator.rng).copied();
+        let spread = PROPAGATION_US.choose(&mut self.operator.rng).copied();
         let spread_us = spread.expect("not empty");
         for server in 0..self.servers.len() {
             let delay_us = self.operator.rng.random_range(0..spread_us);
@@ -100,7 +100,7 @@ impl World {
         if self.servers[server].is_running() && self.servers[server].view.epoch + MANY <= epoch {
             self.coverage.hit("view", "far_behind");
         }
-        // One after the other: each may give it something, or take it away.
+        // Install the epochs in order, because each may add or remove ranges.
         while self.servers[server].is_running() && self.servers[server].view.epoch < epoch {
             let next = self.servers[server].view.epoch + 1;
             let view = self.operator.views.get(&next).map(Arc::clone);
@@ -149,7 +149,8 @@ impl World {
     }
 }
 
-/// What these acceptors have accepted, whole. What they promised counts under the old epoch only.
+/// The newest state that these acceptors have accepted, with its value. Their promises are omitted,
+/// because those apply only to the old epoch.
 pub(crate) fn learned<'a>(
     stores: impl Iterator<Item = &'a &'a MemoryStore>,
     storage_key: &Bytes,

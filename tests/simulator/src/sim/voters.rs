@@ -13,7 +13,7 @@ use annulet_ring::rebalance::controller::{self, Controller};
 use std::sync::Arc;
 
 impl Wish {
-    /// Whether it is so already.
+    /// Whether the view already reflects this command.
     fn is_granted(&self, view: &View) -> bool {
         match self {
             Self::Join { server, .. } => view.member(member(*server, 1).id).is_some(),
@@ -27,7 +27,7 @@ impl Wish {
 }
 
 impl World {
-    /// What sees to what follows by itself: a keeper's own, or the operator's in the place of all.
+    /// The controller of a voter, or the operator's controller that stands in for all voters.
     pub(crate) fn controller(&mut self, keeper: Option<usize>) -> &mut Controller {
         if let Some(server) = keeper
             && let Some(part) = &mut self.servers[server].part
@@ -37,8 +37,8 @@ impl World {
         &mut self.operator.members.controller
     }
 
-    /// Each that takes itself for the first keeper that is there proposes something: there may be
-    /// several, since some are behind.
+    /// Lets each node that considers itself the leading voter make a proposal. There may be
+    /// several, because some have stale views.
     pub(crate) fn keepers_turn(&mut self) {
         for server in 0..self.servers.len() {
             if self.leads(server) {
@@ -64,7 +64,7 @@ impl World {
         }
         let change = ChangeId(u128::from(self.next_number()).to_be_bytes());
         let record = self.record_after(Some(server), &view, change);
-        // When it looks again is drawn at random here.
+        // The simulator draws the time of the next check at random.
         self.controller(Some(server))
             .handle_end(&view, record.is_some(), 0);
         if let Some(record) = record {
@@ -72,12 +72,12 @@ impl World {
         }
     }
 
-    /// A server acts under what was decided, one epoch after the other.
+    /// Installs the decided epochs on a node, in order.
     pub(crate) fn act_under(&mut self, server: usize, epoch: u64) {
         let at = &self.servers[server];
         let Some(part) = &at.part else { return };
         let deltas = part.chain.deltas(&at.store, self.operator.view.point());
-        let deltas = deltas.expect("notes are never damaged here");
+        let deltas = deltas.expect("metadata is never corrupted here");
         for record in deltas.records {
             let record = EpochRecord::decode(&record).expect("a record that was decided");
             self.know_epoch(&record);
@@ -85,7 +85,7 @@ impl World {
         self.view_installs(server, epoch);
     }
 
-    /// An epoch that nobody has acted under before.
+    /// Records an epoch that no node has installed before.
     fn know_epoch(&mut self, record: &EpochRecord) {
         let before = Arc::clone(&self.operator.view);
         let view = metadata::apply(&before, record).expect("a record that was decided");
@@ -105,7 +105,7 @@ impl World {
             _ => None,
         });
         let lost = lost.filter(|id| self.servers[self.server_of(*id)].state == State::Perished);
-        // Its disk was lost before it was a member: somebody sees that it is one all the same.
+        // A node that lost its disk before its join was decided must be decommissioned.
         let lost: Vec<_> = lost.map(Wish::Leave).collect();
         let wishes = &mut self.operator.members.wishes;
         wishes.retain(|wish| !wish.is_granted(&view));

@@ -1,4 +1,4 @@
-//! What the clients do.
+//! The clients' workload.
 
 use super::client::{Machine, Running};
 use super::levels::{Needs, Side};
@@ -18,7 +18,7 @@ use bytes::Bytes;
 use rand::Rng;
 use rand::seq::IndexedRandom;
 
-/// Time between the last operation and the quiet.
+/// The time from the last operation until fault injection stops.
 const LAST_US: u64 = 100_000;
 
 /// One call of the application.
@@ -29,7 +29,7 @@ pub(crate) struct Errand {
     pub(crate) level: Option<Level>,
     pub(crate) timeout_ms: u64,
     pub(crate) action: Action,
-    /// It must succeed.
+    /// Whether a failure is a violation.
     pub(crate) must_succeed: bool,
 }
 
@@ -49,17 +49,17 @@ pub(crate) enum Action {
     Renew {
         touch: u64,
     },
-    /// Of this partition.
+    /// A scan of this partition.
     Scan {
         partition: u32,
         entries: u32,
     },
-    /// In a strong bucket.
+    /// An operation on a `strong` bucket.
     Strong(Ask),
 }
 
 impl World {
-    /// The application of a client does something, and something else later.
+    /// Starts a client's next operation, and schedules the one after it.
     pub(crate) fn invoke(&mut self, client: usize) {
         if self.operations_left == 0 {
             return;
@@ -67,7 +67,7 @@ impl World {
         let errand = self.draw(client);
         let begun = self.operations_begun;
         self.call(client, errand);
-        // What the core refuses at once does not count.
+        // An operation that the core rejects immediately does not count.
         if self.operations_begun > begun {
             self.operations_left -= 1;
             if self.operations_left == 0 {
@@ -78,7 +78,7 @@ impl World {
         self.schedule(gap_us, Event::Invoke { client });
     }
 
-    /// Somebody may read at once what an operation has shown or written.
+    /// Sometimes schedules an immediate read of the key that an operation has read or written.
     pub(crate) fn follow(&mut self, first: &Errand) {
         if self.quiet || !self.rng.random_bool(self.scenario.follow) {
             return;
@@ -97,7 +97,7 @@ impl World {
     }
 
     pub(crate) fn follow_now(&mut self, client: usize, errand: Errand) {
-        // Its view may be older than the bucket.
+        // The client's view may predate the bucket.
         if self.clients[client]
             .core
             .view()
@@ -120,7 +120,7 @@ impl World {
         let buckets: Vec<_> = buckets.filter(fits).collect();
         let bucket = buckets
             .choose(&mut self.rng)
-            .expect("a view has buckets of both");
+            .expect("a view has strong and other buckets");
         let bucket = Bucket::clone(bucket);
         let key = self.rng.random_range(0..self.scenario.keys);
         if strong {
@@ -173,7 +173,7 @@ impl World {
         }
     }
 
-    /// The level of a bucket that is not strong; none is the bucket's own.
+    /// Draws a level for a bucket that is not `strong`. `None` selects the bucket's default.
     fn draw_level(&mut self) -> Option<Level> {
         if let Some(level) = self.scenario.only_level {
             return Some(level);
@@ -258,11 +258,11 @@ impl World {
                 self.oracle.causal.begin(op, key, needs);
             }
             Some(needs) => self.oracle.begin(op, key, needs),
-            // Its bucket was deleted, and the client does not know.
+            // The bucket was deleted, and the client does not know yet.
             None if owners == [0; 3] => {}
             None => self.oracle.fail(
                 "level",
-                format!("operation {op} goes on: {:?}", running.errand),
+                format!("operation {op} was not refused: {:?}", running.errand),
             ),
         }
         self.start(client, op, running);
@@ -284,7 +284,7 @@ impl World {
         // As in the client, the calls of a session are not batched.
         let is_batched = self.options.batches && floor.known.is_none();
         if is_batched && matches!(errand.action, Action::Get) {
-            // What it would refuse alone is refused here.
+            // A get that would be rejected on its own is also rejected in a batch.
             ReadOperation::new(start.clone(), false)?;
             return self.make_batched_get(client, errand, &start);
         }
@@ -385,7 +385,7 @@ impl World {
     }
 }
 
-/// What an operation puts, mostly so many bytes. No other operation puts the same.
+/// A value that is unique to this operation, and usually `bytes` long.
 pub(crate) fn value_of(op: u64, bytes: usize) -> Bytes {
     let text = format!("{op} ");
     let mut value = text.repeat(bytes / text.len() + 1);

@@ -40,17 +40,17 @@ use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What the true clock shows when a run begins, in milliseconds since the Unix epoch.
+/// The true time at the start of a run, in milliseconds since the Unix epoch.
 const BEGINNING_MS: u64 = 1_700_000_000_000;
-/// No run needs so many events: more are a loop.
+/// A run with more events than this is in a livelock.
 const EVENTS_MAX: u64 = 2_000_000;
-/// The stream that completes scenarios. Any would do; with this one nearly all seeds near which
-/// deliberate faults are looked for keep the cluster in which they are noticed.
+/// The random stream that completes scenarios. Any would work, but with this one nearly all seeds
+/// pinned by the fault tests keep the cluster that detects their fault.
 const COMPLETING: u64 = 53;
 /// Longest value in bytes.
 pub(crate) const VALUE_BYTES_MAX: u32 = 64 << 10;
 
-/// Something that happens at its time.
+/// A scheduled event.
 #[derive(Debug)]
 pub(crate) enum Event {
     RequestArrives {
@@ -178,7 +178,7 @@ pub(crate) enum Event {
     Compare,
 }
 
-/// A whole cluster, its clients, and what happens to them.
+/// A simulated cluster with its clients and faults.
 #[derive(Debug)]
 pub(crate) struct World {
     pub(crate) now_us: Micros,
@@ -195,24 +195,24 @@ pub(crate) struct World {
     pub(crate) decided: Decided,
     /// Operations that are still to be invoked.
     pub(crate) operations_left: u32,
-    /// Operations that were begun while anything could go wrong.
+    /// Operations that started while faults were being injected.
     pub(crate) operations_begun: u32,
-    /// Keys of which an owner's copy is still damaged when everything is read, or was lost with too
-    /// many of their owners.
+    /// Keys with a replica that is still corrupt at the final reads, or that lost too many
+    /// replicas.
     pub(crate) given_up: BTreeSet<KeyId>,
-    /// What applications remember of keys with concurrent values.
+    /// The contexts that applications remember for `siblings` keys.
     pub(crate) remembered: BTreeMap<KeyId, Vec<Memory>>,
     /// Touches of siblings, by the number of their read.
     pub(crate) renewals: BTreeMap<u64, Renewing>,
-    /// What was asked of strong buckets, and what came of it.
+    /// The operations on `strong` buckets, and their results.
     pub(crate) histories: Histories,
-    /// What the applications of clients with sessions have seen.
+    /// The history of each client's session.
     pub(crate) steps: BTreeMap<usize, Steps>,
-    /// What must be carried over when lists change hands.
+    /// The data that must survive a rebalance.
     pub(crate) carried: Carried,
-    /// Nothing goes wrong any more.
+    /// Whether fault injection has stopped.
     pub(crate) quiet: bool,
-    /// When that began, by the true clock.
+    /// The true time at which it stopped.
     pub(crate) quiet_ms: u64,
     pub(crate) settling: Settling,
     /// How many hints were undelivered when the final reads began.
@@ -234,7 +234,7 @@ impl World {
         world
     }
 
-    /// A running cluster in which nothing goes wrong yet.
+    /// A running cluster with no faults scheduled yet.
     pub(crate) fn of(seed: u64, scenario: Scenario, options: Options) -> Self {
         let stream = |number| stream(seed, number);
         let mut rng = stream(1);
@@ -420,7 +420,7 @@ impl World {
         self.number
     }
 
-    /// What the true clock shows, in milliseconds since the Unix epoch.
+    /// The true time, in milliseconds since the Unix epoch.
     pub(crate) fn true_ms(&self) -> u64 {
         BEGINNING_MS + self.now_us / 1_000
     }
@@ -433,17 +433,17 @@ impl World {
     }
 
     pub(crate) fn server_of(&self, node: NodeId) -> usize {
-        // Their ids follow each other, as `member` gives them.
+        // `member` assigns consecutive ids.
         let server = (node.0 - FIRST_NODE) as usize;
         debug_assert_eq!(self.servers[server].replica.node, node);
         server
     }
 
-    /// A client in its first or a later life.
+    /// Creates a client in its first or a later incarnation.
     pub(crate) fn new_client(&mut self, client: usize, life: u32, view: &Arc<View>) -> Client {
         let incarnation = Incarnation(self.rng.random());
         let region = client % self.scenario.regions;
-        // Half of them draw their owners as programs do, half of them each time anew.
+        // Half of the clients choose replicas as real clients do, and half choose on every call.
         let in_a_row = [IN_A_ROW, 1][usize::from(incarnation.0[0] % 2)];
         let named = (incarnation, in_a_row);
         let mut born = Client::new(named, Arc::clone(view), region, self.options.fault);
@@ -462,12 +462,12 @@ impl World {
         born
     }
 
-    /// How many owners each region gives the keys of a bucket.
+    /// The number of replicas of a bucket's keys in each region.
     pub(crate) fn owners_of(&self, bucket: &Bucket) -> PerRegion {
         let mut owners = [0; REGIONS_MAX];
         let count = match self.scenario.grows {
-            // As many as there are from the beginning on. A majority of them all is asked, always:
-            // that is one at least, and two of these have one in common whatever their number is.
+            // The number that exists from the start. Requests always go to a majority of all
+            // replicas, which is at least one, and two majorities intersect at any size.
             true => 1,
             false => usize::from(bucket.replicas).min(self.scenario.list_length),
         };
@@ -478,7 +478,7 @@ impl World {
         owners
     }
 
-    /// Tells the oracle of the keys of a view's buckets.
+    /// Registers the keys of a view's buckets with the oracle.
     pub(crate) fn know_keys(&mut self, view: &View) {
         for bucket in &view.buckets {
             let owners = self.owners_of(bucket);
@@ -530,23 +530,23 @@ pub(crate) fn key_bytes(key: usize) -> Bytes {
     Bytes::from_static(KEYS[key].as_bytes())
 }
 
-/// The id of the first server.
+/// The id of the first node.
 const FIRST_NODE: u64 = 100;
 
-/// A bucket of the last write, made durable by groups.
+/// An `lww` bucket with `group` durability.
 pub(crate) const GROUP: u32 = 1;
-/// The same, where writes are acknowledged before they are durable.
+/// An `lww` bucket with `async` durability.
 pub(crate) const LAZY: u32 = 2;
-/// A bucket that keeps concurrent writes.
+/// A `siblings` bucket with `group` durability.
 pub(crate) const SIBLINGS: u32 = 5;
-/// The same, where writes are acknowledged before they are durable.
+/// A `siblings` bucket with `async` durability.
 pub(crate) const HASTY: u32 = 6;
-/// Strong buckets: one with three replicas, and one with another number of them.
+/// The `strong` buckets: one with three replicas, and one with a different number.
 pub(crate) const STRONG: [u32; 2] = [7, 8];
 /// A bucket with one or two replicas.
 pub(crate) const NARROW: u32 = 4;
 
-/// The server of this number, as a member.
+/// The member entry of the node with this index.
 pub(crate) fn member(index: usize, regions: usize) -> Member {
     Member {
         id: NodeId(FIRST_NODE + index as u64),
@@ -610,7 +610,7 @@ fn first_view(scenario: &Scenario, options: Options, rng: &mut ChaCha8Rng) -> Vi
         members: (0..scenario.nodes * scenario.regions).map(member).collect(),
         buckets,
     };
-    let mut view = plan.view().expect("a sound plan");
+    let mut view = plan.view().expect("a valid plan");
     if scenario.repair.is_none() {
         return view;
     }

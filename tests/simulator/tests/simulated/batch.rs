@@ -1,4 +1,4 @@
-//! Whole clusters from seeds, with gets and writes in batches.
+//! Seeded whole-cluster simulations with batched gets and writes.
 
 use annulet_simulator::seeds::Seeds;
 use annulet_simulator::sim::{Coverage, Fault, Options};
@@ -26,6 +26,6 @@ fn batches_keep_every_promise() {
 }
 
 #[test]
-fn a_seed_of_batches_tells_the_same_story_twice() {
+fn seed_with_batches_replays_exactly() {
     SEEDS.tell_twice(&[1, 17, 400]);
 }

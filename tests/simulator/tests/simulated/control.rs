@@ -1,5 +1,5 @@
-//! The control plane: automatic removal under failures, and the figures of `make scale` at a size
-//! that a test can afford.
+//! The control plane: automatic removal under failures, and the measurements of `make scale` at a
+//! size that a test can afford.
 
 use annulet_ring::placement::planner::partitions_for;
 use annulet_simulator::control::removal::{self, Fault, Seen};
@@ -28,7 +28,7 @@ fn dead_nodes_are_removed_and_no_others() {
 }
 
 #[test]
-fn deliberate_faults_of_automatic_removal_are_noticed() {
+fn injected_faults_in_automatic_removal_are_detected() {
     for (fault, oracle, pinned) in [
         (Fault::OneWitness, "early", 13),
         (Fault::FlapsAddUp, "early", 1),
@@ -43,7 +43,7 @@ fn deliberate_faults_of_automatic_removal_are_noticed() {
             run.is_err_and(|violation| violation.oracle == oracle)
         };
         let seed = (pinned..pinned + 1_000).find(notices);
-        let seed = seed.unwrap_or_else(|| panic!("{fault:?} was not noticed"));
+        let seed = seed.unwrap_or_else(|| panic!("{fault:?} was not detected"));
         println!("{fault:?}: seed {seed}");
         assert_eq!(removal::run(seed, None).err(), None, "without {fault:?}");
     }

@@ -1,5 +1,5 @@
-//! Whole clusters from seeds whose members come and go, and lose their disks. `SEEDS=n` runs n of
-//! them, `SEED=n` replays one and tells its story.
+//! Seeded whole-cluster simulations with membership changes and disk loss. `SEEDS=n` runs n seeds,
+//! and `SEED=n` replays one and prints its trace.
 
 use annulet_simulator::seeds::Seeds;
 use annulet_simulator::sim::{Coverage, Fault, Options, run};
@@ -28,27 +28,27 @@ fn members_that_come_and_go_lose_nothing() {
 }
 
 #[test]
-fn a_put_keeps_its_order_although_its_client_touches_the_key_meanwhile() {
+fn put_keeps_its_order_despite_a_concurrent_touch_by_its_client() {
     let violation = run(108_298_320, SEEDS.options).err();
     assert_eq!(violation.map(|violation| violation.oracle), None);
 }
 
-/// As while servers are replaced by those of the next version.
+/// Mixed versions occur during a rolling upgrade.
 #[test]
-fn members_of_two_versions_do_what_those_of_one_do() {
+fn mixed_versions_do_not_change_an_elastic_run() {
     for seed in 0..by_tier(10, 50) {
         let hash = |two_versions| {
             let options = Options {
                 two_versions,
                 ..SEEDS.options
             };
-            run(seed, options).expect("it keeps every promise").hash
+            run(seed, options).expect("no invariant is violated").hash
         };
         assert_eq!(hash(false), hash(true), "seed {seed}");
     }
 }
 
 #[test]
-fn a_seed_of_members_tells_the_same_story_twice() {
+fn seed_with_membership_changes_replays_exactly() {
     SEEDS.tell_twice(&[1, 17, 400]);
 }

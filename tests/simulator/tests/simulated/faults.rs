@@ -1,4 +1,4 @@
-//! Rules broken on purpose. Each must be noticed: a test that cannot fail shows nothing.
+//! Injected protocol faults. Each must be detected, which proves that the oracles can fail.
 
 mod lists;
 mod members;

@@ -1,5 +1,5 @@
-//! The real core in one thread: whole clusters and single protocols from seeds, and models that try
-//! every course of few operations. With the feature `faults`, also rules broken on purpose.
+//! Runs the real core in one thread: seeded simulations of whole clusters and single protocols, and
+//! exhaustive model checks of a few operations. The `faults` feature adds tests of injected faults.
 
 mod ballot_floor_model;
 mod batch;

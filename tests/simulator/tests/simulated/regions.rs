@@ -1,4 +1,4 @@
-//! Whole clusters of several regions from seeds, with homed buckets, forwarding and local moves.
+//! Seeded multi-region simulations, with home regions, forwarding and local moves.
 
 use annulet_simulator::seeds::Seeds;
 use annulet_simulator::sim::{Coverage, Fault, Options, run};
@@ -27,14 +27,14 @@ fn several_regions_keep_every_promise() {
 }
 
 #[test]
-fn a_backlog_drains_once_a_thin_link_has_room() {
+fn backlog_drains_once_a_slow_link_has_spare_capacity() {
     let failed = tier::seeds(12, 120).filter_map(|seed| Some((seed, wan::run(seed).err()?)));
     let failed: Vec<_> = failed.take(10).collect();
     assert!(failed.is_empty(), "replay one with SEED=n: {failed:#?}");
 }
 
 #[test]
-fn a_rebuild_does_not_wait_for_a_local_source_that_was_given_up() {
+fn rebuild_does_not_wait_for_a_local_source_marked_as_lost() {
     let violation = run(108_298_501, SEEDS.options).err();
     assert_eq!(violation.map(|violation| violation.oracle), None);
 }

@@ -1,4 +1,4 @@
-//! Whole clusters from seeds, with anti-entropy, crash recovery and purging.
+//! Seeded whole-cluster simulations with anti-entropy, crash recovery and purging.
 
 use annulet_simulator::seeds::Seeds;
 use annulet_simulator::sim::directed::{self, purging, recovery};
@@ -28,7 +28,7 @@ fn replicas_converge_recover_and_purge() {
 }
 
 #[test]
-fn directed_scenarios_keep_every_promise() {
+fn directed_scenarios_violate_no_invariant() {
     let scripts = [
         purging::a_replica_lags,
         purging::a_delete_reaches_an_open_replica,
@@ -79,7 +79,7 @@ mod faults {
     use annulet_simulator::sim::noticed::noticed_with_repair;
 
     #[test]
-    fn an_increment_that_is_applied_twice_is_noticed() {
+    fn applying_an_increment_twice_is_detected() {
         noticed_with_repair(430, Fault::Client(ConditionFirst), &["increment"]);
     }
 }

@@ -1,4 +1,5 @@
-//! Whole clusters from seeds. `SEEDS=n` runs n of them, `SEED=n` replays one and tells its story.
+//! Seeded whole-cluster simulations. `SEEDS=n` runs n seeds, and `SEED=n` replays one and prints
+//! its trace.
 
 use annulet_simulator::seeds::Seeds;
 use annulet_simulator::sim::{Coverage, Fault, Options, run};
@@ -34,19 +35,19 @@ fn a_former_replica_need_not_hand_off_a_corrupt_value() {
 }
 
 #[test]
-fn a_seed_tells_the_same_story_twice() {
+fn seed_replays_exactly() {
     SEEDS.tell_twice(&[1, 17, 400, 1_234]);
 }
 
 #[test]
-fn a_cluster_of_two_versions_does_what_it_does_with_one() {
+fn mixed_versions_do_not_change_a_run() {
     for seed in 0..by_tier(10, 50) {
         let two = Options {
             two_versions: true,
             ..SEEDS.options
         };
         let [one, two] =
-            [SEEDS.options, two].map(|options| run(seed, options).expect("it keeps every promise"));
+            [SEEDS.options, two].map(|options| run(seed, options).expect("no violation"));
         assert_eq!(one.hash, two.hash, "seed {seed}");
     }
 }

@@ -1,4 +1,4 @@
-//! Rounds of strong buckets, by the seed: each history has one order that explains it.
+//! Seeded simulations of the Paxos rounds of `strong` buckets. Each history must be linearizable.
 
 use annulet_simulator::rounds::history::Seen;
 use annulet_simulator::rounds::{Setup, World};
@@ -8,7 +8,7 @@ use annulet_simulator::tier;
 const SEEDS: u64 = 2_000;
 
 #[test]
-fn every_history_has_one_order() {
+fn every_history_is_linearizable() {
     let mut failed = Vec::new();
     let (mut successes, mut unknown, mut all) = (0, 0, 0);
     for seed in tier::seeds(200, SEEDS) {
@@ -26,7 +26,7 @@ fn every_history_has_one_order() {
 }
 
 #[test]
-fn many_clients_all_get_their_turn() {
+fn no_client_starves_under_contention() {
     for seed in 0..20 {
         let setup = Setup {
             clients: 32,
@@ -57,7 +57,7 @@ mod faults {
     use annulet_coordinator::client::Fault;
     use annulet_replica::rules::Fault as OwnerFault;
 
-    /// Whether some history shows the fault. The search starts at a seed that has shown it.
+    /// Whether some history exposes the fault. The search starts at a seed that is known to.
     fn is_noticed(hint: u64, change: impl Fn(&mut Setup)) -> bool {
         let all = SEEDS * 10;
         let found = (hint..all).chain(0..hint).find(|seed| {
@@ -65,12 +65,12 @@ mod faults {
             change(&mut setup);
             World::new(setup).run().check().is_err()
         });
-        println!("pinned at {hint}, noticed at {found:?}");
+        println!("pinned at {hint}, detected at {found:?}");
         found.is_some()
     }
 
     #[test]
-    fn every_broken_rule_of_a_client_is_noticed() {
+    fn injected_client_faults_are_detected() {
         let missed: Vec<_> = [
             (Fault::PromisesIgnored, 143),
             (Fault::ReservationStretched, 4_712),
@@ -87,7 +87,7 @@ mod faults {
     }
 
     #[test]
-    fn an_owner_that_breaks_its_promises_is_noticed() {
+    fn replica_that_breaks_its_promises_is_detected() {
         let fault = OwnerFault::AcceptUnpromised;
         assert!(is_noticed(0, |setup| setup.owner_fault = Some(fault)));
     }

@@ -1,10 +1,10 @@
-//! Starts the clusters that the tests of all languages run against, and runs a command that finds
-//! them by `ANNULET_SCENE`: `annulet-scene COMMAND [ARGUMENT...]`. It ends as the command does.
-//! `ANNULET_PROFILE` names the profile of somebody who may do everything in the one that has three
-//! servers: the examples of the documentation run there.
+//! Starts the clusters for the tests of all languages, and runs a command that finds them through
+//! `ANNULET_SCENE`: `annulet-scene COMMAND [ARGUMENT...]`. It fails if the command fails.
+//! `ANNULET_PROFILE` names an admin profile for the three-node cluster, on which the
+//! documentation's examples run.
 //!
-//! Where nobody is at a terminal, a command that hangs is ended, with all that it started: other
-//! tests may come after it.
+//! Without a terminal, a command that hangs is killed with all its child processes, so that later
+//! tests can run.
 
 use annulet::PROFILE_VARIABLE;
 use annulet_tests::conformance::{FOLDERS_VARIABLE, SCENE_VARIABLE, Scene};
@@ -16,11 +16,11 @@ use tokio::process::Child;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
-/// How long a command may take that nobody watches. Where one hangs, all tests together must still
-/// end within an hour.
+/// The time limit for an unattended command. Even if one hangs, the whole test run must finish
+/// within an hour.
 const MINUTES_MAX: u64 = 15;
-/// How long a command that is interrupted has to say what it was at.
-const LAST_WORDS: Duration = Duration::from_secs(10);
+/// The time that an interrupted command gets to report its state.
+const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 fn main() -> ExitCode {
     let mut words = std::env::args_os().skip(1);
@@ -31,13 +31,13 @@ fn main() -> ExitCode {
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("annulet-scene: no threads: {error}");
+            eprintln!("annulet-scene: failed to start the runtime: {error}");
             return ExitCode::FAILURE;
         }
     };
     let scene = runtime.block_on(Scene::start());
     let Ok(folders) = std::env::join_paths(scene.folders()) else {
-        eprintln!("annulet-scene: a temporary folder with a colon in its name");
+        eprintln!("annulet-scene: a temporary directory's path contains a colon");
         return ExitCode::FAILURE;
     };
     let mut command = Command::new(&program);
@@ -48,7 +48,7 @@ fn main() -> ExitCode {
         .env(PROFILE_VARIABLE, scene.profile("main"));
     let status = match io::stdin().is_terminal() {
         true => command.status(),
-        false => runtime.block_on(run_unwatched(command)),
+        false => runtime.block_on(run_unattended(command)),
     };
     match status {
         Ok(status) if status.success() => ExitCode::SUCCESS,
@@ -63,9 +63,9 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs a command to its end, or ends it: when it takes too long, and when this program is to end.
-/// It has a group of processes of its own, which Ctrl-C does not reach.
-async fn run_unwatched(command: Command) -> io::Result<ExitStatus> {
+/// Runs a command, and kills it on a timeout or when this program is told to exit. The command has
+/// its own process group, which Ctrl-C does not reach.
+async fn run_unattended(command: Command) -> io::Result<ExitStatus> {
     let mut interrupted = signal(SignalKind::interrupt())?;
     let mut terminated = signal(SignalKind::terminate())?;
     let mut leader = tokio::process::Command::from(command)
@@ -74,22 +74,22 @@ async fn run_unwatched(command: Command) -> io::Result<ExitStatus> {
     let why = tokio::select! {
         status = leader.wait() => return status,
         () = sleep(Duration::from_secs(MINUTES_MAX * 60)) => {
-            format!("ended, since it took over {MINUTES_MAX} minutes")
+            format!("killed after exceeding {MINUTES_MAX} minutes")
         }
         _ = interrupted.recv() => "interrupted".into(),
         _ = terminated.recv() => "terminated".into(),
     };
-    end_group(leader, LAST_WORDS).await;
+    kill_group(leader, GRACE_PERIOD).await;
     Err(io::Error::other(why))
 }
 
-/// Ends a group of processes that this one leads: as Ctrl-C does, and after this time by force.
-async fn end_group(mut leader: Child, last_words: Duration) {
+/// Sends SIGINT to the leader's process group, and SIGKILL after at most `last_words`.
+async fn kill_group(mut leader: Child, last_words: Duration) {
     let id = leader.id().and_then(|id| i32::try_from(id).ok());
     let Some(group) = id.and_then(Pid::from_raw) else {
         return;
     };
-    // A signal fails only if nobody is left.
+    // A signal fails only if the group is already empty.
     let _ = kill_process_group(group, Signal::INT);
     let _ = timeout(last_words, leader.wait()).await;
     let _ = kill_process_group(group, Signal::KILL);
@@ -103,8 +103,8 @@ mod tests {
     use tokio::io::AsyncReadExt;
 
     #[tokio::test]
-    async fn what_hangs_is_ended_with_all_that_it_started() {
-        // Neither of the two heeds an interrupt, and both hold the output.
+    async fn hung_command_is_killed_with_its_child_processes() {
+        // Both processes ignore SIGINT and keep stdout open.
         let script = "trap '' INT; sleep 600 & echo on; wait";
         let mut leader = tokio::process::Command::new("sh")
             .args(["-c", script])
@@ -116,9 +116,9 @@ mod tests {
         let mut said = [0; 3];
         output.read_exact(&mut said).await.unwrap();
         assert_eq!(&said, b"on\n");
-        end_group(leader, Duration::ZERO).await;
+        kill_group(leader, Duration::ZERO).await;
         let mut rest = Vec::new();
-        let ended = timeout(LAST_WORDS, output.read_to_end(&mut rest)).await;
-        ended.expect("nobody is left").expect("a pipe");
+        let ended = timeout(GRACE_PERIOD, output.read_to_end(&mut rest)).await;
+        ended.expect("all processes have exited").expect("a pipe");
     }
 }

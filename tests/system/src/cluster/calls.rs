@@ -1,4 +1,4 @@
-//! What the tests of clusters ask for again and again.
+//! Common requests and waits of the cluster tests.
 
 use super::PATIENCE;
 use annulet::{Bucket, Level, ReadOptions, WriteOptions};
@@ -24,16 +24,16 @@ pub fn write_at(level: Level) -> WriteOptions {
     }
 }
 
-/// How long all that follows of a change of members may take: hundreds of partitions move, some at
-/// a time.
+/// The timeout for the rebalance after a membership change, in which hundreds of partitions move a
+/// few at a time.
 pub const MOVES: Duration = Duration::from_secs(240);
 
-/// Waits until `done` says so.
+/// Waits until `done` returns true.
 pub async fn until(what: &str, done: impl AsyncFnMut() -> bool) {
     until_within(PATIENCE, what, done).await;
 }
 
-/// Waits until `done` says so, for so long.
+/// Waits until `done` returns true, for at most `limit`.
 pub async fn until_within(limit: Duration, what: &str, mut done: impl AsyncFnMut() -> bool) {
     let wait = async {
         while !done().await {
@@ -42,16 +42,16 @@ pub async fn until_within(limit: Duration, what: &str, mut done: impl AsyncFnMut
     };
     timeout(limit, wait)
         .await
-        .unwrap_or_else(|_| panic!("{what} in time"));
+        .unwrap_or_else(|_| panic!("timed out waiting for: {what}"));
 }
 
-/// Numbers of the servers that own a key of the bucket, as [`super::Cluster`] counts them.
+/// The indices in [`super::Cluster`] of a key's replicas.
 pub fn owners(view: &View, bucket: &Bucket, key: &str) -> Vec<usize> {
     owners_of(view, bucket, key).all().map(index).collect()
 }
 
-/// The same list by list: a quorum is one of each of them. The first is that of those who own the
-/// key now; a second one, of those who are to own it, is there while they copy it.
+/// Like `owners`, grouped by replica set. A quorum needs a majority of each set. The current set
+/// comes first, followed by the new set while the partition moves.
 pub fn lists(view: &View, bucket: &Bucket, key: &str) -> Vec<Vec<usize>> {
     let owners = owners_of(view, bucket, key);
     let next = owners.next.iter().flat_map(|next| next.iter());

@@ -1,4 +1,4 @@
-//! Client processes that record a load together, and the check of what they recorded.
+//! Client processes that record a shared workload, and the check of their history.
 
 use super::binary;
 use super::calls::until;
@@ -10,17 +10,17 @@ use std::process::{Child, Command, Output, Stdio};
 /// The longest that the processes run. It exceeds the test runner's limit.
 const SECONDS_MAX: u64 = 1_000;
 
-/// Processes of `annulet check` on the same keys. Dropping it ends them.
+/// Processes of `annulet check` on the same keys. Dropping it kills them.
 pub struct Checks {
     running: Vec<Child>,
     histories: Vec<PathBuf>,
 }
 
-/// What all of them did.
+/// The combined history of all processes.
 pub struct Recorded {
     /// All operations.
     pub operations: Vec<Operation>,
-    /// What `annulet check` says of them.
+    /// The output of `annulet check` for that history.
     pub verdict: Output,
 }
 
@@ -73,7 +73,7 @@ impl Checks {
             .output();
         Recorded {
             operations: self.histories.iter().flat_map(read).collect(),
-            verdict: verdict.expect("runs the program"),
+            verdict: verdict.expect("runs the CLI"),
         }
     }
 }
@@ -88,13 +88,13 @@ impl Drop for Checks {
 }
 
 impl Recorded {
-    /// How many of the operations came out so.
+    /// The number of operations whose outcome matches.
     pub fn count(&self, is: impl Fn(&Outcome) -> bool) -> usize {
         let outcomes = self.operations.iter().map(|operation| &operation.outcome);
         outcomes.filter(|outcome| is(outcome)).count()
     }
 
-    /// Fails unless one order explains all answers.
+    /// Asserts that the history is linearizable.
     pub fn expect_linearizable(&self) {
         let said = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let (out, errors) = (said(&self.verdict.stdout), said(&self.verdict.stderr));

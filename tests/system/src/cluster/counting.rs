@@ -1,8 +1,8 @@
-//! Client processes that count together: each reads a number and writes the next one, if nobody
-//! came between. Every increment that was acknowledged is in the sum.
+//! Client processes that share a counter. Each reads the number and writes the next one with a
+//! compare-and-swap. The sum must include every acknowledged increment.
 //!
-//! So each number is written once, and has one version for all who see it. An increment of unknown
-//! outcome was made if its number is there and no other increment was acknowledged for it.
+//! Each number is therefore written once, and has one version for all readers. An increment of
+//! unknown outcome was applied if its number was reached and no other one was acknowledged for it.
 
 use super::PATIENCE;
 use base64::Engine;
@@ -24,12 +24,12 @@ pub struct Counting {
     running: Vec<tokio::task::JoinHandle<Counted>>,
 }
 
-/// What became of increments, by the numbers that they write.
+/// The outcomes of increments, keyed by the numbers that they write.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counted {
-    /// Those that were acknowledged.
+    /// Acknowledged increments.
     pub done: BTreeSet<u64>,
-    /// Those that may have been made.
+    /// Increments of unknown outcome.
     unknown: BTreeSet<u64>,
     /// The version of each number that was read or acknowledged.
     versions: BTreeMap<u64, String>,
@@ -42,8 +42,8 @@ struct Counter {
 }
 
 impl Counting {
-    /// Counts from nothing on, by one process after another of each command, which `annulet` is
-    /// part of.
+    /// Starts counting from zero. Each command invokes `annulet`, and is run repeatedly, one
+    /// process at a time.
     pub fn start(commands: Vec<Command>, folder: &Path) -> Self {
         let over = Arc::new(AtomicBool::new(false));
         let acknowledged = Arc::default();
@@ -68,7 +68,7 @@ impl Counting {
         self.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Waits for the last increments, and says what became of all.
+    /// Waits for the last increments, and returns all outcomes.
     pub async fn ended(mut self) -> Counted {
         self.over.store(true, Ordering::Relaxed);
         let mut all = Counted::default();
@@ -107,7 +107,7 @@ impl Counter {
                 (number + 1, written)
             }
             _ if found["found"] == false => (1, self.run(&["cas", COUNTED, "1", "--if-absent"])),
-            // Nobody answers just now.
+            // The read failed.
             _ => return,
         };
         if let Some(version) = written["version"].as_str() {
@@ -118,7 +118,7 @@ impl Counter {
         }
     }
 
-    /// What the program says on standard output or, where it fails, on standard error.
+    /// The CLI's JSON output, from stdout or, on failure, from stderr.
     fn run(&self, args: &[&str]) -> Value {
         let output = Command::new(self.command.get_program())
             .args(self.command.get_args())
@@ -128,7 +128,7 @@ impl Counter {
             .arg(&self.profile)
             .stdin(Stdio::null())
             .output();
-        let output = output.expect("runs the program");
+        let output = output.expect("runs the CLI");
         let said = match output.stdout.is_empty() {
             true => output.stderr,
             false => output.stdout,
@@ -138,18 +138,18 @@ impl Counter {
 }
 
 impl Counted {
-    /// Notes that this number was written, as this version.
+    /// Records that this number was written with this version.
     pub fn note_done(&mut self, number: u64, version: &str) {
         self.done.insert(number);
         self.see(number, version);
     }
 
-    /// Notes that it may have been.
+    /// Records that this number may have been written.
     pub fn note_unknown(&mut self, number: u64) {
         self.unknown.insert(number);
     }
 
-    /// Adds what became of others.
+    /// Merges another client's outcomes.
     pub fn join(&mut self, other: Self) {
         self.done.extend(other.done);
         self.unknown.extend(other.unknown);
@@ -158,11 +158,11 @@ impl Counted {
         }
     }
 
-    /// Fails unless the sum, of this version, is that of the increments that were made: all that
-    /// were acknowledged, and one of unknown outcome for each number that is left.
+    /// Asserts that the sum, read at this version, equals the number of applied increments: all
+    /// acknowledged ones, plus one of unknown outcome for each remaining number.
     ///
     /// # Panics
-    /// If one was lost, or made twice.
+    /// If an increment was lost or applied twice.
     pub fn expect_sum(mut self, sum: &[u8], version: &str) {
         let last = number(sum);
         self.see(last, version);
@@ -173,8 +173,8 @@ impl Counted {
         assert_eq!(made as u64, last, "somebody else has counted: {self:?}");
     }
 
-    /// Notes the version of a number. Where an increment was lost, another one writes its number
-    /// again, as another version.
+    /// Records the version of a number. If an increment was lost, another one rewrites its number
+    /// with a different version.
     pub fn see(&mut self, number: u64, version: &str) {
         let known = self.versions.entry(number);
         let known = known.or_insert_with(|| version.to_owned());
@@ -182,10 +182,10 @@ impl Counted {
     }
 }
 
-/// The number that a value is.
+/// Parses a value as a number.
 ///
 /// # Panics
-/// If it is none.
+/// If the value is not a number.
 pub fn number(value: &[u8]) -> u64 {
     let text = String::from_utf8_lossy(value);
     text.parse().expect("a number")
@@ -195,7 +195,7 @@ pub fn number(value: &[u8]) -> u64 {
 mod tests {
     use super::*;
 
-    /// The version of each number is the number, but for that of the sum.
+    /// Uses each number as its own version, except for the sum.
     fn check(done: &[u64], unknown: &[u64], sum: &str, version: &str) {
         let counted = Counted {
             done: done.iter().copied().collect(),
@@ -206,26 +206,26 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_else_can_have_made_was_made() {
+    fn unknown_increments_explain_gaps_in_the_sum() {
         check(&[1, 3], &[2, 3, 4], "3", "3");
         check(&[1, 3], &[2, 3, 4], "4", "4");
     }
 
     #[test]
     #[should_panic(expected = "2 was written twice")]
-    fn a_lost_increment_is_not_made_up_for_by_one_of_unknown_outcome() {
+    fn unknown_increment_does_not_mask_a_lost_one() {
         check(&[1, 2], &[2], "2", "another");
     }
 
     #[test]
     #[should_panic(expected = "above the sum")]
-    fn the_last_increment_can_be_lost() {
+    fn losing_the_last_increment_is_detected() {
         check(&[1, 2], &[2, 3], "1", "1");
     }
 
     #[test]
     #[should_panic(expected = "somebody else")]
-    fn what_was_not_applied_is_not_there() {
+    fn sum_with_an_unexplained_increment_is_rejected() {
         check(&[1], &[], "2", "2");
     }
 }

@@ -1,6 +1,6 @@
-//! HTTP/2 by hand, for what no library would send.
+//! Raw HTTP/2 frames, for input that no library would send.
 
-/// What a client says first, and its settings: none.
+/// The client's connection preface, with empty settings.
 pub fn preface() -> Vec<u8> {
     [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), settings(&[])].concat()
 }
@@ -15,7 +15,7 @@ pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Settings, each a number and a value.
+/// A SETTINGS frame of identifier and value pairs.
 pub fn settings(all: &[(u16, u32)]) -> Vec<u8> {
     let mut payload = Vec::new();
     for (number, value) in all {
@@ -25,7 +25,7 @@ pub fn settings(all: &[(u16, u32)]) -> Vec<u8> {
     frame(4, 0, 0, &payload)
 }
 
-/// A ping that wants an answer.
+/// A PING frame that requests an acknowledgement.
 pub fn ping() -> Vec<u8> {
     frame(6, 0, 0, &[7; 8])
 }
@@ -36,19 +36,19 @@ pub fn headers(stream: u32, block: &[u8], whole: bool) -> Vec<u8> {
     frame(1, flags, stream, block)
 }
 
-/// More of the headers of a request, but not the end of them.
+/// A CONTINUATION frame that does not end the headers.
 pub fn continuation(stream: u32, block: &[u8]) -> Vec<u8> {
     frame(9, 0, stream, block)
 }
 
-/// The end of a stream that nobody wants any more.
+/// A RST_STREAM frame that cancels a stream.
 pub fn reset(stream: u32) -> Vec<u8> {
     frame(3, 0, stream, &8u32.to_be_bytes())
 }
 
 /// The compressed headers of `GET path`.
 pub fn get(path: &str) -> Vec<u8> {
-    // The method and the scheme are in the table that both sides begin with.
+    // The method and the scheme are in the HPACK static table.
     let mut block = vec![0x82, 0x87];
     for (name, value) in [(0x04, path), (0x01, "test")] {
         block.push(name);
@@ -57,8 +57,8 @@ pub fn get(path: &str) -> Vec<u8> {
     block
 }
 
-/// A header of a name of its own. `remembered`: it goes into the table that both sides keep, where
-/// [`NEWEST`] then stands for it.
+/// A header with a literal name. If `remembered`, it is added to the HPACK dynamic table, where
+/// [`NEWEST`] then refers to it.
 pub fn header(name: &str, value: &str, remembered: bool) -> Vec<u8> {
     let mut block = vec![if remembered { 0x40 } else { 0x00 }];
     block.extend(text(name));
@@ -66,17 +66,17 @@ pub fn header(name: &str, value: &str, remembered: bool) -> Vec<u8> {
     block
 }
 
-/// The header that was remembered last, in one byte.
+/// The one-byte index of the newest entry in the dynamic table.
 pub const NEWEST: u8 = 0x80 | 62;
 
-/// A text as it stands, its length in front.
+/// A length-prefixed string literal without Huffman coding.
 fn text(text: &str) -> Vec<u8> {
     const SHORT_MAX: usize = 126;
     let mut bytes = Vec::new();
     if text.len() <= SHORT_MAX {
         bytes.push(text.len() as u8);
     } else {
-        // What is more than 127 follows, seven bits at a time.
+        // The length beyond 127 follows, seven bits at a time.
         bytes.push(0x7f);
         let mut more = text.len() - 127;
         while more >= 0x80 {

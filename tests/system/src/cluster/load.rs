@@ -1,9 +1,6 @@
-//! Load on a cluster, for figures: so many operations a second (an open loop), or as many as some
-//! callers manage (a closed one).
-#![expect(
-    clippy::disallowed_methods,
-    reason = "figures are measured: this is the clock that they are measured with"
-)]
+//! Load generators for benchmarks: an open loop at a fixed rate, and a closed loop with a fixed
+//! number of callers.
+#![expect(clippy::disallowed_methods, reason = "a benchmark measures real time")]
 
 use super::standstill;
 use annulet::{Error, ErrorKind};
@@ -16,26 +13,24 @@ use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-/// Longest time that is told from longer ones.
+/// The largest latency that the histograms distinguish.
 const LONGEST_US: u64 = 60_000_000;
-/// How often what is due is begun.
-const BEAT: Duration = Duration::from_micros(100);
+/// The interval at which due operations are started.
+const TICK: Duration = Duration::from_micros(100);
 
-/// What became of a load's operations.
+/// The measurements of a load.
 #[derive(Clone, Debug)]
 pub struct Figures {
-    /// How long those took that were done, in microseconds; in an open loop from when they were
-    /// due, so that what waited before is part of it.
+    /// The latency of successful operations, in microseconds. In an open loop it counts from the
+    /// due time, so it includes queueing.
     pub times: Histogram<u64>,
-    /// The same of an open loop without the time in which the machine stood still, as far as that
-    /// can be seen.
+    /// The latency in an open loop, excluding detected machine stalls.
     pub awake: Histogram<u64>,
     /// Operations that failed, by the kind of error.
     pub errors: BTreeMap<&'static str, u64>,
     /// Operations that were due.
     pub offered: u64,
-    /// Of those, how many were not begun since too many were under way: the application's own
-    /// limit.
+    /// Due operations that were not started, because the application's in-flight limit was reached.
     pub withheld: u64,
     /// From the first operation to the end of the last.
     pub elapsed: Duration,
@@ -44,7 +39,7 @@ pub struct Figures {
 impl Default for Figures {
     fn default() -> Self {
         let times = Histogram::new_with_bounds(1, LONGEST_US, 3);
-        let times = times.expect("bounds that make sense");
+        let times = times.expect("valid bounds");
         Self {
             awake: times.clone(),
             times,
@@ -64,7 +59,7 @@ impl Figures {
         }
     }
 
-    /// Takes another load's operations in; times follow each other.
+    /// Adds the measurements of another load that ran after this one.
     pub fn add(&mut self, other: &Self) {
         self.times.add(&other.times).expect("the same bounds");
         self.awake.add(&other.awake).expect("the same bounds");
@@ -76,17 +71,17 @@ impl Figures {
         self.elapsed += other.elapsed;
     }
 
-    /// Operations done for each second.
+    /// Successful operations per second.
     pub fn rate(&self) -> f64 {
         self.times.len() as f64 / self.elapsed.as_secs_f64()
     }
 
-    /// The time that so many percent of the operations that were done took at most.
+    /// A latency percentile of the successful operations.
     pub fn percentile(&self, percent: f64) -> Duration {
         Duration::from_micros(self.times.value_at_percentile(percent))
     }
 
-    /// The same of an open loop, without the time in which the machine stood still.
+    /// Like `percentile`, for an open loop and excluding machine stalls.
     pub fn percentile_awake(&self, percent: f64) -> Duration {
         Duration::from_micros(self.awake.value_at_percentile(percent))
     }
@@ -123,8 +118,8 @@ impl fmt::Display for Figures {
     }
 }
 
-/// Begins operations as they are due, whether earlier ones are done or not, for some time, and
-/// waits for their ends. No more than `most` are under way: what is due then is withheld.
+/// Starts operations at `rate` for `time`, regardless of earlier ones, and waits for them to
+/// finish. An operation that is due while `most` are in flight is withheld.
 pub async fn open<F>(
     rate: f64,
     time: Duration,
@@ -164,8 +159,8 @@ where
         });
     }
     while under_way.join_next().await.is_some() {}
-    pacer.join().expect("it only counts");
-    // Due, and begun by nobody: this process had not the time.
+    pacer.join().expect("the pacer does not panic");
+    // These operations were due, but this process was too busy to start them.
     let left = due.available_permits() as u64;
     (offered, withheld) = (offered + left, withheld + left);
     let elapsed = begun.elapsed();
@@ -185,14 +180,14 @@ where
     }
 }
 
-/// Says when operations are due, on a thread of its own: the timers of the runtime are coarser
-/// than what is measured.
+/// Releases a permit for each due operation. It runs on its own thread, because the runtime's
+/// timers are coarser than the measured latencies.
 fn pace(rate: f64, begun: Instant, time: Duration, due: &Semaphore) {
     let mut said = 0;
     let due_by = |after: Duration| (after.as_secs_f64() * rate).ceil() as usize;
     while begun.elapsed() < time {
-        std::thread::sleep(BEAT);
-        // The first is due at once, and each other when its time begins, not when it is over.
+        std::thread::sleep(TICK);
+        // Each operation is due at the start of its interval, so the first is due immediately.
         let all = due_by(begun.elapsed().min(time));
         due.add_permits(all - said);
         said = all;
@@ -200,8 +195,8 @@ fn pace(rate: f64, begun: Instant, time: Duration, due: &Semaphore) {
     due.close();
 }
 
-/// Callers that each do one operation after the other, for some time. `operation` is given a
-/// number that no other operation of this load has.
+/// Runs `callers` sequential callers for `time`. `operation` receives a number that is unique
+/// within this load.
 pub async fn closed<F>(
     callers: u64,
     time: Duration,

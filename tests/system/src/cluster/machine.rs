@@ -1,9 +1,9 @@
-//! What tests ask of the machine.
+//! Process limits, memory usage and CPU affinity.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::{CpuSet, sched_setaffinity};
 
-/// Lets this process open so many files, for tests that hold many connections.
+/// Raises the open file limit to `count`, for tests that hold many connections.
 ///
 /// # Panics
 /// If the system does not allow it.
@@ -20,7 +20,7 @@ pub fn allow_open_files(count: u64) {
         .unwrap_or_else(|error| panic!("{count} open files (`ulimit -Hn`): {error}"));
 }
 
-/// Memory that a process has in use at this moment, in bytes.
+/// The resident memory of a process, in bytes.
 pub fn resident_bytes(process: u32) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{process}/status"));
     let status = status.expect("a running process");
@@ -29,8 +29,7 @@ pub fn resident_bytes(process: u32) -> u64 {
     kibibytes.expect("a process with memory") << 10
 }
 
-/// Lets this thread, and the threads and processes that it starts from now on, run on these cores
-/// only.
+/// Pins this thread, and the threads and processes that it starts later, to these cores.
 ///
 /// # Panics
 /// If this machine has no such core.

@@ -1,4 +1,4 @@
-//! One server of a cluster, and its process.
+//! One node of a cluster, and its process.
 
 use super::relay::Relay;
 use super::{Options, PATIENCE, Place, binary};
@@ -7,27 +7,27 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// One server. Dropping it ends its process.
+/// One node. Dropping it kills its process.
 pub(super) struct Node {
     pub(super) place: Place,
-    /// Where it listens.
+    /// The listening address.
     pub(super) listen: String,
-    /// Where clients and servers find it.
+    /// The advertised address.
     pub(super) address: String,
-    /// What stands in between.
+    /// The relay in front of the node, if any.
     pub(super) relay: Option<Relay>,
-    /// How it finds its cluster, as a line of its configuration: by the cluster file, unless it is
-    /// one of a cluster that grows.
+    /// The configuration lines by which it finds its cluster. They name the cluster file, unless
+    /// the node bootstraps or joins.
     pub(super) membership: String,
-    /// The command that starts it in another network.
+    /// The command prefix that starts it in a network namespace.
     enter: Vec<String>,
-    /// Additional variables of its process.
+    /// Additional environment variables of its process.
     pub(super) environment: Vec<(&'static str, PathBuf)>,
     pub(super) process: Option<Child>,
 }
 
 impl Node {
-    /// A server that is not started yet.
+    /// A node that is not started yet.
     pub(super) fn new(place: Place, listen: String, address: String) -> Self {
         Self {
             place,
@@ -41,8 +41,8 @@ impl Node {
         }
     }
 
-    /// A server at a port of this machine that is not started yet. Behind a relay, nobody knows
-    /// the port.
+    /// A node on a loopback port that is not started yet. Behind a relay, the port is not
+    /// advertised.
     pub(super) fn local(place: Place, port: u16, is_relayed: bool) -> Self {
         let listen = format!("127.0.0.1:{port}");
         let relay = is_relayed.then(|| Relay::to(listen.clone()));
@@ -53,14 +53,14 @@ impl Node {
         node
     }
 
-    /// The same server, in the network namespace of this name.
+    /// Places the node in the named network namespace.
     #[cfg(target_os = "linux")]
     pub(super) fn inside(mut self, space: &str) -> Self {
         self.enter = ["ip", "netns", "exec", space].map(Into::into).into();
         self
     }
 
-    /// A command that runs the program where this server is.
+    /// A command that runs the `annulet` binary in this node's network.
     pub(super) fn command(&self) -> Command {
         match self.enter.split_first() {
             None => Command::new(binary()),
@@ -110,7 +110,7 @@ impl Node {
         } = options;
         // Every cluster has nodes with one write shard and with several, on any machine.
         let shards = 1 + index % 3;
-        // How full the disk of this machine is must not keep anything from moving.
+        // The disk usage of the test machine must not block rebalancing.
         let soft = match limits.contains("disk_soft_percent") {
             true => "",
             false => "disk_soft_percent = 100",
@@ -128,7 +128,7 @@ impl Node {
         std::fs::write(folder.join(config(index)), text).expect("writes a file");
     }
 
-    /// Starts its process, and gives the first line that it says.
+    /// Starts the process and returns its first line of output.
     pub(super) async fn start(&mut self, folder: &Path, index: usize) -> String {
         let log = std::fs::File::options()
             .create(true)
@@ -144,7 +144,7 @@ impl Node {
             .stdout(Stdio::piped())
             .stderr(log)
             .spawn()
-            .expect("starts a server");
+            .expect("starts a node");
         let stdout = process.stdout.take().expect("a pipe");
         self.process = Some(process);
         let (said, first) = tokio::sync::oneshot::channel();

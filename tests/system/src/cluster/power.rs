@@ -1,4 +1,4 @@
-//! Simulated disks: syncs that a test holds back, and power cuts. `power.c` is the servers' side.
+//! Simulated disks: syncs that a test holds back, and power cuts. `power.c` is the nodes' side.
 
 use super::{Cluster, wal};
 use rand::Rng;
@@ -21,7 +21,7 @@ pub enum Cut {
 }
 
 impl Cluster {
-    /// Simulates the disks of the servers that start from now on.
+    /// Simulates the disks of the nodes that start from now on.
     pub fn simulate_disks(&mut self) {
         let (source, library) = (
             self.folder().join("power.c"),
@@ -39,7 +39,7 @@ impl Cluster {
         }
     }
 
-    /// Keeps a server's syncs from finishing.
+    /// Blocks a node's syncs.
     pub fn hold_syncs(&self, node: usize) {
         fs::write(self.disk_state(node, "hold"), "").expect("writes a file");
     }
@@ -49,14 +49,14 @@ impl Cluster {
         self.disk_state(node, "holding").exists()
     }
 
-    /// Lets a server's syncs finish again.
+    /// Unblocks a node's syncs.
     pub fn release_syncs(&self, node: usize) {
         for suffix in ["hold", "holding"] {
             drop(fs::remove_file(self.disk_state(node, suffix)));
         }
     }
 
-    /// Damages the logs of a killed server. Returns the bytes that were not synced.
+    /// Applies a power cut to the logs of a killed node. Returns the number of unsynced bytes.
     pub fn cut_power(&self, node: usize, cut: Cut, random: &mut impl Rng) -> usize {
         self.release_syncs(node);
         let lines = fs::read_to_string(self.disk_state(node, "synced")).unwrap_or_default();
@@ -72,7 +72,7 @@ impl Cluster {
             let (offset, size) = synced.get(&path).copied().unwrap_or_default();
             let (length, written) = (bytes.len(), wal::unpadded(&bytes).len().max(offset));
             unsynced += written - offset;
-            // What the disk holds where the unsynced writes did not reach it.
+            // The disk's contents without the unsynced writes.
             let mut durable = bytes[..offset].to_vec();
             durable.resize(size, wal::PADDING);
             match cut {

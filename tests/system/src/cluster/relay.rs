@@ -1,8 +1,8 @@
-//! A TCP relay of the tests' own: what passes can be delayed, slowed down, lost or refused.
+//! A TCP proxy for tests, which can delay, throttle, drop or refuse traffic.
 //!
-//! Each connection has two pipes, one for each way. A pipe reads as bytes come, notes when they
-//! are due, and gives them out in order when they are, so that a delay costs no throughput. What
-//! a pipe holds is bounded: beyond it the sender waits, as at a link that is full.
+//! Each connection has one pipe per direction. A pipe reads bytes as they arrive, records when they
+//! are due, and delivers them in order, so a delay does not reduce throughput. Its buffer is
+//! bounded: when it is full, the sender blocks as it would on a saturated link.
 #![expect(
     clippy::disallowed_methods,
     reason = "a relay opens sockets and measures delays; nothing else in these tests does both"
@@ -19,54 +19,53 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
-/// Connections of one relay at a time; more wait to be accepted. Each holds at most
-/// [`pipe::PIPE_BYTES_MAX`] for each way.
+/// The limit on concurrent connections per relay. Further ones wait to be accepted. Each buffers at
+/// most [`pipe::PIPE_BYTES_MAX`] per direction.
 const CONNECTIONS_MAX: usize = 256;
-/// How long to wait before accepting again after the system refused.
-const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
+/// The delay before retrying a failed accept.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Whether anything passes.
+/// Whether traffic passes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Passage {
-    /// All passes.
+    /// All traffic passes.
     #[default]
     Open,
-    /// Nothing passes and nobody is told, as on a dead link: what is sent is lost, connections
-    /// stay open, new ones wait. When it opens again, connections that have lost bytes are reset,
-    /// since nobody sends those again; the others go on.
+    /// Traffic is silently dropped, as on a dead link. Connections stay open, and new ones wait.
+    /// When the relay reopens, connections that lost bytes are reset, because those bytes are never
+    /// retransmitted. The others continue.
     Cut,
     /// Connections are reset, new ones too.
     Refused,
 }
 
-/// What a relay does to what passes.
+/// The network conditions that a relay applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Conditions {
-    /// Whether anything does.
+    /// Whether traffic passes.
     pub passage: Passage,
-    /// How much later than it came something goes on to the target.
+    /// The delay towards the target.
     pub delay_there: Duration,
-    /// How much later something comes back.
+    /// The delay from the target.
     pub delay_back: Duration,
-    /// Bytes per second each way, for all connections together; `None`: as fast as they come.
+    /// The bandwidth per direction, shared by all connections. `None` means unlimited.
     pub bytes_per_second: Option<u64>,
 }
 
-/// What a relay has seen so far.
+/// A relay's traffic counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Connections accepted, those that were reset at once not counted.
+    /// Accepted connections, excluding those that were reset immediately.
     pub connections: u64,
     /// Bytes for the target, those lost included.
     pub bytes_there: u64,
     /// Bytes from the target, those lost included.
     pub bytes_back: u64,
-    /// Bytes of either way that were lost.
+    /// Bytes lost in either direction.
     pub bytes_lost: u64,
 }
 
-/// A relay in front of one target. It works on the runtime that it was started on, until it is
-/// dropped.
+/// A relay in front of one target. It runs on the runtime that started it, until it is dropped.
 #[derive(Debug)]
 pub struct Relay {
     address: SocketAddr,
@@ -74,7 +73,7 @@ pub struct Relay {
     task: AbortHandle,
 }
 
-/// What the connections of a relay share.
+/// The state that a relay's connections share.
 #[derive(Debug)]
 struct Link {
     target: String,
@@ -113,12 +112,12 @@ impl Relay {
         }
     }
 
-    /// Where it listens.
+    /// The listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Changes what it does, from now on.
+    /// Changes the conditions, with immediate effect.
     pub fn change(&self, change: impl FnOnce(&mut Conditions)) {
         self.link.conditions.send_modify(change);
     }
@@ -133,14 +132,14 @@ impl Relay {
         self.link.forget.notify_waiters();
     }
 
-    /// Delays both ways by as much.
+    /// Sets the same delay in both directions.
     pub fn delay(&self, delay: Duration) {
         self.change(|conditions| {
             (conditions.delay_there, conditions.delay_back) = (delay, delay);
         });
     }
 
-    /// What it has seen so far.
+    /// The traffic counters so far.
     pub fn counts(&self) -> Counts {
         let Link { there, back, .. } = &*self.link;
         Counts {
@@ -166,8 +165,8 @@ async fn accept(listener: TcpListener, link: Arc<Link>) {
         let accepted = listener.accept().await;
         while connections.try_join_next().is_some() {}
         let Ok((client, _)) = accepted else {
-            // The machine has no descriptor left, and will have some when connections end.
-            tokio::time::sleep(ACCEPT_AGAIN).await;
+            // File descriptors are exhausted until some connections close.
+            tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
         if link.conditions.borrow().passage == Passage::Refused {
@@ -183,7 +182,7 @@ async fn accept(listener: TcpListener, link: Arc<Link>) {
     }
 }
 
-/// Serves one connection until it ends, is refused, or goes on after bytes of it were lost.
+/// Serves one connection until it closes, is refused, or resumes after losing bytes.
 async fn connection(mut client: TcpStream, link: &Link) {
     let mut conditions = link.conditions.subscribe();
     let torn = AtomicBool::new(false);
@@ -212,7 +211,7 @@ async fn connection(mut client: TcpStream, link: &Link) {
     }
 }
 
-/// Carries bytes both ways until both ends have said all.
+/// Forwards bytes in both directions until both ends have shut down.
 async fn carry(
     client: &mut TcpStream,
     target: &mut Option<TcpStream>,
@@ -246,8 +245,8 @@ async fn carry(
     Ok(())
 }
 
-/// Ends a connection so that the other end notices at once.
+/// Resets a connection, so that the peer sees an error immediately.
 fn reset(stream: TcpStream) {
-    // A connection that is gone already needs no reset.
+    // A connection that is already closed needs no reset.
     let _ = stream.set_zero_linger();
 }

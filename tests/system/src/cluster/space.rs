@@ -1,7 +1,7 @@
-//! Network namespaces: networks of their own on this machine, with their own addresses and links.
+//! Network namespaces: isolated networks on this machine, with their own addresses and links.
 //!
-//! A thread enters a namespace and runs what is to happen there: the sockets that it opens are in
-//! that network. Programs are started there by `ip netns exec`.
+//! A thread enters each namespace and runs tasks there, so their sockets belong to that network.
+//! Programs are started in it with `ip netns exec`.
 
 use super::root::skip;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -16,7 +16,7 @@ use std::thread::JoinHandle;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
-/// Each namespace's name begins with this, then the process that made it.
+/// The prefix of each namespace's name, followed by the id of the process that created it.
 const PREFIX: &str = "annulet-test";
 
 /// One namespace, removed when this is dropped.
@@ -24,21 +24,21 @@ const PREFIX: &str = "annulet-test";
 pub struct Space {
     name: Name,
     runtime: Handle,
-    /// Ends the thread when it is dropped.
+    /// Stops the thread when it is dropped.
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Space {
-    /// So many namespaces, or `None` if the test is skipped.
+    /// Creates `COUNT` namespaces, or returns `None` if the test is skipped.
     ///
     /// # Panics
     /// If root cannot create them.
     pub fn make<const COUNT: usize>() -> Option<[Self; COUNT]> {
-        remove_left_ones();
+        remove_orphans();
         let made: Result<Vec<_>, String> = (0..COUNT).map(|_| Self::new()).collect();
         match made {
-            Ok(made) => Some(made.try_into().expect("so many were made")),
+            Ok(made) => Some(made.try_into().expect("the requested number of namespaces")),
             Err(why) => {
                 skip("network namespace", &why);
                 None
@@ -58,7 +58,7 @@ impl Space {
         let inside = name.0.clone();
         let thread = std::thread::Builder::new()
             .name(name.0.clone())
-            .spawn(move || inhabit(&inside, &ready, stopped))
+            .spawn(move || run_in_namespace(&inside, &ready, stopped))
             .map_err(|error| error.to_string())?;
         let runtime = made.recv().map_err(|error| error.to_string())??;
         Ok(Self {
@@ -74,7 +74,7 @@ impl Space {
         &self.name.0
     }
 
-    /// Does something inside. A client that connects inside stays there, whoever calls it.
+    /// Runs `work` in the namespace. A client that connects there stays there, for any caller.
     pub async fn run<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
@@ -85,13 +85,13 @@ impl Space {
         }
     }
 
-    /// Runs `ip` on what is inside.
+    /// Runs `ip` in the namespace.
     pub fn ip(&self, args: &[&str]) {
         let all = [&["-n", self.name()], args].concat();
         run(&all).unwrap_or_else(|why| panic!("{why}"));
     }
 
-    /// Gives rules to the packet filter inside.
+    /// Loads nftables rules in the namespace.
     pub fn filter(&self, rules: &str) {
         let mut filter = Command::new("ip")
             .args(["netns", "exec", self.name(), "nft", "--file", "-"])
@@ -109,13 +109,13 @@ impl Drop for Space {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
-            // If it panicked, whoever waited for it has said so.
+            // A panic of the thread has already been reported by the waiting task.
             let _ = thread.join();
         }
     }
 }
 
-/// The name of a namespace, which goes with it.
+/// The name of a namespace. Dropping it deletes the namespace.
 #[derive(Debug)]
 struct Name(String);
 
@@ -127,8 +127,8 @@ impl Drop for Name {
     }
 }
 
-/// Enters a namespace and runs what others give it to run there, until told to stop.
-fn inhabit(
+/// Enters a namespace and runs a runtime there until `stopped` fires.
+fn run_in_namespace(
     name: &str,
     ready: &mpsc::Sender<Result<Handle, String>>,
     stopped: oneshot::Receiver<()>,
@@ -136,7 +136,7 @@ fn inhabit(
     let enter = || {
         let space = File::open(Path::new("/run/netns").join(name))?;
         move_into_link_name_space(space.as_fd(), Some(LinkNameSpaceType::Network))?;
-        // With one thread, all that it runs stays inside.
+        // A single-threaded runtime keeps all tasks in the namespace.
         Builder::new_current_thread().enable_all().build()
     };
     match enter() {
@@ -150,8 +150,8 @@ fn inhabit(
     }
 }
 
-/// Removes namespaces of test processes that were killed before they could.
-fn remove_left_ones() {
+/// Removes the namespaces left behind by killed test processes.
+fn remove_orphans() {
     let listed = Command::new("ip").args(["netns", "list"]).output();
     let Ok(Output { stdout, .. }) = listed else {
         return;

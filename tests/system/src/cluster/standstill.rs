@@ -1,39 +1,36 @@
-//! When the whole machine stood still.
+//! Detects stalls of the whole machine.
 //!
-//! The host of a virtual machine takes its processors away for milliseconds at a time, above all
-//! while much is written to disk. What is under way then takes so much longer, which says nothing
-//! about what is measured. A thread that comes before all others sees it: it sleeps for a moment,
-//! again and again, and nothing else can keep it from waking in time.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "figures are measured: this is the clock that they are measured with"
-)]
+//! The host of a virtual machine takes its processors away for milliseconds at a time, especially
+//! during heavy disk writes. That inflates the latency of in-flight operations for reasons
+//! unrelated to the benchmark. A real-time thread detects it by sleeping briefly in a loop, because
+//! only such a stall can make it wake late.
+#![expect(clippy::disallowed_methods, reason = "a benchmark measures real time")]
 
 use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long the thread sleeps.
-const MOMENT: Duration = Duration::from_micros(200);
-/// Waking so late is nothing unusual.
-const USUAL: Duration = Duration::from_millis(1);
+const SLEEP: Duration = Duration::from_micros(200);
+/// The wake-up delay that is still normal.
+const JITTER_MAX: Duration = Duration::from_millis(1);
 
-/// From when until when, in order.
+/// The start and end of each stall, in order.
 static SEEN: Mutex<Vec<(Instant, Instant)>> = Mutex::new(Vec::new());
 static WATCH: Once = Once::new();
 
-/// Begins to watch, once for all in this process. Needs the right to give a thread real-time
-/// priority, which root has: without it nothing is seen.
+/// Starts the detector, once per process. It detects nothing without the permission to set
+/// real-time priority, which root has.
 pub fn watch() {
     WATCH.call_once(|| {
         std::thread::spawn(|| {
-            if comes_first() {
+            if set_realtime_priority() {
                 see();
             }
         });
     });
 }
 
-/// For how long the machine stood still between these moments.
+/// The total stall time between two instants.
 pub fn within(from: Instant, until: Instant) -> Duration {
     overlap(&seen(), from, until)
 }
@@ -46,9 +43,9 @@ fn overlap(seen: &[(Instant, Instant)], from: Instant, until: Instant) -> Durati
         .sum()
 }
 
-/// Gives this thread real-time priority, if it may have it.
+/// Gives this thread real-time priority, and returns whether that was permitted.
 #[cfg(target_os = "linux")]
-fn comes_first() -> bool {
+fn set_realtime_priority() -> bool {
     use std::process::{Command, Stdio};
     let thread = rustix::thread::gettid().as_raw_nonzero().to_string();
     let mut command = Command::new("chrt");
@@ -58,23 +55,23 @@ fn comes_first() -> bool {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn comes_first() -> bool {
+fn set_realtime_priority() -> bool {
     false
 }
 
 fn see() {
     let mut last = Instant::now();
     loop {
-        std::thread::sleep(MOMENT);
+        std::thread::sleep(SLEEP);
         let now = Instant::now();
-        if now - last > MOMENT + USUAL {
-            seen().push((last + MOMENT, now));
+        if now - last > SLEEP + JITTER_MAX {
+            seen().push((last + SLEEP, now));
         }
         last = now;
     }
 }
 
-/// What was seen stays true, so a poisoned lock is still good.
+/// The recorded stalls stay valid after a panic, so a poisoned lock is usable.
 fn seen() -> MutexGuard<'static, Vec<(Instant, Instant)>> {
     SEEN.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -84,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_lies_between_two_moments_counts() {
+    fn only_stall_time_within_the_interval_counts() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let seen = [(at(10), at(20)), (at(30), at(35)), (at(50), at(60))];

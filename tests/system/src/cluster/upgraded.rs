@@ -34,8 +34,8 @@ impl Upgraded {
 
     /// Writes and flushes.
     pub async fn send(&mut self, bytes: &[u8]) {
-        self.0.write_all(bytes).await.expect("it is open");
-        self.0.flush().await.expect("it is open");
+        self.0.write_all(bytes).await.expect("an open connection");
+        self.0.flush().await.expect("an open connection");
     }
 
     /// The next frame, or `None` if the node has closed the connection.
@@ -55,7 +55,7 @@ impl Upgraded {
     pub async fn call(&mut self, kind: Kind, id: u64, payload: &[u8]) -> (u16, Vec<u8>) {
         self.try_call(kind, id, payload)
             .await
-            .expect("it is accepted")
+            .expect("the node accepts the request")
     }
 
     /// Like `call`, but returns `None` if the node closes without accepting the request.

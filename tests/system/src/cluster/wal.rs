@@ -1,4 +1,4 @@
-//! Damages the write-ahead log of a stopped server, as a power failure can.
+//! Corrupts the write-ahead log of a stopped node, as a power failure can.
 
 use std::path::{Path, PathBuf};
 
@@ -15,8 +15,8 @@ pub fn unpadded(log: &[u8]) -> &[u8] {
     &log[..last.map_or(0, |last| last + 1)]
 }
 
-/// Tears the last record in the data directory of a killed server: its header was written, its body
-/// was not. The record itself is lost, even if it was synced and acknowledged.
+/// Tears the last record in the data directory of a killed node: its header was written, but its
+/// body was not. The record is lost, even if it was synced and acknowledged.
 pub fn tear_last_record(data: &Path) {
     tear_from(data, b"");
 }

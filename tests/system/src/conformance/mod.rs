@@ -1,11 +1,11 @@
-//! What every language's client must do alike: the cases of `tests/conformance/cases.json`, the
-//! clusters that they run against, and the runner of the Rust façade. Each language's tests have a
-//! runner of their own over the same file.
+//! The conformance suite for all clients: the cases of `tests/conformance/cases.json`, the clusters
+//! that they run against, and the runner for the Rust façade. Each language has its own runner for
+//! the same file.
 //!
 //! # Layout
-//! - [`Scene`]: the clusters and profiles of a run; a program of any language finds them by the
+//! - [`Scene`]: the clusters and profiles of a run; programs in any language find them through the
 //!   file that [`SCENE_VARIABLE`] names
-//! - [`run`]: all cases, by the façade; [`shown`]: what operations show, and whether it is expected
+//! - [`run`]: runs all cases through the façade; [`shown`]: results and their expected values
 
 mod runner;
 pub mod shown;
@@ -18,12 +18,12 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// Names the file that says where clusters, profiles and cases are.
+/// The variable that names the file which locates the clusters, profiles and cases.
 pub const SCENE_VARIABLE: &str = "ANNULET_SCENE";
-/// Names the folders of the clusters, by colons: for toolchains that see only what they are shown.
+/// The variable that lists the clusters' directories, colon-separated, for sandboxed toolchains.
 pub const FOLDERS_VARIABLE: &str = "ANNULET_SCENE_FOLDERS";
 
-/// Buckets of the clusters besides those that all test clusters have.
+/// Buckets in addition to those of every test cluster.
 const BUCKETS: &str = r#"
 [[bucket]]
 number = 5
@@ -52,34 +52,34 @@ mode = "strong"
 replicas = 1
 "#;
 
-/// Three servers, some by themselves that cases stop or end, others between which keys move, and
-/// profiles of who may use them.
+/// A three-node cluster, single nodes that cases pause or kill, a cluster that rebalances, and
+/// their client profiles.
 pub struct Scene {
-    /// The three servers.
+    /// The three-node cluster.
     pub main: Cluster,
-    /// A server that may be stopped for a while.
+    /// A node that cases may pause.
     pub lonely: Cluster,
-    /// A server that may be ended.
+    /// A node that cases may kill.
     pub doomed: Cluster,
-    /// Another one, for languages with two clients.
+    /// A second node to kill, for languages with two clients.
     pub spare: Cluster,
-    /// A server that has no room on its disk.
+    /// A node whose disk is full.
     pub full: Cluster,
-    /// Servers of which one may be given a larger share.
+    /// A cluster in which one node's capacity may be raised.
     pub moving: Cluster,
 }
 
 impl Scene {
-    /// Starts the servers and writes the profiles.
+    /// Starts the clusters and writes the profiles.
     pub async fn start() -> Self {
         let one = || start(Options::servers(1));
         let full = Options {
-            // More is to stay free than any disk has.
+            // The reserve exceeds the size of any disk.
             limits: "disk_reserve_bytes = 1000000000000000".into(),
             ..Options::servers(1)
         };
         let main = start(Options::servers(3));
-        // One more than a key has owners.
+        // One more node than the replication factor.
         let moving = start(Options::servers(4));
         let (main, lonely, doomed, spare, full, moving) =
             tokio::join!(main, one(), one(), one(), start(full), moving);
@@ -95,12 +95,12 @@ impl Scene {
         scene
     }
 
-    /// The file that says where everything is.
+    /// The file that locates the clusters, profiles and cases.
     pub fn file(&self) -> PathBuf {
         self.main.folder().join("scene.json")
     }
 
-    /// Where the clusters have their files.
+    /// The clusters' directories.
     pub fn folders(&self) -> [&Path; 6] {
         [
             &self.main,
@@ -118,7 +118,7 @@ impl Scene {
         self.main.folder().join(format!("{name}.toml"))
     }
 
-    /// What `{NAME}` stands for in the strings of a `connect` step: how to reach the three servers
+    /// The values of `{NAME}` in the strings of a `connect` step, which reach the main cluster
     /// without a profile.
     pub fn settings(&self) -> BTreeMap<String, String> {
         let Profile {
@@ -140,7 +140,7 @@ impl Scene {
     fn write_profiles(&self) {
         let main = self.main.admin_profile();
         let unreachable = Profile {
-            // A port that is given to nobody.
+            // Nothing listens on this port.
             seeds: vec!["127.0.0.1:1".into()],
             ..main.clone()
         };
@@ -179,7 +179,7 @@ impl Scene {
                 "doomed": self.doomed.process(0),
                 "spare": self.spare.process(0),
             },
-            // Gives a server of `moving` a larger share, and ends when nothing moves any more.
+            // Raises the capacity of a node of `moving`, and waits for the rebalance.
             "move": [
                 binary(), "cluster", "apply", "--capacity", format!("{}=2", self.moving.address(0)),
                 "--wait", "--json", "--profile", self.profile("moving"),

@@ -1,4 +1,4 @@
-//! Runs the cases by the façade that all bindings wrap.
+//! Runs the cases through the façade that all bindings wrap.
 
 mod caching;
 mod primitives;
@@ -14,16 +14,16 @@ use bytes::Bytes;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// A step that did not go as its case says.
+/// A step whose result differs from its case's expectation.
 #[derive(Debug)]
 pub struct Failed {
     /// The case's name.
     pub case: String,
-    /// What the step was, and what came of it.
+    /// The step and its result.
     pub why: String,
 }
 
-/// Runs all cases and gives those that failed.
+/// Runs all cases and returns the failures.
 pub fn run(scene: &Scene) -> Vec<Failed> {
     let mut runner = Runner {
         scene,
@@ -72,13 +72,13 @@ struct Runner<'a> {
     case: usize,
 }
 
-/// What a step comes to, and how many keys it went through if it was a scan.
+/// The result of a step.
 type Done = Result<Shown>;
 
 fn wait<T: Send + 'static>(
     operation: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<T> {
-    facade::wait(operation, || true).expect("it is waited for")
+    facade::wait(operation, || true).expect("the wait is not interrupted")
 }
 
 fn shown<T: Into<Shown> + Send + 'static>(
@@ -278,7 +278,7 @@ impl Runner<'_> {
         pairs.collect()
     }
 
-    /// What was saved under the name that the field gives, or what the field is itself.
+    /// The saved item that the field refers to with `$name`, or else the field's own text.
     fn given(&self, step: &Value, field: &str) -> Option<Item> {
         let text = text(step, field)?;
         match text.strip_prefix('$') {
@@ -310,7 +310,7 @@ impl Runner<'_> {
         }
     }
 
-    /// What buckets that merge by themselves hold, which asks no server.
+    /// Runs a counter or set function, which needs no node.
     fn merge(&self, step: &Value) -> Done {
         let value = self.stored(step, "value");
         let value = value.as_deref();
@@ -483,7 +483,7 @@ impl Runner<'_> {
         }
     }
 
-    /// A bucket under the name that its case gives it.
+    /// A bucket's policy, under the name that the case uses.
     fn policy_shown(&self, step: &Value, bucket: facade::BucketPolicy) -> Done {
         assert_eq!(bucket.name, self.name(step, "name"));
         let name = text(step, "name").unwrap_or_default().to_owned();
@@ -499,7 +499,7 @@ fn reading(step: &Value) -> ReadOptions<'_> {
     }
 }
 
-/// Elements of a set as a case writes them: one by one, or as all numbers below one.
+/// The elements of a set in a case: an explicit list, or all numbers below a bound.
 fn elements(written: &Value) -> Vec<Bytes> {
     if let Some(end) = written["numbers"].as_u64() {
         return (0..end).map(|number| number.to_string().into()).collect();

@@ -1,4 +1,4 @@
-//! One way of one connection.
+//! One direction of one connection.
 
 use super::{Conditions, Passage};
 use std::io;
@@ -10,21 +10,21 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
-/// Bytes that are on the way in one pipe at most. With a delay of 50 ms it carries 20 MiB/s.
+/// The limit on in-flight bytes per pipe. At a delay of 50 ms, a pipe carries 20 MiB/s.
 pub(super) const PIPE_BYTES_MAX: usize = 1 << 20;
-/// Longest piece that is read at once.
-const PIECE_BYTES_MAX: usize = 16 << 10;
-/// What a piece takes of the room besides its bytes, so that short ones are bounded as well.
-const PIECE_COST: usize = 256;
-/// A slow road gives out what it carries in so long, in parts of its own.
+/// The largest chunk that is read at once.
+const CHUNK_BYTES_MAX: usize = 16 << 10;
+/// The buffer space charged per chunk in addition to its bytes, which also bounds small chunks.
+const CHUNK_OVERHEAD: usize = 256;
+/// A throttled link delivers its bytes in this many steps per second.
 const STEPS_PER_SECOND: u64 = 50;
 
-/// What all pipes of one way share.
+/// The state that all pipes of one direction share.
 #[derive(Debug, Default)]
 pub(super) struct Road {
     passed: AtomicU64,
     lost: AtomicU64,
-    /// When a road of limited speed has carried all that was given to it.
+    /// When a throttled link will have sent all queued bytes.
     free: Mutex<Option<Instant>>,
 }
 
@@ -37,7 +37,7 @@ impl Road {
         self.lost.load(Ordering::Relaxed)
     }
 
-    /// Takes the road for so many bytes, after those that have taken it already.
+    /// Reserves the link for `bytes` after earlier reservations, and returns when they are sent.
     fn take(&self, bytes: usize, per_second: u64) -> Instant {
         let mut free = self.free.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
@@ -48,7 +48,7 @@ impl Road {
     }
 }
 
-/// One way of one connection, and what it needs to know.
+/// One direction of one connection, with its shared state.
 #[derive(Clone, Copy)]
 pub(super) struct Way<'a> {
     pub(super) road: &'a Road,
@@ -58,18 +58,18 @@ pub(super) struct Way<'a> {
     pub(super) delay: fn(&Conditions) -> Duration,
 }
 
-/// Bytes on the way, or, if there are none, the end of what one side has to say.
-struct Piece {
-    /// `None`: at once. The clock of timers is a millisecond coarse.
+/// A chunk in flight. An empty chunk marks the end of the stream.
+struct Chunk {
+    /// `None` delivers immediately, because timers have a resolution of one millisecond.
     due: Option<Instant>,
     bytes: Box<[u8]>,
     _room: OwnedSemaphorePermit,
 }
 
 impl Way<'_> {
-    /// Carries all that one end says to the other.
+    /// Forwards all bytes from one end to the other.
     pub(super) async fn carry(&self, from: ReadHalf<'_>, to: WriteHalf<'_>) -> io::Result<()> {
-        // The room bounds the queue.
+        // The semaphore in `gather` bounds the queue.
         let (sender, queue) = mpsc::unbounded_channel();
         tokio::try_join!(self.gather(from, sender), self.give(queue, to))?;
         Ok(())
@@ -78,10 +78,10 @@ impl Way<'_> {
     async fn gather(
         &self,
         mut from: ReadHalf<'_>,
-        queue: mpsc::UnboundedSender<Piece>,
+        queue: mpsc::UnboundedSender<Chunk>,
     ) -> io::Result<()> {
         let room = Arc::new(Semaphore::new(PIPE_BYTES_MAX));
-        let mut buffer = vec![0; PIECE_BYTES_MAX];
+        let mut buffer = vec![0; CHUNK_BYTES_MAX];
         loop {
             let read = from.read(&mut buffer).await;
             let delay = {
@@ -97,20 +97,20 @@ impl Way<'_> {
             let Some(delay) = delay else {
                 match read {
                     Ok(length) if length > 0 => continue,
-                    // The other end does not learn of this while nothing passes, and then the
-                    // connection is reset.
+                    // The peer does not see the close while the link is cut. The connection is
+                    // reset afterwards.
                     Ok(_) | Err(_) => return std::future::pending().await,
                 }
             };
             let length = read?;
             let due = (!delay.is_zero()).then(|| Instant::now() + delay);
             // Both are far below four billion.
-            let taken = (PIECE_COST + length) as u32;
+            let taken = (CHUNK_OVERHEAD + length) as u32;
             let Ok(room) = Arc::clone(&room).acquire_many_owned(taken).await else {
                 return Ok(());
             };
             let bytes = buffer[..length].into();
-            let piece = Piece {
+            let piece = Chunk {
                 due,
                 bytes,
                 _room: room,
@@ -123,10 +123,10 @@ impl Way<'_> {
 
     async fn give(
         &self,
-        mut queue: mpsc::UnboundedReceiver<Piece>,
+        mut queue: mpsc::UnboundedReceiver<Chunk>,
         mut to: WriteHalf<'_>,
     ) -> io::Result<()> {
-        while let Some(Piece { due, bytes, .. }) = queue.recv().await {
+        while let Some(Chunk { due, bytes, .. }) = queue.recv().await {
             if let Some(due) = due {
                 sleep_until(due).await;
             }
@@ -156,7 +156,7 @@ impl Way<'_> {
         Ok(())
     }
 
-    /// Notes that something was lost, be it the word that nothing more comes.
+    /// Records a loss of bytes, or of the end-of-stream marker.
     fn lose(&self, bytes: usize) {
         self.torn.store(true, Ordering::Relaxed);
         self.count(&self.road.lost, bytes);
@@ -167,9 +167,9 @@ impl Way<'_> {
     }
 }
 
-/// Bytes that a road of this speed gives out at once.
+/// The bytes that a link of this speed delivers per step.
 fn step(per_second: u64) -> usize {
     usize::try_from(per_second / STEPS_PER_SECOND)
-        .unwrap_or(PIECE_BYTES_MAX)
-        .clamp(1, PIECE_BYTES_MAX)
+        .unwrap_or(CHUNK_BYTES_MAX)
+        .clamp(1, CHUNK_BYTES_MAX)
 }
