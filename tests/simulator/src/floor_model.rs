@@ -46,7 +46,7 @@ pub enum Write {
     Touch(u8, Expires),
 }
 
-/// What is explored.
+/// The writes and failures to explore.
 #[derive(Clone, Debug, Default)]
 pub struct Scenario {
     /// At most eight writes, in the order in which they supersede each other.
@@ -87,7 +87,7 @@ pub type Counterexample = search::Counterexample<Violation>;
 pub enum Violation {
     /// A replica stores a live value, although a record that ended it was purged.
     Resurrected,
-    /// A read quorum shows a live value that an acknowledged write has superseded.
+    /// A read quorum returns a live value that an acknowledged write has superseded.
     StaleRead,
     /// A live, acknowledged value is missing from a read quorum, or is covered by an absent reply.
     Lost,

@@ -57,43 +57,43 @@ use steps::Step;
 /// A rule that is broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Broken {
-    /// A keeper forgets in a crash what it voted.
+    /// A voter forgets its votes in a crash.
     VotesForgotten,
-    /// What one keeper promised or accepted counts as if a majority had.
+    /// One voter's promise or acceptance counts as a majority.
     OneDecides,
-    /// What was accepted before is not taken over.
+    /// A proposer does not adopt a previously accepted record.
     OwnRecordKept,
-    /// A keeper leaves when it holds an epoch without it, whoever else holds that.
+    /// A voter leaves as soon as it holds an epoch that removes it, even if no other node does.
     LeftEarly,
-    /// An epoch is proposed without asking whether its keepers hold the one before.
+    /// An epoch is proposed without checking that its voters hold the previous one.
     NoReceipts,
-    /// A server acts under an epoch as soon as it holds it.
+    /// A node serves under an epoch as soon as it holds it.
     ActedEarly,
-    /// Who answers a recovery goes on as before.
+    /// A node that replies to a recovery is not fenced.
     Unsealed,
-    /// Who answers a recovery votes no more, and still takes records.
+    /// A node that replies to a recovery stops voting, but still accepts records.
     VotesSealed,
-    /// A recovery looks for the highest generation of records, not of seals.
+    /// A recovery considers only the generations of records, not of fences.
     GenerationReused,
     /// A recovery that finds a higher generation does not ask again.
     NotAskedAgain,
-    /// A server passes to whatever epoch has the higher generation and number.
+    /// A node switches to any epoch with a higher generation and number.
     NumbersCompared,
 }
 
-/// A proposal: one attempt to have a record follow an epoch. Later ones have higher ballots.
+/// One attempt to decide the successor of an epoch. Later proposals have higher ballots.
 #[derive(Clone, Copy, Debug)]
 struct Proposing {
-    /// Who proposes.
+    /// The proposer.
     node: usize,
-    /// The record that its own one follows.
+    /// The predecessor of the proposed record.
     base: u8,
 }
 
-/// What is tried.
+/// The proposals and failures to explore.
 #[derive(Clone, Debug)]
 pub struct Scenario {
-    /// The first epoch, then what is proposed.
+    /// The first epoch, followed by the proposed records.
     records: Vec<Record>,
     proposals: Vec<Proposing>,
     deaths: u8,
@@ -103,7 +103,7 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    /// A chain whose first epoch has these keepers, such as `ABC`. All servers hold it.
+    /// A metadata log whose first epoch has these voters, such as `ABC`. All nodes hold it.
     pub fn new(keepers: &str) -> Self {
         Self {
             records: vec![Record::first(set(keepers))],
@@ -115,8 +115,8 @@ impl Scenario {
         }
     }
 
-    /// The same, where a server proposes these keepers to follow a record: 0 is the first epoch, 1
-    /// what the first proposal proposes, and so on.
+    /// Adds a proposal in which node `by` proposes these voters as the successor of record `base`.
+    /// Record 0 is the first epoch, 1 is the record of the first proposal, and so on.
     #[must_use]
     pub fn propose(mut self, by: char, base: u8, keepers: &str) -> Self {
         assert!(self.proposals.len() < PROPOSALS_MAX, "too many proposals");
@@ -127,20 +127,20 @@ impl Scenario {
         self
     }
 
-    /// The same, where so many servers may die.
+    /// Allows this many crashes.
     #[must_use]
     pub fn deaths(self, deaths: u8) -> Self {
         Self { deaths, ..self }
     }
 
-    /// The same, with so many recoveries, each begun after a death. All that are alive are asked.
+    /// Allows this many recoveries, which begin after a crash and ask all live nodes.
     #[must_use]
     pub fn recoveries(self, recoveries: usize) -> Self {
         assert!(recoveries <= RECOVERIES_MAX, "too many recoveries");
         Self { recoveries, ..self }
     }
 
-    /// The same, where recoveries may ask fewer than all that are alive.
+    /// Allows recoveries to ask only some of the live nodes.
     #[must_use]
     pub fn partial(self) -> Self {
         Self {
@@ -149,7 +149,7 @@ impl Scenario {
         }
     }
 
-    /// The same, where who died may return.
+    /// Allows crashed nodes to return.
     #[must_use]
     pub fn returning(self) -> Self {
         Self {
@@ -158,7 +158,7 @@ impl Scenario {
         }
     }
 
-    /// Tries everything.
+    /// Explores every reachable state.
     ///
     /// # Errors
     /// The steps to a state that breaks a rule.
@@ -172,13 +172,13 @@ impl Scenario {
         explore(&mut search, State::default()).map_err(|found| found.to_string())
     }
 
-    /// How many servers are named.
+    /// The number of nodes that the scenario names.
     fn nodes(&self) -> usize {
         let named = self.records.iter().map(|record| record.keepers);
         let named = named.chain(self.proposals.iter().map(|by| 1 << by.node));
         let all = named.fold(0, |all, set| all | set);
         let nodes = (u8::BITS - all.leading_zeros()) as usize;
-        assert!(nodes <= NODES_MAX, "too many servers");
+        assert!(nodes <= NODES_MAX, "too many nodes");
         nodes
     }
 }
@@ -187,9 +187,9 @@ impl Scenario {
 struct Search<'a> {
     scenario: &'a Scenario,
     broken: Option<Broken>,
-    /// How many servers there are.
+    /// The number of nodes.
     nodes: usize,
-    /// The highest number of what is proposed.
+    /// The highest epoch number that is proposed.
     last: u8,
 }
 
@@ -227,7 +227,7 @@ impl Space for Search<'_> {
     }
 }
 
-/// The servers of these names.
+/// The named nodes, as bits.
 fn set(names: &str) -> u8 {
     names.bytes().fold(0, |set, name| set | 1 << (name - b'A'))
 }

@@ -1,13 +1,17 @@
-//! Servers that lose their keepers, begin their chain of epochs anew and come back: the real
-//! chains, proposals and recoveries, from one seed, with messages that are lost, late and doubled.
+//! Simulates nodes that lose their metadata voters, force a reconfiguration (a recovery) and
+//! return. It runs the real metadata log, proposer and recovery from one seed, with lost, delayed
+//! and duplicated messages.
 //!
-//! The operator asks for recoveries at random, also of servers that are only away. What holds all
-//! the same: nobody leaves silently what it acted under, nobody acts under what too few hold, who
-//! was sealed for a recovery goes on with it, two servers that have heard of each other do not both
-//! go on with chains that fork, and who starts again finds the view that it had.
+//! The operator starts recoveries at random, even when the missing nodes are only unreachable. The
+//! invariants still hold:
+//! - No node silently abandons an epoch that it served under.
+//! - No node serves under an epoch that too few voters hold.
+//! - A node that was fenced for a recovery continues with that recovery's log.
+//! - Two nodes that have heard from each other do not both keep running with diverged logs.
+//! - A restarted node finds the view that it had.
 //!
-//! In some runs members join and leave meanwhile, keepers among them ([`members`]); in some nothing
-//! is lost for good and nobody recovers: then something can be decided in the end.
+//! In some runs members, including voters, also join and leave ([`members`]). In some runs no node
+//! is permanently lost and no recovery starts. An epoch must then be decidable at the end.
 
 mod members;
 
@@ -30,28 +34,28 @@ use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What happens in one run.
+/// The number of steps in one run.
 const STEPS: usize = 500;
-/// The same if members come and go, which takes many epochs.
+/// The number of steps if members join and leave, which takes many epochs.
 const STEPS_OF_MEMBERS: usize = 2_000;
-/// Epochs from one view that a server stores whole to the next: few, so that most starts go on from
-/// one.
+/// The epochs between two checkpoints of the view. They are few, so that most restarts load a
+/// checkpoint.
 const CHECKPOINT_EPOCHS: u64 = 4;
-/// Where it lies in the store.
+/// The storage key of the checkpoint.
 const CHECKPOINT: &[u8] = b"Ew";
-/// Nobody waits for the answer.
-const NOBODY: usize = usize::MAX;
-const FINE: &str = "a store in memory does not fail";
+/// The sender of a request whose reply is ignored.
+const NO_REQUESTER: usize = usize::MAX;
+const INFALLIBLE: &str = "a store in memory does not fail";
 
-/// Where a server stands.
+/// The status of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Up,
-    /// It does not answer. The operator takes it to be lost, and may be wrong.
+    /// It is unreachable. The operator assumes that it is lost, and may be wrong.
     Away,
-    /// It has stopped, loudly.
+    /// It has stopped with an error.
     Stopped,
-    /// It was a member, and is none any more.
+    /// It is no longer a member.
     Left,
 }
 
@@ -62,15 +66,15 @@ struct Server {
     chain: MetadataLog,
     state: State,
     was_member: bool,
-    /// Those of the view that it acts under.
+    /// The voters of the view that it serves under.
     keepers: Vec<NodeId>,
-    /// All that it has ever acted under.
+    /// Every epoch that it has served under.
     acted: Vec<EpochId>,
 }
 
 impl Server {
     fn relation(&self, theirs: EpochId) -> Relation {
-        self.chain.relation(&self.store, theirs).expect(FINE)
+        self.chain.relation(&self.store, theirs).expect(INFALLIBLE)
     }
 
     fn holds(&self, point: EpochId) -> bool {
@@ -80,7 +84,7 @@ impl Server {
 
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "a run has only a few")]
-enum Course {
+enum Procedure {
     Proposal(Proposer),
     Recovery(Recovery),
 }
@@ -91,33 +95,33 @@ enum Message {
     Answer(usize, Question, ChainAnswer),
 }
 
-/// How often things have happened.
+/// How often each event occurred.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Seen {
-    /// A chain was begun anew.
+    /// A recovery forced a reconfiguration.
     pub begun: usize,
     /// An epoch was settled.
     pub settled: usize,
-    /// A server took what begins anew from another one.
+    /// A node received a forced reconfiguration from another node.
     pub joined: usize,
-    /// A server stopped.
+    /// A node stopped.
     pub stopped: usize,
-    /// Servers were sealed for nothing.
+    /// A recovery fenced nodes and was then interrupted.
     pub interrupted: usize,
-    /// A recovery took over what others had left.
+    /// A recovery adopted records that others had left unfinished.
     pub taken_over: usize,
-    /// A server came that was not there at first.
+    /// A new node started.
     pub came: usize,
-    /// A server learned that it has left.
+    /// A node learned that it was removed.
     pub left: usize,
-    /// Epochs had other keepers than the one before, and were acted under.
+    /// A node began to serve under an epoch with different voters.
     pub kept: usize,
-    /// A server started that had stored a view whole.
+    /// A node restarted from a checkpoint.
     pub restarted: usize,
 }
 
 impl Seen {
-    /// Both together.
+    /// The sum of both counts.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self {
@@ -141,10 +145,10 @@ pub struct World {
     rng: ChaCha8Rng,
     file: View,
     servers: Vec<Server>,
-    courses: Vec<Option<(usize, Course)>>,
+    courses: Vec<Option<(usize, Procedure)>>,
     messages: Vec<Message>,
     ballots: u64,
-    /// Who was sealed for a recovery that came to its record.
+    /// The nodes that were fenced for each recovery that wrote its record.
     reached: BTreeMap<ChangeId, BTreeSet<NodeId>>,
     seen: Seen,
     broken: Option<String>,
@@ -154,19 +158,20 @@ pub struct World {
     leaves_early: bool,
 }
 
-/// What happens in a run.
+/// The kind of run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Recoveries, by the same members all the time.
+    /// Recoveries with a fixed set of members.
     Recoveries,
-    /// The same, and who is asked to seal itself does not, which only builds with deliberate faults
-    /// can do.
+    /// Like `Recoveries`, but nodes ignore the request to fence themselves. It requires the
+    /// `faults` feature.
     Unsealed,
-    /// Members come and go, and nobody is lost for good.
+    /// Members join and leave, and no node is permanently lost.
     Members,
-    /// The same, and who is told to leave is gone as soon as it holds that, whoever else does.
+    /// Like `Members`, but a node leaves as soon as it holds the epoch that decommissions it, even
+    /// if no other node does.
     LeftEarly,
-    /// Both together.
+    /// Recoveries while members join and leave.
     Both,
 }
 
@@ -193,7 +198,7 @@ fn view(servers: u64) -> View {
         members: (1..=servers).map(member).collect(),
         buckets: vec![Bucket::new(1, "default")],
     };
-    plan.view().expect("a sound plan")
+    plan.view().expect("a valid plan")
 }
 
 impl World {
@@ -233,9 +238,9 @@ impl World {
     }
 
     fn open(&self, store: &MemoryStore, node: NodeId, first: Option<View>) -> MetadataLog {
-        let opened = open(store, node, first).expect(FINE);
-        store.write(opened.batch).expect(FINE);
-        store.sync().expect(FINE);
+        let opened = open(store, node, first).expect(INFALLIBLE);
+        store.write(opened.batch).expect(INFALLIBLE);
+        store.sync().expect(INFALLIBLE);
         let mut chain = opened.chain;
         chain.checkpoint_epochs = CHECKPOINT_EPOCHS;
         #[cfg(feature = "faults")]
@@ -243,7 +248,7 @@ impl World {
             chain.fault = Some(annulet_replica::metadata::Fault::Unsealed);
             return chain;
         }
-        assert!(!self.unsealed, "only builds with faults can");
+        assert!(!self.unsealed, "this run requires the `faults` feature");
         chain
     }
 
@@ -255,15 +260,18 @@ impl World {
         node.0 as usize - 1
     }
 
-    /// A server answers, durably.
+    /// A node handles a request, syncs and replies.
     fn ask(&mut self, at: usize, question: &ChainQuestion) -> Option<ChainAnswer> {
         let server = &mut self.servers[at];
         if server.state != State::Up {
             return None;
         }
-        let step = server.chain.handle(&server.store, question).expect(FINE);
-        server.store.write(step.batch).expect(FINE);
-        server.store.sync().expect(FINE);
+        let step = server
+            .chain
+            .handle(&server.store, question)
+            .expect(INFALLIBLE);
+        server.store.write(step.batch).expect(INFALLIBLE);
+        server.store.sync().expect(INFALLIBLE);
         if let Some(why) = step.fork {
             let last = match question {
                 ChainQuestion::Offer(offer) => offer.records.last().cloned(),
@@ -282,7 +290,7 @@ impl World {
         Some(step.answer)
     }
 
-    /// A server acts under a new view.
+    /// Checks a node that has begun to serve under a new view.
     fn acts(&mut self, at: usize) {
         let view = Arc::clone(self.servers[at].chain.view());
         let point = view.point();
@@ -292,7 +300,7 @@ impl World {
             .filter(|keeper| self.servers[Self::place(**keeper)].holds(point));
         if held.count() <= keepers.len() / 2 {
             self.fail(format!(
-                "settled: {at} acts under {point:?}, which too few hold"
+                "settled: {at} serves under {point:?}, which too few voters hold"
             ));
         }
         let server = &mut self.servers[at];
@@ -305,19 +313,19 @@ impl World {
             .find(|point| !server.holds(**point))
             .copied();
         if let Some(left) = left {
-            self.fail(format!("silent: {at} has left {left:?}"));
+            self.fail(format!("silent: {at} has abandoned {left:?}"));
         }
     }
 
-    /// A server stops: its newest epoch is not on the chain that holds a record. If it was sealed
-    /// for the recovery that began the last generation of that, it must not have to.
+    /// Stops a node whose newest epoch is not in the log that contains `record`. That is a
+    /// violation if the node was fenced for the recovery that began the record's generation.
     fn stop(&mut self, at: usize, record: Option<Bytes>, why: &str) {
         self.seen.stopped += 1;
         self.servers[at].state = State::Stopped;
         self.drop_courses(at);
         if !self.recovers {
             self.fail(format!(
-                "forks: {at} stops, though nothing was begun anew: {why}"
+                "forks: {at} stops, although no reconfiguration was forced: {why}"
             ));
         }
         let Some((generation, id)) = record.and_then(|record| self.recovery_of(&record)) else {
@@ -327,7 +335,7 @@ impl World {
         let reached = self.reached.get(&id);
         let reached = reached.is_some_and(|nodes| nodes.contains(&server.node));
         if reached && server.chain.newest().generation < generation {
-            self.fail(format!("sealed: {at} was, and stops all the same: {why}"));
+            self.fail(format!("sealed: {at} was fenced but stops: {why}"));
         }
     }
 
@@ -337,7 +345,7 @@ impl World {
         let holders = self.servers.iter().filter(|s| s.holds(record.point()));
         let mut all = holders.filter_map(|server| {
             let all = server.chain.offer_after(&server.store, self.file.point());
-            all.expect(FINE)
+            all.expect(INFALLIBLE)
         });
         let all = all.next()?.records;
         let mut all = all
@@ -355,7 +363,7 @@ impl World {
         }
     }
 
-    fn begin(&mut self, at: usize, course: Course) -> usize {
+    fn begin(&mut self, at: usize, course: Procedure) -> usize {
         self.courses.push(Some((at, course)));
         self.courses.len() - 1
     }
@@ -379,7 +387,7 @@ impl World {
             }
         };
         let effects = proposer.start();
-        let number = self.begin(at, Course::Proposal(proposer));
+        let number = self.begin(at, Procedure::Proposal(proposer));
         self.carry_out(number, effects);
     }
 
@@ -394,13 +402,13 @@ impl World {
         let node = self.servers[at].node;
         let mut recovery = Recovery::new(node, id, base, true, true);
         let effects = recovery.start();
-        let number = self.begin(at, Course::Recovery(recovery));
+        let number = self.begin(at, Procedure::Recovery(recovery));
         self.go_on(number, effects);
     }
 
     fn go_on(&mut self, number: usize, effects: Vec<recovery::Effect>) {
         for effect in effects {
-            let Some((at, Course::Recovery(_))) = self.courses[number] else {
+            let Some((at, Procedure::Recovery(_))) = self.courses[number] else {
                 return;
             };
             match effect {
@@ -412,7 +420,7 @@ impl World {
                     let point = self.servers[at].chain.view().point();
                     let offer = ChainQuestion::Offer(Offer::new(records, point, point));
                     let answer = self.ask(at, &offer);
-                    let Some((_, Course::Recovery(recovery))) = &mut self.courses[number] else {
+                    let Some((_, Procedure::Recovery(recovery))) = &mut self.courses[number] else {
                         return;
                     };
                     let effects = match answer {
@@ -433,10 +441,16 @@ impl World {
         match report.outcome {
             recovery::Outcome::Begun(record, _) => {
                 self.seen.begun += 1;
-                let id = EpochRecord::decode(&record).expect("its own").change;
-                // Whose chain begins later does not see that an earlier recovery gave somebody up.
+                let id = EpochRecord::decode(&record).expect("a valid record").change;
+                // A node whose log starts later cannot see that an earlier recovery abandoned a
+                // member.
                 let server = &self.servers[at];
-                let is_on = |newest| server.chain.offer_after(&server.store, newest).expect(FINE);
+                let is_on = |newest| {
+                    server
+                        .chain
+                        .offer_after(&server.store, newest)
+                        .expect(INFALLIBLE)
+                };
                 let mut answer = report.members;
                 answer.retain(|found| found.newest.and_then(is_on).is_some());
                 let answer = answer.into_iter().map(|found| found.id).collect();
@@ -451,7 +465,7 @@ impl World {
 
     fn carry_out(&mut self, number: usize, effects: Vec<Effect>) {
         for effect in effects {
-            let Some((at, Course::Proposal(_))) = self.courses[number] else {
+            let Some((at, Procedure::Proposal(_))) = self.courses[number] else {
                 return;
             };
             match effect {
@@ -461,7 +475,7 @@ impl World {
                 Effect::Bring(question, after) => {
                     let server = &self.servers[at];
                     let offer = server.chain.offer_after(&server.store, after);
-                    match offer.expect(FINE) {
+                    match offer.expect(INFALLIBLE) {
                         Some(offer) => {
                             let asked = ChainQuestion::Offer(offer);
                             self.messages.push(Message::Ask(number, question, asked));
@@ -473,7 +487,7 @@ impl World {
                     let point = self.servers[at].chain.view().point();
                     let offer = Offer::new(vec![record], point, point);
                     let answer = self.ask(at, &ChainQuestion::Offer(offer));
-                    let Some((_, Course::Proposal(proposer))) = &mut self.courses[number] else {
+                    let Some((_, Procedure::Proposal(proposer))) = &mut self.courses[number] else {
                         return;
                     };
                     match answer {
@@ -494,7 +508,7 @@ impl World {
         }
     }
 
-    /// A record may be acted under: all are told.
+    /// Tells all nodes that they may serve under a record.
     fn settled(&mut self, at: usize, record: Bytes) {
         self.seen.settled += 1;
         let point = EpochRecord::decode(&record).expect("a record").point();
@@ -506,17 +520,17 @@ impl World {
                 name: 0,
             };
             self.messages
-                .push(Message::Ask(NOBODY, question, offer.clone()));
+                .push(Message::Ask(NO_REQUESTER, question, offer.clone()));
         }
     }
 
     fn failed(&mut self, number: usize, question: Question) {
         match self.courses.get_mut(number) {
-            Some(Some((_, Course::Proposal(proposer)))) => {
+            Some(Some((_, Procedure::Proposal(proposer)))) => {
                 let effects = proposer.handle_failure(question);
                 self.carry_out(number, effects);
             }
-            Some(Some((_, Course::Recovery(recovery)))) => {
+            Some(Some((_, Procedure::Recovery(recovery)))) => {
                 let effects = recovery.handle_failure(question, "no answer".into());
                 self.go_on(number, effects);
             }
@@ -543,11 +557,11 @@ impl World {
                     return;
                 };
                 match course {
-                    Course::Proposal(proposer) => {
+                    Procedure::Proposal(proposer) => {
                         let effects = proposer.handle_answer(question, answer);
                         self.carry_out(number, effects);
                     }
-                    Course::Recovery(recovery) => {
+                    Procedure::Recovery(recovery) => {
                         let relation = match &answer {
                             ChainAnswer::Stands(stands) => {
                                 self.servers[*at].relation(stands.newest)
@@ -579,12 +593,12 @@ impl World {
         self.seen.restarted += usize::from(matches!(stored[..], [Ok(Some(_))]));
         self.servers[at].chain = chain;
         if !is_same {
-            self.fail(format!("start: {at} finds another view than it had"));
+            self.fail(format!("start: {at} has a different view after a restart"));
         }
         self.drop_courses(at);
     }
 
-    /// One server hears where another stands, and takes what that has more.
+    /// A node learns another node's epoch, and fetches the records that it lacks.
     fn hear(&mut self, at: usize, from: usize) {
         let (server, other) = (&self.servers[at], &self.servers[from]);
         if at == from || server.state != State::Up || other.state != State::Up {
@@ -594,15 +608,15 @@ impl World {
         let ours = server.chain.newest();
         match server.relation(theirs) {
             Relation::Ahead => {
-                let deltas = other.chain.deltas(&other.store, ours).expect(FINE);
+                let deltas = other.chain.deltas(&other.store, ours).expect(INFALLIBLE);
                 if deltas.fork {
                     let all = other.chain.offer_after(&other.store, self.file.point());
-                    let all = all.expect(FINE).map(|offer| offer.records);
+                    let all = all.expect(INFALLIBLE).map(|offer| offer.records);
                     let mut all = all.into_iter().flatten();
                     let acted = all.find(|bytes| {
                         EpochRecord::decode(bytes).is_ok_and(|of| of.point() == theirs)
                     });
-                    return self.stop(at, acted, "it heard of another chain");
+                    return self.stop(at, acted, "it learned of a diverged log");
                 }
                 let offer = Offer::new(deltas.records, deltas.newest, deltas.newest);
                 self.ask(at, &ChainQuestion::Offer(offer));
@@ -613,7 +627,7 @@ impl World {
                 let offer = Offer::new(Vec::new(), theirs, theirs);
                 self.ask(at, &ChainQuestion::Offer(offer));
             }
-            Relation::Fork => self.stop(at, None, "it heard of another chain"),
+            Relation::Fork => self.stop(at, None, "it learned of a diverged log"),
             Relation::Behind | Relation::Abandoned => {}
         }
     }
@@ -650,10 +664,10 @@ impl World {
         }
     }
 
-    /// Runs it to its end.
+    /// Runs the simulation to completion.
     ///
     /// # Errors
-    /// Says which rule does not hold.
+    /// The invariant that was violated.
     pub fn run(mut self) -> Result<Seen, String> {
         let steps = match self.members {
             true => STEPS_OF_MEMBERS,
@@ -673,7 +687,7 @@ impl World {
         }
     }
 
-    /// Nothing goes wrong any more: those that serve hear of each other, and are on one chain.
+    /// Ends all faults. The running nodes then exchange their epochs, and must agree on one log.
     fn quiet(&mut self) {
         self.messages.clear();
         let count = self.servers.len();
@@ -702,7 +716,7 @@ impl World {
         }
     }
 
-    /// The documented procedure: stop the servers whose logs have diverged, and recover again. They
+    /// The documented procedure: stop the nodes whose logs have diverged, and recover again. They
     /// are then restarted, and must exit by themselves.
     fn finish_recovery(&mut self, at: usize) {
         let has_diverged = |other: &usize| {
@@ -723,14 +737,14 @@ impl World {
         }
     }
 
-    /// Every server hears from every other, and finishes the proposals that it can.
+    /// Every node hears from every other, and finishes the proposals that it can.
     fn gossip(&mut self) {
         let count = self.servers.len();
         for _ in 0..3 {
             for at in (0..2 * count).map(|at| at % count) {
                 (0..count).for_each(|from| self.hear(at, from));
             }
-            // What was begun and is held comes to its end.
+            // Finish the proposals that a node holds but has not settled.
             for at in 0..count {
                 if self.servers[at].chain.unfinished().is_some() {
                     self.propose(at);
@@ -756,8 +770,8 @@ impl World {
         })
     }
 
-    /// The running server with the newest epoch, if that is of a recovery that has not taken
-    /// effect.
+    /// The running node with the newest epoch, if that epoch belongs to a recovery that has not
+    /// taken effect.
     fn in_unfinished_recovery(&self) -> Option<usize> {
         let all = self.servers.iter().enumerate();
         let up = all.filter(|(_, server)| server.state == State::Up);

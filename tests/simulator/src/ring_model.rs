@@ -1,35 +1,36 @@
-//! One key whose partition changes hands, every course of few operations: the real counting
-//! ([`Quorum`](annulet_ring::quorum::Quorum)) and the real acceptor
-//! ([`Acceptor`](annulet_replica::acceptor::Acceptor)) under every order of what may happen,
-//! breadth first, so that the course to a broken rule is a shortest one.
+//! Model checker for one key whose partition moves. It runs the real
+//! [`Quorum`](annulet_ring::quorum::Quorum) and the real
+//! [`Acceptor`](annulet_replica::acceptor::Acceptor) under every interleaving of a few operations.
+//! The search is breadth-first, so the trace to a violation is a shortest one.
 //!
-//! | what may happen | |
+//! | step | meaning |
 //! |---|---|
-//! | advance | the next epoch is decided; one that closes a move once the copies are done |
-//! | learn | a server comes to hold the next epoch, however late |
-//! | begin | of an operation, under any epoch that was ever decided |
-//! | deliver | of a message to an owner: at any time, also when its operation is over, or never |
-//! | conclude | of a phase, when enough have answered |
-//! | copy | from a current owner that holds the same epoch to one of the next list |
-//! | push | of what an owner has to another one: repair, and the last comparison |
-//! | crash | a server forgets which epoch it held, if that is not durable |
-//! | drop | who owns the key no more lets go of it, once the owners miss nothing that it has |
-//! | forget | all owners hold that the key was deleted, and keep only up to which version it was |
+//! | advance | the next epoch is decided; one that closes a move waits until the copies are done |
+//! | learn | a node receives the next epoch, however late |
+//! | begin | an operation starts, under any epoch that was ever decided |
+//! | deliver | a message reaches a replica: at any time, even after its operation, or never |
+//! | conclude | a phase ends once enough replicas have replied |
+//! | copy | a replica of the next list copies from a current replica that holds the same epoch |
+//! | push | a node sends its value to a replica, as in repair and draining |
+//! | crash | a node forgets its epoch, if the epoch is not durable |
+//! | drop | a former replica deletes the key once the replicas have all of its data |
+//! | forget | all replicas hold the tombstone, purge it, and keep only its version as a floor |
 //!
-//! A server that is away is one to which nothing happens. Servers that stand in the same lists
-//! cannot be told apart, so that of states that differ by their names one is looked at.
+//! A node that is down is modelled as one that takes no steps. Nodes that are in the same lists are
+//! interchangeable, so only one of the states that differ by their names is explored.
 //!
-//! The rules. A read shows no less than what had been completed before it began, and a write is
-//! such a completion, too. Changes of a strong key append to a list: what one of them or a read
-//! shows goes on from all that had been completed before it began, and any two that are completed
-//! go on from one another. What one owner alone has taken, and said so, is not gone when another
-//! one owns the key. Where a bucket has one replica, a read that asks that one alone shows as much
-//! as any other until the key has moved; then a former owner that does not know it may be asked.
+//! The invariants:
+//! - A read returns nothing older than the reads and writes that completed before it began.
+//! - Changes of a strong key append to a list. The result of a change or read extends all results
+//!   that completed before it began. Of any two completed results, one extends the other.
+//! - A write that a single replica acknowledged survives a move of the key.
+//! - In a bucket with one replica, a read of that replica alone is as fresh as any other read until
+//!   the key has moved. After that, the read may reach a former replica that has a stale epoch.
 //!
-//! A bucket of fewer replicas has the first owners of each list, so it is the same model with
-//! shorter lists, and a list in another order is another list. That a deleted key can be forgotten
-//! is seen by everybody at once here; how it is proven is not tried. Not here: siblings,
-//! and the keepers who decide the epochs, which are in [`metadata_model`](crate::metadata_model).
+//! A bucket with a lower replication factor uses a prefix of each list. It is therefore the same
+//! model with shorter lists, and a reordered list is a different list. All replicas learn at once
+//! that a tombstone can be purged; the proof of that is not modelled. Also not modelled: siblings,
+//! and the metadata voters, which are in [`metadata_model`](crate::metadata_model).
 //!
 //! Nodes with lower-case names are in a second region. Moves are then local: only the first region
 //! copies, from the [sources](annulet_ring::rebalance::sources) that the product requires.
@@ -50,13 +51,13 @@ use steps::Step;
 /// What an operation does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// A stamped write to all owners.
+    /// A timestamped write to all replicas.
     Write,
     /// A read of a quorum, with repair.
     Read,
-    /// A round that appends to what is there.
+    /// A Paxos round that appends to the current value.
     Change,
-    /// A read of what a quorum has accepted and nobody goes on from.
+    /// A read of a value that a quorum has accepted and that no later round is changing.
     FastRead,
 }
 
@@ -66,24 +67,24 @@ pub struct Act {
     kind: Kind,
     /// The version of a write, the ballot of a change.
     ballot: u8,
-    /// What a change appends.
+    /// The item that a change appends.
     item: u8,
     /// The ballot that a change reserves; 0: none.
     reserves: u8,
-    /// It goes under the ballot that this change has reserved.
+    /// It uses the ballot that the change with this index reserved.
     follows: Option<usize>,
-    /// It is this operation once more, when that was given up.
+    /// It retries the operation with this index, which is then abandoned.
     retries: Option<usize>,
-    /// It begins under this epoch, by its place, and no other.
+    /// It begins only under the epoch with this index.
     under: Option<u8>,
-    /// It is done when one owner has it, or has shown what there is.
+    /// It completes on the reply of one replica.
     alone: bool,
-    /// It leaves nothing.
+    /// It writes a tombstone.
     deletes: bool,
 }
 
 impl Act {
-    /// A write of a version, which is its stamp.
+    /// A write whose timestamp is `version`.
     pub fn write(version: u8) -> Self {
         Self {
             kind: Kind::Write,
@@ -98,7 +99,7 @@ impl Act {
         }
     }
 
-    /// A write that one owner alone has to take.
+    /// A write that needs the acknowledgement of only one replica.
     pub fn write_to_one(version: u8) -> Self {
         Self {
             alone: true,
@@ -106,7 +107,7 @@ impl Act {
         }
     }
 
-    /// A write of a version that leaves nothing.
+    /// A delete whose timestamp is `version`.
     pub fn delete(version: u8) -> Self {
         Self {
             deletes: true,
@@ -122,7 +123,7 @@ impl Act {
         }
     }
 
-    /// A read that one owner alone answers.
+    /// A read that needs the reply of only one replica.
     pub fn read_from_one() -> Self {
         Self {
             alone: true,
@@ -130,7 +131,7 @@ impl Act {
         }
     }
 
-    /// A round under a ballot that appends an item, of 1 to 3.
+    /// A Paxos round under `ballot` that appends an item from 1 to 3.
     pub fn change(item: u8, ballot: u8) -> Self {
         Self {
             kind: Kind::Change,
@@ -147,13 +148,13 @@ impl Act {
         }
     }
 
-    /// The same, with the next ballot reserved.
+    /// Also reserves the next ballot.
     #[must_use]
     pub fn reserving(self, reserves: u8) -> Self {
         Self { reserves, ..self }
     }
 
-    /// The same, under the ballot that this change has reserved.
+    /// Uses the ballot that the given change reserved.
     #[must_use]
     pub fn following(self, change: usize) -> Self {
         Self {
@@ -162,7 +163,7 @@ impl Act {
         }
     }
 
-    /// The same, begun under the epoch of this place and no other: so less has to be tried.
+    /// Begins only under the epoch with this index, which shrinks the state space.
     #[must_use]
     pub fn under(self, epoch: u8) -> Self {
         Self {
@@ -171,7 +172,7 @@ impl Act {
         }
     }
 
-    /// The same, as another attempt of this operation.
+    /// Makes this a retry of the given operation.
     #[must_use]
     pub fn retrying(self, act: usize) -> Self {
         Self {
@@ -184,45 +185,45 @@ impl Act {
 /// A rule that is broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Broken {
-    /// A server forgets in a crash which epoch it held.
+    /// A node forgets its epoch in a crash.
     FenceForgotten,
-    /// Servers answer requests of any epoch.
+    /// Nodes answer requests of any epoch.
     Unfenced,
-    /// A server that is behind answers without catching up.
+    /// A node that is behind answers without catching up.
     BehindAnswers,
-    /// One current owner is enough to copy from.
+    /// Copying from one current replica is enough.
     CopiedFromOne,
-    /// A majority of the whole list is copied from, and not of those first in it that are owners.
+    /// The sources are a majority of the whole preference list, not of the bucket's replicas.
     CopiedFromList,
-    /// Copies come from owners that do not hold the epoch.
+    /// Copies come from replicas that do not hold the epoch.
     CopiedUnfenced,
-    /// Copies for a move that was aimed anew come from owners of the epoch before.
+    /// Copies for a retargeted move come from replicas that hold the previous epoch.
     OldFence,
     /// A move is closed when a majority of the next list is done.
     ClosedEarly,
-    /// Owners that stay do not copy.
+    /// Replicas that stay do not copy.
     StaysUncopied,
-    /// Who owns the key again goes on with what it had of it before.
+    /// A node that regains the key keeps its stale data.
     ArcKept,
-    /// Who owns the key again before it has handed it over begins with empty.
+    /// A node that regains the key before it has drained it clears its data.
     EmptiedEarly,
-    /// Who owns the key no more lets go of it without asking whether the owners have it.
+    /// A former replica drops the key without checking that the replicas have it.
     DroppedEarly,
     /// Reads count the current list alone.
     CurrentRead,
     /// Reads count the next list alone.
     NextRead,
-    /// Who is only to own the key answers a read of one owner.
+    /// A node that is only in the next list answers a single-replica read.
     NewcomerAnswers,
     /// Writes count the current list alone.
     CurrentWritten,
     /// Answers of two epochs make one quorum.
     EpochsMixed,
-    /// Reads do not write back what they show.
+    /// Reads do not write back the value that they return.
     NotWrittenBack,
     /// Promises are not copied.
     PromisesNotCopied,
-    /// What is copied below a promise is not taken.
+    /// A copied value is ignored if its ballot is below the node's promise.
     LowCopyIgnored,
     /// A fast read is answered whatever was promised since.
     PromisesIgnored,
@@ -239,25 +240,25 @@ pub enum Broken {
 struct Epoch {
     current: u8,
     next: Option<u8>,
-    /// Those that are copied from.
+    /// The nodes to copy from.
     sources: u8,
-    /// By the set of sources that a current replica has read, and that a new one has.
+    /// Whether a set of copied sources is enough, for a current replica and for a new one.
     enough_to_stay: Vec<bool>,
     enough_to_join: Vec<bool>,
-    /// By the set of nodes that answered.
+    /// Whether a set of nodes that replied is a read quorum.
     reads: Vec<bool>,
-    /// Of a read that one owner alone answers.
+    /// The same for a single-replica read.
     shows: Vec<bool>,
     writes: Vec<bool>,
-    /// Of a write that one owner alone has to take.
+    /// Whether a set of nodes that replied is enough for a single-replica write.
     takes: Vec<bool>,
 }
 
-/// What is tried.
+/// The epochs and operations to explore.
 #[derive(Clone, Debug)]
 pub struct Scenario {
     lists: Vec<(u8, Option<u8>)>,
-    /// The current lists with those that are no owners of the key, since its bucket has fewer.
+    /// The full current lists, including the nodes beyond the bucket's replication factor.
     whole: Vec<u8>,
     acts: Vec<Act>,
     pushes: bool,
@@ -267,13 +268,13 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    /// These operations, in any order, while epochs with these lists follow each other, such as
-    /// `ABC`, `ABC/ABD` with a next list, `ABD`.
+    /// Runs these operations in any order during a sequence of epochs, such as `ABC`, `ABC/ABD`,
+    /// `ABD`. A next list follows the slash.
     pub fn new(epochs: &[&str], acts: &[Act]) -> Self {
         Self::of_first(usize::MAX, epochs, acts)
     }
 
-    /// The same in a bucket that has so many replicas: the first of each list.
+    /// Like `new`, for a bucket that uses the first `replicas` nodes of each list.
     pub fn of_first(replicas: usize, epochs: &[&str], acts: &[Act]) -> Self {
         let set = |names: &str, most: usize| {
             let names = names.bytes().take(most);
@@ -300,7 +301,7 @@ impl Scenario {
         }
     }
 
-    /// The same, where all operations use `local_quorum` in the first region.
+    /// Makes all operations use `local_quorum` in the first region.
     #[must_use]
     pub fn at_local_quorum(self) -> Self {
         Self {
@@ -309,7 +310,7 @@ impl Scenario {
         }
     }
 
-    /// The same, where owners push what they have to each other.
+    /// Lets replicas push their values to each other.
     #[must_use]
     pub fn pushing(self) -> Self {
         Self {
@@ -318,7 +319,7 @@ impl Scenario {
         }
     }
 
-    /// Tries everything.
+    /// Explores every reachable state.
     ///
     /// # Errors
     /// The steps to a state that breaks a rule.
@@ -431,13 +432,13 @@ impl Epoch {
     }
 }
 
-/// How many servers stand in lists.
+/// The number of nodes in the lists.
 fn nodes(epochs: &[Epoch]) -> usize {
     let all = epochs.iter().map(|epoch| epoch.owners() | epoch.sources);
     (u8::BITS - all.fold(0, |all, set| all | set).leading_zeros()) as usize
 }
 
-/// For each node those that stand in the same lists of all epochs.
+/// Groups the nodes that are in the same lists in every epoch.
 fn alike(epochs: &[Epoch], remote: u8) -> Vec<Vec<usize>> {
     let stands = |node: usize| -> Vec<[bool; 4]> {
         let stands = |set: u8| set >> node & 1 == 1;
@@ -463,11 +464,11 @@ struct Search<'a> {
     acts: &'a [Act],
     pushes: bool,
     broken: Option<Broken>,
-    /// Servers that stand in lists.
+    /// The number of nodes in the lists.
     nodes: usize,
     /// The nodes of the second region.
     remote: u8,
-    /// Nodes that cannot be told apart.
+    /// Groups of interchangeable nodes.
     alike: Vec<Vec<usize>>,
     epochs: Vec<Epoch>,
 }

@@ -1,9 +1,9 @@
-//! Clients of one key of a strong bucket, each a real core, over the real rules of three owners, in
-//! virtual time: messages are lost, doubled and late, clients die, clocks differ, and values
-//! expire. What comes out is checked by [`History`].
+//! Simulates clients of one key of a strong bucket in virtual time, with real client cores and the
+//! real rules of three replicas. Messages are lost, duplicated and delayed, clients crash, clocks
+//! are skewed, and values expire. [`History`] checks the results.
 //!
-//! It is small and quick, so that thousands of seeds can be tried; servers neither crash nor change
-//! here.
+//! The simulation is small and fast, so that thousands of seeds can run. Nodes do not crash, and
+//! the membership does not change.
 
 pub mod history;
 pub mod model;
@@ -38,28 +38,28 @@ const BUCKET: u32 = 1;
 const KEY: Bytes = Bytes::from_static(b"k");
 const START_MS: u64 = 1_000_000;
 
-/// How a run is made.
+/// The parameters of a run.
 #[derive(Clone, Debug)]
 pub struct Setup {
-    /// Everything that is drawn.
+    /// The seed of all random choices.
     pub seed: u64,
-    /// Clients.
+    /// The number of clients.
     pub clients: usize,
-    /// Operations of each.
+    /// The number of operations per client.
     pub operations: usize,
-    /// Longest time of one operation, in milliseconds.
+    /// The timeout of one operation, in milliseconds.
     pub timeout_ms: u64,
-    /// Whether owners learn from each other what they accepted, at any time.
+    /// Whether replicas learn each other's accepted values at random times.
     pub repairs: bool,
-    /// Whether no message is late by much.
+    /// Whether all message delays are short.
     pub steady: bool,
-    /// Whether every client reads and then writes on the condition of what it read, in turns.
+    /// Whether every client alternates between a read and a write conditional on that read.
     pub updates: bool,
-    /// Whether clocks go in steps, so that clients often draw one number.
+    /// Whether clocks advance in coarse steps, so that clients often pick the same ballot number.
     pub coarse: bool,
-    /// Messages lost, of 100; and as many come twice.
+    /// The percentage of messages that are lost. As many are duplicated.
     pub lossy: u32,
-    /// Clients that die with an operation under way, of 100 operations.
+    /// The chance that a client crashes at each step of an operation, per thousand.
     pub deadly: u32,
     /// Bytes added to every value.
     pub padding: usize,
@@ -68,13 +68,13 @@ pub struct Setup {
     /// A broken rule of the clients.
     #[cfg(feature = "faults")]
     pub client_fault: Option<annulet_coordinator::client::Fault>,
-    /// A broken rule of the owners.
+    /// A broken rule of the replicas.
     #[cfg(feature = "faults")]
     pub owner_fault: Option<annulet_replica::rules::Fault>,
 }
 
 impl Setup {
-    /// The usual mixture.
+    /// The default mix of faults for a seed.
     pub fn new(seed: u64) -> Self {
         Self {
             seed,
@@ -100,28 +100,28 @@ impl Setup {
 enum Event {
     /// A client begins its next operation.
     Begin(usize),
-    /// A message comes to an owner.
+    /// A request reaches a replica.
     Request {
         client: usize,
         number: u64,
         send: Outgoing,
     },
-    /// What became of a message comes to a client.
+    /// A reply or a send failure reaches a client.
     Response {
         client: usize,
         number: u64,
         from: (NodeId, Attempt),
         response: Response,
     },
-    /// One owner learns what another one accepts now, a while later.
+    /// A replica sends its accepted value to another, which learns it after a delay.
     Repair,
-    /// It learns it.
+    /// A replica learns that value.
     Learn(NodeId, Mutation),
-    /// A client looks at its clock.
+    /// A client's timer fires.
     Timer { client: usize, number: u64 },
 }
 
-/// An operation under way.
+/// An operation in progress.
 struct Running {
     machine: StrongOperation,
     kind: Kind,
@@ -132,16 +132,16 @@ struct Client {
     core: Core,
     clock_ahead_ms: u64,
     left: usize,
-    /// Number of the operation under way.
+    /// The number of the operation in progress.
     number: u64,
     running: Option<Running>,
     /// The version that it saw last.
     seen: Ballot,
-    /// A write whose outcome it does not know: it asks.
+    /// A write with an unknown outcome, which the client resolves next.
     open: Option<(u64, OpId)>,
 }
 
-/// See the module.
+/// The clients, replicas and pending events of a run.
 pub struct World {
     setup: Setup,
     rng: ChaCha8Rng,
@@ -149,7 +149,7 @@ pub struct World {
     events: BTreeMap<(u64, u64), Event>,
     drawn: u64,
     clients: Vec<Client>,
-    /// Names of clients that came in the place of others.
+    /// The incarnations of the clients that replaced crashed ones.
     lives: BTreeSet<u8>,
     owners: Vec<(Replica, MemoryStore)>,
     view: Arc<View>,
@@ -185,7 +185,7 @@ fn view() -> Arc<View> {
         }],
         tip: Tip::default(),
     };
-    view.validate().expect("a sound view");
+    view.validate().expect("a valid view");
     Arc::new(view)
 }
 
@@ -234,7 +234,7 @@ impl World {
         world
     }
 
-    /// Runs until nothing is left to do, reads the key once more, and gives what happened.
+    /// Runs until no event is left, and returns the history.
     pub fn run(mut self) -> History {
         while let Some(((at_ms, _), event)) = self.events.pop_first() {
             self.now_ms = self.now_ms.max(at_ms);
@@ -250,7 +250,7 @@ impl World {
     }
 
     fn now(&self, client: usize) -> Now {
-        // Ballots of coarse clocks lie between each other's.
+        // Coarse clocks make the ballots of different clients interleave.
         let step_ms = if self.setup.coarse { 64 } else { 1 };
         let wall_ms = self.now_ms + self.clients[client].clock_ahead_ms;
         Now::new(self.now_ms, wall_ms / step_ms * step_ms)
@@ -292,7 +292,7 @@ impl World {
         self.clients[client].left -= 1;
         let now = self.now(client);
         let (task, kind) = self.choose(client);
-        // Who gives up early leaves things half done.
+        // A short timeout leaves rounds half finished.
         let timeout_ms = match self.setup.lossy > 0 && self.rng.random_bool(0.3) {
             true => self.rng.random_range(5..60),
             false => self.setup.timeout_ms,
@@ -304,10 +304,10 @@ impl World {
             level: None,
             timeout_ms,
         };
-        let start = at.core.begin(now, Side::Write, call).expect("a sound call");
+        let start = at.core.begin(now, Side::Write, call).expect("a valid call");
         at.number += 1;
         let number = at.number;
-        let mut machine = StrongOperation::new(start, task).expect("a sound task");
+        let mut machine = StrongOperation::new(start, task).expect("a valid task");
         let effects = machine.start(&mut at.core, now);
         at.running = Some(Running {
             machine,
@@ -415,7 +415,7 @@ impl World {
         }
     }
 
-    /// A client is gone with all that it knows; another one comes in its place.
+    /// A client crashes and loses its state. A new client replaces it.
     fn die(&mut self, client: usize) {
         if let Some(running) = self.clients[client].running.take() {
             let ended = Seen::Lost;
@@ -423,7 +423,7 @@ impl World {
                 .note(client, running.kind, (running.began_ms, u64::MAX), ended);
         }
         let mut life = self.rng.random_range(100..=255);
-        // No two have one name: what they proposed would be under one ballot.
+        // Incarnations must be unique, or two clients would propose under the same ballot.
         while !self.lives.insert(life) {
             life = if life == u8::MAX { 100 } else { life + 1 };
         }
@@ -435,7 +435,7 @@ impl World {
         self.after(1, Event::Begin(client));
     }
 
-    /// Puts a message on its way: it may be lost, come twice, and overtake others.
+    /// Sends a message, which may be lost, duplicated or reordered.
     fn post(&mut self, client: usize, number: u64, send: Outgoing) {
         let copies = self.copies();
         if copies == 0 {
@@ -492,7 +492,7 @@ impl World {
         );
     }
 
-    /// An owner answers a message.
+    /// A replica handles a request.
     fn serve(&mut self, client: usize, number: u64, send: Outgoing) {
         let from = (send.node, send.attempt);
         let answer = self.ask_owner(send.node, send.operation);
@@ -513,7 +513,7 @@ impl World {
             }
             Operation::Prepare(prepare) => Mutation::Prepare(prepare),
             Operation::Accept(accept) => Mutation::Accept(accept),
-            other => panic!("no operation of a strong bucket: {other:?}"),
+            other => panic!("not an operation of a strong bucket: {other:?}"),
         };
         self.decide(node, &mutation)
     }
@@ -538,11 +538,13 @@ impl World {
         let (replica, store) = &self.owners[node.0 as usize - 1];
         let decided = replica.decide(store, self.moment(), [(1, mutation)]);
         let decided = decided.expect("a store in memory does not fail");
-        store.write(decided.batch).expect("it does not fail");
+        store
+            .write(decided.batch)
+            .expect("a store in memory does not fail");
         decided.answers.into_iter().next().expect("one answer")
     }
 
-    /// An owner shows what it accepted, which another one learns after a while.
+    /// Reads one replica's accepted value, and schedules a replica to learn it.
     fn repair(&mut self) {
         if !self.setup.repairs || self.clients.iter().all(|client| client.left == 0) {
             return;
@@ -575,10 +577,13 @@ impl World {
         self.after(wait_ms, Event::Learn(to, Mutation::Learn(Box::new(learn))));
     }
 
-    /// A client has its result.
+    /// Records the result of a client's operation.
     fn complete(&mut self, client: usize, result: Result<StrongDone, Error>) {
         let at = &mut self.clients[client];
-        let running = at.running.as_ref().expect("it has just said so");
+        let running = at
+            .running
+            .as_ref()
+            .expect("only a running operation completes");
         let (kind, began_ms) = (running.kind, running.began_ms);
         let seen = match result {
             Ok(done) => {

@@ -1,7 +1,7 @@
 //! Runs many seeds of the simulator, as [`tier`] selects them. `SEED=n` replays one with its trace.
 #![expect(
     clippy::disallowed_methods,
-    reason = "how long many seeds take is told, and nothing depends on it"
+    reason = "the elapsed time is only printed, and nothing depends on it"
 )]
 
 use crate::sim::{Coverage, Options, run};
@@ -11,15 +11,15 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-/// Failures that are enough to look at.
+/// The number of failures after which a run stops.
 const FAILURES_MAX: usize = 10;
-/// What a seed panics with is caught.
-const NO_PANIC: &str = "nobody panics with it";
+/// The locks cannot be poisoned, because the panics of seeds are caught.
+const NO_PANIC: &str = "no thread panics while it holds the lock";
 
 /// Seeds of one test.
 #[derive(Clone, Copy, Debug)]
 pub struct Seeds {
-    /// The name of the test, which replays one of them.
+    /// The name of the test, for the replay command.
     pub test: &'static str,
     /// How they are run.
     pub options: Options,
@@ -27,7 +27,7 @@ pub struct Seeds {
     pub count: u64,
     /// Seeds of the quick tier. They should be enough for all but the rarest events to happen.
     pub covered: u64,
-    /// What must happen and did not.
+    /// Returns the required events that did not occur.
     pub missing: fn(&Coverage) -> Vec<String>,
 }
 
@@ -35,7 +35,7 @@ impl Seeds {
     /// Runs them on all cores.
     ///
     /// # Panics
-    /// If one of them breaks a promise, or something that must happen never did.
+    /// If a seed violates an invariant, or a required event never occurs.
     pub fn run(&self) {
         self.run_with_pins(&[]);
     }
@@ -119,7 +119,7 @@ impl Seeds {
         match catch_unwind(AssertUnwindSafe(|| run(seed, self.options))) {
             Ok(Ok(report)) => Ok(report.coverage),
             Ok(Err(violation)) => Err(format!("{}: {}", violation.oracle, violation.detail)),
-            Err(_) => Err("it panicked, see above".into()),
+            Err(_) => Err("the run panicked, see above".into()),
         }
     }
 
@@ -139,7 +139,7 @@ impl Seeds {
         match run(seed, traced) {
             Ok(report) => {
                 println!("{}", report.trace.join("\n"));
-                println!("seed {seed} keeps every promise; hash {:016x}", report.hash);
+                println!("seed {seed} passes every oracle; hash {:016x}", report.hash);
             }
             Err(violation) => {
                 println!("{}", violation.trace.join("\n"));
@@ -148,23 +148,23 @@ impl Seeds {
         }
     }
 
-    /// Runs some seeds twice, and once more without anybody who listens.
+    /// Checks determinism: runs each seed twice with a trace, and once without.
     ///
     /// # Panics
-    /// If they do not tell the same story.
+    /// If the runs differ.
     pub fn tell_twice(&self, seeds: &[u64]) {
         for seed in seeds {
             let traced = Options {
                 traced: true,
                 ..self.options
             };
-            let first = run(*seed, traced).expect("it keeps every promise");
-            let second = run(*seed, traced).expect("it keeps every promise");
+            let first = run(*seed, traced).expect("the seed passes every oracle");
+            let second = run(*seed, traced).expect("the seed passes every oracle");
             assert_eq!(first.trace, second.trace, "seed {seed}");
-            let silent = run(*seed, self.options).expect("it keeps every promise");
+            let silent = run(*seed, self.options).expect("the seed passes every oracle");
             assert_eq!(
                 first.hash, silent.hash,
-                "seed {seed}: telling it changes it"
+                "seed {seed}: tracing changes the run"
             );
             assert_eq!(first.coverage, silent.coverage, "seed {seed}");
         }

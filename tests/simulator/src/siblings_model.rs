@@ -1,28 +1,34 @@
-//! Concurrent values of one key, every course of few operations: the real record
-//! ([`Siblings`](annulet_protocol::siblings::Siblings)) at three owners and a fallback, under every
-//! order of what may happen, breadth first, so that the course to a broken rule is a shortest one.
+//! Model checker for the concurrent values of one key. It runs the real record
+//! ([`Siblings`](annulet_protocol::siblings::Siblings)) on three replicas and a fallback node,
+//! under every interleaving of a few operations. The search is breadth-first, so the trace to a
+//! violation is a shortest one.
 //!
-//! | what may happen | |
+//! | step | meaning |
 //! |---|---|
-//! | read | of any one owner, or of any two together; with hints, of the fallback too |
-//! | attempt | of an operation, at any owner, at any time: early, late, after it was overwritten |
-//! | relay | of the record that an attempt left, to any server: late, never, many times |
-//! | push | of what an owner has, to any other one; one old record may be held back and come late |
-//! | hint | the fallback mints, keeps what it is sent, hands it over, and begins anew |
-//! | crash | an owner loses what it has not synced, and is another actor from then on |
-//! | floor | a week goes by; owners close, gather from each other, and raise their floors |
+//! | read | a client reads any one or two replicas; with hints, the fallback node can be one |
+//! | attempt | an operation reaches any replica at any time, even after it was overwritten |
+//! | relay | the record that an attempt produced reaches any node: late, never or many times |
+//! | push | a replica sends its record to another; one old record may be delayed |
+//! | hint | the fallback node assigns dots, stores hints, delivers them, and becomes a new actor |
+//! | crash | a replica loses its unsynced data and becomes a new actor |
+//! | floor | a week passes; replicas close, merge each other's records, and raise their floors |
 //!
-//! The rules, at every state. A value that an owner has had, and that no operation at any server
-//! had seen, is at some owner. A value that an operation at an owner had seen is not, once the
-//! records of all owners are merged. Any two owners show every acknowledged value, and none that an
-//! acknowledged operation had seen. Owners that exchange what they have, in any order, come to the
-//! same record. What was seen is judged by what reads showed, never by what is in a record.
+//! The invariants, checked in every state:
+//! - A value that reached a replica is still on some replica, unless an operation that reached any
+//!   node had seen it.
+//! - A value is absent from the merged records of all replicas if an operation that reached a
+//!   replica had seen it.
+//! - Any two replicas together return every acknowledged value that was not overwritten, and no
+//!   value that an acknowledged operation had seen.
+//! - Replicas that exchange their records converge, in any order.
 //!
-//! Two things are weaker, as they are meant to be. After a crash only what was acknowledged must be
-//! there. And long after an operation was sent, when servers have forgotten it, an overwritten
-//! value that was minted twice may be a sibling once more.
+//! The values that an operation has seen are taken from read results, never from a record.
 //!
-//! Not here: limits, sizes, expiry, moves of the key, and contexts that nobody gave out.
+//! Two guarantees are weaker by design. After a crash, only acknowledged values must survive. Long
+//! after an operation was sent, when nodes have forgotten it, an overwritten value that was
+//! assigned two dots may reappear as a sibling.
+//!
+//! Not modelled: limits, sizes, expiry, rebalancing, and contexts that no node issued.
 
 mod judge;
 mod records;
@@ -42,18 +48,18 @@ use steps::Step;
 pub enum Kind {
     /// Adds a value.
     Put,
-    /// Leaves nothing of what it has seen.
+    /// Removes the values that it has seen.
     Delete,
 }
 
-/// What an operation has seen.
+/// Where an operation's context comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// Nothing.
+    /// It has no context.
     Blind,
-    /// What a read showed.
+    /// A read.
     Read,
-    /// What the acknowledgement of this operation showed.
+    /// The acknowledgement of the operation with this index.
     Ack(usize),
 }
 
@@ -77,7 +83,7 @@ impl Act {
         }
     }
 
-    /// Deletes what a read showed.
+    /// Deletes the values that a read returned.
     pub fn delete() -> Self {
         Self {
             kind: Kind::Delete,
@@ -85,13 +91,13 @@ impl Act {
         }
     }
 
-    /// Sent so often.
+    /// Sets the number of attempts.
     #[must_use]
     pub fn times(self, attempts: usize) -> Self {
         Self { attempts, ..self }
     }
 
-    /// The last attempt of it goes to the fallback.
+    /// Sends the last attempt to the fallback node.
     #[must_use]
     pub fn at_fallback(self) -> Self {
         Self {
@@ -101,76 +107,76 @@ impl Act {
     }
 }
 
-/// When an answer is given.
+/// When a write is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// Once all it rests on is synced. Reads may show what is not.
+    /// Once everything that it depends on is synced. Reads may return unsynced data.
     Group,
-    /// At once. After a crash an owner counts in reads once it has compared with both others.
+    /// Immediately. After a crash, a replica counts in reads once it has merged both others' data.
     Async,
 }
 
 /// A rule that is broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Broken {
-    /// A server that lost what it minted is the same actor.
+    /// A node that lost the dots that it assigned remains the same actor.
     IncarnationKept,
-    /// A fallback that has handed its record over is the same actor.
+    /// A fallback node remains the same actor after it has delivered its hint.
     TenureKept,
-    /// Not the whole record goes to the others: the new value, with what its writer had seen.
+    /// Only the new value and its writer's context are replicated, not the whole record.
     DottedAlone,
-    /// Another attempt is another operation.
+    /// A retry counts as a new operation.
     RetriedAsAnother,
-    /// What was overwritten is forgotten while attempts are still on their way.
+    /// Overwritten operations are forgotten while their attempts are still in flight.
     PastForgotten,
-    /// The context of an acknowledgement has values that its writer was not shown.
+    /// The context of an acknowledgement covers values that the writer has not seen.
     SiblingsHidden,
-    /// An operation that is there already is acknowledged before it is synced.
+    /// A duplicate operation is acknowledged before the original is synced.
     KnownUnsynced,
-    /// After a crash under [`Durability::Async`] an owner counts at once.
+    /// After a crash under [`Durability::Async`], a replica counts in reads immediately.
     NotCompared,
-    /// A value is minted under a stamp that may be at or below the base.
+    /// A dot is assigned with a timestamp that may be at or below the base.
     MintedBelowFloor,
     /// Floors are raised without proof.
     Unproved,
-    /// An owner that has closed takes old values from outside.
+    /// A replica that has closed accepts old values from non-replicas.
     LateTaken,
-    /// An owner merges from others that have not closed yet.
+    /// A replica merges the records of others that have not closed yet.
     GatheredEarly,
-    /// An owner says that it has everything before that is synced.
+    /// A replica reports that it has merged everything before syncing it.
     GatheredUnsynced,
-    /// A fallback keeps values of long ago that are sent to it first hand.
+    /// A fallback node stores old values that it receives as client writes.
     LateKept,
-    /// What was kept for too long is merged with what is kept later.
+    /// A hint that should be quarantined for its age is merged with later hints.
     AsideMerged,
-    /// The base of a record does not travel with it.
+    /// The base of a record is not replicated with it.
     #[cfg(feature = "faults")]
     BaseIgnored,
-    /// What is absent is shown without the floor as its base.
+    /// An absent record is returned without the floor as its base.
     AbsentUnfloored,
 }
 
-/// What is tried.
+/// The operations and events to explore.
 #[derive(Clone, Debug, Default)]
 pub struct Scenario {
-    /// What is done, in any order.
+    /// The operations, which run in any order.
     pub acts: Vec<Act>,
-    /// Owners push what they have to each other.
+    /// Replicas push their records to each other.
     pub pushes: bool,
-    /// One old record comes late.
+    /// One old record is delayed.
     pub holds: bool,
-    /// The fallback keeps records for owners.
+    /// The fallback node stores hints.
     pub hints: bool,
-    /// One owner may crash.
+    /// One replica may crash.
     pub crash: Option<Durability>,
-    /// A week may go by.
+    /// A week may pass.
     pub later: bool,
-    /// Then floors are raised.
+    /// Floors are raised after that week.
     pub floors: bool,
 }
 
 impl Scenario {
-    /// Tries everything.
+    /// Explores every reachable state.
     ///
     /// # Errors
     /// The steps to a state that breaks a rule.
@@ -201,9 +207,9 @@ struct Search<'a> {
     scenario: &'a Scenario,
     broken: Option<Broken>,
     records: Records,
-    /// The first attempt of each operation, and the end of the last one's.
+    /// The index of each operation's first attempt, followed by the total number of attempts.
     starts: Vec<usize>,
-    /// Records of all owners that break no rule, and what they are together.
+    /// Combinations of replica records that passed the checks, each with its merged record.
     judged: HashMap<u128, Id, Mixed>,
 }
 
@@ -212,7 +218,7 @@ impl Search<'_> {
         self.starts[op]..self.starts[op + 1]
     }
 
-    /// Which operation this is an attempt of.
+    /// The operation that an attempt belongs to.
     fn op_of(&self, attempt: usize) -> usize {
         self.starts.partition_point(|start| *start <= attempt) - 1
     }

@@ -33,49 +33,49 @@
 //!   keys; `touches`: of TTL renewals; `levels`: which quorums overlap
 //! - `coverage`: which situations occurred; `trace`: the log of a run
 //!
-//! # What the oracles say
+//! # Oracles
 //! | oracle | rule |
 //! |---|---|
 //! | `lost` | a read sees every write acknowledged before it, where their levels overlap |
 //! | `monotonic` | a read never sees less than an earlier read, where their levels overlap |
-//! | `resurrected` | what was deleted does not come back |
+//! | `resurrected` | a deleted value does not reappear |
 //! | `order` | a write does not lose to an earlier one whose timestamp is slightly higher |
-//! | `expired` | an expired value is never shown, a value that is not is never hidden |
-//! | `handed-over` | what was acknowledged by servers that keep it comes to the owners |
-//! | `hints` | in the end nobody keeps anything for a server that is there |
-//! | `not-applied` | a write said not to be applied never appears |
-//! | `phantom` | what is read was written |
-//! | `dropped` | a merge takes nothing away that nobody has overwritten |
-//! | `session` | a session is shown nothing older than what it has written or seen |
-//! | `twin` | a value is shown once, through however many owners it was put |
-//! | `spread` | what an owner minted reaches the others without any client |
-//! | `skew` | no server takes a first-hand stamp from too far ahead |
-//! | `full` | no server whose disk is full takes a new value |
-//! | `deadline` | every operation ends by its deadline, exactly once, and sends nothing after |
-//! | `quorum` | an operation succeeds only with enough distinct owners, all under one view |
-//! | `level` | a level that no quorum can meet is refused at once, any other is not |
+//! | `expired` | an expired value is never returned, and a live value is never hidden |
+//! | `handed-over` | a write acknowledged by fallback nodes reaches the replicas |
+//! | `hints` | in the end no node holds a hint for a node that is up |
+//! | `not-applied` | a write reported as not applied never appears |
+//! | `phantom` | every value that is read was written |
+//! | `dropped` | a merge removes only values that were overwritten |
+//! | `session` | a session never reads anything older than its own writes and earlier reads |
+//! | `twin` | a value appears once, however many replicas coordinated its put |
+//! | `spread` | a write that one replica coordinated reaches the others without any client |
+//! | `skew` | no node accepts a client write whose timestamp is too far ahead |
+//! | `full` | no node with a full disk accepts a new value |
+//! | `deadline` | every operation finishes by its deadline, exactly once, and sends nothing after |
+//! | `quorum` | an operation succeeds only with enough distinct replicas, all under one view |
+//! | `level` | a level is refused immediately if and only if no quorum can meet it |
 //! | `one-stamp` | every message of a write carries the same record |
-//! | `liveness` | what nothing stands in the way of succeeds |
-//! | `convergence` | after quiet and a read of everything, owners hold the same bytes |
+//! | `liveness` | an operation succeeds unless a fault prevents it |
+//! | `convergence` | after quiet and a read of every key, the replicas hold the same bytes |
 //! | `probe` | a request that must be refused is refused, for the right reason |
-//! | `linearizable` | one order explains all that was answered of a strong key |
+//! | `linearizable` | one order explains all results for a strong key |
 //! | `increment` | an increment is applied at most once, and returns the resulting count |
-//! | `promise` | what a keeper has told of its votes holds, whatever it lost since |
+//! | `promise` | a metadata voter honors the votes that it reported, whatever it has lost since |
 //! | `agreement` | there is one decided epoch of each number |
-//! | `marks` | who lost something stays refused, and nobody else is |
-//! | `settled` | nobody acts under an epoch before a majority of its keepers holds it durably |
-//! | `acknowledged` | a change of a bucket that was acknowledged is in the chain for ever, once |
-//! | `number` | no number is given to a second bucket |
-//! | `deleted` | nothing of a deleted bucket is answered, nor stays on disk |
-//! | `lists` | after quiet no partition is joint or crowds a zone, and nobody has what others own |
-//! | `carried` | promises of a majority, and what one server held alone, come to the next owners |
-//! | `ghost` | what was left of an earlier time is not there when an arc is owned again |
-//! | `chain` | after quiet all servers act under the same epoch |
-//! | `recovered` | who is left begins the chain anew, and nobody answers by an epoch given up |
+//! | `marks` | a node that lost data stays refused, and no other node is refused |
+//! | `settled` | no node serves under an epoch before a majority of its voters holds it durably |
+//! | `acknowledged` | an acknowledged bucket change stays in the metadata log, exactly once |
+//! | `number` | no bucket number is reused |
+//! | `deleted` | no data of a deleted bucket is returned or stays on disk |
+//! | `lists` | after quiet no partition is joint or crowds a zone, and only replicas hold data |
+//! | `carried` | a majority's promises, and records held by one node, reach the next replicas |
+//! | `ghost` | stale data is gone when a node regains a token range |
+//! | `chain` | after quiet all nodes serve under the same epoch |
+//! | `recovered` | survivors force a reconfiguration, and no node serves an abandoned epoch |
 //! | `anti-entropy` | after quiet the replicas converge, without any client |
-//! | `purged` | after quiet no dead record is left, unless a replica is gone or damaged |
+//! | `purged` | after quiet no dead record is left, unless a replica is gone or corrupt |
 //! | `residency` | no key of a bucket is stored outside its home regions, not even in a hint |
-//! | `forwarded` | after quiet no forwarding hint is left, unless a replica is gone or damaged |
+//! | `forwarded` | after quiet no forwarding hint is left, unless a replica is gone or corrupt |
 //! | `recovery` | after quiet every node has recovered from its crashes |
 
 mod background;
@@ -142,13 +142,13 @@ pub(crate) use world::member;
 /// How to run a seed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
-    /// Keep the story of the run.
+    /// Keep the trace of the run.
     pub traced: bool,
     /// The rule that is broken on purpose.
     pub fault: Fault,
-    /// Members come and go, and what follows is planned.
+    /// Nodes join and leave, and the controller plans the rebalances.
     pub elastic: bool,
-    /// Every other server and client is of a later version: it says more than the others know.
+    /// Every second node and client runs a later version, which sends unknown fields.
     pub two_versions: bool,
     /// Last-write-wins gets and writes outside sessions run in batches.
     pub batches: bool,
@@ -166,51 +166,51 @@ pub enum Fault {
     /// None.
     #[default]
     None,
-    /// One of the replica's.
+    /// A fault in the replica's rules.
     #[cfg(feature = "faults")]
     Replica(annulet_replica::rules::Fault),
-    /// One of the client's.
+    /// A fault in the client.
     #[cfg(feature = "faults")]
     Client(annulet_coordinator::client::Fault),
-    /// One of the chain of epochs.
+    /// A fault in the metadata log.
     #[cfg(feature = "faults")]
     Chain(annulet_replica::metadata::Fault),
-    /// A server mints as the same actor after a restart.
+    /// A node assigns dots as the same actor after a restart.
     #[cfg(feature = "faults")]
     IncarnationKept,
-    /// A scan in a session is made as if there were none.
+    /// A scan ignores its session.
     #[cfg(feature = "faults")]
     ScanAlone,
-    /// One of those who copy what they are to own.
+    /// A fault in rebalance streaming.
     #[cfg(feature = "faults")]
     Copy(annulet_replica::rebalance::stream::Fault),
-    /// One of how lists change hands.
+    /// A fault in how preference lists change.
     #[cfg(feature = "faults")]
     Lists(ListsFault),
-    /// One of purging and corruption repair that the rules have no hook for.
+    /// A fault in purging or corruption repair that the rules have no hook for.
     #[cfg(feature = "faults")]
     Repair(RepairFault),
 }
 
-/// A rule broken on purpose by those who change lists, or by servers that follow.
+/// A deliberate fault in the controller that changes lists, or in the nodes that apply them.
 #[cfg(feature = "faults")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListsFault {
-    /// A move is closed when one owner of the next list is done.
+    /// A move is closed as soon as one replica of the next list is done.
     ClosedEarly,
-    /// What is gained is not emptied.
+    /// A node does not clear a token range that it gains.
     ArcKept,
-    /// What is gained again before it was handed over is emptied.
+    /// A node clears a range that it regains before it has drained that range.
     EmptiedEarly,
-    /// What is lost is dropped without another look.
+    /// A node drops a range that it loses without checking the new replicas.
     DroppedEarly,
-    /// The view that was acted under is not kept over a crash.
+    /// A crash loses the view that the node served under.
     FenceForgotten,
-    /// Who leaves is gone before it has handed over what it had.
+    /// A decommissioning node is removed before it has drained its data.
     GoneEarly,
-    /// A server whose disk is lost comes back under its old id.
+    /// A node that lost its disk returns under its old id.
     EmptyReturns,
-    /// An old copy of a disk is taken for the newest.
+    /// A rolled-back disk is accepted as current.
     OldReturns,
 }
 
@@ -220,7 +220,7 @@ impl Fault {
         self == Self::Lists(fault)
     }
 
-    /// Whether a move is closed when one owner of the next list is done.
+    /// Whether a move is closed as soon as one replica of the next list is done.
     fn closes_early(self) -> bool {
         #[cfg(feature = "faults")]
         return self.of_lists(ListsFault::ClosedEarly);
@@ -228,7 +228,7 @@ impl Fault {
         false
     }
 
-    /// Whether who leaves is gone before it has handed over what it had.
+    /// Whether a decommissioning node is removed before it has drained its data.
     fn forgets_leavers(self) -> bool {
         #[cfg(feature = "faults")]
         return self.of_lists(ListsFault::GoneEarly);
@@ -236,7 +236,7 @@ impl Fault {
         false
     }
 
-    /// Whether a server whose disk is lost comes back under its old id.
+    /// Whether a node that lost its disk returns under its old id.
     fn returns_empty(self) -> bool {
         #[cfg(feature = "faults")]
         return self.of_lists(ListsFault::EmptyReturns);
@@ -244,7 +244,7 @@ impl Fault {
         false
     }
 
-    /// Whether an old copy of a disk is taken for the newest, or an empty disk for the first.
+    /// Whether a rolled-back disk is accepted as current, or an empty disk as the original.
     fn takes_old_copies(self) -> bool {
         #[cfg(feature = "faults")]
         return self.of_lists(ListsFault::OldReturns) || self.returns_empty();
@@ -252,7 +252,7 @@ impl Fault {
         false
     }
 
-    /// Whether a server that is behind says that it is not.
+    /// Whether a node that is behind claims to be up to date.
     fn claims_epochs(self) -> bool {
         #[cfg(feature = "faults")]
         return self == Self::Replica(annulet_replica::rules::Fault::BehindServes);
@@ -260,7 +260,7 @@ impl Fault {
         false
     }
 
-    /// Whether what is gained is not emptied.
+    /// Whether a node does not clear a token range that it gains.
     fn keeps_arcs(self) -> bool {
         #[cfg(feature = "faults")]
         return self.of_lists(ListsFault::ArcKept);
@@ -268,7 +268,7 @@ impl Fault {
         false
     }
 
-    /// Whether what is gained again before it was handed over is emptied.
+    /// Whether a node clears a range that it regains before it has drained that range.
     fn empties_early(self) -> bool {
         #[cfg(feature = "faults")]
         return self.of_lists(ListsFault::EmptiedEarly);
@@ -276,7 +276,7 @@ impl Fault {
         false
     }
 
-    /// Whether the view that was acted under is not kept over a crash.
+    /// Whether a crash loses the view that the node served under.
     fn forgets_fences(self) -> bool {
         #[cfg(feature = "faults")]
         return self.of_lists(ListsFault::FenceForgotten);
@@ -284,7 +284,7 @@ impl Fault {
         false
     }
 
-    /// Whether a scan in a session is made as if there were none.
+    /// Whether a scan ignores its session.
     fn scans_alone(self) -> bool {
         #[cfg(feature = "faults")]
         return self == Self::ScanAlone;
@@ -292,7 +292,7 @@ impl Fault {
         false
     }
 
-    /// Whether a server that starts again is another actor.
+    /// Whether a restarted node is a new actor.
     fn renews_incarnation(self) -> bool {
         #[cfg(feature = "faults")]
         if self == Self::IncarnationKept {
@@ -302,25 +302,25 @@ impl Fault {
     }
 }
 
-/// What a run that went well says.
+/// The result of a successful run.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The same for the same seed, whatever else runs.
+    /// A hash of the run, which depends only on the seed and the options.
     pub hash: u64,
-    /// How often each thing happened.
+    /// How often each coverage event occurred.
     pub coverage: Coverage,
-    /// The story, if it was asked for.
+    /// The trace, if it was requested.
     pub trace: Vec<String>,
 }
 
-/// What must never happen, and did.
+/// A violated invariant.
 #[derive(Clone, Debug)]
 pub struct Violation {
     /// Which rule was broken.
     pub oracle: &'static str,
-    /// How.
+    /// How it was broken.
     pub detail: String,
-    /// The story up to there, if it was asked for.
+    /// The trace up to the violation, if it was requested.
     pub trace: Vec<String>,
 }
 

@@ -69,7 +69,7 @@ pub(super) struct Call {
     /// The time that the receiver takes, in milliseconds.
     pub(super) service_ms: u64,
     pub(super) timeout_ms: u64,
-    /// Whether it uses the pool of lasting connections. Otherwise it opens a new one.
+    /// Whether it uses the pool of persistent connections. Otherwise it opens a new one.
     pub(super) is_lasting: bool,
 }
 
@@ -103,7 +103,7 @@ impl Network {
         are_up && (from == to || !self.cuts.iter().any(separates))
     }
 
-    /// Adds a lasting connection of a random age, as in a cluster that has run for long.
+    /// Adds a persistent connection of a random age, as in a long-running cluster.
     pub(super) fn preconnect(&mut self, from: usize, to: usize) {
         let expires_ms = self.rng.random_range(0..AGE_MS_MAX);
         self.hosts[from].lasting.push(Connection {
@@ -180,7 +180,7 @@ impl Network {
         took.ok_or(service_ms + UNACKNOWLEDGED_MS_MAX)
     }
 
-    /// A lasting connection that is still open.
+    /// A persistent connection that is still open.
     fn take(&mut self, from: usize, to: usize, now_ms: u64) -> Option<Connection> {
         let pool = &mut self.hosts[from].lasting;
         let open = pool.swap_remove(pool.iter().position(|open| open.to == to)?);

@@ -2,7 +2,7 @@
 //! message loss and wrong clocks. Everything follows from the seed.
 //!
 //! # Layout
-//! - this file: the controllers; `failures`: what goes wrong
+//! - this file: the controllers; `failures`: the injected failures
 //! - `oracles`: the checks; `faults`: rules that are broken on purpose
 
 mod failures;
@@ -47,7 +47,7 @@ struct Run {
     fault: Option<Fault>,
     after_ms: u64,
     failures: Failures,
-    /// The voters that take themselves for the controller.
+    /// The voters that consider themselves the controller.
     controllers: BTreeMap<usize, Controller>,
     seen: Seen,
 }

@@ -26,7 +26,7 @@ pub(super) struct State {
     /// A bit for each touch that a replica has stored. Only then can a repair carry it.
     renewals: u8,
     corruptions: u8,
-    /// What each replica has told the one that is corrupt.
+    /// Each replica's reply to the replica whose record is corrupt.
     witnessed: [Option<Shown>; REPLICAS],
 }
 

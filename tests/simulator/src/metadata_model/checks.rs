@@ -1,4 +1,4 @@
-//! The rules that hold in every state.
+//! The invariants that hold in every state.
 
 use super::records::{RECOVERED, Standing};
 use super::state::{Life, Phase, State};
@@ -6,16 +6,16 @@ use super::steps::own_record;
 use super::{Broken, Search, has, is_majority};
 
 const TWO_DECIDED: &str = "two records were decided to follow one epoch";
-const UNDECIDED: &str = "a server holds a record that was not decided";
+const UNDECIDED: &str = "a node holds a record that was not decided";
 const TOO_FEW: &str = "a server acts under an epoch that too few of its keepers hold";
 const STUCK: &str = "a majority of the keepers is alive, and nothing can be decided";
 const APART: &str = "two servers go on with different chains";
 
 impl Search<'_> {
-    /// The rule that does not hold.
+    /// The invariant that is violated, if any.
     pub(super) fn broken_rule(&self, state: &State) -> Option<&'static str> {
         let recovers = self.scenario.recoveries > 0;
-        // What follows from acting early is to be seen, and not only that it is done.
+        // With crashes, the search must find the consequence of serving early, not just the act.
         let early = self.breaks(Broken::ActedEarly) && self.scenario.deaths > 0;
         if state.broken.is_some() {
             return state.broken;
@@ -38,7 +38,7 @@ impl Search<'_> {
         None
     }
 
-    /// Whether a state shows that the scenario can be brought to its end.
+    /// Whether the scenario has run to completion in this state.
     pub(super) fn is_completed(&self, state: &State) -> bool {
         let mut nodes = state.nodes[..self.nodes].iter();
         if self.scenario.recoveries == 0 {
@@ -80,7 +80,7 @@ impl Search<'_> {
         (1..newest.len()).any(|at| newest[..at].iter().any(|one| apart(*one, newest[at])))
     }
 
-    /// The newest record that a server which is up holds.
+    /// The newest record that a running node holds.
     fn newest(&self, state: &State) -> Option<u8> {
         let up = self.up(state);
         let nodes = (0..self.nodes).filter(|node| has(up, *node));
@@ -88,13 +88,12 @@ impl Search<'_> {
         newest.max_by_key(|record| self.number(state, *record))
     }
 
-    /// Whether another record can be decided after the newest that is held, whatever has to be
-    /// finished before: some majority of its keepers is up, and what is the newest among its votes
-    /// can be gone on from, too.
+    /// Whether a successor of `newest` can be decided. Some majority of its voters must be up, and
+    /// the record with the highest ballot among their votes must allow progress too.
     fn may_go_on(&self, state: &State, newest: u8) -> bool {
         let keepers = self.keepers(state, newest);
         let live = keepers & self.up(state);
-        // Every set of servers that are up.
+        // Every subset of the live voters.
         let mut sets = (0..=live).filter(|set| set & !live == 0);
         sets.any(|set| {
             if !is_majority(keepers, set) {
@@ -110,8 +109,8 @@ impl Search<'_> {
         })
     }
 
-    /// Whether those are up that have to be, so that another epoch can be decided: a majority of
-    /// the keepers of the newest that anybody acts under, and of each that is proposed beyond it.
+    /// Whether enough nodes are up to decide another epoch: a majority of the voters of the newest
+    /// epoch that any node serves under, and of each epoch proposed beyond it.
     pub(super) fn enough_live(&self, state: &State) -> bool {
         let up = self.up(state);
         let enough = |record| is_majority(self.keepers(state, record), up);

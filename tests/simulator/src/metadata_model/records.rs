@@ -1,4 +1,4 @@
-//! The records: what each follows, and how a server stands to one.
+//! Records of the metadata log: their predecessors, and their relation to a node's log.
 
 use super::state::{Course, Life, PROPOSALS_MAX, State};
 use super::{Broken, Search, is_majority};
@@ -6,13 +6,13 @@ use annulet_protocol::ids::EpochHash;
 use annulet_protocol::metadata::EpochId;
 use annulet_ring::metadata::{self, Relation};
 
-/// The record of the first recovery; those before are the first epoch and what is proposed.
+/// The record of the first recovery. Lower indexes are the first epoch and the proposals.
 pub(super) const RECOVERED: u8 = PROPOSALS_MAX as u8 + 1;
 
-pub(super) const LEFT_SILENTLY: &str = "a server left an epoch that it acted under";
+pub(super) const LEFT_SILENTLY: &str = "a server left an epoch that it served under";
 pub(super) const UNDONE: &str = "a server that was alive holds what a recovery undid";
 
-/// A record that was there from the start, or is proposed.
+/// The initial record or a proposed one.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Record {
     pub(super) before: u8,
@@ -20,22 +20,22 @@ pub(super) struct Record {
     pub(super) keepers: u8,
 }
 
-/// How a record stands to the newest one that a server holds.
+/// The relation of a record to a node's log head.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// The server's chain holds it.
+    /// The node's log contains the record.
     Known,
-    /// Its chain holds what the server has.
+    /// The record extends the node's log.
     GoesOn,
     Fork,
 }
 
-/// How a server comes to a record.
+/// How a node receives a record.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Taking {
-    /// It is offered to a server that is up.
+    /// The record is offered to a running node.
     Offered,
-    /// It is what a server that returns is told.
+    /// A returning node asks for the record.
     Returning,
 }
 
@@ -49,7 +49,7 @@ impl Record {
         }
     }
 
-    /// One that follows this one, which has this place.
+    /// A successor of this record, whose own index is `before`.
     pub(super) fn followed_by(self, before: u8, keepers: u8) -> Self {
         Self {
             before,
@@ -60,7 +60,7 @@ impl Record {
 }
 
 impl Search<'_> {
-    /// All records: the first epoch, what is proposed, what recoveries have written.
+    /// All records: the first epoch, the proposed ones, and those that recoveries have written.
     pub(super) fn records<'s>(&self, state: &'s State) -> impl Iterator<Item = u8> + use<'s> {
         let written = (RECOVERED..).zip(&state.recoveries);
         let written = written.filter(|(_, recovery)| recovery.course == Course::Written);
@@ -110,7 +110,7 @@ impl Search<'_> {
         }
     }
 
-    /// How a record stands to another one, which a server holds as its newest.
+    /// The relation of a record to the log head `newest`.
     pub(super) fn standing(&self, state: &State, newest: u8, record: u8) -> Standing {
         let relation = |ours, theirs| {
             let [here, there] = [ours, theirs].map(|record| self.point(state, record));
@@ -131,7 +131,7 @@ impl Search<'_> {
         }
     }
 
-    /// Whether the chain that ends with one record holds another one.
+    /// Whether the log with head `newest` contains a record.
     pub(super) fn holds(&self, state: &State, newest: u8, record: u8) -> bool {
         let number = self.number(state, record);
         let mut at = newest;
@@ -141,25 +141,25 @@ impl Search<'_> {
         at == record
     }
 
-    /// The servers that hold a record, or held it as long as they had a disk.
+    /// The nodes that hold a record, or held it until they lost their disk.
     pub(super) fn holders(&self, state: &State, record: u8) -> u8 {
         state.nodes_that(|node| self.holds(state, node.newest, record))
     }
 
-    /// The servers that are up.
+    /// The nodes that are up.
     pub(super) fn up(&self, state: &State) -> u8 {
         let all = (1 << self.nodes) - 1;
         all & state.nodes_that(|node| node.life == Life::Up)
     }
 
-    /// Whether so many count as a majority of the keepers of a record.
+    /// Whether a set of nodes counts as a majority of a record's voters.
     pub(super) fn decides(&self, state: &State, record: u8, set: u8) -> bool {
         let keepers = self.keepers(state, record);
         let one = self.breaks(Broken::OneDecides) && set & keepers != 0;
         one || is_majority(keepers, set)
     }
 
-    /// A server is offered a record with all before it. Says whether it holds it then.
+    /// Offers a node a record with all its predecessors. Returns whether the node then holds it.
     pub(super) fn take(&self, state: &mut State, node: usize, record: u8, how: Taking) -> bool {
         let here = state.nodes[node];
         let generation = self.generation(state, record);
@@ -191,13 +191,13 @@ impl Search<'_> {
         at.newest = record;
         (at.promised, at.accepted, at.value) = (0, 0, 0);
         if record < RECOVERED {
-            // It was proposed by somebody who acted under the one before.
+            // The proposer served under the preceding epoch.
             at.acts = before;
         }
         true
     }
 
-    /// Whether every recovery has asked all that were alive.
+    /// Whether every recovery has asked all live nodes.
     pub(super) fn all_asked(&self, state: &State) -> bool {
         let mut written = state.recoveries.iter();
         written.all(|recovery| recovery.course != Course::Written || recovery.full)

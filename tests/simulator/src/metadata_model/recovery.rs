@@ -1,11 +1,11 @@
-//! Recoveries, and servers that return.
+//! The steps of recoveries (forced reconfigurations) and of returning nodes.
 
 use super::records::{RECOVERED, Standing, Taking};
 use super::state::{Course, Life, Recovery, State};
 use super::steps::{Step, Steps};
 use super::{Broken, Search, has};
 
-/// Highest generation that is tried.
+/// The highest generation that is explored.
 const GENERATION_MAX: u8 = 3;
 
 impl Search<'_> {
@@ -16,7 +16,7 @@ impl Search<'_> {
 
     pub(super) fn recover(&self, state: &State, recovery: usize, out: &mut Steps) {
         let running = &state.recoveries[recovery];
-        // Those that are alike begin one after the other.
+        // Recoveries are interchangeable, so they begin in index order.
         let waits = recovery > 0 && state.recoveries[recovery - 1].generation == 0;
         if running.course != Course::Asking || state.deaths == 0 || waits {
             return;
@@ -37,7 +37,7 @@ impl Search<'_> {
         }
     }
 
-    /// A server is sealed and answers.
+    /// A node is fenced and replies.
     fn ask(&self, state: &State, recovery: usize, node: usize) -> Option<State> {
         let mut after = *state;
         let (here, running) = (&mut after.nodes[node], &mut after.recoveries[recovery]);
@@ -88,8 +88,8 @@ impl Search<'_> {
         Some(after)
     }
 
-    /// A server that was dead is back, with its disk. If there was a recovery it asks somebody who
-    /// holds the newest.
+    /// A crashed node returns with its disk. After a recovery, it asks a node that holds the newest
+    /// recovered record.
     pub(super) fn come_back(&self, state: &State, node: usize, out: &mut Steps) {
         if !self.scenario.returns {
             return;
@@ -116,7 +116,7 @@ impl Search<'_> {
     }
 }
 
-/// The keepers of a recovered record: three of those that answered, or one.
+/// The voters of a recovered record: three of the nodes that replied, or one if there are fewer.
 fn keepers(asked: u8) -> u8 {
     let count = if asked.count_ones() < 3 { 1 } else { 3 };
     let nodes = (0..u8::BITS as usize).filter(|node| has(asked, *node));

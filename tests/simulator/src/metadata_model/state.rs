@@ -1,53 +1,53 @@
-//! What there is at one moment.
+//! The state of the model.
 
 use annulet_protocol::ballot::Ballot;
 use annulet_replica::acceptor::{Accepted, Acceptor};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// Most servers.
+/// The maximum number of nodes.
 pub(super) const NODES_MAX: usize = 5;
-/// Most proposals.
+/// The maximum number of proposals.
 pub(super) const PROPOSALS_MAX: usize = 4;
-/// Most recoveries.
+/// The maximum number of recoveries.
 pub(super) const RECOVERIES_MAX: usize = 2;
 
-/// How a server is.
+/// The status of a node.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Life {
     #[default]
     Up,
-    /// Its disk is still there.
+    /// It has crashed, and its disk is intact.
     Dead,
-    /// It left, and its disk is gone. What it held is kept here to know who held it.
+    /// It left, and its disk is gone. The model keeps its log to know which records it held.
     Left,
-    /// It stopped, loudly: the others hold another chain.
+    /// It stopped with an error, because its log has diverged from the others'.
     Stopped,
 }
 
-/// A server. All of it is durable.
+/// A node. All of its state is durable.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Node {
     /// The newest record that it holds.
     pub(super) newest: u8,
-    /// The one that it acts under.
+    /// The record that it serves under.
     pub(super) acts: u8,
-    /// Its votes on what follows the newest one.
+    /// Its votes on the successor of the newest record.
     pub(super) promised: u8,
     pub(super) accepted: u8,
     pub(super) value: u8,
-    /// The generation for which it was sealed.
+    /// The generation for which it was fenced.
     pub(super) sealed: u8,
     pub(super) life: Life,
 }
 
-/// How far a proposal is.
+/// The progress of a proposal.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Phase {
     #[default]
     Waiting,
     Preparing,
     Accepting,
-    /// It is over. What it sent may still come.
+    /// It has finished. Its messages may still arrive.
     Over,
 }
 
@@ -55,24 +55,24 @@ pub(super) enum Phase {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Proposal {
     pub(super) phase: Phase,
-    /// The highest ballot at which a record was accepted, of what promises told.
+    /// The highest accepted ballot that the promises reported.
     pub(super) ballot: u8,
-    /// That record; then the one that is to be accepted.
+    /// The record accepted at that ballot; in the accept phase, the proposed record.
     pub(super) value: u8,
-    /// Servers whose answers came, in this phase.
+    /// The nodes whose replies have arrived in this phase.
     pub(super) answered: u8,
-    /// Servers that accepted, until it is decided.
+    /// The nodes that have accepted, until the record is decided.
     pub(super) granted: u8,
 }
 
-/// How far a recovery is.
+/// The progress of a recovery.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Course {
     #[default]
     Asking,
     /// Its record is written.
     Written,
-    /// The answers were not on one chain, and were shown.
+    /// The replies came from diverged logs, which was reported to the operator.
     Shown,
 }
 
@@ -81,19 +81,19 @@ pub(super) enum Course {
 pub(super) struct Recovery {
     pub(super) course: Course,
     pub(super) generation: u8,
-    /// Servers that answered.
+    /// The nodes that replied.
     pub(super) asked: u8,
-    /// The newest record that was answered, and what was accepted to follow it.
+    /// The newest record in the replies, and the successor that was accepted for it.
     pub(super) newest: u8,
     pub(super) ballot: u8,
     pub(super) value: u8,
-    /// The keepers of its record.
+    /// The voters of its record.
     pub(super) keepers: u8,
-    /// Everybody who was alive has answered.
+    /// Every live node has replied.
     pub(super) full: bool,
 }
 
-/// See the module.
+/// The state of all nodes, proposals and recoveries.
 #[derive(Clone, Copy, Default)]
 pub(super) struct State {
     pub(super) nodes: [Node; NODES_MAX],
@@ -108,7 +108,7 @@ pub(super) struct State {
 }
 
 impl Node {
-    /// Its votes as the acceptor that they are.
+    /// The node's votes as an acceptor.
     pub(super) fn acceptor(&self) -> Acceptor<u8> {
         let accepted = (self.accepted > 0).then(|| Accepted {
             ballot: ballot(self.accepted),
@@ -118,7 +118,7 @@ impl Node {
         Acceptor::new(ballot(self.promised), accepted)
     }
 
-    /// Takes over what an acceptor became.
+    /// Stores the new state of the acceptor.
     pub(super) fn become_acceptor(&mut self, acceptor: &Acceptor<u8>) {
         let accepted = acceptor.accepted();
         self.promised = number(acceptor.promised());
@@ -127,7 +127,7 @@ impl Node {
     }
 }
 
-/// The ballot of this number. No two proposals have one.
+/// The ballot with this number. No two proposals share a ballot.
 pub(super) fn ballot(number: u8) -> Ballot {
     Ballot {
         number: u64::from(number),
@@ -136,17 +136,17 @@ pub(super) fn ballot(number: u8) -> Ballot {
 }
 
 fn number(ballot: Ballot) -> u8 {
-    u8::try_from(ballot.number).expect("small ballots")
+    u8::try_from(ballot.number).expect("ballots fit in a byte")
 }
 
 impl State {
-    /// The servers of which something is true.
+    /// The nodes that satisfy a predicate, as bits.
     pub(super) fn nodes_that(&self, is: impl Fn(&Node) -> bool) -> u8 {
         let nodes = (0..).zip(&self.nodes).filter(|(_, node)| is(node));
         nodes.fold(0, |set, (at, _): (u8, _)| set | 1 << at)
     }
 
-    /// What tells it from others.
+    /// A hash that identifies the state.
     pub(super) fn key(&self) -> u128 {
         const NODE_BYTES: usize = 7;
         const PROPOSAL_BYTES: usize = 5;

@@ -1,37 +1,37 @@
-//! What may happen next: proposals, and what becomes of servers. Recoveries are in `recovery`.
+//! The steps of proposals and nodes. The steps of recoveries are in `recovery`.
 
 use super::records::Taking;
 use super::state::{Life, Phase, State, ballot};
 use super::{Broken, Search, has};
 use annulet_replica::acceptor::Accepted;
 
-/// What happened; servers by their places, proposals and recoveries by theirs, records by numbers.
+/// A state transition. Nodes, proposals, recoveries and records are given by index.
 #[derive(Clone, Copy, Debug)]
-#[expect(dead_code, reason = "a course is shown by `Debug`")]
+#[expect(dead_code, reason = "traces print the fields with `Debug`")]
 pub(super) enum Step {
-    /// A proposal.
+    /// A proposal starts.
     Begin(u8),
-    /// A proposal's prepare, to a keeper, with or without an answer.
+    /// A proposal's prepare reaches a voter, whose reply may be lost.
     Prepare(u8, u8, Answer),
-    /// A proposal's accept, to a keeper.
+    /// A proposal's accept reaches a voter.
     Accept(u8, u8, Answer),
-    /// A keeper answers a proposal that another record was decided.
+    /// A voter replies to a proposal that another record was decided.
     Decided(u8, u8),
     Conclude(u8),
-    /// A server, a record.
+    /// A node stores a record.
     Take(u8, u8),
     Settle(u8),
     Leave(u8),
     Die(u8),
-    /// A server, and who tells it of the newest recovery.
+    /// A node returns, and learns of the newest recovery from the second node.
     Return(u8, Option<u8>),
     Forget(u8),
-    /// A recovery, a server.
+    /// A recovery asks a node.
     Ask(u8, u8),
     Write(u8),
 }
 
-/// What becomes of an answer.
+/// Whether a reply arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     Came,
@@ -41,7 +41,7 @@ pub(super) enum Answer {
 pub(super) type Steps = Vec<(Step, State)>;
 
 impl Search<'_> {
-    /// All that may happen next, with what there is then.
+    /// Lists the possible next steps, each with the resulting state.
     pub(super) fn steps(&self, state: &State, out: &mut Steps) {
         for proposal in 0..self.scenario.proposals.len() {
             match state.proposals[proposal].phase {
@@ -68,12 +68,12 @@ impl Search<'_> {
         }
     }
 
-    /// Whether a server was sealed against all that goes on from a record.
+    /// Whether a node is fenced against all successors of a record.
     fn is_sealed(&self, state: &State, node: usize, base: u8) -> bool {
         state.nodes[node].sealed > self.generation(state, base)
     }
 
-    /// Whether whoever made a proposal is still at it.
+    /// Whether the proposer is still running a proposal.
     fn is_driven(&self, state: &State, proposal: usize) -> bool {
         let by = self.scenario.proposals[proposal];
         let over = state.proposals[proposal].phase == Phase::Over;
@@ -96,8 +96,8 @@ impl Search<'_> {
         }
     }
 
-    /// The messages of a proposal, to the keepers that hold its base; who lacks that is brought it
-    /// before.
+    /// Delivers a proposal's messages to the voters that hold its base. A voter that lacks the base
+    /// must receive it first.
     fn deliver(&self, state: &State, proposal: usize, out: &mut Steps) {
         let by = self.scenario.proposals[proposal];
         let keepers = self.keepers(state, by.base) & self.up(state);
@@ -121,7 +121,7 @@ impl Search<'_> {
         }
     }
 
-    /// A keeper that knows what was decided says so, and the proposer holds that.
+    /// A voter replies with the decided record, and the proposer stores it.
     fn tell(&self, state: &State, (proposal, node): (usize, usize), out: &mut Steps) {
         let by = self.scenario.proposals[proposal];
         let mut next = state.nodes[node].newest;
@@ -176,7 +176,7 @@ impl Search<'_> {
             running.granted |= 1 << node;
             if self.decides(state, by.base, running.granted) {
                 after.decided |= 1 << value;
-                // What votes for it after this changes nothing.
+                // Further votes for the record change nothing.
                 after.proposals.iter_mut().for_each(|other| {
                     if other.value == value && other.phase != Phase::Preparing {
                         other.granted = 0;
@@ -218,7 +218,7 @@ impl Search<'_> {
         out.push((Step::Conclude(proposal as u8), after));
     }
 
-    /// A server comes to hold a record, or to act under the one that it holds.
+    /// A node stores a record, or begins to serve under its newest one.
     fn learn(&self, state: &State, node: usize, out: &mut Steps) {
         let here = state.nodes[node];
         for record in self.records(state) {
@@ -241,8 +241,8 @@ impl Search<'_> {
         }
     }
 
-    /// A server that was a keeper, and is not under what it acts under, leaves. It is not made a
-    /// keeper again: who leaves is no active member.
+    /// A former voter leaves once it serves under an epoch without it. It never becomes a voter
+    /// again, because a decommissioning node is not an active member.
     fn leave(&self, state: &State, node: usize, out: &mut Steps) {
         if self.scenario.recoveries > 0 {
             return;
@@ -287,12 +287,12 @@ pub(super) fn own_record(proposal: usize) -> u8 {
     proposal as u8 + 1
 }
 
-/// The number of its ballot.
+/// The ballot number of a proposal.
 fn number(proposal: usize) -> u8 {
     proposal as u8 + 1
 }
 
-/// A proposal is over; what it wanted to have accepted, if it came to that, may still come.
+/// Finishes a proposal. Its accept messages, if it sent any, may still arrive.
 fn end(state: &mut State, proposal: usize) {
     let running = &mut state.proposals[proposal];
     if running.phase == Phase::Preparing {

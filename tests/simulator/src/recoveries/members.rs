@@ -1,5 +1,4 @@
-//! Members that come and go while their chain goes on: what servers propose besides buckets, and
-//! servers that were not there at first.
+//! Membership changes during a run: the proposals other than bucket changes, and new nodes.
 
 use super::{Server, State, World, member};
 use annulet_protocol::bucket::Bucket;
@@ -13,7 +12,7 @@ use annulet_ring::placement::planner::Limits;
 use annulet_ring::rebalance::reconcile::{self, Missing};
 use rand::Rng;
 
-/// Most servers of a run, with those that have left.
+/// The maximum number of nodes in a run, including those that have left.
 const SERVERS_MAX: usize = 9;
 const LIMITS: Limits = Limits {
     total: 4,
@@ -22,8 +21,7 @@ const LIMITS: Limits = Limits {
 };
 
 impl World {
-    /// The record that a server would have follow its view. None: nothing can follow that it knows
-    /// of.
+    /// The record that a node proposes to follow its view, or `None` if it has nothing to propose.
     pub(super) fn wanted(&mut self, at: usize, view: &View, number: u64) -> Option<EpochRecord> {
         let change = ChangeId(u128::from(number).to_be_bytes());
         let node = self.servers[at].node;
@@ -44,7 +42,7 @@ impl World {
         }
     }
 
-    /// Somebody is to leave.
+    /// Proposes to decommission a random member.
     fn leaves(&mut self, view: &View, change: ChangeId) -> Option<EpochRecord> {
         let at = self.rng.random_range(0..view.members.len());
         let leave = LeaveMember {
@@ -55,7 +53,7 @@ impl World {
         metadata::propose_member(view, change, &command, &absent).ok()
     }
 
-    /// What follows by itself. Copies are over at once here: nobody holds any data.
+    /// The controller's next step. Copies finish immediately, because no node holds data.
     fn follows(&mut self, view: &View, change: ChangeId) -> Option<EpochRecord> {
         let holds = |member: &&Member| {
             let server = &self.servers[Self::place(member.id)];
@@ -81,7 +79,7 @@ impl World {
         reconcile::follow(view, change, (&done, &handed), missing, LIMITS).unwrap_or(None)
     }
 
-    /// Those that were not heard of: who does not answer, and now and then somebody who does.
+    /// The members that seem absent: all that are down, and occasionally one that is up.
     fn absent(&mut self, view: &View) -> Vec<NodeId> {
         let mut absent: Vec<_> = view.members.iter().map(|member| member.id).collect();
         let rng = &mut self.rng;
@@ -91,7 +89,7 @@ impl World {
         absent
     }
 
-    /// A server that was not there comes, with the view of another one.
+    /// Starts a new node with the view of node `by`.
     pub(super) fn comes(&mut self, by: usize) {
         let full = self.servers.len() >= SERVERS_MAX;
         if full || !self.members || self.servers[by].state != State::Up {
@@ -113,7 +111,7 @@ impl World {
         });
     }
 
-    /// A server acts under a view: if it is not in it any more, it is done.
+    /// A former member leaves once it serves under a view without it.
     pub(super) fn may_leave(&mut self, at: usize, view: &View) {
         let server = &mut self.servers[at];
         let is_member = view.member(server.node).is_some();
@@ -126,8 +124,8 @@ impl World {
         }
     }
 
-    /// A server that is told to leave is gone although too few may hold that: it may have been the
-    /// keeper who decided it.
+    /// A decommissioning node leaves although too few nodes may hold that epoch. It may have been
+    /// the voter that decided it.
     pub(super) fn leave_early(&mut self, at: usize) {
         let server = &mut self.servers[at];
         let member = server.chain.newest_view().member(server.node);
@@ -137,7 +135,7 @@ impl World {
         }
     }
 
-    /// Where nothing is lost, and everybody is there again, something can be decided.
+    /// Checks that an epoch can be decided if no node was lost and all nodes are up again.
     pub(super) fn goes_on(&mut self) {
         if self.recovers || self.broken.is_some() {
             return;

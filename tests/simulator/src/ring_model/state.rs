@@ -1,51 +1,51 @@
-//! What there is at one moment.
+//! The state of the model.
 
 use annulet_protocol::ballot::Ballot;
 use annulet_replica::acceptor::{Accepted, Acceptor};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// Most servers.
+/// The maximum number of nodes.
 pub(super) const NODES_MAX: usize = 6;
-/// Most operations.
+/// The maximum number of operations.
 pub(super) const ACTS_MAX: usize = 5;
-/// A server's mark that it took what an operation sent; below it what it showed.
+/// The bit that marks that a node stored an operation's write. The lower bits hold its read reply.
 pub(super) const TOOK: u8 = 128;
 
-/// A server.
+/// A node.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Node {
-    /// The epoch that it holds, by its place.
+    /// The index of the epoch that it holds.
     pub(super) known: u8,
     /// The highest ballot that it promised.
     pub(super) promised: u8,
-    /// The ballot, or the version, of what it has.
+    /// The ballot or version of its value.
     pub(super) accepted: u8,
-    /// The ballot reserved with that.
+    /// The ballot reserved with that value.
     pub(super) reserved: u8,
-    /// The list that it has.
+    /// Its value, which is a list.
     pub(super) value: u8,
-    /// What it said to each operation: one more than what it showed, and [`TOOK`].
+    /// Its reply to each operation: the version that it returned plus one, and [`TOOK`].
     pub(super) answers: [u8; ACTS_MAX],
-    /// Servers that it has copied from for the move of its epoch.
+    /// The nodes that it has copied from for the move of its epoch.
     pub(super) copied: u8,
-    /// The key was deleted at this version and forgotten: nothing up to it is taken.
+    /// The key was deleted at this version and purged. Versions up to it are rejected.
     pub(super) floor: u8,
 }
 
-/// How far an operation is.
+/// The progress of an operation.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Phase {
     #[default]
     Waiting,
-    /// It asks what there is, or for promises.
+    /// It reads, or collects promises.
     Asking,
-    /// It sends what is to be taken.
+    /// It sends its write.
     Sending,
-    /// It is completed. What it sent may still come.
+    /// It has completed. Its messages may still arrive.
     Over,
-    /// It was given up. What it sent may still come.
+    /// It was abandoned. Its messages may still arrive.
     Left,
-    /// It was given up before it sent anything.
+    /// It was abandoned before it sent a write.
     Gone,
 }
 
@@ -53,25 +53,25 @@ pub(super) enum Phase {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Op {
     pub(super) phase: Phase,
-    /// The epoch that it goes by.
+    /// The epoch that it runs under.
     pub(super) epoch: u8,
-    /// The highest that was shown, or what is sent.
+    /// The highest ballot or version that it has read, or the one that it writes.
     pub(super) ballot: u8,
     pub(super) value: u8,
-    /// What was completed before it began.
+    /// The newest result that was completed before it began.
     pub(super) bound: u8,
 }
 
-/// See the module.
+/// The state of all nodes and operations.
 #[derive(Clone, Copy, Default)]
 pub(super) struct State {
     pub(super) nodes: [Node; NODES_MAX],
     pub(super) ops: [Op; ACTS_MAX],
     /// The last epoch that was decided.
     pub(super) decided: u8,
-    /// The newest of what was completed.
+    /// The newest completed result.
     pub(super) completed: u8,
-    /// The newest of what one owner alone had to take.
+    /// The newest version that was acknowledged by a single replica.
     pub(super) alone: u8,
     pub(super) crashed: bool,
     /// The rule that is broken.
@@ -79,7 +79,7 @@ pub(super) struct State {
 }
 
 impl Node {
-    /// It as the acceptor that it is.
+    /// The node's state as an acceptor.
     pub(super) fn acceptor(&self) -> Acceptor<u8> {
         let accepted = (self.accepted > 0).then(|| Accepted {
             ballot: ballot(self.accepted),
@@ -89,7 +89,7 @@ impl Node {
         Acceptor::new(ballot(self.promised), accepted)
     }
 
-    /// Takes over what an acceptor became.
+    /// Stores the new state of the acceptor.
     pub(super) fn become_acceptor(&mut self, acceptor: &Acceptor<u8>) {
         self.promised = number(acceptor.promised());
         if let Some(accepted) = acceptor.accepted() {
@@ -99,14 +99,14 @@ impl Node {
         }
     }
 
-    /// Everything of the key is gone.
+    /// Removes all state of the key.
     pub(super) fn empty(&mut self) {
         (self.promised, self.accepted) = (0, 0);
         (self.reserved, self.value) = (0, 0);
         self.floor = 0;
     }
 
-    /// The version that it shows: where it has nothing, the one up to which it would not.
+    /// The version that a read returns, or the floor if the node has no value.
     pub(super) fn shown(&self) -> u8 {
         match self.accepted {
             0 => self.floor,
@@ -114,7 +114,7 @@ impl Node {
         }
     }
 
-    /// Takes a version, if it has none that is as new.
+    /// Stores a version, unless the node has one that is at least as new.
     pub(super) fn take(&mut self, version: u8) {
         if version > self.floor {
             self.accepted = self.accepted.max(version);
@@ -122,7 +122,7 @@ impl Node {
     }
 }
 
-/// The ballot of this number. No two operations have one.
+/// The ballot with this number. No two operations share a ballot.
 pub(super) fn ballot(number: u8) -> Ballot {
     Ballot {
         number: u64::from(number),
@@ -131,25 +131,25 @@ pub(super) fn ballot(number: u8) -> Ballot {
 }
 
 fn number(ballot: Ballot) -> u8 {
-    u8::try_from(ballot.number).expect("small ballots")
+    u8::try_from(ballot.number).expect("ballots fit in a byte")
 }
 
 impl State {
-    /// Whether nobody has what one owner had taken, and said so.
+    /// Whether a write that a single replica acknowledged is missing from every node.
     pub(super) fn is_gone(&self) -> bool {
         self.nodes.iter().all(|at| at.accepted < self.alone)
     }
 
-    /// Whether all of so many operations are completed or given up.
+    /// Whether the first `acts` operations have all completed or been abandoned.
     pub(super) fn is_over(&self, acts: usize) -> bool {
         let open = |op: &Op| matches!(op.phase, Phase::Waiting | Phase::Asking | Phase::Sending);
         !self.ops[..acts].iter().any(open)
     }
 
-    /// The one that stands for all that differ from it by the names of servers that cannot be told
-    /// apart.
+    /// The canonical form of the states that differ only by a permutation of interchangeable
+    /// nodes.
     pub(super) fn named(&self, alike: &[Vec<usize>]) -> Self {
-        // Which node comes to each place.
+        // The node that moves to each index.
         let mut places = [0, 1, 2, 3, 4, 5];
         for group in alike {
             let mut nodes = group.clone();
@@ -172,7 +172,7 @@ impl State {
         named
     }
 
-    /// What tells it from others.
+    /// A hash that identifies the state.
     pub(super) fn key(&self) -> u128 {
         const NODE_BYTES: usize = 7 + ACTS_MAX;
         const OP_BYTES: usize = 5;

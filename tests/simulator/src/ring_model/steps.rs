@@ -1,26 +1,26 @@
-//! What may happen next.
+//! The possible steps and their effects.
 
 use super::state::{Node, Phase, State, TOOK, ballot};
 use super::{Act, Broken, Kind, Search};
 use annulet_replica::acceptor::Accepted;
 
-/// What happened; servers, operations and epochs by their places.
+/// A state transition. Nodes, operations and epochs are given by index.
 #[derive(Clone, Copy, Debug)]
-#[expect(dead_code, reason = "a course is shown by `Debug`")]
+#[expect(dead_code, reason = "traces print the fields with `Debug`")]
 pub(super) enum Step {
     Advance,
     Learn(u8),
     Crash(u8),
-    /// An operation, under an epoch.
+    /// The operation and its epoch.
     Begin(u8, u8),
-    /// Of an operation, to a server.
+    /// The operation and the receiving node.
     Deliver(u8, u8),
     Conclude(u8),
-    /// An operation goes on under an epoch with the answers that it has.
+    /// An operation continues under a later epoch with the replies that it already has.
     GoOn(u8, u8),
-    /// To a server, from one.
+    /// The target and the source.
     Copy(u8, u8),
-    /// From a server, to one.
+    /// The source and the target.
     Push(u8, u8),
     Drop(u8),
     Forget,
@@ -28,12 +28,12 @@ pub(super) enum Step {
 
 type Steps = Vec<(Step, State)>;
 
-const OLDER: &str = "what is shown is older than what was completed before";
-const GONE: &str = "what one owner had taken is nowhere any more";
-const FORKED: &str = "two lists were completed of which neither goes on from the other";
+const OLDER: &str = "what an operation returned is older than an earlier completed result";
+const GONE: &str = "what a single replica acknowledged is missing from every node";
+const FORKED: &str = "two lists were completed, and neither extends the other";
 
 impl Search<'_> {
-    /// All that may happen next, with what there is then.
+    /// Lists the possible next steps, each with the resulting state.
     pub(super) fn steps(&self, state: &State, out: &mut Steps) {
         self.advance(state, out);
         for node in 0..self.nodes {
@@ -71,7 +71,7 @@ impl Search<'_> {
         self.forget(state, out);
     }
 
-    /// Whether a server has to copy what is of the key under an epoch.
+    /// Whether a node has to copy the key under an epoch.
     fn copies(&self, epoch: u8, node: usize) -> bool {
         let epoch = &self.epochs[usize::from(epoch)];
         let stays = self.breaks(Broken::StaysUncopied) && has(epoch.current, node);
@@ -81,19 +81,19 @@ impl Search<'_> {
             && !stays
     }
 
-    /// Lets a server hold an epoch. What it gains it begins with empty, what it loses is gone,
-    /// unless it has it until it is handed over: then it goes on with what is there.
+    /// Advances a node to an epoch. The node clears the key when it gains or loses it, unless
+    /// former replicas keep their data until it is drained.
     fn catch_up(&self, at: &mut Node, node: usize, epoch: u8) {
         while at.known < epoch {
             let (old, new) = (at.known, at.known + 1);
             let [before, after] = [old, new].map(|e| &self.epochs[usize::from(e)]);
-            // A move that is aimed anew goes on from where it is.
+            // A retargeted move keeps its progress.
             let goes_on = self.copies(old, node) && before.current == after.current;
             at.known = new;
             if self.copies(new, node) && goes_on {
                 continue;
             }
-            // Who stays has what it has itself.
+            // A replica that stays counts as one of its own sources.
             at.copied = match self.copies(new, node) {
                 true => after.sources & 1 << node,
                 false => 0,
@@ -110,14 +110,14 @@ impl Search<'_> {
         }
     }
 
-    /// Whether who loses the key has it until the owners miss nothing of it. What a majority had to
-    /// take they have: then it is gone at once here, and there is less to try.
+    /// Whether a former replica keeps the key until the replicas have all of its data. Only
+    /// single-replica writes need that. Otherwise the key is dropped at once, for fewer states.
     fn keeps_what_it_loses(&self) -> bool {
         let mut acts = self.acts.iter();
         acts.any(|act| act.alone && act.kind == Kind::Write)
     }
 
-    /// Who owns the key no more lets go of it.
+    /// A former replica drops the key.
     fn drop(&self, state: &State, out: &mut Steps) {
         if !self.keeps_what_it_loses() {
             return;
@@ -142,7 +142,7 @@ impl Search<'_> {
         }
     }
 
-    /// All owners hold that the key was deleted, under one epoch and stable lists, and forget it.
+    /// The replicas purge a tombstone that they all hold, under one epoch with stable lists.
     fn forget(&self, state: &State, out: &mut Steps) {
         let epoch = &self.epochs[usize::from(state.decided)];
         let owners = (0..self.nodes).filter(|node| has(epoch.current, *node));
@@ -163,7 +163,7 @@ impl Search<'_> {
         out.push((Step::Forget, after));
     }
 
-    /// Whether a server answers a request of an epoch, once it has caught up.
+    /// Whether a node answers a request of an epoch, once it has caught up.
     fn admits(&self, at: &mut Node, node: usize, epoch: u8) -> bool {
         if self.breaks(Broken::Unfenced) {
             return true;
@@ -174,7 +174,7 @@ impl Search<'_> {
             }
             self.catch_up(at, node, epoch);
         }
-        // Who gains the key takes nothing before it knows what was deleted and forgotten.
+        // A new replica accepts nothing before it has copied the floor of purged deletes.
         let gains = self.copies(epoch, node) && !has(self.epochs[usize::from(epoch)].current, node);
         let forgets = self.acts.iter().any(|act| act.deletes);
         at.known == epoch && !(forgets && gains && at.copied == 0)
@@ -215,7 +215,7 @@ impl Search<'_> {
         if let Some(before) = act.follows {
             return self.follow(state, (before, op), out);
         }
-        // Of reads that are alike the first begins first.
+        // Identical reads begin in index order, since they are interchangeable.
         let twin = op.checked_sub(1).filter(|twin| {
             let reads = matches!(act.kind, Kind::Read | Kind::FastRead);
             let twin = &self.acts[*twin];
@@ -250,7 +250,7 @@ impl Search<'_> {
         }
     }
 
-    /// A change under the ballot that the one before has reserved, in the epoch in which it did.
+    /// Begins a change under the ballot that the previous change reserved, in the same epoch.
     fn follow(&self, state: &State, (before, op): (usize, usize), out: &mut Steps) {
         let first = &state.ops[before];
         let early = self.breaks(Broken::ReservedEarly) && first.phase == Phase::Sending;
@@ -296,7 +296,7 @@ impl Search<'_> {
         }
     }
 
-    /// A server shows what it has, or promises.
+    /// A node returns its value or gives a promise.
     fn ask(&self, state: &mut State, op: usize, node: usize) -> bool {
         let act = &self.acts[op];
         let first = state.nodes.iter().all(|at| at.answers[op] == 0);
@@ -330,7 +330,7 @@ impl Search<'_> {
         true
     }
 
-    /// Whether nothing but what was reserved with it was promised beyond what a server has.
+    /// Whether a node has promised nothing above its accepted ballot, other than the reservation.
     fn is_clean(&self, at: &Node) -> bool {
         let mut acts = self.acts.iter();
         let made_by = acts.find(|act| act.kind == Kind::Change && act.ballot == at.accepted);
@@ -341,7 +341,7 @@ impl Search<'_> {
             || self.breaks(Broken::ReservationStretched) && at.promised <= reserved
     }
 
-    /// A server takes what an operation sends.
+    /// A node stores an operation's write.
     fn send(&self, state: &mut State, op: usize, node: usize) -> bool {
         let act = &self.acts[op];
         let (at, running) = (&mut state.nodes[node], &state.ops[op]);
@@ -399,7 +399,7 @@ impl Search<'_> {
         out.push((Step::Conclude(op as u8), after));
     }
 
-    /// `agree`: a quorum has shown the newest.
+    /// `agree`: a quorum has returned the newest version.
     fn conclude_asking(&self, state: &mut State, op: usize, agree: bool) {
         let act = &self.acts[op];
         let newest = 1 + state.ops[op].ballot;
@@ -427,19 +427,19 @@ impl Search<'_> {
         }
     }
 
-    /// An operation is completed: was it allowed to say what it says?
+    /// Completes an operation and checks its result.
     fn complete(&self, state: &mut State, op: usize) {
         let running = &mut state.ops[op];
         running.phase = Phase::Over;
         let (bound, completed) = (running.bound, state.completed);
         match self.acts[op].kind {
-            // Nobody has to see it yet.
+            // Reads need not see a single-replica write yet.
             Kind::Write if self.acts[op].alone => state.alone = state.alone.max(running.ballot),
             Kind::Write | Kind::Read => {
                 if self.acts[op].kind == Kind::Read && running.ballot < bound {
                     state.broken = Some(OLDER);
                 }
-                // What one owner has shown others need not have.
+                // Other replicas may lack the version that a single replica returned.
                 if !self.acts[op].alone {
                     state.completed = completed.max(running.ballot);
                 }
@@ -457,7 +457,7 @@ impl Search<'_> {
         }
     }
 
-    /// An operation moves to a later epoch and still counts what was answered under the earlier.
+    /// An operation moves to a later epoch and still counts the replies from the earlier one.
     fn go_on(&self, state: &State, op: usize, out: &mut Steps) {
         let running = &state.ops[op];
         let waits = match self.acts[op].kind {
@@ -488,7 +488,7 @@ impl Search<'_> {
                 false => lists.sources,
             };
             if lists.is_copied(to, target.copied) {
-                // More changes nothing that a push would not.
+                // A further copy has no effect that a push would not have.
                 continue;
             }
             for from in (0..self.nodes).filter(|from| has(sources & !target.copied, *from)) {
@@ -525,7 +525,7 @@ impl Search<'_> {
         }
     }
 
-    /// Brings a server what another one has.
+    /// Merges one node's state into another's.
     fn merge(&self, to: &mut Node, from: &Node, promises: bool) {
         let is_strong = |kind| matches!(kind, Kind::Change | Kind::FastRead);
         if !self.acts.iter().any(|act| is_strong(act.kind)) {
@@ -537,7 +537,7 @@ impl Search<'_> {
             acceptor.learn(ballot(from.accepted), from.value);
         }
         if promises {
-            // Refused where as much was promised.
+            // The acceptor refuses if it has already promised at least this ballot.
             let _ = acceptor.prepare(ballot(from.promised));
         }
         to.become_acceptor(&acceptor);

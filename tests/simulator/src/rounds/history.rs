@@ -1,34 +1,34 @@
-//! What clients of one key of a strong bucket did and saw, and whether one order explains it.
+//! The history of one key of a strong bucket, and its linearizability check.
 //!
-//! Versions rise in the order in which writes took effect, so no order has to be searched for: each
-//! operation saw or made a version, and must not have seen an older one than was seen or made
-//! before it began. A conditional write must follow the very version it names.
+//! Versions increase in the order in which writes took effect, so the check needs no search. Each
+//! operation read or wrote a version, which must not be older than any version that was read or
+//! written before it began. A conditional write must directly follow the version that it names.
 
 use annulet_protocol::ballot::Ballot;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What an operation was.
+/// The kind of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A read.
     Read,
-    /// A write of a value that no other writes.
+    /// A write of a unique value.
     Write {
         /// The value, or the number of a delete.
         unique: u64,
-        /// The version that must be there before it, if it names one.
+        /// The version that its condition requires, if any.
         follows: Option<Ballot>,
         /// It removes the value.
         deletes: bool,
     },
-    /// A question about a write.
+    /// A query for the outcome of a write.
     Resolve {
         /// The value of that write.
         write: u64,
     },
 }
 
-/// What came of it.
+/// The result of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seen {
     /// This version, and its value if there is one.
@@ -37,14 +37,14 @@ pub enum Seen {
     Applied(Ballot),
     /// The condition did not hold, or the write was found not to be applied: it never will be.
     Failed,
-    /// The write was said not to be applied.
+    /// The write was reported as not applied.
     NotApplied,
-    /// Nobody knows.
+    /// The outcome is unknown.
     Lost,
 }
 
 #[derive(Clone, Copy, Debug)]
-#[expect(dead_code, reason = "who it was is for people")]
+#[expect(dead_code, reason = "failure messages print the client with `Debug`")]
 struct Entry {
     client: usize,
     kind: Kind,
@@ -53,7 +53,7 @@ struct Entry {
     seen: Seen,
 }
 
-/// See the module.
+/// The finished operations of a run.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     entries: Vec<Entry>,
@@ -67,7 +67,7 @@ impl History {
         self.writes
     }
 
-    /// Notes an operation that is over.
+    /// Records a finished operation.
     pub fn note(&mut self, client: usize, kind: Kind, (began, ended): (u64, u64), seen: Seen) {
         self.entries.push(Entry {
             client,
@@ -78,26 +78,26 @@ impl History {
         });
     }
 
-    /// How many operations saw or did something.
+    /// The number of operations that read a value, wrote one or failed their condition.
     pub fn successes(&self) -> usize {
         let sure = |entry: &&Entry| !matches!(entry.seen, Seen::Lost | Seen::NotApplied);
         self.entries.iter().filter(sure).count()
     }
 
-    /// From the first beginning to the last end, in milliseconds.
+    /// The time from the first start to the last finish, in milliseconds.
     pub fn took_ms(&self) -> u64 {
         let ends = self.entries.iter().map(|entry| entry.ended_ms);
         let begins = self.entries.iter().map(|entry| entry.began_ms);
         ends.max().unwrap_or(0) - begins.min().unwrap_or(0)
     }
 
-    /// How many ended so.
+    /// The number of operations whose result satisfies a predicate.
     pub fn count(&self, is: impl Fn(Seen) -> bool) -> usize {
         self.entries.iter().filter(|entry| is(entry.seen)).count()
     }
 
     /// # Errors
-    /// Says what no order explains.
+    /// Describes the operations that are not linearizable.
     pub fn check(&self) -> Result<(), String> {
         self.check_real_time()?;
         self.check_absence()?;
@@ -105,12 +105,12 @@ impl History {
         self.check_conditions()
     }
 
-    /// Whoever began after another had ended must not have seen less.
+    /// An operation that began after another finished must not see an older version.
     fn check_real_time(&self) -> Result<(), String> {
         let version = |entry: &Entry| match entry.seen {
             Seen::Value(version, _) => Some((version, false)),
             Seen::Applied(version) => match entry.kind {
-                // What is told of an older write is no look at the key.
+                // Resolving an earlier write does not read the key.
                 Kind::Resolve { .. } => None,
                 Kind::Read | Kind::Write { .. } => Some((version, true)),
             },
@@ -132,7 +132,7 @@ impl History {
         Ok(())
     }
 
-    /// What was absent once is not seen again, be it that a clock says so.
+    /// A version that was read as absent never has a value again, even if a clock expired it.
     fn check_absence(&self) -> Result<(), String> {
         let reads = |value: bool| {
             let entries = self.entries.iter();
@@ -170,13 +170,13 @@ impl History {
         applied
     }
 
-    /// A value has one version for ever, and what was not applied is never seen.
+    /// Each value has exactly one version, and a write that was not applied is never read.
     fn check_values(&self) -> Result<(), String> {
         let applied = self.applied();
         let mut versions = BTreeMap::new();
         for (value, version) in &applied {
             if let Some(other) = versions.insert(version, value) {
-                return Err(format!("values {value} and {other} have one version"));
+                return Err(format!("values {value} and {other} have the same version"));
             }
         }
         for entry in &self.entries {
@@ -195,7 +195,9 @@ impl History {
                     Kind::Write { unique, .. } | Kind::Resolve { write: unique },
                     Seen::Failed | Seen::NotApplied,
                 ) if applied.contains_key(&unique) => {
-                    return Err(format!("{unique} was applied after all: {entry:?}"));
+                    return Err(format!(
+                        "{unique} was applied despite its result: {entry:?}"
+                    ));
                 }
                 _ => {}
             }
@@ -203,7 +205,7 @@ impl History {
         Ok(())
     }
 
-    /// Between a conditional write and the version it names nothing was applied.
+    /// No write was applied between a conditional write and the version that it names.
     fn check_conditions(&self) -> Result<(), String> {
         let applied: BTreeSet<_> = self.applied().into_values().collect();
         for entry in &self.entries {

@@ -1,20 +1,21 @@
-//! Every course that few clients of one key can take: the real acceptor and the real decisions of a
-//! round ([`Votes`], [`Basis`], [`Proposal`]); accepts in any order, late, twice or never, prepares
-//! at once or never (`strong_rounds.rs` has late and doubled ones), and clients that stop at any
-//! step, since any of them may have taken its last one.
+//! Model checker for a few clients of one strong key. It runs the real acceptor and the real
+//! decisions of a round ([`Votes`], [`Basis`], [`Proposal`]). Accepts arrive in any order, late,
+//! twice or never. Prepares arrive at once or never; `strong_rounds.rs` covers late and duplicated
+//! ones. Clients may stop at any step, since any step may be a client's last.
 //!
-//! An owner's answer arrives at once or never. That leaves nothing out: to hear later changes
-//! nothing for anybody else, and only makes less to be explained. Owners are all alike, so courses
-//! that differ only by which is which are one.
+//! A replica's reply arrives at once or never. This loses no behaviour: a later reply changes
+//! nothing for other clients, and only weakens the constraints. Replicas are interchangeable, so
+//! traces that differ only by a permutation of them count as one.
 //!
-//! An owner that crashes comes back with all that it has answered, since that was durable before.
-//! So a crash is nothing but messages without an answer, and among these courses. What it would be
-//! if promises were forgotten, [`Broken::PromisesForgotten`] shows.
+//! A replica that crashes restarts with all the state that it has reported, because that state was
+//! durable first. A crash is therefore equivalent to unanswered messages, which the model covers.
+//! [`Broken::PromisesForgotten`] shows the effect of forgetting promises.
 //!
-//! The rules. Whatever was agreed on, by the count of owners that accepted it, is followed by
-//! everything agreed on later: its log is in every later log. An operation that has ended has seen
-//! all that was seen or done by those that ended before it began. An operation that is said not to
-//! be applied is in no log that is agreed on.
+//! The invariants:
+//! - The log of a chosen value, which a majority has accepted, is contained in every later one.
+//! - A finished operation has seen every write that was seen or made by the operations that
+//!   finished before it began.
+//! - An operation that is reported as not applied is in no chosen log.
 
 use crate::search::{Space, Successors, explore};
 use annulet_coordinator::client::{Core, Home};
@@ -35,46 +36,45 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_128;
 
 const OWNERS: usize = 3;
-/// Most writes of a model.
+/// The maximum number of writes in a model.
 const WRITES_MAX: usize = 4;
 const AT: (u32, &[u8]) = (1, b"k");
-/// Epoch of everything.
+/// The only epoch.
 const EPOCH: u64 = 1;
 
-/// What a client does, in turn.
+/// An operation of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Act {
     /// A read.
     Read,
-    /// A change, by the operation of this number.
+    /// A change, with its operation number.
     Write(u8, Change),
-    /// Asks what became of the write of this number, once its client has stopped or gone on.
+    /// Resolves the outcome of the write with this number, once its client has stopped or moved on.
     Resolve(u8),
 }
 
-/// A rule that is broken on purpose, besides those that [`Core`] breaks by itself.
+/// A rule that is broken on purpose, in addition to the faults of [`Core`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Broken {
     /// None.
     Nothing,
     /// A reserved ballot is used before its quorum has reserved it.
     ReservedEarly,
-    /// What is proposed under a ballot below the promised one is accepted.
+    /// A proposal with a ballot below the promised one is accepted.
     AcceptUnpromised,
-    /// What was learned against a promise is acknowledged to its proposer.
+    /// A value that was learned despite a higher promise is acknowledged to its proposer.
     LearnedAcknowledged,
-    /// An owner that crashes, once in a course, has forgotten what it promised since it accepted
-    /// something.
+    /// Once per trace, a replica crashes and forgets the promises since its last accept.
     PromisesForgotten,
 }
 
-/// What is tried.
+/// The clients and limits to explore.
 pub struct Model {
-    /// What each client does.
+    /// The operations of each client, in order.
     pub clients: Vec<Vec<Act>>,
-    /// Rounds of each operation.
+    /// The maximum number of rounds per operation.
     pub rounds: u8,
-    /// How often an owner learns what another one accepted.
+    /// How often a replica may learn the value that another one accepted.
     pub learns: u8,
     /// The rule to break.
     pub broken: Broken,
@@ -82,13 +82,13 @@ pub struct Model {
     quorum: Quorum,
 }
 
-type Owner = Acceptor<Arc<Register>>;
+type ReplicaState = Acceptor<Arc<Register>>;
 
-/// What was proposed, which owners may still get.
+/// A proposal that replicas may still receive.
 #[derive(Clone, Debug)]
-struct Kept {
+struct InFlight {
     proposal: Arc<Proposal>,
-    /// Owners that accepted it from its proposer.
+    /// Replicas that accepted it from its proposer.
     taken: u8,
 }
 
@@ -103,12 +103,12 @@ enum Phase {
 #[derive(Clone, Debug)]
 struct Client {
     phase: Phase,
-    /// Index of the act that it does, or does next.
+    /// The index of its current or next operation.
     act: usize,
     rounds: u8,
     ballot: Ballot,
     votes: Votes,
-    /// Owners that answered in this phase.
+    /// Replicas that replied in this phase.
     answered: u8,
     accepted: u8,
     outbid: bool,
@@ -116,30 +116,30 @@ struct Client {
     since: Option<Ballot>,
     highest: u64,
     reserved: Option<Reservation>,
-    /// Operations that must be seen by the present one.
+    /// The writes that the current operation must see.
     must_see: u8,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct State {
-    owners: Vec<Owner>,
+    owners: Vec<ReplicaState>,
     clients: Vec<Client>,
     /// By ballot.
-    kept: BTreeMap<Ballot, Kept>,
-    /// What was agreed on under the highest ballot.
+    kept: BTreeMap<Ballot, InFlight>,
+    /// The value that was chosen under the highest ballot.
     agreed: Option<(Ballot, Arc<Register>)>,
     /// In which round each write was first proposed.
     since: [Ballot; WRITES_MAX],
     learns: u8,
-    /// An owner has crashed and forgotten something.
+    /// A replica has crashed and forgotten a promise.
     crashed: bool,
-    /// Operations that somebody has seen or done, and who ended.
+    /// The writes that finished operations have seen or made.
     seen: u8,
-    /// Operations that were said not to be applied.
+    /// The writes that were reported as not applied.
     denied: u8,
     /// The rule that the last step broke.
     broken: Option<String>,
-    /// What led here, the last first.
+    /// The trace to this state, newest step first.
     course: Option<Arc<Step>>,
 }
 
@@ -150,7 +150,7 @@ struct Step {
 }
 
 impl Model {
-    /// Clients that do so, in a core that breaks what `core` breaks.
+    /// A model of clients that run these operations, with the rule `broken` broken.
     pub fn new(clients: Vec<Vec<Act>>, broken: Broken) -> Self {
         let nodes = (0..OWNERS as u64).map(NodeId).collect();
         let lists = std::iter::once(RegionReplicas { region: 0, nodes });
@@ -161,18 +161,22 @@ impl Model {
             rounds: 2,
             learns: 0,
             broken,
-            core: Core::new(Incarnation([9; 16]), Arc::new(no_view()), Home::default()),
-            quorum: quorum.expect("three owners"),
+            core: Core::new(
+                Incarnation([9; 16]),
+                Arc::new(empty_view()),
+                Home::default(),
+            ),
+            quorum: quorum.expect("three replicas have a quorum"),
         }
     }
 
-    /// The core, for the rules that it breaks.
+    /// The core, for injecting its faults.
     #[cfg(feature = "faults")]
     pub fn core_mut(&mut self) -> &mut Core {
         &mut self.core
     }
 
-    /// Tries everything. Gives the number of states.
+    /// Explores every reachable state, and returns the number of states.
     ///
     /// # Errors
     /// The steps to a state that breaks a rule.
@@ -198,7 +202,7 @@ impl Model {
             must_see: 0,
         };
         State {
-            owners: vec![Owner::default(); OWNERS],
+            owners: vec![ReplicaState::default(); OWNERS],
             clients: vec![client; self.clients.len()],
             kept: BTreeMap::new(),
             agreed: None,
@@ -216,10 +220,10 @@ impl Model {
         self.clients[client].get(state.clients[client].act)
     }
 
-    /// All that may happen next.
+    /// The possible next states.
     fn steps(&self, state: &State) -> Vec<State> {
         let mut next = Vec::new();
-        // What comes first is tried last: a promise matters once others have gone on from it.
+        // The first steps are explored last. A promise matters only once others depend on it.
         if self.broken == Broken::PromisesForgotten && !state.crashed {
             next.extend((0..OWNERS).filter_map(|owner| crash(state, owner)));
         }
@@ -269,7 +273,7 @@ impl Model {
                 }
                 Act::Read | Act::Write(..) => None,
             };
-            // Nobody can ask before the write was named.
+            // A write cannot be resolved before it was proposed.
             if matches!(act, Act::Resolve(_)) && began.since.is_none() {
                 return;
             }
@@ -345,7 +349,7 @@ impl Model {
             now_ms: 0,
         };
         let mut proposal = Proposal::new(&self.core, AT, basis, (&turn, &change));
-        // The values are as their heads say.
+        // The values match their headers.
         proposal.complete(Default::default());
         let at = &mut state.clients[client];
         if proposal.carries && matches!(change, Change::Set { .. } | Change::Delete { .. }) {
@@ -358,7 +362,7 @@ impl Model {
         if self.broken == Broken::ReservedEarly {
             at.reserved = Some(proposal.reservation(EPOCH));
         }
-        let kept = Kept {
+        let kept = InFlight {
             proposal: Arc::new(proposal),
             taken: 0,
         };
@@ -366,7 +370,7 @@ impl Model {
         self.begin(state, client, Phase::Accept);
     }
 
-    /// An owner gets what a client asks in its phase, and the client its answer.
+    /// A replica receives the request of a client's current phase, and the client its reply.
     fn exchange(&self, state: &mut State, client: usize, owner: usize) {
         let node = NodeId(owner as u64);
         let ballot = state.clients[client].ballot;
@@ -394,7 +398,7 @@ impl Model {
                 }
             }
             Phase::Accept => {
-                // Then this is a second attempt, and nobody heard of the first.
+                // If the replica has already accepted, this is a retry whose first reply was lost.
                 let taken = state
                     .kept
                     .get(&ballot)
@@ -419,7 +423,7 @@ impl Model {
         }
     }
 
-    /// What an owner does with what was proposed. Says whether it has accepted it.
+    /// Delivers a proposal to a replica. Returns whether the replica accepted it.
     fn ask(&self, state: &mut State, owner: usize, ballot: Ballot) -> bool {
         let Some(kept) = state.kept.get_mut(&ballot) else {
             return false;
@@ -462,7 +466,7 @@ impl Model {
         }
     }
 
-    /// What is outstanding may still have effects.
+    /// Abandons a round. Its outstanding messages may still take effect.
     fn leave(&self, state: &mut State, client: usize) {
         let at = &mut state.clients[client];
         let carries = state
@@ -471,7 +475,7 @@ impl Model {
             .is_some_and(|k| k.proposal.carries);
         let all_refused = at.accepted == 0 && at.answered == (1 << OWNERS) - 1;
         at.exposed |= at.phase == Phase::Accept && carries && !all_refused;
-        // A copy of a message may still come: what was refused once is refused for ever.
+        // A duplicate may still arrive, but a ballot that was refused once is always refused.
         if !at.exposed && !matches!(self.clients[client][at.act], Act::Resolve(_)) {
             at.since = None;
         }
@@ -492,7 +496,7 @@ impl Model {
         self.end(state, client, &proposal.register);
     }
 
-    /// A write has ended without a result: it is not applied if nobody can have accepted it.
+    /// Ends a write without a result. It is not applied if no replica can have accepted it.
     fn give_up(&self, state: &mut State, client: usize, number: u8) {
         self.leave(state, client);
         if !state.clients[client].exposed {
@@ -502,7 +506,7 @@ impl Model {
         state.judge_denied();
     }
 
-    /// An operation has ended, and seen this register.
+    /// Finishes an operation that has seen this register.
     fn end(&self, state: &mut State, client: usize, register: &Register) {
         let seen = applied(register);
         let at = &mut state.clients[client];
@@ -554,8 +558,8 @@ impl Space for &Model {
 }
 
 impl State {
-    /// This is agreed on from now on. It must follow what was agreed on under a lower ballot, and
-    /// be followed by what was under a higher one.
+    /// Records a chosen value. It must extend the value chosen under a lower ballot, and the value
+    /// chosen under a higher ballot must extend it.
     fn agree(&mut self, ballot: Ballot, register: Arc<Register>) {
         let pair = match &self.agreed {
             Some((before, agreed)) if *before < ballot => Some((agreed, &register)),
@@ -565,7 +569,7 @@ impl State {
         if let Some((earlier, later)) = pair {
             let is_lost = |entry: &Entry| later.log.find(&entry.op) != Some(*entry);
             if let Some(lost) = earlier.log.iter().find(is_lost) {
-                self.broken = Some(format!("{lost:?} was agreed on, and is lost"));
+                self.broken = Some(format!("{lost:?} was chosen, and is lost"));
             }
         }
         if self
@@ -578,16 +582,19 @@ impl State {
         self.judge_denied();
     }
 
-    /// What was said not to be applied is not.
+    /// Checks that no write reported as not applied was applied.
     fn judge_denied(&mut self) {
         if let Some((_, agreed)) = &self.agreed
             && applied(agreed) & self.denied != 0
         {
-            self.broken = Some(format!("applied after all: {:?}", agreed.log));
+            self.broken = Some(format!(
+                "a write reported as not applied is in {:?}",
+                agreed.log
+            ));
         }
     }
 
-    /// Forgets messages that change nothing any more.
+    /// Drops the messages that can no longer have an effect.
     fn tidy(&mut self) {
         let Self {
             owners,
@@ -620,7 +627,7 @@ impl State {
         steps
     }
 
-    /// What tells it from others, whichever owner is which.
+    /// A hash that identifies the state up to a permutation of the replicas.
     fn key(&self) -> u128 {
         const ORDERS: [[usize; OWNERS]; 6] = [
             [0, 1, 2],
@@ -672,7 +679,7 @@ impl State {
             );
             words.push(highest.map_or(0, |shown| u64::from(shown.head.seal)));
         }
-        for (ballot, Kept { proposal, taken }) in &self.kept {
+        for (ballot, InFlight { proposal, taken }) in &self.kept {
             words.push(short(ballot));
             words.push(u64::from(proposal.register.head.seal) << 8 | mask(*taken));
         }
@@ -686,7 +693,7 @@ impl State {
     }
 }
 
-/// An owner has forgotten what it promised since it accepted something. `None`: it had not.
+/// A replica forgets the promises since its last accept. Returns `None` if it has none.
 fn crash(state: &State, owner: usize) -> Option<State> {
     let before = &state.owners[owner];
     let accepted = before.accepted().cloned();
@@ -710,7 +717,7 @@ fn op(number: u8) -> OpId {
     }
 }
 
-/// The operations that a register says were applied.
+/// The operations that a register's log records as applied.
 fn applied(register: &Register) -> u8 {
     let entries = register.log.iter().filter(|e| e.fate == Fate::Applied);
     entries
@@ -718,7 +725,7 @@ fn applied(register: &Register) -> u8 {
         .fold(0, |a, b: u8| a | b)
 }
 
-fn promise(owner: &Owner) -> Promise {
+fn promise(owner: &ReplicaState) -> Promise {
     Promise {
         promised: owner.promised(),
         accepted: owner.accepted().map(|accepted| Shown {
@@ -731,8 +738,8 @@ fn promise(owner: &Owner) -> Promise {
     }
 }
 
-/// Rounds need none.
-fn no_view() -> View {
+/// An empty view, since rounds do not need one.
+fn empty_view() -> View {
     View {
         cluster: Default::default(),
         name: String::new(),

@@ -1,4 +1,4 @@
-//! What must be true at every moment.
+//! The invariants that hold in every state.
 
 use super::records::{Id, NOTHING};
 use super::state::{CRASHER, OWNERS, State};
@@ -25,7 +25,7 @@ impl Search<'_> {
         let shown = self.records.shown(all);
         let [puts, done, reached, acked] = self.ops(state);
         let replaced = seen_by(state, done);
-        // What is lost in a crash may have been the value, or what replaced it.
+        // A crash may have lost either the value or the write that replaced it.
         let [needed, gone] = match state.crashed {
             true => [acked, seen_by(state, acked)],
             false => [reached, seen_by(state, reached)],
@@ -47,7 +47,7 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// What depends on nothing but the owners' records. Gives all of them together.
+    /// Checks the invariants that depend only on the replicas' records, and returns their merge.
     fn judge_records(&mut self, state: &State) -> Result<Id, String> {
         let [a, b, c] = [0, 1, 2].map(|at| u128::from(state.records[at]));
         let key = a << 96 | b << 64 | c << 32 | u128::from(state.later);
@@ -63,7 +63,7 @@ impl Search<'_> {
         Ok(all)
     }
 
-    /// All owners' records together, whichever comes first.
+    /// Merges the records of all replicas, and checks that the order does not matter.
     fn merge_all(&mut self, state: &State) -> Result<Id, String> {
         let mut merged = ORDERS.map(|order| {
             let [a, b, c] = order.map(|at| state.records[at]);
@@ -73,11 +73,11 @@ impl Search<'_> {
         merged.sort_unstable();
         match merged[0] == merged[5] {
             true => Ok(merged[0]),
-            false => Err("what is merged depends on the order".into()),
+            false => Err("the merged record depends on the merge order".into()),
         }
     }
 
-    /// The puts; the operations that some server has had, and an owner; and the acknowledged ones.
+    /// The operations that are puts, reached any node, reached a replica, and were acknowledged.
     fn ops(&self, state: &State) -> [Ops; 4] {
         let [mut puts, mut done, mut reached, mut acked] = [0; 4];
         for (op, act) in self.scenario.acts.iter().enumerate() {
@@ -90,7 +90,7 @@ impl Search<'_> {
         [puts, done, reached, acked]
     }
 
-    /// Operations that were minted twice, and may be forgotten by now.
+    /// Operations that were assigned two dots and may have been forgotten by now.
     fn may_come_back(&self, state: &State) -> Ops {
         let twice = |op: &usize| {
             let minted = self
@@ -105,7 +105,7 @@ impl Search<'_> {
         }
     }
 
-    /// Owners that push to each other until nothing changes have the same.
+    /// Checks that replicas converge if they push to each other until nothing changes.
     fn judge_exchange(&mut self, state: &State) -> Result<(), String> {
         let mut rests = [NOTHING; 2];
         for (rest, order) in rests.iter_mut().zip([ORDERS[0], ORDERS[5]]) {
@@ -131,14 +131,14 @@ impl Search<'_> {
         let [one, other] = rests;
         match self.agree(one, other) {
             true => Ok(()),
-            false => Err("what owners come to depends on the order".into()),
+            false => Err("the converged record depends on the push order".into()),
         }
     }
 
-    /// Whether owners take these records for the same.
+    /// Whether replicas consider these records equal.
     fn agree(&self, one: Id, other: Id) -> bool {
         match self.broken {
-            // Then floors differ for good, and only values are looked at.
+            // With this fault the floors differ permanently, so only values are compared.
             #[cfg(feature = "faults")]
             Some(super::Broken::BaseIgnored) => {
                 self.records.shown(one) == self.records.shown(other)
@@ -148,7 +148,7 @@ impl Search<'_> {
     }
 }
 
-/// What these operations had seen.
+/// The operations whose values these operations had seen.
 fn seen_by(state: &State, ops: Ops) -> Ops {
     let some = (0..state.ops.len()).filter(|op| ops >> op & 1 == 1);
     some.map(|op| state.ops[op].seen).fold(0, |a, b| a | b)

@@ -1,7 +1,7 @@
-//! Records by number: each different one once, and each thing done to them once.
+//! Interned records, and memoized operations on them.
 //!
-//! A model comes to the same few thousand records in millions of states. With numbers for them a
-//! state is small, and what the project's own code makes of two records is worked out only once.
+//! A search reaches the same few thousand records in millions of states. Interning keeps a state
+//! small, and the product code runs only once for each input.
 
 use crate::mixed::Mixed;
 use annulet_protocol::clock::Stamp;
@@ -11,60 +11,60 @@ use bytes::Bytes;
 use std::collections::HashMap;
 use std::num::NonZeroU8;
 
-/// Number of a record.
+/// The index of an interned record.
 pub(super) type Id = u32;
-/// Number of a dot.
+/// The index of an interned dot.
 pub(super) type DotId = NonZeroU8;
-/// What a key without anything has.
+/// The empty record.
 pub(super) const NOTHING: Id = 0;
 
-/// When most things happen.
+/// The time of most steps.
 const EARLY_MS: u64 = 0;
-/// The floor that is proved later. What was overwritten before is forgotten under it.
+/// The floor that is proved later. Values overwritten before it are forgotten.
 const FLOOR_MS: u64 = annulet_protocol::siblings::PAST_AGE_MS;
-/// So much later that the floor may be proved.
+/// A time late enough for the floor to be proved.
 const LATER_MS: u64 = FLOOR_MS + annulet_protocol::limits::GRACE_MS;
 
 const BYTES_MAX: usize = 1 << 20;
-/// Operations have numbers below this; where attempts are operations of their own, they are this
+/// Operation numbers are below this. If retries count as new operations, their numbers are this
 /// far apart.
 pub(super) const OPS: u64 = 8;
 
-/// Everything at or below it is known to every owner, once that is proved.
+/// Once the floor is proved, every replica knows all values at or below it.
 pub(super) fn floor() -> Stamp {
     Stamp::at(FLOOR_MS)
 }
 
-/// The time, as all servers see it.
+/// The time on all nodes.
 pub(super) fn now_ms(later: bool) -> u64 {
     if later { LATER_MS } else { EARLY_MS }
 }
 
-/// A put that comes to a server.
+/// A put that a node coordinates.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Mint {
-    /// What the server has.
+    /// The node's record.
     pub(super) record: Id,
-    /// What the writer has seen.
+    /// The writer's context.
     pub(super) context: Id,
     /// The operation.
     pub(super) op: u64,
-    /// It was first sent later.
+    /// It was first sent after the week had passed.
     pub(super) sent_later: bool,
     /// It may have been sent elsewhere.
     pub(super) again: bool,
-    /// The server.
+    /// The coordinating node.
     pub(super) node: u8,
-    /// Its present tenure, or start.
+    /// The node's current tenure or incarnation.
     pub(super) tenure: u8,
-    /// By its clock.
+    /// The timestamp from the node's clock.
     pub(super) stamp: Stamp,
 }
 
-/// See the module.
+/// The table of interned records, with caches of the operations on them.
 pub(super) struct Records {
     list: Vec<Siblings>,
-    /// Operations whose values each shows.
+    /// For each record, the operations whose values it holds.
     shown: Vec<u8>,
     ids: HashMap<Vec<u8>, Id>,
     merges: HashMap<u64, Id, Mixed>,
@@ -73,7 +73,7 @@ pub(super) struct Records {
     raised: HashMap<u64, Id, Mixed>,
     puts: HashMap<Mint, Option<(Id, Option<DotId>)>>,
     dots: Vec<Dot>,
-    /// The law of merging that does not hold.
+    /// The merge law that was violated.
     pub(super) broken_law: Option<String>,
 }
 
@@ -99,7 +99,7 @@ impl Records {
         &self.list[id as usize]
     }
 
-    /// The operations whose values it shows, as bits.
+    /// The operations whose values the record holds, as bits.
     pub(super) fn shown(&self, id: Id) -> u8 {
         self.shown[id as usize]
     }
@@ -117,7 +117,7 @@ impl Records {
         id
     }
 
-    /// Both together. The laws of merging are tried on the way.
+    /// Merges two records, and checks the merge laws.
     pub(super) fn merge(&mut self, one: Id, other: Id) -> Id {
         let pair = u64::from(one) << 32 | u64::from(other);
         if let Some(met) = self.merges.get(&pair) {
@@ -138,7 +138,7 @@ impl Records {
         met
     }
 
-    /// It without what servers forget by then.
+    /// The record without the history that nodes have forgotten by `now_ms`.
     pub(super) fn forget(&mut self, id: Id, now_ms: u64) -> Id {
         let key = u64::from(id) << 32 ^ now_ms;
         if let Some(rest) = self.forgotten.get(&key) {
@@ -161,7 +161,7 @@ impl Records {
         context
     }
 
-    /// It with the floor as its base.
+    /// The record with the floor as its base.
     pub(super) fn raise(&mut self, id: Id) -> Id {
         if let Some(raised) = self.raised.get(&u64::from(id)) {
             return *raised;
@@ -173,7 +173,7 @@ impl Records {
         raised
     }
 
-    /// What the server has then, and the dot if it minted one; `None` if it refused.
+    /// Returns the node's new record and the dot that it assigned, if any; `None` if it refused.
     pub(super) fn put(&mut self, mint: Mint) -> Option<(Id, Option<DotId>)> {
         if let Some(done) = self.puts.get(&mint) {
             return *done;
@@ -207,7 +207,7 @@ impl Records {
             self.dots.push(dot);
             self.dots.len() - 1
         });
-        let number = u8::try_from(index + 1).expect("few dots");
-        DotId::new(number).expect("counted from one")
+        let number = u8::try_from(index + 1).expect("fewer than 256 dots");
+        DotId::new(number).expect("dot indexes start at 1")
     }
 }

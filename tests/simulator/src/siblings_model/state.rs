@@ -1,27 +1,27 @@
-//! What there is at one moment.
+//! The state of the model.
 
 use super::records::{DotId, Id, NOTHING};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// Owners of the key.
+/// The number of replicas of the key.
 pub(super) const OWNERS: usize = 3;
-/// Who keeps a record for owners that could not be reached.
+/// The node that stores a hint for unreachable replicas.
 pub(super) const FALLBACK: usize = OWNERS;
-/// The owner that may crash.
+/// The replica that may crash.
 pub(super) const CRASHER: usize = 0;
-/// Most operations of a scenario.
+/// The maximum number of operations in a scenario.
 pub(super) const OPS_MAX: usize = 4;
-/// Most attempts of all operations together.
+/// The maximum total number of attempts.
 pub(super) const ATTEMPTS_MAX: usize = 6;
 
 /// An operation.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Op {
-    /// Its client knows under what it writes.
+    /// Its client has chosen the context.
     pub(super) begun: bool,
-    /// What it writes under.
+    /// The context of the write.
     pub(super) context: Id,
-    /// The operations whose values it has seen, or that those had seen.
+    /// The operations whose values it has seen, directly or transitively.
     pub(super) seen: u8,
     /// A quorum has acknowledged it.
     pub(super) acked: bool,
@@ -29,57 +29,56 @@ pub(super) struct Op {
     pub(super) sent: u8,
 }
 
-/// One sending of an operation.
+/// One attempt of an operation.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Attempt {
-    /// A server has done it, or its context is on its way to all.
+    /// A node has coordinated it or, for a delete, its context has been sent to all nodes.
     pub(super) made: bool,
-    /// The record that goes to the other owners.
+    /// The record that is sent to the other replicas.
     pub(super) record: Id,
-    /// The servers that have acknowledged it, the fallback only as long as it keeps it, as bits.
+    /// The nodes that have acknowledged it, as bits. The fallback counts while it holds the hint.
     pub(super) holders: u8,
-    /// Who minted it.
+    /// The node that coordinated it.
     pub(super) node: u8,
-    /// The dot that was minted, if one was.
+    /// The dot that was assigned, if any.
     pub(super) dot: Option<DotId>,
-    /// A server has had it, be it the fallback.
+    /// It has reached a node, possibly the fallback.
     pub(super) done: bool,
-    /// An owner has had it.
+    /// It has reached a replica.
     pub(super) reached: bool,
-    /// Its answer waits for the sync of what it rests on, for ever if that is lost.
+    /// Its reply waits for a sync, and is never sent if a crash loses the unsynced data.
     pub(super) waits: bool,
 }
 
-/// See the module.
+/// The records of all nodes and the progress of all operations.
 #[derive(Clone, Copy, Default)]
 pub(super) struct State {
-    /// The owners', and what the fallback keeps.
+    /// The records of the replicas, followed by the fallback node's hint.
     pub(super) records: [Id; OWNERS + 1],
-    /// What of the crashing owner's is synced.
+    /// The synced record of the replica that may crash.
     pub(super) durable: Id,
-    /// A record on its way for long.
+    /// A delayed record.
     pub(super) held: Id,
     pub(super) ops: [Op; OPS_MAX],
     pub(super) attempts: [Attempt; ATTEMPTS_MAX],
-    /// What tells the actor that the fallback is now from those that it was, when it minted what
-    /// it has handed over since.
+    /// Distinguishes the fallback node's current actor from the earlier ones, whose hints it has
+    /// delivered.
     pub(super) tenure: u8,
     pub(super) crashed: bool,
-    /// The owner that crashed has not compared yet.
+    /// The replica that crashed has not merged the others' data yet.
     pub(super) recovering: bool,
-    /// It is so much later that the floor may be proved.
+    /// Enough time has passed for the floor to be proved.
     pub(super) later: bool,
-    /// Owners that take nothing at or below the floor from outside any more, as bits.
+    /// Replicas that accept no more values at or below the floor from non-replicas, as bits.
     pub(super) closed: u8,
-    /// Owners that have all that the others have at or below the floor.
+    /// Replicas that have all of the others' values at or below the floor.
     pub(super) gathered: u8,
-    /// Owners whose floor is raised.
+    /// Replicas that have raised their floor.
     pub(super) raised: u8,
 }
 
 impl State {
-    /// Nobody has written to this server, and it has taken part in nothing: it can't be told from
-    /// another one of which that is true.
+    /// Whether a node holds no data and has taken part in no step. Such nodes are interchangeable.
     pub(super) fn is_untouched(&self, node: usize) -> bool {
         let took = |attempt: &Attempt| attempt.holders >> node & 1 == 1;
         let marks = self.closed | self.gathered | self.raised;
@@ -93,19 +92,19 @@ impl State {
         self.minted(node) > 0
     }
 
-    /// How many dots this server has minted.
+    /// How many dots this node has assigned.
     pub(super) fn minted(&self, node: usize) -> u64 {
         let by = |attempt: &&Attempt| attempt.dot.is_some() && usize::from(attempt.node) == node;
         self.attempts.iter().filter(by).count() as u64
     }
 
-    /// Whether this attempt is acknowledged by a majority of the owners.
+    /// Whether a majority of the replicas has acknowledged this attempt.
     pub(super) fn is_acknowledged(&self, attempt: usize) -> bool {
         let Attempt { made, holders, .. } = self.attempts[attempt];
         made && (holders & 0b111).count_ones() >= 2
     }
 
-    /// What tells it from others.
+    /// A hash that identifies the state.
     pub(super) fn key(&self) -> u128 {
         let mut words = [0u32; 6 + 2 * OPS_MAX + 2 * ATTEMPTS_MAX + 2];
         let mut at = 0;

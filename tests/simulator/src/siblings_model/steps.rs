@@ -1,4 +1,4 @@
-//! What may happen next, and what it comes to.
+//! The possible steps and their effects.
 
 use super::records::{Id, Mint, NOTHING, OPS, floor, now_ms};
 use super::state::{ATTEMPTS_MAX, CRASHER, FALLBACK, OWNERS, State};
@@ -7,45 +7,45 @@ use annulet_protocol::clock::Stamp;
 
 const PAIRS: [(usize, usize); 6] = [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)];
 
-/// Something happens. Operations, attempts and servers by number.
+/// A state transition. Operations, attempts and nodes are given by index.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Step {
-    /// A client reads these servers, and is going to write under what they show.
+    /// A client reads these nodes to get the context for its write.
     Read { op: u8, servers: u8 },
-    /// A client writes under what came with an acknowledgement.
+    /// A client takes its context from an acknowledgement.
     FromAck { op: u8, attempt: u8 },
-    /// A put comes to a server.
+    /// A node coordinates a put.
     Mint { attempt: u8, at: u8 },
     /// A client sends a delete.
     Delete { attempt: u8 },
-    /// What goes to the other servers comes to one.
+    /// The record of an attempt reaches a node.
     Relay { attempt: u8, to: u8 },
-    /// One server's record is merged by an owner.
+    /// A replica merges another node's record.
     Push { from: u8, to: u8 },
-    /// An owner's record is read, and goes somewhere.
+    /// A replica's record is sent and delayed.
     Hold { from: u8 },
-    /// What was held comes.
+    /// The delayed record arrives.
     Late { to: u8 },
-    /// The fallback has delivered what it keeps.
+    /// The fallback node drops the hint that it has delivered.
     Drop,
-    /// What an owner has is synced.
+    /// The replica that may crash syncs its record.
     Sync,
-    /// It loses what is not.
+    /// That replica crashes and loses its unsynced data.
     Crash,
-    /// It compares with both others.
+    /// The crashed replica merges the records of both others.
     Compare,
-    /// A week goes by.
+    /// A week passes.
     Wait,
-    /// An owner takes nothing at or below the floor from outside any more.
+    /// A replica stops accepting values at or below the floor from non-replicas.
     Close { at: u8 },
-    /// It merges what the others have.
+    /// A replica merges the records of the others.
     Gather { at: u8 },
-    /// It raises its floor.
+    /// A replica raises its floor.
     Raise { at: u8 },
 }
 
 impl Search<'_> {
-    /// Calls with all that may happen next, and perhaps changes nothing.
+    /// Lists the possible next steps, including some that may change nothing.
     pub(super) fn steps(&self, state: &State, next: &mut Vec<Step>) {
         next.clear();
         for (op, act) in (0..).zip(&self.scenario.acts) {
@@ -118,9 +118,9 @@ impl Search<'_> {
         }
     }
 
-    /// Owners that something may come to; of those that can't be told apart only one.
+    /// The replicas that a message may reach, with only one of those that are interchangeable.
     fn targets<'a>(&self, state: &'a State) -> impl Iterator<Item = usize> + use<'a> {
-        // The one that may crash is not like the others.
+        // The replica that may crash is not interchangeable with the others.
         let first = usize::from(self.scenario.crash.is_some());
         let untouched = (first..OWNERS).filter(|at| state.is_untouched(*at));
         let spare = untouched.skip(1).map(|at| 1u8 << at).sum::<u8>();
@@ -189,7 +189,7 @@ impl Search<'_> {
         }
     }
 
-    /// What a step comes to; `None` if it can't be taken.
+    /// The state after a step, or `None` if the step is not possible.
     pub(super) fn apply(&mut self, before: &State, step: Step) -> Option<State> {
         let mut state = *before;
         match step {
@@ -224,7 +224,7 @@ impl Search<'_> {
             }
             Step::Wait => {
                 state.later = true;
-                // What is kept for half of the grace is set aside, for people to look at.
+                // A hint that is older than half of the grace period is quarantined.
                 if self.broken != Some(Broken::AsideMerged) {
                     self.begin_anew(&mut state);
                 }
@@ -247,7 +247,7 @@ impl Search<'_> {
             record = self.records.merge(record, state.records[at]);
         }
         let shown = self.records.shown(record);
-        // Nothing seen, nothing to delete.
+        // A delete needs a value to remove.
         if self.scenario.acts[op].kind == Kind::Delete && shown == 0 {
             return None;
         }
@@ -256,7 +256,7 @@ impl Search<'_> {
         Some(())
     }
 
-    /// A put's answer is a context only if its value stands alone.
+    /// A put's reply is a valid context only if its value has no siblings.
     fn chain(&mut self, state: &mut State, op: usize, attempt: usize) -> Option<()> {
         let of = self.op_of(attempt);
         let record = state.attempts[attempt].record;
@@ -298,7 +298,7 @@ impl Search<'_> {
             stamp: Stamp(from + 1 + state.minted(at)),
         };
         if early {
-            // By a clock that is behind, in a record that does not have the floor as its base.
+            // Model a slow clock, and a record that does not have the floor as its base.
             (mint.record, mint.tenure, mint.sent_later) = (NOTHING, u8::MAX, false);
         }
         let (mut record, dot) = self.records.put(mint)?;
@@ -325,7 +325,7 @@ impl Search<'_> {
         Some(())
     }
 
-    /// A server's record is this now.
+    /// Stores a node's new record.
     fn keep(&mut self, state: &mut State, at: usize, record: Id) {
         let record = match self.broken {
             Some(Broken::PastForgotten) => self.records.forget(record, u64::MAX),
@@ -335,7 +335,7 @@ impl Search<'_> {
         state.records[at] = record;
     }
 
-    /// A server merges a record.
+    /// Merges a record into a node's record.
     pub(super) fn take(&mut self, state: &mut State, at: usize, record: Id) {
         #[cfg(feature = "faults")]
         let record = match self.broken {
@@ -365,14 +365,14 @@ impl Search<'_> {
         at.holders |= 1 << to;
         at.done = true;
         at.reached |= to != FALLBACK;
-        // It is acknowledged once it is synced, and all before it.
+        // The acknowledgement follows a sync, which also covers all earlier writes.
         if to == CRASHER && self.scenario.crash == Some(Durability::Group) {
             sync(state);
         }
         Some(())
     }
 
-    /// What an attempt brings first hand, and whether its own value is at or below the floor.
+    /// The record of an attempt, and whether the attempt's own value is at or below the floor.
     fn attempted(&self, state: &State, attempt: usize) -> Attempted {
         let record = state.attempts[attempt].record;
         let op = self.op_of(attempt) as u64;
@@ -399,7 +399,7 @@ impl Search<'_> {
         Some(())
     }
 
-    /// What one owner has taken need not be kept for the others: owners exchange what they have.
+    /// Drops the hint once one replica has it, since replicas exchange their records.
     fn drop_kept(&mut self, state: &mut State) -> Option<()> {
         let kept = state.records[FALLBACK];
         let has = (0..OWNERS).any(|at| {
@@ -410,7 +410,7 @@ impl Search<'_> {
         has.then_some(())
     }
 
-    /// The fallback keeps nothing any more, and is another actor.
+    /// Clears the fallback node's hint and makes the node a new actor.
     fn begin_anew(&self, state: &mut State) {
         state.records[FALLBACK] = NOTHING;
         state.tenure = state.minted(FALLBACK) as u8;
@@ -426,12 +426,12 @@ impl Search<'_> {
         let durable = state.durable;
         for attempt in &mut state.attempts {
             if attempt.waits {
-                // Nobody has heard of it, and nobody will.
+                // The reply was never sent, so no other node will learn of the attempt.
                 (attempt.record, attempt.holders) = (NOTHING, 0);
             }
             let has = self.records.merge(durable, attempt.record) == durable;
             if !has {
-                // Its acknowledgement may not be completed by others any more.
+                // The crashed replica no longer counts toward this attempt's quorum.
                 attempt.holders &= !(1 << CRASHER);
             }
         }
@@ -453,13 +453,13 @@ impl Search<'_> {
         state.raised |= 1 << at;
         let raised = self.records.raise(state.records[at]);
         self.keep(state, at, raised);
-        // What says nothing is not stored, and shown as the floor.
+        // An empty record is not stored, and is returned with the floor as its base.
         let nothing = self.records.get(state.records[at]).is_nothing();
         if nothing && self.broken == Some(Broken::AbsentUnfloored) {
             state.records[at] = NOTHING;
         }
         if at == CRASHER && self.scenario.crash.is_some() && !state.crashed {
-            // The floor is durable, and every record's base.
+            // The floor is durable, and is the base of every record.
             state.durable = self.records.raise(state.durable);
         }
     }
@@ -470,8 +470,8 @@ struct Attempted {
     own: bool,
 }
 
-/// An operation is going to be done under this, by somebody who has seen these values, and all that
-/// those had seen.
+/// Starts an operation with this context. Its client has seen the values in `shown` and,
+/// transitively, the values that their writers had seen.
 fn begin(state: &mut State, op: usize, context: Id, shown: u8) {
     let before = (0..state.ops.len()).filter(|of| shown >> of & 1 == 1);
     let seen = before

@@ -33,16 +33,16 @@ use bytes::Bytes;
 use rand::Rng;
 use std::collections::BTreeMap;
 
-/// Time between two looks at what is to be done.
+/// The interval between two runs of the background tasks.
 const EVERY_US: Micros = 60_000;
-/// How long an answer of a peer is waited for.
-const PATIENCE_US: Micros = 300_000;
-/// How long a damaged record is left alone: longer than any operation takes.
-const DAMAGE_WAIT_MS: u64 = 2_500;
-/// How long a client has to send on what it put.
-const CLIENT_HAS_MS: u64 = 500;
+/// The timeout of a request to a peer.
+const PEER_TIMEOUT_US: Micros = 300_000;
+/// The delay before a corrupt record is repaired. It is longer than any operation.
+const CORRUPTION_WAIT_MS: u64 = 2_500;
+/// How long a client has to replicate its put before background replication starts.
+const SPREAD_AFTER_MS: u64 = 500;
 
-/// See the module. All of it is in memory only.
+/// The state of a node's background tasks. It is held only in memory.
 #[derive(Debug)]
 pub(crate) struct Upkeep {
     pub(crate) courier: Replayer,
@@ -55,17 +55,17 @@ pub(crate) struct Upkeep {
     pub(crate) copier: Streamer,
     pub(crate) emptier: RangeClearer,
     pub(crate) handover: Drain,
-    /// How much was written when no note said that anything was lost: it is looked for such notes
-    /// again only once there is more.
+    /// The store's write position when it last had no notes of lost ranges. The node looks for such
+    /// notes again only after further writes.
     pub(crate) has_lost_nothing: Option<Mark>,
     pub(crate) asked: BTreeMap<u64, Asked>,
     /// When the replies on a thin link arrive. Their requests do not time out earlier.
     arriving_us: BTreeMap<u64, Micros>,
-    /// Storage keys of records that were found damaged.
+    /// The storage keys of the records that were found corrupt.
     pub(crate) damaged: Vec<Bytes>,
 }
 
-/// What a server has asked of others.
+/// A node's outstanding request to its peers.
 #[derive(Debug)]
 pub(crate) enum Asked {
     HintBatch(HintBatch),
@@ -79,7 +79,7 @@ pub(crate) enum Asked {
 }
 
 impl Server {
-    /// A client says that every owner has what was minted here.
+    /// A client confirms that every replica has a write that this node coordinated.
     pub(crate) fn confirm(&mut self, epoch: u64, spread: &Spread) {
         let own = self.replica.incarnation;
         self.upkeep.confirmed.note(&self.view, own, epoch, spread);
@@ -108,9 +108,9 @@ impl Upkeep {
             remover: BucketRemover::default(),
             restorer: CorruptionRepair::new(match fault.is(RepairFault::RestoredAtOnce) {
                 true => 0,
-                false => DAMAGE_WAIT_MS,
+                false => CORRUPTION_WAIT_MS,
             }),
-            spreader: SiblingRepair::new(CLIENT_HAS_MS),
+            spreader: SiblingRepair::new(SPREAD_AFTER_MS),
             confirmed: Confirmed::default(),
             asked: BTreeMap::new(),
             arriving_us: BTreeMap::new(),
@@ -120,7 +120,7 @@ impl Upkeep {
 }
 
 impl World {
-    /// A server that has just started looks after things from now on.
+    /// Starts the background tasks of a node that has just started.
     pub(crate) fn begin_upkeep(&mut self, server: usize) {
         let kept_ms = self.scenario.expired_kept_ms;
         self.servers[server].upkeep = Upkeep::new(kept_ms, self.options.fault);
@@ -131,7 +131,7 @@ impl World {
         let life = self.servers[server].life;
         let delay_us = self.rng.random_range(0..EVERY_US);
         self.schedule(delay_us, Event::Upkeep { server, life });
-        // It greets the others, which then know that it is back.
+        // Its heartbeats tell the other nodes that it is back.
         let node = self.servers[server].replica.node;
         for other in &mut self.servers {
             other.upkeep.courier.handle_sign_of_life(node);
@@ -166,7 +166,7 @@ impl World {
         self.finish_chain(server);
     }
 
-    /// Compares what was minted here with what the other owners have.
+    /// Background replication: compares the writes coordinated here with the other replicas.
     fn spread(&mut self, server: usize) {
         let now_ms = self.server_ms(server);
         let at = &mut self.servers[server];
@@ -185,7 +185,7 @@ impl World {
         if by_clients {
             self.coverage.hit("upkeep", "confirmed");
         }
-        let (round, tasks) = round.expect("notes are never damaged here");
+        let (round, tasks) = round.expect("notes are never corrupted here");
         self.note_tasks(server, tasks);
         self.begin_round(server, round);
     }
@@ -217,12 +217,12 @@ impl World {
     fn deliver(&mut self, server: usize) {
         let now_ms = self.server_ms(server);
         let at = &mut self.servers[server];
-        let tally = Tally::of(&at.store).expect("notes are never damaged here");
+        let tally = Tally::of(&at.store).expect("notes are never corrupted here");
         for owner in at.upkeep.courier.due(&tally, now_ms) {
             let at = &mut self.servers[server];
             let (courier, own) = (&mut at.upkeep.courier, at.replica.node);
             let parcel = courier.parcel(&at.store, &at.view, own, owner);
-            let parcel = parcel.expect("hints are never damaged here");
+            let parcel = parcel.expect("hints are never corrupted here");
             let items = parcel.items.iter();
             let operations: Vec<_> = items.map(|item| item.operation.clone()).collect();
             let number = self.next_number();
@@ -283,7 +283,7 @@ impl World {
         to: NodeId,
         operations: Vec<Operation>,
     ) {
-        self.ask_peer_within(PATIENCE_US, (server, number), to, operations);
+        self.ask_peer_within(PEER_TIMEOUT_US, (server, number), to, operations);
     }
 
     pub(crate) fn ask_peer_within(
@@ -322,7 +322,7 @@ impl World {
         self.schedule(patience_us + transfer_us, event);
     }
 
-    /// Sends a server's reply to the request of this number.
+    /// Sends a node's reply to the request with this number.
     pub(crate) fn reply_to_peer(
         &mut self,
         from: usize,
@@ -353,7 +353,7 @@ impl World {
         if self.servers[server].life != life {
             return;
         }
-        let reply = codec::decode_reply(bytes).expect("a server's reply is well-formed");
+        let reply = codec::decode_reply(bytes).expect("a node's reply is well-formed");
         let Some(asked) = self.servers[server].upkeep.asked.get_mut(&number) else {
             return;
         };
@@ -386,7 +386,7 @@ impl World {
         }
     }
 
-    /// What a server has asked is not waited for any longer.
+    /// A node stops waiting for the replies to a request.
     pub(crate) fn peer_over(&mut self, server: usize, life: u32, number: u64) {
         let now_ms = self.server_ms(server);
         let at = &mut self.servers[server];
@@ -425,7 +425,7 @@ impl World {
                 let restorer = &mut at.upkeep.restorer;
                 if let Some(task) = restorer.handle_answers(&view, own, &inquiry, answers) {
                     self.note_task(&task);
-                    // What only the damaged copy held is gone.
+                    // Data that only the corrupt copy held is gone.
                     self.oracle.moved();
                     self.note(server, &[Mutation::Task(task)]);
                 }
@@ -472,28 +472,28 @@ impl World {
         self.coverage.hit("upkeep", name);
     }
 
-    /// The number of undelivered hints on all servers.
+    /// The number of undelivered hints on all nodes.
     pub(crate) fn waiting_hints(&self) -> u64 {
-        let tally = |at: &Server| Tally::of(&at.store).expect("notes are never damaged here");
+        let tally = |at: &Server| Tally::of(&at.store).expect("notes are never corrupted here");
         let tallies = self.servers.iter().map(tally);
         tallies.flat_map(|tally| tally.waiting.into_values()).sum()
     }
 
-    /// In the end nothing waits for a server that is there.
+    /// Checks at the end that no hint is waiting for a node that is up.
     pub(crate) fn check_hints(&mut self) {
-        // A record that is damaged and that too few others have is not written over.
+        // A corrupt record is not overwritten if too few other replicas have it.
         let takes_nothing = |at: &&Server| at.state == State::Perished || self.any_damaged(at);
         let perished = self.servers.iter().filter(takes_nothing);
         let perished: Vec<_> = perished.map(|at| at.replica.node).collect();
         let view = &self.operator.view;
         for (server, at) in self.servers.iter().enumerate() {
-            let tally = Tally::of(&at.store).expect("notes are never damaged here");
+            let tally = Tally::of(&at.store).expect("notes are never corrupted here");
             let here = |owner: &&NodeId| !perished.contains(owner);
             for owner in tally.waiting.keys().filter(here) {
                 let waiting = waiting_for(&at.store, *owner, b"", usize::MAX);
-                let waiting = waiting.expect("notes are never damaged here");
-                // A bucket that was the last one may be taken for one that is to come. What was
-                // damaged for long may have come back just now.
+                let waiting = waiting.expect("notes are never corrupted here");
+                // A deleted bucket with the highest number may be mistaken for a future one. A
+                // record that was corrupt for a long time may have been restored only just now.
                 let given_up = &self.given_up;
                 let known = waiting.iter().find(|waiting| {
                     let parsed = parse_storage_key(&waiting.key);
@@ -503,8 +503,9 @@ impl World {
                     })
                 });
                 if let Some(waits) = known.filter(|_| at.state != State::Perished) {
-                    let why =
-                        format!("s{server} still keeps {waits:?} for {owner}, which is there");
+                    let why = format!(
+                        "s{server} still holds the hint {waits:?} for {owner}, which is up"
+                    );
                     return self.oracle.fail("hints", why);
                 }
             }

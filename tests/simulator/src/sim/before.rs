@@ -1,5 +1,5 @@
-//! What a key may have behind it when a run begins: what takes a week to come about, or messages
-//! that cross in a way that thousands of runs do not bring.
+//! The history that a key may have when a run begins: states that take a week to arise, and message
+//! races that thousands of runs do not produce.
 
 use super::finale::READ_TIMEOUT_MS;
 use super::histories::{Asked, What};
@@ -33,20 +33,20 @@ use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeSet;
 
-/// Longer than any server's clock is off.
+/// More than any node's clock skew.
 const HOUR_MS: u64 = 3_600_000;
 
-/// See the module.
+/// The histories that a seed draws.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Past {
-    /// When a proposal comes to its owners whose client is gone, if there is one.
+    /// When the proposal of a crashed client reaches the replicas, if there is one.
     late_proposal_us: Option<Micros>,
     /// Whether a key has a value from before its base rose.
     raised_base: bool,
 }
 
 impl Past {
-    /// Mostly there is none.
+    /// Draws the histories. Most seeds have none.
     pub(crate) fn draw(rng: &mut ChaCha8Rng) -> Self {
         let late = rng.random_bool(0.05);
         Self {
@@ -57,7 +57,7 @@ impl Past {
 }
 
 impl World {
-    /// Brings about what keys have behind them.
+    /// Sets up the drawn histories.
     pub(crate) fn begin_before(&mut self) {
         let past = self.scenario.past;
         if let Some(late_us) = past.late_proposal_us {
@@ -68,12 +68,12 @@ impl World {
         }
     }
 
-    /// Two clients created a key in the same millisecond, and are gone. One owner has accepted what
-    /// the first proposed, and told another one, which had promised the second client to accept
-    /// nothing below its ballot. What the second proposed is still on its way.
+    /// Two clients created a key in the same millisecond and crashed. One replica has accepted the
+    /// first client's proposal. Another replica has learned it, after promising the second client's
+    /// ballot. The second client's proposal is still in flight.
     ///
-    /// Its ballot is below the one that the first has reserved. Who took the promise for that
-    /// reservation would read a value that nobody has agreed on, and later the other one.
+    /// Its ballot is below the one that the first client reserved. A reader that mistook the
+    /// promise for that reservation would read a value that was never chosen, and later the other.
     fn leave_proposals(&mut self, late_us: Micros) {
         let (owners, place) = self.owners_of_first(STRONG[0]);
         let Ok([first, second, third]) = <[usize; 3]>::try_from(owners) else {
@@ -89,7 +89,7 @@ impl World {
         });
         self.has_taken(first, &[Mutation::Accept(Box::new(accepted))]);
         let learn = learned([&*self.servers[first].store].iter(), &place);
-        let learn = Mutation::Learn(Box::new(learn.expect("it has just accepted that")));
+        let learn = Mutation::Learn(Box::new(learn.expect("the replica has just accepted it")));
         self.has_taken(second, &[promised.clone(), learn]);
         self.has_taken(third, &[promised]);
         self.coverage.hit("before", "late_proposal");
@@ -101,7 +101,7 @@ impl World {
             operations: vec![Operation::Accept(Box::new(late))],
         };
         let read = Errand {
-            bucket: Bucket::clone(view.bucket(STRONG[0]).expect("strong buckets stay")),
+            bucket: Bucket::clone(view.bucket(STRONG[0]).expect("the strong bucket exists")),
             key: 0,
             level: None,
             timeout_ms: READ_TIMEOUT_MS,
@@ -115,7 +115,7 @@ impl World {
         for server in [first, second, third] {
             let event = Event::RequestArrives {
                 server,
-                // A life that no client has: nobody waits for the answer.
+                // No client has this incarnation, so the reply is ignored.
                 from: Return::Client(0, u32::MAX, 0),
                 bytes: bytes.clone(),
             };
@@ -127,8 +127,8 @@ impl World {
         }
     }
 
-    /// What a client proposes that found nothing under the first key and wants to create it. Nobody
-    /// hears of it any more.
+    /// The proposal of a client that found the first key absent and creates it. The client never
+    /// reports a result.
     fn propose(&mut self, client: u8) -> Accept {
         let (op, now_ms) = (self.next_number(), self.true_ms());
         let (bucket, key) = (STRONG[0], key_bytes(0));
@@ -177,9 +177,9 @@ impl World {
         accept
     }
 
-    /// A key has two concurrent values. Every owner had the older one a week later, so their bases
-    /// rose above it: nothing else tells that it is known to whoever overwrites it. The newer one
-    /// keeps its entry in the vector, without which the record would go with its last value.
+    /// A key has two concurrent values. Every replica held the older one a week later, so their
+    /// bases rose above it. Only the base shows that an overwrite has seen that value. The newer
+    /// value keeps its entry in the vector, or the record would disappear with its last value.
     fn leave_raised_base(&mut self) {
         let (owners, place) = self.owners_of_first(SIBLINGS);
         let now_ms = self.true_ms();
@@ -195,7 +195,7 @@ impl World {
         self.coverage.hit("before", "raised_base");
     }
 
-    /// Adds a short value that a start of a server minted then, and that every owner has.
+    /// Adds a short value that every replica holds, coordinated by incarnation `start` at `at_ms`.
     fn mint_before(&mut self, record: &mut Siblings, (start, at_ms): (u8, u64)) {
         let (op, key) = (self.next_number(), (SIBLINGS, 0));
         let start = Incarnation([start; 16]);
@@ -214,24 +214,24 @@ impl World {
         let minted = (actor, Stamp::at(at_ms));
         let most = VALUE_BYTES_MAX as usize;
         let put = record.put(&Siblings::default(), (write.clone(), false), minted, most);
-        put.expect("there is room for two");
+        put.expect("two values fit in the record");
         let needs = Needs::of(Level::All, Side::Write, self.oracle.owners(key), 0);
         let causal = &mut self.oracle.causal;
-        causal.begin(op, key, needs.expect("all are as many as there are"));
+        causal.begin(op, key, needs.expect("level `all` is always possible"));
         causal.put(op, &write, BTreeSet::new());
         causal.written(op);
     }
 
-    /// The servers that own the first key of a bucket, and where that lies.
+    /// The replicas of a bucket's first key, and its storage key.
     pub(crate) fn owners_of_first(&self, bucket: u32) -> (Vec<usize>, Bytes) {
         let (view, key) = (&self.operator.view, key_bytes(0));
         let hash = view.hash(bucket, &key);
-        let owners = ReplicaSet::of(view, view.bucket(bucket).expect("it stays"), hash);
+        let owners = ReplicaSet::of(view, view.bucket(bucket).expect("the bucket exists"), hash);
         let owners = owners.all().map(|node| self.server_of(node)).collect();
         (owners, storage_key(hash, bucket, &key))
     }
 
-    /// A server has taken this by its rules, durably.
+    /// Applies mutations on a node through the replica's rules, durably.
     fn has_taken(&self, server: usize, mutations: &[Mutation]) {
         let now_ms = self.server_ms(server);
         let at = &self.servers[server];

@@ -1,5 +1,5 @@
-//! What a client's shell does with messages: it gathers them into calls, gives up waiting for
-//! some, hands in what comes back, and fetches views.
+//! The I/O layer of a simulated client. It batches messages into calls, times calls out, passes
+//! replies to the operations, and fetches views.
 
 use super::batch::records;
 use super::client::{Call, TOGETHER_MAX};
@@ -21,7 +21,7 @@ use rand::Rng;
 use std::sync::Arc;
 
 impl World {
-    /// Sends what has gathered.
+    /// Sends the queued messages.
     pub(crate) fn client_sends(&mut self, client: usize, life: u32) {
         if self.clients[client].life != life {
             return;
@@ -46,7 +46,7 @@ impl World {
         }
     }
 
-    /// The answer to a message is of no use any more: it is not sent if it has not been yet.
+    /// Cancels a message whose reply is no longer needed. It is dropped if it is still queued.
     pub(crate) fn cancel_message(&mut self, client: usize, op: u64, node: NodeId, named: Attempt) {
         let at = &mut self.clients[client];
         let message = |(of, send): &(u64, Outgoing)| *of == op && send.attempt == named;
@@ -158,7 +158,7 @@ impl World {
         }
     }
 
-    /// A call has no answer. `sent`: it may have arrived.
+    /// A call fails without a reply. `sent`: the request may have arrived.
     pub(crate) fn call_fails(&mut self, client: usize, life: u32, call: u64, sent: bool) {
         let at = &mut self.clients[client];
         let Some(open) = at
@@ -207,7 +207,7 @@ impl World {
         }
         let reply = match bytes {
             Err(bytes) => return self.call_rejected(client, messages, &bytes),
-            Ok(bytes) => codec::decode_reply(&bytes).expect("a server's reply is well-formed"),
+            Ok(bytes) => codec::decode_reply(&bytes).expect("a node's reply is well-formed"),
         };
         if in_time && !matches!(reply.results[..], [Answer::Queued(_)]) {
             if known_read {
@@ -292,7 +292,7 @@ impl World {
         messages: Vec<(u64, NodeId, Attempt)>,
         bytes: &Bytes,
     ) {
-        let failure = codec::decode_failure(bytes).expect("a server's failure is well-formed");
+        let failure = codec::decode_failure(bytes).expect("a node's failure is well-formed");
         self.coverage.hit("failure", failure.kind.as_str());
         for (op, node, attempt) in messages {
             let error = Error::new(ErrorKind::Overloaded, failure.message.clone());
@@ -313,7 +313,7 @@ impl World {
         }
     }
 
-    /// Asks any server for its view.
+    /// Asks a random node for its view.
     pub(crate) fn client_fetches(&mut self, client: usize, life: u32) {
         if self.clients[client].life != life {
             return;
@@ -340,7 +340,7 @@ impl World {
         if self.clients[client].life != life {
             return;
         }
-        let view = codec::decode_view(bytes).expect("a server's view is sound");
+        let view = codec::decode_view(bytes).expect("a node's view is valid");
         let view = Arc::new(view);
         let at = &mut self.clients[client];
         if view.ordinal() < at.wanted_epoch {

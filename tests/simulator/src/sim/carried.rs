@@ -1,5 +1,5 @@
-//! What must be carried over when lists change hands: promises that a majority has given, and what
-//! a server that owns a key no more was the only one to hold.
+//! The data that a rebalance must preserve: promises that a majority has given, and records that
+//! only a former replica held.
 
 use super::corruption::{damaged, held};
 use super::oracle::{KeyId, freshness};
@@ -17,18 +17,18 @@ use annulet_ring::quorum::majority;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-/// See the module.
+/// The promises and records that must reach the next replicas.
 #[derive(Debug, Default)]
 pub(crate) struct Carried {
-    /// What each server had promised of a key when it began to act under the lists of an epoch.
+    /// Each node's promise for a key when it began to serve under the lists of an epoch.
     promises: BTreeMap<(KeyId, u64), BTreeMap<NodeId, Ballot>>,
-    /// What servers held of what they own no more.
+    /// The records that former replicas held when they lost the key.
     owed: Vec<(usize, KeyId, Head)>,
 }
 
 impl Carried {
-    /// A server is gone for good, or given up, with what it held; or a record was damaged, which
-    /// nobody can hand over.
+    /// Stops expecting the records of a node that is permanently lost or abandoned. `None` clears
+    /// all expectations, as after a corruption, since no node can drain a corrupt record.
     pub(crate) fn forgive(&mut self, server: Option<usize>) {
         let gone = |of: usize| server.is_none_or(|server| server == of);
         self.owed.retain(|(of, ..)| !gone(*of));
@@ -36,8 +36,8 @@ impl Carried {
 }
 
 impl World {
-    /// A server begins to act under a view: what it has promised by then was promised under the
-    /// lists before.
+    /// Records a node's promises when it begins to serve under a view. They were given under the
+    /// previous lists.
     pub(crate) fn note_promises(&mut self, server: usize, view: &View) {
         for (bucket, key) in strong_keys(self.scenario.keys) {
             let bytes = key_bytes(key);
@@ -56,8 +56,8 @@ impl World {
         }
     }
 
-    /// Partitions get their next lists: what a majority of the owners had promised, every majority
-    /// of the next ones has promised, too.
+    /// Checks, when partitions switch to their next lists, that every majority of the next replicas
+    /// keeps the promise that a majority of the current replicas had given.
     pub(crate) fn check_promises(&mut self, view: &View, closing: &[u32]) {
         for (bucket, key) in strong_keys(self.scenario.keys) {
             let bytes = key_bytes(key);
@@ -68,7 +68,9 @@ impl World {
             let (true, Some(noted)) = (closing.contains(&partition), noted) else {
                 continue;
             };
-            let of = view.bucket(bucket).expect("strong buckets stay");
+            let of = view
+                .bucket(bucket)
+                .expect("strong buckets are never deleted");
             let owners = ReplicaSet::of(view, of, hash);
             let Some(next) = &owners.next else { continue };
             let nodes = |lists: &Lists| -> Vec<NodeId> {
@@ -105,7 +107,7 @@ impl World {
         }
     }
 
-    /// A server owns something no more: what it holds of it is to come to those who do.
+    /// Records the data that a node must drain to the new replicas of the ranges that it lost.
     pub(crate) fn note_owed(&mut self, server: usize, view: &View, lost: &[OwnershipChange]) {
         if lost.is_empty() {
             return;
@@ -132,7 +134,7 @@ impl World {
         }
     }
 
-    /// In the end those who own a key hold what is owed to them.
+    /// Checks at the end that the replicas of a key hold the records of its former replicas.
     pub(crate) fn check_owed(&mut self, key: KeyId, newest: Option<&Head>) {
         let missing = |head: &Head| {
             newest.is_none_or(|newest| newest.freshness(head) == Ordering::Less)
@@ -144,7 +146,7 @@ impl World {
         let mut owed = owed.filter(|(_, of, _)| *of == key);
         if let Some((server, _, head)) = owed.find(|(.., head)| missing(head)) {
             let why =
-                format!("key {key:?}: s{server} did not hand over {head:?}, there is {newest:?}");
+                format!("key {key:?}: s{server} did not drain {head:?}; the newest is {newest:?}");
             self.oracle.fail("carried", why);
         }
     }

@@ -1,15 +1,16 @@
-//! What must hold of concurrent values, by the causal history of every write.
+//! The oracle for siblings, based on the causal history of every write.
 //!
-//! Every put has a value of its own, by which it is known here. A write has **seen** what its
-//! context was made from: the values that a read showed, the value that a put left alone, and all
-//! that these had seen. A value is **overwritten** once a write was begun that has seen it.
+//! Every put has a unique value, which identifies it here. A write has **seen** the values that its
+//! context was made from: those that a read returned, or that a put left without siblings, and all
+//! that their writes had seen. A value is **overwritten** once a write that has seen it has begun.
 //!
-//! A **fact** says that so many owners know of a put, of a delete, or that a value is gone: an
-//! acknowledged write makes one, and so does a completed read. A read must heed every fact that was
-//! there when it began and whose holders its own quorum must meet: it shows the value, unless that
-//! was overwritten, and it does not show what was. Reads at `one` may be stale as they may in other
-//! buckets (`oracle`). And a put that was overwritten, forgotten and sent again may come back, as
-//! `docs/consistency.md` says.
+//! A **fact** records that a number of replicas know of a put, a delete, or a removed value.
+//! Acknowledged writes and completed reads create facts. A read must respect every fact that
+//! existed when it began and whose holders its quorum must overlap: it returns the value unless
+//! that value was overwritten, and it does not return the overwritten values.
+//!
+//! There are two exceptions. Reads at `one` may be stale, as in other buckets (`oracle`). A put
+//! that was overwritten, forgotten and resent may reappear, as `docs/consistency.md` describes.
 
 use super::levels::{Needs, PerRegion};
 use super::oracle::KeyId;
@@ -22,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Writes by their numbers.
 type Writes = BTreeSet<u64>;
 
-/// See the module.
+/// The causal history of all writes, and the facts about each key.
 #[derive(Debug, Default)]
 pub(crate) struct Causal {
     keys: BTreeMap<KeyId, Key>,
@@ -36,14 +37,14 @@ pub(crate) struct Causal {
     seen: BTreeMap<u64, Writes>,
     overwritten: Writes,
     stored: Writes,
-    /// Puts that came to servers more than once.
+    /// Puts that nodes coordinated more than once.
     repeated: Writes,
     not_applied: Writes,
-    /// Puts that the network doubled: they may be refused once and applied once.
+    /// Puts that the network duplicated. They may be refused once and applied once.
     doubled: Writes,
     losses: u64,
     moves: u64,
-    /// Somebody is so far behind that it may take what others own by now.
+    /// A node is so far behind that it may accept writes for keys that have moved.
     pub(crate) lags: bool,
 }
 
@@ -54,18 +55,18 @@ struct Key {
     facts: BTreeSet<Fact>,
 }
 
-/// So many owners know this of a write.
+/// The knowledge that a number of replicas have of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Fact {
     needs: Needs,
     what: What,
-    /// The epoch that set the lists by which that went.
+    /// The epoch that set the preference lists which the operation used.
     since: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum What {
-    /// A put or a delete, and so all that it has seen.
+    /// A put or a delete, which implies all that it has seen.
     Write(u64),
     /// A value that was overwritten.
     Gone(u64),
@@ -85,27 +86,27 @@ struct Pending {
     losses: u64,
     moves: u64,
     lags: bool,
-    /// The epoch that set the lists by which it goes, once that is known.
+    /// The epoch that set the preference lists which it uses, once that is known.
     since: u64,
 }
 
-/// What a read shows.
+/// The result of a read.
 #[derive(Debug)]
 pub(crate) struct Shown<'a> {
-    /// Every value in the record, be it over or not.
+    /// Every value in the record, including expired ones.
     pub(crate) all: Vec<Bytes>,
-    /// Those that the application is given.
+    /// The values that the application receives.
     pub(crate) live: Vec<&'a Bytes>,
     /// The true time, in milliseconds since the Unix epoch.
     pub(crate) at_ms: u64,
-    /// Furthest that the client's clock may be off, in milliseconds.
+    /// The maximum skew of the client's clock, in milliseconds.
     pub(crate) margin_ms: u64,
-    /// The owners that answered remember as many overwritten puts as they can, and may have
+    /// The replicas that replied remember as many overwritten puts as they can, and may have
     /// forgotten others.
     pub(crate) forgets: bool,
 }
 
-/// What is wrong: the oracle's name, and what was seen.
+/// The result of a check. An error holds the oracle's name and a description.
 pub(crate) type Wrong = Result<(), (&'static str, String)>;
 
 impl Causal {
@@ -131,14 +132,14 @@ impl Causal {
         self.pending.insert(op, pending);
     }
 
-    /// An operation ends that went by the lists which this epoch has set.
+    /// Records the epoch that set the preference lists which a finishing operation used.
     pub(crate) fn went_by(&mut self, op: u64, since: u64) {
         if let Some(pending) = self.pending.get_mut(&op) {
             pending.since = since;
         }
     }
 
-    /// A put is made by somebody who has seen this.
+    /// Records a put whose client has seen these writes.
     pub(crate) fn put(&mut self, op: u64, write: &Write, seen: Writes) {
         let put = Put {
             number: op,
@@ -150,7 +151,7 @@ impl Causal {
         self.writes(op, seen);
     }
 
-    /// A write that has seen this is sent.
+    /// Records that a write which has seen these writes is sent.
     pub(crate) fn writes(&mut self, op: u64, seen: Writes) {
         self.overwritten.extend(&seen);
         self.seen.insert(op, seen);
@@ -161,7 +162,7 @@ impl Causal {
         self.seen.contains_key(&op)
     }
 
-    /// A delete is sent, of what its own read has shown.
+    /// Records a delete of the values that its own read returned.
     pub(crate) fn deletes(&mut self, op: u64, merge: &Merge) {
         let context = Siblings::unseal(merge.bucket, &merge.key, &merge.record);
         let context = context.unwrap_or_default();
@@ -172,7 +173,7 @@ impl Causal {
         self.writes(op, seen);
     }
 
-    /// The value of a write, also if it was left out.
+    /// The value of a write, even if the message omitted it.
     pub(crate) fn value(&self, write: &Write) -> Bytes {
         let number = self.by_op.get(&write.op);
         let mut puts = self.puts.iter();
@@ -189,15 +190,16 @@ impl Causal {
         puts.map(|put| put.number).collect()
     }
 
-    /// Whether a value may be gone: overwritten by somebody, or over by then.
+    /// Whether a value may be gone, because it was overwritten or has expired by `at_ms`.
     pub(crate) fn may_be_gone(&self, write: u64, at_ms: u64) -> bool {
         let put = self.numbered.get(&write);
         let over = put.is_some_and(|put| put.expires_at_ms.is_some_and(|end| end <= at_ms));
         over || self.overwritten.contains(&write)
     }
 
-    /// Of the puts that a read shows, those that are not back: overwritten, forgotten by the owners
-    /// that answered, and sent again. If any of these remembered one, it would not be shown.
+    /// The puts that a read returned, without those that may have reappeared: overwritten,
+    /// forgotten by the replicas that replied, and resent. A replica that remembered such a put
+    /// would have hidden it.
     pub(crate) fn without_returned(&self, puts: &Writes, forgets: bool) -> Writes {
         let returned =
             |put: u64| forgets && self.overwritten.contains(&put) && self.repeated.contains(&put);
@@ -205,7 +207,7 @@ impl Causal {
         puts.filter(|put| !returned(*put)).collect()
     }
 
-    /// All that a reader of these values has seen.
+    /// The writes that a reader of these values has seen.
     pub(crate) fn seen_by(&self, values: &[Bytes]) -> Writes {
         let puts = values.iter().filter_map(|value| self.puts.get(value));
         let each = puts.flat_map(|put| {
@@ -215,12 +217,12 @@ impl Causal {
         each.collect()
     }
 
-    /// All that the writer of this had seen before.
+    /// The writes that this operation's client had seen before it.
     pub(crate) fn seen_before(&self, op: u64) -> Writes {
         self.seen.get(&op).cloned().unwrap_or_default()
     }
 
-    /// All that the writer of this put has seen once it is done.
+    /// The writes that this put's client has seen once the put is done.
     pub(crate) fn seen_after(&self, op: u64) -> Writes {
         let before = self.seen.get(&op);
         before.into_iter().flatten().copied().chain([op]).collect()
@@ -234,13 +236,13 @@ impl Causal {
         }
     }
 
-    /// The network doubled a put of this value.
+    /// The network duplicated a put of this value.
     pub(crate) fn doubled(&mut self, value: &Bytes) {
         let put = self.puts.get(value).map(|put| put.number);
         self.doubled.extend(put);
     }
 
-    /// A server minted this value.
+    /// A node assigned a dot to this value.
     pub(crate) fn stored(&mut self, value: &Bytes) -> Wrong {
         let Some(put) = self.puts.get(value).copied() else {
             return Ok(());
@@ -251,7 +253,7 @@ impl Causal {
         self.check_applied(put.number)
     }
 
-    /// A write failed, and was said not to be applied.
+    /// A write failed and was reported as not applied.
     pub(crate) fn not_applied(&mut self, op: u64) -> Wrong {
         self.pending.remove(&op);
         self.not_applied.insert(op);
@@ -263,24 +265,24 @@ impl Causal {
 
     fn check_applied(&self, op: u64) -> Wrong {
         if self.not_applied.contains(&op) && !self.doubled.contains(&op) {
-            let why = format!("put {op} was said not to be applied, and a server minted it");
+            let why = format!("put {op} was reported as not applied, but a node stored it");
             return Err(("not-applied", why));
         }
         Ok(())
     }
 
-    /// An operation failed, or its client is gone: nothing is known of it.
+    /// An operation failed or its client crashed, so its outcome is unknown.
     pub(crate) fn forget(&mut self, op: u64) {
         self.pending.remove(&op);
     }
 
-    /// A server has merged these values away. One whose clock is behind merges away what is over
-    /// for others, so the latest of all clocks counts.
+    /// Checks the values that a node removed in a merge. A node with a slow clock removes values
+    /// that have expired on other nodes, so `now_ms` is the latest of all clocks.
     pub(crate) fn dropped(&self, values: &BTreeSet<Bytes>, now_ms: u64) -> Wrong {
         for put in values.iter().filter_map(|value| self.puts.get(value)) {
             let over = put.expires_at_ms.is_some_and(|end| end <= now_ms);
             if !over && !self.overwritten.contains(&put.number) {
-                let why = format!("put {} is gone, and nobody has overwritten it", put.number);
+                let why = format!("put {} is gone, but was never overwritten", put.number);
                 return Err(("dropped", why));
             }
         }
@@ -326,37 +328,37 @@ impl Causal {
         let returned = |why: &str, gone: u64| {
             let ends = of(gone).and_then(|put| put.expires_at_ms);
             let why = format!(
-                "read {op} at {} shows {gone} again, which ends at {ends:?}: {why} at {:?}",
+                "read {op} at {} resurrects {gone}, which expires at {ends:?}: {why} at {:?}",
                 shown.at_ms, fact.needs
             );
             Err(("resurrected", why))
         };
         match fact.what {
             What::Gone(write) if numbers.contains(&write) => {
-                // What is over by somebody's clock leaves no trace, so a late duplicate may mint it
-                // again: that no reader is given it too late has been checked.
+                // A value that has expired by some clock leaves no trace, so a late duplicate may
+                // store it again. `check_values` checks that no reader receives it too late.
                 let ends = of(write).and_then(|put| put.expires_at_ms);
                 match ends.is_some_and(|end| end <= shown.at_ms + shown.margin_ms) {
                     true => Ok(()),
-                    false => returned("it was found gone", write),
+                    false => returned("an earlier read found it gone", write),
                 }
             }
             What::Gone(_) => Ok(()),
             What::Write(write) => {
-                // A read shows few values, and a write may have seen many.
+                // A read returns few values, and a write may have seen many.
                 let before = self.seen.get(&write);
                 let has_seen = |put: &&u64| before.is_some_and(|before| before.contains(*put));
                 if let Some(again) = numbers.iter().find(has_seen) {
                     return returned(&format!("write {write} has seen it"), *again);
                 }
-                // A delete shows nothing.
+                // A delete has no value to return.
                 let Some(put) = of(write) else { return Ok(()) };
                 let ends = put.expires_at_ms;
                 let over = ends.is_some_and(|end| end <= shown.at_ms + shown.margin_ms);
                 let missing = !numbers.contains(&write);
                 if missing && !over && !self.overwritten.contains(&write) {
                     let why = format!(
-                        "read {op} shows {numbers:?}; put {write}, at {:?}, is not overwritten",
+                        "read {op} returns {numbers:?}; put {write}, at {:?}, is not overwritten",
                         fact.needs
                     );
                     return Err(("lost", why));
@@ -366,20 +368,20 @@ impl Causal {
         }
     }
 
-    /// Every value was put, once, and is shown while it lives.
+    /// Checks that every value was put, appears once, and is returned exactly until it expires.
     fn check_values(&self, op: u64, shown: &Shown<'_>) -> Result<Writes, (&'static str, String)> {
         let mut numbers = Writes::new();
         for value in &shown.all {
             let Some(put) = self.puts.get(value) else {
-                let why = format!("read {op} shows {value:?}, which nobody put");
+                let why = format!("read {op} returns {value:?}, which no client wrote");
                 return Err(("phantom", why));
             };
             if !numbers.insert(put.number) {
-                let why = format!("read {op} shows put {} twice", put.number);
+                let why = format!("read {op} returns put {} twice", put.number);
                 return Err(("twin", why));
             }
             if self.not_applied.contains(&put.number) && !self.doubled.contains(&put.number) {
-                let why = format!("read {op} shows put {}, said not to be applied", put.number);
+                let why = format!("read {op} returns put {}, reported not applied", put.number);
                 return Err(("not-applied", why));
             }
             let given = shown.live.contains(&value);
@@ -387,7 +389,7 @@ impl Causal {
             let over = ends < shown.at_ms.saturating_sub(shown.margin_ms);
             let alive = ends > shown.at_ms + shown.margin_ms;
             if given && over || !given && alive {
-                let why = format!("read {op} at {} says live={given} of {put:?}", shown.at_ms);
+                let why = format!("read {op} at {} has live={given} for {put:?}", shown.at_ms);
                 return Err(("expired", why));
             }
         }
@@ -398,7 +400,7 @@ impl Causal {
         let Some(key) = self.keys.get_mut(&pending.key) else {
             return;
         };
-        // What is learned while something is lost or moved may be lost or moved with it.
+        // A fact established during a data loss or a move may not survive that event.
         let known = !pending.lags || needs.is_majority(key.owners);
         let same = pending.moves == self.moves && known;
         if (key.group || pending.losses == self.losses) && same {
@@ -435,8 +437,8 @@ mod tests {
     use super::*;
     use annulet_protocol::level::Level;
 
-    /// What is said of a read that shows no value, by the lists of this epoch, after the only owner
-    /// by the lists of epoch 5 has minted one.
+    /// The oracle that rejects an empty read under the lists of epoch `since`, after the only
+    /// replica under the lists of epoch 5 has acknowledged a put.
     fn shows_nothing(level: Level, since: u64) -> Option<&'static str> {
         let (key, owners) = ((5, 0), [1, 0, 0]);
         let needs = |level, side| Needs::of(level, side, owners, 0).unwrap();
@@ -462,15 +464,15 @@ mod tests {
     }
 
     #[test]
-    fn only_a_read_at_one_by_older_lists_may_be_stale() {
+    fn only_a_read_at_one_under_older_lists_may_be_stale() {
         assert_eq!(shows_nothing(Level::One, 4), None);
         assert_eq!(shows_nothing(Level::One, 5), Some("lost"));
         assert_eq!(shows_nothing(Level::One, 6), Some("lost"));
         assert_eq!(shows_nothing(Level::Quorum, 4), Some("lost"));
     }
 
-    /// What is said of a read that shows a put beside the one that has overwritten it. `times`: it
-    /// came to servers so often.
+    /// The oracle that rejects a read which returns a put together with the put that overwrote it.
+    /// Nodes have coordinated the overwritten put `times` times.
     fn shows_again(times: usize, forgets: bool) -> Option<&'static str> {
         let (key, owners) = ((5, 0), [3, 0, 0]);
         let needs = |side| Needs::of(Level::Quorum, side, owners, 0).unwrap();
@@ -503,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_put_that_was_forgotten_and_sent_again_may_come_back() {
+    fn only_a_forgotten_and_resent_put_may_reappear() {
         assert_eq!(shows_again(2, true), None);
         assert_eq!(shows_again(2, false), Some("resurrected"));
         assert_eq!(shows_again(1, true), Some("resurrected"));

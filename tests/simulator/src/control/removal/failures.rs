@@ -1,4 +1,4 @@
-//! What goes wrong in a run. Each seed draws a random subset of the kinds.
+//! The failures of a run. Each seed draws a random subset of the kinds.
 
 use super::{Fault, Run};
 use crate::control::id;
