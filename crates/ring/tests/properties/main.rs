@@ -1,4 +1,4 @@
-//! What holds of every ring: tables, moves and courses of members drawn at random.
+//! Property tests of the ring: partition tables, moves and random sequences of membership changes.
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
 mod course;

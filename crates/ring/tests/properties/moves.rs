@@ -30,7 +30,7 @@ fn list(present: &[Present], one: &Move) -> Vec<u32> {
         .collect()
 }
 
-/// How many owners the zone has in a list that has most.
+/// The largest number of a list's replicas that share a zone.
 fn most_in_a_zone<Z: PartialEq>(list: &[u32], zone: impl Fn(u32) -> Z) -> usize {
     let beside = |owner: &u32| {
         let others = list.iter().filter(|other| zone(**other) == zone(*owner));
@@ -39,7 +39,7 @@ fn most_in_a_zone<Z: PartialEq>(list: &[u32], zone: impl Fn(u32) -> Z) -> usize 
     list.iter().map(beside).max().unwrap_or(0)
 }
 
-/// A move changes no prefix by more than one owner, and no list by more than one in length.
+/// A move changes no prefix by more than one replica, and no list's length by more than one.
 fn check_move(have: &[u32], next: &[u32]) {
     assert_ne!(have, next);
     assert!(next.len() + 1 >= have.len() && next.len() <= have.len() + 1);
@@ -55,7 +55,7 @@ fn check_move(have: &[u32], next: &[u32]) {
     }
 }
 
-/// No limit is passed by all that is under way.
+/// The moves in progress exceed no limit.
 fn check_limits(present: &[Present], under_way: &[Move]) {
     assert!(under_way.len() <= LIMITS.total);
     let (mut arriving, mut giving) = (BTreeMap::new(), BTreeMap::new());
@@ -79,7 +79,7 @@ fn check_limits(present: &[Present], under_way: &[Move]) {
     assert!(giving.values().all(|count| *count <= LIMITS.giving));
 }
 
-/// The lists as they are in the end, region by region, without empty places.
+/// The preference lists of each region, without empty slots.
 fn lists(present: &[Present], partitions: u32) -> BTreeMap<String, Vec<Vec<u32>>> {
     let of = |lists: &Present| {
         let one = |partition| Move {
@@ -107,9 +107,10 @@ fn planned(plans: &[RegionPlan]) -> BTreeMap<String, Vec<Vec<u32>>> {
         .collect()
 }
 
-/// Carries a change out, planning anew whenever some moves are over. `everybody`: the members, also
-/// those that leave, which are `None` in `members`. Returns how many replicas moved on the way.
-fn carry_out(
+/// Runs a rebalance, and replans whenever some moves finish. `everybody` includes the
+/// decommissioning nodes, which are `None` in `members`. Returns the final lists and the number of
+/// replicas that were copied.
+fn run_moves(
     mut present: Vec<Present>,
     (everybody, members): (&[Candidate], &[Option<Candidate>]),
     wish: &TableSpec,
@@ -152,7 +153,7 @@ fn carry_out(
             assert_eq!(
                 lists(&present, wish.partitions),
                 planned(&plan),
-                "it is carried out"
+                "the moves did not reach the planned table"
             );
             return (present, copied);
         }
@@ -170,7 +171,7 @@ proptest! {
     })]
 
     #[test]
-    fn moves_lead_to_a_planned_table_whenever_it_is_planned_anew(
+    fn moves_converge_on_a_planned_table_despite_replanning(
         candidates in any_members(),
         joins in any_members(),
         leaves in prop::collection::vec(0..40usize, 0..4),
@@ -183,7 +184,7 @@ proptest! {
         for leave in leaves {
             members[leave % candidates.len()] = None;
         }
-        // Regions that come have no lists yet, and those that go keep theirs for another day.
+        // New regions have no lists yet. Removing a region's lists is not tested here.
         let mut regions: Vec<_> = members.iter().flatten().map(|c| c.region.clone()).collect();
         regions.sort_unstable();
         regions.dedup();
@@ -197,11 +198,11 @@ proptest! {
         lists.sort_by(|a, b| a.region.cmp(&b.region));
         let mut over = some_over.into_iter().cycle();
         let members = (&everybody[..], &members[..]);
-        carry_out(lists, members, &wish(64, lengths.1), |_| over.next().unwrap());
+        run_moves(lists, members, &wish(64, lengths.1), |_| over.next().unwrap());
     }
 
     #[test]
-    fn planning_anew_on_the_way_costs_hardly_a_copy(
+    fn replanning_during_a_rebalance_adds_few_copies(
         count in 9..30u32,
         zones in 3..=6u32,
         joins in prop::collection::vec((1..=4u32, 0..6u32), 0..4),
@@ -218,12 +219,12 @@ proptest! {
         let at_once = rebalance(&present(&before), &members, &wish(256, 3)).unwrap();
         let least = moved(&before[0], &at_once[0]);
         let members = (&everybody[..], &members[..]);
-        let (_, copied) = carry_out(present(&before), members, &wish(256, 3), |count| count / 3);
+        let (_, copied) = run_moves(present(&before), members, &wish(256, 3), |count| count / 3);
         prop_assert!(copied as f64 <= 1.05 * least as f64 + 2.0, "{copied} of {least}");
     }
 }
 
-/// Any list of ten members.
+/// An arbitrary preference list, drawn from ten nodes.
 fn any_list() -> impl Strategy<Value = Vec<u32>> {
     let members = Just(Vec::from_iter(0..10u32)).prop_shuffle();
     (members, 1..=MAX_LIST_LENGTH).prop_map(|(members, length)| members[..length].to_vec())
@@ -236,9 +237,9 @@ proptest! {
         ..ProptestConfig::default()
     })]
 
-    /// One step after the other, between any two lists.
+    /// Checks every step between two arbitrary lists.
     #[test]
-    fn no_zone_has_more_owners_on_the_way_than_in_one_of_both_lists(
+    fn intermediate_lists_crowd_no_zone_more_than_the_old_or_new_list(
         old in any_list(),
         planned in any_list(),
         zones in 1..=7u32,
@@ -266,7 +267,7 @@ proptest! {
         let mut have = old.clone();
         while have != planned {
             let new = moves(&lists, &wanted, &[], LIMITS, &replicas, standing, zone);
-            prop_assert!(new.len() == 1, "{have:?} stays, and should be {planned:?}");
+            prop_assert!(new.len() == 1, "no single move from {have:?} towards {planned:?}");
             let next = &new[0].next;
             check_move(&have, next);
             let crowded = most_in_a_zone(next, zone);
@@ -277,9 +278,9 @@ proptest! {
     }
 }
 
-/// Over all changes together: of a small one a single copy is a large part.
+/// The bound applies to the sum over all changes, since one copy is a large share of a small one.
 #[test]
-fn at_most_a_twentieth_more_is_copied_than_must_be() {
+fn rebalance_copies_at_most_five_percent_more_than_the_minimum() {
     let wish = wish(256, 3);
     let (mut all_copied, mut all_fewest) = (0, 0);
     for (count, zones) in [(9, 3), (14, 4), (20, 3), (29, 6)] {
@@ -292,7 +293,7 @@ fn at_most_a_twentieth_more_is_copied_than_must_be() {
             members[6..6 + leaves].fill(None);
             let at_once = rebalance(&present(&before), &members, &wish).unwrap();
             let both = (&everybody[..], &members[..]);
-            let (_, copied) = carry_out(present(&before), both, &wish, |count| count / 3);
+            let (_, copied) = run_moves(present(&before), both, &wish, |count| count / 3);
             all_copied += copied;
             all_fewest += fewest(&before[0], &at_once[0], &members);
         }
@@ -302,8 +303,8 @@ fn at_most_a_twentieth_more_is_copied_than_must_be() {
 }
 
 #[test]
-fn lists_that_are_too_short_come_first_then_those_of_who_leaves() {
-    // Member 3 leaves, 4 joins; one list has lost an owner.
+fn under_replicated_partitions_move_before_those_of_a_leaving_node() {
+    // Node 3 is decommissioning and node 4 joins. One list has lost a replica.
     let lists = Present {
         region: "here".into(),
         length: 3,
@@ -335,13 +336,13 @@ fn lists_that_are_too_short_come_first_then_those_of_who_leaves() {
             .map(|one| one.partition)
             .collect::<Vec<_>>()
     };
-    assert_eq!(planned(9), [2, 1, 0, 3], "a mere change of order is last");
+    assert_eq!(planned(9), [2, 1, 0, 3], "a mere reordering must come last");
     assert_eq!(planned(2), [2, 1]);
 }
 
 #[test]
-fn what_only_a_lost_member_had_begins_last_and_takes_nobodys_turn() {
-    // Member 0 is to go, and 3 to have all its places.
+fn move_blocked_by_a_lost_node_is_deferred_and_holds_no_receiver_slot() {
+    // Node 3 replaces node 0 in every list.
     let lists = |newcomer| [[newcomer, 1, 2], [1, newcomer, 2], [newcomer, 2, 1]].concat();
     let present = [Present {
         region: "here".into(),
@@ -379,21 +380,29 @@ fn what_only_a_lost_member_had_begins_last_and_takes_nobodys_turn() {
         moves.collect::<Vec<_>>()
     };
     let lost = NodeStatus::Lost;
-    assert_eq!(planned(3, lost, &[], 3), [0, 1, 2], "two of three are left");
+    assert_eq!(
+        planned(3, lost, &[], 3),
+        [0, 1, 2],
+        "two of three replicas survive"
+    );
     assert_eq!(planned(1, lost, &[], 3), [1, 0, 2]);
     assert_eq!(planned(1, NodeStatus::GivenUp, &[], 3), [0, 1, 2]);
     assert_eq!(
         planned(1, NodeStatus::Away, &[], 3),
         [1],
-        "it may come back"
+        "a node that is down may return"
     );
-    // The first one stands still, and another one moves all the same.
+    // The first move is blocked, so it does not keep another from starting.
     assert_eq!(planned(1, lost, &[0], 1), [1]);
-    assert_eq!(planned(3, lost, &[0], 1), [0; 0], "the first one moves");
+    assert_eq!(
+        planned(3, lost, &[0], 1),
+        [0; 0],
+        "an active move counts against the limit"
+    );
 }
 
 #[test]
-fn a_member_that_is_away_holds_up_only_what_it_owns() {
+fn down_node_blocks_only_the_moves_of_its_own_partitions() {
     let count = |lists: &[Present], member: u32| {
         let owners = lists.iter().flat_map(|lists| &lists.owners);
         owners.filter(|owner| **owner == member).count()
@@ -403,7 +412,7 @@ fn a_member_that_is_away_holds_up_only_what_it_owns() {
     members.push(Some(node(1, "z9")));
     let wish = wish(64, 3);
     let mut lists = present(&build(&four, &wish).unwrap());
-    // The first moves begin while nobody knows yet that member 0 is away.
+    // The first moves start before node 0 is known to be down.
     let mut under_way = Vec::new();
     let mut is_away = false;
     loop {
@@ -418,7 +427,10 @@ fn a_member_that_is_away_holds_up_only_what_it_owns() {
         let new = moves(&lists, &plan, &under_way, LIMITS, &replicas, standing, zone);
         let waits = |one: &Move| one.next.contains(&0);
         if is_away {
-            assert!(!new.iter().any(waits), "nobody could say that it is over");
+            assert!(
+                !new.iter().any(waits),
+                "a move started that needs the node that is down"
+            );
         }
         under_way.extend(new);
         is_away = true;
@@ -429,10 +441,13 @@ fn a_member_that_is_away_holds_up_only_what_it_owns() {
         lists = lists.iter().map(|lists| lists.after(&over)).collect();
         under_way = stuck;
     }
-    assert!(count(&lists, 4) > 0, "the newcomer got nothing");
+    assert!(count(&lists, 4) > 0, "the joining node received no replica");
     let left = lists[0].owners.chunks(3);
     let left = left.filter(|list| !list.contains(&0) && !list.contains(&4));
-    assert!(left.count() <= LIMITS.arriving, "the others went on");
+    assert!(
+        left.count() <= LIMITS.arriving,
+        "unaffected moves did not continue"
+    );
 }
 
 #[test]
@@ -487,7 +502,7 @@ fn a_lost_replica_is_replaced_before_one_that_leaves() {
 }
 
 #[test]
-fn a_large_cluster_spreads_moves_over_receivers_and_starts_few_that_are_held_up() {
+fn large_cluster_spreads_moves_over_receivers_and_caps_blocked_ones() {
     let have = [0, 2, 3].repeat(8_000);
     let want: Vec<_> = (0..8_000).flat_map(|at| [4 + at / 4, 2, 3]).collect();
     let one_each: Vec<_> = (0..8_000).step_by(4).collect();

@@ -1,5 +1,4 @@
-//! The first build of a partition table: what holds for all members, and the cases that are hard by
-//! name.
+//! Building the initial partition table: invariants for arbitrary members, and named edge cases.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +10,8 @@ use annulet_ring::placement::planner::{
 };
 use proptest::prelude::*;
 
-/// Builds, checks everything that holds for every table, and returns the plans.
-fn built(candidates: &[Candidate], wish: &TableSpec) -> Vec<RegionPlan> {
+/// Builds a table, checks its invariants, and returns the plans.
+fn build_checked(candidates: &[Candidate], wish: &TableSpec) -> Vec<RegionPlan> {
     let plans = build(candidates, wish).expect("valid input has a table");
     let names: BTreeSet<&str> = candidates
         .iter()
@@ -32,8 +31,8 @@ fn built(candidates: &[Candidate], wish: &TableSpec) -> Vec<RegionPlan> {
 }
 
 /// Builds a table of a single region.
-fn built_one(candidates: &[Candidate], wish: &TableSpec) -> RegionPlan {
-    let mut plans = built(candidates, wish);
+fn build_one(candidates: &[Candidate], wish: &TableSpec) -> RegionPlan {
+    let mut plans = build_checked(candidates, wish);
     assert_eq!(plans.len(), 1);
     plans.remove(0)
 }
@@ -92,7 +91,7 @@ fn check_ranges(candidates: &[Candidate], plan: &RegionPlan) {
     }
 }
 
-/// Nodes of these capacities.
+/// Builds nodes from each zone's name and node capacities.
 fn zone_by_zone(zones: &[(&str, &[u32])]) -> Vec<Candidate> {
     let nodes = zones.iter().flat_map(|(zone, capacities)| {
         let nodes = capacities.iter();
@@ -120,12 +119,12 @@ proptest! {
     })]
 
     #[test]
-    fn every_table_keeps_its_promises(
+    fn every_table_satisfies_the_invariants(
         candidates in any_members(),
         exponent in 0..=9u32,
         list_length in 1..=MAX_LIST_LENGTH,
     ) {
-        built(&candidates, &wish(1 << exponent, list_length));
+        build_checked(&candidates, &wish(1 << exponent, list_length));
     }
 
     #[test]
@@ -142,11 +141,11 @@ proptest! {
         candidates in members(30, 4, 1),
         others in members(30, 4, 1),
     ) {
-        let alone = built_one(&candidates, &wish(64, 3));
+        let alone = build_one(&candidates, &wish(64, 3));
         let region = || "s".to_owned();
         let elsewhere = others.into_iter().map(|other| Candidate { region: region(), ..other });
         let both: Vec<Candidate> = candidates.into_iter().chain(elsewhere).collect();
-        prop_assert_eq!(&built(&both, &wish(64, 3))[0], &alone);
+        prop_assert_eq!(&build_checked(&both, &wish(64, 3))[0], &alone);
     }
 }
 
@@ -156,7 +155,7 @@ fn mixed_capacities_are_balanced_within_two_percent() {
     let candidates: Vec<Candidate> = (0..60u32)
         .map(|i| node([1, 1, 2, 4][i as usize % 4], &format!("z{}", i / 4 % 5)))
         .collect();
-    let plan = built_one(&candidates, &wish(4096, 3));
+    let plan = build_one(&candidates, &wish(4096, 3));
     let fair = 3.0 * 4096.0
         / candidates
             .iter()
@@ -176,7 +175,7 @@ fn one_huge_node_takes_each_partition_once_and_the_rest_is_reported() {
         .enumerate()
         .map(|(i, &capacity)| node(capacity, &format!("z{i}")))
         .collect();
-    let plan = built_one(&candidates, &wish(256, 3));
+    let plan = build_one(&candidates, &wish(256, 3));
     assert_eq!(loads(&candidates, &plan, 3), [256, 128, 128, 128, 128]);
     let [huge] = plan.unused[..] else {
         panic!("only the huge node is limited: {:?}", plan.unused)
@@ -193,18 +192,18 @@ fn two_zones_with_three_replicas_never_put_all_in_one_zone() {
     let candidates: Vec<Candidate> = (0..8)
         .map(|i| node(1, if i < 4 { "a" } else { "b" }))
         .collect();
-    let plan = built_one(&candidates, &wish(256, 3));
+    let plan = build_one(&candidates, &wish(256, 3));
     assert_eq!(loads(&candidates, &plan, 3), [96; 8]);
     assert!(plan.unused.is_empty());
 }
 
 #[test]
-fn with_fewer_zones_than_owners_nearly_all_short_prefixes_still_span_the_zones() {
+fn with_fewer_zones_than_replicas_most_short_prefixes_span_the_zones() {
     for (zones, length) in [(2, 3), (2, 4), (2, 5), (3, 4), (3, 5)] {
         let candidates: Vec<Candidate> = (0..12)
             .map(|i| node(1, ["a", "b", "c"][i % zones]))
             .collect();
-        let plan = built_one(&candidates, &wish(512, length));
+        let plan = build_one(&candidates, &wish(512, length));
         let crowded = plan.owners.chunks(length).filter(|list| {
             let prefix = list[..zones]
                 .iter()
@@ -215,7 +214,7 @@ fn with_fewer_zones_than_owners_nearly_all_short_prefixes_still_span_the_zones()
         let crowded = crowded.count();
         assert!(
             crowded <= 512 / 50,
-            "{crowded} of 512 with {zones} zones and {length} owners"
+            "{crowded} of 512 with {zones} zones and {length} replicas"
         );
     }
 }
@@ -224,7 +223,7 @@ fn with_fewer_zones_than_owners_nearly_all_short_prefixes_still_span_the_zones()
 fn a_zone_with_most_of_the_capacity_is_held_to_its_share() {
     let mut candidates = vec![node(8, "big"); 4];
     candidates.extend((0..4).map(|i| node(1, ["b", "c", "d", "e"][i])));
-    let plan = built_one(&candidates, &wish(256, 3));
+    let plan = build_one(&candidates, &wish(256, 3));
     assert_eq!(
         loads(&candidates, &plan, 3),
         [64, 64, 64, 64, 128, 128, 128, 128]
@@ -241,7 +240,7 @@ fn a_zone_with_most_of_the_capacity_is_held_to_its_share() {
 }
 
 #[test]
-fn a_zone_with_a_third_of_the_capacity_is_full_and_with_more_it_is_partly_idle() {
+fn zone_capacity_beyond_a_third_of_the_total_is_unused() {
     let mut candidates = zone_by_zone(&[
         ("big", &[8, 4, 2, 2]),
         ("b", &[4, 4]),
@@ -249,17 +248,17 @@ fn a_zone_with_a_third_of_the_capacity_is_full_and_with_more_it_is_partly_idle()
         ("d", &[8]),
         ("e", &[5, 3]),
     ]);
-    let plan = built_one(&candidates, &wish(256, 3));
+    let plan = build_one(&candidates, &wish(256, 3));
     // 768 replicas over 48 units are 16 a unit: 256 in the zone, one of each list.
     assert_eq!(
         loads(&candidates, &plan, 3),
         [128, 64, 32, 32, 64, 64, 96, 32, 128, 80, 48]
     );
     assert!(plan.unused.is_empty());
-    // With twice the capacity it holds no more, 8 a unit, and the others as much as before. By
+    // With twice the capacity the zone holds no more, 8 a unit, and the others are unchanged. By
     // capacity alone all would hold 768 / 64 = 12 a unit.
     candidates.push(node(16, "big"));
-    let plan = built_one(&candidates, &wish(256, 3));
+    let plan = build_one(&candidates, &wish(256, 3));
     assert_eq!(
         loads(&candidates, &plan, 3),
         [64, 32, 16, 16, 64, 64, 96, 32, 128, 80, 48, 128]
@@ -275,9 +274,9 @@ fn a_zone_with_a_third_of_the_capacity_is_full_and_with_more_it_is_partly_idle()
 }
 
 #[test]
-fn where_one_of_three_zones_has_a_third_of_the_others_two_thirds_of_theirs_are_idle() {
+fn smallest_of_three_zones_limits_the_usable_capacity_of_the_others() {
     let candidates = zone_by_zone(&[("a", &[2, 2]), ("b", &[6, 3, 3]), ("c", &[9, 3])]);
-    let plan = built_one(&candidates, &wish(256, 3));
+    let plan = build_one(&candidates, &wish(256, 3));
     // Each zone holds one of each list: 256 over 4 units, and over 12.
     assert_eq!(
         loads(&candidates, &plan, 3),
@@ -296,7 +295,7 @@ fn where_one_of_three_zones_has_a_third_of_the_others_two_thirds_of_theirs_are_i
 fn capacity_one_beside_sixty_four_gets_one_sixty_fourth() {
     let mut candidates = vec![node(1, "a"), node(1, "b"), node(1, "c")];
     candidates.extend((0..9).map(|i| node(64, ["a", "b", "c"][i % 3])));
-    let plan = built_one(&candidates, &wish(4096, 3));
+    let plan = build_one(&candidates, &wish(4096, 3));
     let loads = loads(&candidates, &plan, 3);
     // 12,288 replicas over 579 units are 21.2 a unit.
     assert!(
@@ -310,8 +309,8 @@ fn capacity_one_beside_sixty_four_gets_one_sixty_fourth() {
 }
 
 #[test]
-fn one_node_alone_owns_everything_in_lists_of_one() {
-    let plan = built_one(&[node(5, "a")], &wish(256, 3));
+fn single_node_holds_every_partition_in_lists_of_one() {
+    let plan = build_one(&[node(5, "a")], &wish(256, 3));
     assert_eq!(plan.length, 1);
     assert_eq!(plan.owners, vec![0; 256]);
     assert!(plan.unused.is_empty());
@@ -320,7 +319,7 @@ fn one_node_alone_owns_everything_in_lists_of_one() {
 #[test]
 fn two_nodes_with_length_three_have_lists_of_two_in_either_order() {
     let candidates = [node(64, "a"), node(1, "b")];
-    let plan = built_one(&candidates, &wish(256, 3));
+    let plan = build_one(&candidates, &wish(256, 3));
     assert_eq!(plan.length, 2);
     assert_eq!(loads(&candidates, &plan, 1), [128, 128]);
     assert_eq!(
@@ -345,7 +344,7 @@ fn two_regions_have_a_list_each_in_the_order_of_their_names() {
         member("west", "b"),
         member("west", "c"),
     ];
-    let plans = built(&candidates, &wish(16, 3));
+    let plans = build_checked(&candidates, &wish(16, 3));
     assert_eq!(
         plans
             .iter()
@@ -359,7 +358,7 @@ fn two_regions_have_a_list_each_in_the_order_of_their_names() {
 #[test]
 fn three_equal_nodes_share_every_prefix_evenly_to_within_one() {
     let candidates = [node(1, "a"), node(1, "b"), node(1, "c")];
-    let plan = built_one(&candidates, &wish(256, 3));
+    let plan = build_one(&candidates, &wish(256, 3));
     for k in 1..=3 {
         let loads = loads(&candidates, &plan, k);
         let (least, most) = (loads.iter().min().unwrap(), loads.iter().max().unwrap());
@@ -370,8 +369,8 @@ fn three_equal_nodes_share_every_prefix_evenly_to_within_one() {
 #[test]
 fn twelve_equal_nodes_share_partitions_with_many_others() {
     let candidates: Vec<Candidate> = (0..12).map(|i| node(1, ["a", "b", "c"][i % 3])).collect();
-    let plan = built_one(&candidates, &wish(256, 3));
-    // The least is 2, the other owners of one list; the most is 8, all nodes of other zones.
+    let plan = build_one(&candidates, &wish(256, 3));
+    // The minimum is 2, the other replicas of one list. The maximum is 8, all nodes of other zones.
     assert_eq!(peers(&candidates, &plan), [8; 12]);
 }
 
@@ -387,23 +386,23 @@ fn zones_with_too_few_nodes_raise_the_limit_of_the_others() {
         node(1, "b"),
     ];
     assert_eq!(zone_limit(&[1, 4], 5), 4);
-    let plan = built_one(&candidates, &wish(64, 5));
+    let plan = build_one(&candidates, &wish(64, 5));
     assert_eq!(loads(&candidates, &plan, 5), [64; 5]);
 }
 
 #[test]
 fn more_nodes_than_replicas_leave_some_with_nothing() {
     let candidates = vec![node(1, "a"); 40];
-    let plan = built_one(&candidates, &wish(4, 3));
+    let plan = build_one(&candidates, &wish(4, 3));
     assert_eq!(loads(&candidates, &plan, 3).iter().sum::<u64>(), 12);
 }
 
 #[test]
-fn a_thousand_nodes_with_many_partitions_keep_every_promise_too() {
+fn table_of_a_thousand_nodes_satisfies_the_invariants() {
     let candidates: Vec<Candidate> = (0..1000u32)
         .map(|i| node([1, 1, 2, 4][i as usize % 4], &format!("z{}", i % 7)))
         .collect();
-    built_one(&candidates, &wish(1 << 16, 3));
+    build_one(&candidates, &wish(1 << 16, 3));
 }
 
 #[test]
@@ -411,10 +410,10 @@ fn the_table_of_a_known_cluster_never_changes() {
     let candidates: Vec<Candidate> = (0..5)
         .map(|i| node(i + 1, ["a", "b", "c"][i as usize % 3]))
         .collect();
-    let plan = built_one(&candidates, &wish(8, 3));
+    let plan = build_one(&candidates, &wish(8, 3));
     assert_eq!(
         plan.owners, GOLDEN,
-        "all servers of all versions build the same first table"
+        "every node of every version must build the same initial table"
     );
 }
 
@@ -423,7 +422,7 @@ const GOLDEN: [u32; 24] = [
 ];
 
 #[test]
-fn wrong_input_is_refused_with_its_reason() {
+fn invalid_input_is_refused_with_its_reason() {
     let one = [node(1, "a")];
     assert_eq!(build(&[], &wish(1, 1)), Err(PlanError::NoCandidates));
     assert_eq!(

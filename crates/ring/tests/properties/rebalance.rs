@@ -1,4 +1,4 @@
-//! From one partition table to the next.
+//! Planning the next partition table from the current one.
 
 use crate::support::cheapest::cheapest;
 use crate::support::{
@@ -10,7 +10,7 @@ use annulet_ring::placement::planner::{
 };
 use proptest::prelude::*;
 
-/// The members that stay, with the indices that they had among all.
+/// The remaining nodes, with their original indices.
 fn staying(members: &[Option<Candidate>]) -> (Vec<Candidate>, Vec<usize>) {
     let staying = members.iter().enumerate();
     staying
@@ -18,7 +18,7 @@ fn staying(members: &[Option<Candidate>]) -> (Vec<Candidate>, Vec<usize>) {
         .unzip()
 }
 
-/// The plan by the indices among those that stay.
+/// The plan, renumbered to indices among the remaining nodes.
 fn among_staying(plan: &RegionPlan, indices: &[usize]) -> RegionPlan {
     let index = |member: &u32| indices.binary_search(&(*member as usize)).unwrap() as u32;
     let mut plan = plan.clone();
@@ -29,7 +29,7 @@ fn among_staying(plan: &RegionPlan, indices: &[usize]) -> RegionPlan {
     plan
 }
 
-/// Plans the next table and checks what holds for every one.
+/// Plans the next table and checks the invariants of every table.
 fn next(before: &[RegionPlan], members: &[Option<Candidate>], wish: &TableSpec) -> Vec<RegionPlan> {
     let plans = rebalance(&present(before), members, wish).expect("valid input has a table");
     let (candidates, indices) = staying(members);
@@ -46,19 +46,19 @@ fn next(before: &[RegionPlan], members: &[Option<Candidate>], wish: &TableSpec) 
     plans
 }
 
-/// In each prefix of `k` owners, each node stands within one of `quota * k / length` times.
+/// In the prefixes of `k` replicas, each node appears `quota * k / length` times, give or take one.
 fn check_prefixes(candidates: &[Candidate], plan: &RegionPlan) {
     let quotas = loads(candidates, plan, plan.length);
     for k in 1..=plan.length {
         for (load, quota) in loads(candidates, plan, k).iter().zip(&quotas) {
             let due = *quota as f64 * k as f64 / plan.length as f64;
             let off = (*load as f64 - due).abs();
-            assert!(off <= 1.0 + 1e-9, "{load} in prefix {k}, due {due}");
+            assert!(off <= 1.0 + 1e-9, "{load} in prefix {k}, expected {due}");
         }
     }
 }
 
-/// The fewest replicas that can move to what each holds now.
+/// The minimum number of replicas that must move to give each node its load in `after`.
 pub(crate) fn fewest(
     before: &RegionPlan,
     after: &RegionPlan,
@@ -106,9 +106,9 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 #[test]
-fn a_node_of_few_replicas_stands_in_every_prefix_as_often_as_it_should() {
-    // Balanced one prefix after the other, a node of two replicas was in none of the first four
-    // places.
+fn node_with_few_replicas_gets_its_share_of_every_prefix() {
+    // When prefixes were balanced one at a time, a node with two replicas appeared in none of the
+    // first four positions.
     let capacities = [
         18,
         603_016,
@@ -148,15 +148,15 @@ fn a_node_of_few_replicas_stands_in_every_prefix_as_often_as_it_should() {
     next(&plans, &members, &wish);
 }
 
-/// Members by capacity and number of their zone.
+/// Builds nodes from pairs of capacity and zone number.
 fn of_zones(members: &[(u32, u32)]) -> Vec<Candidate> {
     let member = |(capacity, zone): &(u32, u32)| node(*capacity, &format!("z{zone}"));
     members.iter().map(member).collect()
 }
 
 #[test]
-fn a_node_gives_up_what_it_holds_too_much_of_though_zones_stand_in_the_way() {
-    // Nothing but a path that changes one list twice leads from the seventh node to another one.
+fn overloaded_node_sheds_replicas_despite_zone_constraints() {
+    // The only path from node 7 to another node changes one list twice.
     let mut capacities = vec![(1, 0); 31];
     for (member, capacity) in [
         (7, (u32::MAX, 1)),
@@ -183,7 +183,7 @@ fn a_node_gives_up_what_it_holds_too_much_of_though_zones_stand_in_the_way() {
 }
 
 #[test]
-fn what_is_rounded_away_from_its_due_in_two_prefixes_is_mended() {
+fn rounding_errors_in_two_prefixes_are_corrected() {
     let most = u32::MAX;
     let alike = [1, 34, 34, 23, 26, 1, 26, 1, 26, 1, 26].map(|capacity| (capacity, 0));
     let mixed = [
@@ -203,7 +203,7 @@ fn what_is_rounded_away_from_its_due_in_two_prefixes_is_mended() {
         [(1, 0), (1, 0), (1, 0), (40, 1), (1, 0), (46, 4)],
         [(1, 0), (1, 0), (4, 0), (31, 5), (most, 0), (2, 0)],
     ];
-    // Partitions and list length, one after the other.
+    // Applies each pair of partition count and list length in turn.
     let grow = |members: &[(u32, u32)], wishes: &[(u32, usize)]| {
         let candidates = of_zones(members);
         let mut plans = Vec::new();
@@ -225,7 +225,7 @@ proptest! {
     })]
 
     #[test]
-    fn every_next_table_keeps_its_promises(
+    fn every_rebalanced_table_satisfies_the_invariants(
         candidates in any_members(),
         steps in prop::collection::vec(step(), 1..8),
         exponent in 3..=7u32,
@@ -252,12 +252,12 @@ proptest! {
             }
             plans = next(&plans, &members, &wish);
             let again = rebalance(&present(&plans), &members, &wish).unwrap();
-            prop_assert_eq!(&again, &plans, "a balanced table stays as it is");
+            prop_assert_eq!(&again, &plans, "replanning changed a balanced table");
         }
     }
 }
 
-/// Lists whose owners are the same in another order.
+/// The number of lists that have the same replicas in a different order.
 fn reordered(before: &RegionPlan, after: &RegionPlan) -> usize {
     let sorted = |list: &[u32]| {
         let mut list = list.to_vec();
@@ -272,8 +272,8 @@ fn reordered(before: &RegionPlan, after: &RegionPlan) -> usize {
     lists.filter(same).count()
 }
 
-/// Changes a cluster of one region, and says what moved: replicas, the fewest of them that can, and
-/// lists that only change their order.
+/// Changes a single-region cluster. Returns the number of replicas moved, the minimum possible, and
+/// the number of lists that were only reordered.
 fn change(
     candidates: &[Candidate],
     wish: &TableSpec,
@@ -287,7 +287,7 @@ fn change(
     (moved(before, after), fewest, reordered(before, after))
 }
 
-/// A cluster, and who joins and leaves.
+/// A cluster, and the nodes that join and leave it.
 #[derive(Clone, Debug)]
 struct Case {
     count: u32,
@@ -314,9 +314,9 @@ proptest! {
         ..ProptestConfig::default()
     })]
 
-    /// A single table may be some copies off, where zones are in the way of nearly everything.
+    /// A single table may exceed the minimum by a few copies if zones constrain nearly every move.
     #[test]
-    fn hardly_more_moves_than_must(cases in prop::collection::vec(case(), 20)) {
+    fn rebalance_moves_close_to_the_minimum(cases in prop::collection::vec(case(), 20)) {
         let (mut all_moved, mut all_fewest) = (0, 0);
         for Case { count, zones, joins, leaves } in cases {
             let (moved, fewest, reordered) = change(&mixed(count, zones), &wish(128, 3), |members| {
@@ -327,7 +327,7 @@ proptest! {
                 members.extend(joins.into_iter().map(new));
             });
             prop_assert!(moved as f64 <= 1.15 * fewest as f64 + 2.0, "{moved} of {fewest}");
-            prop_assert!(reordered <= 5 + moved / 10, "{reordered} beside {moved}");
+            prop_assert!(reordered <= 5 + moved / 10, "{reordered} reordered, {moved} moved");
             all_moved += moved;
             all_fewest += fewest;
         }
@@ -336,7 +336,7 @@ proptest! {
 }
 
 #[test]
-fn a_join_moves_what_the_new_node_gets_and_no_more() {
+fn single_join_moves_the_minimum_number_of_replicas() {
     for count in [60, 6, 5, 4, 3, 2] {
         let (moved, fewest, _) = change(&mixed(count, 3), &wish(256, 3), |members| {
             members.push(Some(node(2, "z1")));
@@ -346,7 +346,7 @@ fn a_join_moves_what_the_new_node_gets_and_no_more() {
 }
 
 #[test]
-fn wrong_input_is_refused_with_its_reason() {
+fn invalid_input_is_refused_with_its_reason() {
     let candidates = mixed(4, 3);
     let plans = present(&build(&candidates, &wish(16, 3)).unwrap());
     let gone = vec![None; 4];

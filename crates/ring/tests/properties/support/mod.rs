@@ -1,4 +1,4 @@
-//! What holds for every table, and members at random.
+//! The invariants of every partition table, and generators of random members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +40,7 @@ pub(crate) fn limit_of(zones: &[Vec<usize>], length: usize) -> usize {
     zone_limit(&zones.iter().map(Vec::len).collect::<Vec<_>>(), length)
 }
 
-/// How often each member stands among the first `k` owners.
+/// How often each member appears among the first `k` replicas of a list.
 pub(crate) fn loads(candidates: &[Candidate], plan: &RegionPlan, k: usize) -> Vec<u64> {
     let mut loads = vec![0; candidates.len()];
     for list in plan.owners.chunks(plan.length) {
@@ -78,8 +78,8 @@ pub(crate) fn check_lists(candidates: &[Candidate], plan: &RegionPlan, zones: &[
     }
 }
 
-/// Whole lists against an independent water-filling in floating point, and the report of what is
-/// unused against both.
+/// Checks the loads of whole lists against an independent floating-point water-filling, and the
+/// reported unused capacity against both.
 pub(crate) fn check_shares(
     candidates: &[Candidate],
     wish: &TableSpec,
@@ -97,7 +97,7 @@ pub(crate) fn check_shares(
         let load = loads[member] as f64;
         assert!(
             (load - share).abs() < 1.0 + 1e-6 * share,
-            "member {member} holds {load}, fair is {share}"
+            "member {member} holds {load}, but its fair share is {share}"
         );
         let idle = (1.0 - share / (level * capacity(member))) * 1e6;
         let reported = unused.next_if(|entry| entry.member as usize == member);
@@ -118,8 +118,8 @@ pub(crate) fn check_shares(
     assert!(unused.next().is_none());
 }
 
-/// The common level, and each member's exact share in member order; by bisection, to share no
-/// thought with the planner.
+/// The common level, and each member's exact share in member order. Uses bisection, in order to be
+/// independent of the planner's algorithm.
 fn water_filled(
     candidates: &[Candidate],
     partitions: f64,
@@ -185,7 +185,7 @@ pub(crate) fn any_members() -> impl Strategy<Value = Vec<Candidate>> {
     (1..=9u32, 1..=3u32).prop_flat_map(|(zones, regions)| members(40, zones, regions))
 }
 
-/// The lists of plans that were carried out.
+/// The preference lists after these plans have been applied.
 pub(crate) fn present(plans: &[RegionPlan]) -> Vec<Present> {
     plans
         .iter()
@@ -197,7 +197,7 @@ pub(crate) fn present(plans: &[RegionPlan]) -> Vec<Present> {
         .collect()
 }
 
-/// Replicas that are somewhere else than before.
+/// The number of replicas that moved to another node.
 pub(crate) fn moved(before: &RegionPlan, after: &RegionPlan) -> usize {
     let halves = (after.owners.len() / after.length) / (before.owners.len() / before.length);
     let lists = after.owners.chunks(after.length).enumerate();
@@ -212,7 +212,7 @@ pub(crate) fn some(candidates: &[Candidate]) -> Vec<Option<Candidate>> {
     candidates.iter().cloned().map(Some).collect()
 }
 
-/// A cluster of mixed capacities whose zones are about as large.
+/// A cluster of mixed capacities whose zones have about the same size.
 pub(crate) fn mixed(count: u32, zones: u32) -> Vec<Candidate> {
     let capacity = |i: u32| [1, 1, 2, 4][(i / zones) as usize % 4];
     (0..count)
