@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_printed_for_people_cannot_steer_their_terminal() {
+    fn terminal_control_characters_are_escaped() {
         let check = |bytes: &[u8], expected: &str| assert_eq!(readable(bytes), expected);
         check("plain, ä and 😀".as_bytes(), "plain, ä and 😀");
         check(b"a\\b\n\tc\r", r"a\\b\n\tc\r");
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_key_does_not_fill_the_screen() {
+    fn long_key_is_truncated_for_display() {
         assert_eq!(brief(b"user:1"), "user:1");
         let long = "ä".repeat(2_000);
         let shown = format!("{}... (4000 bytes)", "ä".repeat(100));

@@ -380,12 +380,16 @@ mod tests {
     use annulet_replica::storage::memory::MemoryStore;
     use annulet_replica::storage::{Batch, Change, Family, Slice, Span};
 
-    /// A store that is asked for one key at a time.
-    struct OneByOne(MemoryStore);
+    /// A store that permits reads of only one key at a time.
+    struct SingleKeyStore(MemoryStore);
 
-    impl Store for OneByOne {
+    impl Store for SingleKeyStore {
         fn read(&self, family: Family, keys: &[Bytes]) -> Vec<Result<Option<Bytes>, StoreError>> {
-            assert_eq!(keys.len(), 1, "each may take much memory");
+            assert_eq!(
+                keys.len(),
+                1,
+                "hints may be large and must be read one at a time"
+            );
             self.0.read(family, keys)
         }
 
@@ -403,8 +407,8 @@ mod tests {
     }
 
     #[test]
-    fn what_was_set_aside_is_listed_without_having_all_of_it_in_memory() {
-        let store = OneByOne(MemoryStore::default());
+    fn quarantined_hints_are_listed_by_reading_one_at_a_time() {
+        let store = SingleKeyStore(MemoryStore::default());
         let kept = StoredHint {
             since_ms: 5,
             epoch: 1,
@@ -429,14 +433,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn people_are_told_how_fast_copies_come() {
+    async fn status_reports_the_streaming_rate() {
         let folder = tempfile::tempdir().unwrap();
         let config = alone(folder.path(), &Authority::new());
         let server = Server::bind(config).await.unwrap();
         let state = &server.state;
         let members = (1..=2).map(MemberEntry::plain).collect();
         let mut view = ClusterFile::new(CLUSTER, "test", members).view().unwrap();
-        // The second member is to own a partition beside the first.
+        // The second node becomes a replica of a partition, in addition to the first.
         view.table.regions[0].set(0, &[0]);
         let joint = Joint {
             partition: 0,

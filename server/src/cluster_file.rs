@@ -337,7 +337,7 @@ fn default_level() -> Level {
 mod tests {
     use super::*;
 
-    const LEAST: &str = r#"
+    const MINIMAL: &str = r#"
         cluster = "000102030405060708090a0b0c0d0e0f"
         [[member]]
         id = "0000000000000001"
@@ -345,11 +345,11 @@ mod tests {
     "#;
 
     fn parse(more: &str) -> Result<View, String> {
-        ClusterFile::parse(&format!("{LEAST}\n{more}"))?.view()
+        ClusterFile::parse(&format!("{MINIMAL}\n{more}"))?.view()
     }
 
     #[test]
-    fn the_least_file_has_one_bucket_and_the_defaults() {
+    fn minimal_file_has_one_bucket_and_the_defaults() {
         let view = parse("").unwrap();
         assert_eq!((view.epoch, view.seed, view.table.partitions), (1, 0, 256));
         assert_eq!(view.value_bytes_max, 16 << 20);
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_named() {
+    fn invalid_cluster_file_is_rejected_with_a_reason() {
         let bucket = |body: &str| format!("[[bucket]]\nnumber = 2\nname = \"b\"\n{body}");
         let member =
             |id: &str, address: &str| format!("[[member]]\nid = \"{id}\"\naddress = \"{address}\"");
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_read_as_it_was_written() {
+    fn cluster_file_round_trips() {
         let member = |id: u64| MemberEntry {
             id: NodeId(id),
             address: format!("10.0.0.{id}:7400"),

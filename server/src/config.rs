@@ -594,7 +594,7 @@ const TIME_MS_MAX: usize = 3_600_000;
 mod tests {
     use super::*;
 
-    const LEAST: &str = r#"
+    const MINIMAL: &str = r#"
         data = "data"
         listen = "127.0.0.1:7400"
         cluster = "cluster.toml"
@@ -619,7 +619,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_are_taken_from_the_folder_of_the_file_and_the_rest_has_defaults() {
+    fn paths_are_relative_to_the_config_file_and_other_settings_default() {
         let tls = TlsFiles {
             ca: "ca.pem".into(),
             cert: "node.pem".into(),
@@ -629,12 +629,12 @@ mod tests {
             cluster: Some("cluster.toml".into()),
             ..Config::new("data", "127.0.0.1:7400", tls)
         };
-        assert_eq!(read(LEAST), Ok(expected));
+        assert_eq!(read(MINIMAL), Ok(expected));
     }
 
     #[test]
     fn every_byte_setting_takes_a_unit() {
-        let founder = LEAST.replace("cluster = \"cluster.toml\"", "bootstrap = true");
+        let founder = MINIMAL.replace("cluster = \"cluster.toml\"", "bootstrap = true");
         let limits = toml::Table::try_from(Limits::default()).unwrap();
         let limits = limits.keys().filter(|name| name.contains("bytes"));
         let limits = limits.map(|name| format!("limits.{name}"));
@@ -649,7 +649,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_named() {
+    fn invalid_settings_are_rejected_with_a_reason() {
         for (line, expected) in [
             ("value_bytes_max = '4GiB'", "too large"),
             ("cache = 5", "unknown field `cache`"),
@@ -668,19 +668,19 @@ mod tests {
             ),
             ("[limits]\nthreads = 0", "unknown field `threads`"),
         ] {
-            let error = read(&format!("{LEAST}\n{line}")).unwrap_err();
+            let error = read(&format!("{MINIMAL}\n{line}")).unwrap_err();
             assert!(error.contains(expected), "{error}");
         }
     }
 
     #[test]
-    fn a_server_is_of_one_cluster_and_can_be_connected_to() {
-        let alone = LEAST.replace("cluster = \"cluster.toml\"", "");
+    fn cluster_and_address_settings_are_validated() {
+        let alone = MINIMAL.replace("cluster = \"cluster.toml\"", "");
         for (text, expected) in [
-            (format!("{LEAST}\nbootstrap = true"), "one of `cluster`"),
-            (format!("{LEAST}\ncapacity = 2"), "`region` in that file"),
+            (format!("{MINIMAL}\nbootstrap = true"), "one of `cluster`"),
+            (format!("{MINIMAL}\ncapacity = 2"), "`region` in that file"),
             (
-                format!("{LEAST}\nreplace = \"0000000000000001\""),
+                format!("{MINIMAL}\nreplace = \"0000000000000001\""),
                 "`replace` requires `join`",
             ),
             (alone.clone(), "one of `cluster`"),
@@ -693,7 +693,7 @@ mod tests {
                 "capacity must be at least 1",
             ),
             (
-                format!("{LEAST}\nvalue_bytes_max = 1000"),
+                format!("{MINIMAL}\nvalue_bytes_max = 1000"),
                 "`value_bytes_max` requires `bootstrap`",
             ),
             (

@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_more_connections_are_taken_than_files_can_be_open() {
+    fn connection_limit_stays_below_the_open_file_limit() {
         raise_open_files();
         let limit = getrlimit(Resource::Nofile);
         assert_eq!(raised(limit), None);
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn data_files_stay_open_as_far_as_connections_and_the_cache_leave_room() {
+    fn open_data_files_are_bounded_by_spare_descriptors_and_cache_size() {
         const GIB: usize = 1 << 30;
         assert_eq!(usual_data_files(usize::MAX, 16_384, 2 * GIB), 16_384);
         assert_eq!(usual_data_files(usize::MAX, 16_384, GIB / 16), 512);
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_is_raised_also_where_no_highest_is_said() {
+    fn soft_limit_is_raised_even_without_a_hard_limit() {
         let limit = |current, maximum| Rlimit { current, maximum };
         let of_macos = limit(Some(256), None);
         assert_eq!(raised(of_macos), Some(limit(Some(MACOS_FILES_MAX), None)));

@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn little_room_means_filling_and_less_means_full() {
+    fn disk_state_follows_the_free_space_thresholds() {
         let disk = disk(Path::new("/"));
         for (free, expected) in [
             (1_000, DiskState::Ok),
@@ -240,28 +240,28 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_may_write_does_not_fill_a_disk() {
+    fn reserved_file_system_blocks_do_not_count_as_used() {
         let room = Room::of(10, 1_000, 900, 100);
         assert_eq!((room.free, room.total), (1_000, 2_000));
         assert_eq!(disk(Path::new("/")).judge(room), DiskState::Ok);
     }
 
     #[test]
-    fn ballast_is_laid_by_once_and_kept_while_there_is_room() {
+    fn ballast_is_allocated_and_kept_while_there_is_free_space() {
         let folder = tempfile::tempdir().unwrap();
         let disk = disk(folder.path());
         let ballast = folder.path().join(BALLAST);
         disk.take_ballast();
         assert_eq!(fs::metadata(&ballast).unwrap().len(), 1 << 20);
         let blocks = std::os::unix::fs::MetadataExt::blocks(&fs::metadata(&ballast).unwrap());
-        assert!(blocks * 512 >= 1 << 20, "it takes its room at once");
+        assert!(blocks * 512 >= 1 << 20, "the ballast file is sparse");
         disk.take_ballast();
         disk.make_room().unwrap();
         assert!(ballast.exists());
     }
 
     #[test]
-    fn ballast_that_was_begun_is_laid_by_whole() {
+    fn partial_ballast_file_is_completed() {
         let folder = tempfile::tempdir().unwrap();
         let ballast = folder.path().join(BALLAST);
         File::create(&ballast).unwrap();
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn ballast_is_given_up_where_there_is_no_room() {
+    fn ballast_is_deleted_when_the_disk_is_full() {
         let folder = tempfile::tempdir().unwrap();
         let mut disk = disk(folder.path());
         disk.take_ballast();
@@ -280,7 +280,7 @@ mod tests {
         disk.take_ballast();
         assert!(
             !folder.path().join(BALLAST).exists(),
-            "there is no room for it"
+            "the ballast was recreated without enough free space"
         );
     }
 }

@@ -32,8 +32,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn servers_of_one_machine_share_an_eighth_of_its_memory() {
-        let all = available().expect("this system says it");
+    fn nodes_on_one_machine_share_an_eighth_of_its_memory() {
+        let all = available().expect("the system did not report its memory");
         assert!(all > LEAST);
         let alone = cache_bytes(1) as u64;
         assert_eq!(alone, (all / PARTS).max(LEAST));

@@ -469,7 +469,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_that_has_just_begun_says_that_it_trusts_its_clock() {
+    fn clock_trusted_metric_starts_at_one() {
         let text = Metrics::new().text(UnderWay::default(), Usage::default(), Room::default());
         let is_trusted = text.lines().any(|line| line == "annulet_clock_trusted 1");
         assert!(is_trusted, "{text}");

@@ -425,21 +425,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_keeper_that_reaches_nobody_does_not_keep_others_from_what_it_should_do() {
+    fn voter_that_responds_but_sends_no_heartbeats_is_out_of_touch() {
         let limits = Limits {
             hello_ms: 10_000,
             ..Limits::default()
         };
         let (mut peers, keeper, at) = (Peers::new(NodeId(2), &limits), NodeId(1), clock::now());
-        assert!(!peers.is_in_touch(keeper), "it does not answer");
+        assert!(!peers.is_in_touch(keeper), "the voter has never responded");
         let heard = Heard {
             at,
             disagrees: false,
         };
         peers.lock().insert(keeper, heard);
-        assert!(peers.is_in_touch(keeper), "it had no time to greet");
+        assert!(
+            peers.is_in_touch(keeper),
+            "the voter's first heartbeat is not due yet"
+        );
         peers.began -= Duration::from_secs(30);
-        assert!(!peers.is_in_touch(keeper), "it answers, and does not greet");
+        assert!(
+            !peers.is_in_touch(keeper),
+            "the voter responds but sends no heartbeats"
+        );
         peers.note_greeting(keeper);
         assert!(peers.is_in_touch(keeper));
     }

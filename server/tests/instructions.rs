@@ -164,7 +164,7 @@ fn coordinate() {
     }
 }
 
-/// An overwrite on one server, from its checks to RocksDB's log and memtable.
+/// An overwrite on one node, from its checks to RocksDB's log and memtable.
 fn write() {
     let directory = tempfile::tempdir().unwrap();
     let sizes = Sizes {

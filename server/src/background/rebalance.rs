@@ -418,8 +418,8 @@ mod tests {
     use bytes::Bytes;
     use futures_util::FutureExt;
 
-    /// A page to ask for, of an owner that does not exist.
-    fn errand() -> PageRequest {
+    /// A page request to a replica that does not exist.
+    fn page_request() -> PageRequest {
         PageRequest {
             owner: NodeId(NODE.0 + 1),
             asked: CopyArc {
@@ -437,15 +437,15 @@ mod tests {
     }
 
     /// A store whose files cannot be opened.
-    struct Closed;
+    struct UnreadableStore;
 
-    impl Closed {
+    impl UnreadableStore {
         fn why() -> StoreError {
             StoreError::Unreadable("IO error".into())
         }
     }
 
-    impl Store for Closed {
+    impl Store for UnreadableStore {
         fn read(&self, _: Family, keys: &[Bytes]) -> Vec<Result<Option<Bytes>, StoreError>> {
             keys.iter().map(|_| Err(Self::why())).collect()
         }
@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_cannot_be_read_for_long_is_told_and_counted_once() {
+    async fn persistently_unreadable_range_is_counted_as_corrupt_once() {
         let folder = tempfile::tempdir().unwrap();
         let config = alone(folder.path(), &Authority::new());
         let server = Server::bind(config).await.unwrap();
@@ -485,9 +485,9 @@ mod tests {
         };
         let (mut handover, mut told) = (Drain::default(), HashSet::new());
         for now_ms in [0, 10_000, 20_000] {
-            let round = handover.round(&Closed, &state.view(), NODE, &noted, now_ms);
-            let round = round.unwrap().expect("it is tried again");
-            let ended = round.end(&Closed, &state.view()).unwrap_err();
+            let round = handover.round(&UnreadableStore, &state.view(), NODE, &noted, now_ms);
+            let round = round.unwrap().expect("the drain was not retried");
+            let ended = round.end(&UnreadableStore, &state.view()).unwrap_err();
             assert!(ended.unreadable().is_some());
             log_corruption(state, &mut told, &ended);
             handover.handle_end(ended, now_ms);
@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_arc_that_was_handed_over_key_by_key_is_removed_when_it_is_gained_again() {
+    async fn range_drained_key_by_key_is_cleared_when_it_is_regained() {
         let folder = tempfile::tempdir().unwrap();
         let config = alone(folder.path(), &Authority::new());
         let server = Server::bind(config).await.unwrap();
@@ -515,7 +515,10 @@ mod tests {
                 ref other => panic!("{other:?}"),
             }
         };
-        assert!(!is_removed(), "nothing was ever there");
+        assert!(
+            !is_removed(),
+            "a range that never held data needs no clearing"
+        );
         let keys: Vec<_> = (0..10_000)
             .map(|at| storage_key(KeyHash(at), 1, b"k"))
             .collect();
@@ -527,20 +530,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pages_go_through_the_gate_that_holds_them_back_for_clients() {
+    async fn page_fetches_go_through_the_throttle() {
         let folder = tempfile::tempdir().unwrap();
         let config = alone(folder.path(), &Authority::new());
         let server = Server::bind(config).await.unwrap();
-        fetch(&server.state, errand()).await;
-        // The first page of all waits until it is known how long clients wait without any. So this
-        // one may move at once only if that one was here.
+        fetch(&server.state, page_request()).await;
+        // The very first page waits until the baseline client latency is known. So this page passes
+        // at once only if the fetch went through the throttle.
         let gate = &server.state.background.throttle;
         let passed = gate.pass(PAGE_BYTES, Priority::Normal, clock::now()).await;
-        assert!(passed.is_some(), "no page came by");
+        assert!(passed.is_some(), "the fetch bypassed the throttle");
     }
 
     #[tokio::test]
-    async fn pages_move_as_fast_as_the_configuration_says_they_may() {
+    async fn throttle_honors_the_configured_minimum_rate() {
         let folder = tempfile::tempdir().unwrap();
         let mut config = alone(folder.path(), &Authority::new());
         config.limits.copy_bytes_per_second_min = 1 << 34;
@@ -549,7 +552,7 @@ mod tests {
         let _first = gate
             .pass(64 << 20, Priority::Normal, clock::now() + PAGE_TIMEOUT)
             .await;
-        // At the usual rate it takes two seconds to pay for that.
+        // At the default rate, those bytes would delay the next page by two seconds.
         let soon = clock::now() + Duration::from_secs(1);
         assert!(
             gate.pass(PAGE_BYTES, Priority::Normal, soon)
@@ -559,7 +562,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_lacking_waits_while_the_disk_is_nearly_full() {
+    async fn missing_entries_are_not_written_while_the_disk_is_nearly_full() {
         let folder = tempfile::tempdir().unwrap();
         let mut config = alone(folder.path(), &Authority::new());
         config.limits.disk_reserve_bytes = u64::MAX;
@@ -570,7 +573,7 @@ mod tests {
             entry: Bytes::new(),
             value: None,
         };
-        // Where nothing is lacking, it is noted how far the copy is.
+        // A page without missing entries still records the streaming progress.
         for (entries, written) in [(vec![lacking], 0), (Vec::new(), 1)] {
             let before = state.metrics.writes.get();
             let asked = PendingPage {
@@ -581,8 +584,8 @@ mod tests {
                 entries,
                 reached: None,
             };
-            // All that is to be written is in the lane at once.
-            let _ = take(state, asked, &errand(), page).now_or_never();
+            // The first poll queues every write.
+            let _ = take(state, asked, &page_request(), page).now_or_never();
             assert_eq!(state.metrics.writes.get() - before, written);
         }
     }

@@ -132,7 +132,7 @@ mod tests {
     use crate::support::{Authority, NODE, alone};
 
     #[tokio::test]
-    async fn a_server_whose_clock_is_off_says_that_it_takes_no_writes() {
+    async fn node_with_a_skewed_clock_reports_blocked_writes() {
         let folder = tempfile::tempdir().unwrap();
         let config = alone(folder.path(), &Authority::new());
         let server = Server::bind(config).await.unwrap();

@@ -93,7 +93,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     #[tokio::test]
-    async fn what_is_written_comes_out_whole_and_in_order_and_leaves_no_memory() {
+    async fn writes_arrive_intact_and_in_order_and_flush_frees_the_buffer() {
         let (near, mut far) = tokio::io::duplex(1_000);
         let mut near = Coalescing::new(near);
         let lengths = [
@@ -123,7 +123,7 @@ mod tests {
         assert_eq!(got, [expected, b"last".to_vec()].concat());
     }
 
-    /// Takes all that it is given, and notes how long each write was.
+    /// Accepts every write in full, and records its length.
     #[derive(Default)]
     struct Writes(Vec<usize>);
 
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_beginning_of_a_long_body_leaves_with_the_rest() {
+    async fn buffered_prefix_and_large_write_are_sent_in_one_call() {
         let mut near = Coalescing::new(Writes::default());
         near.write_all(&[1; 1_024]).await.unwrap();
         near.write_all(&[2; 2 * BUFFER_BYTES]).await.unwrap();

@@ -396,22 +396,28 @@ mod tests {
     }
 
     #[test]
-    fn long_values_of_strong_keys_come_one_after_the_other_and_promises_stay() {
+    fn oversized_reply_refuses_later_large_promises_and_keeps_small_ones() {
         let long = Bytes::from(vec![0; REPLY_BYTES_MAX / 2 + 1]);
         let short = long.slice(..INLINE_VALUE_BYTES_MAX);
         let mut answers = [&long, &long, &short].map(promise);
         assert!(shorten(&mut answers) <= REPLY_BYTES_MAX);
         let [first, second, third] = &answers;
-        assert!(matches!(first, Answer::Promise(_)), "one always comes");
+        assert!(
+            matches!(first, Answer::Promise(_)),
+            "the first value must always be sent"
+        );
         let Answer::Refused(refusal) = second else {
-            panic!("the reply is too long for a client");
+            panic!("the reply would exceed the client's size limit");
         };
         assert_eq!(refusal.kind, RefusalKind::Overloaded);
-        assert!(matches!(third, Answer::Promise(_)), "it was written");
+        assert!(
+            matches!(third, Answer::Promise(_)),
+            "a stored promise with a short value was refused"
+        );
     }
 
     #[test]
-    fn a_long_reply_fits_into_the_memory_that_is_set_aside_for_it() {
+    fn large_reply_fits_into_its_memory_reservation() {
         let value = Bytes::from(vec![0; 100_000]);
         let origin = Origin {
             stamp: Stamp(u64::MAX),

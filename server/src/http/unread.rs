@@ -133,12 +133,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_answer_has_its_own_time_however_many_others_are_taken() {
+    async fn unread_response_times_out_even_while_others_are_read() {
         let connection = connection().await;
         let (_, unread) = &connection;
         let left = answer(&connection, 1);
         drop(answer(&connection, 10 * PIECE_BYTES));
-        assert!(!unread.end_turn(), "it has not waited for a whole turn");
+        assert!(
+            !unread.end_turn(),
+            "the response has not been unread for a whole interval"
+        );
         drop(answer(&connection, 10 * PIECE_BYTES));
         let next = answer(&connection, 1);
         assert!(unread.end_turn());
@@ -147,7 +150,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_takes_a_long_answer_slowly_has_time_for_each_piece() {
+    async fn slow_reader_of_a_large_response_gets_a_timeout_per_chunk() {
         let connection = connection().await;
         let (_, unread) = &connection;
         let mut long = answer(&connection, 100 * PIECE_BYTES);
@@ -157,11 +160,14 @@ mod tests {
             assert!(!unread.end_turn());
         }
         long.advance(1);
-        assert!(unread.end_turn(), "a byte is no piece");
+        assert!(
+            unread.end_turn(),
+            "a single byte must not count as progress"
+        );
     }
 
     #[tokio::test]
-    async fn only_a_long_answer_keeps_its_connection_in_use() {
+    async fn only_a_large_response_keeps_its_connection_busy() {
         const SHORT: Duration = Duration::from_millis(1);
         let connection = connection().await;
         let (slot, _) = &connection;
@@ -169,7 +175,10 @@ mod tests {
         assert_eq!(slot.closing(SHORT).await, Closing::Idle);
         let long = answer(&connection, PIECE_BYTES + 1);
         let closing = timeout(20 * SHORT, slot.closing(SHORT)).await;
-        assert!(closing.is_err(), "it is being sent");
+        assert!(
+            closing.is_err(),
+            "the connection was closed while sending a response"
+        );
         drop(long);
         assert_eq!(slot.closing(SHORT).await, Closing::Idle);
     }

@@ -303,7 +303,7 @@ mod tests {
     use crate::config::TlsFiles;
 
     #[test]
-    fn who_begins_a_cluster_says_how_long_values_may_be() {
+    fn bootstrapping_node_sets_the_maximum_value_size() {
         let tls = TlsFiles {
             ca: "ca.pem".into(),
             cert: "node.pem".into(),

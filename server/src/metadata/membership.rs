@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_joins_moves_and_replaces_until_it_is_what_it_is_to_be() {
+    fn node_joins_replaces_and_relocates_until_the_view_matches_its_request() {
         let mut view = view();
         assert_eq!(next(&view, &wish(&view, 9)), Next::Join);
         let mut wish = wish(&view, 1);
@@ -463,7 +463,11 @@ mod tests {
         let leave = LeaveMember { id: NodeId(2) };
         assert_eq!(next(&view, &wish), Next::Replace(leave));
         view.members[0].state = MemberState::Joining;
-        assert_eq!(next(&view, &wish), Next::Wait, "it can take no place yet");
+        assert_eq!(
+            next(&view, &wish),
+            Next::Wait,
+            "a joining node cannot replace another yet"
+        );
         view.members[0].state = MemberState::Active;
         view.members[1].state = MemberState::Leaving;
         assert_eq!(next(&view, &wish), Next::Nothing);
@@ -507,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_advised_about_who_has_the_address_helps() {
+    fn advice_on_an_address_conflict_resolves_it() {
         let mut view = view();
         let mut wish = wish(&view, 9);
         let advised = advice(&view, &wish);
@@ -515,7 +519,7 @@ mod tests {
             advised.ends_with("`--replace 0000000000000001`"),
             "{advised}"
         );
-        // The second one took the place of the first, and is lost as well.
+        // The second node replaced the first, and has been lost as well.
         view.members[1].address = wish.member.address.clone();
         for (replaces, other) in [(0, 1), (1, 0)] {
             let mut view = view.clone();
@@ -524,7 +528,7 @@ mod tests {
             let leave = format!("`annulet node leave {}`", view.members[other].id);
             assert!(advised.contains(&leave), "{advised}");
             view.members[other].state = MemberState::Leaving;
-            assert_eq!(advice(&view, &wish), "", "nothing is in its way");
+            assert_eq!(advice(&view, &wish), "", "no conflict remains");
         }
     }
 }

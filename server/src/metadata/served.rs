@@ -133,7 +133,7 @@ mod tests {
     use annulet_protocol::ids::ClusterId;
 
     #[tokio::test]
-    async fn a_view_is_compressed_once_and_only_if_somebody_asks() {
+    async fn view_is_compressed_lazily_and_only_once() {
         let members = (1..4).map(MemberEntry::plain).collect();
         let file = ClusterFile::new(ClusterId([1; 16]), "test", members);
         let first = Arc::new(ServedView::new(Arc::new(file.view().unwrap())));

@@ -400,12 +400,12 @@ mod tests {
     use tokio::net::TcpListener;
     use tokio_rustls::TlsAcceptor;
 
-    /// A peer that accepts one connection after the other.
+    /// A peer that serves one connection at a time.
     #[derive(Clone, Copy)]
     struct Peer {
-        /// How it answers.
+        /// The status of its responses.
         status: StatusCode,
-        /// Each connection dies of the question after so many.
+        /// Each connection serves this many requests, and fails on the next.
         most: usize,
     }
 
@@ -427,13 +427,13 @@ mod tests {
                 }
             });
             let served = Builder::new().serve_connection(TokioIo::new(stream.unwrap()), service);
-            // It ends with an error where it dies.
+            // Serving returns an error when the connection fails as configured.
             let _ = served.await;
         }
     }
 
-    /// Asks such a peer three times, once more when the connection is old, and once more when it
-    /// was idle for long. Gives how many were opened by then.
+    /// Calls such a peer three times, again when the connection is too old, and again when it has
+    /// been idle too long. Returns the total of opened connections after each of these stages.
     async fn opened(status: StatusCode, most: usize) -> [usize; 3] {
         let (links, address, opened) = start(Peer { status, most }).await;
         let ask = async || {
@@ -489,17 +489,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_is_used_again_until_it_is_old_or_was_idle_for_long() {
+    async fn connection_is_reused_until_its_age_or_idle_limit() {
         assert_eq!(opened(StatusCode::OK, usize::MAX).await, [1, 2, 3]);
     }
 
     #[tokio::test]
-    async fn a_connection_that_died_while_it_was_idle_is_no_failure_of_the_peer() {
+    async fn call_on_a_dead_pooled_connection_is_retried_on_a_new_one() {
         assert_eq!(opened(StatusCode::OK, 1).await, [3, 4, 5]);
     }
 
     #[tokio::test]
-    async fn who_refuses_is_not_asked_again_over_another_connection() {
+    async fn refused_call_is_not_retried_on_another_connection() {
         let refuses = StatusCode::SERVICE_UNAVAILABLE;
         assert_eq!(opened(refuses, usize::MAX).await, [1, 2, 3]);
     }

@@ -132,17 +132,21 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_reached_where_it_was_found_until_the_chain_moves_it() {
+    fn discovered_address_is_used_until_the_view_changes_the_address() {
         let (moved, node) = (Moved::default(), NodeId(1));
         moved.note(node, found("new:1", "old:1"));
         assert_eq!(moved.address(node, "old:1"), "new:1");
         assert_eq!(moved.address(NodeId(2), "old:1"), "old:1");
         assert_eq!(moved.address(node, "newer:1"), "newer:1");
-        assert_eq!(moved.address(node, "old:1"), "old:1", "it has moved back");
+        assert_eq!(
+            moved.address(node, "old:1"),
+            "old:1",
+            "the discovered address must be forgotten"
+        );
     }
 
     #[tokio::test]
-    async fn a_member_that_does_not_answer_where_it_was_found_is_sought_where_the_view_says() {
+    async fn unreachable_discovered_address_falls_back_to_the_view() {
         let folder = tempfile::tempdir().unwrap();
         let other = NodeId(2);
         let members = vec![member(NODE, "localhost:1"), member(other, "localhost:2")];
@@ -164,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_keeper_is_cut_off_without_a_majority_and_others_without_anybody() {
+    fn voter_is_isolated_without_a_majority_and_non_voter_without_any_peer() {
         let members = (1..=7).map(MemberEntry::plain).collect();
         let file = ClusterFile::new(ClusterId([1; 16]), "test", members);
         let view = file.view().unwrap();

@@ -39,10 +39,10 @@ const NO_BOUNDS: Bounds = Bounds {
     ballast_bytes: 0,
 };
 
-/// What can be held up, and how often it was begun.
+/// A gate that can block a store operation, and counts how often the operation has started.
 #[derive(Default)]
 struct Door {
-    /// How often, and whether it is held.
+    /// The number of starts, and whether the gate is closed.
     state: Mutex<(usize, bool)>,
     moved: Condvar,
 }
@@ -61,13 +61,13 @@ impl Door {
         }
     }
 
-    /// Waits until it has begun so often.
+    /// Waits until the operation has started `count` times.
     async fn begun(&self, count: usize) {
         eventually(|| self.state.lock().unwrap().0 >= count).await;
     }
 }
 
-/// A store in memory whose syncs are counted, held up or broken, and whose pages are held up.
+/// An in-memory store that counts, blocks or fails its syncs, and can block page reads.
 #[derive(Default)]
 struct Probe {
     inner: MemoryStore,
@@ -95,7 +95,7 @@ impl Probe {
         self.syncs.load(Ordering::SeqCst)
     }
 
-    /// Waits until so many syncs have begun.
+    /// Waits until `count` syncs have started.
     async fn sync_begun(&self, count: usize) {
         self.syncing.begun(count).await;
     }
@@ -163,7 +163,7 @@ struct Bench {
 
 impl Drop for Bench {
     fn drop(&mut self) {
-        // A failed test must not leave a thread at a closed door.
+        // A failed test must not leave a thread blocked in the store.
         self.probe.release();
         self.probe.paging.hold(false);
         self.probe.reading.hold(false);
@@ -232,7 +232,7 @@ impl Bench {
         answered.map(|answered| answered.answers)
     }
 
-    /// Asks on a task of its own. The answer comes with how many syncs were done by then.
+    /// Sends a request on its own task. Returns the answers and the number of syncs done by then.
     fn spawn(&self, operations: Vec<Operation>) -> tokio::task::JoinHandle<(Vec<Answer>, usize)> {
         let (pipeline, probe) = (self.pipeline.clone(), self.probe.clone());
         tokio::spawn(async move {
@@ -244,7 +244,7 @@ impl Bench {
         })
     }
 
-    /// Installs a view with a note, on a task of its own.
+    /// Installs a view with a note, on its own task.
     fn install(&self, view: View) -> tokio::task::JoinHandle<Result<(), Failed>> {
         let (pipeline, view) = (self.pipeline.clone(), Arc::new(served(view)));
         let note = Change::Put(Family::Notes, "note".into(), "1".into());
@@ -260,7 +260,7 @@ async fn eventually(mut condition: impl FnMut() -> bool) {
     };
     tokio::time::timeout(PATIENCE, waiting)
         .await
-        .expect("it never came to pass");
+        .expect("timed out waiting for the condition");
 }
 
 fn put(bucket: u32, key: &'static str, stamp: u64, value: Bytes) -> Operation {
@@ -287,7 +287,7 @@ fn get(bucket: u32, key: &'static str) -> Operation {
     Operation::Read(Read::new(bucket, key.into()))
 }
 
-/// Asks to accept what one and the same round makes of a new key for this operation.
+/// A Paxos accept of this operation on a new key. Every call uses the same ballot.
 fn accept(key: &'static str, sequence: u64) -> Operation {
     let client = Incarnation([9; 16]);
     let turn = Turn {
@@ -330,7 +330,7 @@ fn kinds(answers: &[Answer]) -> Vec<&'static str> {
 }
 
 #[tokio::test]
-async fn a_write_is_acknowledged_after_its_sync_and_so_is_who_reads_it() {
+async fn write_and_reads_of_its_key_wait_for_the_sync() {
     let bench = Bench::new();
     bench.probe.hold();
     let write = bench.spawn(vec![put(GROUP, "a", 1, "1".into())]);
@@ -342,7 +342,7 @@ async fn a_write_is_acknowledged_after_its_sync_and_so_is_who_reads_it() {
     assert_eq!(
         (kinds(&answers), syncs),
         (vec!["absent"], 0),
-        "nothing to wait for"
+        "a read of another key must not wait for the sync"
     );
     eventually(|| bench.probe.reads.load(Ordering::SeqCst) >= before + 2).await;
     assert!(!write.is_finished() && !read.is_finished());
@@ -354,7 +354,7 @@ async fn a_write_is_acknowledged_after_its_sync_and_so_is_who_reads_it() {
 }
 
 #[tokio::test]
-async fn a_lane_whose_disk_does_not_answer_is_stuck_and_an_idle_one_is_not() {
+async fn pipeline_is_stuck_while_a_sync_hangs_but_not_while_idle() {
     let mut bench = Bench::new();
     let pipeline = Arc::get_mut(&mut bench.pipeline).unwrap();
     pipeline.unresponsive_after = Duration::ZERO;
@@ -369,7 +369,7 @@ async fn a_lane_whose_disk_does_not_answer_is_stuck_and_an_idle_one_is_not() {
 }
 
 #[tokio::test]
-async fn writes_that_come_during_a_sync_share_the_next_one() {
+async fn writes_that_arrive_during_a_sync_share_the_next_one() {
     const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
     let bench = Bench::new();
     bench.probe.hold();
@@ -387,7 +387,7 @@ async fn writes_that_come_during_a_sync_share_the_next_one() {
 }
 
 #[tokio::test]
-async fn after_a_failed_sync_nothing_is_acknowledged_and_the_server_hears_of_it() {
+async fn failed_sync_is_reported_and_fails_all_later_requests() {
     let bench = Bench::new();
     bench.probe.broken.store(true, Ordering::SeqCst);
     bench.probe.hold();
@@ -411,7 +411,7 @@ async fn after_a_failed_sync_nothing_is_acknowledged_and_the_server_hears_of_it(
     assert_eq!(
         bench.ask(vec![get(GROUP, "a")]).await,
         Err(Failed),
-        "it was never durable"
+        "a write that never became durable was read"
     );
     assert_eq!(bench.ask(vec![get(GROUP, "b")]).await, Err(Failed));
     assert_eq!(
@@ -440,11 +440,15 @@ async fn writes_of_async_buckets_are_acknowledged_at_once_and_synced_soon() {
         .unwrap();
     assert_eq!(kinds(&answers), ["written"]);
     bench.pipeline.stop();
-    assert_eq!(bench.probe.syncs(), 2, "stopping syncs what is left");
+    assert_eq!(
+        bench.probe.syncs(),
+        2,
+        "shutdown must sync the remaining writes"
+    );
 }
 
 #[tokio::test]
-async fn what_another_server_is_told_is_durable_in_async_buckets_too() {
+async fn peer_reads_wait_for_durability_in_async_buckets_too() {
     let bench = Bench::new();
     bench.probe.hold();
     let write = vec![put(ASYNC, "a", 1, "1".into())];
@@ -460,12 +464,20 @@ async fn what_another_server_is_told_is_durable_in_async_buckets_too() {
         bench.probe.release();
     };
     let (first, ()) = tokio::join!(told(), release);
-    assert_eq!(first, (vec!["found"], 1), "it waits for the next sync");
-    assert_eq!(told().await, (vec!["found"], 1), "nothing to wait for");
+    assert_eq!(
+        first,
+        (vec!["found"], 1),
+        "the read must wait for the next sync"
+    );
+    assert_eq!(
+        told().await,
+        (vec!["found"], 1),
+        "a durable record needs no further sync"
+    );
 }
 
 #[tokio::test]
-async fn a_full_queue_refuses_with_a_time_to_come_back() {
+async fn full_queue_refuses_with_a_retry_delay() {
     let limits = Limits {
         operations_queued: 2,
         ..one_shard()
@@ -532,12 +544,12 @@ async fn a_queue_is_bounded_in_bytes_too() {
     assert_eq!(
         kinds(&large.await.unwrap().0),
         ["written"],
-        "alone it may be larger"
+        "a lone write may exceed the byte limit"
     );
 }
 
 #[tokio::test]
-async fn work_whose_time_is_over_is_dropped() {
+async fn work_past_its_deadline_is_dropped() {
     let bench = Bench::new();
     bench.probe.hold();
     let first = bench.spawn(vec![put(GROUP, "a", 1, "1".into())]);
@@ -558,7 +570,7 @@ async fn work_whose_time_is_over_is_dropped() {
 }
 
 #[tokio::test]
-async fn what_is_to_be_noted_and_comes_too_late_was_not_noted() {
+async fn note_past_its_deadline_is_not_written() {
     let bench = Bench::new();
     let note = |timeout| {
         let note = Task::Note {
@@ -578,7 +590,7 @@ async fn what_is_to_be_noted_and_comes_too_late_was_not_noted() {
 }
 
 #[tokio::test]
-async fn work_that_would_be_done_too_late_is_refused_while_the_lane_is_busy() {
+async fn busy_pipeline_refuses_work_that_would_miss_its_deadline() {
     const SLOW: Duration = Duration::from_millis(600);
     const SHORT: Duration = Duration::from_millis(1_000);
     let bench = Bench::new();
@@ -606,7 +618,7 @@ async fn work_that_would_be_done_too_late_is_refused_while_the_lane_is_busy() {
     stay_slow().await;
     assert_eq!(kinds(&second.await.unwrap().0), ["written"]);
     assert_eq!(kinds(&patient.await.unwrap().0), ["written"]);
-    // A lane with nothing to do takes anything.
+    // An idle stage admits any request.
     let short = vec![put(GROUP, "e", 1, "1".into())];
     let short = bench.ask_within(short, SHORT).await.unwrap();
     assert_eq!(kinds(&short), ["written"]);
@@ -638,8 +650,8 @@ async fn a_mixed_request_is_answered_in_order() {
 }
 
 #[tokio::test]
-async fn what_is_not_in_memory_is_read_by_the_pool_and_counts_against_memory() {
-    // There would be room for both values, and too little left for others.
+async fn cold_reads_use_the_pool_and_count_against_the_memory_budget() {
+    // Both values would fit, but would leave too little memory for other requests.
     let bench = Bench::with(one_shard(), 25_000);
     let long = |fill: u8| Bytes::from(vec![fill; 10_000]);
     let writes = vec![put(GROUP, "a", 1, long(1)), put(GROUP, "b", 1, long(2))];
@@ -661,11 +673,15 @@ async fn what_is_not_in_memory_is_read_by_the_pool_and_counts_against_memory() {
     assert_eq!(bench.pipeline.under_way().message_bytes, 0);
     for _ in 0..200 {
         let answers = bench.ask(vec![get(GROUP, "b")]).await.unwrap();
-        assert_eq!(kinds(&answers), ["found"], "however cold it has become");
+        assert_eq!(
+            kinds(&answers),
+            ["found"],
+            "repeated cold reads must succeed"
+        );
     }
 }
 
-/// What a scan asks of the first arc.
+/// A scan of the first page of the first token range.
 fn first_page(bench: &Bench) -> Operation {
     let served = bench.pipeline.shared.parts.current.load();
     let (from, until) = KeyHash::arc(0, served.view.table.partitions);
@@ -682,7 +698,7 @@ fn first_page(bench: &Bench) -> Operation {
 }
 
 #[tokio::test]
-async fn no_read_waits_for_a_page() {
+async fn point_read_does_not_wait_for_a_scan_page() {
     let limits = Limits {
         reader_threads: 1,
         ..one_shard()
@@ -701,7 +717,7 @@ async fn no_read_waits_for_a_page() {
 }
 
 #[tokio::test]
-async fn a_distrusted_clock_takes_no_first_hand_writes() {
+async fn node_with_a_skewed_clock_refuses_client_writes() {
     let bench = Bench::new();
     bench.pipeline.clock().skew();
     let operations = vec![put(GROUP, "a", 1, "1".into()), get(GROUP, "a")];
@@ -710,7 +726,7 @@ async fn a_distrusted_clock_takes_no_first_hand_writes() {
 }
 
 #[tokio::test]
-async fn a_disk_without_room_is_not_filled_by_what_others_keep_for_it() {
+async fn full_disk_refuses_repair_writes_but_accepts_tombstones() {
     let bounds = Bounds {
         reserve_bytes: u64::MAX,
         ..NO_BOUNDS
@@ -740,7 +756,7 @@ async fn a_disk_without_room_is_not_filled_by_what_others_keep_for_it() {
 }
 
 #[tokio::test]
-async fn two_things_proposed_under_one_ballot_are_counted_and_their_bucket_is_known() {
+async fn conflicting_accepts_under_one_ballot_are_counted_and_name_the_bucket() {
     let bench = Bench::new();
     let operations = vec![accept("a", 1), accept("a", 1), accept("a", 2)];
     let mutations = Split::of(operations.clone()).mutations;

@@ -35,7 +35,7 @@ mod tests {
     use crate::clock;
 
     #[test]
-    fn a_bucket_is_warned_of_once_in_a_while_and_others_do_not_wait_for_it() {
+    fn warnings_are_rate_limited_per_bucket() {
         let mut warnings = Warnings::default();
         let start = clock::now();
         assert_eq!(warnings.due(&[7, 7, 8], start), [7, 8]);
@@ -43,6 +43,6 @@ mod tests {
         assert_eq!(warnings.due(&[7, 9], soon), [9]);
         let later = start + PAUSE;
         assert_eq!(warnings.due(&[9, 7, 7], later), [7]);
-        assert_eq!(warnings.last.len(), 2, "what is long ago is forgotten");
+        assert_eq!(warnings.last.len(), 2, "expired entries must be dropped");
     }
 }

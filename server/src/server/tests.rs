@@ -1,5 +1,4 @@
-//! A whole server with a store that fails, or meets a fault of ours, which the tests outside cannot
-//! arrange.
+//! Tests of a whole node whose store fails or panics, which the integration tests cannot arrange.
 
 use super::*;
 use crate::pipeline::Failed;
@@ -20,20 +19,20 @@ use bytes::Bytes;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::Mutex;
 
-/// A store whose disk takes nothing once it is broken.
+/// An in-memory store with injectable failures.
 #[derive(Default)]
-struct Frail {
+struct FaultyStore {
     inner: MemoryStore,
     is_broken: AtomicBool,
-    /// The next sync takes until the other end of this is dropped.
+    /// The next sync blocks until the sender of this channel is dropped.
     hangs: std::sync::Mutex<Option<Receiver<()>>>,
-    /// Whether the next look at many records panics.
+    /// Whether the next range read of records panics.
     is_faulty: AtomicBool,
-    /// The other end of `hangs` during a write stall, which cancelling ends.
+    /// The sender for `hangs` during a write stall. Cancelling drops it.
     stall: std::sync::Mutex<Option<Sender<()>>>,
 }
 
-impl Frail {
+impl FaultyStore {
     fn break_down(&self) {
         self.is_broken.store(true, Ordering::Relaxed);
     }
@@ -46,7 +45,7 @@ impl Frail {
     }
 }
 
-impl Store for Frail {
+impl Store for FaultyStore {
     fn read(&self, family: Family, keys: &[Bytes]) -> Vec<Entry> {
         self.inner.read(family, keys)
     }
@@ -77,7 +76,7 @@ impl Store for Frail {
     }
 }
 
-impl Engine for Frail {
+impl Engine for FaultyStore {
     fn health(&self) -> Health {
         let stalled = Health {
             stall: Stall::Stopped,
@@ -96,22 +95,22 @@ impl Engine for Frail {
     }
 }
 
-/// A server over such a store.
-async fn over(store: &Arc<Frail>, config: Config) -> Server {
+/// Builds a node on this store.
+async fn server_with_store(store: &Arc<FaultyStore>, config: Config) -> Server {
     let engine: Arc<dyn Engine> = store.clone();
     let open = |config: &Config, owner: Owner| Ok((Folder::open(&config.data, owner)?, engine));
     Server::build(config, None, open).await.unwrap()
 }
 
 #[tokio::test]
-async fn a_server_whose_store_fails_acknowledges_nothing_and_ends() {
+async fn node_whose_store_fails_acknowledges_nothing_and_exits() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let mut config = alone(folder.path(), &authority);
-    // It must not wait for connections as it does when it is told to stop.
+    // The node must not drain its connections as it does in a graceful shutdown.
     config.limits.stop_ms = 2 * PATIENCE.as_millis() as u64;
-    let store = Arc::new(Frail::default());
-    let server = Running::serve(over(&store, config).await);
+    let store = Arc::new(FaultyStore::default());
+    let server = Running::serve(server_with_store(&store, config).await);
     let identity = authority.issue(CLUSTER, "client");
     let mut caller = server
         .caller(authority.client(Some(&identity), b"http/1.1"))
@@ -132,17 +131,17 @@ async fn a_server_whose_store_fails_acknowledges_nothing_and_ends() {
 }
 
 #[tokio::test]
-async fn an_epoch_that_could_not_be_stored_is_no_fork() {
+async fn failure_to_store_an_epoch_is_not_reported_as_a_fork() {
     let folder = tempfile::tempdir().unwrap();
-    let store = Arc::new(Frail::default());
-    let server = over(&store, alone(folder.path(), &Authority::new())).await;
+    let store = Arc::new(FaultyStore::default());
+    let server = server_with_store(&store, alone(folder.path(), &Authority::new())).await;
     let state = &server.state;
     let create = BucketCommand::Create(Bucket::new(0, "carts"));
     let record = metadata::propose(&state.view(), ChangeId::default(), &create).unwrap();
     let point = record.point();
     let offer = Offer::new(vec![record.encode()], point, point);
     store.break_down();
-    // Two servers tell of it, while the disk is about to fail.
+    // Two peers offer the epoch while the disk is failing.
     for _ in 0..2 {
         let answer = crate::metadata::answer(state, ChainQuestion::Offer(offer.clone())).await;
         assert_eq!(answer, Err(Failed));
@@ -153,25 +152,25 @@ async fn an_epoch_that_could_not_be_stored_is_no_fork() {
 }
 
 #[tokio::test]
-async fn a_server_whose_background_task_panics_stops_with_an_error() {
+async fn node_whose_background_task_panics_exits_with_an_error() {
     let folder = tempfile::tempdir().unwrap();
     let mut config = alone(folder.path(), &Authority::new());
     config.limits.sweep_ms = 1;
-    let store = Arc::new(Frail::default());
-    let server = over(&store, config).await;
+    let store = Arc::new(FaultyStore::default());
+    let server = server_with_store(&store, config).await;
     store.is_faulty.store(true, Ordering::Relaxed);
     let error = Running::serve(server).ended().await.unwrap_err();
     assert!(matches!(error, ServerError::TaskDied(_)), "{error}");
 }
 
 #[tokio::test]
-async fn a_write_stall_is_reported_and_does_not_keep_the_server_from_stopping() {
+async fn write_stall_is_reported_and_does_not_block_shutdown() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let mut config = alone(folder.path(), &authority);
     config.limits.stop_ms = 0;
-    let store = Arc::new(Frail::default());
-    let server = Running::serve(over(&store, config).await);
+    let store = Arc::new(FaultyStore::default());
+    let server = Running::serve(server_with_store(&store, config).await);
     let identity = authority.issue(CLUSTER, "client");
     let client = || authority.client(Some(&identity), b"http/1.1");
     let caller = Mutex::new(server.caller(client()).await);
@@ -201,11 +200,11 @@ async fn a_write_stall_is_reported_and_does_not_keep_the_server_from_stopping() 
 }
 
 #[tokio::test]
-async fn a_server_whose_disk_hangs_is_neither_ready_nor_there_for_its_peers() {
+async fn node_with_a_hung_disk_fails_readiness_checks_and_heartbeats() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new();
-    let store = Arc::new(Frail::default());
-    let mut server = over(&store, alone(folder.path(), &authority)).await;
+    let store = Arc::new(FaultyStore::default());
+    let mut server = server_with_store(&store, alone(folder.path(), &authority)).await;
     let state = Arc::get_mut(&mut server.state).unwrap();
     state.pipeline.unresponsive_after = Duration::from_millis(100);
     let server = Running::serve(server);
@@ -218,7 +217,7 @@ async fn a_server_whose_disk_hangs_is_neither_ready_nor_there_for_its_peers() {
         let mut peer = peer.lock().await;
         peer.post("/v1/peer/hello", greeting.clone()).await.status
     };
-    // On a machine that stands still any batch may take long.
+    // On a stalled machine any batch may be slow, so poll.
     eventually(async || ready().await == 200).await;
     eventually(async || greeted().await == 200).await;
 

@@ -248,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn roles_are_read_and_what_is_not_ours_is_refused() {
+    fn roles_are_parsed_and_malformed_or_foreign_uris_are_refused() {
         let ours = ClusterId([0xab; 16]);
         let uri = |rest: &str| format!("{ours}/{rest}");
         let scope = Scope::new(&["a".into()], &[]).ok();
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_certificate_are_unusable() {
+    fn malformed_certificate_is_unusable() {
         let of = |chain| Caller::of(chain, ClusterId::default(), &[]);
         let chain = [CertificateDer::from(vec![1, 2, 3])];
         assert!(matches!(of(Some(&chain)), Caller::Unusable(_)));

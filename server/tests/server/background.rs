@@ -46,7 +46,7 @@ async fn hints(caller: &mut Caller) -> HintsReport {
     codec::decode_hints(&caller.get("/v1/hints").await.body).unwrap()
 }
 
-/// The store of a server that does not run.
+/// Opens the store of a stopped node.
 pub(crate) fn open(path: &Path) -> RocksStore {
     let sizes = Sizes {
         cache: 8 << 20,
@@ -63,7 +63,7 @@ async fn found(caller: &Mutex<Caller>) -> Option<Bytes> {
 }
 
 #[tokio::test]
-async fn what_is_kept_for_a_server_goes_to_it_once_it_is_there() {
+async fn hint_is_delivered_to_each_replica_when_it_returns() {
     let mut cluster = Many::prepare(3, |mut config| {
         config.limits.deliver_ms = 20;
         config
@@ -109,7 +109,7 @@ async fn what_is_kept_for_a_server_goes_to_it_once_it_is_there() {
 }
 
 #[tokio::test]
-async fn a_hint_that_an_earlier_release_quarantined_is_listed_until_all_replicas_have_it() {
+async fn hint_quarantined_by_an_old_release_is_listed_until_replicas_have_it() {
     let mut cluster = Many::prepare(2, |mut config| {
         config.limits.deliver_ms = 20;
         config
@@ -148,7 +148,7 @@ async fn a_hint_that_an_earlier_release_quarantined_is_listed_until_all_replicas
     assert_eq!(listed.version, kept.record.version());
     assert_eq!(listed.since_ms, kept.since_ms);
 
-    // The keeper is an owner itself. That it has the record shows that nobody has deleted it.
+    // The hint's holder is also a replica. Its copy of the record proves that no delete followed.
     cluster.start(1).await;
     for owner in 0..2 {
         cluster.until_ready(owner).await;
@@ -161,7 +161,7 @@ async fn a_hint_that_an_earlier_release_quarantined_is_listed_until_all_replicas
 }
 
 #[tokio::test]
-async fn the_value_of_what_expired_long_ago_is_removed_and_its_head_stays() {
+async fn sweep_removes_an_expired_value_and_keeps_its_header() {
     let mut cluster = Many::prepare(1, |mut config| {
         config.limits.sweep_ms = 1;
         config.limits.expired_kept_ms = 0;
@@ -172,7 +172,7 @@ async fn the_value_of_what_expired_long_ago_is_removed_and_its_head_stays() {
     let expired = record("v", Some(now_ms()));
     let answers = caller.operations(vec![write(&expired)]).await;
     assert!(matches!(answers[0], Answer::Written(_)), "{answers:?}");
-    // A look at everything begins with the start.
+    // A full sweep begins at startup.
     cluster.stop(0).await;
     cluster.start(0).await;
     let caller = Mutex::new(cluster.caller(0, "client").await);
@@ -184,7 +184,7 @@ async fn the_value_of_what_expired_long_ago_is_removed_and_its_head_stays() {
 }
 
 #[tokio::test]
-async fn a_damaged_record_is_brought_back_from_its_other_owners() {
+async fn corrupt_record_is_repaired_from_the_other_replicas() {
     let mut cluster = Many::prepare(3, |mut config| {
         config.limits.damage_wait_ms = 1;
         config
@@ -201,12 +201,12 @@ async fn a_damaged_record_is_brought_back_from_its_other_owners() {
         let path = file.unwrap().path();
         if path.extension().is_some_and(|kind| kind == "sst") {
             let mut bytes = std::fs::read(&path).unwrap();
-            // Without the first view of its chain, which is the first of its notes, the server
-            // would not start.
+            // Skip the file with the metadata log's initial view, which is the first of the notes.
+            // The node would not start without it.
             if bytes[..16].windows(2).any(|key| key == b"Eg") {
                 continue;
             }
-            // Into the block of the data, which is the first.
+            // Corrupt the data block, which comes first in the file.
             bytes[10] ^= 1;
             std::fs::write(&path, bytes).unwrap();
         }
@@ -215,7 +215,7 @@ async fn a_damaged_record_is_brought_back_from_its_other_owners() {
     let mut caller = cluster.caller(2, "client").await;
     let answers = caller.operations(vec![get("k")]).await;
     let [Answer::Refused(refusal)] = &answers[..] else {
-        panic!("what is damaged was answered: {answers:?}");
+        panic!("the read of a corrupt record was not refused: {answers:?}");
     };
     assert_eq!(refusal.kind, RefusalKind::Damaged);
     let caller = Mutex::new(caller);

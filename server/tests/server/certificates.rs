@@ -1,4 +1,4 @@
-//! Certificates: whose are taken, how they are replaced, what a resumed session knows.
+//! Certificates: validation, rotation, and the identity of a resumed TLS session.
 
 use crate::support::write_certificates;
 use crate::support::{
@@ -24,13 +24,13 @@ fn der(identity: &Identity) -> CertificateDer<'static> {
 }
 
 #[tokio::test]
-async fn only_the_clusters_authority_vouches_for_callers() {
+async fn client_certificate_from_another_ca_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let (authority, other) = (Authority::new(), Authority::new());
     let server = Running::start(alone(folder.path(), &authority)).await;
     let forged = other.issue(CLUSTER, "admin");
     let client = Arc::new(authority.client(Some(&forged), HTTP1));
-    // With TLS 1.3 the client's handshake is over before the server has looked at its certificate.
+    // With TLS 1.3, the client's handshake finishes before the node has verified its certificate.
     let served = match server.tls(&client).await {
         Err(_) => false,
         Ok(stream) => {
@@ -39,17 +39,20 @@ async fn only_the_clusters_authority_vouches_for_callers() {
             caller.send(request).await.is_ok()
         }
     };
-    assert!(!served, "not even what needs no certificate");
+    assert!(
+        !served,
+        "an untrusted certificate must fail even on public endpoints"
+    );
 
     let client = Arc::new(other.client(None, HTTP1));
     assert!(
         server.tls(&client).await.is_err(),
-        "the client does not trust the server either"
+        "a client with another CA trusted the node"
     );
 }
 
 #[tokio::test]
-async fn a_resumed_session_knows_who_calls() {
+async fn resumed_tls_session_keeps_the_callers_role() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let server = Running::start(alone(folder.path(), &authority)).await;
@@ -64,7 +67,10 @@ async fn a_resumed_session_knows_who_calls() {
         assert_eq!(stream.get_ref().1.handshake_kind(), Some(expected));
         let mut caller = Caller::http1(stream).await;
         let got = caller.post("/v1/peer/hello", "x").await;
-        assert_eq!(got.status, 400, "a peer may come in, though not with that");
+        assert_eq!(
+            got.status, 400,
+            "the peer must be authorized and only its body rejected"
+        );
     }
 }
 
@@ -80,7 +86,7 @@ async fn certificates_are_replaced_while_serving() {
         .await;
     assert_eq!(value(&old.operations(vec![get("a")]).await[0]), None);
 
-    // The same authority, another certificate.
+    // Renew the certificate under the same CA.
     let renewed = authority.issue(CLUSTER, "peer");
     write_certificates(folder.path(), &authority, &renewed);
     let presented = async || {
@@ -92,10 +98,10 @@ async fn certificates_are_replaced_while_serving() {
     assert_eq!(
         old.operations(vec![get("a")]).await.len(),
         1,
-        "who is connected stays so"
+        "the existing connection must keep working"
     );
 
-    // Another authority: what the former one vouched for is nothing any more.
+    // Rotate the CA: certificates from the old one are no longer valid.
     write_certificates(folder.path(), &next, &next.issue(CLUSTER, "peer"));
     eventually(async || server.tls(&client).await.is_err()).await;
     let identity = next.issue(CLUSTER, "client");
@@ -103,9 +109,9 @@ async fn certificates_are_replaced_while_serving() {
     assert_eq!(value(&caller.operations(vec![get("a")]).await[0]), None);
 }
 
-/// So that one takes the other's place while everything goes on.
+/// This allows a CA rotation without downtime.
 #[tokio::test]
-async fn two_authorities_in_one_file_both_vouch_for_callers() {
+async fn both_cas_in_one_file_are_trusted() {
     let folder = tempfile::tempdir().unwrap();
     let elsewhere = tempfile::tempdir().unwrap();
     let (authority, next) = (Authority::new(), Authority::new());
@@ -118,7 +124,7 @@ async fn two_authorities_in_one_file_both_vouch_for_callers() {
     let server = Running::start(config).await;
     for issuer in [&authority, &next] {
         let identity = issuer.issue(CLUSTER, "client");
-        // The server itself still has a certificate of the first one.
+        // The node's own certificate is still from the first CA.
         let mut caller = server
             .caller(authority.client(Some(&identity), HTTP1))
             .await;
@@ -127,7 +133,7 @@ async fn two_authorities_in_one_file_both_vouch_for_callers() {
 }
 
 #[tokio::test]
-async fn new_certificates_that_cannot_be_used_leave_the_old_ones_in_use() {
+async fn unusable_new_certificates_leave_the_old_ones_in_use() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let server = Running::start(watchful(alone(folder.path(), &authority))).await;
@@ -172,7 +178,7 @@ async fn new_certificates_that_cannot_be_used_leave_the_old_ones_in_use() {
 }
 
 #[tokio::test]
-async fn a_certificate_of_another_authority_is_refused() {
+async fn node_certificate_from_another_ca_fails_startup() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let config = alone(folder.path(), &authority);
@@ -183,7 +189,7 @@ async fn a_certificate_of_another_authority_is_refused() {
 }
 
 #[tokio::test]
-async fn a_certificate_for_another_host_is_refused_since_nobody_would_take_it() {
+async fn node_certificate_for_another_host_fails_startup() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let config = alone(folder.path(), &authority);

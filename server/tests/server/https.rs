@@ -1,4 +1,4 @@
-//! A whole server over real TLS: who may do what, and what of malformed or immoderate requests.
+//! A whole node over real TLS: authorization, and the handling of malformed or oversized requests.
 
 use crate::support::many::Many;
 use crate::support::{
@@ -51,7 +51,7 @@ impl Cluster {
         }
     }
 
-    /// A caller that need not send all of a body to hear that it is too long.
+    /// An HTTP/2 caller, which can receive a 413 before it has sent the whole body.
     async fn caller_over_h2(&self, role: &str) -> Caller {
         let identity = self.authority.issue(CLUSTER, role);
         let client = self.authority.client(Some(&identity), H2);
@@ -60,7 +60,7 @@ impl Cluster {
         Caller::http2(stream).await
     }
 
-    /// A client that sends bodies piece by piece.
+    /// A client that streams request bodies in chunks.
     async fn sender(&self) -> SendRequest<Frames> {
         let identity = self.authority.issue(CLUSTER, "client");
         let client = self.authority.client(Some(&identity), H2).into();
@@ -71,7 +71,7 @@ impl Cluster {
         sender
     }
 
-    /// A caller of this role; of none, one without a certificate.
+    /// A caller with this role. An empty role means no certificate.
     async fn caller(&self, role: &str) -> Caller {
         let identity = self.authority.issue(CLUSTER, role);
         let identity = (!role.is_empty()).then_some(&identity);
@@ -89,7 +89,7 @@ fn kind(answer: &Answer) -> RefusalKind {
 }
 
 #[tokio::test]
-async fn values_are_read_as_they_were_written_over_both_versions_of_http() {
+async fn values_round_trip_over_http1_and_http2() {
     let cluster = Cluster::start().await;
     let mut over_h2 = cluster.caller_over_h2("client").await;
     let mut over_http1 = cluster.caller("client").await;
@@ -120,7 +120,7 @@ async fn values_are_read_as_they_were_written_over_both_versions_of_http() {
 }
 
 #[tokio::test]
-async fn every_endpoint_asks_for_its_role() {
+async fn endpoints_require_their_roles() {
     let cluster = Cluster::start().await;
     eventually(async || cluster.caller("").await.get("/readyz").await.status == 200).await;
     let hello = hello(NODE);
@@ -154,7 +154,7 @@ async fn every_endpoint_asks_for_its_role() {
         }
         let stop = caller.get("/v1/safe-to-stop").await.status;
         let needed = if data == 200 { 409 } else { data };
-        assert_eq!(stop, needed, "{role}: there is no other server");
+        assert_eq!(stop, needed, "{role}: the only node is never safe to stop");
     }
     let stranger = cluster.authority.issue(ClusterId([9; 16]), "client");
     let stranger = cluster.authority.client(Some(&stranger), HTTP1);
@@ -190,7 +190,7 @@ async fn open_data_needs_no_certificate_but_peers_do() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_said_to_be() {
+async fn unknown_path_method_or_content_type_is_rejected() {
     let cluster = Cluster::start().await;
     let mut caller = cluster.caller("client").await;
     let got = caller.get("/v1/nothing").await;
@@ -223,7 +223,7 @@ async fn malformed_bodies_are_refused() {
     let mut caller = cluster.caller("client").await;
     let whole = codec::encode(&request(vec![put("a", vec![1; 1000]), get("b")]));
     let trailing = [&whole[..], &[0]].concat();
-    // A nest of arrays, and an array that says to be of 4 billion elements.
+    // Deeply nested arrays, and an array that claims 4 billion elements.
     let (deep, wide) = (vec![0x91; 100_000], b"\xdd\xff\xff\xff\xff".to_vec());
     for body in [
         &[][..],
@@ -253,12 +253,12 @@ async fn malformed_bodies_are_refused() {
     assert_eq!(
         caller.operations(vec![get("a")]).await.len(),
         1,
-        "the connection is as good as new"
+        "the connection must remain usable"
     );
 }
 
 #[tokio::test]
-async fn many_keys_in_one_operation_are_answered_as_each_by_itself() {
+async fn batch_read_returns_the_same_answers_as_single_reads() {
     let cluster = Cluster::start().await;
     let mut caller = cluster.caller("client").await;
     let long = vec![1; 70_000];
@@ -266,7 +266,7 @@ async fn many_keys_in_one_operation_are_answered_as_each_by_itself() {
     let keys = ["a", "", "nothing", "b"];
     let each = caller.operations(keys.map(get).into()).await;
     let many = Operation::ReadMany(ReadMany {
-        bucket: get("a").bucket().expect("it is about one"),
+        bucket: get("a").bucket().expect("a read has a bucket"),
         keys: Keys::new(keys.iter().map(|key| key.as_bytes())).expect("there are keys"),
         head_only: false,
         value_bytes_max: None,
@@ -280,7 +280,7 @@ async fn many_keys_in_one_operation_are_answered_as_each_by_itself() {
 }
 
 #[tokio::test]
-async fn of_many_records_in_one_operation_each_is_stored_or_refused_by_itself() {
+async fn batch_write_stores_or_refuses_each_record_independently() {
     let cluster = Cluster::start().await;
     let mut caller = cluster.caller("client").await;
     let mut writes = [put("a", "1"), put("b", "2"), put("c", "3")].map(|put| match put {
@@ -298,7 +298,10 @@ async fn of_many_records_in_one_operation_each_is_stored_or_refused_by_itself() 
     let [Answer::Absent(_), Answer::WrittenMany(written)] = &answers[..] else {
         panic!("{answers:?}");
     };
-    let each = written.clone().read(3).expect("one for each");
+    let each = written
+        .clone()
+        .read(3)
+        .expect("expected one answer per record");
     let [Answer::Written(_), Answer::Refused(why), Answer::Written(_)] = &each[..] else {
         panic!("{each:?}");
     };
@@ -309,7 +312,7 @@ async fn of_many_records_in_one_operation_each_is_stored_or_refused_by_itself() 
 }
 
 #[tokio::test]
-async fn operations_that_cannot_be_are_refused_by_themselves() {
+async fn invalid_operations_are_refused_individually() {
     let cluster = Cluster::start().await;
     let mut caller = cluster.caller("client").await;
     let over = vec![1; VALUE_BYTES_MAX + 1];
@@ -360,10 +363,10 @@ async fn a_body_over_the_limit_is_refused_before_it_is_read() {
     assert_eq!(
         caller.operations(vec![get("a")]).await.len(),
         1,
-        "the connection goes on"
+        "the connection must remain usable"
     );
 
-    // Announced, and not sent.
+    // An oversized `content-length`, without a body.
     let identity = cluster.authority.issue(CLUSTER, "client");
     let client = cluster.authority.client(Some(&identity), HTTP1).into();
     let mut stream = cluster.server.tls(&client).await.unwrap();
@@ -378,14 +381,14 @@ async fn a_body_over_the_limit_is_refused_before_it_is_read() {
     stream.read_exact(&mut status).await.unwrap();
     assert_eq!(&status, b"HTTP/1.1 413");
 
-    // Never announced, and without end.
+    // An endless body, without a `content-length`.
     let mut sender = cluster.sender().await;
     let (frames, queue) = tokio::sync::mpsc::channel(1);
     let endless = tokio::spawn(async move {
         let chunk = Bytes::from(vec![0; 64 << 10]);
         while frames.send(chunk.clone()).await.is_ok() {}
     });
-    let response = sender.send_request(piecemeal(queue)).await.unwrap();
+    let response = sender.send_request(streaming_request(queue)).await.unwrap();
     assert_eq!(response.status(), 413);
     tokio::time::timeout(PATIENCE, endless)
         .await
@@ -393,15 +396,15 @@ async fn a_body_over_the_limit_is_refused_before_it_is_read() {
         .unwrap();
 }
 
-/// A request whose body comes through a channel.
-fn piecemeal(queue: tokio::sync::mpsc::Receiver<Bytes>) -> http::Request<Frames> {
+/// A request whose body is streamed from a channel.
+fn streaming_request(queue: tokio::sync::mpsc::Receiver<Bytes>) -> http::Request<Frames> {
     http::Request::post("https://localhost/v1/ops")
         .header("content-type", codec::CONTENT_TYPE)
         .body(Frames(queue))
         .unwrap()
 }
 
-/// A body of what comes through a channel.
+/// A body that yields the chunks from a channel.
 struct Frames(tokio::sync::mpsc::Receiver<Bytes>);
 
 impl Body for Frames {
@@ -419,14 +422,14 @@ impl Body for Frames {
 }
 
 #[tokio::test]
-async fn bodies_and_replies_together_are_bounded() {
+async fn requests_and_replies_share_a_bounded_memory_budget() {
     let small = |mut config: Config| {
         config.limits.message_bytes = 2 * codec::request_bytes_max(VALUE_BYTES_MAX);
         config
     };
     let cluster = Cluster::start_with(small).await;
     let mut caller = cluster.caller("client").await;
-    // Half again as much as there is memory for.
+    // One and a half times the memory budget.
     let names: Vec<String> = (0..15).map(|number| number.to_string()).collect();
     for name in &names {
         let value = vec![1; VALUE_BYTES_MAX];
@@ -435,7 +438,7 @@ async fn bodies_and_replies_together_are_bounded() {
     }
     let keys = names.iter().map(|name| get(name)).collect();
     let got = caller.post("/v1/ops", codec::encode(&request(keys))).await;
-    // Some values fit, and their reply does not fit beside them or does.
+    // Some values fit. Their encoded reply may or may not fit in addition.
     let overloaded = match got.status {
         503 => got.failure().retry_after_ms.is_some(),
         _ => got.reply().results.iter().any(|a| {
@@ -447,12 +450,12 @@ async fn bodies_and_replies_together_are_bounded() {
     let answers = caller.operations(vec![get("7")]).await;
     assert!(
         matches!(answers[0], Answer::Found(_)),
-        "the memory is free again"
+        "the memory was not released"
     );
 }
 
 #[tokio::test]
-async fn bodies_that_do_not_end_leave_memory_for_others() {
+async fn unfinished_bodies_leave_memory_for_other_clients() {
     let most = codec::request_bytes_max(VALUE_BYTES_MAX);
     let small = |mut config: Config| {
         config.limits.message_bytes = 2 * most;
@@ -460,12 +463,12 @@ async fn bodies_that_do_not_end_leave_memory_for_others() {
     };
     let cluster = Cluster::start_with(small).await;
     let mut sender = cluster.sender().await;
-    // Together they would take all that there is.
+    // Together, these two bodies would take the whole budget.
     let mut unfinished = JoinSet::new();
     for _ in 0..2 {
         let (frames, queue) = tokio::sync::mpsc::channel(1);
         frames.send(Bytes::from(vec![0; most])).await.unwrap();
-        let response = sender.send_request(piecemeal(queue));
+        let response = sender.send_request(streaming_request(queue));
         unfinished.spawn(async move { (response.await, frames) });
     }
     let (response, _frames) = unfinished.join_next().await.unwrap().unwrap();
@@ -477,7 +480,7 @@ async fn bodies_that_do_not_end_leave_memory_for_others() {
 }
 
 #[tokio::test]
-async fn who_speaks_plain_http_is_told_so_in_plain_text() {
+async fn plaintext_request_gets_a_plaintext_error_about_https() {
     let cluster = Cluster::start().await;
     for hello in [
         "GET / HTTP/1.1\r\nhost: x\r\n\r\n",
@@ -497,7 +500,7 @@ async fn who_speaks_plain_http_is_told_so_in_plain_text() {
 }
 
 #[tokio::test]
-async fn a_handshake_that_does_not_come_ends_in_time() {
+async fn stalled_handshake_times_out_and_frees_its_slot() {
     let hasty = |mut config: Config| {
         config.limits.handshake_ms = 50;
         config.limits.connections = 1;
@@ -512,12 +515,12 @@ async fn a_handshake_that_does_not_come_ends_in_time() {
     assert_eq!(
         cluster.caller("").await.get("/healthz").await.status,
         200,
-        "its place is free"
+        "the connection slot was not released"
     );
 }
 
 #[tokio::test]
-async fn the_view_is_sent_compressed_and_only_once() {
+async fn view_endpoint_supports_compression_and_etags() {
     let cluster = Cluster::start().await;
     let mut caller = cluster.caller("client").await;
     let got = caller.get("/v1/view").await;
@@ -546,7 +549,7 @@ async fn the_view_is_sent_compressed_and_only_once() {
 }
 
 #[tokio::test]
-async fn the_time_comes_with_the_view_once_the_clock_was_found_to_be_right() {
+async fn view_response_includes_the_time_once_the_clock_is_trusted() {
     let cluster = Cluster::start().await;
     let caller = Mutex::new(cluster.caller("client").await);
     eventually(async || {
@@ -561,7 +564,7 @@ async fn the_time_comes_with_the_view_once_the_clock_was_found_to_be_right() {
 }
 
 #[tokio::test]
-async fn a_greeting_is_returned_with_the_digest_of_the_view() {
+async fn heartbeat_reply_includes_the_view_digest() {
     let cluster = Cluster::start().await;
     let mut peer = cluster.caller("peer").await;
     let mut hello = hello(NODE);
@@ -581,7 +584,7 @@ async fn a_greeting_is_returned_with_the_digest_of_the_view() {
 }
 
 #[tokio::test]
-async fn metrics_tell_what_was_done() {
+async fn metrics_count_requests_operations_and_refusals() {
     let cluster = Cluster::start().await;
     let mut caller = cluster.caller("client").await;
     caller
@@ -610,14 +613,14 @@ async fn metrics_tell_what_was_done() {
 }
 
 /// Whether this line is among the metrics.
-async fn counts(caller: &Mutex<Caller>, line: &str) -> bool {
+async fn has_metric_line(caller: &Mutex<Caller>, line: &str) -> bool {
     let text = caller.lock().await.get("/metrics").await.body;
     String::from_utf8_lossy(&text).lines().any(|is| is == line)
 }
 
 #[tokio::test]
-async fn requests_that_clients_give_up_are_counted_and_timed() {
-    // Without data and the other servers it answers nothing yet.
+async fn cancelled_requests_are_counted_and_timed() {
+    // A new node does not serve before its peers are up, so the request hangs.
     let mut cluster = Many::prepare(3, |config| config);
     cluster.start(0).await;
     let identity = cluster.authority.issue(CLUSTER, "client");
@@ -626,19 +629,19 @@ async fn requests_that_clients_give_up_are_counted_and_timed() {
     let mut caller = Caller::http2(stream.unwrap()).await;
     let waits = tokio::spawn(async move { caller.operations(vec![get("a")]).await });
     let other = Mutex::new(cluster.caller(0, "client").await);
-    eventually(async || !counts(&other, "annulet_received_bytes_total 0").await).await;
-    assert!(counts(&other, "annulet_request_seconds_count 0").await);
+    eventually(async || !has_metric_line(&other, "annulet_received_bytes_total 0").await).await;
+    assert!(has_metric_line(&other, "annulet_request_seconds_count 0").await);
     waits.abort();
     for line in [
         "annulet_requests_total{endpoint=\"ops\",status=\"499\"} 1",
         "annulet_request_seconds_count 1",
     ] {
-        eventually(async || counts(&other, line).await).await;
+        eventually(async || has_metric_line(&other, line).await).await;
     }
 }
 
 #[tokio::test]
-async fn a_stopping_server_finishes_what_it_has_begun() {
+async fn graceful_shutdown_finishes_requests_in_flight() {
     let mut cluster = Cluster::start().await;
     eventually(async || cluster.caller("").await.get("/readyz").await.status == 200).await;
     let identity = cluster.authority.issue(CLUSTER, "client");
@@ -680,11 +683,11 @@ async fn a_stopping_server_finishes_what_it_has_begun() {
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_is_there_after_a_restart() {
+async fn acknowledged_writes_survive_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let mut config = alone(folder.path(), &authority);
-    // A connection that is idle ends at once: to wait for it would be noticed.
+    // Shutdown must close idle connections at once. Waiting for one would time out the test.
     config.limits.stop_ms = 2 * PATIENCE.as_millis() as u64;
     let identity = authority.issue(CLUSTER, "client");
     for round in 0..3 {
@@ -706,7 +709,7 @@ async fn what_was_acknowledged_is_there_after_a_restart() {
 }
 
 #[tokio::test]
-async fn a_reply_is_no_longer_than_clients_take() {
+async fn reply_does_not_exceed_the_clients_size_limit() {
     let cluster = Cluster::start().await;
     let mut caller = cluster.caller("client").await;
     caller

@@ -1,4 +1,4 @@
-//! Servers in this process, over real connections and folders.
+//! Tests of in-process nodes, with real connections and data directories.
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
 mod background;

@@ -73,7 +73,7 @@ impl Bench {
         assert_eq!(outcome, Ok(Reclaimed::Done));
     }
 
-    /// Runs a pass after writes, and one on the quiet store. Gives the bytes in use.
+    /// Runs a pass after writes, and one on the quiet store. Returns the bytes in use.
     #[expect(clippy::disallowed_methods, reason = "it polls with a bound")]
     fn reclaim(&self) -> u64 {
         self.pass(Urgency::Routine);
@@ -290,7 +290,7 @@ fn a_store_without_garbage_is_not_compacted() {
 }
 
 #[test]
-fn a_little_garbage_waits_for_a_request() {
+fn small_amount_of_garbage_is_reclaimed_only_on_request() {
     let bench = Bench::new();
     bench.put(Family::Values, 0..400, 50_000);
     bench.delete(Family::Values, (0..400).step_by(25));
@@ -332,7 +332,7 @@ fn records_are_compacted_within_a_reserve_of_ten_write_buffers() {
 }
 
 #[test]
-fn nothing_is_written_without_room_or_after_cancelling() {
+fn reclaim_writes_nothing_without_free_space_or_after_cancelling() {
     let bench = Bench::new();
     bench.put(Family::Records, 0..100, 1_000);
     let outcome = bench.store.reclaim(Urgency::Requested, &|| 0);

@@ -42,8 +42,8 @@ fn some(value: &'static str) -> Option<Bytes> {
     Some(value.into())
 }
 
-/// What every store promises, durability apart.
-fn keeps_its_promises(store: &impl Store) {
+/// Checks the contract of every store, except for durability.
+fn check_store_contract(store: &impl Store) {
     use Family::{Records, Values};
     assert_eq!(read(store, Records, &[]), Vec::<Option<Bytes>>::new());
     assert_eq!(read(store, Records, &["a"]), [None]);
@@ -56,7 +56,11 @@ fn keeps_its_promises(store: &impl Store) {
         read(store, Records, &["b", "x", "a", "b"]),
         [some("2"), None, some("1"), some("2")]
     );
-    assert_eq!(read(store, Values, &["a"]), [None], "families are apart");
+    assert_eq!(
+        read(store, Values, &["a"]),
+        [None],
+        "column families must be separate"
+    );
 
     store
         .write(vec![
@@ -74,7 +78,7 @@ fn keeps_its_promises(store: &impl Store) {
     assert_eq!(
         read(store, Records, &["a", "c"]),
         [None, some("3")],
-        "the last change counts"
+        "the last change of a batch must win"
     );
     store
         .write(vec![
@@ -85,7 +89,7 @@ fn keeps_its_promises(store: &impl Store) {
     assert_eq!(
         read(store, Records, &["", "never"]),
         [some(""), None],
-        "empty is not absent"
+        "an empty value must differ from an absent one"
     );
 
     let bytes: Vec<u8> = (0..=255).cycle().take(300_000).collect();
@@ -109,11 +113,11 @@ fn keeps_its_promises(store: &impl Store) {
             .all(|(found, key)| found == Ok(Some(key)))
     );
     store.sync().unwrap();
-    reads_spans(store);
+    check_range_reads(store);
 }
 
-/// Spans are read in order of keys, to their limits.
-fn reads_spans(store: &impl Store) {
+/// Range reads return keys in order, and respect their limits.
+fn check_range_reads(store: &impl Store) {
     let keys = |span: &Span| {
         let slice = store.range(Family::Notes, span).unwrap();
         let key = |(key, value): (Bytes, Bytes)| {
@@ -150,18 +154,18 @@ fn reads_spans(store: &impl Store) {
 }
 
 #[test]
-fn a_store_in_memory_keeps_its_promises() {
-    keeps_its_promises(&MemoryStore::default());
+fn memory_store_meets_the_store_contract() {
+    check_store_contract(&MemoryStore::default());
 }
 
 #[test]
-fn a_store_on_disk_keeps_its_promises() {
+fn disk_store_meets_the_store_contract() {
     let folder = tempfile::tempdir().unwrap();
-    keeps_its_promises(&open(folder.path()));
+    check_store_contract(&open(folder.path()));
 }
 
 #[test]
-fn what_was_written_is_there_when_it_is_opened_again() {
+fn synced_writes_survive_reopening() {
     let folder = tempfile::tempdir().unwrap();
     let long = vec![7; 100_000];
     for written_out in [false, true] {
@@ -185,7 +189,7 @@ fn what_was_written_is_there_when_it_is_opened_again() {
 }
 
 #[test]
-fn long_values_lie_in_files_of_their_own() {
+fn large_values_are_stored_in_blob_files() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path());
     store
@@ -205,30 +209,30 @@ fn long_values_lie_in_files_of_their_own() {
     assert_eq!(blobs.count(), 1);
 }
 
-/// Names of files in the store's folder that end so.
+/// The names of the files in the store's directory that have this suffix.
 pub(crate) fn files(folder: &Path, end: &str) -> BTreeSet<String> {
     let files = std::fs::read_dir(folder.join("store")).unwrap();
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
     names.filter(|name| name.ends_with(end)).collect()
 }
 
-/// Waits for what the store does in the background.
+/// Polls until the store's background work makes a condition true.
 #[expect(
     clippy::disallowed_methods,
-    reason = "nothing tells when it is done: this waits for a condition with a bound"
+    reason = "the store signals no completion, so this polls a condition with a timeout"
 )]
-fn comes_true(what: &str, mut holds: impl FnMut() -> bool) {
+fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     for _ in 0..3_000 {
         if holds() {
             return;
         }
         std::thread::sleep(std::time::Duration::from_millis(10));
     }
-    panic!("{what} does not come true");
+    panic!("timed out waiting for {what}");
 }
 
 #[test]
-fn long_values_that_nobody_overwrites_are_written_once() {
+fn compaction_does_not_rewrite_live_blob_files() {
     const ROUNDS: usize = 20;
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path());
@@ -242,14 +246,14 @@ fn long_values_that_nobody_overwrites_are_written_once() {
         store.reclaim(Urgency::Routine, &|| u64::MAX).unwrap();
         written.extend(files(folder.path(), ".blob"));
     }
-    comes_true("compaction", || {
+    wait_until("compaction", || {
         files(folder.path(), ".sst").len() < ROUNDS / 2
     });
     assert_eq!(files(folder.path(), ".blob"), written);
 }
 
 #[test]
-fn memory_answers_what_it_has_and_says_what_it_has_not() {
+fn cached_read_returns_data_in_memory_and_reports_a_cache_miss() {
     let folder = tempfile::tempdir().unwrap();
     let keys = [Bytes::from("a"), Bytes::from("none")];
     let store = open(folder.path());
@@ -282,7 +286,7 @@ fn memory_answers_what_it_has_and_says_what_it_has_not() {
 }
 
 #[test]
-fn a_store_of_the_first_version_is_given_what_it_lacks() {
+fn first_version_store_gains_the_missing_column_families() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("store");
     let mut options = rocksdb::Options::default();
@@ -301,14 +305,14 @@ fn a_store_of_the_first_version_is_given_what_it_lacks() {
 }
 
 #[test]
-fn a_store_that_is_missing_is_not_made_unless_it_may_be() {
+fn missing_store_is_not_created_unless_requested() {
     let folder = tempfile::tempdir().unwrap();
     let missing = RocksStore::open(&folder.path().join("store"), SIZES, false);
     assert!(missing.unwrap_err().contains("does not exist"));
 }
 
 #[test]
-fn a_damaged_block_is_damage_of_its_keys_not_absence() {
+fn keys_in_a_corrupt_block_read_as_errors_not_as_absent() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("store");
     let store = open(folder.path());
@@ -329,9 +333,9 @@ fn a_damaged_block_is_damage_of_its_keys_not_absence() {
             .into_owned();
         let mut bytes = std::fs::read(&file).unwrap();
         match kind.as_str() {
-            // Into the block of the data, which is the first.
+            // Corrupt the data block, which comes first in the file.
             "sst" => bytes[10] ^= 1,
-            // Into the value, which is nearly all.
+            // Corrupt the value, which fills nearly the whole file.
             "blob" => *bytes.get_mut(15_000).unwrap() ^= 1,
             _ => continue,
         }
@@ -344,7 +348,7 @@ fn a_damaged_block_is_damage_of_its_keys_not_absence() {
     assert_eq!(store.read(Family::Records, &["x".into()]), [Ok(None)]);
 }
 
-/// Counts the lines of a log.
+/// Counts log events.
 struct Lines(Arc<AtomicUsize>);
 
 impl Subscriber for Lines {
@@ -370,7 +374,7 @@ impl Subscriber for Lines {
 }
 
 #[test]
-fn a_damaged_key_that_is_read_all_the_time_does_not_fill_the_log() {
+fn repeated_reads_of_a_corrupt_key_do_not_flood_the_log() {
     const READS: usize = 1_000;
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path());
@@ -397,7 +401,7 @@ fn a_damaged_key_that_is_read_all_the_time_does_not_fill_the_log() {
 }
 
 #[test]
-fn a_damaged_block_takes_nothing_beside_it_along() {
+fn corrupt_block_does_not_affect_neighboring_blocks() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path());
     let keys = (0..60u8).map(|number| storage_key(KeyHash(number.into()), 1, b"k"));
@@ -433,11 +437,12 @@ fn a_damaged_block_takes_nothing_beside_it_along() {
         assert_eq!(first.ok(), is_well.then_some(key));
         damaged += usize::from(!is_well);
     }
-    assert!((1..10).contains(&damaged), "{damaged} records are damaged");
+    assert!((1..10).contains(&damaged), "{damaged} records are corrupt");
 }
 
-/// A store with three synced records in its log: its folder, its log, the log's bytes.
-fn logged() -> (tempfile::TempDir, PathBuf, Vec<u8>) {
+/// A store with three synced records in its write-ahead log. Returns the directory, the log's path
+/// and the log's bytes.
+fn store_with_wal() -> (tempfile::TempDir, PathBuf, Vec<u8>) {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("store");
     let store = open(folder.path());
@@ -462,8 +467,8 @@ fn logged() -> (tempfile::TempDir, PathBuf, Vec<u8>) {
 }
 
 #[test]
-fn a_log_that_was_cut_off_is_read_up_to_there() {
-    let (folder, log, whole) = logged();
+fn truncated_wal_is_replayed_up_to_the_torn_tail() {
+    let (folder, log, whole) = store_with_wal();
     let path = folder.path().join("store");
     std::fs::write(&log, &whole[..whole.len() - 1000]).unwrap();
     let store = RocksStore::open(&path, SIZES, false).unwrap();
@@ -475,14 +480,14 @@ fn a_log_that_was_cut_off_is_read_up_to_there() {
     assert_eq!(
         lengths,
         [Some(50_000), Some(50_000), None],
-        "a torn end is what a crash leaves"
+        "a torn tail must drop only the last record"
     );
     drop(store);
 }
 
 #[test]
-fn damage_before_the_end_of_the_log_is_not_passed_over() {
-    let (folder, log, whole) = logged();
+fn corruption_before_the_wal_tail_fails_the_open() {
+    let (folder, log, whole) = store_with_wal();
     let path = folder.path().join("store");
     let mut damaged = whole;
     damaged[1000] ^= 1;
@@ -490,14 +495,14 @@ fn damage_before_the_end_of_the_log_is_not_passed_over() {
     let opened = RocksStore::open(&path, SIZES, false);
     assert!(
         opened.unwrap_err().contains("Corruption"),
-        "acknowledged writes would be gone"
+        "skipping the corruption would lose acknowledged writes"
     );
 }
 
 #[test]
-fn a_log_that_cannot_be_synced_is_not_gone_on_with() {
-    let (folder, log, _) = logged();
-    // There is no syncing this one.
+fn wal_that_cannot_be_synced_fails_the_open() {
+    let (folder, log, _) = store_with_wal();
+    // An fsync of this file fails.
     let other = log.with_file_name("999999.log");
     std::os::unix::fs::symlink("/dev/null", other).unwrap();
     let opened = RocksStore::open(&folder.path().join("store"), SIZES, false);
@@ -506,7 +511,7 @@ fn a_log_that_cannot_be_synced_is_not_gone_on_with() {
 }
 
 #[test]
-fn long_tier_checksums_are_made_by_the_processor() {
+fn long_tier_checksums_are_hardware_accelerated() {
     if !cfg!(target_arch = "x86_64") {
         return;
     }

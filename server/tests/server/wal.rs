@@ -1,4 +1,4 @@
-//! A torn tail of the write-ahead log is dropped and recorded; damage to synced records is refused.
+//! A torn tail of the write-ahead log is dropped and recorded. Corrupt synced records are refused.
 
 use crate::background::open;
 use crate::folder::{refusal, used};
@@ -12,7 +12,7 @@ use annulet_server::{Config, Server};
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
 
-/// The log of a stopped server: a short synced record, another, and a last one with this value.
+/// The log of a stopped node: two short synced records, and a last one whose value the test sets.
 struct Log {
     config: Config,
     path: PathBuf,
@@ -97,7 +97,7 @@ fn folder(config: &Config) -> Folder {
     Folder::open(&config.data, owner).unwrap()
 }
 
-/// Starts a server on a changed log, and returns how many of the three records remain.
+/// Starts a node on a modified log, and returns how many of the three records remain.
 async fn records_after_start(log: Log) -> usize {
     std::fs::write(&log.path, &log.bytes).unwrap();
     drop(Server::bind(log.config.clone()).await.unwrap());
@@ -133,7 +133,7 @@ async fn small_syncs_overwrite_padding_in_each_new_file_and_large_ones_append() 
 }
 
 #[tokio::test]
-async fn padding_is_no_torn_tail_even_after_a_value_that_looks_like_it() {
+async fn padding_is_not_a_torn_tail_even_after_a_value_that_looks_like_it() {
     for (value, padding) in [
         (3, 1),
         (3, 6),
@@ -195,7 +195,7 @@ async fn any_lost_page_of_the_unsynced_records_is_a_torn_tail() {
 
 /// The last record is moved to the next file, as if the log had been rotated before it.
 #[tokio::test]
-async fn unsynced_damage_before_a_rotation_drops_the_newer_file_too() {
+async fn unsynced_corruption_before_a_rotation_drops_the_newer_file_too() {
     type Damage = fn(&mut Vec<u8>, usize);
     let damages: [Damage; 3] = [
         |bytes, second| bytes[second + 100..second + 200].fill(0),
@@ -220,7 +220,7 @@ async fn unsynced_damage_before_a_rotation_drops_the_newer_file_too() {
 }
 
 #[tokio::test]
-async fn damage_in_a_log_without_markers_is_refused_if_any_record_follows() {
+async fn corruption_in_a_log_without_markers_is_refused_if_any_record_follows() {
     let (_folder, config) = used().await;
     let (path, options) = (config.data.join("store"), rocksdb::Options::default());
     let families = rocksdb::DB::list_cf(&options, &path).unwrap();
@@ -247,7 +247,7 @@ async fn a_value_that_looks_like_a_log_record_is_not_taken_for_one() {
 }
 
 #[tokio::test]
-async fn damage_before_the_last_record_is_refused_and_left_in_place() {
+async fn corruption_before_the_last_record_is_refused_and_left_in_place() {
     type Damage = fn(&mut [u8]);
     let damages: [Damage; 4] = [
         |record| record[20] ^= 1,

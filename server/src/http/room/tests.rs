@@ -5,8 +5,8 @@ fn room(most: usize) -> Arc<Room> {
     Room::new(most, Arc::new(Metrics::new()))
 }
 
-/// Takes a place that was last used at this moment of the room's time.
-async fn seat_of(room: &Arc<Room>, used_ms: u64) -> Slot {
+/// Takes a connection slot that was last used at `used_ms` on the room's clock.
+async fn slot_last_used(room: &Arc<Room>, used_ms: u64) -> Slot {
     let slot = room.slot().await;
     let mut listed = room.lock();
     listed.remove(&slot.activity);
@@ -18,17 +18,17 @@ async fn seat_of(room: &Arc<Room>, used_ms: u64) -> Slot {
 
 const LONG: Duration = Duration::from_secs(600);
 
-/// Whether this one was told to go.
-async fn must_go(slot: &Slot) -> bool {
+/// Whether this slot's connection was asked to close because of the connection limit.
+async fn is_evicted(slot: &Slot) -> bool {
     let closing = timeout(Duration::ZERO, slot.closing(LONG)).await;
     closing.is_ok_and(|why| why == Closing::Room)
 }
 
-/// Which of these was told to go.
+/// The indexes of the slots that were asked to close.
 async fn told(seats: &[&Slot]) -> Vec<usize> {
     let mut told = Vec::new();
     for (index, slot) in seats.iter().enumerate() {
-        if must_go(slot).await {
+        if is_evicted(slot).await {
             told.push(index);
         }
     }
@@ -36,26 +36,30 @@ async fn told(seats: &[&Slot]) -> Vec<usize> {
 }
 
 #[tokio::test]
-async fn the_one_without_a_request_for_longest_goes_first() {
+async fn longest_idle_connection_is_evicted_first() {
     let room = room(3);
     let seats = [
-        seat_of(&room, 20).await,
-        seat_of(&room, 10).await,
-        seat_of(&room, 30).await,
+        slot_last_used(&room, 20).await,
+        slot_last_used(&room, 10).await,
+        slot_last_used(&room, 30).await,
     ];
     let [a, b, c] = &seats;
     assert!(room.make_room());
     assert_eq!(told(&[a, b, c]).await, [1]);
     assert!(room.make_room());
-    assert_eq!(told(&[a, b, c]).await, [0], "the first was told already");
+    assert_eq!(
+        told(&[a, b, c]).await,
+        [0],
+        "the next oldest slot must be evicted"
+    );
 }
 
 #[tokio::test]
-async fn strangers_go_before_those_with_a_certificate() {
+async fn anonymous_connections_are_evicted_before_authenticated_ones() {
     let room = room(3);
-    let known = seat_of(&room, 10).await;
+    let known = slot_last_used(&room, 10).await;
     known.note_known();
-    let stranger = seat_of(&room, 20).await;
+    let stranger = slot_last_used(&room, 20).await;
     assert!(room.make_room());
     assert_eq!(told(&[&known, &stranger]).await, [1]);
     assert!(room.make_room());
@@ -63,43 +67,52 @@ async fn strangers_go_before_those_with_a_certificate() {
 }
 
 #[tokio::test]
-async fn nobody_goes_with_a_request_under_way() {
+async fn connection_with_a_request_in_flight_is_not_evicted() {
     let room = room(2);
-    let (busy, idle) = (seat_of(&room, 10).await, seat_of(&room, 20).await);
+    let (busy, idle) = (
+        slot_last_used(&room, 10).await,
+        slot_last_used(&room, 20).await,
+    );
     let under_way = busy.requests().begin();
     let other = busy.requests().begin();
     drop(other);
     assert!(room.make_room());
     assert_eq!(told(&[&busy, &idle]).await, [1]);
-    assert!(!room.make_room(), "only busy ones are left");
+    assert!(!room.make_room(), "a busy connection was evicted");
     drop(under_way);
     assert!(room.make_room());
     assert_eq!(told(&[&busy]).await, [0]);
 }
 
 #[tokio::test]
-async fn a_use_counts_although_nobody_was_told_of_it() {
+async fn eviction_sees_a_use_that_did_not_update_the_list() {
     let room = room(2);
-    let (first, second) = (seat_of(&room, 0).await, seat_of(&room, 0).await);
+    let (first, second) = (
+        slot_last_used(&room, 0).await,
+        slot_last_used(&room, 0).await,
+    );
     first.activity.used_ms.store(1_000, Ordering::Relaxed);
     assert!(room.make_room());
     assert_eq!(told(&[&first, &second]).await, [1]);
 }
 
 #[tokio::test]
-async fn who_got_a_request_in_the_meantime_stays_and_is_listed_again() {
+async fn new_request_cancels_an_eviction_and_the_slot_is_listed_again() {
     let room = room(1);
-    let slot = seat_of(&room, 10).await;
+    let slot = slot_last_used(&room, 10).await;
     assert!(room.make_room());
     let under_way = slot.requests().begin();
-    assert!(!must_go(&slot).await);
+    assert!(!is_evicted(&slot).await);
     drop(under_way);
-    assert!(room.make_room(), "it is still there to be told");
-    assert!(must_go(&slot).await);
+    assert!(
+        room.make_room(),
+        "the slot was not listed for eviction again"
+    );
+    assert!(is_evicted(&slot).await);
 }
 
 #[tokio::test]
-async fn a_newcomer_gets_the_place_of_one_that_leaves() {
+async fn new_connection_takes_the_slot_of_an_evicted_one() {
     let room = room(1);
     let first = room.slot().await;
     let leaving = async {
@@ -116,7 +129,7 @@ async fn a_newcomer_gets_the_place_of_one_that_leaves() {
 }
 
 #[tokio::test]
-async fn idle_connections_are_told_apart_from_busy_ones() {
+async fn idle_timeout_applies_only_without_a_request_in_flight() {
     let room = room(4);
     let short = Duration::from_millis(1);
     let idle = room.slot().await;
@@ -124,7 +137,10 @@ async fn idle_connections_are_told_apart_from_busy_ones() {
     let busy = room.slot().await;
     let under_way = busy.requests().begin();
     let closing = timeout(20 * short, busy.closing(short)).await;
-    assert!(closing.is_err(), "a request may take its time");
+    assert!(
+        closing.is_err(),
+        "a connection with a request in flight was closed as idle"
+    );
     drop(under_way);
     assert_eq!(busy.closing(short).await, Closing::Idle);
 }

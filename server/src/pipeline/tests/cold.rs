@@ -7,11 +7,11 @@ use annulet_protocol::rebalance::CopiedEntry;
 use annulet_replica::storage::layout::encode_whole;
 use annulet_ring::placement::replicas::ReplicaSet;
 
-/// Gives reads a latency, and observes who makes them.
+/// Adds latency to reads, and records which threads make them.
 #[derive(Default)]
 pub(super) struct SlowDisk {
     is_slow: AtomicBool,
-    /// By family.
+    /// Indexed by column family.
     in_flight: [AtomicUsize; 4],
     peak: [AtomicUsize; 4],
     by_shards: AtomicUsize,
@@ -76,8 +76,13 @@ async fn on_slow_disk(value_bytes: usize) -> Bench {
     bench
 }
 
-/// Repeats concurrent requests until this many reads have overlapped, and no more.
-async fn reaches(bench: &Bench, requests: &[Vec<Operation>], family: Family, peak: usize) {
+/// Repeats concurrent requests until `peak` reads have overlapped, and asserts that no more did.
+async fn assert_peak_reads(
+    bench: &Bench,
+    requests: &[Vec<Operation>],
+    family: Family,
+    peak: usize,
+) {
     let deadline = clock::now() + PATIENCE;
     while bench.probe.disk.peak(family) < peak && clock::now() < deadline {
         let asked = requests.iter().map(|request| bench.ask(request.clone()));
@@ -98,23 +103,23 @@ async fn gets_puts_and_large_values_use_every_thread_alone_and_in_batches() {
         let singles: Vec<_> = operations.iter().map(|one| vec![one.clone()]).collect();
         for requests in [singles, vec![operations]] {
             let bench = on_slow_disk(10_000).await;
-            reaches(&bench, &requests, family, THREADS_MAX).await;
+            assert_peak_reads(&bench, &requests, family, THREADS_MAX).await;
             assert!(bench.pipeline.shared.parts.metrics.disk.wait_seconds.get() > 0.1);
         }
     }
 }
 
 #[tokio::test]
-async fn the_bytes_that_are_being_read_are_bounded() {
+async fn bytes_of_reads_in_flight_are_bounded() {
     let bench = on_slow_disk(READING_BYTES_MAX / 8).await;
-    reaches(&bench, &[gets()], Family::Records, THREADS_MAX).await;
-    reaches(&bench, &[gets()], Family::Values, 8).await;
+    assert_peak_reads(&bench, &[gets()], Family::Records, THREADS_MAX).await;
+    assert_peak_reads(&bench, &[gets()], Family::Values, 8).await;
 }
 
 #[tokio::test]
 async fn hot_keys_are_read_and_written_while_every_reader_is_blocked() {
     let bench = on_slow_disk(1).await;
-    reaches(&bench, &[gets()], Family::Records, THREADS_MAX).await;
+    assert_peak_reads(&bench, &[gets()], Family::Records, THREADS_MAX).await;
     bench.probe.reading.hold(true);
     let mut blocked: Vec<_> = (0..100).map(|_| bench.spawn(gets())).collect();
     blocked.push(bench.spawn(vec![put(GROUP, "cold", 1, "v".into())]));
@@ -132,7 +137,7 @@ async fn hot_keys_are_read_and_written_while_every_reader_is_blocked() {
 }
 
 #[tokio::test]
-async fn a_batch_of_hits_and_misses_keeps_its_order_and_waits_for_the_sync_of_either() {
+async fn batch_of_hits_and_misses_keeps_its_order_and_waits_for_pending_syncs() {
     for unsynced in ["hot", "cold"] {
         let bench = on_slow_disk(1).await;
         let syncs = bench.probe.syncs();
@@ -175,7 +180,7 @@ fn repair(view: &View, key: &'static str, stamp: u64) -> Mutation {
 }
 
 #[tokio::test]
-async fn repairs_and_scans_read_before_their_turn_and_see_the_writes_in_between() {
+async fn repairs_and_scans_prefetch_and_still_see_intervening_writes() {
     let bench = on_slow_disk(1).await;
     let (pipeline, disk) = (&bench.pipeline, &bench.probe.disk);
     let view = Arc::clone(&pipeline.shared.parts.current.load().view);

@@ -1,9 +1,9 @@
-//! Views that come while there is work.
+//! View changes while requests are in flight.
 
 use super::*;
 
 #[tokio::test]
-async fn what_was_read_while_a_view_took_it_away_is_no_answer() {
+async fn page_read_is_refused_if_a_new_view_deletes_its_bucket() {
     let bench = Bench::new();
     bench.probe.paging.hold(true);
     let page = bench.spawn(vec![first_page(&bench)]);
@@ -17,7 +17,7 @@ async fn what_was_read_while_a_view_took_it_away_is_no_answer() {
 }
 
 #[tokio::test]
-async fn a_new_view_takes_effect_after_what_was_admitted_before_it() {
+async fn new_view_takes_effect_after_previously_admitted_writes() {
     let bench = Bench::new();
     let current = Arc::clone(&bench.pipeline.shared.parts.current);
     let mut next = View::clone(&current.load().view);
@@ -31,7 +31,11 @@ async fn a_new_view_takes_effect_after_what_was_admitted_before_it() {
     let installing = bench.install(next);
     eventually(|| bench.pipeline.shards.jobs() == 2).await;
     let after = bench.spawn(vec![put(GROUP, "after", 1, "1".into())]);
-    assert_eq!(current.load().view.epoch, 1, "it waits its turn");
+    assert_eq!(
+        current.load().view.epoch,
+        1,
+        "the view overtook earlier writes"
+    );
     bench.probe.release();
     assert_eq!(kinds(&first.await.unwrap().0), ["written"]);
     assert_eq!(kinds(&before.await.unwrap().0), ["written"]);
@@ -43,7 +47,7 @@ async fn a_new_view_takes_effect_after_what_was_admitted_before_it() {
 }
 
 #[tokio::test]
-async fn reads_go_on_while_a_new_view_is_made_durable() {
+async fn reads_continue_while_a_new_view_is_made_durable() {
     let bench = Bench::new();
     let written = bench.ask(vec![put(GROUP, "a", 1, "1".into())]).await;
     assert_eq!(kinds(&written.unwrap()), ["written"]);
@@ -53,20 +57,24 @@ async fn reads_go_on_while_a_new_view_is_made_durable() {
     bench.probe.hold();
     let installing = bench.install(next);
     bench.probe.sync_begun(2).await;
-    // From memory, and by the pool.
+    // Read once from memory and once through the pool.
     for cold in [false, true] {
         bench.probe.cold.store(cold, Ordering::SeqCst);
         let read = bench.ask(vec![get(GROUP, "a")]).await;
         assert_eq!(kinds(&read.unwrap()), ["found"]);
     }
-    assert_eq!(current.load().view.epoch, 1, "it is not durable yet");
+    assert_eq!(
+        current.load().view.epoch,
+        1,
+        "the view took effect before it was durable"
+    );
     bench.probe.release();
     installing.await.unwrap().unwrap();
     assert_eq!(current.load().view.epoch, 2);
 }
 
 #[tokio::test]
-async fn a_view_whose_notes_cannot_be_made_durable_takes_no_effect() {
+async fn view_that_cannot_be_persisted_does_not_take_effect() {
     let bench = Bench::new();
     bench.probe.broken.store(true, Ordering::SeqCst);
     let current = Arc::clone(&bench.pipeline.shared.parts.current);

@@ -1,4 +1,4 @@
-//! What tests of a whole server share: certificates, a server on a free port, a plain client.
+//! Shared fixtures for whole-node tests: certificates, a node on a free port, a plain HTTP client.
 
 pub(crate) mod many;
 
@@ -31,12 +31,12 @@ use tokio_rustls::client::TlsStream;
 pub(crate) const CLUSTER: ClusterId = ClusterId([0xc1; 16]);
 pub(crate) const NODE: NodeId = NodeId(1);
 pub(crate) const BUCKET: u32 = 1;
-/// Longest value that the test's cluster takes.
+/// The largest value that the test cluster accepts.
 pub(crate) const VALUE_BYTES_MAX: usize = 1 << 20;
 /// Longer than any of these tests should take.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A greeting of this server, which knows no chain of epochs.
+/// A heartbeat from this node, without a metadata log.
 pub(crate) fn hello(node: NodeId) -> Hello {
     Hello {
         cluster: CLUSTER,
@@ -93,7 +93,7 @@ impl Authority {
         self.issue_at(&["localhost", "127.0.0.1"], uri)
     }
 
-    /// The same for a server at these hosts.
+    /// Issues a certificate for a node at these hosts.
     pub(crate) fn issue_at(&self, hosts: &[&str], uri: &str) -> Identity {
         let hosts: Vec<_> = hosts.iter().map(|host| (*host).to_owned()).collect();
         let mut params = CertificateParams::new(hosts).unwrap();
@@ -112,7 +112,7 @@ impl Authority {
         }
     }
 
-    /// A client's settings; with no identity it presents no certificate.
+    /// A client's TLS configuration. Without an identity, the client presents no certificate.
     pub(crate) fn client(&self, identity: Option<&Identity>, alpn: &[u8]) -> ClientConfig {
         let mut roots = RootCertStore::empty();
         roots
@@ -136,7 +136,7 @@ impl Authority {
     }
 }
 
-/// Writes the files of a server into a folder.
+/// Writes a node's cluster file and certificates into a directory.
 pub(crate) fn write_files(
     folder: &Path,
     authority: &Authority,
@@ -153,7 +153,7 @@ pub(crate) fn write_files(
     };
     let mut config = Config::new(folder.join("data"), "127.0.0.1:0", tls);
     config.cluster = Some(folder.join("cluster.toml"));
-    // How full the disk of this machine is must not keep anything from moving.
+    // The test machine's disk usage must not block rebalancing.
     config.limits.disk_soft_percent = 100;
     config
 }
@@ -174,7 +174,7 @@ pub(crate) fn member(id: NodeId, address: &str) -> MemberEntry {
     }
 }
 
-/// A configuration of a cluster of one.
+/// The configuration of a single-node cluster.
 pub(crate) fn alone(folder: &Path, authority: &Authority) -> Config {
     let config = write_files(folder, authority, vec![member(NODE, "localhost:1")]);
     Config {
@@ -183,7 +183,7 @@ pub(crate) fn alone(folder: &Path, authority: &Authority) -> Config {
     }
 }
 
-/// A server that serves until this is dropped.
+/// A node that serves until this handle is dropped.
 pub(crate) struct Running {
     pub(crate) address: SocketAddr,
     stop: Option<oneshot::Sender<()>>,
@@ -206,20 +206,20 @@ impl Running {
         }
     }
 
-    /// Tells it to stop, and waits until it did.
+    /// Asks the node to stop, and waits until it has exited.
     pub(crate) async fn stop(mut self) -> Result<(), ServerError> {
         self.begin_stop();
         tokio::time::timeout(PATIENCE, self.task)
             .await
-            .expect("it stops in time")
+            .expect("the node did not stop in time")
             .unwrap()
     }
 
-    /// Waits until it ends by itself.
+    /// Waits until the node exits by itself.
     pub(crate) async fn ended(self) -> Result<(), ServerError> {
         tokio::time::timeout(PATIENCE, self.task)
             .await
-            .expect("it ends in time")
+            .expect("the node did not exit in time")
             .unwrap()
     }
 
@@ -238,7 +238,7 @@ impl Running {
             .await
     }
 
-    /// A connection that speaks HTTP/1.1.
+    /// Opens an HTTP/1.1 connection.
     pub(crate) async fn caller(&self, client: ClientConfig) -> Caller {
         let stream = self.tls(&Arc::new(client)).await.unwrap();
         Caller::http1(stream).await
@@ -257,7 +257,7 @@ pub(crate) async fn try_connect(address: SocketAddr) -> std::io::Result<TcpStrea
 }
 
 /// Listens on a free port.
-#[allow(clippy::disallowed_methods)] // Taken before the cluster file can name it.
+#[allow(clippy::disallowed_methods)] // The port must be bound before the cluster file names it.
 pub(crate) fn listener() -> TcpListener {
     let holder = tokio::net::TcpSocket::new_v4().unwrap();
     holder.bind(([127, 0, 0, 1], 0).into()).unwrap();
@@ -282,7 +282,7 @@ pub(crate) fn now_ms() -> u64 {
         .as_millis() as u64
 }
 
-/// An answer: status, headers, body.
+/// An HTTP response.
 pub(crate) struct Got {
     pub(crate) status: u16,
     pub(crate) headers: http::HeaderMap,
@@ -407,7 +407,7 @@ pub(crate) fn get(key: &str) -> Operation {
     Operation::Read(Read::new(BUCKET, Bytes::copy_from_slice(key.as_bytes())))
 }
 
-/// The value of an answer; `None`: absent.
+/// The value in an answer, or `None` if the key is absent.
 pub(crate) fn value(answer: &Answer) -> Option<Bytes> {
     match answer {
         Answer::Found(record) => Some(record.value.clone()),
@@ -416,7 +416,7 @@ pub(crate) fn value(answer: &Answer) -> Option<Bytes> {
     }
 }
 
-/// Waits for a condition, not for a time.
+/// Polls until a condition holds, and panics after `PATIENCE`.
 pub(crate) async fn eventually(mut condition: impl AsyncFnMut() -> bool) {
     let waiting = async {
         while !condition().await {
@@ -425,5 +425,5 @@ pub(crate) async fn eventually(mut condition: impl AsyncFnMut() -> bool) {
     };
     tokio::time::timeout(PATIENCE, waiting)
         .await
-        .expect("it never came to pass");
+        .expect("timed out waiting for the condition");
 }
