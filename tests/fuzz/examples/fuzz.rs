@@ -1,8 +1,8 @@
-//! One decoder of `annulet_tests::decoders` under libFuzzer, which follows coverage: inputs that
-//! reach new code are kept and changed further. `make fuzz` builds and runs it.
+//! Runs one decoder of `annulet_tests::decoders` under libFuzzer, which is coverage-guided: it
+//! keeps and mutates inputs that reach new code. `make fuzz` builds and runs it.
 //!
-//! The variable `TARGET` names the decoder; arguments are libFuzzer's own, as `main` is. With
-//! `READ_INTO`, inputs that are read as something are copied into that folder.
+//! The variable `TARGET` names the decoder. libFuzzer provides `main` and parses the arguments. If
+//! `READ_INTO` is set, inputs that decode successfully are copied into that directory.
 #![no_main]
 
 use annulet_tests::decoders::memory::Counting;
@@ -44,5 +44,5 @@ fn setup() -> &'static Setup {
 fn copy(folder: &Path, bytes: &[u8]) {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let name = NEXT.fetch_add(1, Ordering::Relaxed).to_string();
-    std::fs::write(folder.join(name), bytes).expect("the folder can be written to");
+    std::fs::write(folder.join(name), bytes).expect("cannot write to the `READ_INTO` directory");
 }

@@ -1,7 +1,7 @@
-//! Rules about the tree itself that no compiler checks: what the pure crates may depend on, how
-//! long a file may be, what must not be left behind in it.
+//! Repository rules that no compiler checks: the dependencies of the pure crates, file lengths, and
+//! leftover debugging or placeholder code.
 //!
-//! Every test names all the places that break its rule, not only the first.
+//! Every test reports all violations of its rule, not only the first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ fn pure_crates_depend_on_nothing_outside_the_allow_list() {
 }
 
 #[test]
-fn pure_crates_turn_on_no_randomness_of_the_system() {
+fn pure_crates_enable_no_system_randomness() {
     let mut ambient = Vec::new();
     for pure in PURE_CRATES {
         for (name, features) in dependencies(pure) {
@@ -40,7 +40,7 @@ fn pure_crates_turn_on_no_randomness_of_the_system() {
     }
     assert_clean(
         ambient,
-        "randomness is an argument, so that a seed repeats every decision",
+        "pass randomness as an argument, so that a seed reproduces every decision",
     );
 }
 
@@ -93,14 +93,14 @@ fn no_line_of_rust_is_wider_than_the_limit() {
 }
 
 #[test]
-fn nothing_unfinished_is_left_behind() {
+fn no_debug_or_placeholder_markers_remain() {
     let left = source_files()
         .iter()
         .flat_map(|file| numbered_lines(file))
         .filter(|(_, line)| LEFTOVERS.iter().any(|leftover| line.contains(leftover)))
         .map(|(place, line)| format!("{place}: {}", line.trim()))
         .collect();
-    assert_clean(left, "finish it, or say in words what is not done and why");
+    assert_clean(left, "finish the work, or describe what is missing and why");
 }
 
 #[test]
@@ -115,14 +115,14 @@ fn packages_of_other_languages_have_the_version_of_the_crates() {
     ] {
         let path = format!("bindings/node/{name}");
         let text = read(&root().join(&path));
-        // A lock says it of each folder that has the package.
+        // A lock file repeats the version for each directory that contains the package.
         let said: Vec<&str> = text.split("\"name\": \"annulet\",\n").skip(1).collect();
         let is_ours = |rest: &&str| rest.trim_start().starts_with(&version);
         if said.is_empty() || !said.iter().all(is_ours) {
             others.push(path);
         }
     }
-    // Its tool takes the crate's.
+    // The Python build tool takes the version from the crate.
     if !python.contains("dynamic = [\"version\"]") {
         others.push(String::from("bindings/python/pyproject.toml"));
     }
@@ -131,15 +131,15 @@ fn packages_of_other_languages_have_the_version_of_the_crates() {
     }
     assert_clean(
         others,
-        "version and licence are those of the root, copied where a tool wants them",
+        "the version and licence must match the root's; copy them where a tool needs them",
     );
 }
 
 #[test]
-fn crates_ask_for_each_other_in_the_version_that_they_have() {
+fn workspace_crates_require_the_current_version_of_each_other() {
     let manifest = read(&root().join("Cargo.toml"));
     let version = format!("version = \"{}\"", env!("CARGO_PKG_VERSION"));
-    // Cargo would take an older one as well.
+    // Cargo would also accept an older version requirement.
     let older = section(&manifest, "[workspace.dependencies]")
         .into_iter()
         .filter(|line| line.contains("path = ") && !line.contains(&version))
@@ -178,11 +178,11 @@ fn every_public_method_of_the_rust_client_has_an_example() {
         has_example = is_above_a_method && (has_example || suffices);
     }
     assert!(methods > 60, "{methods}");
-    assert_clean(without, "show a call of it: `make test-doc` runs that");
+    assert_clean(without, "add a doc example, which `make test-doc` runs");
 }
 
 #[test]
-fn bindings_use_the_facade_and_what_it_gives() {
+fn bindings_use_only_the_facade_and_its_result_types() {
     let mut files = source_files();
     files.retain(|file| file.path.starts_with("bindings/"));
     let mut others = Vec::new();
@@ -202,7 +202,7 @@ fn bindings_use_the_facade_and_what_it_gives() {
     }
     assert_clean(
         others,
-        "a binding translates: what routes, retries, merges or knows defaults is behind the façade",
+        "a binding only translates: routing, retries, merging and defaults belong in the core",
     );
     assert!(used.len() > 5, "{used:?}");
 }
@@ -216,7 +216,7 @@ fn the_operators_guide_names_every_metric_and_every_limit() {
     let sources = rust_files().into_iter();
     let sources = sources.filter(|file| file.path.starts_with("server/src/metrics"));
     let metrics: String = sources.map(|file| file.text).collect();
-    // A name is the first word in quotes after a registration. Those of buckets are in tables.
+    // A name is the first quoted word after a registration. Per-bucket metrics are in tables.
     let registered = metrics.split(".register(").skip(1);
     let registered = registered.filter(|call| !call.starts_with("name,"));
     let of_buckets = metrics
@@ -228,7 +228,9 @@ fn the_operators_guide_names_every_metric_and_every_limit() {
     let metrics = names.map(|name| format!("annulet_{name}"));
     let config = read(&root().join("server/src/config.rs"));
     let (_, limits) = config.split_once("pub struct Limits {").expect("limits");
-    let (limits, _) = limits.split_once("\n}").expect("its end");
+    let (limits, _) = limits
+        .split_once("\n}")
+        .expect("the end of `Limits` was not found");
     let fields = limits.lines().filter_map(|line| {
         let (name, _) = line.trim().strip_prefix("pub ")?.split_once(':')?;
         Some(format!("`limits.{name}`"))
@@ -266,7 +268,7 @@ fn the_operators_guide_names_every_metric_and_every_limit() {
 }
 
 #[test]
-fn every_reference_to_a_document_or_a_heading_leads_there() {
+fn every_reference_to_a_document_or_heading_resolves() {
     let files = tracked_files();
     let headings: BTreeMap<&str, BTreeSet<String>> = files
         .iter()
@@ -297,7 +299,10 @@ fn every_reference_to_a_document_or_a_heading_leads_there() {
             }
         }
     }
-    assert!(with_heading > 20, "only {with_heading} name a heading");
+    assert!(
+        with_heading > 20,
+        "only {with_heading} references name a heading"
+    );
     assert_clean(
         broken,
         "a reference must name a page and a heading that exist",
@@ -305,11 +310,11 @@ fn every_reference_to_a_document_or_a_heading_leads_there() {
 }
 
 #[test]
-fn nothing_in_the_tree_names_a_place_outside_it() {
+fn no_file_names_a_path_outside_the_repository() {
     let outside = tracked_files()
         .iter()
         .flat_map(|file| numbered_lines(file))
-        .filter(|(_, line)| OUTSIDE_PLACES.iter().any(|place| line.contains(place)))
+        .filter(|(_, line)| EXTERNAL_PATHS.iter().any(|place| line.contains(place)))
         .map(|(place, line)| format!("{place}: {}", line.trim()))
         .collect();
     assert_clean(outside, "the project must work wherever it is checked out");
@@ -351,23 +356,23 @@ fn root() -> PathBuf {
     tests
         .ancestors()
         .nth(2)
-        .expect("the crate is a folder of the workspace")
+        .expect("the crate must be two levels below the repository root")
         .to_path_buf()
 }
 
 fn read(path: &Path) -> String {
-    let bytes = std::fs::read(path).expect("a listed file can be read");
+    let bytes = std::fs::read(path).expect("cannot read a listed file");
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Name and features of everything that the crate is built with on this system.
+/// The name and features of each dependency of the crate on this platform.
 fn dependencies(package: &str) -> BTreeMap<String, BTreeSet<String>> {
     let output = Command::new(env!("CARGO"))
         .current_dir(root())
         .args(["tree", "--offline", "--edges", "normal", "--prefix", "none"])
         .args(["--package", package, "--format", "{p}|{f}"])
         .output()
-        .expect("cargo can be started");
+        .expect("cannot start cargo");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(
         output.status.success(),
@@ -376,12 +381,12 @@ fn dependencies(package: &str) -> BTreeMap<String, BTreeSet<String>> {
 
     let mut found = BTreeMap::new();
     for line in String::from_utf8_lossy(&output.stdout).lines() {
-        let (name_and_version, features) = line.split_once('|').expect("the format has a bar");
+        let (name_and_version, features) = line.split_once('|').expect("the line has no `|`");
         let name = name_and_version
             .split(' ')
             .next()
             .expect("split yields at least one part");
-        // A package that stands in the tree a second time is marked with a star.
+        // A package that appears in the tree a second time is marked with an asterisk.
         let features = features.trim_end_matches("(*)").trim().split(',');
         found
             .entry(name.to_owned())
@@ -395,8 +400,8 @@ fn dependencies(package: &str) -> BTreeMap<String, BTreeSet<String>> {
     found
 }
 
-/// The text files of the project: what git tracks or would track, and without git everything
-/// outside the folders that tools fill.
+/// The project's text files: those that git tracks or would track. Without git, all files outside
+/// the directories that tools generate.
 fn tracked_files() -> Vec<TextFile> {
     let root = root();
     let listed = Command::new("git")
@@ -433,10 +438,10 @@ fn tracked_files() -> Vec<TextFile> {
 
 fn walk(root: &Path, folder: &str) -> Vec<String> {
     let mut paths = Vec::new();
-    for entry in std::fs::read_dir(root.join(folder)).expect("a folder can be listed") {
-        let name = entry.expect("a folder can be listed").file_name();
+    for entry in std::fs::read_dir(root.join(folder)).expect("cannot open the directory") {
+        let name = entry.expect("cannot list the directory").file_name();
         let name = name.to_string_lossy();
-        if FOLDERS_OF_TOOLS.contains(&name.as_ref()) {
+        if GENERATED_DIRECTORIES.contains(&name.as_ref()) {
             continue;
         }
         let path = if folder.is_empty() {
@@ -481,9 +486,9 @@ fn numbered_lines(file: &TextFile) -> Vec<(String, &str)> {
     file.text.lines().enumerate().map(number).collect()
 }
 
-/// The names by which links lead to the headings of a Markdown file, as GitHub makes them.
+/// The anchors of a Markdown file's headings, as GitHub generates them.
 fn anchors(text: &str) -> BTreeSet<String> {
-    // What stands between fences is code, whose comments look like headings.
+    // Skip fenced code, whose comments look like headings.
     let parts = text.split("\n```").step_by(2);
     let headings = parts
         .flat_map(str::lines)
@@ -499,7 +504,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
     headings.map(anchor).collect()
 }
 
-/// What a line of a Markdown file links to in the tree, by its path from the root.
+/// The targets of a Markdown line's links within the repository, as paths from the root.
 fn links(path: &str, line: &str) -> Vec<String> {
     let targets = line
         .split("](")
@@ -523,7 +528,7 @@ fn links(path: &str, line: &str) -> Vec<String> {
     inside.map(absolute).collect()
 }
 
-/// The documents that a line of any file names, with a heading or without.
+/// The documentation pages that a line of any file names, with or without a heading.
 fn documents(line: &str) -> Vec<String> {
     let is_of_path = |letter: char| letter.is_alphanumeric() || "/.#-_".contains(letter);
     let words = line.split(|letter: char| !is_of_path(letter));
@@ -572,10 +577,10 @@ const PURE_CRATES: [&str; 6] = [
     "annulet-redis",
 ];
 
-/// All that the pure crates may be built with. Whoever adds a line looks first what the crate
-/// does when it runs: no threads, no files, no sockets, no clock, no randomness of its own.
+/// The allowed dependencies of the pure crates. Before adding one, check that at run time it uses
+/// no threads, files, sockets, clock or randomness of its own.
 const PURE_DEPENDENCIES: &[&str] = &[
-    // Ourselves.
+    // Workspace crates.
     "annulet-coordinator",
     "annulet-history",
     "annulet-protocol",
@@ -596,7 +601,7 @@ const PURE_DEPENDENCIES: &[&str] = &[
     // Hashes.
     "sha1_smol",
     "xxhash-rust",
-    // Generators that are given their seed.
+    // Explicitly seeded generators.
     "ppv-lite86",
     "rand",
     "rand_chacha",
@@ -613,8 +618,8 @@ const PURE_DEPENDENCIES: &[&str] = &[
     "zerocopy-derive",
 ];
 
-/// What histories are written with, and nothing else that is pure. `foldhash` draws a seed for maps
-/// that keep their order whatever it is.
+/// The JSON dependencies, which only the history crate may use. `foldhash` draws a random seed, but
+/// only for maps whose order does not depend on it.
 const JSON_DEPENDENCIES: &[&str] = &[
     "base64",
     "equivalent",
@@ -627,7 +632,7 @@ const JSON_DEPENDENCIES: &[&str] = &[
     "zmij",
 ];
 
-/// All that bindings may use of the client: the façade, and what its operations give.
+/// The client's names that bindings may use: the façade, and the result types of its operations.
 const NAMES_FOR_BINDINGS: [&str; 9] = [
     "Entry",
     "Error",
@@ -644,7 +649,7 @@ const SOURCE_EXTENSIONS: &[&str] = &[
     "rs", "py", "pyi", "js", "cjs", "mjs", "ts", "mts", "swift", "sh", "toml", "yml", "yaml",
 ];
 
-const FOLDERS_OF_TOOLS: &[&str] = &[
+const GENERATED_DIRECTORIES: &[&str] = &[
     ".annulet",
     ".build",
     ".git",
@@ -657,7 +662,7 @@ const FOLDERS_OF_TOOLS: &[&str] = &[
     "target",
 ];
 
-/// Each is written in two parts, so that this file is clean by its own rule.
+/// Each is written in two parts, so that this file passes its own check.
 const LEFTOVERS: &[&str] = &[
     concat!("dbg", "!("),
     concat!("todo", "!("),
@@ -666,7 +671,7 @@ const LEFTOVERS: &[&str] = &[
     concat!("FIX", "ME"),
 ];
 
-const OUTSIDE_PLACES: &[&str] = &[
+const EXTERNAL_PATHS: &[&str] = &[
     concat!("/wo", "rk/"),
     concat!("../sh", "ared"),
     concat!("/ro", "ot/"),

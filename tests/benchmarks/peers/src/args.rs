@@ -74,7 +74,7 @@ impl Peer {
         }
     }
 
-    /// What an operation promises, in the words of the store.
+    /// The consistency of an operation, in the store's own terms.
     pub(crate) fn level(self) -> &'static str {
         match self {
             Self::Etcd => "linearizable",

@@ -1,18 +1,18 @@
-//! What a store must offer to be measured.
+//! The interface that a store implements in order to be benchmarked.
 
 use bytes::Bytes;
 use std::future::Future;
 
 /// One connection to a store; clones share it.
 pub(crate) trait Connection: Clone + Send + 'static {
-    /// Stores a value, as durably as the store is set up to.
+    /// Stores a value with the store's configured durability.
     fn put(&mut self, key: Bytes, value: Bytes) -> impl Future<Output = Result<(), String>> + Send;
 
     /// The length of the value, if there is one.
     fn get(&mut self, key: Bytes) -> impl Future<Output = Result<Option<usize>, String>> + Send;
 }
 
-/// How to show a server who we are, and how to know it; all of it as PEM.
+/// The CA that verifies the server, and the client's optional certificate and key, all as PEM.
 pub(crate) struct Credentials {
     pub(crate) authority: Vec<u8>,
     pub(crate) client: Option<ClientCredentials>,

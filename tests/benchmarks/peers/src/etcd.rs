@@ -1,4 +1,4 @@
-//! etcd, by `etcd-client`.
+//! The etcd backend, which uses `etcd-client`.
 
 use crate::connection::{Connection, Credentials};
 use bytes::Bytes;
@@ -9,8 +9,8 @@ use std::time::Duration;
 pub(crate) struct Etcd(KvClient);
 
 impl Etcd {
-    /// One connection, to this endpoint only, so that the number of connections is what was
-    /// asked for.
+    /// Opens one connection to this endpoint only, so that the benchmark uses exactly the requested
+    /// number of connections.
     pub(crate) async fn connect(endpoint: &str, credentials: &Credentials) -> Result<Self, String> {
         let mut tls =
             TlsOptions::new().ca_certificate(Certificate::from_pem(&credentials.authority));

@@ -1,10 +1,10 @@
-//! Loads a store that the benchmark compares Annulet with, by that store's usual Rust client, and
-//! measures it as `annulet bench` measures Annulet: the same keys and values, the same closed
-//! or open loop, the same report.
+//! Generates load on a store that Annulet is compared with, through that store's usual Rust client.
+//! It measures the store as `annulet bench` measures Annulet: the same keys and values, the same
+//! closed or open loop, the same report.
 //!
 //! # Layout
 //! - `args`: the command line
-//! - `connection`: what a store must offer; `etcd`, `redis`: the stores
+//! - `connection`: the interface of a store; `etcd`, `redis`: its implementations
 //! - `load`: connects a store to the generator in `annulet-load`
 #![forbid(unsafe_code)]
 
@@ -52,8 +52,8 @@ async fn run(args: &Args) -> Result<Tally, String> {
     if matches!(args.workload, Workload::YcsbD | Workload::YcsbE) {
         return Err(format!("{} is not supported", args.workload.name()));
     }
-    // The peers' clients take the provider that the process has chosen: the one of Annulet's own
-    // client, so that all pay the same for TLS.
+    // The peers' clients use the process's default crypto provider. Install the one that Annulet's
+    // client uses, so that TLS costs the same for all.
     rustls::crypto::ring::default_provider()
         .install_default()
         .map_err(|_| "a provider of cryptography is installed already")?;

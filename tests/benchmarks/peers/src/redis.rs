@@ -1,4 +1,4 @@
-//! Redis, by `redis` on tokio: a connection on which calls of many callers are pipelined.
+//! The Redis backend, which uses `redis` on tokio. A connection pipelines many callers' commands.
 
 use crate::connection::{Connection, Credentials};
 use bytes::Bytes;
@@ -51,7 +51,7 @@ impl Connection for Redis {
 }
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The crate's half a second is less than what waiting for a slow disk may take.
+/// The crate's default of half a second is too short for a slow disk.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(10);
-/// At least the callers that share a connection, so that none waits for a place in its queue.
+/// At least the number of callers that share a connection, so that none waits for a queue slot.
 const PIPELINE_CALLS: usize = 256;

@@ -1,4 +1,4 @@
-//! What the cases that all languages run use of the façade.
+//! Checks that the conformance cases, which all languages run, cover the façade.
 
 use super::{functions, methods, read};
 use annulet_coordinator::ErrorKind;
@@ -14,19 +14,19 @@ use annulet_protocol::siblings::merges::{ELEMENTS_MAX, WRITERS_MAX};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// What no case can use.
+/// Features that no case can exercise.
 const WITHOUT_CASE: [&str; 1] = [
-    // A fault of Annulet's own is not to be had for the asking.
+    // An internal error cannot be triggered on demand.
     "kind Internal",
 ];
 
 #[test]
-fn the_cases_of_all_languages_use_everything_that_the_facade_has() {
+fn conformance_cases_cover_the_whole_facade() {
     let table: Value = serde_json::from_str(&read("tests/conformance/cases.json")).expect("JSON");
     let mut used = BTreeSet::new();
     for case in table["cases"].as_array().expect("a list of cases") {
-        note_calls(&case["steps"], &mut used);
-        note_names(&case["steps"], "", &mut used);
+        record_calls(&case["steps"], &mut used);
+        record_names(&case["steps"], "", &mut used);
     }
     let usable = usable();
     assert!(usable.len() > 120, "{usable:?}");
@@ -34,9 +34,9 @@ fn the_cases_of_all_languages_use_everything_that_the_facade_has() {
     assert_eq!(
         unused,
         BTreeSet::from(WITHOUT_CASE),
-        "left: what no case uses; right: what none can use. Add a case to \
+        "left: not covered by any case; right: cannot be covered. Add a case to \
          tests/conformance/cases.json, \
-         or say in `WITHOUT_CASE` why there can be none"
+         or explain in `WITHOUT_CASE` why none is possible"
     );
 }
 
@@ -61,13 +61,13 @@ pub(super) fn variants(file: &str, declared: &str) -> Vec<String> {
     body.lines().filter_map(named).collect()
 }
 
-/// All that cases are to use, in the words of [`note_calls`] and [`note_names`].
+/// The features that the cases must cover, as [`record_calls`] and [`record_names`] record them.
 fn usable() -> BTreeSet<String> {
     let mut all: BTreeSet<_> = functions().into_iter().collect();
     for method in methods() {
         let call = method.call();
         all.insert(match (method.class.as_str(), call) {
-            // Where a bucket comes from is said by what is done in it.
+            // A case selects a bucket or a session through a field of the operation.
             ("Client", "bucket") => "put bucket".into(),
             ("Session", "bucket") => "put session".into(),
             ("Session", call) => format!("session_{call}"),
@@ -98,7 +98,7 @@ fn usable() -> BTreeSet<String> {
     all
 }
 
-/// What calls are told that ask for more than there can be: a refusal for each limit.
+/// The error text for exceeding each limit.
 fn refusals() -> [String; 10] {
     [
         format!("1 to {KEY_BYTES_MAX}"),
@@ -114,16 +114,16 @@ fn refusals() -> [String; 10] {
     ]
 }
 
-/// Notes the calls of these steps, each also with every field that it has, and at which levels.
-fn note_calls(steps: &Value, used: &mut BTreeSet<String>) {
+/// Records the calls of these steps, along with each call's fields and consistency level.
+fn record_calls(steps: &Value, used: &mut BTreeSet<String>) {
     for step in steps.as_array().into_iter().flatten() {
         let Some(call) = step["do"].as_str() else {
             // Steps that are repeated.
-            note_calls(&step["steps"], used);
+            record_calls(&step["steps"], used);
             continue;
         };
         if step.get("fails").is_some() {
-            // What was refused has not shown what it does.
+            // A refused call does not count as coverage.
             continue;
         }
         used.insert(call.to_owned());
@@ -139,17 +139,17 @@ fn note_calls(steps: &Value, used: &mut BTreeSet<String>) {
     }
 }
 
-/// Notes every text in a part of the table, behind the field that it is in.
-fn note_names(part: &Value, field: &str, used: &mut BTreeSet<String>) {
+/// Records every string in a part of the table, prefixed with the name of its field.
+fn record_names(part: &Value, field: &str, used: &mut BTreeSet<String>) {
     match part {
         Value::Object(fields) => {
             for (field, part) in fields {
-                note_names(part, field, used);
+                record_names(part, field, used);
             }
         }
         Value::Array(parts) => {
             for part in parts {
-                note_names(part, field, used);
+                record_names(part, field, used);
             }
         }
         Value::String(name) => {

@@ -1,7 +1,7 @@
-//! The façade has all that applications call of the Rust client, every language's package has all
-//! of the façade, its README tells of all that, and the cases that all languages run use all of it:
-//! a method, an option of it or a kind of error that is missing anywhere is found here, before
-//! anybody misses it. Each package's own tests see to it that what its types say is there.
+//! API parity checks. The façade covers the Rust client's application API, every language's package
+//! covers the façade, each README documents it, and the conformance cases exercise all of it. These
+//! tests detect a method, option or error kind that is missing from any of them. Each package's own
+//! tests check that it implements its type declarations.
 
 mod cases;
 mod tables;
@@ -11,28 +11,28 @@ use annulet_coordinator::ErrorKind;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// A package.
+/// The package of one language binding.
 struct Language {
     name: &'static str,
-    /// The files that say what it has.
+    /// The files that declare its API.
     types: &'static [&'static str],
     /// How a class is declared there.
     class: fn(&str) -> String,
-    /// How a function is, by its name in the façade.
+    /// How a function is declared, given its name in the façade.
     function: fn(&str) -> String,
-    /// What stands before the name of a method where it is declared: no text about it has that.
+    /// The prefix of a method declaration, which never occurs in prose about the method.
     before_method: &'static str,
-    /// How a call is written up to what it is given, by its name in the façade.
+    /// How a call is written up to its arguments, given its name in the façade.
     call: fn(&str) -> String,
-    /// What comes after the parameters of a call.
+    /// The text that follows the parameters of a call.
     after_parameters: &'static str,
-    /// How an option or a part of a result is spelled, by its name in the façade.
+    /// How an option or a result field is spelled, given its name in the façade.
     spelled: fn(&str) -> String,
-    /// What stands behind an option where it is declared.
+    /// The text that follows an option's name in a declaration.
     behind_option: &'static str,
-    /// What stands before and behind a field of an entry where it is declared.
+    /// The text before and after an entry field's name in a declaration.
     around_field: [&'static str; 2],
-    /// How a kind of error is written.
+    /// How an error kind is written.
     kind: fn(&str) -> String,
 }
 
@@ -46,7 +46,7 @@ const LANGUAGES: [Language; 3] = [
         class: |name| format!("\nclass {name}:"),
         function: |name| match name {
             "connect" => "\ndef connect(".into(),
-            // Of the native module, which the package hands on.
+            // The package re-exports these from the native module.
             _ => format!("\nfrom ._annulet import {name} as {name}\n"),
         },
         before_method: "\n    def ",
@@ -86,7 +86,7 @@ const LANGUAGES: [Language; 3] = [
         function: |name| format!("\npublic func {}(", camel(name)),
         before_method: "\n    public func ",
         call: |name| match name {
-            // `close` is what UniFFI calls the end of a handle.
+            // UniFFI reserves `close` for releasing a handle.
             "close" => "shutdown(".into(),
             "session" => "session()".into(),
             "session_from" => "session(from".into(),
@@ -100,18 +100,18 @@ const LANGUAGES: [Language; 3] = [
     },
 ];
 
-/// What reads and scans give, and where the Rust client declares it.
+/// The result types of reads and scans, and the files of the Rust client that declare them.
 const ENTRIES: [(&str, &str); 2] = [
     ("Entry", "client-core/src/options.rs"),
     ("ScanEntry", "client-core/src/scan.rs"),
 ];
-/// Operations in steps, and what makes one call of them in a package.
+/// Multi-step operations of the façade, and the single call that wraps each in a package.
 const STEPS: [(&str, &str); 2] = [("begin_update", "update"), ("begin_merge", "get_merged")];
-/// An option, and the method that stands for it.
+/// Options that the packages expose as a separate method, and that method.
 const METHODS_FOR_OPTIONS: [(&str, &str); 1] = [("keys_only", "scan_entries")];
-/// Options that mean nothing for a method: strong buckets take no level, other modes no `stale`,
-/// a delete no expiry, and only puts and deletes of concurrent values a context.
-const MEANINGLESS: [(&str, &[&str]); 12] = [
+/// Options that do not apply to a method. Strong buckets take no level, other modes no `stale`, and
+/// a delete no expiry. Only puts and deletes of siblings take a context.
+const INAPPLICABLE_OPTIONS: [(&str, &[&str]); 12] = [
     ("clear", &["ttl_ms", "expires_at_ms", "context"]),
     ("delete_prefix", &["ttl_ms", "expires_at_ms", "context"]),
     ("remove", &["ttl_ms", "expires_at_ms", "context"]),
@@ -129,11 +129,10 @@ const MEANINGLESS: [(&str, &[&str]); 12] = [
     ("touch", &["context"]),
 ];
 
-/// What stands for an option that is not given; Swift's last one is where the caller runs.
-const NOT_GIVEN: [&str; 5] = ["None", "False", "nil", "false", "#isolation"];
+/// Default values that mean "not set". Swift's `#isolation` is the caller's actor.
+const UNSET_DEFAULTS: [&str; 5] = ["None", "False", "nil", "false", "#isolation"];
 
-/// What the packages leave to Rust and to the program `annulet`; `docs/internals/bindings.md` says
-/// why.
+/// Methods that only Rust and the CLI offer. `docs/internals/bindings.md` gives the reasons.
 const RUST_ONLY: [(&str, &[&str]); 4] = [
     (
         "Bucket",
@@ -209,7 +208,10 @@ fn camel(name: &str) -> String {
 
 fn root() -> &'static Path {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
-    tests.ancestors().nth(2).expect("a folder in the project")
+    tests
+        .ancestors()
+        .nth(2)
+        .expect("the crate must be two levels below the repository root")
 }
 
 fn read(path: &str) -> String {
@@ -226,15 +228,17 @@ struct Method {
 }
 
 impl Method {
-    /// The call of a package that it is, or is a step of.
+    /// The package call that corresponds to this method, or that wraps it as a step.
     fn call(&self) -> &str {
         let one_call = STEPS.iter().find(|(begin, _)| *begin == self.name);
         one_call.map_or(self.name.as_str(), |(_, name)| name)
     }
 
-    /// The options that mean something for it.
+    /// The options that apply to this method.
     fn meant_options(&self) -> Vec<String> {
-        let meaningless = MEANINGLESS.iter().find(|(method, _)| *method == self.name);
+        let meaningless = INAPPLICABLE_OPTIONS
+            .iter()
+            .find(|(method, _)| *method == self.name);
         let meaningless = meaningless.map_or(&[][..], |(_, options)| options);
         let options = self.options.iter().flat_map(|options| fields(options));
         let meant = options.filter(|option| !meaningless.contains(&option.as_str()));
@@ -268,7 +272,7 @@ fn methods() -> Vec<Method> {
     methods
 }
 
-/// What is no method, but a function of plain types.
+/// The façade's free functions, which operate on plain types.
 fn functions() -> Vec<String> {
     let text = read("client-core/src/facade/merges.rs");
     let declared = text.split("\npub fn ").skip(1);
@@ -293,7 +297,7 @@ fn fields_in(file: &str, name: &str) -> Vec<String> {
         .find_map(|start| text.split_once(start.as_str()));
     let (body, _) = body
         .and_then(|(_, rest)| rest.split_once("\n}"))
-        .expect("a struct");
+        .expect("the struct was not found");
     let field = |line: &str| {
         Some(
             line.trim()
@@ -307,7 +311,7 @@ fn fields_in(file: &str, name: &str) -> Vec<String> {
 }
 
 impl Language {
-    /// What the types say of a class: up to the next line that is not indented.
+    /// The declaration of a class, up to the next line that is not indented.
     fn class_of<'a>(&self, types: &'a str, name: &str) -> &'a str {
         let (_, rest) = types
             .split_once((self.class)(name).as_str())
@@ -322,7 +326,7 @@ impl Language {
         format!("{}{}", self.before_method, (self.call)(call))
     }
 
-    /// How a package declares the call of a method, and the part of the types where it does.
+    /// A method's declaration in a package, and the part of the types that must contain it.
     fn declared<'a>(&self, types: &'a str, method: &Method) -> (String, &'a str) {
         match method.call() {
             "connect" => ((self.function)("connect"), types),
@@ -330,7 +334,7 @@ impl Language {
         }
     }
 
-    /// The parameters of a call that is declared so, with the types of options that it names.
+    /// The parameters of the declared call, including the fields of the option types that it names.
     fn parameters(&self, types: &str, scope: &str, declared: &str) -> String {
         let (_, rest) = scope.split_once(declared).unwrap_or_default();
         let given = rest.split(self.after_parameters).next().unwrap_or_default();
@@ -359,10 +363,10 @@ fn methods_of_rust() -> BTreeSet<(String, String)> {
     let mut methods = BTreeSet::new();
     let mut folders = vec![String::from("client-core/src")];
     while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(root().join(&folder)).expect("a folder") {
-            let entry = entry.expect("a folder can be listed");
+        for entry in std::fs::read_dir(root().join(&folder)).expect("cannot open the directory") {
+            let entry = entry.expect("cannot list the directory");
             let path = format!("{folder}/{}", entry.file_name().to_string_lossy());
-            // The facade is what they are compared with.
+            // Skip the facade, which these methods are compared with.
             if path.ends_with(".rs") {
                 methods.extend(methods_in(&read(&path)));
             } else if !path.ends_with("/facade") {
@@ -383,7 +387,7 @@ fn methods_in(text: &str) -> Vec<(String, String)> {
                 let name = public.strip_prefix("async ").unwrap_or(public);
                 name.strip_prefix("fn ")?.split(['(', '<']).next()
             });
-            // With options it is the same method.
+            // A `_with` variant is the same method with options.
             let declared = declared.map(|name| name.strip_suffix("_with").unwrap_or(name));
             let in_steps = |name: &str| {
                 let steps = STEPS.iter().find(|(_, call)| *call == name);
@@ -411,9 +415,9 @@ fn the_facade_has_every_method_of_the_rust_client_that_applications_call() {
     assert_eq!(
         lacking,
         excepted.collect(),
-        "left: what the façade lacks; right: what it is to lack. Add a method to the façade and \
-         the packages, or say in `RUST_ONLY` and docs/internals/bindings.md why it is not for \
-         applications"
+        "left: missing from the façade; right: expected to be missing. Add the method to the \
+         façade and the packages, or explain in `RUST_ONLY` and docs/internals/bindings.md why it \
+         is not for applications"
     );
 }
 
@@ -469,7 +473,7 @@ fn every_language_has_every_method_option_and_kind_of_error() {
 fn no_language_has_a_default_of_its_own() {
     let mut own = Vec::new();
     let mut checked = 0;
-    // Node's types have no values: `surface.test.mjs` looks at what it makes of no options.
+    // Node's types declare no defaults. `surface.test.mjs` checks its calls without options.
     for language in LANGUAGES.iter().filter(|language| language.name != "Node") {
         let types: String = language.types.iter().copied().map(read).collect();
         for method in methods() {
@@ -478,7 +482,7 @@ fn no_language_has_a_default_of_its_own() {
             for value in parameters.split(" = ").skip(1) {
                 let value = value.split([',', ')', '\n']).next().unwrap_or_default();
                 checked += 1;
-                if !NOT_GIVEN.contains(&value) {
+                if !UNSET_DEFAULTS.contains(&value) {
                     own.push(format!("{}: {} = {value}", language.name, method.call()));
                 }
             }
@@ -486,14 +490,14 @@ fn no_language_has_a_default_of_its_own() {
     }
     assert!(
         own.is_empty(),
-        "what is not given is left to the core:\n{}",
+        "defaults must be left to the core:\n{}",
         own.join("\n")
     );
     assert!(checked > 100, "{checked}");
 }
 
 #[test]
-fn every_language_tells_all_of_an_entry() {
+fn every_language_exposes_every_entry_field() {
     let mut lacking = Vec::new();
     for language in &LANGUAGES {
         let types: String = language.types.iter().copied().map(read).collect();

@@ -1,10 +1,10 @@
-//! The tables of calls in the packages' READMEs: what they have, and what they are to have.
+//! Compares the API tables in the packages' READMEs with the calls that the packages have.
 
 use super::{LANGUAGES, Language, METHODS_FOR_OPTIONS, Method, functions, methods, read};
 use annulet_coordinator::ErrorKind;
 use std::collections::BTreeSet;
 
-/// What each README has a section of, by the beginning of its heading.
+/// The sections that each README must have, by the prefix of their headings.
 const SECTIONS: [&str; 5] = [
     "Install\n",
     "Quick start\n",
@@ -30,18 +30,18 @@ const RAISING: [(&str, &str); 2] = [("Python", "raise_on_error"), ("Node", "thro
 struct Call {
     /// The handle's name, as the tables write it: `client`, `bucket` or `session`.
     handle: String,
-    /// What the call begins with: its name, and what of its arguments belongs to that.
+    /// The call's prefix: its name, and any argument labels that are part of the name.
     text: String,
     options: BTreeSet<String>,
 }
 
 #[test]
-fn the_readmes_have_every_call_with_its_options_and_no_others() {
+fn readmes_list_exactly_the_calls_and_options_of_each_package() {
     let mut wrong = compare("client-core/README.md", calls_of_rust());
     for language in &LANGUAGES {
         let readme = format!("bindings/{}/README.md", language.name.to_lowercase());
         wrong.extend(compare(&readme, calls_of(language)));
-        // Functions of values have no table, but a section with an example.
+        // Free functions have no table, but a section with an example.
         let text = read(&readme);
         let called = functions().into_iter().map(|name| (language.call)(&name));
         let lacking = called.filter(|call| !text.contains(call.as_str()));
@@ -51,7 +51,7 @@ fn the_readmes_have_every_call_with_its_options_and_no_others() {
 }
 
 #[test]
-fn the_readmes_say_how_to_begin_and_what_to_do_about_errors() {
+fn readmes_have_the_required_sections_and_error_kinds_are_documented() {
     let mut lacking = Vec::new();
     let folders = LANGUAGES.map(|language| format!("bindings/{}", language.name.to_lowercase()));
     for folder in folders.into_iter().chain(["client-core".to_owned()]) {
@@ -62,26 +62,28 @@ fn the_readmes_say_how_to_begin_and_what_to_do_about_errors() {
         let errors = text.split("\n## Errors\n").nth(1).unwrap_or_default();
         let errors = errors.split("\n## ").next().unwrap_or_default();
         if !errors.contains("docs/reference/options.md#errors") {
-            lacking.push(format!("{folder}: a link to the kinds of error"));
+            lacking.push(format!("{folder}: a link to the error kinds"));
         }
     }
     let reference = read("docs/reference/options.md");
     for kind in ErrorKind::ALL {
         if !reference.contains(&format!("\n| `{kind}` |")) {
-            lacking.push(format!("options.md: what to do about {kind}"));
+            lacking.push(format!("options.md: no row for {kind}"));
         }
     }
     assert!(lacking.is_empty(), "{}", lacking.join("\n"));
 }
 
-/// What is wrong with the tables of a README that are to have these calls.
+/// The differences between a README's tables and the expected calls.
 fn compare(readme: &str, mut lacking: Vec<Call>) -> Vec<String> {
     let mut wrong = Vec::new();
     for given in calls_in(&read(readme)) {
         let Call { handle, text, .. } = &given;
         let is_given = |call: &Call| call.handle == *handle && text.starts_with(&call.text);
         let Some(index) = lacking.iter().position(is_given) else {
-            wrong.push(format!("{readme}: no such call, or twice: {handle}.{text}"));
+            wrong.push(format!(
+                "{readme}: unknown or duplicate call: {handle}.{text}"
+            ));
             continue;
         };
         let options = lacking.swap_remove(index).options;
@@ -122,7 +124,7 @@ fn calls_of(language: &Language) -> Vec<Call> {
     calls
 }
 
-/// The same of the Rust client, whose table names no options: they are structs there.
+/// The calls of the Rust client. Its table lists no options, because they are structs in Rust.
 fn calls_of_rust() -> Vec<Call> {
     let call = |method: &Method| Call {
         handle: method.class.to_lowercase(),
@@ -139,10 +141,10 @@ fn preferred(language: &str, call: &str) -> Option<String> {
     found.map(|(_, _, form)| (*form).to_owned())
 }
 
-/// The calls in all tables of calls.
+/// The calls in all API tables of a README.
 fn calls_in(readme: &str) -> Vec<Call> {
     let tables = readme.split("\n| call |").skip(1);
-    // Below the rest of the heading and the line under it.
+    // Skip the rest of the header row and the separator row.
     let rows = tables.flat_map(|table| table.lines().skip(2).take_while(|row| row.contains('|')));
     rows.flat_map(calls_in_row).collect()
 }
@@ -151,19 +153,19 @@ fn calls_in_row(row: &str) -> Vec<Call> {
     let cells: Vec<&str> = row.split('|').collect();
     let (calls, options, gives) = match cells.as_slice() {
         ["", calls, options, gives, ""] => (calls, code(options).collect::<Vec<_>>(), gives),
-        // Python's options stand where they are given.
+        // Python's options appear inline, as keyword arguments.
         ["", calls, gives, ""] => {
             let words = calls.split([' ', '(', ')', ',']);
             let options = words.filter_map(|word| word.strip_suffix('='));
             (calls, options.collect(), gives)
         }
-        _ => panic!("a row of two or three cells: {row}"),
+        _ => panic!("expected a row of two or three cells: {row}"),
     };
     let mut found = Vec::new();
     let mut handle = "client";
     for call in code(calls).filter(|call| call.contains('(')) {
         let name = call.split('(').next().unwrap_or_default();
-        // A call without a handle is of the same one as the call before it.
+        // A call without a handle uses the handle of the previous call.
         let text = match name.rfind(['.', ':']) {
             Some(end) => {
                 handle = name[..end].trim_end_matches(':');
@@ -171,13 +173,13 @@ fn calls_in_row(row: &str) -> Vec<Call> {
             }
             None => call,
         };
-        // Rust's second form of a call.
+        // Skip Rust's `_with` variants, unless the README prefers that form.
         if !text.contains("_with(") || PREFERRED.iter().any(|(_, _, form)| text.starts_with(*form))
         {
             found.push((handle, text));
         }
     }
-    // The methods of a session stand beside what makes one.
+    // A session's methods are listed in the row of the call that creates it.
     if let Some((_, of_session)) = gives.split_once("`Session`, with ") {
         found.extend(code(of_session).map(|call| ("session", call)));
     }
@@ -189,7 +191,7 @@ fn calls_in_row(row: &str) -> Vec<Call> {
     found.into_iter().map(call).collect()
 }
 
-/// What stands between backticks.
+/// The spans of text between backticks.
 fn code(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }

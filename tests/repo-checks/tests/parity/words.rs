@@ -1,5 +1,5 @@
-//! Levels, modes and other choices have the core's words in the constants and types of every
-//! package: one that is spelled otherwise would be refused, or never match.
+//! Every package's constants and types spell levels, modes and other choices as the core does. A
+//! different spelling would be refused, or would never match.
 
 use super::cases::variants;
 use super::{camel, read};
@@ -17,37 +17,37 @@ fn words<T: ToString>(all: &[T]) -> BTreeSet<String> {
     all.iter().map(T::to_string).collect()
 }
 
-/// The levels that are named, not counted.
+/// The named consistency levels, which excludes explicit replica counts.
 fn levels() -> BTreeSet<String> {
     let mut named = variants("crates/protocol/src/level.rs", "Level");
     named.retain(|name| name != "explicit");
-    let level = |name: &String| name.parse::<Level>().expect("it goes by its name");
+    let level = |name: &String| name.parse::<Level>().expect("a level's name must parse");
     words(&named.iter().map(level).collect::<Vec<_>>())
 }
 
-/// What may have become of a write that failed.
+/// The possible outcomes of a failed write.
 fn outcomes() -> BTreeSet<String> {
     words(&variants("crates/coordinator/src/error.rs", "Outcome"))
 }
 
-/// What `resolve` says of one.
+/// The possible results of `resolve` for a failed write.
 fn resolved() -> BTreeSet<String> {
     let file = "crates/coordinator/src/strong/outcome.rs";
     words(&variants(file, "Resolved<V = String>"))
 }
 
-/// The words in quotes that are listed behind this text.
+/// The quoted words that are listed after the text `before`.
 fn listed(types: &str, before: &str) -> BTreeSet<String> {
     let (_, rest) = types.split_once(before).unwrap_or_default();
     let parts: Vec<_> = rest.split(['"', '\'']).collect();
-    // Each word stands behind what sets it apart from the one before.
+    // Each word follows a separator.
     let is_between = |text: &str| text.chars().all(|letter| " \n|,".contains(letter));
     let pairs = parts.chunks_exact(2).take_while(|pair| is_between(pair[0]));
     pairs.map(|pair| pair[1].to_owned()).collect()
 }
 
 #[test]
-fn the_constants_of_swift_stand_for_the_words_that_they_are_named_after() {
+fn swift_constants_match_the_names_in_the_core() {
     let types = read(SWIFT);
     let constant = |line: &str| Some(line.trim().strip_prefix("public static let ")?.to_owned());
     let declared: BTreeSet<_> = types.lines().filter_map(constant).collect();
@@ -61,7 +61,7 @@ fn the_constants_of_swift_stand_for_the_words_that_they_are_named_after() {
         let constant = |word: &String| format!("{} = {kind}(rawValue: \"{word}\")", camel(word));
         expected.extend(words.iter().map(constant));
     }
-    assert_eq!(declared, expected, "left: what {SWIFT} has");
+    assert_eq!(declared, expected, "left: the constants in {SWIFT}");
     let explicit = Level::Explicit { read: 1, write: 3 }.to_string();
     let explicit = explicit.replace('1', r"\(read)").replace('3', r"\(write)");
     let explicit = format!("Level(rawValue: \"{explicit}\")");
@@ -69,7 +69,7 @@ fn the_constants_of_swift_stand_for_the_words_that_they_are_named_after() {
 }
 
 #[test]
-fn the_types_of_python_and_node_list_the_words_of_the_core() {
+fn python_and_node_literal_types_match_the_names_in_the_core() {
     for (file, before, words) in [
         (PYTHON, "_LevelName: TypeAlias = Literal[", levels()),
         (PYTHON, " mode: Literal[", words(Mode::ALL)),
@@ -85,6 +85,6 @@ fn the_types_of_python_and_node_list_the_words_of_the_core() {
         (NODE, "Promise<{ outcome:", resolved()),
     ] {
         let found = listed(&read(file), before);
-        assert_eq!(found, words, "left: what {file} has behind `{before}`");
+        assert_eq!(found, words, "left: the words in {file} after `{before}`");
     }
 }

@@ -3,7 +3,7 @@
 use super::{CALLS_MAX, Request};
 use annulet_protocol::ballot::Ballot;
 
-/// What a call returned.
+/// The result of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Outcome {
     /// A write may or may not take effect, also later.
@@ -20,7 +20,7 @@ pub(super) enum Outcome {
     Found(Option<u8>),
 }
 
-/// What is known of one call.
+/// The recorded history of one call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Event {
     /// A bit for each call that had returned when this one began. `None`: it has not begun.
