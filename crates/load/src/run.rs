@@ -296,7 +296,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_open_loop_knows_when_each_operation_is_due_and_what_it_missed() {
+    fn open_loop_schedules_operations_and_counts_missed_ones() {
         let start = clock::now();
         let pace = Pace::new(start, 100.0);
         let at = |ms| start + Duration::from_millis(ms);
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_left_of_the_warm_up_when_measuring_begins_is_skipped() {
+    async fn warm_up_backlog_is_skipped_when_measuring_begins() {
         let second = Duration::from_secs(1);
         let now = clock::now();
         let (start, from, end) = (now - 2 * second, now - second, now + 60 * second);
@@ -320,7 +320,7 @@ mod tests {
         assert_eq!(pace.next(from, end).await, Some(from));
         assert_eq!(pace.unstarted(from, end), 6099);
         let late = pace.next(from, now - 10 * second).await;
-        assert_eq!(late, None, "nothing begins long after the end");
+        assert_eq!(late, None, "an operation started long after the end");
     }
 
     #[test]

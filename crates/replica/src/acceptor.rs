@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_holds_against_all_up_to_it() {
+    fn promise_rejects_lower_ballots_and_a_repeated_prepare() {
         let mut acceptor = Acceptor::<u8>::default();
         assert_eq!(acceptor.prepare(ballot(5, 1)), Ok(()));
         let refused = Err(Rejection::Promised(ballot(5, 1)));
@@ -161,7 +161,11 @@ mod tests {
         assert_eq!(acceptor.prepare(ballot(4, 9)), refused);
         assert_eq!(acceptor.accept(accept(4, 1, None)), refused);
         assert_eq!(acceptor.accept(accept(5, 1, None)), Ok(()));
-        assert_eq!(acceptor.prepare(ballot(5, 2)), Ok(()), "by proposer");
+        assert_eq!(
+            acceptor.prepare(ballot(5, 2)),
+            Ok(()),
+            "the proposer breaks ties"
+        );
         assert_eq!(acceptor.accepted(), Some(&accept(5, 1, None)));
     }
 
@@ -176,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn an_accept_comes_twice_or_contradicts_itself() {
+    fn repeated_accept_is_idempotent_and_a_conflicting_one_is_rejected() {
         let mut acceptor = Acceptor::default();
         assert_eq!(acceptor.accept(accept(5, 1, Some(6))), Ok(()));
         assert_eq!(acceptor.accept(accept(5, 1, Some(6))), Ok(()));
@@ -189,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_accepted_is_taken_without_its_reservation() {
+    fn learned_value_is_adopted_without_its_reservation() {
         let mut acceptor = Acceptor::default();
         assert_eq!(acceptor.prepare(ballot(9, 2)), Ok(()));
         assert!(acceptor.learn(ballot(5, 1), 7));
@@ -205,8 +209,8 @@ mod tests {
     }
 
     #[test]
-    fn what_was_learned_against_a_promise_is_not_accepted() {
-        // Promised to 9, whose proposer so knows of nothing; then 5 comes from another acceptor.
+    fn accept_below_the_promise_is_rejected_even_if_learned() {
+        // The proposer of ballot 9 was told of no value. Then 5 is learned from another acceptor.
         let mut acceptor = Acceptor::default();
         assert_eq!(acceptor.prepare(ballot(9, 2)), Ok(()));
         assert!(acceptor.learn(ballot(5, 1), 7));
@@ -216,7 +220,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn promises_and_accepted_ballots_never_sink(
+        fn promised_and_accepted_ballots_never_decrease(
             steps in prop::collection::vec((0u8..3, 1u64..8, 1u8..3, 0u8..2), 1..60)
         ) {
             let mut acceptor = Acceptor::default();

@@ -160,7 +160,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn fed(times_us: impl IntoIterator<Item = u64>) -> Hedging {
+    fn with_samples(times_us: impl IntoIterator<Item = u64>) -> Hedging {
         let mut hedging = Hedging::default();
         times_us
             .into_iter()
@@ -169,8 +169,8 @@ mod tests {
     }
 
     #[test]
-    fn a_hedge_waits_for_the_slowest_twentieth() {
-        let hedging = fed((0..1_000).map(|n| if n % 25 == 0 { 80_000 } else { 5_000 }));
+    fn hedge_delay_is_the_95th_percentile() {
+        let hedging = with_samples((0..1_000).map(|n| if n % 25 == 0 { 80_000 } else { 5_000 }));
         let delay_ms = hedging.delay_ms(0, 100);
         assert!(
             delay_ms.is_some_and(|ms| (5..8).contains(&ms)),
@@ -179,32 +179,36 @@ mod tests {
         assert_eq!(
             hedging.delay_ms(1, 100),
             None,
-            "nothing is known of the others"
+            "the other distance has no samples"
         );
-        let quick = fed((0..1_000).map(|_| 200));
+        let quick = with_samples((0..1_000).map(|_| 200));
         assert_eq!(quick.delay_ms(0, 100), Some(DELAY_MS_MIN));
-        let slow = fed((0..1_000).map(|_| 150_000));
-        assert_eq!(slow.delay_ms(0, 100), None, "it would come too late");
-        assert_eq!(fed([1; 20]).delay_ms(0, 100), None, "too few are known");
+        let slow = with_samples((0..1_000).map(|_| 150_000));
+        assert_eq!(slow.delay_ms(0, 100), None, "the hedge would be too late");
+        assert_eq!(
+            with_samples([1; 20]).delay_ms(0, 100),
+            None,
+            "too few samples"
+        );
     }
 
     #[test]
-    fn who_is_far_has_more_time_but_not_for_ever() {
+    fn stall_timeout_grows_with_latency_up_to_a_cap() {
         for (took_us, expected) in [
             (5_000, 100..=100),
             (150_000, 300..=400),
             (2_000_000, 500..=500),
         ] {
-            let hedging = fed((0..100).map(|_| took_us));
+            let hedging = with_samples((0..100).map(|_| took_us));
             let patience_ms = hedging.patience_ms(0, 100);
             assert!(expected.contains(&patience_ms), "{patience_ms}");
-            assert_eq!(hedging.patience_ms(1, 100), 100, "nothing is known");
+            assert_eq!(hedging.patience_ms(1, 100), 100, "no samples");
         }
     }
 
     #[test]
-    fn what_was_long_ago_is_forgotten() {
-        let mut hedging = fed((0..50_000).map(|_| 60_000));
+    fn old_latency_samples_decay() {
+        let mut hedging = with_samples((0..50_000).map(|_| 60_000));
         (0..50_000).for_each(|_| hedging.note_answer(0, 1_000));
         assert_eq!(hedging.delay_ms(0, 100), Some(2));
     }
@@ -225,7 +229,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_bucket_holds_its_times(us in 1u64..1 << 40) {
+        fn histogram_bucket_bounds_contain_their_samples(us in 1u64..1 << 40) {
             let at = bucket(us);
             if at < BUCKETS - 1 {
                 prop_assert!(us <= upper_us(at), "{us} in {at}");

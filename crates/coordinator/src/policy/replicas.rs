@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_answers_none_of_those_with_little_patience_has_failed() {
+    fn peer_is_marked_down_after_enough_abandoned_requests() {
         let mut peers = Peers::default();
         for _ in 0..9 {
             peers.note_given_up(NodeId(1), SLOW_MS * 100);
@@ -360,13 +360,13 @@ mod tests {
         assert!(!peers.is_away(NodeId(1)));
         answered(&mut peers, 1, 10, 300);
         peers.note_given_up(NodeId(1), SLOW_MS * 900);
-        assert!(!peers.is_away(NodeId(1)), "it has answered since");
+        assert!(!peers.is_away(NodeId(1)), "the peer has answered since");
         peers.note_given_up(NodeId(1), SLOW_MS * 100);
         assert!(peers.is_away(NodeId(1)));
     }
 
     #[test]
-    fn equals_are_asked_equally_often() {
+    fn equal_peers_rank_first_equally_often() {
         let mut first = [0; 3];
         for number in 0..3_000u64 {
             let random = number.wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_disk_counts_for_writes_alone() {
+    fn slow_disk_lowers_the_rank_only_for_writes() {
         let mut peers = Peers::default();
         for (node, write_us) in [(1, 40_000), (2, 900), (3, 1_000)] {
             answered(&mut peers, node, 10, 300);
@@ -400,14 +400,18 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_peer_is_not_forgotten_because_nobody_asks_it() {
+    fn slow_peer_stays_behind_while_it_is_not_asked() {
         let mut peers = Peers::default();
         answered(&mut peers, 1, 10, 50_000);
         for now_ms in (10..20_000).step_by(500) {
             answered(&mut peers, 2, now_ms, 300);
             assert_eq!(rank(&peers, now_ms, 0)[0], 2, "at {now_ms}");
         }
-        assert_eq!(rank(&peers, 40_000, 0)[0], 2, "what is unknown comes after");
+        assert_eq!(
+            rank(&peers, 40_000, 0)[0],
+            2,
+            "an unknown latency must rank later"
+        );
     }
 
     #[test]
@@ -431,14 +435,14 @@ mod tests {
         assert_eq!(
             rank(&peers, 2_000, 0),
             [1, 2, 3],
-            "what it has of this client"
+            "this client's own requests in flight must count"
         );
         peers.note_over(NodeId(2), 500);
         assert_eq!(rank(&peers, 2_000, 0), rank(&Peers::default(), 0, 0));
     }
 
     #[test]
-    fn a_peer_that_is_not_asked_is_tried_once_a_second() {
+    fn unused_peer_is_probed_once_a_second() {
         let mut peers = Peers::default();
         let tries = |peers: &mut Peers, from_ms: u64, until_ms: u64| {
             (from_ms..until_ms)
@@ -447,13 +451,17 @@ mod tests {
         };
         assert_eq!(tries(&mut peers, 0, 5_000), 5);
         answered(&mut peers, 1, 5_000, 300);
-        assert_eq!(tries(&mut peers, 5_001, 6_000), 0, "it has just answered");
+        assert_eq!(
+            tries(&mut peers, 5_001, 6_000),
+            0,
+            "the peer has just answered"
+        );
         peers.note_failure(NodeId(1));
         assert_eq!(tries(&mut peers, 6_001, 7_000), 1);
     }
 
     #[test]
-    fn a_peer_without_room_is_offered_records_again_after_a_while() {
+    fn full_peer_is_offered_records_again_after_a_delay() {
         let mut peers = Peers::default();
         assert!(!peers.is_full(NodeId(1), 0));
         peers.note_full(NodeId(1), 5);

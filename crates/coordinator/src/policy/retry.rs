@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_lasts_longer_than_a_server_is_left_alone() {
+    fn total_backoff_outlasts_the_time_that_a_down_node_is_skipped() {
         for sequence in 0..1_000 {
             let op = OpId {
                 sequence,
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_grow_are_spread_and_heed_the_server() {
+    fn backoff_grows_has_jitter_and_honors_retry_after() {
         let op = |sequence| OpId {
             sequence,
             ..OpId::default()

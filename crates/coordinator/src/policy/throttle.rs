@@ -137,8 +137,8 @@ impl Throttle {
 mod tests {
     use super::*;
 
-    /// Asks a server that takes `room` each 10 ms for `asked` each 10 ms, for so many seconds, and
-    /// gives how many it was sent and took in the last one.
+    /// Offers `asked` requests per 10 ms to a node that accepts `room` per 10 ms. Returns how many
+    /// were sent and how many were accepted in the last of `seconds`.
     fn ask(
         throttle: &mut Throttle,
         seconds: std::ops::Range<u64>,
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_is_sent_a_little_more_than_it_takes_and_everything_when_it_can_again() {
+    fn throttle_tracks_node_capacity_and_lifts_on_recovery() {
         let mut throttle = Throttle::default();
         assert_eq!(ask(&mut throttle, 0..2, (10, 20)), (1_000, 1_000));
         let (sent, taken) = ask(&mut throttle, 2..5, (80, 20));
@@ -173,16 +173,16 @@ mod tests {
     }
 
     #[test]
-    fn one_that_takes_nothing_is_still_tried() {
+    fn node_that_refuses_everything_is_still_probed() {
         let mut throttle = Throttle::default();
         let (sent, _) = ask(&mut throttle, 0..5, (100, 0));
         assert!((100..500).contains(&sent), "{sent}");
         let (_, taken) = ask(&mut throttle, 5..10, (100, 100));
-        assert_eq!(taken, 10_000, "and taken for well when it is");
+        assert_eq!(taken, 10_000, "throttling must end once the node recovers");
     }
 
     #[test]
-    fn refusals_of_long_ago_and_few_of_them_hold_nothing_back() {
+    fn old_or_rare_refusals_do_not_throttle() {
         let mut throttle = Throttle::default();
         (0..100).for_each(|_| throttle.note(0, 1, 0));
         assert!(throttle.holds(WHOLE * 4 / 5, STEP_MS));
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_little_holds_back_for_refusals_that_go_on_and_not_for_a_moment_of_them() {
+    fn low_rate_client_is_throttled_only_by_sustained_refusals() {
         let mut throttle = Throttle::default();
         let mut holds_after_one = |now_ms| {
             throttle.note(0, 100, now_ms);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn each_key_counts_that_is_refused_as_too_much_and_no_more_than_were_asked_for() {
+    fn overload_refusals_count_per_key_up_to_the_number_requested() {
         let refusal = |kind| Answer::Refused(Refusal::new(kind, ""));
         let (busy, other) = (
             refusal(RefusalKind::Overloaded),

@@ -74,7 +74,7 @@ mod tests {
     use crate::error::{Error, ErrorKind};
 
     #[test]
-    fn each_name_is_looked_for_once_a_second() {
+    fn unknown_name_is_cached_for_one_second() {
         let mut missed = UnknownBuckets::default();
         assert_eq!(missed.told("a", 0), None);
         let untold = Error::new(ErrorKind::Unavailable, "nobody answers");
@@ -82,14 +82,18 @@ mod tests {
         missed.note("b".into(), Err(untold.clone()), 400);
         assert_eq!(missed.told("a", AGAIN_MS - 1), Some(Ok(())));
         assert_eq!(missed.told("b", AGAIN_MS), Some(Err(untold)));
-        assert_eq!(missed.told("a", AGAIN_MS), None, "it may be there by now");
-        assert_eq!(missed.told("c", 400), None, "nobody was asked for it");
+        assert_eq!(
+            missed.told("a", AGAIN_MS),
+            None,
+            "the bucket may exist by now"
+        );
+        assert_eq!(missed.told("c", 400), None, "the name was never looked up");
     }
 
     #[test]
-    fn a_name_that_stays_wrong_is_looked_for_ever_less_often() {
+    fn lookups_of_a_name_that_stays_unknown_back_off() {
         let (mut missed, mut looks) = (UnknownBuckets::default(), Vec::new());
-        // Somebody names it all the time.
+        // The application uses the name constantly.
         for now_ms in (0..300_000).step_by(100) {
             if missed.told("a", now_ms).is_none() {
                 missed.note("a".into(), Ok(()), now_ms);
@@ -103,11 +107,15 @@ mod tests {
         let untold = Error::new(ErrorKind::Unavailable, "nobody answers");
         missed.note("a".into(), Err(untold), 300_000);
         let again_ms = 300_000 + AGAIN_MS;
-        assert_eq!(missed.told("a", again_ms), None, "they may answer by now");
+        assert_eq!(
+            missed.told("a", again_ms),
+            None,
+            "a failed lookup must be retried soon"
+        );
     }
 
     #[test]
-    fn what_is_remembered_has_an_end() {
+    fn cache_of_unknown_names_is_bounded() {
         let mut missed = UnknownBuckets::default();
         for number in 0..2 * NAMES_MAX {
             missed.note(number.to_string(), Ok(()), 0);

@@ -176,7 +176,7 @@ mod tests {
         view(1).hash(BUCKET, name.as_bytes())
     }
 
-    /// What owners agree on of a key; `false`: that it was deleted.
+    /// An entry on which the replicas agree. It is a tombstone unless `live`.
     fn scanned(name: &'static str, stamp: u64, live: bool) -> Scanned {
         let op = OpId {
             client: Incarnation([8; 16]),
@@ -201,7 +201,7 @@ mod tests {
         Part::new(&view(1), Bytes::new(), done, WALL_MS, false)
     }
 
-    /// A session that has seen this of these keys.
+    /// A session that has seen `known` for each of these keys.
     fn session(names: &[&'static str], known: &Known) -> Session {
         let mut session = Session::default();
         for name in names {
@@ -218,7 +218,7 @@ mod tests {
         })
     }
 
-    /// The keys that are to be read by themselves.
+    /// The keys that need their own read.
     fn unread(part: &Part) -> Vec<&str> {
         let unread = part.iter().filter_map(|found| match found {
             Found::Unread(key) => Some(std::str::from_utf8(key).expect("text")),
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_did_not_come_along_is_read_if_it_is_wanted() {
+    fn omitted_value_is_read_unless_the_scan_is_keys_only() {
         for (keys_only, expected) in [(false, &["long"][..]), (true, &[][..])] {
             let long = Scanned {
                 value: None,
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_reads_by_itself_what_shows_less_than_it_has_seen() {
+    fn keys_older_than_the_session_need_their_own_read() {
         let entries = vec![
             scanned("same", 2, true),
             scanned("older", 1, true),
@@ -263,7 +263,7 @@ mod tests {
         found.heed(&session(&names, &version(2)));
         assert_eq!(unread(&found), ["gone before", "missing", "older"]);
 
-        // In other buckets owners tell no versions.
+        // Replicas report no versions for buckets of other modes.
         let absent = vec!["seen".into(), "unseen".into()];
         let mut found = part(ScanDone {
             absent,
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_is_heeded_where_nothing_was_given_out_yet() {
+    fn session_check_covers_only_the_rest_of_the_page() {
         let mut names = ["a", "b", "c"];
         names.sort_by_key(|name| hash(name));
         let [given, left, next] = names;
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_remembers_what_it_was_shown() {
+    fn session_records_the_scanned_versions() {
         let shown = scanned("shown", 2, true);
         let seen = Known::Version(shown.head.version);
         let mut found = part(ScanDone {
@@ -303,7 +303,10 @@ mod tests {
             found.pass(Some(&mut session));
         }
         assert_eq!(session.floor(hash("shown")), Some(&seen));
-        assert!(session.may_ask_few(hash("read")), "the read has noted it");
+        assert!(
+            session.may_ask_few(hash("read")),
+            "the key's own read records it"
+        );
 
         let mut found = part(ScanDone {
             absent: vec!["absent".into()],

@@ -23,8 +23,8 @@ fn scan(level: Level, after: Bytes, limits: PageLimits) -> Rig<ScanOperation> {
 
 fn scan_of(mut core: Core, level: Level, after: Bytes, limits: PageLimits) -> Rig<ScanOperation> {
     let start = core.begin_scan(NOW, "b", Some(level), TIMEOUT_MS);
-    let machine = ScanOperation::new(start.expect("a sound call"), after, limits);
-    Rig::new(core, machine.expect("a sound scan"))
+    let machine = ScanOperation::new(start.expect("a valid call"), after, limits);
+    Rig::new(core, machine.expect("a valid scan"))
 }
 
 fn all() -> Rig<ScanOperation> {
@@ -66,7 +66,7 @@ fn page(mut entries: Vec<PageEntry>, cut: bool) -> Answer {
     })
 }
 
-/// What it is done with: keys, keys that are not settled, and its cursor.
+/// The scan's result: its entries, the keys that need their own read, and its cursor.
 fn done(rig: &Rig<ScanOperation>) -> ScanDone {
     rig.done.clone().expect("a result").expect("a success")
 }
@@ -79,14 +79,14 @@ fn names(entries: &[Scanned]) -> Vec<String> {
 }
 
 #[test]
-fn one_owner_sends_values_and_the_others_heads() {
+fn one_replica_sends_values_and_the_others_headers() {
     let mut rig = all();
     let asked: Vec<_> = rig.sent.iter().map(|send| &send.operation).collect();
     let values: Vec<_> = asked
         .iter()
         .map(|operation| match operation {
             Operation::Scan(scan) => scan.value_bytes_max,
-            other => panic!("a scan was sent, not {other:?}"),
+            other => panic!("expected a scan, got {other:?}"),
         })
         .collect();
     assert_eq!(values, [100, 0]);
@@ -108,7 +108,7 @@ fn one_owner_sends_values_and_the_others_heads() {
 }
 
 #[test]
-fn keys_on_which_owners_differ_are_left_to_be_read() {
+fn keys_on_which_replicas_differ_need_their_own_read() {
     let mut rig = all();
     let nodes: Vec<_> = rig.sent.iter().map(|send| send.node.0).collect();
     let mut damaged = entry("damaged", 1, true);
@@ -153,19 +153,19 @@ fn a_page_ends_where_the_first_answer_was_cut_off() {
     assert_eq!(
         done.unsettled,
         [] as [Bytes; 0],
-        "what comes after the cut is not known"
+        "keys after the cut belong to the next page"
     );
     assert_eq!(done.cursor, Some(key(names_in_order[1])));
     assert!(!done.is_whole);
     let next = scan(Level::Quorum, key(names_in_order[1]), LIMITS);
     let Operation::Scan(asked) = &next.sent[0].operation else {
-        panic!("a scan was sent");
+        panic!("expected a scan");
     };
     assert_eq!(asked.after, key(names_in_order[1]));
 }
 
 #[test]
-fn a_page_that_ends_at_a_key_of_another_bucket_has_a_cursor_of_its_own() {
+fn page_ending_in_another_bucket_returns_a_cursor_of_this_bucket() {
     for other in [BUCKET - 1, BUCKET + 1] {
         let mut rig = all();
         let nodes: Vec<_> = rig.sent.iter().map(|send| send.node.0).collect();
@@ -177,8 +177,12 @@ fn a_page_that_ends_at_a_key_of_another_bucket_has_a_cursor_of_its_own() {
             };
             rig.answer(node, Answer::Page(page));
         }
-        let cursor = done(&rig).cursor.expect("there is more");
-        assert_eq!(key("a") <= cursor, other > BUCKET, "as it was looked at");
+        let cursor = done(&rig).cursor.expect("a cursor");
+        assert_eq!(
+            key("a") <= cursor,
+            other > BUCKET,
+            "the cursor must cover only scanned keys"
+        );
         scan(Level::Quorum, cursor, LIMITS);
     }
 }
@@ -186,22 +190,25 @@ fn a_page_that_ends_at_a_key_of_another_bucket_has_a_cursor_of_its_own() {
 #[test]
 fn a_cursor_of_another_bucket_is_refused() {
     let start = core().begin_scan(NOW, "b", None, TIMEOUT_MS);
-    let start = start.expect("a sound call");
+    let start = start.expect("a valid call");
     let cursor = storage_key(KeyHash(7), BUCKET + 1, b"a");
-    let error = ScanOperation::new(start, cursor, LIMITS).expect_err("it leaves out keys");
+    let error = ScanOperation::new(start, cursor, LIMITS).expect_err("the scan would skip keys");
     assert_eq!(error.kind(), ErrorKind::InvalidInput);
 }
 
 #[test]
-fn another_owner_is_asked_for_one_that_fails_or_is_slow() {
+fn failed_or_slow_replica_is_replaced_by_another() {
     let mut rig = all();
     let nodes: Vec<_> = rig.sent.iter().map(|send| send.node.0).collect();
     rig.answer(nodes[0], refusal(RefusalKind::Damaged));
     let third = rig.sent[2].node.0;
     let Operation::Scan(asked) = &rig.sent[2].operation else {
-        panic!("a scan was sent");
+        panic!("expected a scan");
     };
-    assert_eq!(asked.value_bytes_max, 100, "now it is asked for values");
+    assert_eq!(
+        asked.value_bytes_max, 100,
+        "the substitute must be asked for values"
+    );
     rig.answer(third, page(vec![entry("a", 1, true)], false));
     rig.answer(nodes[1], page(vec![entry("a", 1, false)], false));
     assert_eq!(names(&done(&rig).entries), ["a"]);
@@ -215,7 +222,7 @@ fn another_owner_is_asked_for_one_that_fails_or_is_slow() {
 }
 
 #[test]
-fn far_owners_have_the_time_that_they_always_take() {
+fn stall_timeout_adapts_to_high_latency_replicas() {
     let mut core = core();
     (0..64).for_each(|_| core.hedging.note_answer(0, 150_000));
     let mut rig = scan_of(core, Level::Quorum, Bytes::new(), LIMITS);
@@ -224,7 +231,7 @@ fn far_owners_have_the_time_that_they_always_take() {
 }
 
 #[test]
-fn owners_that_send_a_long_page_have_not_stopped() {
+fn replicas_sending_a_large_page_get_extra_time() {
     let mut rig = all();
     for send in rig.sent.clone() {
         let from = (send.node, send.attempt);
@@ -235,11 +242,11 @@ fn owners_that_send_a_long_page_have_not_stopped() {
 }
 
 #[test]
-fn a_page_that_is_no_answer_counts_for_nothing() {
+fn malformed_page_does_not_count_as_an_answer() {
     let whole = || vec![entry("a", 1, true), entry("b", 1, true)];
     let reversed = || {
         let Answer::Page(mut page) = page(whole(), false) else {
-            unreachable!("it makes pages");
+            unreachable!("`page` returns a page");
         };
         page.entries.reverse();
         Answer::Page(page)
@@ -252,7 +259,7 @@ fn a_page_that_is_no_answer_counts_for_nothing() {
         let mut rig = all();
         let first = rig.sent[0].node.0;
         rig.answer(first, answer);
-        assert_eq!(rig.sent.len(), 3, "another owner is asked");
+        assert_eq!(rig.sent.len(), 3, "another replica must be asked");
     }
 }
 
@@ -271,21 +278,21 @@ fn a_new_view_asks_again_from_the_same_cursor() {
         .collect();
     assert_eq!(again.len(), 2);
     for node in again {
-        assert_eq!(rig.done, None, "no earlier answer counts");
+        assert_eq!(rig.done, None, "an answer of the old epoch was counted");
         rig.respond(node, 2, Ok(page(Vec::new(), false)));
     }
     assert_eq!(done(&rig).entries, []);
 }
 
 #[test]
-fn arcs_follow_each_other_to_the_end_of_the_ring() {
+fn scan_walks_the_token_ranges_to_the_end_of_the_ring() {
     let mut core = core_of(wide_view());
     let mut after = Bytes::new();
     for arc in 0..2 {
         let start = core
             .begin_scan(NOW, "b", None, TIMEOUT_MS)
-            .expect("a sound call");
-        let machine = ScanOperation::new(start, after, LIMITS).expect("a sound scan");
+            .expect("a valid call");
+        let machine = ScanOperation::new(start, after, LIMITS).expect("a valid scan");
         let mut rig = Rig::new(core, machine);
         let nodes: Vec<_> = rig.sent.iter().map(|send| send.node.0).collect();
         for node in nodes {
@@ -300,7 +307,7 @@ fn arcs_follow_each_other_to_the_end_of_the_ring() {
 }
 
 #[test]
-fn a_new_view_with_the_same_owners_changes_nothing() {
+fn new_view_with_the_same_replicas_does_not_restart_a_scan() {
     let mut rig = all();
     let nodes: Vec<_> = rig.sent.iter().map(|send| send.node.0).collect();
     rig.answer(nodes[0], page(Vec::new(), false));
@@ -311,18 +318,22 @@ fn a_new_view_with_the_same_owners_changes_nothing() {
 }
 
 #[test]
-fn a_page_comes_from_owners_that_stay_and_not_from_one_that_still_copies() {
+fn joint_scan_prefers_replicas_in_both_sets() {
     let rig = scan_of(joint_core(Mode::Lww), Level::Quorum, Bytes::new(), LIMITS);
     let sent = [1, 2].map(|node| (node, "scan"));
-    assert_eq!(rig.sent_since(0), sent, "else each key is read by itself");
+    assert_eq!(
+        rig.sent_since(0),
+        sent,
+        "otherwise each key needs its own read"
+    );
 }
 
 #[test]
-fn keys_of_other_modes_are_left_to_be_read_unless_all_say_they_are_absent() {
+fn non_lww_keys_need_their_own_read_unless_all_agree_on_absence() {
     for (mode, level, asked) in [
         (Mode::Siblings, Level::Quorum, 2),
         (Mode::Siblings, Level::One, 1),
-        // Whatever the level is: one owner does not say what was agreed on.
+        // At any level: a single replica cannot show which value was committed.
         (Mode::Strong, Level::One, 2),
     ] {
         let mut view = View::clone(&view(1));
@@ -387,18 +398,18 @@ fn scan_in_session(name: &str, bucket: u32) -> Rig<ScanOperation> {
     });
     let mut core = core();
     let start = core.begin_scan(NOW, "b", Some(Level::One), TIMEOUT_MS);
-    let machine = ScanOperation::new(start.expect("a sound call"), Bytes::new(), LIMITS);
+    let machine = ScanOperation::new(start.expect("a valid call"), Bytes::new(), LIMITS);
     let machine = machine.and_then(|machine| machine.in_session(&session));
-    Rig::new(core, machine.expect("a sound scan"))
+    Rig::new(core, machine.expect("a valid scan"))
 }
 
 #[test]
-fn owners_are_asked_until_one_shows_what_a_session_has_seen() {
+fn session_scan_widens_until_a_replica_has_the_seen_version() {
     let other = || page(vec![entry("other", 1, true)], false);
     for found in [true, false] {
         let mut rig = scan_in_session("mine", BUCKET);
         let nodes: Vec<_> = rig.sent.iter().map(|send| send.node.0).collect();
-        assert_eq!(nodes.len(), 2, "a majority, whatever the level is");
+        assert_eq!(nodes.len(), 2, "a session scan must ask a majority");
         for node in nodes {
             rig.answer(node, other());
         }
@@ -410,10 +421,13 @@ fn owners_are_asked_until_one_shows_what_a_session_has_seen() {
             rig.answer(third, page(both, false));
             let done = done(&rig);
             assert_eq!(names(&done.entries), ["other"]);
-            assert_eq!(done.unsettled, ["mine"], "the others lack it");
+            assert_eq!(done.unsettled, ["mine"], "the other replicas lack the key");
         } else {
             rig.answer(third, other());
-            let error = rig.done.expect("a result").expect_err("nobody has it");
+            let error = rig
+                .done
+                .expect("a result")
+                .expect_err("no replica has the key");
             assert_eq!(error.kind(), ErrorKind::Unavailable);
         }
     }
@@ -434,11 +448,11 @@ fn a_session_does_not_look_for_a_key_that_may_have_been_purged() {
 }
 
 #[test]
-fn a_session_does_not_look_for_what_is_elsewhere() {
+fn session_scan_ignores_seen_keys_outside_the_page() {
     let mut names = ["a", "b"];
     names.sort_by_key(|name| key(name));
     let [first, second] = names;
-    // Of another bucket, and behind the end of the page.
+    // The key is in another bucket, or past the end of the page.
     for (bucket, cut) in [(BUCKET + 1, false), (BUCKET, true)] {
         let mut rig = scan_in_session(second, bucket);
         let nodes: Vec<_> = rig.sent.iter().map(|send| send.node.0).collect();

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn ballots_rise_and_a_far_one_moves_its_own_key_only() {
+    fn ballots_increase_and_a_high_ballot_affects_only_its_key() {
         let mut proposer = Proposer::new(Incarnation([7; 16]));
         let (key, other) = (slot("k"), slot("other"));
         let first = proposer.mint(&key, Ballot::default(), 1_000);
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_remembered_keeps_nothing_that_it_was_a_part_of() {
+    fn cached_key_does_not_retain_its_source_buffer() {
         let (mut proposer, whole) = (Proposer::new(Incarnation([7; 16])), slot("one, two").1);
         proposer.reserve(&(1, whole.slice(..3)), reservation(1, 5));
         assert!(whole.is_unique());
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn rounds_that_saw_the_same_ballot_go_under_ballots_of_their_own() {
+    fn rounds_that_saw_the_same_ballot_get_distinct_ballots() {
         let mut proposer = Proposer::new(Incarnation([7; 16]));
         let (key, far) = (slot("k"), ballot(u64::MAX / 2));
         let first = proposer.mint(&key, far, 1_000);
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_years_ahead_does_not_lead_ballots_once_it_is_set_right() {
+    fn ballots_follow_the_clock_again_after_it_was_far_ahead() {
         let mut proposer = Proposer::new(Incarnation([7; 16]));
         let (key, other) = (slot("k"), slot("other"));
         let far = proposer.mint(&key, Ballot::default(), 2 * AHEAD_MS_MAX);
@@ -259,11 +259,14 @@ mod tests {
             let sound = proposer.mint(slot, Ballot::default(), 1_000);
             assert_eq!(Stamp(sound.number).millis(), 1_000);
         }
-        assert!(proposer.mint(&key, far, 1_000) > far, "owners have seen it");
+        assert!(
+            proposer.mint(&key, far, 1_000) > far,
+            "must exceed a ballot that replicas saw"
+        );
     }
 
     #[test]
-    fn a_reserved_ballot_is_used_once_in_its_epoch_and_while_nobody_went_beyond() {
+    fn reserved_ballot_is_used_once_in_its_epoch_unless_preempted() {
         let mut proposer = Proposer::new(Incarnation([7; 16]));
         let key = slot("k");
         proposer.reserve(&key, reservation(3, 5));
@@ -280,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crowd_grows_with_rounds_that_are_outbid_and_shrinks_with_others() {
+    fn contention_estimate_rises_on_preemption_and_falls_otherwise() {
         let mut proposer = Proposer::new(Incarnation([7; 16]));
         let key = slot("k");
         for _ in 0..20 {
@@ -293,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_is_bounded_in_bytes() {
+    fn proposer_cache_is_bounded_in_bytes() {
         let mut proposer = Proposer::new(Incarnation([7; 16]));
         let least = KEY_BYTES + size_of::<Reservation>();
         let keys = 3 * BYTES_MAX / least;
@@ -319,11 +322,15 @@ mod tests {
         assert!(proposer.bytes <= BYTES_MAX);
         let last = slot(&(keys - 1).to_string());
         assert!(proposer.take(&last, 1).is_some());
-        assert_eq!(proposer.take(&slot("1"), 1), None, "it was long ago");
+        assert_eq!(
+            proposer.take(&slot("1"), 1),
+            None,
+            "an old key must be evicted"
+        );
         for slot in std::mem::take(&mut proposer.order) {
             proposer.replace(&slot, None);
             proposer.bytes -= KEY_BYTES + slot.1.len();
         }
-        assert_eq!(proposer.bytes, 0, "nothing is counted twice");
+        assert_eq!(proposer.bytes, 0, "the byte count has drifted");
     }
 }

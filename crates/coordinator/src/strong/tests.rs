@@ -44,14 +44,14 @@ fn strong(view: &View) -> Arc<View> {
     Arc::new(strong)
 }
 
-/// Of equals this client asks first those whose ids are lowest, in its first operations.
+/// Among equal replicas, this client's first operations ask those with the lowest ids.
 const CLIENT: Incarnation = Incarnation(11_u128.to_be_bytes());
 
 fn core() -> Core {
     Core::new(CLIENT, strong_view(1), Home::default())
 }
 
-/// Starts an operation that meets contention with backoff alone.
+/// Starts an operation that handles contention with backoff only.
 fn start_in(mut core: Core, task: Task) -> StrongRig {
     core.hot_keys.is_disabled = true;
     let call = Call {
@@ -60,10 +60,10 @@ fn start_in(mut core: Core, task: Task) -> StrongRig {
         level: None,
         timeout_ms: TIMEOUT_MS,
     };
-    let start = core.begin(NOW, Side::Write, call).expect("a sound call");
+    let start = core.begin(NOW, Side::Write, call).expect("a valid call");
     Rig::new(
         core,
-        StrongOperation::new(start, task).expect("a sound task"),
+        StrongOperation::new(start, task).expect("a valid task"),
     )
 }
 
@@ -94,7 +94,7 @@ fn ballot(number: u64) -> Ballot {
     }
 }
 
-/// What round `number` of another client made of a key that had nothing.
+/// The register after another client set an unwritten key in round `number`.
 fn made(number: u64, value: &Bytes, expires_at_ms: Option<u64>) -> Register {
     let turn = Turn {
         ballot: ballot(number),
@@ -117,7 +117,7 @@ fn made(number: u64, value: &Bytes, expires_at_ms: Option<u64>) -> Register {
         .register
 }
 
-/// An owner that accepted this value in round `number`, and promised that round or `promised`.
+/// A replica that accepted `value` in round `number`, and promised that round or `promised`.
 fn shows(number: u64, value: &Bytes, promised: Option<Ballot>) -> Promise {
     let Register { head, log } = made(number, value, None);
     Promise {
@@ -158,7 +158,7 @@ impl StrongRig {
         self.sent.iter().rev().find_map(of).expect("a round")
     }
 
-    /// The last accept to an owner.
+    /// The last accept sent to `node`.
     fn accept(&self, node: u64) -> &Accept {
         let to = self.sent.iter().rev().filter(|send| send.node.0 == node);
         let mut accepts = to.filter_map(|send| match &send.operation {
@@ -168,7 +168,7 @@ impl StrongRig {
         accepts.next().expect("an accept")
     }
 
-    /// An owner gives the promise that it was asked for, and shows this.
+    /// Makes `node` promise the current ballot and report the state in `shown`.
     fn promise(&mut self, node: u64, shown: &Promise) {
         let promised = self.ballot();
         let promise = Promise {
@@ -178,7 +178,7 @@ impl StrongRig {
         self.answer(node, answer(promise));
     }
 
-    /// A round of an unwritten key up to the accepts.
+    /// Completes the prepare phase for an unwritten key.
     fn promise_nothing(&mut self) {
         for node in [1, 2] {
             self.promise(node, &Promise::default());
@@ -186,20 +186,20 @@ impl StrongRig {
     }
 
     fn result(&self) -> &Result<StrongDone> {
-        self.done.as_ref().expect("it is over")
+        self.done.as_ref().expect("a result")
     }
 
     fn outcome(&self) -> (ErrorKind, Option<Outcome>, bool) {
-        let error = self.result().as_ref().expect_err("it failed");
+        let error = self.result().as_ref().expect_err("a failure");
         (error.kind(), error.outcome(), error.op_id().is_some())
     }
 
     fn value(&self) -> Option<Bytes> {
-        self.result().as_ref().expect("it is done").value.clone()
+        self.result().as_ref().expect("a success").value.clone()
     }
 }
 
-/// Two owners of the three that were asked first, in order.
+/// The two replicas that were asked first, in order.
 fn asked(rig: &StrongRig) -> [u64; 2] {
     [rig.sent[0].node.0, rig.sent[1].node.0]
 }
@@ -221,7 +221,7 @@ fn a_write_takes_two_round_trips_and_the_next_one_takes_one() {
     rig.answer(2, ACCEPTED);
     let done = rig.result().as_ref().expect("a quorum");
     assert_eq!(done.written, Some(ballot));
-    // The third is still brought up to date.
+    // The third replica is still brought up to date.
     assert!(!rig.machine.is_finished());
     rig.answer(3, ACCEPTED);
     assert!(rig.machine.is_finished());
@@ -234,7 +234,7 @@ fn a_write_takes_two_round_trips_and_the_next_one_takes_one() {
     assert_eq!(next.accept(1).head.version, next.ballot());
 }
 
-/// A write of an unwritten key that so many owners have accepted.
+/// The client after a write of an unwritten key that `nodes` have accepted.
 fn accepted_by(nodes: &[u64]) -> Core {
     let mut rig = start(set("v", Condition::Always));
     rig.promise_nothing();
@@ -251,13 +251,13 @@ fn a_reserved_ballot_lapses_with_the_epoch_and_when_it_is_used() {
         (rig.sent_since(0)[0].1, rig.core)
     };
     let (sent, _) = first_message(accepted_by(&[1]));
-    assert_eq!(sent, "prepare", "no quorum has reserved it");
+    assert_eq!(sent, "prepare", "no quorum has reserved the ballot");
     let mut newer = accepted_by(&[1, 2]);
     newer.install(strong_view(2));
     assert_eq!(first_message(newer).0, "prepare", "another epoch");
     let (sent, core) = first_message(accepted_by(&[1, 2]));
     assert_eq!(sent, "accept");
-    assert_eq!(first_message(core).0, "prepare", "used once");
+    assert_eq!(first_message(core).0, "prepare", "ballot already used");
 }
 
 #[test]
@@ -269,7 +269,7 @@ fn a_clean_read_takes_one_round_trip() {
     rig.answer(second, answer(shows(5, &SHORT, None)));
     assert_eq!((rig.value(), rig.sent.len()), (Some(SHORT), 2));
     assert!(rig.machine.is_finished());
-    // Nothing anywhere, and nothing promised, is clean as well.
+    // An unwritten key without promises is clean as well.
     let mut rig = start(read());
     for node in asked(&rig) {
         rig.answer(node, answer(Promise::default()));
@@ -295,7 +295,7 @@ fn the_reserved_ballot_and_no_other_promise_is_clean() {
 }
 
 #[test]
-fn an_owner_that_is_behind_is_made_up_for_by_another_one() {
+fn read_asks_a_third_replica_when_one_is_stale() {
     let mut rig = start(read());
     let [first, second] = asked(&rig);
     rig.answer(first, answer(shows(5, &SHORT, None)));
@@ -306,7 +306,7 @@ fn an_owner_that_is_behind_is_made_up_for_by_another_one() {
     assert_eq!((rig.value(), rig.sent.len()), (Some(SHORT), 3));
 }
 
-/// Owners show others at work, until a read begins a round of its own.
+/// The replicas report another client's open round until the read starts its own.
 fn look_three_times(rig: &mut StrongRig, open: &Promise) {
     for _ in 0..3 {
         for node in asked(rig) {
@@ -317,7 +317,7 @@ fn look_three_times(rig: &mut StrongRig, open: &Promise) {
 }
 
 #[test]
-fn what_is_not_clean_is_looked_at_again_and_then_settled_by_a_round() {
+fn unclean_read_is_retried_and_then_runs_its_own_round() {
     let mut rig = start(read());
     let open = shows(5, &SHORT, Some(ballot(8)));
     look_three_times(&mut rig, &open);
@@ -334,13 +334,13 @@ fn what_is_not_clean_is_looked_at_again_and_then_settled_by_a_round() {
         "unchanged"
     );
     rig.answer(1, ACCEPTED);
-    assert_eq!(rig.done, None, "not before it is settled");
+    assert_eq!(rig.done, None, "the round has not committed yet");
     rig.answer(3, ACCEPTED);
     assert_eq!(rig.value(), Some(SHORT));
 }
 
 #[test]
-fn a_failed_condition_is_told_once_its_round_is_over() {
+fn failed_condition_is_reported_after_its_round_commits() {
     let mut rig = start(set("v", Condition::Absent));
     rig.promise(1, &shows(5, &SHORT, None));
     rig.promise(2, &shows(5, &SHORT, None));
@@ -353,7 +353,7 @@ fn a_failed_condition_is_told_once_its_round_is_over() {
 }
 
 #[test]
-fn who_is_outbid_waits_goes_above_and_finds_what_it_did() {
+fn preempted_write_retries_higher_and_finds_itself_applied() {
     let mut rig = start(set("v", Condition::Absent));
     rig.promise_nothing();
     rig.answer(1, ACCEPTED);
@@ -361,7 +361,7 @@ fn who_is_outbid_waits_goes_above_and_finds_what_it_did() {
     rig.answer(2, outbid(far));
     let sent = rig.sent.len();
     rig.answer(3, outbid(far));
-    assert_eq!(rig.sent.len(), sent, "the other round gets time to end");
+    assert_eq!(rig.sent.len(), sent, "the client must back off");
     let ours = rig.accept(1).clone();
     rig.pass(10);
     for node in [1, 2] {
@@ -369,7 +369,7 @@ fn who_is_outbid_waits_goes_above_and_finds_what_it_did() {
     }
     assert_eq!(rig.sent_since(rig.sent.len() - 3)[0].1, "prepare");
     assert!(rig.ballot() > ballot(far));
-    // The other one went on from what owner 1 had accepted.
+    // The other client continued from the register that replica 1 had accepted.
     let shown = Promise {
         promised: Ballot::default(),
         accepted: Some(Shown {
@@ -384,12 +384,12 @@ fn who_is_outbid_waits_goes_above_and_finds_what_it_did() {
     rig.promise(2, &shown);
     rig.answer(1, ACCEPTED);
     rig.answer(2, ACCEPTED);
-    let done = rig.result().as_ref().expect("applied, and found to be");
+    let done = rig.result().as_ref().expect("the write was applied");
     assert_eq!(done.written, Some(ours.head.version));
 }
 
 #[test]
-fn who_is_outbid_does_not_wait_for_an_owner_that_is_away() {
+fn preempted_write_does_not_wait_for_an_unreachable_replica() {
     let mut rig = start(set("v", Condition::Always));
     rig.promise_nothing();
     rig.respond(3, 1, Err(not_sent()));
@@ -402,20 +402,20 @@ fn who_is_outbid_does_not_wait_for_an_owner_that_is_away() {
 }
 
 #[test]
-fn a_long_value_comes_from_one_owner_and_goes_to_those_who_lack_it() {
+fn large_value_is_fetched_once_and_sent_only_where_it_is_missing() {
     let mut rig = start(read());
     let [first, second] = asked(&rig);
     for node in [first, second] {
         rig.answer(node, answer(shows(5, &long(), None)));
     }
-    assert_eq!(rig.done, None, "nobody sent it");
+    assert_eq!(rig.done, None, "no replica has sent the value yet");
     let sent = rig.sent.len();
     let mut whole = shows(5, &long(), None);
-    whole.accepted.as_mut().expect("it is there").value = Some(long());
+    whole.accepted.as_mut().expect("a register").value = Some(long());
     let fetched_from = rig.sent[sent - 1].node.0;
     rig.answer(fetched_from, answer(whole.clone()));
     assert_eq!(rig.value(), Some(long()));
-    // A failed condition leaves it where it is.
+    // A failed condition does not transfer the value.
     let mut rig = start(set("v", Condition::Absent));
     rig.promise(1, &shows(5, &long(), None));
     rig.promise(2, &shows(5, &long(), None));
@@ -425,9 +425,9 @@ fn a_long_value_comes_from_one_owner_and_goes_to_those_who_lack_it() {
     assert_eq!(
         rig.sent.len(),
         4,
-        "the third may lack it, and is not needed"
+        "the third replica may lack the value, and is not needed"
     );
-    // Of a quorum one lacks it: it is fetched for that one.
+    // One replica of the quorum lacks the value, so the client fetches it for that replica.
     let mut rig = start(set("v", Condition::Absent));
     rig.promise(1, &shows(5, &long(), None));
     rig.promise(2, &Promise::default());
@@ -439,33 +439,33 @@ fn a_long_value_comes_from_one_owner_and_goes_to_those_who_lack_it() {
     assert_eq!(
         held(&rig, 1),
         (None, long().len()),
-        "it has learned another"
+        "a replica that no longer has the value must be sent it"
     );
 }
 
 #[test]
-fn a_damaged_register_counts_for_nothing() {
+fn corrupt_register_does_not_count_towards_the_quorum() {
     let mut rig = start(read());
     let [first, second] = asked(&rig);
     let mut damaged = shows(9, &SHORT, None);
-    damaged.accepted.as_mut().expect("it is there").head.seal += 1;
+    damaged.accepted.as_mut().expect("a register").head.seal += 1;
     rig.answer(first, answer(damaged));
     rig.answer(second, answer(shows(5, &SHORT, None)));
     rig.answer(6 - first - second, answer(shows(5, &SHORT, None)));
     assert_eq!(rig.value(), Some(SHORT));
 }
 
-/// [`shows`] of a value that is over at this time.
+/// [`shows`] for a value that expires at `end_ms`.
 fn shows_until(end_ms: u64, value: &Bytes, promised: Option<Ballot>) -> Promise {
     let Register { head, log } = made(5, value, Some(end_ms));
     let mut shown = shows(5, value, promised);
-    let accepted = shown.accepted.as_mut().expect("it is there");
+    let accepted = shown.accepted.as_mut().expect("a register");
     (accepted.head, accepted.log) = (head, Some(log));
     shown
 }
 
-/// A round that follows puts a tombstone there, and only then the read is told that nothing is.
-fn is_settled(mut rig: StrongRig, shown: &Promise) {
+/// Asserts that the read commits a tombstone in a new round before it returns no value.
+fn assert_expiry_committed(mut rig: StrongRig, shown: &Promise) {
     assert_eq!(rig.done, None);
     rig.promise(1, shown);
     rig.promise(2, shown);
@@ -477,7 +477,7 @@ fn is_settled(mut rig: StrongRig, shown: &Promise) {
 }
 
 #[test]
-fn a_value_whose_time_ends_while_it_is_fetched_is_settled_first() {
+fn expiry_during_a_fetch_is_committed_before_the_read_returns() {
     let mut rig = start(read());
     let shown = shows_until(NOW.wall_ms + 20, &long(), None);
     for node in asked(&rig) {
@@ -486,35 +486,35 @@ fn a_value_whose_time_ends_while_it_is_fetched_is_settled_first() {
     let fetched_from = rig.sent[rig.sent.len() - 1].node.0;
     rig.pass(30);
     let mut whole = shown.clone();
-    whole.accepted.as_mut().expect("it is there").value = Some(long());
+    whole.accepted.as_mut().expect("a register").value = Some(long());
     rig.answer(fetched_from, answer(whole));
-    is_settled(rig, &shown);
+    assert_expiry_committed(rig, &shown);
 }
 
 #[test]
-fn a_value_whose_time_ends_during_the_round_of_a_read_is_settled_by_another_one() {
+fn expiry_during_a_read_round_is_committed_by_another_round() {
     let mut rig = start(read());
     let open = shows_until(NOW.wall_ms + 100, &SHORT, Some(ballot(8)));
     look_three_times(&mut rig, &open);
     for node in [1, 2] {
         rig.promise(node, &open);
     }
-    assert_eq!(rig.accept(1).value, SHORT, "it is not over yet");
+    assert_eq!(rig.accept(1).value, SHORT, "not expired yet");
     rig.pass(100);
     for node in [1, 2] {
         rig.answer(node, ACCEPTED);
     }
-    is_settled(rig, &open);
+    assert_expiry_committed(rig, &open);
 }
 
 #[test]
-fn an_expired_value_is_absent_after_a_round_has_said_so() {
+fn expired_value_is_absent_only_after_a_tombstone_commits() {
     let mut rig = start(read());
     let shown = shows_until(1, &SHORT, None);
     for node in asked(&rig) {
         rig.answer(node, answer(shown.clone()));
     }
-    is_settled(rig, &shown);
+    assert_expiry_committed(rig, &shown);
 }
 
 #[test]
@@ -527,27 +527,27 @@ fn a_newer_view_starts_the_round_again_at_a_new_ballot() {
     assert_eq!(rig.wanted, Some(2));
     let sent = rig.sent.len();
     rig.view(&strong_view(2));
-    // It may have been accepted, so it is looked for first.
+    // The write may have been accepted, so the client reads the register first.
     let asked: Vec<_> = rig.sent[sent..].iter().map(|send| send.node.0).collect();
     for node in asked {
         rig.answer(node, answer(Promise::default()));
     }
     assert_eq!(rig.sent_since(sent + 2), [(1, "prepare"), (4, "prepare")]);
     assert!(rig.ballot() > before);
-    // It was accepted by one of before, so it is not applied again but looked for.
+    // A replica accepted it in the old view, so its outcome stays unknown until it is found.
     rig.pass(TIMEOUT_MS);
     assert_eq!(rig.outcome().1, Some(Outcome::Unknown));
 }
 
 #[test]
-fn a_read_waits_for_owners_that_are_far_or_send_a_long_value() {
+fn read_waits_longer_for_distant_replicas_and_large_values() {
     let mut core = core();
     (0..64).for_each(|_| core.hedging.note_answer(0, 150_000));
     let mut rig = start_in(core, read());
     rig.pass(300);
     assert_eq!(rig.sent.len(), 2);
     rig.pass(100);
-    assert_eq!(rig.sent.len(), 3, "these may have stopped");
+    assert_eq!(rig.sent.len(), 3, "stalled replicas must be replaced");
     let mut rig = start(read());
     for send in rig.sent.clone() {
         let from = (send.node, send.attempt);
@@ -558,7 +558,7 @@ fn a_read_waits_for_owners_that_are_far_or_send_a_long_value() {
 }
 
 #[test]
-fn a_stale_read_takes_what_any_owner_has() {
+fn stale_read_returns_the_value_of_one_replica() {
     let mut rig = start(Task::Read {
         head_only: false,
         stale: true,
@@ -570,7 +570,7 @@ fn a_stale_read_takes_what_any_owner_has() {
 }
 
 #[test]
-fn what_became_of_a_write_is_told_and_fixed() {
+fn resolve_commits_and_reports_the_outcome_of_a_write() {
     let unknown = |rig: &StrongRig| {
         *rig.result()
             .as_ref()
@@ -583,17 +583,17 @@ fn what_became_of_a_write_is_told_and_fixed() {
     rig.pass(TIMEOUT_MS);
     let op = unknown(&rig);
     let accept = rig.accept(1).clone();
-    // Nobody has it.
+    // No replica has the write.
     let mut asks = start(Task::Resolve(op));
     asks.promise_nothing();
-    let entry = asks.accept(1).log.find(&op.op()).expect("it is entered");
+    let entry = asks.accept(1).log.find(&op.op()).expect("a log entry");
     assert_eq!(entry.fate, annulet_protocol::register::Fate::Refused);
     asks.answer(1, ACCEPTED);
-    assert_eq!(asks.done, None, "not before it is fixed");
+    assert_eq!(asks.done, None, "the outcome is not committed yet");
     asks.answer(2, ACCEPTED);
     let resolved = asks.result().as_ref().expect("done").resolved.clone();
     assert_eq!(resolved, Some(Resolved::NotApplied));
-    // One owner has it.
+    // One replica has the write.
     let mut asks = start(Task::Resolve(op));
     asks.promise(1, &Promise::default());
     asks.promise(
@@ -617,7 +617,7 @@ fn what_became_of_a_write_is_told_and_fixed() {
 }
 
 #[test]
-fn operations_are_for_strong_buckets_and_values_have_a_limit() {
+fn non_strong_bucket_and_oversized_value_are_invalid_input() {
     let mut lww = Core::new(Incarnation([7; 16]), view(1), Home::default());
     let call = || Call {
         bucket: "b",
@@ -625,7 +625,7 @@ fn operations_are_for_strong_buckets_and_values_have_a_limit() {
         level: None,
         timeout_ms: TIMEOUT_MS,
     };
-    let start = lww.begin(NOW, Side::Write, call()).expect("a sound call");
+    let start = lww.begin(NOW, Side::Write, call()).expect("a valid call");
     let error = StrongOperation::new(start, set("v", Condition::Absent)).expect_err("lww");
     let invalid = (ErrorKind::InvalidInput, Some(Outcome::NotApplied));
     assert_eq!((error.kind(), error.outcome()), invalid);
@@ -642,7 +642,7 @@ fn operations_are_for_strong_buckets_and_values_have_a_limit() {
 }
 
 #[test]
-fn a_write_that_may_be_accepted_is_looked_for_before_it_takes_a_turn() {
+fn in_doubt_write_reads_the_register_before_another_round() {
     let begin = || {
         let mut rig = start(set("v", Condition::Always));
         rig.promise_nothing();
@@ -665,19 +665,19 @@ fn a_write_that_may_be_accepted_is_looked_for_before_it_takes_a_turn() {
             value: None,
         }),
     };
-    // A quorum has accepted it after all.
+    // A quorum has accepted the write after all.
     let mut rig = begin();
     rig.answer(1, answer(shows_ours.clone()));
     rig.answer(2, answer(shows_ours.clone()));
     let done = rig.result().as_ref().expect("applied");
     assert_eq!(done.written, Some(ours.head.version));
-    // One alone proves nothing: a round settles it, and what it finds is unknown until then.
+    // One replica proves nothing. The outcome is unknown until a round commits it.
     let mut rig = begin();
     rig.answer(1, answer(shows_ours));
     rig.answer(2, answer(Promise::default()));
     rig.pass(TIMEOUT_MS);
     assert_eq!(rig.outcome().1, Some(Outcome::Unknown));
-    // Something later without it proves that it came to nothing, where that is agreed on.
+    // A later register without the write proves that it was not applied, if a quorum agrees.
     let later = u64::MAX / 2;
     let mut rig = begin();
     rig.answer(1, answer(shows(later, &SHORT, None)));
@@ -693,7 +693,7 @@ fn a_write_that_may_be_accepted_is_looked_for_before_it_takes_a_turn() {
 }
 
 #[test]
-fn a_look_after_a_lost_round_waits_for_owners_that_take_their_time() {
+fn read_after_a_preempted_round_waits_for_slow_replicas() {
     let mut rig = start(set("v", Condition::Always));
     rig.promise_nothing();
     let ours = rig.accept(1).clone();
@@ -725,7 +725,7 @@ fn a_look_after_a_lost_round_waits_for_owners_that_take_their_time() {
 }
 
 #[test]
-fn a_read_whose_round_was_lost_answers_what_it_finds_then() {
+fn preempted_read_returns_the_newer_value() {
     let mut rig = start(read());
     let open = shows(5, &SHORT, Some(ballot(8)));
     look_three_times(&mut rig, &open);
@@ -744,17 +744,17 @@ fn a_read_whose_round_was_lost_answers_what_it_finds_then() {
     }
     let fetched_from = rig.sent[rig.sent.len() - 1].node.0;
     let mut whole = found;
-    whole.accepted.as_mut().expect("it is there").value = Some(long());
+    whole.accepted.as_mut().expect("a register").value = Some(long());
     rig.answer(fetched_from, answer(whole));
     assert_eq!(
         rig.value(),
         Some(long()),
-        "and proposes nothing of long ago"
+        "the read must not propose the old register again"
     );
 }
 
 #[test]
-fn a_round_of_a_joint_partition_needs_both_lists_in_both_halves() {
+fn joint_round_needs_both_replica_sets_in_both_phases() {
     let joint = Core::new(CLIENT, strong(&joint_view()), Home::default());
     let mut rig = start_in(joint, set("v", Condition::Always));
     assert_eq!(rig.sent_since(0), [1, 2].map(|node| (node, "prepare")));
@@ -763,7 +763,7 @@ fn a_round_of_a_joint_partition_needs_both_lists_in_both_halves() {
     for node in [3, 1] {
         rig.promise(node, &Promise::default());
     }
-    assert_eq!(rig.sent.len(), 4, "one of the list to be");
+    assert_eq!(rig.sent.len(), 4, "the new replica set has no quorum");
     rig.promise(4, &Promise::default());
     assert_eq!(rig.sent_since(4), [1, 2, 3, 4].map(|node| (node, "accept")));
     for node in [4, 2] {
@@ -775,14 +775,14 @@ fn a_round_of_a_joint_partition_needs_both_lists_in_both_halves() {
 }
 
 #[test]
-fn a_round_goes_on_under_a_new_view_with_the_same_owners() {
+fn round_continues_under_a_new_view_with_the_same_replicas() {
     let mut rig = start(set("v", Condition::Always));
     rig.promise(1, &Promise::default());
     rig.view(&strong(&grown_view()));
     rig.promise(2, &Promise::default());
-    assert_eq!(rig.sent_since(2)[0].1, "accept", "no promise is lost");
+    assert_eq!(rig.sent_since(2)[0].1, "accept", "a promise was lost");
     let mut core = accepted_by(&[1, 2]);
     core.install(strong(&grown_view()));
     let rig = start_in(core, set("w", Condition::Always));
-    assert_eq!(rig.sent_since(0)[0].1, "accept", "nor is what was reserved");
+    assert_eq!(rig.sent_since(0)[0].1, "accept", "reservation lost");
 }

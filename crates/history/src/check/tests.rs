@@ -6,7 +6,7 @@ fn good(history: &[Operation]) {
     assert_eq!(check(history, STEPS_MAX), Ok(()));
 }
 
-/// Returns what is said of it.
+/// Asserts that the history is not linearizable, and returns the violation's message.
 fn bad(history: &[Operation]) -> String {
     match check(history, STEPS_MAX) {
         Err(failure @ Failure::Violation(_)) => failure.to_string(),
@@ -15,14 +15,14 @@ fn bad(history: &[Operation]) -> String {
 }
 
 #[test]
-fn nothing_happened() {
+fn key_without_writes_reads_as_absent() {
     good(&[]);
     good(&[get_nothing(0..1)]);
     bad(&[get("x", 0..1)]);
 }
 
 #[test]
-fn a_read_sees_a_write_that_has_ended() {
+fn read_sees_a_completed_write() {
     good(&[put("x", 0..1), get("x", 2..3)]);
     bad(&[put("x", 0..1), get_nothing(2..3)]);
     bad(&[put("x", 0..1), put("y", 2..3), get("x", 4..5)]);
@@ -38,14 +38,14 @@ fn a_read_sees_a_concurrent_write_or_not() {
 }
 
 #[test]
-fn operations_that_touch_are_concurrent() {
+fn operations_that_share_an_endpoint_are_concurrent() {
     good(&[put("x", 0..5), get_nothing(5..6)]);
     good(&[get("x", 0..5), put("x", 5..6)]);
     bad(&[put("x", 0..5), get_nothing(6..7)]);
 }
 
 #[test]
-fn a_new_value_does_not_turn_old_again() {
+fn reads_do_not_go_back_to_an_older_value() {
     let writes = [put("x", 0..1), put("y", 2..20)];
     good(&[&writes[..], &[get("x", 3..4), get("y", 5..6)]].concat());
     bad(&[&writes[..], &[get("y", 3..4), get("x", 5..6)]].concat());
@@ -99,7 +99,7 @@ fn a_write_that_was_not_applied_is_never_seen() {
         delete(2..3).not_applied(),
         get_nothing(4..5),
     ]);
-    // It may be tried again with the same value.
+    // The write may be retried with the same value.
     good(&[put("x", 0..1).not_applied(), put("x", 2..3), get("x", 4..5)]);
 }
 
@@ -113,7 +113,7 @@ fn two_writes_do_not_both_find_a_key_absent() {
 }
 
 #[test]
-fn a_condition_holds_if_it_should() {
+fn condition_outcome_must_match_the_state() {
     good(&[
         put_if(Condition::Absent, "x", 0..1).not_held(),
         put("y", 0..1),
@@ -142,7 +142,7 @@ fn a_condition_holds_if_it_should() {
 }
 
 #[test]
-fn an_update_is_not_lost() {
+fn lost_update_is_a_violation() {
     let history = [
         put("1", 0..1).told("v1"),
         put_if(at("v1"), "2", 2..10).told("v2"),
@@ -156,7 +156,7 @@ fn an_update_is_not_lost() {
 }
 
 #[test]
-fn a_delete_on_a_version_deletes_that_one() {
+fn conditional_delete_removes_only_its_version() {
     let write = put("x", 0..1).told("1");
     good(&[write.clone(), delete_if("1", 2..3), get_nothing(4..5)]);
     bad(&[write.clone(), delete_if("1", 2..3), get("x", 4..5)]);
@@ -187,7 +187,7 @@ fn the_version_of_a_delete_names_no_value() {
 }
 
 #[test]
-fn a_get_tells_the_version_of_a_write_whose_answer_was_lost() {
+fn get_reveals_the_version_of_a_write_of_unknown_outcome() {
     let lost = put("x", 0..1).unknown();
     let shown = get("x", 2..3).told("1");
     good(&[lost.clone(), shown.clone(), put_if(at("1"), "y", 4..5)]);
@@ -197,17 +197,17 @@ fn a_get_tells_the_version_of_a_write_whose_answer_was_lost() {
         put_if(at("1"), "y", 4..5).not_held(),
     ]);
     bad(&[lost.clone(), shown.clone(), get("x", 4..5).told("2")]);
-    // It had that version before it was shown.
+    // The value had that version before a read returned it.
     let before = [get("x", 2..3), put_if(at("1"), "y", 4..5).not_held()];
     bad(&[&[lost], &before[..], &[get("x", 6..7).told("1")]].concat());
 }
 
 #[test]
-fn a_condition_may_show_the_version_of_a_write_whose_answer_was_lost() {
+fn condition_may_reveal_the_version_of_a_write_of_unknown_outcome() {
     let lost = put("x", 0..1).unknown();
     good(&[lost.clone(), put_if(at("1"), "y", 2..3), get("y", 4..5)]);
     bad(&[lost, put_if(at("1"), "y", 2..3), put_if(at("1"), "z", 4..5)]);
-    // Here all are known.
+    // Here the versions of all writes are known.
     bad(&[put("x", 0..1).told("2"), put_if(at("1"), "y", 2..3)]);
 }
 
@@ -226,13 +226,13 @@ fn an_answer_of_another_kind_is_a_violation() {
 }
 
 #[test]
-fn values_that_repeat_are_not_decided() {
+fn repeated_values_leave_the_check_undecided() {
     let checked = check(&[put("x", 0..1), put("x", 2..3)], STEPS_MAX);
     assert!(matches!(checked, Err(Failure::Undecided(_))), "{checked:?}");
 }
 
 #[test]
-fn keys_are_checked_apart_and_a_violation_counts_most() {
+fn keys_are_checked_separately_and_a_violation_outranks_undecided() {
     let on = |key: &'static str, operation: Operation| Operation {
         key: key.into(),
         ..operation
@@ -246,7 +246,7 @@ fn keys_are_checked_apart_and_a_violation_counts_most() {
 }
 
 #[test]
-fn too_many_steps_are_no_proof_of_anything() {
+fn exceeding_the_step_limit_leaves_the_check_undecided() {
     let history = [put("1", 0..1), put("2", 2..3), put("3", 4..5)];
     assert_eq!(check(&history, 3), Ok(()));
     let checked = check(&history, 2);
@@ -259,7 +259,7 @@ fn too_many_steps_are_no_proof_of_anything() {
 }
 
 #[test]
-fn a_violation_says_how_far_it_went_and_what_is_in_the_way() {
+fn violation_reports_the_ordered_prefix_and_the_blocked_operations() {
     let history = [
         put("x", 0..1),
         get("x", 2..3),

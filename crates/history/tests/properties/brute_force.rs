@@ -3,9 +3,9 @@
 use annulet_history::{Answer, Condition, Op, Operation, Outcome};
 use bytes::Bytes;
 
-/// Whether some order of the operations that were done, and of any of those whose outcome is
-/// unknown, explains all answers. Versions are part of it: every write makes one of its own. Where
-/// an answer does not tell it, it can be any of those that the history names, or another.
+/// Whether some order of the completed operations, and of any of those whose outcome is unknown,
+/// explains all responses. Every write creates a distinct version. If its response does not report
+/// that version, it can be any version that the history names, or a new one.
 pub(crate) fn is_linearizable(operations: &[Operation]) -> bool {
     let mut named: Vec<&str> = operations.iter().flat_map(versions).collect();
     named.sort_unstable();
@@ -13,7 +13,7 @@ pub(crate) fn is_linearizable(operations: &[Operation]) -> bool {
     Orders { operations, named }.any_from(&mut Vec::new(), &mut Vec::new(), None, None)
 }
 
-/// Whether a write may have found a version that no answer tells of.
+/// Whether a conditional write may have matched a version that no response reports.
 pub(crate) fn replaces_unseen_version(operations: &[Operation]) -> bool {
     let told: Vec<&str> = operations.iter().filter_map(answered_version).collect();
     operations.iter().any(|operation| {
@@ -84,7 +84,8 @@ impl<'a> Orders<'a> {
         false
     }
 
-    /// What the operation writes in this state, if it writes; `None` if its answer cannot be.
+    /// The value that the operation writes in this state, if any. `None` if its response is
+    /// impossible.
     fn written(
         &self,
         operation: &'a Operation,
@@ -120,7 +121,7 @@ impl<'a> Orders<'a> {
         can_be.then_some(written)
     }
 
-    /// The versions that a write can make; `None`: one that nothing names.
+    /// The versions that a write can create. `None` is a version that the history does not name.
     fn versions_to_make(&self, operation: &'a Operation) -> Vec<Option<&'a str>> {
         if let told @ Some(_) = answered_version(operation) {
             return vec![told];

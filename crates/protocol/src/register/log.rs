@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_goes_and_with_it_the_proof_of_absence() {
+    fn evicting_the_oldest_entry_ends_the_proof_of_its_absence() {
         let mut log = Log::default();
         let all: Vec<_> = (1..=40).map(|n| entry(n, 1, 1, false)).collect();
         for entry in &all {
@@ -230,14 +230,14 @@ mod tests {
         assert_eq!(log.iter().count(), LOG_MAX);
         assert_eq!(log.find(&all[7].op), None);
         assert_eq!(log.find(&all[8].op), Some(all[8]));
-        // What was decided in round 8 is forgotten, so absence proves nothing of what began there.
+        // Round 8 was evicted, so absence proves nothing about an operation that began in it.
         assert!(!log.is_complete_since(all[7].at));
         assert!(log.is_complete_since(all[8].at));
         assert!(Log::default().is_complete_since(all[0].at));
     }
 
     #[test]
-    fn bytes_that_are_no_log_are_refused() {
+    fn malformed_logs_are_refused() {
         let mut log = Log::default();
         log.push(entry(5, 1, 2, true));
         let good = log.bytes().clone();
@@ -248,7 +248,7 @@ mod tests {
                 "cut at {length}"
             );
         }
-        assert!(Log::decode(good.slice(..24)).is_err(), "of nothing");
+        assert!(Log::decode(good.slice(..24)).is_err(), "no entries");
         let twice = [&good[..], &good[24..]].concat();
         assert!(Log::decode(twice.into()).is_err(), "out of order");
         let mut flags = good.to_vec();
@@ -258,7 +258,7 @@ mod tests {
         let mut otherwise = Log::write(Ballot::default(), &[own]).to_vec();
         otherwise[24] |= OTHER_PROPOSER;
         otherwise.extend_from_slice(&own.op.client.0);
-        assert!(Log::decode(otherwise.into()).is_err(), "written otherwise");
+        assert!(Log::decode(otherwise.into()).is_err(), "not canonical");
     }
 
     #[test]
@@ -271,7 +271,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_log_is_read_as_it_was_written(
+        fn log_encoding_round_trips(
             entries in prop::collection::vec((1u64..9, 1u8..3, 1u8..3, any::<bool>()), 0..40)
         ) {
             let mut log = Log::default();
@@ -285,7 +285,7 @@ mod tests {
 
         #[test]
         fn any_bytes_are_read_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            // A log of nothing has no bytes.
+            // An empty log has no bytes.
             if let Ok(log) = Log::decode(Bytes::from(bytes.clone())) && !bytes.is_empty() {
                 let entries: Vec<_> = log.iter().collect();
                 prop_assert_eq!(Log::write(log.complete_since(), &entries), bytes);

@@ -106,17 +106,25 @@ fn conditions_are_judged_by_value_and_version() {
     assert_eq!(put, Verdict::Applied(ballot(6)));
     assert_eq!(key.turn(&first(7), &delete(of(3))), Verdict::Failed);
     assert_eq!(key.turn(&first(8), &Change::Identity), Verdict::Settled);
-    assert_eq!(key.register.head.version, ballot(6), "settling is no write");
+    assert_eq!(
+        key.register.head.version,
+        ballot(6),
+        "an identity round is not a write"
+    );
     let gone = key.turn(&first(9), &delete(of(6)));
     assert_eq!((gone, key.live(0)), (Verdict::Applied(ballot(9)), None));
-    // What is deleted has a version, and no value that it could be the version of.
+    // A tombstone has a version, but no value that a condition could match.
     assert_eq!(key.turn(&first(10), &set("c", of(9))), Verdict::Failed);
     let put = key.turn(&first(11), &set("c", Condition::Absent));
-    assert_eq!(put, Verdict::Applied(ballot(11)), "it rises all the same");
+    assert_eq!(
+        put,
+        Verdict::Applied(ballot(11)),
+        "the version must still increase"
+    );
 }
 
 #[test]
-fn a_condition_on_version_and_expiry_notices_a_touch() {
+fn condition_on_version_and_expiry_detects_a_touch() {
     let mut key = Key::new();
     let put = |number, at_ms| set("b", Condition::VersionAndExpiry(ballot(number), at_ms));
     key.turn(&first(1), &set("a", Condition::Always));
@@ -129,30 +137,30 @@ fn a_condition_on_version_and_expiry_notices_a_touch() {
 }
 
 #[test]
-fn an_operation_is_looked_for_before_its_condition() {
+fn retry_checks_the_log_before_its_condition() {
     let mut key = Key::new();
     let put = set("a", Condition::Absent);
     assert_eq!(key.turn(&first(3), &put), Verdict::Applied(ballot(3)));
-    // Its condition holds no more, since it was applied itself.
+    // The condition no longer holds, because the operation itself was applied.
     assert_eq!(key.turn(&again(5, 3), &put), Verdict::Applied(ballot(3)));
     let other = set("b", Condition::Always);
     assert_eq!(key.turn(&first(6), &other), Verdict::Applied(ballot(6)));
-    // Its condition would hold again: it is not applied again.
+    // The condition would hold again, but the operation is not applied twice.
     key.turn(&first(7), &delete(Condition::Always));
     assert_eq!(key.turn(&again(8, 3), &put), Verdict::Applied(ballot(3)));
     assert_eq!(key.live(0), None);
-    // One that was never applied is applied by its second attempt.
+    // An operation that was never applied is applied by its second attempt.
     assert_eq!(key.turn(&again(10, 9), &put), Verdict::Applied(ballot(10)));
 }
 
 #[test]
-fn absence_proves_nothing_once_operations_were_forgotten() {
+fn outcome_is_unknown_once_the_log_has_evicted_its_round() {
     let put = set("a", Condition::Always);
     for (others, verdict) in [
         (LOG_MAX as u64, Verdict::Applied(ballot(2))),
         (LOG_MAX as u64 + 1, Verdict::Forgotten),
     ] {
-        // Applied in round 2, and then so many others.
+        // The operation is applied in round 2, and others follow it.
         let mut key = Key::new();
         key.turn(&first(2), &put);
         for number in 3..2 + others {
@@ -162,9 +170,9 @@ fn absence_proves_nothing_once_operations_were_forgotten() {
         assert_eq!(key.turn(&again(90, 2), &put), verdict, "{others}");
         let asked = key.turn(&again(91, 2), &Change::Resolve);
         assert_eq!(asked, verdict, "{others}");
-        assert_eq!(key.register, before, "nothing is applied twice");
+        assert_eq!(key.register, before, "an operation was applied twice");
     }
-    // Not applied in round 2, but too many others were since: nobody knows.
+    // It was not applied in round 2, but too many others have followed to prove that.
     let mut key = Key::new();
     for number in 3..4 + LOG_MAX as u64 {
         key.turn(&first(number), &put);
@@ -177,19 +185,19 @@ fn absence_proves_nothing_once_operations_were_forgotten() {
     assert_eq!(
         key.turn(&other, &put),
         Verdict::Applied(ballot(91)),
-        "all since round 4 are there"
+        "the log is complete since round 4"
     );
 }
 
 #[test]
-fn what_was_resolved_is_never_applied() {
+fn operation_resolved_as_refused_is_never_applied() {
     let mut key = Key::new();
     let put = set("a", Condition::Always);
     assert_eq!(key.turn(&again(5, 2), &Change::Resolve), Verdict::Refused);
     assert_eq!(key.turn(&again(6, 2), &put), Verdict::Refused);
     assert_eq!(key.turn(&again(7, 2), &Change::Resolve), Verdict::Refused);
     assert_eq!(key.live(0), None);
-    // The refusal is forgotten in the end, and nothing is applied then either.
+    // The refusal is eventually evicted, and the operation is not applied then either.
     for number in 10..11 + LOG_MAX as u64 {
         key.turn(&first(number), &put);
     }
@@ -197,7 +205,7 @@ fn what_was_resolved_is_never_applied() {
 }
 
 #[test]
-fn a_value_whose_time_is_over_is_replaced_before_it_is_absent() {
+fn expired_value_is_replaced_by_a_tombstone_in_the_next_round() {
     let mut key = Key::new();
     key.turn(&first(1), &expiring("a", 200));
     assert_eq!(key.turn(&first(2), &Change::Identity), Verdict::Settled);
@@ -209,8 +217,12 @@ fn a_value_whose_time_is_over_is_replaced_before_it_is_absent() {
     assert_eq!(key.turn(&late(3), &Change::Identity), Verdict::Settled);
     let Head { kind, version, .. } = key.register.head;
     assert_eq!((kind, version), (Kind::Tombstone, ballot(3)));
-    assert_eq!(key.register.log.iter().count(), 1, "nobody asked for it");
-    // A condition takes it as absent in its own round.
+    assert_eq!(
+        key.register.log.iter().count(),
+        1,
+        "an expiry must not be logged"
+    );
+    // A condition treats an expired value as absent in its own round.
     key.turn(&first(4), &expiring("b", 200));
     let put = key.turn(&late(5), &set("c", Condition::Version(ballot(4))));
     assert_eq!((put, key.live(0)), (Verdict::Failed, None));
@@ -239,7 +251,7 @@ fn a_touch_leaves_version_and_value_alone() {
 }
 
 #[test]
-fn any_changed_field_is_found() {
+fn checksums_detect_any_changed_field() {
     let mut key = Key::new();
     key.turn(&first(1), &expiring("value", 900));
     let head = key.register.head;
@@ -296,8 +308,8 @@ fn changes() -> impl Strategy<Value = Change> {
 }
 
 proptest! {
-    /// Each operation is tried over and over, as after lost answers, by rounds of which each sees
-    /// what the one before it left.
+    /// Each operation is retried many times, as after lost responses. Each round sees the result of
+    /// the previous one.
     #[test]
     fn versions_rise_and_no_operation_is_applied_twice(
         steps in prop::collection::vec((0u64..50, changes(), 80u64..120), 1..120)
@@ -326,10 +338,10 @@ proptest! {
             match (verdict, logged) {
                 (Verdict::Applied(_), Some(_)) => {
                     prop_assert_eq!(applied.insert(sequence, number), None, "twice");
-                    prop_assert!(!refused.contains(&sequence), "after it was refused");
+                    prop_assert!(!refused.contains(&sequence), "applied after it was refused");
                 }
                 (Verdict::Refused, Some(_)) => {
-                    prop_assert!(!applied.contains_key(&sequence), "it was applied");
+                    prop_assert!(!applied.contains_key(&sequence), "refused after it was applied");
                     refused.insert(sequence);
                 }
                 (Verdict::Applied(_), None) => prop_assert!(applied.contains_key(&sequence)),

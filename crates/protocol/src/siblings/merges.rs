@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_grow_and_the_greatest_and_the_last_stand() {
+    fn union_max_and_lww_merge_to_the_expected_value() {
         let sets = [set(&["b", "a"]), set(&[]), set(&["c", "a"])];
         assert_eq!(merged(Merge::Union, &sets), set(&["a", "b", "c"]));
         let values = ["b".into(), "ba".into(), "a".into()];
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn no_count_is_lost_whoever_merges_and_adds() {
+    fn counter_merge_keeps_concurrent_increments_and_total_saturates() {
         let mut first = Counter::default();
         first.add(writer(1), 5).unwrap();
         let mut second = first.clone();
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_merged_is_said() {
+    fn malformed_values_and_too_many_writers_are_errors() {
         for kind in [Merge::Union, Merge::Counter] {
             let error = kind.apply(&[sibling(1, "text".into())]).unwrap_err();
             assert!(error.to_string().contains(kind.as_str()), "{error}");
@@ -353,7 +353,7 @@ mod tests {
         let parts: Vec<_> = (0..21).map(|number| part(number * 200)).collect();
         let error = Merge::Counter.apply(&parts).unwrap_err();
         assert!(error.to_string().contains("4200 writers"), "{error}");
-        // Who joined at the same time as others is counted.
+        // Writers that joined concurrently still count, even beyond the limit.
         let merged = Merge::Counter.apply(&parts[..20]).unwrap().unwrap();
         assert_eq!(Counter::decode(&merged).unwrap().total(), 4_000);
         let mut crowded = Counter::decode(&merged).unwrap();
@@ -388,7 +388,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn merging_depends_on_no_order_and_no_number_of_times((kind, values) in values()) {
+        fn merges_are_commutative_associative_and_idempotent((kind, values) in values()) {
             let [a, b, c] = [0, 1, 2].map(|at| values[at].clone());
             let two = |a: &Bytes, b: &Bytes| merged(kind, &[a.clone(), b.clone()]);
             let ab = two(&a, &b);

@@ -1,5 +1,5 @@
-//! Bytes of what servers say to each other to copy an arc, pinned: servers of different versions
-//! must understand each other.
+//! Pinned encodings of the messages that stream a token range. Nodes of different versions must
+//! understand each other.
 
 use super::hex;
 use annulet_protocol::codec::{decode_reply, decode_request, encode};
@@ -30,7 +30,7 @@ fn reply(page: Copied) -> Reply {
 }
 
 #[test]
-fn questions_about_an_arc_never_change() {
+fn range_stream_request_encoding_is_stable() {
     let first = CopyArc {
         node: NodeId(4),
         since: 7,
@@ -84,7 +84,7 @@ fn questions_about_an_arc_never_change() {
 }
 
 #[test]
-fn pages_of_an_arc_never_change() {
+fn range_stream_page_encoding_is_stable() {
     let entry = |value: Option<&'static str>| CopiedEntry {
         key: "key".into(),
         entry: "entry".into(),

@@ -1,4 +1,4 @@
-//! Every message byte by byte: what is written must be read by servers and clients of last year.
+//! Pinned encodings of every message, which older nodes and clients must be able to read.
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
 mod copy;
@@ -23,7 +23,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A message writes these bytes, and they are read as it.
+/// Asserts that `message` encodes to `expected` and decodes back to itself.
 #[track_caller]
 fn pin<M: Serialize + PartialEq + Debug>(
     message: &M,

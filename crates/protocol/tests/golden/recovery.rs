@@ -1,4 +1,4 @@
-//! The bytes of a chain that is begun anew, pinned.
+//! Pinned encodings of the messages of a forced reconfiguration.
 
 use super::fixtures::CLUSTER;
 use super::pin;
@@ -42,7 +42,7 @@ fn stands() -> Stands {
 }
 
 #[test]
-fn questions() {
+fn fence_and_offer_encodings_are_stable() {
     let request = |question| ChainRequest {
         cluster: CLUSTER,
         question,
@@ -84,7 +84,7 @@ fn answer(answer: ChainAnswer) -> ChainReply {
 }
 
 #[test]
-fn answers() {
+fn fence_reply_encoding_is_stable() {
     for (told, expected) in [
         (
             ChainAnswer::Stands(Box::new(stands())),
@@ -131,7 +131,7 @@ fn reply(outcome: RecoverOutcome) -> RecoverReply {
 }
 
 #[test]
-fn what_an_operator_asks_and_is_told() {
+fn recover_request_and_reply_encodings_are_stable() {
     let request = RecoverRequest {
         cluster: CLUSTER,
         recovery: ChangeId([0xab; 16]),
@@ -202,7 +202,7 @@ fn what_an_operator_asks_and_is_told() {
 }
 
 #[test]
-fn what_is_over_a_limit_is_refused() {
+fn lists_over_their_limits_are_refused() {
     let many = Stands {
         records: vec![Bytes::new(); EPOCHS_MAX + 1],
         ..stands()

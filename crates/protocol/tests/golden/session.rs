@@ -1,4 +1,4 @@
-//! Sessions, pinned: one process hands them to another, which may run another version.
+//! Pinned encodings of session tokens, which pass between processes of different versions.
 
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::clock::Stamp;
@@ -25,7 +25,7 @@ fn siblings() -> Siblings {
     let minter = (actor, Stamp::at(1_700_000_000_001));
     let mut record = Siblings::default();
     let put = record.put(&Siblings::default(), (write, false), minter, 99);
-    put.expect("the first");
+    put.expect("the only sibling");
     record
 }
 
@@ -60,7 +60,7 @@ fn token() -> Token {
 }
 
 #[test]
-fn bytes_of_a_session() {
+fn session_token_encoding_is_stable() {
     let bytes = token().encode();
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(
@@ -79,12 +79,12 @@ fn bytes_of_a_session() {
         assert!(Token::decode(&bytes[..length]).is_err(), "cut at {length}");
     }
     let newer = [&[2], &bytes[1..]].concat();
-    let error = Token::decode(&newer).expect_err("not this format");
+    let error = Token::decode(&newer).expect_err("an unknown format");
     assert!(error.to_string().contains("format 2"), "{error}");
 }
 
 #[test]
-fn a_time_in_a_session_is_left_out_where_nobody_says_it() {
+fn optional_token_time_is_pinned_and_unknown_fields_are_ignored() {
     let timed = Token {
         reached: Stamp::at(1_700_000_000_001),
         entries: Vec::new(),
@@ -98,10 +98,10 @@ fn a_time_in_a_session_is_left_out_where_nobody_says_it() {
          63686564cf018bcfe568010000a7656e747269657390"
     );
     assert_eq!(Token::decode(&bytes), Ok(timed));
-    // A field of a later version is passed over, as this one is by those before.
+    // A field of a later version is ignored, as earlier versions ignore this one.
     let at = bytes.windows(7).position(|name| name == b"reached");
     let mut later = bytes.to_vec();
-    later[at.expect("its name") + 6] = b'r';
+    later[at.expect("the field name") + 6] = b'r';
     let without = Token {
         entries: Vec::new(),
         ..token()
@@ -110,7 +110,7 @@ fn a_time_in_a_session_is_left_out_where_nobody_says_it() {
 }
 
 #[test]
-fn the_bucket_of_a_key_is_left_out_where_nobody_says_it() {
+fn optional_bucket_of_a_token_entry_is_pinned() {
     let ballot = Ballot {
         number: 7,
         proposer: Incarnation([0xcc; 16]),

@@ -1,4 +1,4 @@
-//! Bytes of what servers say of themselves, pinned.
+//! Pinned encodings of heartbeats and node status reports.
 
 use super::hex;
 use annulet_protocol::codec::{decode_hello, decode_status, decode_stop_reply, encode};
@@ -18,7 +18,7 @@ const COPY: CopyState = CopyState {
 };
 
 #[test]
-fn greetings_never_change() {
+fn heartbeat_encoding_is_stable() {
     let plain = Hello {
         cluster: ClusterId([0xc1; 16]),
         node: NodeId(9),
@@ -65,7 +65,7 @@ fn greetings_never_change() {
 }
 
 #[test]
-fn how_a_server_is_never_changes() {
+fn status_report_encoding_is_stable() {
     let quiet = StatusReport {
         node: NodeId(2),
         epoch: 7,
@@ -107,7 +107,7 @@ fn how_a_server_is_never_changes() {
 }
 
 #[test]
-fn whether_a_server_can_be_stopped_never_changes() {
+fn safe_to_stop_reply_encoding_is_stable() {
     let reason = StopReason {
         kind: StopReasonKind::HandingOver,
         message: "wait".into(),
@@ -132,7 +132,7 @@ fn whether_a_server_can_be_stopped_never_changes() {
 }
 
 #[test]
-fn names_of_reasons_never_change() {
+fn stop_reason_names_are_stable() {
     let names: Vec<_> = StopReasonKind::ALL
         .iter()
         .map(|kind| kind.as_str())
@@ -197,7 +197,7 @@ fn health_travels_beside_the_fields_that_older_releases_know() {
 }
 
 #[test]
-fn the_result_of_a_compaction_never_changes() {
+fn compaction_reply_encoding_is_stable() {
     let mut reply = CompactReply::default();
     (reply.node, reply.bytes_before, reply.bytes_after) = (NodeId(2), 9, 4);
     let golden = "83a46e6f646502ac62797465735f6265666f726509ab62797465735f616674657204";

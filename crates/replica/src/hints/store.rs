@@ -475,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_for_an_owner_is_found_in_order() {
+    fn pending_hints_of_a_replica_are_listed_in_key_order() {
         let store = MemoryStore::default();
         let mut batch = Vec::new();
         for (key, owners, aside) in [
@@ -511,7 +511,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn kept_records_are_read_as_they_were_written(
+        fn stored_hints_round_trip(
             value in prop::collection::vec(any::<u8>(), 0..6_000),
             owners in prop::collection::vec(any::<u64>(), 1..8),
             aside: bool,
@@ -521,7 +521,7 @@ mod tests {
         }
 
         #[test]
-        fn damaged_entries_are_found_and_never_panic(
+        fn corrupt_entries_are_detected_without_a_panic(
             bytes in prop::collection::vec(any::<u8>(), 0..200), bit: prop::sample::Index
         ) {
             let _ = StoredHint::decode(bytes.clone().into());
@@ -533,7 +533,7 @@ mod tests {
         }
 
         #[test]
-        fn a_tally_counts_what_is_kept(
+        fn tally_counts_pending_and_quarantined_hints(
             kinds in prop::collection::vec((0u64..4, 0u64..4, any::<bool>()), 0..20)
         ) {
             let all: Vec<_> = kinds

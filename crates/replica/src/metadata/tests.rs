@@ -58,7 +58,7 @@ fn create(view: &View, name: &str) -> Bytes {
         .encode()
 }
 
-/// A server: its store, and its chain.
+/// A node with its store and its metadata log.
 struct Server {
     store: MemoryStore,
     chain: MetadataLog,
@@ -106,13 +106,13 @@ impl Server {
         self.store.crash();
         let node = self.chain.node;
         let opened = open(&self.store, node, Some(self.file.clone())).unwrap();
-        assert_eq!(opened.batch, Batch::new(), "it is all there");
+        assert_eq!(opened.batch, Batch::new(), "reopening must write nothing");
         self.chain = opened.chain;
     }
 }
 
 #[test]
-fn a_record_is_held_before_it_is_acted_under_and_survives_a_crash() {
+fn epoch_is_stored_before_it_is_applied_and_survives_a_crash() {
     let file = view(3, |_| {});
     let mut server = Server::new(1, &file);
     let record = create(&file, "a");
@@ -139,7 +139,7 @@ fn a_record_is_held_before_it_is_acted_under_and_survives_a_crash() {
 }
 
 #[test]
-fn who_holds_the_successor_answers_with_it_for_ever() {
+fn voter_answers_a_decided_epoch_with_its_record() {
     let file = view(3, |_| {});
     let mut server = Server::new(1, &file);
     let first = create(&file, "a");
@@ -167,7 +167,7 @@ fn who_holds_the_successor_answers_with_it_for_ever() {
 }
 
 #[test]
-fn votes_outlast_a_crash_and_go_with_the_successor() {
+fn votes_survive_a_crash_and_are_deleted_once_decided() {
     let file = view(3, |_| {});
     let mut server = Server::new(2, &file);
     let of = file.point();
@@ -202,12 +202,12 @@ fn votes_outlast_a_crash_and_go_with_the_successor() {
     assert_eq!(
         notes.len(),
         3,
-        "the first view, a record, how far it is settled"
+        "expected only the first view, one record and the commit position"
     );
 }
 
 #[test]
-fn what_cannot_follow_is_not_accepted_and_who_is_no_keeper_does_not_vote() {
+fn accept_is_refused_for_an_invalid_record_or_by_a_non_voter() {
     let file = view(5, |plan| plan.members.truncate(4));
     let mut server = Server::new(1, &file);
     let of = file.point();
@@ -231,7 +231,7 @@ fn what_cannot_follow_is_not_accepted_and_who_is_no_keeper_does_not_vote() {
 }
 
 #[test]
-fn a_decided_record_on_another_chain_is_noticed() {
+fn conflicting_decided_record_is_detected_as_a_fork() {
     let file = view(3, |_| {});
     let mut server = Server::new(1, &file);
     let (one, other) = (create(&file, "a"), create(&file, "b"));
@@ -251,7 +251,7 @@ fn a_decided_record_on_another_chain_is_noticed() {
         std::slice::from_ref(&create(&view(3, |p| p.epoch = 7), "d")),
         8,
     );
-    assert_eq!(gap.fork, None, "what lies between may hold it");
+    assert_eq!(gap.fork, None, "a gap does not prove a fork");
     let deltas = server
         .chain
         .deltas(&server.store, view(3, |p| p.seed = 2).point());
@@ -259,7 +259,7 @@ fn a_decided_record_on_another_chain_is_noticed() {
 }
 
 #[test]
-fn what_was_before_a_chain_that_begins_later_is_no_fork() {
+fn epochs_before_the_start_of_the_log_are_not_a_fork() {
     let file = view(3, |_| {});
     let earlier = create(&file, "a");
     let second =
@@ -268,21 +268,21 @@ fn what_was_before_a_chain_that_begins_later_is_no_fork() {
     let third =
         annulet_ring::metadata::apply(&second, &EpochRecord::decode(&later).unwrap()).unwrap();
     let mut joined = Server::new(9, &third);
-    // Somebody is late, or tells twice.
+    // An offer arrives late or twice.
     let step = joined.offer(&[earlier, later.clone()], 3);
     assert_eq!(step.answer, ChainAnswer::Holds(third.point()));
     assert_eq!((step.fork, step.installed), (None, None));
     let next = create(&third, "c");
     assert_eq!(joined.offer(&[later, next], 4).fork, None);
     assert_eq!(joined.chain.view().epoch, 4);
-    // Whoever asks from before it takes the whole view.
+    // A node that asks from before the start of this log must fetch the whole view.
     let deltas = joined.chain.deltas(&joined.store, second.point()).unwrap();
     assert_eq!((deltas.fork, deltas.first), (false, 3));
     assert_eq!(deltas.records, Vec::<Bytes>::new());
 }
 
 #[test]
-fn a_new_address_in_the_file_counts_whatever_else_has_changed_of_the_member() {
+fn cluster_file_address_applies_unless_the_log_changed_it() {
     let file = view(3, |_| {});
     let mut server = Server::new(1, &file);
     let id = NodeId(2);
@@ -305,11 +305,15 @@ fn a_new_address_in_the_file_counts_whatever_else_has_changed_of_the_member() {
         ..SetMember::default()
     };
     server.set(moved);
-    assert_eq!(found(&server), (2, "there:1".into()), "it is newer");
+    assert_eq!(
+        found(&server),
+        (2, "there:1".into()),
+        "the log's address is newer"
+    );
 }
 
 #[test]
-fn who_has_moved_by_the_file_finds_all_others_by_it() {
+fn node_readdressed_by_the_cluster_file_takes_all_addresses_from_it() {
     let mut server = Server::new(1, &view(3, |_| {}));
     for id in 1..=3 {
         server.set(SetMember {
@@ -327,7 +331,7 @@ fn who_has_moved_by_the_file_finds_all_others_by_it() {
 }
 
 #[test]
-fn what_is_damaged_is_not_gone_on_with() {
+fn corrupt_metadata_log_fails_to_open() {
     let file = view(3, |_| {});
     let mut server = Server::new(1, &file);
     server.offer(&[create(&file, "a")], 2);
@@ -351,10 +355,10 @@ fn what_is_damaged_is_not_gone_on_with() {
     }
 }
 
-/// What happens next, out of numbers that a test draws.
-struct Luck<'a>(std::iter::Cycle<std::slice::Iter<'a, u16>>);
+/// A source of random choices, cycling over numbers that proptest generates.
+struct Choices<'a>(std::iter::Cycle<std::slice::Iter<'a, u16>>);
 
-impl Luck<'_> {
+impl Choices<'_> {
     fn below(&mut self, most: usize) -> usize {
         usize::from(*self.0.next().unwrap()) % most
     }
@@ -365,7 +369,7 @@ enum Message {
     Answer(usize, Question, ChainAnswer),
 }
 
-/// Servers, proposals that run on them, and messages between them.
+/// Nodes, their running proposals, and the messages in flight.
 struct Cluster {
     servers: Vec<Server>,
     proposals: Vec<Option<(usize, Proposer)>>,
@@ -414,7 +418,7 @@ impl Cluster {
                 Effect::Bring(question, after) => {
                     let server = &self.servers[*at];
                     let offer = server.chain.offer_after(&server.store, after).unwrap();
-                    let asked = ChainQuestion::Offer(offer.expect("the same chain"));
+                    let asked = ChainQuestion::Offer(offer.expect("the logs have not diverged"));
                     self.messages.push(Message::Ask(number, question, asked));
                 }
                 Effect::Take(record) => {
@@ -438,10 +442,10 @@ impl Cluster {
         }
     }
 
-    /// A majority of its keepers holds it durably.
+    /// Asserts that a majority of the voters has stored `record` durably.
     fn check_settled(&self, record: &Bytes) {
         let record = EpochRecord::decode(record).unwrap();
-        assert_eq!(record.keepers, [], "they stay");
+        assert_eq!(record.keepers, [], "the voters must not change");
         let keepers = &self.servers[0].chain.view().tip.keepers;
         let held = self.servers.iter().filter(|server| {
             let of = server.chain.hash_of(&server.store, record.number).unwrap();
@@ -481,7 +485,7 @@ impl Cluster {
         }
     }
 
-    /// Memory and proposals are gone, and so are the last words.
+    /// Crashes a node, which loses its memory, its proposals and its unsynced writes.
     fn crash(&mut self, at: usize) {
         self.servers[at].reopen();
         for proposal in &mut self.proposals {
@@ -491,7 +495,7 @@ impl Cluster {
         }
     }
 
-    /// There is one record of each number.
+    /// Asserts that all nodes agree on the record of each epoch.
     fn check(&self) {
         let mut records: BTreeMap<u64, Bytes> = BTreeMap::new();
         for server in &self.servers {
@@ -504,7 +508,11 @@ impl Cluster {
         }
         for record in &self.settled {
             let number = EpochRecord::decode(record).unwrap().number;
-            assert_eq!(records.get(&number), Some(record), "settled for ever");
+            assert_eq!(
+                records.get(&number),
+                Some(record),
+                "a committed epoch was lost"
+            );
         }
     }
 }
@@ -512,12 +520,12 @@ impl Cluster {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 600, ..ProptestConfig::default() })]
     #[test]
-    fn servers_agree_whatever_is_lost_and_go_on_when_nothing_is(
+    fn nodes_agree_under_faults_and_progress_once_they_stop(
         numbers in prop::collection::vec(any::<u16>(), 50..400),
         servers in prop::sample::select(vec![1u64, 3, 4, 5]),
     ) {
         let mut cluster = Cluster::new(&view(servers, |_| {}));
-        let mut luck = Luck(numbers.iter().cycle());
+        let mut luck = Choices(numbers.iter().cycle());
         for _ in 0..300 {
             let server = luck.below(servers as usize);
             match (luck.below(24), cluster.messages.len()) {
@@ -528,13 +536,13 @@ proptest! {
             }
             cluster.check();
         }
-        // Nothing goes wrong any more: some attempt comes through.
+        // Once the faults stop, some proposal must commit.
         cluster.messages.clear();
         cluster.proposals.iter_mut().for_each(|proposal| *proposal = None);
         let before = cluster.settled.len();
         let mut rounds = 0;
         while cluster.settled.len() == before {
-            prop_assert!(rounds < 50, "no attempt comes through");
+            prop_assert!(rounds < 50, "no proposal was committed");
             rounds += 1;
             cluster.begin(luck.below(servers as usize));
             while !cluster.messages.is_empty() {
@@ -546,11 +554,11 @@ proptest! {
 }
 
 #[test]
-fn who_is_no_keeper_proposes_and_a_majority_of_the_keepers_decides() {
+fn non_voter_can_propose_and_a_voter_majority_decides() {
     let file = view(4, |_| {});
     assert_eq!(file.tip.keepers, [1, 2, 3].map(NodeId));
     let mut cluster = Cluster::new(&file);
-    // So many of the keepers are away.
+    // `away` is the number of unreachable voters.
     for (away, settled) in [(2, 0), (1, 1)] {
         cluster.begin(3);
         while let Some(Message::Ask(_, to, _) | Message::Answer(_, to, _)) =
@@ -561,19 +569,19 @@ fn who_is_no_keeper_proposes_and_a_majority_of_the_keepers_decides() {
                 false => cluster.deliver(0, false),
             }
         }
-        assert_eq!(cluster.settled.len(), settled, "{away} are away");
+        assert_eq!(cluster.settled.len(), settled, "{away} voters are down");
     }
     assert_eq!(cluster.servers[3].chain.view().epoch, 2);
 }
 
 #[test]
-fn a_change_is_found_by_its_name() {
+fn committed_change_is_found_by_its_id() {
     let file = view(3, |_| {});
     let mut server = Server::new(1, &file);
     let record = create(&file, "a");
     server.offer(std::slice::from_ref(&record), 1);
     let (change, chain) = (ChangeId([1; 16]), &server.chain);
-    assert_eq!(chain.made(&server.store, change), Ok(None), "not settled");
+    assert_eq!(chain.made(&server.store, change), Ok(None), "not committed");
     server.offer(&[], 2);
     let (made, chain) = (EpochRecord::decode(&record).unwrap(), &server.chain);
     assert_eq!(chain.made(&server.store, change), Ok(Some(made)));
@@ -592,7 +600,7 @@ fn a_change_is_found_by_its_name() {
 }
 
 #[test]
-fn who_joins_later_finds_changes_that_were_made_before() {
+fn late_joiner_finds_earlier_changes() {
     let mut server = Server::new(1, &view(3, |_| {}));
     let mut grow = |name: &str| {
         let before = server.chain.view();
@@ -603,7 +611,7 @@ fn who_joins_later_finds_changes_that_were_made_before() {
     grow("a");
     let first = grow("b");
     grow("c");
-    // Of what was before its view a server that joins knows no hash.
+    // A joining node knows no hash from before its first view.
     let told = |by: &Server| {
         let deltas = by.chain.deltas(&by.store, EpochId::default()).unwrap();
         assert!(!deltas.fork);
@@ -616,19 +624,23 @@ fn who_joins_later_finds_changes_that_were_made_before() {
     assert_eq!(
         joined.chain.newest(),
         first.point(),
-        "what follows is for the chain to take"
+        "later epochs must arrive through the log"
     );
     let made = |id: u8| {
         let made = joined.chain.made(&joined.store, ChangeId([id; 16]));
         made.unwrap().map(|record| record.number)
     };
     assert_eq!([1, 2, 3].map(made), [Some(2), Some(3), None]);
-    assert_eq!(told(&joined).len(), 2, "it tells others that join");
+    assert_eq!(
+        told(&joined).len(),
+        2,
+        "the node must serve them to later joiners"
+    );
 }
 
-/// The first owner of the one partition, and the records by which it gives its place to the server
-/// that owns nothing, and is to have it back.
-fn given_up_for_a_while(file: &View) -> (u64, Vec<Bytes>) {
+/// Returns the first replica of the only partition, and the epochs that move its place to the
+/// spare node and then begin to move it back.
+fn move_away_and_back(file: &View) -> (u64, Vec<Bytes>) {
     let owners: Vec<_> = file.table.regions[0].list(0).collect();
     let others = (0..file.members.len()).find(|index| !owners.contains(index));
     let (first, other) = (owners[0], others.unwrap());
@@ -661,11 +673,11 @@ fn given_up_for_a_while(file: &View) -> (u64, Vec<Bytes>) {
 }
 
 #[test]
-fn who_owns_something_again_before_it_has_handed_it_over_does_not_empty_it() {
+fn range_regained_before_it_was_drained_is_not_cleared() {
     let file = view(4, |_| {});
-    let (own, records) = given_up_for_a_while(&file);
+    let (own, records) = move_away_and_back(&file);
     let noted = |server: &Server| RangeOwnership::load(&server.store).unwrap();
-    // It learns of one epoch after the other, or of all of them at once.
+    // The node learns the epochs one by one, or all at once.
     for at_once in [1, 3] {
         let mut server = Server::new(own, &file);
         let mut epoch = file.epoch;
@@ -678,7 +690,7 @@ fn who_owns_something_again_before_it_has_handed_it_over_does_not_empty_it() {
         let RangeOwnership { unready, lost } = noted(&server);
         assert_eq!((unready.len(), lost.len()), (0, 1));
     }
-    // Once it has handed it over it begins with empty.
+    // Once the node has drained the range, it starts with an empty one.
     let mut server = Server::new(own, &file);
     server.offer(&records[..2], 3);
     let handed = Change::Delete(Family::Notes, noted(&server).lost[0].lost_note());
@@ -689,7 +701,7 @@ fn who_owns_something_again_before_it_has_handed_it_over_does_not_empty_it() {
 }
 
 #[test]
-fn who_comes_further_to_the_front_of_a_list_answers_at_once() {
+fn node_that_moves_up_the_preference_list_serves_immediately() {
     let file = view(3, |_| {});
     let owners: Vec<_> = file.table.regions[0].list(0).collect();
     let removed = ListChange::Opened(NextList {
@@ -703,7 +715,7 @@ fn who_comes_further_to_the_front_of_a_list_answers_at_once() {
         lists: vec![removed],
         ..EpochRecord::default()
     };
-    // Buckets of one replica, and of two, have nobody else who could.
+    // Buckets with one or two replicas have no other node that could serve.
     for owner in &owners[1..] {
         let mut server = Server::new(file.members[*owner].id.0, &file);
         let step = server.offer(&[record.encode()], file.epoch + 1);

@@ -4,8 +4,8 @@ use super::*;
 use crate::testing::too_busy;
 
 #[test]
-fn outcomes_are_certain_or_unknown() {
-    // Nothing was accepted: nothing is applied.
+fn outcome_is_unknown_only_if_an_accept_may_have_been_stored() {
+    // No accept was sent, so the write is not applied.
     let mut rig = start(set("v", Condition::Always));
     rig.pass(TIMEOUT_MS);
     let timeout = (ErrorKind::Timeout, Some(Outcome::NotApplied), false);
@@ -18,7 +18,7 @@ fn outcomes_are_certain_or_unknown() {
     }
     let full = (ErrorKind::Overloaded, Some(Outcome::NotApplied), false);
     assert_eq!(rig.outcome(), full);
-    // One may have arrived.
+    // One accept may have arrived.
     let mut rig = start(set("v", Condition::Always));
     rig.promise_nothing();
     rig.answer(1, refusal(RefusalKind::Full));
@@ -27,7 +27,7 @@ fn outcomes_are_certain_or_unknown() {
     rig.pass(TIMEOUT_MS);
     let (_, outcome, named) = rig.outcome();
     assert_eq!((outcome, named), (Some(Outcome::Unknown), true));
-    // They never left.
+    // The accepts never left the client.
     let mut rig = start(set("v", Condition::Always));
     rig.promise_nothing();
     for _ in 0..20 {
@@ -41,7 +41,7 @@ fn outcomes_are_certain_or_unknown() {
 }
 
 #[test]
-fn what_busy_servers_did_not_even_read_was_not_applied() {
+fn write_shed_by_overloaded_nodes_is_not_applied() {
     let mut rig = start(set("v", Condition::Always));
     rig.promise_nothing();
     for _ in 0..20 {

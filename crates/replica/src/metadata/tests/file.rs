@@ -5,7 +5,7 @@ use annulet_protocol::bucket::{Durability, Mode};
 use annulet_protocol::siblings::merges::Merge;
 
 #[test]
-fn the_file_counts_until_something_follows_it() {
+fn cluster_file_replaces_the_view_only_before_the_first_vote() {
     let file = view(3, |_| {});
     let raised = view(3, |plan| {
         plan.epoch = 2;
@@ -19,7 +19,7 @@ fn the_file_counts_until_something_follows_it() {
         raised.point(),
         "nothing was voted on"
     );
-    // A promise is enough: somebody may go on from it.
+    // A promise is enough to fix the first epoch, because a proposer may build on it.
     server.ask(ChainQuestion::Prepare(Prepare {
         of: file.point(),
         ballot: ballot(1),
@@ -44,7 +44,7 @@ fn the_file_counts_until_something_follows_it() {
 }
 
 #[test]
-fn once_data_is_stored_no_file_gives_it_other_owners() {
+fn cluster_file_cannot_change_placement_once_data_is_stored() {
     let file = view(3, |_| {});
     let server = Server::new(1, &file);
     let opened = |other: &View| open(&server.store, NodeId(1), Some(other.clone()));
@@ -55,7 +55,7 @@ fn once_data_is_stored_no_file_gives_it_other_owners() {
     ];
     for other in &others {
         let found = opened(other).unwrap().chain.view().point();
-        assert_eq!(found, other.point(), "nothing is lost by it");
+        assert_eq!(found, other.point(), "an empty store has no data to lose");
     }
     let record = Change::Put(Family::Records, "key".into(), "record".into());
     server.store.write(vec![record]).unwrap();
@@ -68,7 +68,7 @@ fn once_data_is_stored_no_file_gives_it_other_owners() {
         plan.buckets.push(Bucket::new(2, "more"));
     });
     let found = opened(&more).unwrap().chain.view().point();
-    assert_eq!(found, more.point(), "all is found where it was");
+    assert_eq!(found, more.point(), "adding a bucket moves no data");
     let fewer = view(3, |plan| {
         plan.epoch = 2;
         plan.buckets[0].replicas = 1;
@@ -78,7 +78,7 @@ fn once_data_is_stored_no_file_gives_it_other_owners() {
 }
 
 #[test]
-fn once_data_is_stored_no_file_takes_a_bucket_away_or_makes_it_another_one() {
+fn cluster_file_cannot_drop_or_redefine_a_bucket_once_data_is_stored() {
     let with = |change: fn(&mut Vec<Bucket>)| {
         view(3, |plan| {
             let mode = Mode::Siblings;
