@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_to_live_may_be_for_good() {
+    fn ttl_is_never_or_a_positive_duration() {
         assert!(matches!(ttl("never"), Ok(Ttl::Never)));
         assert!(matches!(ttl("90s"), Ok(Ttl::After(d)) if d.as_secs() == 90));
         assert!(ttl("0").is_err());

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_out_of_its_range_is_refused() {
+    fn out_of_range_settings_are_rejected() {
         let usual = Config::default;
         assert_eq!(usual().check(), Ok(()));
         let timeout = Config {
@@ -141,7 +141,7 @@ mod tests {
             (connections, "at least 1"),
             (idle, "at least a second"),
         ] {
-            let error = config.check().expect_err("it is out of its range");
+            let error = config.check().expect_err("the setting is out of range");
             assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
             assert!(error.message().contains(expected), "{error}");
         }

@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     #[cfg(unix)]
-    fn a_file_is_replaced_behind_its_link_and_stays_as_private_as_it_was() {
+    fn replace_follows_a_symlink_and_keeps_the_permissions() {
         use std::os::unix::fs::{PermissionsExt, symlink};
         let folder = tempfile::tempdir().unwrap();
         let [path, link] = ["profile.toml", "link"].map(|name| folder.path().join(name));
@@ -70,9 +70,9 @@ mod tests {
     }
 
     #[test]
-    fn a_file_stays_where_its_successor_cannot_be_written() {
+    fn failed_overwrite_keeps_the_old_file() {
         let folder = tempfile::tempdir().unwrap();
-        // The name of the new file would be too long.
+        // The name of the temporary file would be too long.
         let path = folder.path().join("p".repeat(255));
         fs::write(&path, "old").unwrap();
         assert!(replace(&path, b"new", true).is_err());
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_one_begins_beside_a_file_is_left_alone() {
+    fn replace_leaves_another_writers_temporary_file_alone() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("view.cache");
         let (other, file) = create_temporary(&path).unwrap();
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_whole_though_two_clients_of_a_process_replace_it_at_once() {
+    fn concurrent_replacements_in_one_process_are_atomic() {
         let folder = tempfile::tempdir().unwrap();
         let path = &folder.path().join("view.cache");
         let views = &[vec![1u8; 1 << 16], vec![2; 1 << 17]];

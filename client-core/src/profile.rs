@@ -267,7 +267,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_profile_is_read_as_it_was_written_with_paths_beside_it() {
+    fn profile_round_trips_and_resolves_paths_against_its_directory() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("profile.toml");
         let profile = Profile {
@@ -305,15 +305,15 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_long_for_a_profile_is_not_read_to_its_end() {
-        // It has none.
+    fn oversized_profile_is_rejected_without_reading_all_of_it() {
+        // `/dev/zero` is endless, so an unbounded read would never return.
         let error = Profile::load(Path::new("/dev/zero")).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidInput);
         assert!(error.message().contains("too large to be"), "{error}");
     }
 
     #[test]
-    fn a_time_that_no_operation_takes_is_refused() {
+    fn out_of_range_timeout_is_rejected() {
         let parse = |ms: u64| {
             let text = format!("seeds=['a:1']\nca='a'\ncert='b'\nkey='c'\ntimeout_ms={ms}\n");
             Profile::parse(&text)

@@ -599,13 +599,13 @@ mod tests {
         Scanned { key, head, value }
     }
 
-    /// A scan that has these left to give out, of which none had expired when they came.
+    /// A scan with these buffered entries, none of which had expired when they were fetched.
     fn scan_with(bucket: &Bucket, entries: Vec<Scanned>) -> Scan {
         let options = ScanOptions {
             timeout: Some(Duration::from_millis(20)),
             ..ScanOptions::default()
         };
-        let mut scan = bucket.scan(options).expect("sound options");
+        let mut scan = bucket.scan(options).expect("valid options");
         let done = ScanDone {
             bucket: BUCKET,
             entries,
@@ -617,7 +617,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_session_has_seen_and_forgotten_since_a_part_came_is_read_again() {
+    async fn buffered_entry_is_reread_if_the_session_has_since_evicted_its_key() {
         let silent = Silent::new().await;
         let session = Arc::<State>::default();
         let bucket = silent.bucket().in_session(Arc::clone(&session));
@@ -632,24 +632,28 @@ mod tests {
             session.lock().observe(hash, Known::Version(newer), true);
         }
         assert_eq!(session.lock().crowded(), None);
-        assert_eq!(session.seen(wrote), None, "it was forgotten");
-        let error = scan.next_page().await.expect_err("nobody answers");
+        assert_eq!(
+            session.seen(wrote),
+            None,
+            "the key should have been evicted"
+        );
+        let error = scan.next_page().await.expect_err("no node responds");
         assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
     }
 
     #[tokio::test]
-    async fn a_value_that_has_expired_since_its_part_came_is_not_given_out() {
+    async fn buffered_entry_that_has_since_expired_is_not_returned() {
         let silent = Silent::new().await;
         let entries = vec![scanned("brief", Some(2)), scanned("lasting", None)];
         let mut scan = scan_with(&silent.bucket(), entries);
-        let page = scan.next_page().await.expect("nobody is asked");
+        let page = scan.next_page().await.expect("no request is needed");
         let entries = page.map(|page| page.entries).unwrap_or_default();
         let keys: Vec<_> = entries.iter().map(|entry| &entry.key[..]).collect();
         assert_eq!(keys, [b"lasting"]);
     }
 
     #[tokio::test]
-    async fn a_cancelled_page_gives_its_entries_and_a_cursor() {
+    async fn cancelled_page_returns_its_entries_and_a_cursor() {
         let silent = Silent::new().await;
         let mut fresh = silent.bucket().scan(ScanOptions::default()).unwrap();
         assert_eq!(fresh.partial_page(), None);
@@ -662,7 +666,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cursor_is_read_back_and_nothing_else_is() {
+    fn valid_cursors_round_trip_and_invalid_ones_are_rejected() {
         for key in [&b"k"[..], &[0xff; KEY_BYTES_MAX]] {
             let bytes = storage_key(KeyHash(7), 3, key);
             assert_eq!(parse_cursor(&hexadecimal(&bytes)), Ok(bytes));

@@ -345,7 +345,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pair_ends_its_key_at_the_first_equals_sign() {
+    fn pair_is_split_at_the_first_equals_sign() {
         let pair = split("a=b=c".into()).unwrap();
         assert_eq!(pair, (Bytes::from("a"), Bytes::from("b=c")));
         assert_eq!(split("a=".into()).unwrap().1, Bytes::new());
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_no_text_is_told_as_it_is() {
+    fn non_utf8_key_is_reported_as_base64() {
         let result = |key: &[u8]| keyed(key, json!({ "found": false }));
         let text = json!({ "key": "k", "key_base64": null, "found": false });
         assert_eq!(result(b"k"), text);

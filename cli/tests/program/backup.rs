@@ -112,7 +112,7 @@ fn a_backup_of_format_1_is_restored() {
 }
 
 #[test]
-fn a_damaged_backup_is_refused_before_anything_is_written() {
+fn corrupt_backup_is_rejected_before_anything_is_written() {
     let target = one_node();
     let before = policies(&target);
     let damages: [fn(&Path, Vec<u8>); 4] = [
@@ -182,7 +182,7 @@ fn existing_data_is_replaced_only_on_request() {
 }
 
 #[test]
-fn a_location_that_cannot_work_is_refused_without_a_cluster() {
+fn invalid_backup_location_is_rejected_without_a_cluster() {
     let place = Place::new();
     for (command, why) in [
         ("backup", "required"),

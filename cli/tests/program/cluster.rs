@@ -18,7 +18,7 @@ fn fields(object: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn data_commands_do_what_they_say() {
+fn data_commands_return_the_expected_output_and_exit_codes() {
     let dev = Dev::start();
     one_key(&dev);
     values_from_everywhere(&dev);
@@ -39,7 +39,7 @@ fn one_key(dev: &Dev) {
     assert_eq!(dev.run(&["exists", "k"]).expect(1).text(), "no");
     assert!(dev.run(&["put", "k", "v=1"]).expect(0).stdout.is_empty());
     let got = dev.run(&["get", "k"]).expect(0);
-    assert_eq!(got.stdout, b"v=1", "the bytes and nothing else");
+    assert_eq!(got.stdout, b"v=1", "only the value is printed");
     assert_eq!(dev.run(&["exists", "k"]).expect(0).text(), "yes");
 
     let put = dev
@@ -114,7 +114,7 @@ fn touch(dev: &Dev) {
     let touched = touched.expect(0).object();
     let expected = json!({ "found": true, "version": version, "superseded": false });
     assert_eq!(touched, expected);
-    assert_eq!(expiry(), None, "it lives for good");
+    assert_eq!(expiry(), None, "the value should never expire");
     dev.run(&["touch", "session", "--ttl", "200ms"]).expect(0);
     wait_until(|| dev.run(&["exists", "session"]).code == 1);
     dev.run(&["touch", "session", "--ttl", "never"]).expect(1);
@@ -161,7 +161,7 @@ fn many_keys(dev: &Dev) {
     assert_eq!(
         dev.run(&["get", "a"]).stdout,
         b"1",
-        "a wrong argument stores nothing"
+        "an mput with an invalid argument stored a value"
     );
 
     let lines: String = (0..700)
@@ -273,7 +273,7 @@ fn import(dev: &Dev) {
     assert_eq!(
         dev.run(&["get", "x"]).stdout,
         b"4",
-        "the last of a key's rows stays"
+        "the last row of a key should win"
     );
     assert_eq!(dev.run(&["get", "y"]).stdout, b"3");
     dev.run(&["delete", "y"]).expect(0);
@@ -309,7 +309,7 @@ const FIELDS_OF_MEMBERS: [&str; 12] = [
 ];
 
 #[test]
-fn the_cluster_its_buckets_and_a_benchmark_are_shown() {
+fn cluster_bucket_and_bench_commands_report_their_results() {
     let dev = Dev::start();
     let status = dev.run(&["cluster", "status", "--json"]).expect(0).object();
     assert_eq!(
@@ -380,7 +380,7 @@ fn the_cluster_its_buckets_and_a_benchmark_are_shown() {
     load_siblings_twice(&dev);
 }
 
-/// Buckets are made, used, changed, deleted, and made again under their name.
+/// Creates, uses, changes and deletes buckets, and recreates one under the same name.
 fn buckets_change(dev: &Dev) {
     let create = "bucket create carts --mode lww --replicas 2 --ttl 1h --read one --json";
     let create: Vec<&str> = create.split_whitespace().collect();
@@ -439,7 +439,7 @@ fn buckets_change(dev: &Dev) {
         dev.run(&args).expect(2);
     }
 
-    only_what_is_confirmed_is_deleted(dev);
+    bucket_delete_requires_confirmation(dev);
     let deleted = dev.run(&["bucket", "delete", "carts", "--json"]).expect(0);
     assert_eq!(
         deleted.object(),
@@ -447,21 +447,21 @@ fn buckets_change(dev: &Dev) {
     );
     dev.run(&["get", "k", "--bucket", "carts"]).expect(2);
     let made = dev.run(&create).expect(0).object();
-    assert_eq!(made["number"], json!(4), "another one");
+    assert_eq!(made["number"], json!(4), "expected a new bucket");
     dev.run(&["get", "k", "--bucket", "carts"]).expect(1);
     let status = dev.run(&["cluster", "status", "--json"]).expect(0).object();
     assert_eq!(status["epoch"], json!(8));
     assert_eq!(status["keepers"].as_array().map(Vec::len), Some(3));
 }
 
-/// Deletes the bucket `tags`, and asks a person about `carts`, who does not want that.
-fn only_what_is_confirmed_is_deleted(dev: &Dev) {
+/// Deletes the bucket `tags` with `--yes`, and declines the prompt for `carts`.
+fn bucket_delete_requires_confirmation(dev: &Dev) {
     let deleted = dev.run(&["bucket", "delete", "tags", "--yes"]).expect(0);
     assert!(
         deleted.text().starts_with("bucket tags is deleted"),
         "{deleted:?}"
     );
-    // Elsewhere the program that makes a terminal takes other arguments.
+    // `script`, which provides the terminal, takes other arguments on other systems.
     if cfg!(target_os = "linux") {
         let delete = format!("{} bucket delete carts", env!("CARGO_BIN_EXE_annulet"));
         let mut asked = std::process::Command::new("script")
@@ -511,7 +511,7 @@ fn benchmarks(dev: &Dev) {
         (&closed["workload"], &closed["level"]),
         (&json!("mixed"), &json!("one"))
     );
-    // A read at `one` may meet an owner that a key has not come to yet: `not_found` may be some.
+    // A read at `one` may reach a stale replica, so `not_found` may be nonzero.
     assert_eq!(closed["errors"], json!(0), "{closed}");
     assert!(closed["operations"].as_u64().unwrap() > 10, "{closed}");
 
@@ -563,13 +563,13 @@ fn load_siblings_twice(dev: &Dev) {
         .expect(0);
     for args in [&["get", key][..], &["mget", key]] {
         let both = dev.run(&[args, &["--bucket", "beside"]].concat()).expect(1);
-        assert!(both.stdout.is_empty(), "neither is the value: {both:?}");
+        assert!(both.stdout.is_empty(), "printed a sibling: {both:?}");
         assert!(both.stderr.contains("2 concurrent values"), "{both:?}");
     }
 }
 
 #[test]
-fn a_benchmark_that_is_killed_leaves_no_load_behind() {
+fn killed_benchmark_leaves_no_worker_running() {
     let dev = Dev::start_with(&["--ephemeral", "--nodes", "1"], Place::new());
     let bench = "bench --workload put --no-load --keys 1 --processes 2 --concurrency 2 \
                  --seconds 90 --warmup 0";
@@ -580,7 +580,7 @@ fn a_benchmark_that_is_killed_leaves_no_load_behind() {
     wait_until(|| dev.run(&["exists", "bench-000000000000"]).code == 0);
     bench.kill().unwrap();
     bench.wait().unwrap();
-    // Its workers have the other end, too: there is more to come until the last of them is gone.
+    // The workers inherit stderr, so the pipe stays open until the last of them exits.
     let mut stderr = bench.stderr.take().unwrap();
     let (sender, ended) = mpsc::channel();
     std::thread::spawn(move || sender.send(stderr.read_to_end(&mut Vec::new())));
@@ -588,7 +588,7 @@ fn a_benchmark_that_is_killed_leaves_no_load_behind() {
 }
 
 #[test]
-fn a_cluster_goes_on_without_a_server_and_takes_it_back() {
+fn cluster_serves_with_a_node_down_and_after_its_restart() {
     let dev = Dev::start();
     dev.run(&["put", "k", "v"]).expect(0);
     let (pid, address) = &dev.servers[1];
@@ -611,7 +611,7 @@ fn a_cluster_goes_on_without_a_server_and_takes_it_back() {
         ["Unavailable", "Timeout"].contains(&error["kind"].as_str().unwrap()),
         "{error}"
     );
-    assert_eq!(error["outcome"], "unknown", "two of three servers have it");
+    assert_eq!(error["outcome"], "unknown", "two of three nodes have it");
     let status = dev.run(&["cluster", "status"]).expect(0);
     assert!(status.text().contains("2 of 3 nodes up"), "{status:?}");
     dev.run(&["put", "away", "v", "--level", "available"])
@@ -625,7 +625,7 @@ fn a_cluster_goes_on_without_a_server_and_takes_it_back() {
     let config = dev.profile.with_file_name("node-2").join("server.toml");
     let serve = ["serve", "--config", config.to_str().unwrap()];
     let server = Running::start(dev.place.command(&serve));
-    let line = server.line().expect("it starts");
+    let line = server.line().expect("the node did not start");
     assert!(
         line.starts_with(&format!("listening address={address} node=")),
         "{line}"
@@ -634,22 +634,18 @@ fn a_cluster_goes_on_without_a_server_and_takes_it_back() {
     dev.run(&["put", "k", "y", "--level", "all"]).expect(0);
     wait_until(|| !dev.run(&["cluster", "hints"]).text().contains(&waits));
     server.signal("TERM");
-    assert_eq!(
-        server.ended(),
-        0,
-        "a server that is asked to stop stops well"
-    );
+    assert_eq!(server.ended(), 0, "the node should exit cleanly on SIGTERM");
 }
 
 #[test]
-fn a_bucket_that_may_be_new_is_not_said_to_be_missing() {
+fn unknown_bucket_is_not_reported_missing_without_a_voter_majority() {
     let dev = Dev::start();
     let others = |name: &str| {
         dev.servers[1..]
             .iter()
             .for_each(|(pid, _)| signal(*pid, name));
     };
-    // The one that is left does not know what they have decided.
+    // The remaining node cannot know which epochs the other two have decided.
     others("STOP");
     let asked = [
         &["check", "--bucket", "new"][..],
@@ -664,7 +660,7 @@ fn a_bucket_that_may_be_new_is_not_said_to_be_missing() {
 }
 
 #[test]
-fn a_folder_keeps_its_cluster_and_its_data() {
+fn dev_directory_keeps_its_cluster_and_data_across_restarts() {
     let place = Place::new();
     let dev = Dev::start_with(&["--nodes", "1", "--dir", "here"], place);
     assert_eq!(dev.servers.len(), 1);
@@ -680,13 +676,10 @@ fn a_folder_keeps_its_cluster_and_its_data() {
     );
     let address = dev.servers[0].1.clone();
     let place = dev.stop();
-    assert!(
-        !listens(&address),
-        "the server has stopped with the cluster"
-    );
+    assert!(!listens(&address), "the node outlived its cluster");
     let store = std::fs::metadata(place.path("here/node-1/data/store")).unwrap();
     let mode = std::os::unix::fs::PermissionsExt::mode(&store.permissions());
-    assert_eq!(mode & 0o077, 0, "values are nobody else's to read");
+    assert_eq!(mode & 0o077, 0, "other users can access the store");
     let mut copy = std::process::Command::new("cp");
     copy.arg("-a")
         .args([place.path("here"), place.path("copy")]);
@@ -703,7 +696,7 @@ fn a_folder_keeps_its_cluster_and_its_data() {
     assert_eq!(dev.run(&["get", "k"]).expect(0).text(), "v");
     let place = dev.stop();
 
-    // Where its port was taken in the meantime, it is the same cluster at another.
+    // If its port was taken in the meantime, the same cluster starts on another port.
     let taken = crate::support::listen(&address);
     let dev = Dev::start_with(&["--dir", "here"], place);
     assert_eq!(dev.run(&["get", "k"]).expect(0).text(), "v");
@@ -712,11 +705,11 @@ fn a_folder_keeps_its_cluster_and_its_data() {
 }
 
 #[test]
-fn a_full_server_is_shown_and_the_advice_is_to_make_room() {
+fn full_node_is_reported_with_advice_to_add_disk_space() {
     let dev = Dev::start_with(&["--nodes", "1", "--dir", "here"], Place::new());
     dev.run(&["put", "k", "v"]).expect(0);
     let place = dev.stop();
-    // More room than any disk has is to stay free.
+    // Reserve more free space than any disk has.
     let config = place.path("here/node-1/server.toml");
     let mut text = std::fs::read_to_string(&config).unwrap();
     // `[limits]` comes last.
@@ -736,13 +729,12 @@ fn a_full_server_is_shown_and_the_advice_is_to_make_room() {
 }
 
 #[test]
-fn servers_stop_however_the_cluster_ends() {
+fn killing_dev_stops_its_nodes_and_killing_the_nodes_stops_dev() {
     let dev = Dev::start_with(&["--ephemeral", "--nodes", "2"], Place::new());
     assert!(dev.servers.iter().all(|(_, address)| listens(address)));
     dev.running.as_ref().unwrap().signal("KILL");
     dev.wait_until_none_listens();
-    // Only what is killed without a word leaves its folder behind; its servers may still be writing
-    // their last files.
+    // Only SIGKILL leaves the directory behind. The nodes may still be writing their last files.
     let folder = dev.profile.parent().unwrap();
     wait_until(|| std::fs::remove_dir_all(folder).is_ok());
 
@@ -753,12 +745,12 @@ fn servers_stop_however_the_cluster_ends() {
     }
     let mut dev = dev;
     let code = dev.running.take().unwrap().ended();
-    assert_eq!(code, 3, "without servers there is nothing to go on for");
-    assert!(!folder.exists(), "what is ephemeral is removed");
+    assert_eq!(code, 3, "`dev` should fail once all of its nodes have died");
+    assert!(!folder.exists(), "the ephemeral directory remains");
 }
 
 #[test]
-fn what_is_ephemeral_is_removed_after_its_servers_also_while_they_start() {
+fn ephemeral_directory_is_removed_only_after_starting_nodes_exit() {
     let place = Place::new();
     let temporary = place.path("temporary");
     std::fs::create_dir(&temporary).unwrap();
@@ -780,13 +772,13 @@ fn what_is_ephemeral_is_removed_after_its_servers_also_while_they_start() {
     let left = || std::fs::read_dir(&temporary).unwrap().count();
     let meanwhile = left();
     signal(held_up, "CONT");
-    assert_eq!(meanwhile, 1, "the other server still writes there");
+    assert_eq!(meanwhile, 1, "removed a directory that is still in use");
     assert_eq!(running.ended(), 0);
     assert_eq!(left(), 0);
 }
 
 #[test]
-fn a_folder_of_something_else_is_left_as_it_is() {
+fn dev_refuses_a_directory_with_unrelated_files() {
     let place = Place::new();
     place.run(&["cert", "ca"]).expect(0);
     let key = || std::fs::read(place.path("certs/ca.key")).unwrap();

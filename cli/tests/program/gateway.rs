@@ -323,14 +323,14 @@ fn the_gateway_bounds_bodies_and_time_and_stops_cleanly() {
     gateway
         .call(put, &[&format!("X: {}", "x".repeat(200_000))], "")
         .expect(431);
-    // Each takes all the memory, so each must give it back.
+    // Each request uses the whole memory budget, so each must release it.
     let large = vec![7; 2 << 20];
     for _ in 0..2 {
         gateway.call(put, &[], &large).expect(204);
         assert!(gateway.get("/v1/kv/default/k").expect(200).body == large);
     }
 
-    // With one connection allowed, each caller is served only after the last one was cut off.
+    // With one connection allowed, a caller is served only after the previous one timed out.
     let strict = Gateway::start(&dev, "--request-timeout 500ms --connections 1");
     let (silent, mut slow) = (strict.connect(), strict.connect());
     slow.send_head(put, &["Content-Length: 2"]);
@@ -351,7 +351,7 @@ fn the_gateway_bounds_bodies_and_time_and_stops_cleanly() {
 }
 
 #[test]
-fn the_gateway_tells_unknown_outcomes_from_unavailability() {
+fn the_gateway_distinguishes_unknown_outcomes_from_unavailability() {
     let dev = Dev::start();
     let gateway = Gateway::start(&dev, "--timeout 500ms");
     let paused = || dev.servers.iter().map(|(pid, _)| *pid);
@@ -388,7 +388,7 @@ fn the_gateway_fails_fast_in_an_outage_unless_its_breaker_is_off() {
 }
 
 #[test]
-fn the_gateway_checks_tokens_and_rights_and_reloads_its_credentials() {
+fn the_gateway_checks_tokens_and_permissions_and_reloads_credentials() {
     let dev = Dev::start();
     let place = &dev.place;
     let issue = |dir: &str| {

@@ -124,7 +124,7 @@ fn a_closed_output_keeps_the_exit_code_and_stops_endless_commands() {
 }
 
 #[test]
-fn the_status_shows_unused_capacity_and_its_check_tells_degraded_from_outage() {
+fn status_shows_unused_capacity_and_distinguishes_degraded_from_outage() {
     let dev = Dev::start();
     let check = |code: i32, label: &str| {
         for line in ["cluster status --check", "cluster status --check --summary"] {

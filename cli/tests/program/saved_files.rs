@@ -1,4 +1,4 @@
-//! Files that go to and come from spreadsheets and other tools.
+//! Import and export of files for spreadsheets and other tools.
 
 use crate::support::{Dev, Done, Place, wait_until};
 use serde_json::json;

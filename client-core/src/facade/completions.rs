@@ -87,7 +87,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     #[test]
-    fn many_results_wake_their_taker_once() {
+    fn many_results_wake_the_consumer_once() {
         let woken = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&woken);
         let completions = Completions::<Vec<_>>::new(move || {
@@ -105,10 +105,10 @@ mod tests {
     }
 
     #[test]
-    fn whoever_takes_while_others_add_gets_everything_once() {
+    fn concurrently_added_results_are_taken_exactly_once() {
         let (sender, receiver) = std::sync::mpsc::channel();
         let completions = Completions::<Vec<_>>::new(move || {
-            // The taker has gone once it has all.
+            // The consumer stops receiving once it has all results.
             let _ = sender.send(());
         });
         let completions = &completions;
@@ -122,7 +122,7 @@ mod tests {
             }
             let mut all = Vec::new();
             while all.len() < 4_000 {
-                receiver.recv().expect("somebody adds still");
+                receiver.recv().expect("the channel closed early");
                 all.extend(completions.take(vec![]));
             }
             all.sort_unstable();

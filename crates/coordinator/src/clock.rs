@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_far_stamp_moves_its_own_key_only() {
+    fn far_future_timestamp_affects_only_its_own_key() {
         let mut clock = ClientClock::default();
         let far = Stamp::at(90_000);
         clock.observe(KEY, far, at(1_000));
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_far_off_does_not_lead_its_stamps_once_it_is_set_right() {
+    fn timestamps_follow_cluster_time_once_a_skewed_clock_is_corrected() {
         let (mut clock, now) = (ClientClock::default(), at(9_000_000));
         assert_eq!(clock.mint(KEY, 1, now).millis(), 9_000_000);
         let (time_ms, took_ms) = (5_000, 0);
@@ -156,7 +156,7 @@ mod tests {
             let sample = Sample { time_ms, took_ms };
             clock.time.handle_sample(node, sample, now);
         }
-        assert_eq!(clock.reached_ms(now), 5_000, "nothing expires too early");
+        assert_eq!(clock.reached_ms(now), 5_000, "values would expire early");
         assert_eq!(clock.mint(KEY, 2, now).millis(), 5_000);
     }
 
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_near_stamp_moves_the_clock() {
+    fn near_future_timestamp_advances_the_clock() {
         let mut clock = ClientClock::default();
         clock.observe(KEY, Stamp::at(1_400), at(1_000));
         assert!(clock.mint(KeyHash(2), 1, at(1_000)) > Stamp::at(1_400));
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_process_saw_moves_the_clock_unless_it_is_far_ahead() {
+    fn timestamp_from_another_process_advances_the_clock_unless_far_ahead() {
         let mut clock = ClientClock::default();
         clock.reach(Stamp::at(90_000), at(1_000));
         assert_eq!(clock.reached_ms(at(1_000)), 1_000);

@@ -299,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operations_come_in_bursts_in_which_clients_and_programs_meet() {
+    fn operations_start_in_bursts_aligned_across_clients_and_processes() {
         let load = Load {
             name: "load".into(),
             lasts: Duration::from_secs(60),
@@ -312,12 +312,12 @@ mod tests {
             let begins_ns = load.begins_ns(began_ms * 1_000_000, number);
             assert_eq!(begins_ns / 1_000_000, begins_ms, "{number}");
         };
-        // 8 of each client, every 96 ms.
+        // Eight operations per client, every 96 ms.
         check(&load, 5_000, 0, 5_088);
         check(&load, 5_000, 31, 5_088);
         check(&load, 5_000, 32, 5_184);
         check(&load, 5_000, 19_999, 64_992);
-        // A program that was started a little later.
+        // A process that starts slightly later joins the same bursts.
         check(&load, 5_100, 0, 5_184);
         let few = Load {
             operations: 200,

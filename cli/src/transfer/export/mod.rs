@@ -305,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bar_follows_the_hash_at_the_beginning_of_a_cursor() {
+    fn progress_follows_the_hash_prefix_of_the_cursor() {
         assert_eq!(ring_position("0000000000000000"), 0);
         assert_eq!(ring_position("8000000000000000000000016b"), RING / 2);
         assert_eq!(ring_position("ffffffffffffffff"), RING - 1);
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_says_its_format_unless_the_flag_does() {
+    fn format_is_inferred_from_the_path_unless_a_flag_sets_it() {
         let check = |path: &str, format: Option<Format>, expected: Option<Format>| {
             let args = ExportArgs {
                 path: path.into(),

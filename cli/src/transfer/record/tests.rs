@@ -22,7 +22,7 @@ fn csv(entry: &ScanEntry) -> String {
 }
 
 #[test]
-fn text_stands_as_it_is_and_other_bytes_as_base64() {
+fn text_is_written_verbatim_and_binary_data_as_base64() {
     let text = entry(b"k\"1", "ä,\n".as_bytes(), Some(7));
     assert_eq!(
         json(&text),
@@ -57,7 +57,7 @@ fn csv_has_formulas_in_base64_and_reads_them_back() {
 }
 
 #[test]
-fn every_record_is_read_back_from_json_as_it_was() {
+fn records_round_trip_through_json() {
     for key in [
         &b"k"[..],
         b"\0",
@@ -77,7 +77,7 @@ fn every_record_is_read_back_from_json_as_it_was() {
 }
 
 #[test]
-fn what_is_no_record_says_why() {
+fn invalid_record_error_names_the_cause() {
     let check = |line: &str, expected: &str| {
         let why = read_json(line.as_bytes()).unwrap_err();
         assert!(why.contains(expected), "{line}: {why}");
@@ -102,7 +102,7 @@ fn what_is_no_record_says_why() {
 }
 
 #[test]
-fn no_line_is_longer_than_import_reads() {
+fn exported_lines_fit_the_import_row_limit() {
     let check = |value: Vec<u8>, expected: &str| {
         let line = json(&entry(b"k", &value, None));
         assert!(line.len() as u64 <= ROW_BYTES_MAX, "{}", line.len());

@@ -27,7 +27,7 @@ fn transient_errors_are_retried() {
 }
 
 #[test]
-fn a_lasting_error_is_reported_after_the_right_number_of_attempts() {
+fn persistent_error_is_reported_after_the_expected_attempts() {
     let check = |status, code, attempts, why| {
         let s3 = Mock::start(move |_, _| Some((status, code)));
         refused(s3.run(&Place::new(), "restore", &[TWO_ATTEMPTS]), 3, why);

@@ -4,7 +4,7 @@ use crate::support::Dev;
 use serde_json::json;
 
 #[test]
-fn deleted_keys_come_back_and_nothing_else_changes() {
+fn selective_restore_recreates_only_the_selected_deleted_keys() {
     let dev = Dev::start();
     let run = |line: &str| dev.run(&Vec::from_iter(line.split(' ')));
     for mode in ["lww", "siblings", "strong"] {

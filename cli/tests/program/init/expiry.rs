@@ -1,4 +1,4 @@
-//! What an operator learns about a node's certificate that expires.
+//! Warnings and errors about the expiry of a node's certificate.
 #![expect(clippy::disallowed_methods, reason = "real nodes read the real clock")]
 
 use super::Servers;

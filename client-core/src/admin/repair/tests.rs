@@ -42,7 +42,7 @@ fn headers_are_counted_for_one_copy_and_evictions_and_reads_for_all_nodes() {
 }
 
 #[test]
-fn a_bucket_is_as_large_as_one_copy_of_it() {
+fn bucket_size_is_the_size_of_one_copy() {
     let check = |shares: &[(u64, u64)], expected: Option<u64>| {
         let node = |&(ring_ppb, keys): &(u64, u64)| {
             let mut share = BucketShare::default();
@@ -108,7 +108,7 @@ fn a_node_that_does_not_accept_a_repair_is_unreachable_or_too_old() {
 }
 
 #[test]
-fn the_reports_of_a_node_tell_how_its_repair_ended() {
+fn node_reports_determine_the_repair_state() {
     use RepairState::{Failed, Finished, Restarted, Running, Unreachable};
     #[track_caller]
     fn check(polls: &[(u64, Result<Option<FullRepair>>)], expected: RepairState) {

@@ -191,7 +191,7 @@ mod tests {
     use annulet_protocol::time::Sample;
     use annulet_ring::quorum::Side;
 
-    /// A node answers whose clock is a minute ahead.
+    /// Delivers a response from a node whose clock is a minute ahead.
     fn hear(rig: &mut Rig<TimeCheck>, node: u64) {
         let (time_ms, took_ms) = (rig.now.wall_ms + 60_000, 0);
         let time = &mut rig.core.clock.time;
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn no_level_proceeds_until_some_node_has_told_its_time() {
+    fn available_write_waits_until_a_node_has_reported_its_time() {
         let mut core = core();
         let start = begin(&mut core, Side::Write, Level::Available);
         let mut rig = Rig::new(
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_levels_that_one_node_meets_proceed_without_a_second_clock() {
+    fn only_single_node_levels_proceed_without_a_second_clock() {
         let mut core = core();
         let start = begin(&mut core, Side::Write, Level::Quorum);
         let check = TimeCheck::new(start.clone(), prompt_until_ms(&start, NOW));

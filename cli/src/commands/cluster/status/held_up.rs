@@ -179,7 +179,7 @@ mod tests {
     const MEMBERS: [NodeId; 4] = [NodeId(1), NodeId(2), NodeId(3), NodeId(4)];
 
     fn view() -> View {
-        // Two in each region own everything there.
+        // Each region has two nodes, and both are replicas of every partition.
         let member = |id: NodeId| MemberEntry {
             id,
             address: format!("kv-{}:7400", id.0),
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_of_which_two_owners_are_to_go_are_found_in_any_region() {
+    fn partitions_with_two_departing_replicas_are_counted_across_regions() {
         let view = view();
         let [one, two, three, _] = MEMBERS;
         assert_eq!(shared(&view, &[one]), 0);
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn only_those_that_are_to_go_are_in_the_command_that_gives_up_data() {
+    fn accept_loss_advice_lists_only_departing_nodes() {
         let [lost, also_lost, restarts, _] = MEMBERS;
         let mut held_up = HeldUp {
             to_go: vec![lost, also_lost],

@@ -112,7 +112,7 @@ mod tests {
     use annulet_server::cluster_file::{ClusterFile, MemberEntry};
 
     #[test]
-    fn a_backlog_is_unknown_while_a_sender_is_down_unless_it_was_given_up() {
+    fn backlog_is_unknown_while_a_sender_is_down_unless_marked_lost() {
         let member = |(id, region): (u64, &str)| MemberEntry {
             id: NodeId(id),
             address: format!("kv-{id}:7400"),

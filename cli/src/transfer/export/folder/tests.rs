@@ -11,7 +11,7 @@ fn entry(key: &[u8], value: &[u8]) -> ScanEntry {
     entry
 }
 
-/// A folder to write into, with something beside it that must stay as it is.
+/// An export directory, next to a file that must stay unchanged.
 struct Rig {
     around: TempDir,
     sink: FolderSink,
@@ -43,12 +43,12 @@ impl Rig {
         let beside = std::fs::read_to_string(self.around.path().join("beside")).unwrap();
         assert_eq!(beside, "untouched");
         let names = std::fs::read_dir(self.around.path()).unwrap().count();
-        assert_eq!(names, 2, "nothing new is outside of the folder");
+        assert_eq!(names, 2, "a file was created outside the export directory");
     }
 }
 
 #[test]
-fn slashes_make_folders() {
+fn slashes_in_keys_create_directories() {
     let mut rig = Rig::new(false);
     let deep = ["d"; 1_000].join("/");
     for (key, value) in [
@@ -68,7 +68,7 @@ fn slashes_make_folders() {
 }
 
 #[test]
-fn a_key_that_leads_elsewhere_is_left_out() {
+fn key_that_is_not_a_safe_relative_path_is_skipped() {
     let mut rig = Rig::new(true);
     let outside = rig.around.path().join("escaped");
     for (key, expected) in [
@@ -92,7 +92,7 @@ fn a_key_that_leads_elsewhere_is_left_out() {
 }
 
 #[test]
-fn links_are_not_followed_whoever_laid_them() {
+fn symlinks_in_the_export_directory_are_not_followed() {
     let mut rig = Rig::new(true);
     let beside = rig.around.path().join("beside");
     symlink(rig.around.path(), rig.path("folder")).unwrap();
@@ -103,14 +103,14 @@ fn links_are_not_followed_whoever_laid_them() {
     for key in ["file", "dangling", "folder"] {
         rig.write(key.as_bytes(), b"mine");
         let about = rig.path(key).symlink_metadata().unwrap();
-        assert!(about.is_file(), "the link {key} was replaced");
+        assert!(about.is_file(), "the link {key} was not replaced");
     }
     assert_eq!(std::fs::read_to_string(&beside).unwrap(), "untouched");
     assert!(!rig.around.path().join("nowhere").exists());
 }
 
 #[test]
-fn a_key_that_clashes_with_another_is_left_out() {
+fn key_whose_path_conflicts_with_another_is_skipped() {
     for replace in [false, true] {
         let mut rig = Rig::new(replace);
         rig.write(b"a", b"file");
@@ -124,13 +124,13 @@ fn a_key_that_clashes_with_another_is_left_out() {
 }
 
 #[test]
-fn a_key_is_left_out_if_the_disk_takes_its_name_for_that_of_another() {
+fn key_that_collides_on_a_case_insensitive_file_system_is_skipped() {
     let mut rig = Rig::new(true);
     rig.sink.exact_names = Some(HashMap::new());
     std::fs::write(rig.path("old"), "old").unwrap();
     rig.write(b"A", b"mine");
     rig.write(b"B/c", b"mine");
-    // Such a disk finds them by these names too, and does not let them be made.
+    // A case-insensitive file system already resolves these names, so creating them may fail.
     std::fs::hard_link(rig.path("A"), rig.path("a")).ok();
     std::fs::create_dir(rig.path("b")).ok();
     rig.left_out(b"a", "case-insensitive");
@@ -142,7 +142,7 @@ fn a_key_is_left_out_if_the_disk_takes_its_name_for_that_of_another() {
 }
 
 #[test]
-fn what_is_there_is_replaced_only_if_it_may_be() {
+fn existing_file_is_replaced_only_on_request() {
     let mut rig = Rig::new(false);
     rig.write(b"a", b"long and old");
     rig.left_out(b"a", "this name already exists");

@@ -24,7 +24,7 @@ fn line(position: &Position) -> u64 {
     }
 }
 
-/// Each row as `line key=value`, each broken one as `line! why`.
+/// Formats each valid row as `line key=value` and each invalid one as `line! why`.
 pub(super) fn read(mut rows: Rows) -> Vec<String> {
     let mut read = Vec::new();
     while let Some(item) = rows.next() {
@@ -71,7 +71,7 @@ fn a_row_of_a_table_is_stored_whole_or_by_one_column() {
 }
 
 #[test]
-fn broken_rows_of_a_table_are_told_by_line_and_the_rest_is_read() {
+fn invalid_csv_rows_are_reported_by_line_and_the_rest_is_read() {
     let table = "id,name\n1,a\n2\n3,c,extra\n,no key\n5,e\n";
     assert_eq!(
         csv(table, "id", Some("name")).unwrap(),
@@ -86,7 +86,7 @@ fn broken_rows_of_a_table_are_told_by_line_and_the_rest_is_read() {
 }
 
 #[test]
-fn a_table_without_the_columns_asked_for_is_refused() {
+fn csv_with_missing_or_duplicate_columns_is_rejected() {
     let refused = |table: &str, value| csv(table, "id", value).unwrap_err();
     assert!(refused("", None).contains("empty"));
     assert!(refused("a,b\n", None).contains("no column is named id; the columns are: a, b"));
@@ -112,7 +112,7 @@ fn a_row_that_is_not_text_is_stored_by_column_only() {
 }
 
 #[test]
-fn a_table_that_ends_inside_a_quote_was_cut_short() {
+fn csv_that_ends_inside_a_quote_is_reported_as_truncated() {
     let last = |text: &str| csv(text, "id", Some("name")).unwrap().pop().unwrap();
     let cut = last("id,name\n1,a\n2,\"b");
     assert!(cut.starts_with("3!! the file ends inside a quote"), "{cut}");
@@ -124,7 +124,7 @@ fn a_table_that_ends_inside_a_quote_was_cut_short() {
     ] {
         assert!(last(whole).ends_with(" p:1=a"), "{whole}");
     }
-    // A quote within a field that has none around it is a part of it.
+    // A quote inside an unquoted field is part of the value.
     assert_eq!(last("id,name\n1,5\" pipe"), "2 p:1=5\" pipe");
     assert_eq!(last("id,name\n1,\"\"\"a\"\"\""), "2 p:1=\"a\"");
 }
@@ -181,7 +181,7 @@ fn numbers_in_a_line_keep_all_their_digits() {
 }
 
 #[test]
-fn broken_lines_of_json_are_told_and_the_rest_is_read() {
+fn invalid_json_lines_are_reported_and_the_rest_is_read() {
     let lines = "{\"id\": \"a\"\n[1]\n{\"v\": 1}\n{\"id\": \"\"}\n{\"id\": null}\n{\"id\": \"b\"}";
     let read = jsonl(lines, None);
     for (at, expected) in [
@@ -279,7 +279,7 @@ fn exported_csv(text: &[u8]) -> Result<Vec<String>, String> {
 }
 
 #[test]
-fn a_table_that_export_wrote_needs_no_names() {
+fn exported_csv_is_imported_without_column_options() {
     let table = b"key,value,key_base64,value_base64,expires_at_ms\n\
         k,\"a, b\",,,\n,,a2V5,,7\nk,,,dg==,\n,v,,,\nk,v,a2V5,,\nk,,,?,\nk,v,,,soon\nk,v\n";
     assert_eq!(
@@ -300,7 +300,7 @@ fn a_table_that_export_wrote_needs_no_names() {
 }
 
 #[test]
-fn a_table_that_export_did_not_write_is_refused_with_what_to_do() {
+fn other_csv_without_column_options_is_rejected_with_advice() {
     let check = |table: &str, expected: &str| {
         let why = exported_csv(table.as_bytes()).unwrap_err();
         assert!(why.contains(expected), "{why}");
@@ -313,7 +313,7 @@ fn a_table_that_export_did_not_write_is_refused_with_what_to_do() {
 }
 
 #[test]
-fn lines_that_export_wrote_need_no_names() {
+fn exported_json_lines_are_imported_without_field_options() {
     let lines = "{\"key\":\"k\",\"value\":\"v\",\"expires_at_ms\":7}\n\n\
         {\"key_base64\":\"a2V5\",\"value_base64\":\"dg==\"}\n{\"id\":1}\n";
     let rows = Rows::jsonl(io::Cursor::new(lines), exported("")).unwrap();
@@ -324,7 +324,7 @@ fn lines_that_export_wrote_need_no_names() {
 }
 
 #[test]
-fn rows_that_were_done_are_left_out() {
+fn resume_skips_rows_that_were_already_processed() {
     let lines = "{\"id\": \"a\"}\nbroken\n{\"id\": \"c\"}\n{\"id\": \"d\"}\n";
     let left = |count| {
         let mut rows = Rows::jsonl(io::Cursor::new(lines), shape("id", None)).unwrap();

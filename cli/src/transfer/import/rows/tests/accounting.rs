@@ -1,4 +1,4 @@
-//! Property: each row of a damaged file is read under its own key, or its line is reported.
+//! Property: each row of a malformed file is read under its own key, or its line is reported.
 
 use super::shape;
 use crate::transfer::import::rows::{Position, Rows};
@@ -18,7 +18,7 @@ fn every_row_of_a_table_is_read_or_reported() {
         for number in 0..random.random_range(1..=ROWS_MAX) {
             let mut fields = vec![format!("k{number}")];
             for _ in 1..columns {
-                fields.push(pick(random, &SOUND_FIELDS).to_owned());
+                fields.push(pick(random, &VALID_FIELDS).to_owned());
             }
             if file.damages(random) {
                 fields[random.random_range(1..columns)] = pick(random, &STRAY_FIELDS).to_owned();
@@ -137,7 +137,7 @@ impl File {
 
 /// With one digit, no key is a prefix of another.
 const ROWS_MAX: usize = 10;
-const SOUND_FIELDS: [&str; 8] = [
+const VALID_FIELDS: [&str; 8] = [
     "x",
     "",
     "3\"",
