@@ -1,4 +1,4 @@
-//! A simulated client: a core, its running operations, and the calls it has out.
+//! A simulated client: a core, its running operations, and its outstanding requests.
 
 use super::Fault;
 use super::batch::{BatchedGet, BatchedWrite};
@@ -30,24 +30,24 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Longest time that messages wait to go together.
+/// Longest time that messages wait to be batched.
 const GATHER_US_MAX: Micros = 300;
-/// Messages that go together at most.
+/// Maximum number of messages in a batch.
 pub(crate) const TOGETHER_MAX: usize = 6;
 
-/// See the module.
+/// The state of one simulated client.
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) core: Core,
-    /// Counts its lives; what belonged to an earlier one is ignored.
+    /// Counts its restarts. Events from before a restart are ignored.
     pub(crate) life: u32,
     mono_offset_ms: u64,
     pub(crate) skew_ms: i64,
     pub(crate) operations: BTreeMap<u64, Box<Running>>,
-    /// Operations that were called since those that are over were last taken away.
+    /// Operations that have run since finished operations were last removed.
     called: Vec<u64>,
-    /// When operations want to be woken, each with its number. There may be many operations, and
-    /// they are large: to look at all of them after each event would take long.
+    /// The timers of operations, each with the operation's number. Operations are many and large,
+    /// so scanning all of them after each event would be slow.
     wakes: BTreeSet<(u64, u64)>,
     pub(crate) outbox: BTreeMap<(NodeId, u64), Vec<(u64, Outgoing)>>,
     pub(crate) sending: bool,
@@ -63,41 +63,41 @@ pub(crate) struct Call {
     pub(crate) server: usize,
     pub(crate) sent_us: Micros,
     pub(crate) messages: Vec<(u64, NodeId, Attempt)>,
-    /// It asks, and changes nothing.
+    /// Whether the request is read-only.
     pub(crate) is_read: bool,
     /// The client still waits for its answer.
     pub(crate) open: bool,
 }
 
-/// An operation under way.
+/// An operation in progress.
 #[derive(Debug)]
 pub(crate) struct Running {
     pub(crate) machine: Machine,
-    /// What the application asked for.
+    /// The application's call.
     pub(crate) errand: Errand,
     pub(crate) deadline_us: Micros,
     pub(crate) completed: bool,
     pub(crate) cancelled: bool,
-    /// Whom it sent a message of its first phase, since it last started.
+    /// The nodes that got a first-phase message since the operation last started.
     pub(crate) asked: BTreeSet<NodeId>,
-    /// What it sent since it last started.
+    /// The messages sent since the operation last started.
     pub(crate) sent: BTreeMap<Attempt, Sent>,
-    /// Who answered something that counts to that.
+    /// The nodes whose answers count towards the quorum.
     pub(crate) answered: BTreeSet<NodeId>,
-    /// What its session had seen when it began.
+    /// The session's state when the operation began.
     pub(crate) floor: Floor,
-    /// The level that it is made at.
+    /// The operation's consistency level.
     pub(crate) level: Option<Level>,
-    /// Of a scan: the keys it may show, each with its number in the oracle.
+    /// For a scan: the keys that it may return, each with its number in the oracle.
     pub(crate) scanned: Vec<(u64, usize)>,
-    /// It asks more owners than its level needs, for what its session has seen.
+    /// Whether the session made it ask more replicas than its level requires.
     pub(crate) widened: bool,
     /// A replica has refused it because it is recovering.
     pub(crate) met_recovery: bool,
     /// The writes and hints that it has sent, and the replies that report a higher version.
     pub(crate) writes: usize,
     pub(crate) superseded: usize,
-    /// When the machine wants to be woken, as it said when it was last called.
+    /// The timer that the machine requested when it was last called.
     pub(crate) wake_ms: Option<u64>,
 }
 
@@ -119,7 +119,7 @@ pub(crate) enum Machine {
     Strong(StrongOperation),
 }
 
-/// An effect of either kind.
+/// An effect of any kind of coordinator.
 #[derive(Debug)]
 pub(crate) enum Step {
     Send(Outgoing),
@@ -136,7 +136,7 @@ pub(crate) enum Step {
     Strong(Result<StrongDone, Error>),
 }
 
-/// What made a coordinator do something.
+/// The event that triggered a coordinator's step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
     Start,
@@ -152,11 +152,11 @@ fn steps<T>(mut effects: Effects<T>, done: fn(Result<T, Error>) -> Step) -> Vec<
         Effect::NeedView(epoch) => Step::NeedView(epoch),
         Effect::Complete(result) => done(result),
     };
-    // Taken out where they lie: they have room for four, which would be moved with them.
+    // Drained in place: `into_iter` would move the inline storage for four effects.
     effects.drain(..).map(step).collect()
 }
 
-/// Calls one coordinator of either kind.
+/// Calls a coordinator of any kind.
 macro_rules! with {
     ($machine:expr, $it:ident => $call:expr) => {
         match $machine {
@@ -226,7 +226,7 @@ impl Machine {
         }
     }
 
-    /// Gives the questions under way. They are answered all the same, only to nobody.
+    /// Returns the outstanding requests. Nodes still answer them, but the answers are ignored.
     pub(crate) fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
         match self {
             Self::Get(it) | Self::Exists(it) => it.cancel(),
@@ -279,7 +279,7 @@ impl Running {
                     | Machine::DeleteSiblings(_)
                     | Machine::DeleteUnder(_)
             ),
-            // What a touch reads first is not what it is for.
+            // The read phase of a touch does not count towards its write quorum.
             Ok(
                 Answer::Found(_) | Answer::FoundHead(_) | Answer::Siblings(_) | Answer::Absent(_),
             ) => !matches!(
@@ -296,7 +296,7 @@ impl Running {
 }
 
 impl Client {
-    /// `in_a_row`: how many operations that follow one another ask the same of equal owners.
+    /// `in_a_row`: how many consecutive operations choose the same one among equal replicas.
     pub(crate) fn new(
         (incarnation, in_a_row): (Incarnation, u64),
         view: Arc<View>,
@@ -352,7 +352,7 @@ impl Client {
         self.skew_ms = skew_ms;
     }
 
-    /// The application gives an operation up.
+    /// Cancels an operation on behalf of the application.
     pub(crate) fn cancel(&mut self, op: u64) {
         if let Some(running) = self.operations.get_mut(&op) {
             running.cancelled = true;
@@ -361,7 +361,7 @@ impl Client {
         }
     }
 
-    /// Notes that an operation was called, and when it wants to be woken now.
+    /// Records that an operation has run, and updates its timer.
     fn look(&mut self, op: u64) -> Option<&mut Running> {
         let running = self.operations.get_mut(&op)?;
         let wake_ms = running.machine.next_wake_ms();
@@ -389,14 +389,14 @@ impl World {
         }
     }
 
-    /// When a client's monotonic clock shows this.
+    /// The virtual time at which a client's monotonic clock reads `mono_ms`.
     pub(crate) fn at_mono(&self, client: usize, mono_ms: u64) -> Micros {
         mono_ms
             .saturating_sub(self.clients[client].mono_offset_ms)
             .saturating_mul(1_000)
     }
 
-    /// Begins an operation that has been made.
+    /// Starts a prepared operation.
     pub(crate) fn start(&mut self, client: usize, op: u64, running: Running) {
         let (now, life) = (self.client_now(client), self.clients[client].life);
         self.operations_begun += u32::from(!self.quiet);
@@ -471,7 +471,7 @@ impl World {
                 .next_wake_ms()
                 .is_some_and(|at| at <= now.mono_ms)
             {
-                let why = format!("operation {op} wants to wake at once, again and again");
+                let why = format!("operation {op} busy-loops: its next timer is already due");
                 self.oracle.fail("deadline", why);
             }
             self.carry_out(client, op, Cause::Timer, steps);
@@ -479,7 +479,7 @@ impl World {
         self.settle(client);
     }
 
-    /// A view has come in: every operation is told.
+    /// Passes a new view to every operation of a client.
     pub(crate) fn tell_view(&mut self, client: usize, view: &Arc<View>) {
         let now = self.client_now(client);
         let all: Vec<_> = self.clients[client].operations.keys().copied().collect();
@@ -496,7 +496,7 @@ impl World {
         self.settle(client);
     }
 
-    /// Does what a coordinator says.
+    /// Carries out a coordinator's effects.
     fn carry_out(&mut self, client: usize, op: u64, cause: Cause, steps: Vec<Step>) {
         let at = &mut self.clients[client];
         let widened = std::mem::take(&mut at.core.counts.widened) > 0;
@@ -511,7 +511,7 @@ impl World {
         }
         let restarted = cause == Cause::View && steps.iter().any(|s| matches!(s, Step::Send(_)));
         if let Some(running) = running.filter(|_| restarted) {
-            // Of those that go together, others may start again than the one that is judged.
+            // In a batch, the restarted key may not be the one that the oracle checks.
             if !matches!(
                 running.machine,
                 Machine::BatchedGet(_) | Machine::BatchedWrite(_)
@@ -616,7 +616,7 @@ impl World {
         }
     }
 
-    /// Takes away what is over, and sets the timer for the rest.
+    /// Removes finished operations, and sets the timer for the rest.
     pub(crate) fn settle(&mut self, client: usize) {
         let at = &mut self.clients[client];
         for op in at.called.drain(..) {
@@ -664,7 +664,7 @@ fn restart_name(machine: &Machine) -> &'static str {
     }
 }
 
-/// What a message is sent for, where that must happen.
+/// The coverage name for a message's purpose, if that purpose must be covered.
 fn path_of(running: &mut Running, send: &Outgoing, cause: Cause) -> Option<&'static str> {
     let completed = running.completed;
     let exists = matches!(running.machine, Machine::Exists(_));

@@ -1,5 +1,5 @@
-//! How often each thing happened. What never happens is not tested, so a run over many seeds fails
-//! when one of [`REQUIRED`] never did.
+//! Counts of coverage events. An event that never happens is untested, so a run over many seeds
+//! fails if any event in [`REQUIRED`] is missing.
 
 use super::scenario::{OPERATIONS_MIN, SERVERS};
 use annulet_protocol::message::RefusalKind;
@@ -15,14 +15,14 @@ pub struct Coverage {
     counts: HashMap<(&'static str, &'static str), u64>,
 }
 
-/// How many runs of six are of each kind, at least.
+/// The minimum share of each kind of run, in sixths.
 const RUNS: &[(&str, u64)] = &[
     ("ring_changed", 3),
     ("many_servers", 5),
     ("many_operations", 6),
 ];
 
-/// What must happen in runs with batches.
+/// Required events in runs with batches.
 const REQUIRED_OF_BATCHES: &[(&str, &[&str])] = &[
     (
         "answer",
@@ -51,7 +51,7 @@ const REQUIRED_OF_BATCHES: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// What must happen in a run over all seeds.
+/// Required events in a run over all seeds.
 const REQUIRED: &[(&str, &[&str])] = &[
     (
         "operation",
@@ -354,12 +354,12 @@ const REQUIRED: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Runs in which each thing in [`LEAST`] happens as often as that says.
+/// The number of runs that the counts in [`LEAST`] refer to.
 const RUNS_OF_LEAST: u64 = 10_000;
 /// The fewest runs in which [`LEAST`] is checked, in proportion.
 const RUNS_CHECKED_MIN: u64 = 3_000;
 
-/// What must happen again and again: once may be the one case in which nothing goes wrong.
+/// Events that must happen repeatedly, because a single occurrence may miss a bug.
 const LEAST: &[(&str, &[(&str, u64)])] = &[
     ("run", &[("many_servers", 9_300)]),
     (
@@ -409,7 +409,7 @@ const LEAST: &[(&str, &[(&str, u64)])] = &[
     ),
 ];
 
-/// What must happen in a run over all seeds in which members come and go.
+/// Required events in runs with membership changes.
 const REQUIRED_OF_MEMBERS: &[(&str, &[&str])] = &[
     (
         "members",
@@ -449,7 +449,7 @@ const REQUIRED_OF_MEMBERS: &[(&str, &[&str])] = &[
     ("view", &["far_behind", "client_far_behind"]),
 ];
 
-/// What must happen in runs with anti-entropy.
+/// Required events in runs with anti-entropy.
 const REQUIRED_OF_REPAIR: &[(&str, &[&str])] = &[
     (
         "purge",
@@ -491,7 +491,7 @@ const REQUIRED_OF_REPAIR: &[(&str, &[&str])] = &[
 ];
 
 impl Coverage {
-    /// Counts something once.
+    /// Counts one occurrence of an event.
     pub(crate) fn hit(&mut self, group: &'static str, name: &'static str) {
         *self.counts.entry((group, name)).or_default() += 1;
     }
@@ -503,7 +503,7 @@ impl Coverage {
         }
     }
 
-    /// Counts a run that is over, and what kind of run it was.
+    /// Counts a finished run and its kind.
     pub(crate) fn note_run(&mut self, servers: usize, operations: u32) {
         self.hit("run", "any");
         if self.count("view", "joint") + self.count("members", "opened") > 0 {
@@ -517,7 +517,7 @@ impl Coverage {
         }
     }
 
-    /// What must happen and never did, or in too few runs.
+    /// Required events that never happened, or happened in too few runs.
     pub fn missing(&self) -> Vec<String> {
         let refusals = RefusalKind::ALL
             .iter()
@@ -540,7 +540,7 @@ impl Coverage {
         missing
     }
 
-    /// What happened too seldom. In fewer runs that is left to chance.
+    /// Events that were too rare. Small samples are not checked.
     fn too_rare(&self, runs: u64) -> Vec<String> {
         if runs < RUNS_CHECKED_MIN {
             return Vec::new();
@@ -567,22 +567,22 @@ impl Coverage {
         self.counts.get(&(group, name)).copied().unwrap_or(0)
     }
 
-    /// The same where members come and go.
+    /// The missing events of runs with membership changes.
     pub fn missing_of_members(&self) -> Vec<String> {
         self.missing_of(pairs(REQUIRED_OF_MEMBERS))
     }
 
-    /// The same where gets go together.
+    /// The missing events of runs with batches.
     pub fn missing_of_batches(&self) -> Vec<String> {
         self.missing_of(pairs(REQUIRED_OF_BATCHES))
     }
 
-    /// The same with anti-entropy.
+    /// The missing events of runs with anti-entropy.
     pub fn missing_of_repair(&self) -> Vec<String> {
         self.missing_of(pairs(REQUIRED_OF_REPAIR))
     }
 
-    /// The same with size limits.
+    /// The missing events of runs with size limits.
     pub fn missing_of_size_limits(&self) -> Vec<String> {
         const EVICTIONS: &[&str] = &[
             "evicted_during_a_move",
@@ -597,7 +597,7 @@ impl Coverage {
         ]))
     }
 
-    /// The same with several regions.
+    /// The missing events of runs with several regions.
     pub fn missing_of_regions(&self) -> Vec<String> {
         const REGIONS: &[&str] = &[
             "cut",

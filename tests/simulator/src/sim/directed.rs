@@ -92,7 +92,7 @@ impl Stage {
 
     fn wait_until(&mut self, holds: impl Fn(&Self) -> bool) -> Step {
         self.run_until(WAIT_MS, &holds)?;
-        assert!(holds(self), "the script waits in vain");
+        assert!(holds(self), "the script's wait timed out");
         Ok(())
     }
 
@@ -162,7 +162,7 @@ impl Stage {
         self.mint(0, false, None)
     }
 
-    /// The expiry that a touch sets now, to keep a value for ever.
+    /// The expiry that a touch sets now, to keep a value permanently.
     fn renewal(&mut self, write: &Write) -> Expiry {
         let (version, stamp) = (write.record.head.version, Stamp::at(self.world.true_ms()));
         let expiry = Expiry::seal(GROUP, &write.key, &version, 0, stamp);
@@ -196,7 +196,7 @@ impl Stage {
     fn call(&mut self, level: Level, action: Action) {
         let bucket = self.world.operator.view.bucket(GROUP).cloned();
         let errand = Errand {
-            bucket: bucket.expect("it is never deleted"),
+            bucket: bucket.expect("the bucket is never deleted"),
             key: 0,
             level: Some(level),
             timeout_ms: TIMEOUT_MS,

@@ -1,4 +1,4 @@
-//! When a simulated server's answers may be given: after the sync that they rest on.
+//! Syncs on a simulated node, and the answers that wait for them.
 
 use super::server::Parked;
 use super::world::{Event, World};
@@ -54,13 +54,13 @@ impl World {
             return;
         }
         self.release(server);
-        // A server that crashed on answering has a life to come.
+        // If the node crashed while answering, its life has changed.
         if again && self.servers[server].life == life {
             self.begin_sync(server);
         }
     }
 
-    /// Gives the answers whose time has come.
+    /// Sends the parked answers whose sync has completed.
     pub(crate) fn release(&mut self, server: usize) {
         let at = &mut self.servers[server];
         let parked = std::mem::take(&mut at.parked);
@@ -85,7 +85,7 @@ impl World {
         }
     }
 
-    /// Counts whether the answers to a request have to wait.
+    /// Records coverage of whether the answers to a request wait for a sync.
     pub(crate) fn note_waiting(&mut self, server: usize, parked: &Parked) {
         let at = &self.servers[server];
         let wrote = parked.results.iter().any(has_written);
@@ -99,11 +99,11 @@ impl World {
     }
 }
 
-/// Whether an answer says that something was stored.
+/// Whether an answer reports that something was stored.
 fn has_written(answer: &Answer) -> bool {
     match answer {
         Answer::Written(_) | Answer::Minted(_) | Answer::Accepted(_) => true,
-        // To a prepare; a look is answered without the log.
+        // Only a promise to a prepare counts. A register read is answered without the log.
         Answer::Promise(promise) => {
             let accepted = promise.accepted.as_ref();
             accepted.is_none_or(|accepted| accepted.log.is_some())

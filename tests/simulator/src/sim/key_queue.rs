@@ -1,4 +1,4 @@
-//! A simulated server's queues for hot keys.
+//! A simulated node's queues for hot keys.
 
 use super::server::Return;
 use super::world::{Event, World};

@@ -77,7 +77,7 @@ impl World {
         self.log(|| format!("s{server} loses its last synced write"));
         self.operator.torn = Some(server);
         self.oracle.lost_unsynced(self.crashes_alone(server));
-        // Whatever fewer than a majority held may be gone.
+        // Data that less than a majority held may be gone.
         self.oracle.moved();
         self.carried.forgive(Some(server));
         self.decided.forget_votes(server);

@@ -2,7 +2,7 @@
 //! replaced.
 //!
 //! In most runs the operator stands in for the metadata voters, and decides both the requested
-//! changes and the automatic steps that follow. In the other runs the voters decide (`keepers`).
+//! changes and the automatic steps that follow. In the other runs the voters decide (`voters`).
 
 use super::incarnation::DiskCopy;
 use super::levels::REGIONS_MAX;

@@ -1,5 +1,5 @@
-//! What becomes of a message between a client and a server, or between servers while no client
-//! waits.
+//! Delivery, loss, duplication and delay of messages between clients and nodes, and of background
+//! messages between nodes.
 
 use super::scenario::{Micros, Rates};
 use rand::Rng;
@@ -9,34 +9,34 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A link between regions drops the messages that would wait longer than this.
 const QUEUE_US_MAX: Micros = 1_500_000;
 
-/// A direction between two of them, by their numbers.
+/// One direction of a connection, by the numbers of its endpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Link {
     Request(usize, usize),
     Reply(usize, usize),
-    /// From one server to another, requests and replies alike.
+    /// From one node to another, for both requests and replies.
     Peer(usize, usize),
 }
 
-/// See the module.
+/// The simulated network's fault rates and the state of its links.
 #[derive(Debug)]
 pub(crate) struct Network {
     rng: ChaCha8Rng,
     rates: Rates,
-    /// Links that are cut, with the number of the partition that did it.
+    /// Links that are cut, with the number of the network partition that cut them.
     cut: BTreeSet<(Link, u64)>,
-    /// When the link from one region to another has sent what it was given.
+    /// When the link from one region to another will have sent its queued messages.
     idle_at_us: BTreeMap<(usize, usize), Micros>,
 }
 
-/// The rate of the links between regions, for the messages between servers.
+/// The bandwidth of the links between regions, for messages between nodes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ThinLinks {
     pub(crate) regions: usize,
     pub(crate) bytes_per_ms: u64,
 }
 
-/// When each copy of a message arrives, from now; none: it is lost.
+/// The delay of each copy of a message. A lost message has no copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Fate {
     pub(crate) copies: Vec<Micros>,
@@ -77,7 +77,7 @@ impl Network {
         (copies.iter().map(|us| us + added_us).collect(), added_us)
     }
 
-    /// What becomes of one message.
+    /// Draws the delivery of one message.
     pub(crate) fn fate(&mut self, link: Link) -> Fate {
         if self.rates.spares_peers && matches!(link, Link::Peer(..)) && !self.is_cut(link) {
             let copies = vec![self.rng.random_range(50..=500)];
@@ -118,7 +118,7 @@ impl Network {
         self.cut.retain(|(_, by)| *by != partition);
     }
 
-    /// From now on nothing is lost, doubled or late.
+    /// Heals all links. From now on no message is lost, duplicated or late.
     pub(crate) fn calm(&mut self) {
         self.cut.clear();
         self.rates.thin_links = None;

@@ -1,4 +1,4 @@
-//! Requests that no honest client sends, and the answers that they must get.
+//! Invalid requests that no correct client sends, and the refusals that they must get.
 
 use super::server::{Return, State};
 use super::world::{Event, GROUP, NARROW, SIBLINGS, STRONG, VALUE_BYTES_MAX, World};
@@ -19,13 +19,13 @@ use rand::Rng;
 
 const GAP_US: u64 = 20_000;
 
-/// A request that was sent, and what must come back.
+/// A request that was sent, and its expected answer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Probe {
     expected: Expected,
-    /// The server's epoch when it was sent.
+    /// The node's epoch when the request was sent.
     epoch: u64,
-    /// Whether the server had still to empty what it had gained.
+    /// Whether the node still had to clear ranges that it had gained.
     unready: bool,
 }
 
@@ -95,7 +95,7 @@ impl World {
                 let foreign = key_owned(&view, self.servers[server].replica.node, NARROW, false)?;
                 (read(NARROW, &foreign), RefusalKind::NotOwner)
             }
-            // No bucket has the number any more, or has it yet.
+            // Bucket numbers that are no longer in use, or not in use yet.
             7 => (read(0, b"k"), RefusalKind::UnknownBucket),
             12 => (read(999, b"k"), RefusalKind::Behind),
             8 => {
@@ -159,7 +159,7 @@ impl World {
         (codec::encode(&request).into(), Expected::Failure(kind))
     }
 
-    /// A sound first-hand write of this stamp.
+    /// A valid client write with this timestamp.
     fn forge(&self, stamp_ms: u64, bucket: u32, key: &[u8], bytes: usize) -> Operation {
         let op = OpId {
             client: Incarnation([9; 16]),
@@ -181,7 +181,7 @@ impl World {
         })
     }
 
-    /// What a proposer asks to accept that uses a ballot for one thing and another.
+    /// An accept request from a proposer that uses one ballot for two different operations.
     fn forge_round(&self, now_ms: u64, key: &[u8], which: u64) -> Operation {
         let client = Incarnation([9; 16]);
         let number = self.probes.len() as u64;
@@ -228,15 +228,15 @@ impl World {
         } = self.probes[probe];
         let got = match bytes {
             Ok(bytes) => {
-                let reply = codec::decode_reply(&bytes).expect("a server's reply is well-formed");
+                let reply = codec::decode_reply(&bytes).expect("a node's reply is well-formed");
                 if reply.epoch != epoch {
-                    // Another view came between the request and its answer.
+                    // The view changed between the request and its answer.
                     return;
                 }
                 match reply.results.into_iter().next_back() {
                     Some(Answer::Refused(refusal)) => Expected::Refusal(refusal.kind),
-                    // The server answers as a newer version would; or its clock was set back, and
-                    // it has promised more.
+                    // The node answers as a newer version would, or its clock was set back
+                    // and it has already promised a higher ballot.
                     Some(Answer::Unknown | Answer::Outbid(_)) => return,
                     other => {
                         let why = format!("s{server} answered {other:?} instead of {expected:?}");
@@ -253,7 +253,7 @@ impl World {
         if let Expected::Refusal(kind) = got {
             self.coverage.hit("refusal", kind.as_str());
         }
-        // A probe that leaves something behind may find that damaged later.
+        // A record that a probe has stored may be found corrupt later.
         let damaged = got == Expected::Refusal(RefusalKind::Damaged);
         if damaged && expected == Expected::Refusal(RefusalKind::Contradiction) {
             return;
@@ -276,7 +276,7 @@ impl World {
     }
 }
 
-/// A key of a bucket that a node owns, or does not own, if there is one.
+/// A key of a bucket for which a node is a replica, or is not, as `own` selects.
 fn key_owned(
     view: &annulet_protocol::view::View,
     node: annulet_protocol::ids::NodeId,

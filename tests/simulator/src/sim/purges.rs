@@ -21,9 +21,9 @@ use annulet_replica::storage::{Change, Family};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
-/// The time between two checks whether the replicas have settled, and the most checks.
-const LOOK_US: Micros = 500_000;
-const LOOKS_MAX: u32 = 30;
+/// Interval between the checks whether the replicas have settled, and their maximum number.
+const RECHECK_US: Micros = 500_000;
+const RECHECKS_MAX: u32 = 30;
 
 /// The end of a run with anti-entropy.
 #[derive(Debug, Default)]
@@ -258,7 +258,7 @@ impl World {
         if self.scenario.repair.is_none() {
             return true;
         }
-        // A replica that is gone or damaged holds up purging and recoveries.
+        // A lost or corrupt replica blocks purging and recoveries.
         let is_impaired = self.is_impaired();
         let divergence = self.divergence();
         self.settling.has_converged |= divergence.is_none();
@@ -268,10 +268,10 @@ impl World {
             return true;
         };
         self.settling.looks += 1;
-        if self.settling.looks > LOOKS_MAX {
+        if self.settling.looks > RECHECKS_MAX {
             self.oracle.fail(oracle, why);
         }
-        self.schedule(LOOK_US, Event::ReadEverything);
+        self.schedule(RECHECK_US, Event::ReadEverything);
         false
     }
 

@@ -56,7 +56,7 @@ pub(crate) fn set_homes(view: &mut View, rng: &mut ChaCha8Rng) {
 }
 
 impl World {
-    /// Cuts the nodes and clients of a server's region off from all others, or from the next one.
+    /// Cuts the nodes and clients of a node's region off from all others, or from the next one.
     pub(crate) fn cut_region(&mut self, server: usize, trouble: Trouble) {
         let (regions, number) = (self.scenario.regions, self.next_number());
         let is_inside = |index: usize| index % regions == server % regions;
@@ -81,11 +81,11 @@ impl World {
         self.schedule(duration_us, Event::TroubleEnds { trouble, number });
     }
 
-    /// Loads the forwarding hints that a server had before it started.
+    /// Loads the forwarding hints that a node had before it started.
     pub(crate) fn begin_forwarding(&mut self, server: usize) {
         let at = &mut self.servers[server];
         let hints = queue::backlog(&at.store, at.replica.incarnation);
-        let hints = hints.expect("notes are never damaged here");
+        let hints = hints.expect("metadata is never corrupt here");
         at.upkeep.forwarder.handle_backlog(&hints);
     }
 
@@ -135,7 +135,7 @@ impl World {
         forwarder.finish(outcome, self.now_us / 1_000);
     }
 
-    /// No entry of a server mentions a key of a bucket whose home is elsewhere.
+    /// Checks that no node stores a key of a bucket whose home regions are elsewhere.
     pub(crate) fn check_residency(&mut self, server: usize) {
         if !self.options.regions {
             return;
@@ -176,7 +176,7 @@ impl World {
         }
         let left = |at: &Server| -> Vec<Queued> {
             // No incarnation is that of this run, so all hints count as backlog.
-            queue::backlog(&at.store, Default::default()).expect("notes are never damaged here")
+            queue::backlog(&at.store, Default::default()).expect("metadata is never corrupt here")
         };
         let mut left = self.servers.iter().map(left).enumerate();
         if let Some((server, hints)) = left.find(|(_, hints)| !hints.is_empty()) {

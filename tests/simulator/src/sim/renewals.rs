@@ -17,7 +17,7 @@ use annulet_protocol::siblings::{Siblings, Write};
 use rand::Rng;
 use std::collections::BTreeSet;
 
-/// A touch that is under way.
+/// A touch in progress.
 #[derive(Debug)]
 pub(crate) struct Renewing {
     renewal: Renewal,
@@ -76,7 +76,7 @@ impl World {
         start: OpContext,
         op: u64,
     ) -> Result<Machine, Error> {
-        let renewing = self.renewals.get_mut(&touch).expect("it has begun");
+        let renewing = self.renewals.get_mut(&touch).expect("the touch has begun");
         let (causal, seen) = (&mut self.oracle.causal, renewing.seen.clone());
         if renewing.renewal.puts.is_empty() {
             causal.writes(op, seen);

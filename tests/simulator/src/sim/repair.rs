@@ -50,7 +50,7 @@ pub(crate) enum RepairStep {
 impl Server {
     /// Loads the marks and fingerprints at a start. A `loss` begins a recovery.
     pub(crate) fn open_ranges(&mut self, loss: Option<Loss>) {
-        self.marks = RangeMarks::load(&self.store).expect("notes are never damaged here");
+        self.marks = RangeMarks::load(&self.store).expect("metadata is never corrupt here");
         let mut batch;
         (self.fingerprints, batch) = Fingerprints::load(&self.store);
         batch.extend(loss.map(|loss| self.marks.begin_recovery(loss)));
@@ -89,7 +89,7 @@ impl World {
             wrong.retain(|range| range.bucket != bucket);
         }
         if !wrong.is_empty() {
-            let why = format!("server {server} loads stale fingerprints of {wrong:?}");
+            let why = format!("node {server} loads stale fingerprints of {wrong:?}");
             self.oracle.fail("fingerprints", why);
         }
     }

@@ -1,4 +1,4 @@
-//! What a seed draws in addition, for a run with anti-entropy, crash recovery and purging.
+//! The additional parameters of a run with anti-entropy, crash recovery and purging.
 
 use super::operator::Trouble;
 use super::scenario::{Micros, Rates, Scenario};

@@ -1,4 +1,4 @@
-//! What the application is told, and whether that may be.
+//! Checks of the results that operations return to the application.
 
 use super::client::Machine;
 use super::levels::PerRegion;
@@ -90,7 +90,7 @@ impl World {
                     }
                     None => self
                         .oracle
-                        .fail("not-applied", format!("write {op} says nothing")),
+                        .fail("not-applied", format!("write {op} reports no outcome")),
                 }
             }
         }
@@ -136,7 +136,7 @@ impl World {
                     }
                     Some(Outcome::Unknown) => self.coverage.hit("outcome", "touch_unknown"),
                     None => {
-                        let why = format!("touch {op} says nothing");
+                        let why = format!("touch {op} reports no outcome");
                         self.oracle.fail("not-applied", why);
                     }
                 }
@@ -145,7 +145,7 @@ impl World {
         }
     }
 
-    /// Notes that an operation completed, and says whether it is an exists, and what was asked.
+    /// Marks an operation as completed. Returns whether it is an `exists`, and the call.
     pub(crate) fn note_end(&mut self, client: usize, op: u64) -> Option<(bool, Errand)> {
         let running = self.clients[client].operations.get_mut(&op)?;
         running.completed = true;
@@ -153,7 +153,7 @@ impl World {
             let late_us = self.now_us - running.deadline_us;
             self.oracle.fail(
                 "deadline",
-                format!("operation {op} ended {late_us} us late"),
+                format!("operation {op} finished {late_us} us late"),
             );
         }
         let exists = matches!(
@@ -166,7 +166,7 @@ impl World {
         Some((exists, errand))
     }
 
-    /// The epoch that set the lists of a key by which a client goes.
+    /// The epoch that set a key's preference lists in a client's view.
     pub(crate) fn lists_epoch(&self, client: usize, (bucket, key): KeyId) -> u64 {
         let view = self.clients[client].core.view();
         let hash = view.hash(bucket, &key_bytes(key));
@@ -174,7 +174,7 @@ impl World {
         view.table.lists_epoch(partition)
     }
 
-    /// How many owners of each region have answered an operation since it last started.
+    /// How many replicas in each region have answered an operation since it last started.
     pub(crate) fn answered(&self, client: usize, op: u64) -> PerRegion {
         let mut counts = PerRegion::default();
         let running = self.clients[client].operations.get(&op);
@@ -188,7 +188,7 @@ impl World {
         if must_succeed {
             self.oracle.fail(
                 "liveness",
-                format!("operation {op} failed in quiet: {error}"),
+                format!("operation {op} failed in the quiet phase: {error}"),
             );
         }
         if error.message().contains("was deleted") {
@@ -204,14 +204,14 @@ impl World {
         self.coverage.hit("outcome", name);
     }
 
-    /// The time of an operation is over: has it ended?
+    /// Checks that an operation has finished by its deadline.
     pub(crate) fn deadline_over(&mut self, client: usize, life: u32, op: u64) {
         let at = &self.clients[client];
         let running = at.operations.get(&op).filter(|_| at.life == life);
         if running.is_some_and(|r| !r.completed && !r.cancelled) {
             self.oracle.fail(
                 "deadline",
-                format!("operation {op} has not ended by its deadline"),
+                format!("operation {op} has not finished by its deadline"),
             );
         }
     }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 /// Time until no proposer still waits for replies from before the crash.
 const PROPOSERS_DONE_US: Micros = PATIENCE_US + PATIENCE_US / 4;
-/// Time after which a round is given up for a new one.
+/// Time after which a round is abandoned for a new one.
 const ROUND_US: Micros = 200_000;
 
 /// One round of questions.
@@ -100,7 +100,7 @@ impl World {
         };
         let reports: Vec<_> = whole.map(report).collect();
         let step = part.chain.handle_reports(&at.store, probe.of, &reports);
-        let step = step.expect("notes are never damaged here");
+        let step = step.expect("metadata is never corrupt here");
         let then = match part.chain.is_recovering() {
             true => Then::Nothing,
             false => {

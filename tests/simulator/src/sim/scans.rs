@@ -1,8 +1,8 @@
-//! Scans: what they leave out must have had no value at some time while they ran.
+//! Scans: a key that a scan omits must have had no value at some time during the scan.
 //!
-//! Some are made in a session, as the client's shell does it: what it gives out of a page is no
-//! less than the session has seen, which remembers it. That a key of another mode than `lww` has no
-//! value only makes a session ask more owners later, which is not looked at here.
+//! Some scans run in a session, as in the real client: the entries returned from a page are at
+//! least as new as the session's state, and update it. Outside `lww` buckets, an absent key only
+//! makes the session ask more replicas later, which is not checked here.
 
 use super::causal::Shown;
 use super::client::{Machine, Running};
@@ -26,8 +26,8 @@ use rand::Rng;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The cursor with which a partition begins.
-fn beginning(view: &View, partition: u32) -> Bytes {
+/// The cursor at the start of a partition.
+fn start_cursor(view: &View, partition: u32) -> Bytes {
     let (from, _) = KeyHash::arc(partition, view.table.partitions);
     match from.0 {
         0 => Bytes::new(),
@@ -37,7 +37,7 @@ fn beginning(view: &View, partition: u32) -> Bytes {
 
 /// A page of this partition.
 fn scan(start: OpContext, partition: u32, entries: u32) -> Result<ScanOperation, Error> {
-    let after = beginning(&start.view, partition);
+    let after = start_cursor(&start.view, partition);
     let limits = PageLimits {
         entries,
         bytes: 10_000,
@@ -54,7 +54,7 @@ fn key_of(found: &Found) -> &Bytes {
 }
 
 impl World {
-    /// A scan of what lies beside this key: of a partition without keys nothing can go wrong.
+    /// A scan of this key's partition. Scanning a partition without keys would test nothing.
     pub(crate) fn draw_scan(&mut self, view: &View, bucket: &Bucket, key: usize) -> Action {
         let hash = view.hash(bucket.number, &key_bytes(key));
         Action::Scan {
@@ -63,7 +63,7 @@ impl World {
         }
     }
 
-    /// A page of this partition, in the session of its client if that scans there.
+    /// A page of this partition, in the client's session if that client scans in sessions.
     pub(crate) fn make_scan(
         &mut self,
         client: usize,
@@ -82,7 +82,7 @@ impl World {
         self.scans_in_session(client) && !self.options.fault.scans_alone()
     }
 
-    /// The level at which owners are asked at least: by a scan in a session that is a majority.
+    /// The effective consistency level. A scan in a session reads at least a quorum.
     pub(crate) fn level_in_session(&self, client: usize, action: &Action, level: Level) -> Level {
         match action {
             Action::Scan { .. } if self.heeds_session(client) => Level::Quorum,
@@ -90,7 +90,7 @@ impl World {
         }
     }
 
-    /// The keys that a scan may show, each as a read of its own, by its number.
+    /// The keys that a scan may return, each with a number under which it is checked as a read.
     pub(crate) fn scanned(
         &mut self,
         client: usize,
@@ -108,7 +108,7 @@ impl World {
         scanned
     }
 
-    /// Begins a read of each key that this errand may show, if it is a scan.
+    /// If this call is a scan, registers a read of each key that it may return.
     pub(crate) fn begin_scanned(
         &mut self,
         client: usize,
@@ -129,7 +129,7 @@ impl World {
         scanned
     }
 
-    /// Begins a scan of a strong bucket as the client's shell does.
+    /// Begins a scan of a strong bucket as the real client does.
     pub(crate) fn scan_strong(&mut self, client: usize, errand: Errand) {
         let Action::Scan { partition, entries } = errand.action else {
             return;
@@ -193,7 +193,7 @@ impl World {
         for (number, key) in scanned {
             let bytes = key_bytes(key);
             let at = storage_key(view.hash(bucket, &bytes), bucket, &bytes);
-            // An arc that is read to its end may be less than was asked for: cut in halves since.
+            // After a split, a fully read token range may cover less than was requested.
             let covered = done.cursor.as_ref().is_none_or(|cursor| at <= *cursor);
             reached.extend(covered.then_some(key));
             let since = self.lists_epoch(client, (bucket, key));
@@ -222,7 +222,7 @@ impl World {
         }
     }
 
-    /// Gives out in a client's session what a page has found of these keys.
+    /// Returns a page's entries for these keys through the client's session.
     fn give_out(
         &mut self,
         (client, op): (usize, u64),
@@ -235,7 +235,7 @@ impl World {
         };
         let (now, heeds) = (self.client_now(client), self.heeds_session(client));
         let core = &self.clients[client].core;
-        let after = beginning(core.view(), partition);
+        let after = start_cursor(core.view(), partition);
         let mut part = Part::new(core.view(), after, done, core.judged_ms(now), false);
         let unread = |found: &&Found| matches!(found, Found::Unread(_));
         let before = part.iter().filter(unread).count();
@@ -257,8 +257,8 @@ impl World {
         }
     }
 
-    /// What is given out of a key is no less than its session has seen. What is to be read by
-    /// itself is read as the session reads.
+    /// Checks that a returned entry is at least as new as the session's state. A key that needs a
+    /// separate read is read through the session.
     fn give_out_key(
         &mut self,
         (client, op): (usize, u64),
@@ -285,7 +285,7 @@ impl World {
         let checked = match errand.bucket.mode {
             Mode::Lww => floor.check(op, version, purged),
             Mode::Siblings => floor.check_siblings(op, (&nothing, &nothing), is_over),
-            // Its owners agree that it has no value, and do not tell the version.
+            // The replicas agree that the key has no value, and do not report the version.
             Mode::Strong if found.is_some() => Ok(()),
             Mode::Strong => floor.check_register(op, Ballot::last_of(purged.0), false),
         };
@@ -295,7 +295,7 @@ impl World {
         }
     }
 
-    /// Reads a key by itself that a scan has found.
+    /// Reads separately a key that a scan has found.
     fn read_scanned(&mut self, client: usize, errand: &Errand, key: usize) {
         let (level, action) = match errand.bucket.mode {
             Mode::Lww | Mode::Siblings => (Some(Level::Quorum), Action::Get),
@@ -341,7 +341,7 @@ impl World {
         self.check(checked);
     }
 
-    /// Nothing is known of what a scan would have shown of a key.
+    /// Drops a scan's pending read of a key from all oracles.
     fn forget_scanned(&mut self, number: u64) {
         self.oracle.forget(number);
         self.oracle.causal.forget(number);
