@@ -211,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_ends_before_what_does_not_begin_so() {
+    fn upper_bound_of_a_prefix_is_the_next_key_without_it() {
         for (prefix, after) in [
             (&b"ab"[..], Some(&b"ac"[..])),
             (b"a\xff\xff", Some(b"b")),

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sweep_is_slow_but_ends_within_three_days() {
+    fn sweep_is_paced_but_finishes_within_three_days() {
         assert_eq!(
             ReadBudget::new(100, 2_000 * MIB).sweep_ms(MIB).div_ceil(10),
             200
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn all_buckets_purge_within_what_the_sweep_and_the_search_leave() {
+    fn purges_share_the_read_budget_left_by_the_sweep_and_expiry_search() {
         let small = (1..=1_000).map(|bucket| (bucket, demand(100 * MIB, 50)));
         let demands: BTreeMap<_, _> = small.chain([(0, demand(TIB, 50))]).collect();
         for is_searching in [false, true] {

@@ -91,7 +91,7 @@ mod tests {
         Report { state, pulled }
     }
 
-    /// The marks after a comparison by a replica that wants to close 9.
+    /// The marks after a comparison by a replica that wants to close up to timestamp 9.
     fn advanced([closed, merged, floor]: Stamps, reports: &[Report]) -> Stamps {
         let own = Marks {
             closed: Stamp(closed),
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_closes_while_a_replica_is_away_but_a_proved_floor_is_adopted() {
+    fn nothing_closes_while_a_replica_is_down_but_a_proved_floor_is_adopted() {
         let away = Report::default();
         assert_eq!(advanced([0; 3], &[report([5, 0, 0], true), away]), [0; 3]);
         assert_eq!(

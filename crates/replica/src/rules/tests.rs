@@ -1,4 +1,4 @@
-//! One server, 1, of a cluster of two:
+//! Tests of the replica rules on node 1 of a two-node cluster:
 //!
 //! ```text
 //! bucket 1  lww, group     owners 1, 2
@@ -39,7 +39,7 @@ const NARROW: u32 = 4;
 const NARROW_SIBLINGS: u32 = 5;
 const STRONG: u32 = 6;
 
-/// A server and its clock.
+/// A node and its clock.
 struct Rig {
     replica: Replica,
     store: MemoryStore,
@@ -83,33 +83,33 @@ impl Rig {
         }
     }
 
-    /// Decides and stores a batch of writes, all of this epoch.
+    /// Decides and stores a batch of writes, all sent at `epoch`.
     fn write_all(&mut self, epoch: u64, writes: &[Write]) -> (Vec<Answer>, SyncPoint) {
         let writes: Vec<_> = writes.iter().cloned().map(Mutation::Write).collect();
         self.mutate_all(epoch, &writes)
     }
 
-    /// Decides and stores a batch of mutations, all of this epoch.
+    /// Decides and stores a batch of mutations, all sent at `epoch`.
     fn mutate_all(&mut self, epoch: u64, mutations: &[Mutation]) -> (Vec<Answer>, SyncPoint) {
         self.stamp = Stamp(self.stamp.0 + 1_000).max(Stamp::at(self.now_ms));
         let with_epoch = mutations.iter().map(|mutation| (epoch, mutation));
         let decided = self.replica.decide(&self.store, self.moment(), with_epoch);
-        let decided = decided.expect("a store in memory does not fail");
+        let decided = decided.expect("the in-memory store failed");
         let point = decided.enter(&mut self.gate);
         self.store
             .write(decided.batch)
-            .expect("a store in memory does not fail");
+            .expect("the in-memory store failed");
         (decided.answers, point)
     }
 
     fn write(&mut self, write: &Write) -> Answer {
         let (mut answers, _) = self.write_all(EPOCH, std::slice::from_ref(write));
-        answers.pop().expect("one answer")
+        answers.pop().expect("the answer is missing")
     }
 
     fn mutate(&mut self, mutation: Mutation) -> Answer {
         let (mut answers, _) = self.mutate_all(EPOCH, &[mutation]);
-        answers.pop().expect("one answer")
+        answers.pop().expect("the answer is missing")
     }
 
     fn read(&self, epoch: u64, bucket: u32, key: &str, head_only: bool) -> Answer {
@@ -124,14 +124,14 @@ impl Rig {
         let mut answers = self
             .replica
             .read(&self.store, self.moment(), [(epoch, read)]);
-        answers.answers.pop().expect("one answer")
+        answers.answers.pop().expect("the answer is missing")
     }
 
     fn found(&self, bucket: u32, key: &str) -> Option<Record> {
         match self.read(EPOCH, bucket, key, false) {
             Answer::Found(record) => Some(record),
             Answer::Absent(_) => None,
-            other => panic!("a read gave {other:?}"),
+            other => panic!("unexpected answer to a read: {other:?}"),
         }
     }
 
@@ -159,7 +159,7 @@ fn view() -> View {
         replicas,
         ..Bucket::new(number, &format!("b{number}"))
     };
-    // Two partitions; the first choice of each is another member.
+    // Two partitions, whose preference lists start with different nodes.
     let owners = [0, 1, 1, 0];
     let view = View {
         cluster: ClusterId::default(),
@@ -185,11 +185,11 @@ fn view() -> View {
         ],
         tip: Tip::default(),
     };
-    view.validate().expect("a sound view");
+    view.validate().expect("the view is invalid");
     view
 }
 
-/// A first-hand write of a value of this text, stamped so far from now.
+/// A client write of `value`, or a delete, with timestamp `stamp_ms`.
 fn put(bucket: u32, key: &str, stamp_ms: u64, value: Option<Bytes>) -> Write {
     let op = OpId {
         client: Incarnation([3; 16]),
@@ -235,16 +235,16 @@ fn version(write: &Write) -> Version {
 const WRITTEN: Answer = Answer::Written(Written { superseded: None });
 
 #[test]
-fn each_reason_to_refuse_is_told_apart() {
+fn each_invalid_request_gets_its_own_refusal_kind() {
     let mut rig = Rig::new();
     let foreign = (0..99).map(|n| format!("key {n}")).find(|key| {
-        let bucket = rig.view.bucket(NARROW).expect("it is there");
+        let bucket = rig.view.bucket(NARROW).expect("the bucket is missing");
         !ReplicaSet::of(&rig.view, bucket, rig.view.hash(NARROW, key.as_bytes()))
             .contains(NodeId(1))
     });
-    let foreign = foreign.expect("half of all keys");
+    let foreign = foreign.expect("no key belongs to the other node");
     let long = "k".repeat(KEY_BYTES_MAX + 1);
-    // It was deleted.
+    // Simulate a deleted bucket.
     rig.view.buckets.retain(|bucket| bucket.number != LAZY);
     for (epoch, bucket, key, kind) in [
         (4, GROUP, "k", RefusalKind::StaleEpoch),
@@ -271,13 +271,13 @@ fn each_reason_to_refuse_is_told_apart() {
 }
 
 #[test]
-fn only_requests_about_lists_that_changed_are_out_of_date() {
+fn old_epoch_is_stale_only_for_partitions_whose_lists_changed() {
     let mut rig = Rig::new();
     let partition = |key: &str| rig.view.hash(GROUP, key.as_bytes()).partition(2);
     let in_partition = |wanted| {
         let keys = (0..99).map(|n| format!("key {n}"));
         let mut keys = keys.filter(|key| partition(key) == wanted);
-        keys.next().expect("half of all keys")
+        keys.next().expect("no key is in the partition")
     };
     let (changed, other) = (in_partition(0), in_partition(1));
     let next = Joint {
@@ -304,14 +304,14 @@ fn only_requests_about_lists_that_changed_are_out_of_date() {
 }
 
 #[test]
-fn who_is_to_own_a_key_answers_for_it() {
+fn future_replica_accepts_writes_until_the_move_is_aborted() {
     let mut rig = Rig::new();
     let key = (0..99).map(|n| format!("key {n}")).find(|key| {
-        let bucket = rig.view.bucket(NARROW).expect("it is there");
+        let bucket = rig.view.bucket(NARROW).expect("the bucket is missing");
         !ReplicaSet::of(&rig.view, bucket, rig.view.hash(NARROW, key.as_bytes()))
             .contains(NodeId(1))
     });
-    let key = key.expect("half of all keys");
+    let key = key.expect("no key belongs to the other node");
     let write = [put(NARROW, &key, NOW_MS, text("v"))];
     let (answers, _) = rig.write_all(EPOCH, &write);
     assert_eq!(refused(&answers[0]), Some(RefusalKind::NotOwner));
@@ -330,7 +330,7 @@ fn who_is_to_own_a_key_answers_for_it() {
 }
 
 #[test]
-fn a_record_that_does_not_match_its_checksum_or_is_too_long_is_refused() {
+fn oversized_record_or_one_with_a_bad_checksum_is_refused() {
     let mut rig = Rig::new();
     let mut damaged = put(GROUP, "k", NOW_MS, text("v"));
     damaged.record.value = Bytes::from_static(b"w");
@@ -344,7 +344,7 @@ fn a_record_that_does_not_match_its_checksum_or_is_too_long_is_refused() {
 }
 
 #[test]
-fn the_higher_version_stays_in_any_order_of_arrival() {
+fn higher_version_wins_in_any_order_of_arrival() {
     let (old, new) = (
         put(GROUP, "k", NOW_MS, text("old")),
         put(GROUP, "k", NOW_MS + 1, text("new")),
@@ -362,7 +362,7 @@ fn the_higher_version_stays_in_any_order_of_arrival() {
 }
 
 #[test]
-fn of_one_version_the_later_set_expiry_stays() {
+fn later_expiry_update_wins_for_the_same_version() {
     let mut rig = Rig::new();
     let plain = put(GROUP, "k", NOW_MS, text("v"));
     let mut touched = plain.clone();
@@ -375,7 +375,7 @@ fn of_one_version_the_later_set_expiry_stays() {
     assert_eq!(
         version(&plain),
         version(&touched),
-        "expiry is no part of the version"
+        "the expiry must not affect the version"
     );
     rig.write(&touched);
     assert_eq!(rig.write(&plain), WRITTEN);
@@ -397,7 +397,7 @@ fn a_delete_leaves_a_tombstone_that_older_writes_do_not_undo() {
 }
 
 #[test]
-fn a_first_hand_stamp_from_too_far_ahead_is_refused_unless_the_key_has_one() {
+fn client_timestamp_too_far_ahead_is_refused_unless_superseded() {
     let mut rig = Rig::new();
     let limit_ms = NOW_MS + rig.replica.skew_ms_max;
     assert_eq!(
@@ -407,7 +407,7 @@ fn a_first_hand_stamp_from_too_far_ahead_is_refused_unless_the_key_has_one() {
     let ahead = put(GROUP, "k", limit_ms + 2, text("v"));
     assert_eq!(refused(&rig.write(&ahead)), Some(RefusalKind::SkewedClock));
     let brought = repair(put(GROUP, "k", limit_ms + 3, text("brought")));
-    assert_eq!(rig.write(&brought), WRITTEN, "a repair is not checked");
+    assert_eq!(rig.write(&brought), WRITTEN, "repairs skip the skew check");
     let superseded = Some(version(&brought));
     assert_eq!(rig.write(&ahead), Answer::Written(Written { superseded }));
     let further = put(GROUP, "k", limit_ms + 5, text("v"));
@@ -418,7 +418,7 @@ fn a_first_hand_stamp_from_too_far_ahead_is_refused_unless_the_key_has_one() {
 }
 
 #[test]
-fn a_server_whose_clock_is_off_takes_repairs_only() {
+fn node_with_an_untrusted_clock_accepts_only_repairs() {
     let mut rig = Rig::new();
     rig.clock_trusted = false;
     let write = put(GROUP, "k", NOW_MS, text("v"));
@@ -427,7 +427,7 @@ fn a_server_whose_clock_is_off_takes_repairs_only() {
 }
 
 #[test]
-fn a_batch_is_decided_as_if_one_write_came_after_the_other() {
+fn batch_has_the_same_effect_as_sequential_writes() {
     let writes = [
         put(GROUP, "k", NOW_MS + 1, text("first")),
         put(GROUP, "k", NOW_MS + 3, Some(vec![1; 5_000].into())),
@@ -446,12 +446,12 @@ fn a_batch_is_decided_as_if_one_write_came_after_the_other() {
     assert_eq!(
         together.store.entries(Family::Values),
         [],
-        "a long value went with its record"
+        "the large value was not removed with its record"
     );
 }
 
 #[test]
-fn a_long_value_lies_apart_and_its_head_is_read_alone() {
+fn large_value_is_stored_separately_from_its_header() {
     let mut rig = Rig::new();
     let write = put(GROUP, "k", NOW_MS, Some(vec![7; 5_000].into()));
     assert_eq!(rig.write(&write), WRITTEN);
@@ -462,11 +462,11 @@ fn a_long_value_lies_apart_and_its_head_is_read_alone() {
 }
 
 #[test]
-fn what_is_damaged_is_refused_and_never_absent_nor_overwritten() {
+fn corrupt_record_refuses_reads_and_writes() {
     let mut rig = Rig::new();
     rig.write(&put(GROUP, "k", NOW_MS, text("v")));
     let key = rig.storage_key(GROUP, "k");
-    // The stamp, which decides what stays.
+    // Corrupt the timestamp, which decides which version wins.
     rig.store
         .damage(Family::Records, &key, |bytes| bytes[2] ^= 0x40);
     for head_only in [false, true] {
@@ -478,7 +478,7 @@ fn what_is_damaged_is_refused_and_never_absent_nor_overwritten() {
 }
 
 #[test]
-fn a_missing_or_foreign_long_value_is_damage() {
+fn missing_or_mismatched_large_value_is_corruption() {
     let mut rig = Rig::new();
     let write = put(GROUP, "k", NOW_MS, Some(vec![7; 5_000].into()));
     rig.write(&write);
@@ -488,36 +488,37 @@ fn a_missing_or_foreign_long_value_is_damage() {
     let answer = rig.read(EPOCH, GROUP, "k", false);
     assert_eq!(refused(&answer), Some(RefusalKind::Damaged));
     let gone = vec![Change::Delete(Family::Values, key)];
-    rig.store
-        .write(gone)
-        .expect("a store in memory does not fail");
+    rig.store.write(gone).expect("the in-memory store failed");
     let answer = rig.read(EPOCH, GROUP, "k", false);
     assert_eq!(refused(&answer), Some(RefusalKind::Damaged));
     let head = rig.read(EPOCH, GROUP, "k", true);
     assert_eq!(
         head,
         Answer::FoundHead(write.record.head),
-        "the head is well"
+        "the header should still be readable"
     );
 }
 
 #[test]
-fn answers_wait_for_the_sync_of_what_they_rest_on() {
+fn answers_wait_for_the_sync_of_the_writes_they_depend_on() {
     let mut rig = Rig::new();
     let write = put(GROUP, "k", NOW_MS, text("v"));
     let (_, first) = rig.write_all(EPOCH, std::slice::from_ref(&write));
-    assert!(!rig.gate.is_open(first), "the write itself");
+    assert!(
+        !rig.gate.is_open(first),
+        "the write should wait for its sync"
+    );
     let (_, again) = rig.write_all(EPOCH, std::slice::from_ref(&write));
-    assert_eq!(again, first, "the same write again rests on the first");
+    assert_eq!(again, first, "a retry should wait for the same sync");
     let read = Read::new(GROUP, write.key.clone());
     let seen = rig.replica.read(&rig.store, rig.moment(), [(EPOCH, &read)]);
     assert_eq!(
         rig.gate.rests_on(seen.touched),
         first,
-        "a read that shows it"
+        "a read of the write should wait for the same sync"
     );
     rig.gate.synced(first);
     assert!(rig.gate.is_open(again));
     let (_, point) = rig.write_all(EPOCH, &[put(LAZY, "k", NOW_MS, text("v"))]);
-    assert_eq!(point, SyncPoint::NONE, "an async bucket waits for nothing");
+    assert_eq!(point, SyncPoint::NONE, "an async write should not wait");
 }

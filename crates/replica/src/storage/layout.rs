@@ -309,7 +309,7 @@ mod tests {
                 let apart = apart.expect("flagged as apart");
                 decode_value(apart, &stored.head.version, length).expect("just encoded")
             }
-            StoredValue::Gone => panic!("it was encoded with its value"),
+            StoredValue::Gone => panic!("the encoded value is missing"),
         };
         Record {
             head: stored.head,
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_without_its_value_keeps_its_head() {
+    fn record_without_its_value_keeps_its_header() {
         let head = record(Some("v".into()), Some(77)).head;
         let gone = encode_gone(&head);
         assert_eq!(gone[..2], [1, 0x12]);
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn any_flipped_bit_of_an_entry_is_found() {
+    fn any_flipped_bit_of_an_entry_is_detected() {
         let (entry, _) = encode(&record(Some("v".into()), Some(77)));
         for bit in 0..entry.len() * 8 {
             let mut damaged = entry.to_vec();
@@ -355,7 +355,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn records_are_read_as_they_were_written(
+        fn records_round_trip(
             length in 0usize..9000,
             expires: Option<u64>,
             other: bool,
@@ -367,7 +367,7 @@ mod tests {
         }
 
         #[test]
-        fn damaged_entries_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn corrupt_entries_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             let _ = decode(Bytes::from(bytes.clone()));
             let _ = decode_value(Bytes::from(bytes), &Version::default(), 3);
         }

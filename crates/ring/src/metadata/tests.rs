@@ -71,7 +71,7 @@ fn step(view: &View, command: &BucketCommand) -> Result<View, Rejection> {
 }
 
 #[test]
-fn a_chain_begins_alike_wherever_its_servers_are_reached() {
+fn first_log_head_does_not_depend_on_node_addresses() {
     let view = first(3);
     assert_eq!(view.tip.keepers, [1, 2, 3].map(NodeId));
     assert_eq!(view.tip.next_bucket, 2);
@@ -84,7 +84,7 @@ fn a_chain_begins_alike_wherever_its_servers_are_reached() {
 }
 
 #[test]
-fn buckets_come_change_and_go_and_numbers_never_return() {
+fn buckets_are_created_updated_and_deleted_without_reusing_numbers() {
     let one = step(&first(3), &create("carts")).unwrap();
     assert_eq!(one.bucket_named("carts").unwrap().number, 2);
     let two = step(&one, &set("carts", Some(60_000))).unwrap();
@@ -100,12 +100,12 @@ fn buckets_come_change_and_go_and_numbers_never_return() {
     assert_eq!(
         (six.epoch, six.table.epoch),
         (7, 1),
-        "no key changes owners"
+        "a bucket change altered the partition table"
     );
 }
 
 #[test]
-fn what_cannot_be_is_refused_and_says_why() {
+fn invalid_bucket_command_is_refused_with_its_reason() {
     let view = first(3);
     let conflict = |command| match step(&view, &command) {
         Err(Rejection::Conflict(why)) => why,
@@ -143,7 +143,7 @@ fn what_cannot_be_is_refused_and_says_why() {
 }
 
 #[test]
-fn a_strong_bucket_takes_no_level() {
+fn strong_bucket_rejects_levels_other_than_quorum() {
     let create = |read_level| {
         BucketCommand::Create(Bucket {
             mode: Mode::Strong,
@@ -170,7 +170,7 @@ fn a_strong_bucket_takes_no_level() {
 }
 
 #[test]
-fn a_record_follows_one_epoch_only() {
+fn forked_out_of_order_or_invalid_epoch_record_is_rejected() {
     let view = first(3);
     let sound = propose(&view, ChangeId::default(), &create("a")).unwrap();
     let fork = EpochRecord {
@@ -219,7 +219,7 @@ fn a_record_follows_one_epoch_only() {
 }
 
 #[test]
-fn chains_are_compared_by_what_they_hold() {
+fn metadata_logs_are_compared_by_generation_number_and_hash() {
     let of = |generation, number, hash| EpochId {
         generation,
         number,
@@ -243,7 +243,7 @@ fn chains_are_compared_by_what_they_hold() {
     check(of(2, 4, 9), Relation::Ahead);
 }
 
-/// A command out of a few numbers.
+/// Builds a bucket command from generated numbers.
 fn command((kind, name, ttl): (u8, u8, u8)) -> BucketCommand {
     let name = format!("b{name}");
     match kind {
@@ -269,7 +269,7 @@ fn command((kind, name, ttl): (u8, u8, u8)) -> BucketCommand {
 
 proptest! {
     #[test]
-    fn whatever_is_asked_for_the_rules_hold(
+    fn any_sequence_of_bucket_commands_preserves_the_invariants(
         commands in prop::collection::vec((0u8..4, 0u8..4, any::<u8>()), 1..40)
     ) {
         let mut view = first(3);
@@ -279,7 +279,7 @@ proptest! {
             prop_assert_eq!(next.validate(), Ok(()));
             for bucket in &next.buckets {
                 match view.bucket(bucket.number) {
-                    // What never changes has not changed.
+                    // The immutable settings are unchanged.
                     Some(before) => {
                         let as_before = Bucket {
                             read_level: before.read_level,
@@ -300,7 +300,7 @@ proptest! {
 }
 
 #[test]
-fn receipts_are_asked_of_the_new_keepers_before_the_old_ones_vote() {
+fn new_voters_confirm_the_view_before_the_old_ones_vote() {
     let view = first(5);
     let heir = NodeId(5);
     let proposer = |keepers| {
@@ -324,7 +324,7 @@ fn receipts_are_asked_of_the_new_keepers_before_the_old_ones_vote() {
     assert_eq!(
         nodes(&receipts),
         view.tip.keepers,
-        "none are named: they stay"
+        "a record that names no voters should keep the current ones"
     );
     let mut proposer = proposer(vec![heir]);
     let receipts = asked(proposer.start());

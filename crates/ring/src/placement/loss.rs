@@ -139,12 +139,12 @@ mod tests {
     }
 
     #[test]
-    fn what_too_few_are_left_of_is_lost() {
+    fn partition_without_a_surviving_majority_is_reported_as_lost() {
         let mut view = view(&[""]);
         view.table.regions[0].set(0, &[0, 1, 2]);
         view.table.regions[0].set(1, &[3, 0, 1]);
         assert_eq!(lost(&view, &[]), []);
-        assert_eq!(lost(&view, &[3]), [], "it is the third of its list");
+        assert_eq!(lost(&view, &[3]), [], "node 3 is only third in its list");
         let of_first = [(1, vec![0], vec![0]), (2, vec![0, 1], vec![])];
         assert_eq!(lost(&view, &[1]), of_first, "two of three are a majority");
         let of_two = [
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_region_has_is_not_lost_as_a_whole() {
+    fn partition_with_a_replica_in_another_region_is_not_wholly_lost() {
         let mut view = view(&["here", "there"]);
         for partition in 0..2 {
             view.table.regions[0].set(partition, &[0, 2]);

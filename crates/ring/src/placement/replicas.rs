@@ -275,7 +275,7 @@ mod tests {
     use annulet_protocol::view::{Member, MemberState};
 
     #[test]
-    fn the_short_way_finds_the_same_owners_as_the_long_one() {
+    fn fast_path_finds_the_same_replicas_as_the_general_lookup() {
         let member = |id| Member {
             id: NodeId(id),
             address: format!("host-{id}:7400"),
@@ -295,7 +295,7 @@ mod tests {
             members: (1..=6).map(member).collect(),
             buckets: vec![Bucket::new(1, "default")],
         };
-        let mut view = plan.view().expect("a sound plan");
+        let mut view = plan.view().expect("the plan is invalid");
         view.table.regions[0].set(1, &[4, 2]);
         for (partition, takes) in [(2, None), (3, Some(true))] {
             let (region, next) = (String::new(), vec![5, 0, 3]);

@@ -5,14 +5,14 @@ use super::*;
 use crate::metadata::resync::{Report, mark};
 use annulet_ring::metadata::recovery::Outcome as Ended;
 
-/// Restarts a server as after a torn tail, without losing anything more.
+/// Restarts a node as after a torn tail, without losing any further data.
 fn tear(server: &mut Server) {
     server.store.write(vec![mark()]).unwrap();
     server.store.sync().unwrap();
     server.reopen();
 }
 
-/// Runs a few rounds of recovery with the peers at these indices. Returns whether it is over.
+/// Runs a few recovery rounds with the peers at the indices `there`. Returns whether it finished.
 fn resync(servers: &mut [Server], at: usize, there: &[usize]) -> bool {
     for _ in 0..4 {
         let Some(probe) = servers[at].chain.probe() else {
@@ -62,21 +62,21 @@ fn a_recovering_node_counts_in_no_quorum_but_stores_decided_records() {
 }
 
 #[test]
-fn it_needs_a_member_of_every_majority() {
-    // The last server of six is no voter.
+fn recovery_needs_a_voter_from_every_majority() {
+    // The last of six nodes is not a voter.
     for (count, at, needed) in [(1, 0, 0), (2, 0, 0), (3, 0, 2), (5, 0, 3), (6, 5, 3)] {
         let mut servers = servers(count);
         tear(&mut servers[at]);
         let peers: Vec<_> = (1..=needed).collect();
         if let Some((_, too_few)) = peers.split_last() {
-            assert!(!resync(&mut servers, at, too_few), "{count} servers");
+            assert!(!resync(&mut servers, at, too_few), "{count} nodes");
         }
-        assert!(resync(&mut servers, at, &peers), "{count} servers");
+        assert!(resync(&mut servers, at, &peers), "{count} nodes");
     }
 }
 
-/// Servers 1 and 2 accept a record at ballot 5 and promise ballot 7, and server 1 loses both votes.
-/// It recovers as soon as it can, first with server 3 alone. Returns whether it has them back.
+/// Nodes 1 and 2 accept a record at ballot 5 and promise ballot 7, and node 1 loses both votes.
+/// Node 1 recovers as soon as it can, first trying node 3 alone. Returns whether it regains them.
 fn regains_its_votes(break_rule: impl FnOnce(&mut MetadataLog)) -> bool {
     let mut servers = servers(3);
     let record = create(&servers[0].file, "a");
@@ -139,7 +139,7 @@ fn a_lost_fence_is_regained() {
 }
 
 #[test]
-fn a_forced_reconfiguration_is_the_way_out_when_too_few_voters_survive() {
+fn forced_reconfiguration_unblocks_recovery_when_too_few_voters_survive() {
     for there in [&[0][..], &[0, 1]] {
         let mut servers = servers(3);
         tear(&mut servers[0]);

@@ -1,4 +1,4 @@
-//! Nodes 1, 2 and 3 replicate one partition, and node 4 is spare. They talk to each other directly.
+//! Tests of anti-entropy over direct calls. Nodes 1, 2 and 3 replicate one partition; 4 is spare.
 
 mod capacity;
 mod comparison;
@@ -46,14 +46,14 @@ struct Node {
     fingerprints: Fingerprints,
     logic: AntiEntropy,
     is_up: bool,
-    /// It does not know the questions about pending writes and versions.
+    /// The node does not support the questions about pending writes and versions.
     is_outdated: bool,
     takes_values: bool,
     full_quotas: Vec<FullQuota>,
     started_ms: u64,
-    /// What it says that it has yet to forward.
+    /// The forwarding backlog that the node reports.
     forwarding: Vec<Forwarding>,
-    /// Its loop between regions waits for a transfer.
+    /// The node's cross-region loop is waiting for a transfer.
     is_wan_busy: bool,
 }
 
@@ -425,7 +425,7 @@ impl Cluster {
         });
         let changed = Register::unwritten(STRONG, b"k").change((STRONG, b"k"), &turn, &change);
         let NewValue::Is(value) = changed.value else {
-            panic!("a write has a value");
+            panic!("the write has no value");
         };
         let accept = Box::new(Accept {
             bucket: STRONG,

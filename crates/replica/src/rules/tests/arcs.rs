@@ -1,4 +1,4 @@
-//! Arcs, read in pages. Server 1 owns both partitions of bucket 1 and half of bucket 4.
+//! Tests of paged token range scans. Node 1 owns both partitions of bucket 1 and half of bucket 4.
 
 use super::*;
 use annulet_protocol::limits::PAGE_ENTRIES_MAX;
@@ -24,14 +24,14 @@ impl Rig {
         let mut answers = self
             .replica
             .scan(&self.store, self.moment(), [(EPOCH, scan)]);
-        match answers.answers.pop().expect("one answer") {
+        match answers.answers.pop().expect("the answer is missing") {
             Answer::Page(page) => Ok(page),
             Answer::Refused(refusal) => Err(refusal.kind),
-            other => panic!("a scan gave {other:?}"),
+            other => panic!("unexpected answer to a scan: {other:?}"),
         }
     }
 
-    /// What a page says of a key of a bucket of another mode than `lww`.
+    /// The listing of a key in a page of a bucket whose mode is not `lww`.
     pub(super) fn listed(&self, bucket: u32, key: &[u8]) -> Option<PageKey> {
         let partition = self.view.hash(bucket, key).partition(2);
         let scan = Scan {
@@ -43,7 +43,7 @@ impl Rig {
         page.keys.into_iter().find(|listed| listed.key == key)
     }
 
-    /// Every page of an arc: its keys, and how many pages there were.
+    /// Scans a whole token range. Returns its keys and the number of pages.
     fn pages(&self, mut scan: Scan) -> (Vec<Bytes>, usize) {
         let mut keys = Vec::new();
         for pages in 1.. {
@@ -54,7 +54,7 @@ impl Rig {
                 None => return (keys, pages),
             }
         }
-        unreachable!("it ends")
+        unreachable!("the loop returns at the last page")
     }
 }
 
@@ -68,7 +68,7 @@ fn filled(keys: usize) -> Rig {
 }
 
 #[test]
-fn a_page_holds_an_arc_of_one_bucket_in_order() {
+fn page_holds_one_buckets_token_range_in_hash_order() {
     let rig = filled(100);
     let mut found = Vec::new();
     for partition in 0..2 {
@@ -108,7 +108,7 @@ fn a_page_with_a_prefix_has_only_the_keys_that_start_with_it() {
 }
 
 #[test]
-fn heads_come_without_values_and_long_values_not_at_all() {
+fn page_includes_tombstones_and_omits_values_above_the_limit() {
     let mut rig = Rig::new();
     rig.write(&put(GROUP, "long", NOW_MS, Some(vec![7; 5_000].into())));
     rig.write(&put(GROUP, "deleted", NOW_MS, None));
@@ -137,7 +137,7 @@ fn heads_come_without_values_and_long_values_not_at_all() {
 }
 
 #[test]
-fn arcs_that_cannot_be_are_refused() {
+fn invalid_scans_are_refused() {
     let rig = filled(1);
     let owned = |partition| {
         let hash = KeyHash::arc(partition, 2).0;
@@ -172,7 +172,7 @@ fn arcs_that_cannot_be_are_refused() {
 }
 
 #[test]
-fn a_page_over_a_damaged_record_is_refused() {
+fn page_that_covers_a_corrupt_record_is_refused() {
     let rig = filled(10);
     let key = rig.storage_key(GROUP, "key 3");
     rig.store
@@ -183,7 +183,7 @@ fn a_page_over_a_damaged_record_is_refused() {
 }
 
 #[test]
-fn a_page_waits_for_the_sync_of_what_it_shows() {
+fn page_waits_for_the_sync_of_the_writes_it_returns() {
     let mut rig = Rig::new();
     let write = put(GROUP, "k", NOW_MS, text("v"));
     let (_, point) = rig.write_all(EPOCH, std::slice::from_ref(&write));

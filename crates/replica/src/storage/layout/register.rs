@@ -305,7 +305,7 @@ mod tests {
         };
         let changed = Register::unwritten(1, b"k").change((1, b"k"), &turn, &change);
         let NewValue::Is(value) = changed.value else {
-            panic!("set or deleted");
+            panic!("expected a set or a delete");
         };
         let accepted = Accepted {
             ballot: ballot(8),
@@ -347,10 +347,15 @@ mod tests {
     }
 
     #[test]
-    fn any_flipped_bit_of_an_entry_is_found() {
+    fn any_flipped_bit_of_a_register_entry_is_detected() {
         let longest = stored(Some("v".into()), Some(77), Some(9));
         let entry = encode(&longest);
-        let log = &longest.accepted().expect("it has one").value.register.log;
+        let log = &longest
+            .accepted()
+            .expect("nothing was accepted")
+            .value
+            .register
+            .log;
         assert_eq!(entry.len(), HEAD_BYTES_MAX + log.bytes().len() + 1);
         for bit in 0..entry.len() * 8 {
             let mut damaged = entry.to_vec();
@@ -360,9 +365,16 @@ mod tests {
     }
 
     #[test]
-    fn a_value_belongs_to_its_version() {
+    fn value_decodes_only_intact_and_with_its_own_header() {
         let value = Bytes::from(vec![1; 5_000]);
-        let of = |stored: &Stored| stored.accepted().expect("it has one").value.register.head;
+        let of = |stored: &Stored| {
+            stored
+                .accepted()
+                .expect("nothing was accepted")
+                .value
+                .register
+                .head
+        };
         let head = of(&stored(Some(value.clone()), None, None));
         let kept = encode_value(&head, &value);
         assert_eq!(decode_value(kept.clone(), &head), Ok(value));
@@ -374,7 +386,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn entries_are_read_as_they_were_written(
+        fn register_entries_round_trip(
             length in prop::option::of(0usize..9000),
             expires: Option<u64>,
             next in prop::option::of(9u64..99),
@@ -385,9 +397,9 @@ mod tests {
         }
 
         #[test]
-        fn damaged_entries_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+        fn corrupt_entries_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             let _ = decode(Bytes::from(bytes.clone()));
-            // What is behind the checksum is reached as well.
+            // A valid checksum exercises the decoder beyond the checksum test.
             let _ = decode(seal(BytesMut::from(&[&[FORMAT, 31][..], &bytes].concat()[..])));
         }
     }

@@ -193,7 +193,7 @@ mod tests {
         let mut record = Siblings::default();
         let nothing = Siblings::default();
         let put = record.put(&nothing, (write, false), (actor, Stamp(9)), 1 << 20);
-        put.expect("the first");
+        put.expect("a put to an empty record failed");
         record
     }
 
@@ -218,7 +218,7 @@ mod tests {
         assert_eq!(entry[..2], [5, 6]);
         assert_eq!(entry[10..18], 7_u64.to_be_bytes());
         let (entry, values) = encode(&record(4_097), marks);
-        let (apart, values) = values.expect("they are long");
+        let (apart, values) = values.expect("large values were not stored separately");
         assert_eq!(entry[..2], [5, 3]);
         assert_eq!(apart.value_bytes, 4_097);
         assert_eq!(values[..8], apart.checksum.to_be_bytes());
@@ -226,7 +226,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn records_are_read_as_they_were_written(
+        fn siblings_records_round_trip(
             length in 0usize..9_000, tenure: Option<u64>
         ) {
             let record = record(length);
@@ -243,14 +243,14 @@ mod tests {
                     let again = encode_apart(&record.bare(), apart, marks);
                     prop_assert_eq!(decode(again).expect("just encoded"), stored);
                 }
-                _ => prop_assert!(false, "values here or there"),
+                _ => prop_assert!(false, "the entry and its separate values disagree"),
             }
             let whole = decode(encode_whole(&record, marks)).expect("just encoded");
             prop_assert_eq!(whole.record, record);
         }
 
         #[test]
-        fn damage_is_found_and_never_panics(
+        fn corruption_is_detected_and_never_panics(
             bytes in prop::collection::vec(any::<u8>(), 0..200), bit: prop::sample::Index
         ) {
             let apart = Apart { checksum: 7, value_bytes: 3 };
@@ -264,7 +264,7 @@ mod tests {
                 Bytes::from(damaged)
             };
             prop_assert!(decode(flip(&entry)).is_err());
-            let (apart, values) = values.expect("they are long");
+            let (apart, values) = values.expect("large values were not stored separately");
             prop_assert!(decode_values(flip(&values), apart).is_err());
         }
     }

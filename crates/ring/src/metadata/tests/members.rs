@@ -33,12 +33,12 @@ fn left(id: u64) -> MemberChange {
     MemberChange::Left(MemberGone { id: NodeId(id) })
 }
 
-/// The index of a member; of who is none, one that none has.
+/// The index of a member, or an out-of-range index for a node that is not one.
 fn index(view: &View, id: u64) -> u32 {
     view.place(NodeId(id)).unwrap_or(view.members.len()) as u32
 }
 
-/// The step from the list of a partition in a region to another.
+/// The step from a partition's preference list in `region` to `owners`.
 fn between(view: &View, region: &str, partition: u32, owners: &[u64]) -> Option<Step> {
     let mut tables = view.table.regions.iter();
     let table = tables.find(|table| table.region == region);
@@ -60,7 +60,7 @@ fn opened(view: &View, partition: u32, owners: &[u64]) -> ListChange {
     takes(
         partition,
         "",
-        between(view, "", partition, owners).expect("a step"),
+        between(view, "", partition, owners).expect("not a single step"),
     )
 }
 
@@ -71,7 +71,7 @@ fn place(view: &View, partition: u32) -> ListPlace {
     }
 }
 
-/// The record after a view, with these changes.
+/// The epoch record that follows `view`, modified by `change`.
 fn record(view: &View, change: impl FnOnce(&mut EpochRecord)) -> EpochRecord {
     let mut record = EpochRecord {
         number: view.epoch + 1,
@@ -98,7 +98,7 @@ fn why(result: Result<View, ApplyError>) -> String {
     }
 }
 
-/// Four servers, of which the second owns nothing yet, and the first list.
+/// A view of four nodes, of which the second owns nothing yet, and the list of partition 0.
 fn grown() -> (View, Vec<u64>) {
     let view = first_of(&[10, 30, 40]);
     let view = members(&view, &[MemberChange::Joined(newcomer(20))]).unwrap();
@@ -115,7 +115,7 @@ fn list(view: &View, partition: u32) -> Vec<u64> {
 }
 
 #[test]
-fn lists_name_the_same_servers_whoever_joins_or_leaves() {
+fn preference_lists_keep_their_nodes_when_member_indices_shift() {
     let (view, _) = grown();
     assert_eq!(view.members.len(), 4);
     let before = first_of(&[10, 30, 40]);
@@ -130,7 +130,7 @@ fn lists_name_the_same_servers_whoever_joins_or_leaves() {
 }
 
 #[test]
-fn members_go_through_their_states() {
+fn member_state_transitions_are_validated() {
     let view = first_of(&[10, 30, 40]);
     let active = Member {
         state: MemberState::Active,
@@ -166,14 +166,18 @@ fn members_go_through_their_states() {
 }
 
 #[test]
-fn a_list_changes_hands_by_way_of_a_joint_partition() {
+fn preference_list_changes_through_a_joint_configuration() {
     let (view, before) = grown();
     let next = [before[0], before[1], 20];
     let joint = lists(&view, &[opened(&view, 0, &next)]).unwrap();
-    assert_eq!(list(&joint, 0), before, "the list stays meanwhile");
+    assert_eq!(
+        list(&joint, 0),
+        before,
+        "the list changed before the move finished"
+    );
     let (from, _) = KeyHash::arc(0, 4);
     let owners = ReplicaSet::of(&joint, &joint.buckets[0], from);
-    let to_be = owners.next.as_ref().expect("it is joint");
+    let to_be = owners.next.as_ref().expect("the partition is not joint");
     assert_eq!(to_be[0].nodes[..], next.map(NodeId));
     assert_eq!(owners.epoch, joint.epoch);
     assert!(owners.contains(NodeId(20)) && owners.contains(NodeId(before[2])));
@@ -182,14 +186,14 @@ fn a_list_changes_hands_by_way_of_a_joint_partition() {
         ..joint.buckets[0].clone()
     };
     let narrow = ReplicaSet::of(&joint, &narrow, from);
-    assert_eq!(narrow.next, None, "the first two stay");
+    assert_eq!(narrow.next, None, "the first two replicas do not change");
     assert!(!narrow.contains(NodeId(20)));
     let (other, _) = KeyHash::arc(1, 4);
     let others = ReplicaSet::of(&joint, &joint.buckets[0], other);
     assert_eq!(
         (others.next, others.epoch),
         (None, 1),
-        "others do not change"
+        "another partition changed"
     );
     let closed = lists(&joint, &[ListChange::Closed(place(&joint, 0))]).unwrap();
     assert_eq!(list(&closed, 0), next);
@@ -200,7 +204,7 @@ fn a_list_changes_hands_by_way_of_a_joint_partition() {
 }
 
 #[test]
-fn what_was_ordered_of_an_earlier_move_is_not_done_to_a_later_one() {
+fn close_of_an_earlier_move_does_not_apply_to_a_later_one() {
     let (view, before) = grown();
     let joint = lists(&view, &[opened(&view, 0, &[before[0], before[1], 20])]).unwrap();
     let old = place(&joint, 0);
@@ -221,7 +225,7 @@ fn a_move_that_breaks_a_rule_is_refused() {
     };
     assert!(open(same).contains("already has that preference list"));
     let two = between(&view, "", 0, &[20, before[2], before[0]]);
-    assert_eq!(two, None, "two in a prefix are no step");
+    assert_eq!(two, None, "two changes in a prefix are not a single step");
     let last = |id| Step::Replaced {
         position: 2,
         owner: index(&view, id),
@@ -250,9 +254,9 @@ fn a_move_that_breaks_a_rule_is_refused() {
 }
 
 #[test]
-fn owners_are_named_by_the_order_of_the_members_before() {
+fn replica_indices_in_a_record_refer_to_the_previous_member_list() {
     let (view, before) = grown();
-    // In the order of afterwards that is another one: the first of four is gone.
+    // The same record removes the first member, so afterwards each index means another node.
     let idle = members(&view, &[MemberChange::Joined(newcomer(5))]).unwrap();
     let both = record(&idle, |record| {
         record.members = vec![left(5)];
@@ -270,7 +274,7 @@ fn owners_are_named_by_the_order_of_the_members_before() {
 }
 
 #[test]
-fn a_region_comes_and_goes_with_its_owners() {
+fn region_table_exists_only_while_the_region_has_replicas() {
     let (view, _) = grown();
     let far = Member {
         region: "far".into(),
@@ -279,7 +283,11 @@ fn a_region_comes_and_goes_with_its_owners() {
     let view = members(&view, &[MemberChange::Joined(far.clone())]).unwrap();
     let view = members(&view, &[set(&far, MemberState::Active)]).unwrap();
     let first = |view: &View, owners: &[u64]| {
-        takes(0, "far", between(view, "far", 0, owners).expect("a step"))
+        takes(
+            0,
+            "far",
+            between(view, "far", 0, owners).expect("not a single step"),
+        )
     };
     let joint = lists(&view, &[first(&view, &[50])]).unwrap();
     assert_eq!(joint.table.regions.len(), 2);
@@ -292,7 +300,11 @@ fn a_region_comes_and_goes_with_its_owners() {
     let busy = lists(&joint, &[takes(0, "", Step::Removed { position: 0 })]);
     assert!(why(busy).contains("another region"));
     let aborted = lists(&joint, &[ListChange::Aborted(place(&joint, 0))]).unwrap();
-    assert_eq!(aborted.table.regions.len(), 1, "nobody owned anything");
+    assert_eq!(
+        aborted.table.regions.len(),
+        1,
+        "the empty region was not removed"
+    );
     let closed = lists(&joint, &[ListChange::Closed(place(&joint, 0))]).unwrap();
     assert_eq!(list(&closed, 0).len(), 4);
     let emptied = lists(&closed, &[first(&closed, &[])]).unwrap();
@@ -302,7 +314,7 @@ fn a_region_comes_and_goes_with_its_owners() {
 }
 
 #[test]
-fn partitions_double_and_lists_get_another_length() {
+fn epoch_can_double_the_partitions_or_change_the_list_length() {
     let (view, before) = grown();
     let joint = lists(&view, &[opened(&view, 0, &[before[0], before[1], 20])]).unwrap();
     let doubled = apply(&joint, &record(&joint, |record| record.doubles = true)).unwrap();
@@ -311,7 +323,10 @@ fn partitions_double_and_lists_get_another_length() {
         assert_eq!(list(&doubled, partition), before);
         assert_eq!(doubled.table.lists_epoch(partition), joint.epoch);
         let closed = [ListChange::Closed(place(&doubled, partition))];
-        assert!(lists(&doubled, &closed).is_ok(), "each half by itself");
+        assert!(
+            lists(&doubled, &closed).is_ok(),
+            "each half should finish separately"
+        );
     }
     let mut full = view.clone();
     full.table.partitions = PARTITIONS_MAX;

@@ -76,7 +76,7 @@ fn the_default_grace_is_short_only_with_eviction() {
 }
 
 #[test]
-fn a_change_keeps_what_it_omits_and_only_turning_eviction_on_shortens_the_grace() {
+fn update_keeps_omitted_settings_and_only_enabling_eviction_cuts_grace() {
     let mut view = created(SIZE_LIMIT, |_| ()).unwrap();
     let mut check = |command, limit: Option<(u64, bool)>, grace_ms| {
         view = step(&view, &command).unwrap();

@@ -101,7 +101,7 @@ mod tests {
         }
     }
 
-    /// Counts on; false when it has come round to all zeros.
+    /// Increments a multi-digit counter. Returns false when it wraps around to all zeros.
     fn advance(digits: &mut [usize], highest: usize) -> bool {
         for digit in digits {
             if *digit < highest {
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_parts_stand_at_every_position() {
+    fn divisible_quotas_are_spread_evenly_over_positions() {
         assert_eq!(count(&[6, 3], &[0, 1], 3), [2, 2, 2, 1, 1, 1]);
     }
 }

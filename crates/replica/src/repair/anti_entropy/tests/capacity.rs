@@ -55,7 +55,7 @@ impl Cluster {
         self.evict_with(recency, &Recency::new(1))
     }
 
-    /// The same, while node 3 has served these other reads.
+    /// Like `evict`, with the reads in `elsewhere` served by node 3.
     fn evict_with(&self, recency: &Recency, elsewhere: &Recency) -> u64 {
         let (mut evictor, mut count) = (Evictor::new(self.share().0, NodeId(1), 0), 0);
         while self.share().1.bytes > MAX_BYTES {
@@ -241,7 +241,7 @@ fn a_recovering_replica_of_a_cache_serves_only_what_was_written_since_its_start(
 }
 
 #[test]
-fn expired_values_go_before_older_live_ones() {
+fn expired_values_are_removed_before_older_live_ones() {
     let mut cluster = Cluster::limited(true);
     cluster.fill(0..300, None);
     cluster.fill(300..700, Some(1));
@@ -341,7 +341,7 @@ fn a_full_quota_admits_the_renewal_of_a_strong_value_that_a_replica_missed() {
 }
 
 #[test]
-fn the_search_finds_expired_values_and_then_reads_nothing() {
+fn expiry_search_finds_expired_values_and_idles_until_more_expire() {
     let (mut cluster, mut search) = (Cluster::limited(false), ExpirySearch::default());
     cluster.fill(0..1_500, Some(1));
     cluster.fill(1_500..1_501, Some(3 * KEPT_MS));
@@ -350,7 +350,11 @@ fn the_search_finds_expired_values_and_then_reads_nothing() {
     assert_eq!(cluster.search(&mut search, 1), []);
     cluster.now_ms += KEPT_MS + 1;
     let found = cluster.search(&mut search, 1);
-    assert_eq!(found[1].expired_strong.len(), 1, "buckets take turns");
+    assert_eq!(
+        found[1].expired_strong.len(),
+        1,
+        "the search should alternate between buckets"
+    );
     let tasks = found.into_iter().flat_map(|found| found.tasks);
     assert_eq!(
         cluster

@@ -15,7 +15,7 @@ use annulet_protocol::view::MemberState;
 const KEY: (u32, &str) = (LWW, "k");
 
 impl Cluster {
-    /// Has a tombstone to purge.
+    /// A cluster with one tombstone to purge.
     fn with_tombstone() -> Self {
         let mut cluster = Self::new();
         cluster.put(&REPLICAS, (LWW, "dead"), None, None);
@@ -167,7 +167,7 @@ fn a_replica_acknowledges_a_write_that_may_be_closed_elsewhere_only_if_it_has_it
 }
 
 #[test]
-fn a_member_that_is_down_delays_no_strong_bucket_and_nothing_once_it_is_given_up() {
+fn down_node_delays_lww_but_not_strong_purging_until_marked_lost() {
     let mut cluster = Cluster::with_tombstone();
     cluster.accept(&REPLICAS, None, None);
     cluster.node(4).is_up = false;
@@ -235,7 +235,7 @@ fn a_large_cluster_waits_for_a_former_replica_after_all_its_peers_were_replaced(
 }
 
 #[test]
-fn a_cycle_of_a_large_cluster_asks_a_bounded_number_of_nodes_and_ranges_take_turns() {
+fn large_cluster_cycle_asks_a_bounded_number_of_nodes_and_rotates_ranges() {
     let (view, node) = (many(200, vec![Bucket::new(LWW, "b")]), Node::new(1));
     let ranges = (0..100).map(|number| RangeId::from((LWW, 10 * number)));
     let mut holders = Holders::default();
@@ -244,7 +244,7 @@ fn a_cycle_of_a_large_cluster_asks_a_bounded_number_of_nodes_and_ranges_take_tur
     for _ in 0..100 {
         let Some(Action::Ask(requests)) = holders.ask(Scope::Region, &node.local(&view, 0), 40)
         else {
-            panic!("ranges are waiting");
+            panic!("no request although ranges are waiting");
         };
         assert!(requests.len() < 40 + 3 + 8);
         for (holder, operations) in requests {

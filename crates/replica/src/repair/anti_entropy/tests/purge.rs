@@ -1,4 +1,4 @@
-//! Dead records go, live ones stay, and late writes are rejected.
+//! Tests of purging: dead records are removed, live ones are kept, and late writes are rejected.
 
 use super::*;
 use crate::testing::opened;
@@ -37,7 +37,7 @@ impl Cluster {
 }
 
 #[test]
-fn tombstones_and_expired_records_go_after_the_grace_and_live_ones_stay() {
+fn only_tombstones_and_expired_records_are_purged_after_the_grace() {
     let mut cluster = Cluster::new();
     let long = "x".repeat(10_000);
     cluster.put(&[1], (LWW, "live"), Some("v"), None);
@@ -67,7 +67,7 @@ fn tombstones_and_expired_records_go_after_the_grace_and_live_ones_stay() {
     assert_eq!(
         cluster.marks(1, SIBLINGS),
         Marks::default(),
-        "nothing to purge, nothing closed"
+        "a bucket with nothing to purge should not be closed"
     );
     cluster.put(&[1], KEY, Some("again"), None);
     cluster.run(5);
@@ -75,7 +75,7 @@ fn tombstones_and_expired_records_go_after_the_grace_and_live_ones_stay() {
 }
 
 #[test]
-fn nothing_is_closed_while_a_replica_is_away_or_right_after_it_returns() {
+fn nothing_is_closed_while_a_replica_is_down_or_right_after_it_returns() {
     let mut cluster = Cluster::new();
     cluster.put(&REPLICAS, KEY, Some("v"), None);
     cluster.run(5);
@@ -190,11 +190,11 @@ fn siblings_drop_old_vector_entries_and_a_delete_of_an_old_value_reaches_all() {
     assert_eq!(cluster.stored(), [0; 3]);
     assert!(
         cluster.siblings(2).base() >= old.base(),
-        "an absent key covers what sessions saw"
+        "the base of an absent key should cover earlier reads"
     );
 
     assert_eq!(refusal(&cluster.merge(2, Source::Repair, &stale)), None);
-    // A replica minted the value, so it was provably deleted, and its hint is not quarantined.
+    // A replica assigned the dot, so the value was provably deleted. Its hint is not quarantined.
     assert_eq!(refusal(&cluster.merge(2, Source::Handoff, &stale)), None);
     assert_eq!(cluster.siblings(2).iter().len(), 0);
 }
@@ -231,11 +231,11 @@ fn a_purged_strong_key_reads_as_unwritten_and_its_operations_are_forgotten() {
 
         let Answer::Outbid(outbid) = cluster.prepare(1, old.ballot.next(old.ballot.proposer))
         else {
-            panic!("the closed mark is a promise");
+            panic!("the closed mark should act as a promise");
         };
         let ballot = outbid.promised.next(old.ballot.proposer);
         let Answer::Promise(promise) = cluster.prepare(1, ballot) else {
-            panic!("a ballot above the closed mark is promised");
+            panic!("a ballot above the closed mark was not promised");
         };
         let register = promise.accepted.unwrap().register().unwrap();
         register.verify(STRONG, b"k").unwrap();
@@ -249,7 +249,7 @@ fn a_purged_strong_key_reads_as_unwritten_and_its_operations_are_forgotten() {
         let resolved = register.change((STRONG, b"k"), &turn, &Change::Resolve);
         assert_eq!(resolved.verdict, Verdict::Forgotten);
         cluster.run_past_grace();
-        assert_eq!(cluster.stored(), [0; 3], "a bare promise goes too");
+        assert_eq!(cluster.stored(), [0; 3], "a bare promise was not purged");
     }
 }
 
@@ -272,7 +272,7 @@ fn a_future_replica_inherits_the_marks_and_discards_what_was_purged_elsewhere() 
     assert_eq!(
         refusal(&cluster.read(4, KEY)),
         Some(RefusalKind::Behind),
-        "one is no majority"
+        "one replica is not a majority"
     );
     cluster.node(1).is_up = true;
     cluster.inherit(4);
