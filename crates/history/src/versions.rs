@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_that_a_read_tells_is_as_old_as_its_write() {
+    fn version_reported_by_a_read_is_ordered_by_its_write() {
         let lost = put("x", 4..5).unknown();
         good(&[
             put("y", 2..3).told("2"),
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_on_a_version_makes_a_higher_one() {
+    fn conditional_write_makes_a_version_above_its_condition() {
         good(&[
             put("x", 0..9).told("1"),
             put_if(at("1"), "y", 0..9).told("2"),
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_have_versions_of_their_own() {
+    fn versions_are_ordered_per_key() {
         let mut other = put("y", 2..3).told("1");
         other.key = "other".into();
         good(&[put("x", 0..1).told("2"), other]);

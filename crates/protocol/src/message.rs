@@ -650,11 +650,11 @@ mod tests {
             (ordinal(1, 9), 4, false),
             (ordinal(1, 10), 4, true),
             (ordinal(2, 1), 4, true),
-            // Deleted, the second as the newest.
+            // Deleted buckets, of which the second was the newest.
             (ordinal(1, 9), 2, false),
             (ordinal(1, 9), 5, false),
             (ordinal(1, 9), 6, true),
-            // Given up by a recovery.
+            // An epoch that a forced reconfiguration abandoned.
             (ordinal(0, 10), 6, false),
         ] {
             let read = |bucket| Operation::Read(Read::new(bucket, Bytes::new()));

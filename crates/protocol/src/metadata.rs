@@ -585,7 +585,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_copied_counts_for_partitions_of_that_number_only() {
+    fn rebalance_progress_needs_the_same_partition_count_and_generation() {
         let copied = CopiesOver {
             epoch: ordinal(1, 7),
             partitions: 8,
@@ -607,16 +607,16 @@ mod tests {
             copied.is_of(&view)
         };
         assert!(is_of(8, 1));
-        assert!(!is_of(16, 1), "they have been cut in halves since");
-        assert!(!is_of(8, 2), "the epoch was given up");
+        assert!(!is_of(16, 1), "the partitions have been split since");
+        assert!(!is_of(8, 2), "the epoch was abandoned");
     }
 
     #[test]
-    fn a_record_is_only_what_this_version_writes() {
+    fn epoch_record_with_an_unknown_field_is_refused() {
         let record = record();
         let bytes = record.encode();
         assert_eq!(EpochRecord::decode(&bytes), Ok(record));
-        // A field more, as a newer version may have it, at any depth.
+        // An additional field, which a newer version may add at any depth.
         #[derive(Serialize)]
         struct Newer {
             number: u64,
@@ -641,7 +641,7 @@ mod tests {
         let read = EpochRecord::decode(&unknown.encode());
         assert!(
             read.is_ok_and(|read| read == unknown),
-            "applying refuses it"
+            "an unknown change must decode, and be refused only when applied"
         );
     }
 
@@ -657,13 +657,13 @@ mod tests {
         ];
         let ordinals = ordinals.map(|(generation, number)| ordinal(generation, number));
         assert!(ordinals.is_sorted_by(|a, b| a < b), "{ordinals:?}");
-        assert_eq!(ordinals[1], 9, "the number alone while nothing was lost");
+        assert_eq!(ordinals[1], 9, "in generation 0 the ordinal is the number");
         assert_eq!((generation_of(ordinals[4]), number_of(ordinals[4])), (1, 2));
         assert_eq!(ordinal(u64::MAX, u64::MAX), u64::MAX);
     }
 
     #[test]
-    fn every_bit_of_a_record_counts_for_its_hash() {
+    fn epoch_hash_is_deterministic_and_covers_the_change_id() {
         let one = record();
         let other = EpochRecord {
             change: ChangeId([3; 16]),
@@ -689,7 +689,7 @@ mod tests {
         let list = |at| {
             ListChange::Opened(NextList {
                 partition: u32::MAX,
-                // Every one of another region than the one before.
+                // Each change is in a different region from the previous one.
                 region: long[at % 2..].into(),
                 step: Step::Inserted {
                     position: REPLICAS_MAX as u8,

@@ -292,7 +292,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_version_is_told_in_hexadecimal(stamp: u64, writer: [u8; 16], checksum: u64) {
+        fn version_is_displayed_in_hexadecimal(stamp: u64, writer: [u8; 16], checksum: u64) {
             let version = Version { stamp: Stamp(stamp), writer: Incarnation(writer), checksum };
             let writer = u128::from_be_bytes(writer);
             let told = format!("{stamp:016x}-{writer:032x}-{checksum:016x}");
@@ -300,7 +300,7 @@ mod tests {
         }
 
         #[test]
-        fn short_and_long_keys_are_summed_by_the_same_rule(length in 170..200usize) {
+        fn short_and_long_keys_use_the_same_checksum(length in 170..200usize) {
             let key = vec![9; length];
             let record = Record::seal(1, &key, origin(2), Some("v".into()), None);
             let number = u64::to_be_bytes;
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn any_changed_field_is_found() {
+    fn checksums_detect_any_changed_field() {
         let good = sealed(9, Some(500));
         assert_eq!(good.verify(1, b"k"), Ok(()));
         assert_eq!(good.verify(2, b"k"), Err(Damage::Record));
@@ -368,7 +368,7 @@ mod tests {
         );
         let expiry = |change: fn(&mut Expiry)| {
             let mut record = good.clone();
-            change(record.head.expiry.as_mut().expect("sealed with one"));
+            change(record.head.expiry.as_mut().expect("an expiry"));
             record.verify(1, b"k")
         };
         assert_eq!(expiry(|e| e.at_ms += 1), Err(Damage::Expiry));
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expiry_ends_a_record_at_its_time() {
+    fn record_expires_exactly_at_its_expiry_time() {
         let record = sealed(9, Some(500));
         assert!(record.head.is_live(499) && !record.head.is_live(500));
         assert!(sealed(9, None).head.is_live(u64::MAX));

@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn total_backoff_outlasts_the_time_that_a_down_node_is_skipped() {
+    fn total_backoff_outlasts_the_longest_reconnect_pause() {
         for sequence in 0..1_000 {
             let op = OpId {
                 sequence,

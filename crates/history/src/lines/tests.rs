@@ -51,7 +51,7 @@ fn operations_are_written_as_the_golden_lines_and_read_from_them() {
 }
 
 #[test]
-fn empty_lines_and_ends_of_lines_do_not_matter() {
+fn blank_lines_and_line_endings_are_ignored() {
     let text = GOLDEN.replace('\n', " \r\n\n");
     assert_eq!(read(text.as_bytes()), Ok(golden()));
     assert_eq!(read(GOLDEN.trim_end().as_bytes()), Ok(golden()));
@@ -76,7 +76,7 @@ fn the_example_in_the_documentation_can_be_read() {
 }
 
 #[test]
-fn a_bad_line_is_named_with_what_is_wrong() {
+fn invalid_line_is_reported_with_its_number_and_reason() {
     let good = GOLDEN.lines().next().expect("there is a line");
     let check = |from: &str, to: &str, why: &str| {
         assert!(good.contains(from), "{from}");
@@ -125,7 +125,7 @@ fn a_bad_line_is_named_with_what_is_wrong() {
 }
 
 #[test]
-fn a_bad_result_of_a_get_or_cas_is_named() {
+fn invalid_get_or_cas_result_is_reported() {
     let check = |op: &str, arg: &str, result: &str, why: &str| {
         let line =
             format!(r#"{{"process":1,"op":"{op}","key":"k","arg":{arg},"result":{result},{REST}"#);

@@ -1,5 +1,5 @@
-//! The checker against the definition, on small histories, and on long ones that are known to be
-//! good, or to be bad.
+//! Tests of the checker against a brute-force search on small histories, and on long histories that
+//! are known to be linearizable or not.
 
 mod brute_force;
 mod real_run;
@@ -14,7 +14,7 @@ use rand_chacha::ChaCha8Rng;
 use real_run::{Shape, run};
 
 #[test]
-fn small_histories_are_judged_as_by_the_definition() {
+fn checker_agrees_with_brute_force_on_small_histories() {
     let (mut good, mut bad) = (0, 0);
     for seed in 0..40_000 {
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
@@ -24,8 +24,8 @@ fn small_histories_are_judged_as_by_the_definition() {
         }
         let by_definition = brute_force::is_linearizable(&history);
         let checked = check(&history, STEPS_MAX);
-        // A write on a version that no answer tells of, where there are others of that kind, is
-        // the one thing that the checker does not follow to the end.
+        // The checker is incomplete in one case: a write conditional on a version that no response
+        // reports, when there are other such writes.
         if by_definition || !brute_force::replaces_unseen_version(&history) {
             let shown: Vec<String> = history.iter().map(Operation::to_string).collect();
             assert_eq!(
@@ -46,12 +46,12 @@ fn small_histories_are_judged_as_by_the_definition() {
 }
 
 #[test]
-fn long_histories_of_a_linearizable_register_are_good() {
+fn long_histories_of_a_linearizable_register_pass() {
     for seed in 0..60 {
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
         let shape = long(random);
         let history = run(shape, random);
-        // Few steps: an order is found almost without going back.
+        // A low step limit is enough, because an order is found with little backtracking.
         let checked = check(&history, 4 * shape.operations);
         assert_eq!(checked, Ok(()), "seed {seed}, {shape:?}");
         assert_eq!(check_versions(&history), Ok(()), "seed {seed}, {shape:?}");
@@ -59,10 +59,10 @@ fn long_histories_of_a_linearizable_register_are_good() {
 }
 
 #[test]
-fn long_histories_with_one_stale_read_are_bad() {
+fn long_histories_with_one_stale_read_are_violations() {
     for seed in 0..60 {
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
-        // A proof that there is no order takes longer than to find one.
+        // Proving that no order exists takes longer than finding one.
         let shape = Shape {
             processes: random.random_range(3..11),
             failures: random.random_range(0..3),
@@ -100,7 +100,7 @@ fn long(random: &mut impl Rng) -> Shape {
     }
 }
 
-/// Changes one thing in a history, which may be good or bad after that.
+/// Makes one random change to a history, which may or may not remain linearizable.
 fn mutate(history: &mut [Operation], random: &mut impl Rng) {
     let values = history.iter().filter_map(|o| match &o.op {
         Op::Put { value } => Some(value.clone()),
@@ -150,8 +150,8 @@ fn mutate(history: &mut [Operation], random: &mut impl Rng) {
     }
 }
 
-/// Lets a get return a value that was there before, and was replaced for certain before the get was
-/// called: another write was called after the value's write had returned, and returned itself.
+/// Makes a get return a value that was certainly overwritten before the get was called: another
+/// write was called after the value's write had returned, and itself returned before the get.
 fn make_one_read_stale(history: &mut [Operation], random: &mut impl Rng) {
     let is_put = |o: &Operation| match (&o.op, &o.outcome) {
         (Op::Put { value }, Outcome::Ok(Answer::Written { version })) => {

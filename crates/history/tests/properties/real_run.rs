@@ -6,17 +6,17 @@ use bytes::Bytes;
 use rand::Rng;
 use rand::seq::IndexedRandom;
 
-/// What a run is like. Shares are in percent.
+/// The parameters of a run. Shares are in percent.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
     pub(crate) operations: usize,
     pub(crate) processes: usize,
     pub(crate) gets: u32,
-    /// Of the writes.
+    /// The share of writes that are conditional.
     pub(crate) conditional: u32,
     /// Operations that fail.
     pub(crate) failures: u32,
-    /// Answers that leave out the version.
+    /// Responses that omit the version.
     pub(crate) untold: u32,
 }
 
@@ -45,7 +45,7 @@ pub(crate) fn run(shape: Shape, random: &mut impl Rng) -> Vec<Operation> {
     run.history
 }
 
-/// Where a process is; operations go by their place in the history.
+/// The state of a process. Operations are identified by their index in the history.
 #[derive(Clone, Copy, PartialEq)]
 enum Phase {
     Idle,
@@ -59,7 +59,7 @@ struct Run {
     value: Option<Bytes>,
     version: String,
     writes: usize,
-    /// All that were ever seen.
+    /// Every version that a response has reported.
     versions: Vec<String>,
     /// Writes that failed and may still take effect.
     late: Vec<Op>,

@@ -45,7 +45,7 @@ fn joint(partition: u32, next: &[u32]) -> Joint {
 }
 
 #[test]
-fn lists_are_as_long_as_they_are() {
+fn preference_lists_can_differ_in_length() {
     let mut table = table(&[&[0, 1], &[2]]);
     assert_eq!((list(&table, 0), list(&table, 1)), (vec![0, 1], vec![2]));
     table.regions[0].set(1, &[2, 0, 1]);
@@ -64,7 +64,7 @@ fn lists_are_as_long_as_they_are() {
 }
 
 #[test]
-fn places_are_as_long_as_the_number_of_members_asks() {
+fn entry_width_depends_on_the_number_of_members() {
     let most = u32::from(u16::MAX);
     let places = [0, most - 1, NOBODY, 300];
     let mut small = RegionTable::new("", 2, most as usize, places);
@@ -78,7 +78,11 @@ fn places_are_as_long_as_the_number_of_members_asks() {
     assert_eq!((small.size(), small.places().len()), (12, 4));
     assert_eq!(small.places().collect::<Vec<_>>(), places);
     assert_eq!(small.list(0).collect::<Vec<_>>(), [1, most as usize]);
-    assert_eq!(small.list(1).count(), 0, "nobody comes first");
+    assert_eq!(
+        small.list(1).count(),
+        0,
+        "an empty first entry ends the list"
+    );
     assert_eq!(small.validate_size(2, most as usize + 1), Ok(()));
     small.set(1, &[most, 7]);
     assert_eq!(small.list(1).collect::<Vec<_>>(), [most as usize, 7]);
@@ -105,7 +109,7 @@ fn only_the_lists_that_changed_have_to_be_checked() {
     assert_eq!(
         check(&table, &[0]),
         Ok(()),
-        "it is said that this one did not"
+        "an unlisted partition must not be checked"
     );
     assert!(check(&table, &[0, 1]).is_err_and(|why| why.contains("partition 1")));
     table.regions[0].set(1, &[]);
@@ -116,14 +120,14 @@ fn only_the_lists_that_changed_have_to_be_checked() {
 }
 
 #[test]
-fn a_partition_is_joint_until_it_is_settled() {
+fn partition_is_joint_until_its_move_commits_or_aborts() {
     let mut table = table(&[&[0, 1], &[1, 2]]);
     table.open(joint(1, &[1, 0]), 5);
     assert_eq!(table.joint(1), Some(&joint(1, &[1, 0])));
     assert_eq!((table.lists_epoch(0), table.lists_epoch(1)), (3, 5));
     assert_eq!(table.validate(5, &members(3)), Ok(()));
     table.open(joint(1, &[0, 2]), 6);
-    assert_eq!(table.joint.len(), 1, "it is aimed at others");
+    assert_eq!(table.joint.len(), 1, "the new target must replace the old");
     let mut aborted = table.clone();
     assert_eq!(aborted.settle(1, false, 7), Some(joint(1, &[0, 2])));
     assert_eq!((list(&aborted, 1), aborted.lists_epoch(1)), (vec![1, 2], 7));
@@ -134,7 +138,7 @@ fn a_partition_is_joint_until_it_is_settled() {
 }
 
 #[test]
-fn halves_have_all_that_the_whole_had() {
+fn split_partitions_inherit_lists_epochs_and_joint_state() {
     let mut table = table(&[&[0, 1], &[1, 2]]);
     table.open(joint(1, &[1, 0]), 5);
     table.halve();
@@ -202,7 +206,7 @@ fn a_table_that_breaks_a_rule_is_refused() {
 }
 
 #[test]
-fn only_the_last_changes_have_epochs_of_their_own() {
+fn only_recent_changes_keep_a_per_partition_epoch() {
     let lists = vec![&[0, 1][..]; 1 << 15];
     let mut table = table(&lists);
     table.open(joint(0, &[1, 2]), 4);
@@ -213,8 +217,11 @@ fn only_the_last_changes_have_epochs_of_their_own() {
         assert_eq!(table.lists_epoch(partition), epoch);
     }
     assert!(table.changed.len() <= CHANGED_MAX);
-    assert!(table.epoch > 3, "it rose over the oldest");
-    assert_eq!(table.lists_epoch(0), 4, "it is joint still");
+    assert!(
+        table.epoch > 3,
+        "the table's epoch must cover the oldest changes"
+    );
+    assert_eq!(table.lists_epoch(0), 4, "the partition is still joint");
     let last = CHANGED_MAX as u64 + 50;
     assert_eq!(table.validate(last, &members(3)), Ok(()));
     let known = table.changed.iter().filter(|changed| changed.partition > 0);
@@ -227,7 +234,7 @@ fn only_the_last_changes_have_epochs_of_their_own() {
 
 proptest! {
     #[test]
-    fn epochs_of_lists_never_sink(
+    fn preference_list_epochs_never_decrease(
         steps in prop::collection::vec((0u32..8, 0u8..4, any::<bool>()), 1..60)
     ) {
         let mut table = table(&[&[0, 1][..]; 4]);
@@ -247,7 +254,7 @@ proptest! {
                 prop_assert!(new >= old);
                 let same = list(&before, whole) == list(&table, other)
                     && before.joint(whole).map(|j| &j.next) == table.joint(other).map(|j| &j.next);
-                prop_assert!(same || new == epoch, "what changes has this epoch");
+                prop_assert!(same || new == epoch, "a changed list must have this epoch");
             }
         }
     }

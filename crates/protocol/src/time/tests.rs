@@ -214,7 +214,7 @@ fn safe_time_resumes_at_once_after_all_clocks_were_behind() {
 }
 
 #[test]
-fn a_stop_counts_only_on_the_word_of_a_peer_or_the_operator() {
+fn downtime_advances_safe_time_only_if_a_peer_or_operator_confirms() {
     let now = at(0, 0);
     let mut clock = NodeClock::new(Some(START_MS - DAY as u64), now);
     assert_eq!(round(&mut clock, now, &[0, 0]), (0, Some(-DAY)));
@@ -226,7 +226,7 @@ fn a_stop_counts_only_on_the_word_of_a_peer_or_the_operator() {
 }
 
 #[test]
-fn a_restarted_minority_counts_on_from_its_stored_safe_time_whatever_its_clocks_say() {
+fn restarted_minority_resumes_from_stored_safe_time_despite_skew() {
     let mut clock = NodeClock::new(Some(START_MS - 7), at(0, DAY));
     for mono_ms in [0, 60_000, 3_600_000] {
         let now = at(mono_ms, DAY);

@@ -1,7 +1,7 @@
-//! The wire, pinned: bytes of every kind of message. A version that writes other bytes, or no
-//! longer reads these, cannot serve together with the one before.
+//! Pinned encodings of every kind of message. A version that writes different bytes, or no longer
+//! reads these, cannot run in a cluster with the previous version.
 //!
-//! What newer versions may add is tolerated: unknown fields, operations, answers and names.
+//! Additions by newer versions are tolerated: unknown fields, operations, answers and names.
 
 use super::fixtures::{CLUSTER, record, reply, report, request, write};
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
@@ -37,7 +37,7 @@ fn read(head_only: bool) -> Operation {
     })
 }
 
-/// A read of any server, whose value may be left out.
+/// A read that also consults hints, and whose value may be omitted.
 fn read_anywhere() -> Operation {
     Operation::Read(Read {
         value_bytes_max: Some(4_096),
@@ -93,7 +93,7 @@ fn page(record: Record, reached: Option<&'static str>) -> Page {
     }
 }
 
-/// What is brought of a record that expired long ago.
+/// A repair write, without the value, of a record that expired long ago.
 fn gone(head: Head) -> Operation {
     Operation::Write(Write {
         bucket: 1,
@@ -142,7 +142,7 @@ fn view() -> View {
     }
 }
 
-/// A message writes these bytes, and they are read as it.
+/// Asserts that `message` encodes to `golden` and back, and that no other length decodes.
 fn pin<M: Serialize + DeserializeOwned + PartialEq + Debug>(
     name: &str,
     message: &M,
@@ -151,11 +151,11 @@ fn pin<M: Serialize + DeserializeOwned + PartialEq + Debug>(
 ) {
     let bytes = encode(message);
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    assert_eq!(hex, golden, "{name} writes other bytes");
+    assert_eq!(hex, golden, "the encoding of {name} has changed");
     assert_eq!(
         decode(&bytes).as_ref(),
         Ok(message),
-        "{name} is read as something else"
+        "{name} decodes to a different message"
     );
     for length in 0..bytes.len() {
         assert!(
@@ -186,14 +186,14 @@ fn requests_never_change() {
              7401a36b6579c4036b6579",
         ),
         (
-            "read of the head",
+            "read of the header",
             read(true),
             "84a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a565706f636807a962\
              75646765745f6d73cd1388aa6f7065726174696f6e739181a47265616483a66275636b65\
              7401a36b6579c4036b6579a9686561645f6f6e6c79c3",
         ),
         (
-            "first-hand write",
+            "client write",
             write(Source::FirstHand, put),
             "84a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a565706f636807a962\
              75646765745f6d73cd1388aa6f7065726174696f6e739181a5777269746584a66275636b\
@@ -229,7 +229,7 @@ fn requests_never_change() {
 }
 
 #[test]
-fn requests_about_hints_expiries_and_arcs_never_change() {
+fn hint_expiry_and_scan_requests_never_change() {
     let put = record(Some("value"), None);
     let version = put.head.version;
     let expired = record(Some("value"), Some(1_700_000_060_000)).head;
@@ -249,7 +249,7 @@ fn requests_about_hints_expiries_and_arcs_never_change() {
              6e65c3",
         ),
         (
-            "read of any server",
+            "read of any node",
             read_anywhere(),
             "84a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a565706f636807a9\
              6275646765745f6d73cd1388aa6f7065726174696f6e739181a47265616484a6627563\
@@ -288,7 +288,7 @@ fn requests_about_hints_expiries_and_arcs_never_change() {
              5f6d6178cd1000",
         ),
         (
-            "scan of a whole arc",
+            "scan of a whole token range",
             scan(""),
             "84a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a565706f636807a9\
              6275646765745f6d73cd1388aa6f7065726174696f6e739181a47363616e86a6627563\
@@ -301,7 +301,7 @@ fn requests_about_hints_expiries_and_arcs_never_change() {
 }
 
 #[test]
-fn answers_about_arcs_never_change() {
+fn scan_pages_and_lacking_replies_never_change() {
     let stored = record(Some("value"), None);
     for (name, answer, golden) in [
         (
@@ -343,7 +343,7 @@ fn answers_about_arcs_never_change() {
              656e740581a36b6579c4056f74686572",
         ),
         (
-            "last page, heads only",
+            "last page, headers only",
             Answer::Page(page(stored.clone(), None)),
             "86a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f6465cf0102\
              030405060708a565706f636808a774696d655f6d73cf0000018bcfe56802a46c6f6164\
@@ -380,7 +380,7 @@ fn answers_to_reads_never_change() {
     let floor = Stamp::at(6);
     for (name, answer, golden) in [
         (
-            "found head",
+            "found header",
             Answer::FoundHead(stored.head),
             "86a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f6465cf010203\
              0405060708a565706f636808a774696d655f6d73cf0000018bcfe56802a46c6f616482a9\
@@ -507,7 +507,7 @@ fn names_of_kinds_never_change() {
 }
 
 #[test]
-fn what_a_newer_version_adds_is_tolerated() {
+fn unknown_request_fields_and_operations_are_tolerated() {
     #[derive(Serialize)]
     struct NewerRequest {
         novelty: Vec<Vec<u8>>,
@@ -628,7 +628,7 @@ fn deep_nesting_is_refused_instead_of_overflowing_the_stack() {
 }
 
 #[test]
-fn a_length_that_is_not_there_is_not_believed() {
+fn length_prefix_beyond_the_input_is_refused() {
     // {"operations": [... 4 billion of them ...
     let array = [
         &[0x81, 0xaa][..],
@@ -647,7 +647,7 @@ fn a_length_that_is_not_there_is_not_believed() {
     assert!(decode_failure(&text).is_err());
 }
 
-/// Reads bytes as every kind of message.
+/// Decodes `bytes` as every kind of message.
 fn read_as_anything(bytes: &[u8]) {
     let _ = any_request(bytes);
     let _ = decode_reply(bytes);
@@ -690,7 +690,7 @@ proptest! {
     }
 
     #[test]
-    fn requests_are_read_as_they_were_written(
+    fn request_encoding_round_trips(
         key in prop::collection::vec(any::<u8>(), 0..50),
         value in prop::collection::vec(any::<u8>(), 0..500),
         expires_at_ms: Option<u64>,

@@ -1,4 +1,4 @@
-//! The bytes of the chain of epochs, pinned: records are named by the hash of theirs.
+//! Pinned encodings of the metadata log. An epoch is identified by the hash of its bytes.
 
 use super::fixtures::{CLUSTER, ballot, epoch_record, grown};
 use super::pin;
@@ -54,7 +54,7 @@ fn records() {
 }
 
 #[test]
-fn records_of_members_and_lists() {
+fn member_and_list_change_encoding_is_stable() {
     pin(
         &grown(),
         EpochRecord::decode,
@@ -68,7 +68,7 @@ fn records_of_members_and_lists() {
 }
 
 #[test]
-fn joint_partitions() {
+fn joint_partition_encoding_is_stable() {
     let member = |id| Member {
         id: NodeId(id),
         address: "host:7400".into(),
@@ -120,7 +120,7 @@ fn joint_partitions() {
 }
 
 #[test]
-fn questions() {
+fn metadata_request_encoding_is_stable() {
     let request = |question| ChainRequest {
         cluster: CLUSTER,
         question,
@@ -157,7 +157,7 @@ fn questions() {
 }
 
 #[test]
-fn answers() {
+fn metadata_reply_encoding_is_stable() {
     let reply = |answer| ChainReply {
         cluster: CLUSTER,
         node: NodeId(9),
@@ -243,7 +243,7 @@ fn deltas() {
 }
 
 #[test]
-fn changes_of_buckets() {
+fn bucket_change_encoding_is_stable() {
     let request = |command| BucketRequest {
         cluster: CLUSTER,
         change: ChangeId([0xab; 16]),
@@ -298,7 +298,7 @@ fn changes_of_buckets() {
 }
 
 #[test]
-fn what_is_over_a_limit_is_refused() {
+fn messages_over_a_limit_are_refused() {
     let records = vec![Bytes::new(); EPOCHS_MAX + 1];
     let offer = Offer {
         records: records.clone(),

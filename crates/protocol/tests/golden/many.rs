@@ -1,4 +1,4 @@
-//! Bytes of reads and writes of many keys and of their answers, pinned.
+//! Pinned encodings of batch reads, batch writes and their replies.
 
 use super::hex;
 use annulet_protocol::batch::{FoundMany, Keys, ReadMany, Records, WriteMany, WrittenMany};
@@ -27,7 +27,7 @@ fn request(keys: &[&str], times: usize) -> Request {
 }
 
 #[test]
-fn reads_of_many_keys_never_change() {
+fn batch_read_encoding_is_stable() {
     let request = request(&["a", "bc"], 1);
     let bytes = encode(&request);
     assert_eq!(decode_request(&bytes, 1 << 20), Ok(request));
@@ -41,7 +41,7 @@ fn reads_of_many_keys_never_change() {
 }
 
 #[test]
-fn each_of_many_keys_counts_as_an_operation() {
+fn each_key_of_a_batch_read_counts_as_an_operation() {
     let decoded = |keys, times| decode_request(&encode(&request(&vec!["k"; keys], times)), 0);
     assert!(decoded(OPERATIONS_MAX / 2, 2).is_ok());
     for (keys, times) in [(OPERATIONS_MAX + 1, 1), (OPERATIONS_MAX / 2 + 1, 2)] {
@@ -49,12 +49,12 @@ fn each_of_many_keys_counts_as_an_operation() {
     }
 }
 
-/// What both of [`heads`] begin with.
+/// The common prefix of both [`heads`].
 const HEAD: &str = "0000000000000001aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa0000000000000002\
                     bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb00000000000000030000000000000004";
 const EXPIRY: &str = "0000000000000005000000000000000600000007";
 
-/// The head of a value, and that of a tombstone that expires.
+/// The header of a value, and that of a tombstone that expires.
 fn heads() -> (Head, Head) {
     let head = Head {
         version: Version {
@@ -83,7 +83,7 @@ fn heads() -> (Head, Head) {
 }
 
 #[test]
-fn answers_about_many_keys_never_change() {
+fn batch_read_reply_encoding_is_stable() {
     let (head, deleted) = heads();
     let value = "value".into();
     let answers = vec![
@@ -136,7 +136,7 @@ fn writes(records: &[Record]) -> Request {
 }
 
 #[test]
-fn writes_of_many_keys_never_change_and_each_counts_as_an_operation() {
+fn batch_write_encoding_is_stable_and_each_key_counts_as_an_operation() {
     let (head, deleted) = heads();
     let records = [(head, "value"), (deleted, "")].map(|(head, value)| Record {
         head,
@@ -158,7 +158,7 @@ fn writes_of_many_keys_never_change_and_each_counts_as_an_operation() {
 }
 
 #[test]
-fn answers_to_writes_of_many_keys_never_change() {
+fn batch_write_reply_encoding_is_stable() {
     let superseded = Some(heads().0.version);
     let written = WrittenMany::new(&[
         Answer::Written(Written::default()),

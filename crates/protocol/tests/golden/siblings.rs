@@ -1,5 +1,5 @@
-//! Records of concurrent values, pinned: contexts are held by applications, and records lie on
-//! disks, so what these bytes say must not change.
+//! Pinned encodings of sibling records. Applications hold contexts and nodes store records on disk,
+//! so the meaning of these bytes must not change.
 
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec;
@@ -53,7 +53,7 @@ fn check(record: &Siblings, golden: &str) {
 }
 
 #[test]
-fn bytes_of_a_record() {
+fn sibling_record_encoding_is_stable() {
     check(
         &record(),
         "84a462617365cf018bcfe568010000a6766563746f72c45000000000000000010101010101010101010101010\
@@ -68,7 +68,7 @@ fn bytes_of_a_record() {
 }
 
 #[test]
-fn bytes_of_a_context() {
+fn context_encoding_is_stable() {
     check(
         &record().context(),
         "83a462617365cf018bcfe568010000a6766563746f72c45000000000000000010101010101010101010101010\
@@ -79,7 +79,7 @@ fn bytes_of_a_context() {
 }
 
 #[test]
-fn fields_of_later_versions_are_left_alone() {
+fn fields_of_later_versions_are_ignored() {
     let mut bytes = record().encode();
     // A map of four fields becomes one of five.
     assert_eq!(bytes[0], 0x84);
@@ -89,7 +89,7 @@ fn fields_of_later_versions_are_left_alone() {
 }
 
 #[test]
-fn sealed_bytes_are_of_their_key_alone() {
+fn checksum_covers_the_bucket_the_key_and_every_bit() {
     let sealed = record().seal(1, b"key");
     let hex: String = sealed[..9]
         .iter()
@@ -112,7 +112,7 @@ fn pin(bytes: &[u8], golden: &str) {
 }
 
 #[test]
-fn requests_about_concurrent_values_never_change() {
+fn siblings_request_encoding_is_stable() {
     let (bucket, key) = (1, Bytes::from("key"));
     let mint = Mint {
         bucket,
@@ -179,7 +179,7 @@ fn requests_about_concurrent_values_never_change() {
 }
 
 #[test]
-fn answers_about_concurrent_values_never_change() {
+fn siblings_reply_encoding_is_stable() {
     let found = |bare| {
         Answer::Siblings(Found {
             record: "record".into(),

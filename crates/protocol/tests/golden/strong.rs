@@ -1,4 +1,4 @@
-//! Messages of strong buckets, pinned: servers and clients of different versions speak them.
+//! Pinned encodings of the messages of strong buckets, which all versions must understand.
 
 use super::hex;
 use annulet_protocol::ballot::Ballot;
@@ -20,7 +20,7 @@ fn ballot(number: u64, proposer: u8) -> Ballot {
     }
 }
 
-/// A value that one client wrote, which another client then asked about.
+/// A register that one client wrote and in which another client then resolved an operation.
 fn register() -> (Register, Bytes) {
     let turn = |number, client| Turn {
         ballot: ballot(number, client),
@@ -77,7 +77,7 @@ fn check_reply(answer: Answer, golden: &str) {
 }
 
 #[test]
-fn a_log_never_changes() {
+fn register_log_encoding_is_stable() {
     let (Register { head, log }, _) = register();
     assert_eq!(
         hex(log.bytes()),
@@ -175,7 +175,7 @@ fn accepts_never_change() {
 }
 
 #[test]
-fn what_is_learned_never_changes() {
+fn learn_requests_never_change() {
     let (Register { head, log }, value) = register();
     check_request(
         Operation::Learn(Box::new(Learn {
@@ -235,7 +235,7 @@ fn promises_never_change() {
 }
 
 #[test]
-fn answers_to_rounds_never_change() {
+fn accepted_and_preempted_replies_never_change() {
     check_reply(Answer::Accepted(Accepted {}), "9181a8616363657074656480");
     let promised = ballot(9, 0xcc);
     check_reply(

@@ -134,7 +134,7 @@ fn only_the_increment_that_creates_a_counter_sets_its_expiry() {
 }
 
 #[test]
-fn a_value_that_is_no_counter_is_left_as_it_is() {
+fn increment_of_a_non_counter_fails_and_keeps_the_value() {
     let mut rig = increment_from("seven", &[by(1)]);
     assert_eq!(rig.accept(1).value, "seven");
     assert_eq!(finish(&mut rig), [Err(ErrorKind::InvalidInput)]);
@@ -208,7 +208,7 @@ fn members_that_waited_too_long_do_not_join_an_operation() {
 }
 
 #[test]
-fn a_removal_says_whether_there_was_a_value() {
+fn removal_reports_whether_there_was_a_value() {
     for (shown, removed) in [(shows(5, &SHORT, None), true), (Promise::default(), false)] {
         let mut rig = start(Task::Write(Change::Remove));
         for node in [1, 2] {

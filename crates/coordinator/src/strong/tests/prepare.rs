@@ -4,7 +4,7 @@ use super::*;
 use annulet_protocol::message::Refusal;
 
 #[test]
-fn another_owner_promises_where_one_refuses_fails_or_takes_long() {
+fn prepare_goes_to_a_third_replica_on_refusal_failure_or_delay() {
     let third = [(3, "prepare")];
     let mut rig = start(set("v", Condition::Always));
     rig.pass(PROMPT_MS - 1);
@@ -25,7 +25,7 @@ fn another_owner_promises_where_one_refuses_fails_or_takes_long() {
 }
 
 #[test]
-fn the_owners_whose_disks_are_quick_promise_and_all_where_others_are_at_work() {
+fn prepare_goes_to_the_fastest_replicas_or_to_all_under_contention() {
     let mut core = accepted_by(&[]);
     for (node, took_us) in [(1, 50_000), (2, 900), (3, 900)] {
         core.peers.note_time(Side::Write, NodeId(node), 0, took_us);
@@ -53,9 +53,9 @@ fn a_reserved_ballot_lapses_after_half_the_grace_period() {
             timeout_ms: TIMEOUT_MS,
         };
         let later = Now::new(NOW.mono_ms + age_ms, NOW.wall_ms + age_ms);
-        let start = core.begin(later, Side::Write, call).expect("a sound call");
+        let start = core.begin(later, Side::Write, call).expect("a valid call");
         let mut write =
-            StrongOperation::new(start, set("w", Condition::Always)).expect("a sound task");
+            StrongOperation::new(start, set("w", Condition::Always)).expect("a valid task");
         write.start(&mut core, later);
         assert_eq!(write.phase, expected);
     }
@@ -71,7 +71,7 @@ fn adds(rig: &StrongRig) -> bool {
 }
 
 #[test]
-fn a_put_at_the_quota_names_it_and_then_spares_the_replica_with_room() {
+fn put_reports_a_full_quota_and_then_asks_only_the_full_replicas() {
     let mut rig = start(set("v", Condition::Always));
     assert!(adds(&rig));
     rig.answer(1, at_quota());

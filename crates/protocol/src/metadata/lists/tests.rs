@@ -32,7 +32,7 @@ fn bytes(lists: &[ListChange]) -> Vec<u8> {
     bytes
 }
 
-/// A record with these bytes in place of its changes of lists.
+/// Decodes an epoch record that has `bytes` as its preference list changes.
 fn with(bytes: &[u8]) -> Result<EpochRecord, DecodeError> {
     #[derive(serde::Serialize)]
     struct Raw<'a> {
@@ -52,7 +52,7 @@ fn with(bytes: &[u8]) -> Result<EpochRecord, DecodeError> {
 }
 
 #[test]
-fn a_change_takes_few_bytes() {
+fn list_changes_have_a_compact_pinned_encoding() {
     let comes = |partition, owner| {
         let step = Step::Replaced { position: 2, owner };
         opened(partition, "", step)
@@ -94,7 +94,7 @@ fn a_change_takes_few_bytes() {
 }
 
 #[test]
-fn bytes_that_are_no_changes_are_refused() {
+fn malformed_list_changes_are_refused() {
     for (bad, what) in [
         (&[0x06, 0x01][..], "an unknown kind"),
         (&[0x00], "no partition"),
@@ -109,16 +109,16 @@ fn bytes_that_are_no_changes_are_refused() {
             "a number in more bytes than it needs",
         ),
         (&[0x08, 0x01, 0x01], "a position of a list that is closed"),
-        (&[0x40, 0x01, 0x01], "an owner of a list that is closed"),
-        (&[0x42, 0x01], "the same owner, before any"),
-        (&[0x02, 0x01], "no owner"),
+        (&[0x40, 0x01, 0x01], "a replica of a list that is closed"),
+        (&[0x42, 0x01], "the same replica, before any"),
+        (&[0x02, 0x01], "no replica"),
         (
             &[0x02, 0x01, 0x05, 0x02, 0x01, 0x05],
-            "an owner written again",
+            "a replica written again",
         ),
         (&[0x84, 0x01, 0x02, b'n'], "half a region"),
         (&[0x84, 0x01, 0x00], "a region written again"),
-        (&[0x84, 0x01, 0x01, 0xff], "a region that is no text"),
+        (&[0x84, 0x01, 0x01, 0xff], "a region that is not UTF-8"),
         (&[0x05, 0x01], "no other position"),
     ] {
         let refused = with(bad);
@@ -127,21 +127,21 @@ fn bytes_that_are_no_changes_are_refused() {
     let epoch = [&[0x00, 0x01][..], &[0xff; 9], &[0x02]].concat();
     assert!(with(&epoch).is_err(), "an epoch of 65 bits");
     let endless = [&[0x00, 0x01][..], &[0x80; 10], &[0x00]].concat();
-    assert!(with(&endless).is_err(), "a number that does not end");
+    assert!(with(&endless).is_err(), "an unterminated number");
     let long = [&[0x84, 0x01, 0x80, 0x02][..], &[b'n'; 256]].concat();
     assert!(with(&long).is_err(), "a region with too long a name");
-    assert!(with(&[]).is_err(), "no changes are not written");
+    assert!(with(&[]).is_err(), "an empty list must be omitted");
 }
 
 #[test]
-fn more_changes_than_may_be_are_not_kept() {
+fn list_changes_over_the_limit_are_refused() {
     let most = bytes(&vec![ListChange::Closed(place(1, 1)); LIST_CHANGES_MAX]);
     assert!(with(&most).is_ok());
     let over = with(&[&most[..], &[0, 1, 1]].concat());
     assert!(matches!(over, Err(DecodeError::Limit(_))), "{over:?}");
 }
 
-/// Whether every prefix changes by one owner at most.
+/// Whether every prefix changes by at most one replica.
 fn is_step(have: &[u32], next: &[u32]) -> bool {
     let differ = |one: &[u32], other: &[u32]| one.iter().filter(|i| !other.contains(i)).count();
     (1..=have.len().max(next.len())).all(|length| {
@@ -175,20 +175,20 @@ fn changes() -> impl Strategy<Value = ListChange> {
 
 proptest! {
     #[test]
-    fn changes_are_read_as_they_were_written(lists in prop::collection::vec(changes(), 1..20)) {
+    fn list_changes_round_trip(lists in prop::collection::vec(changes(), 1..20)) {
         let record = record(lists);
         prop_assert_eq!(EpochRecord::decode(&record.encode()), Ok(record));
     }
 
     #[test]
-    fn any_bytes_are_refused_or_written_again(any in prop::collection::vec(any::<u8>(), 0..40)) {
+    fn any_bytes_are_refused_or_canonical(any in prop::collection::vec(any::<u8>(), 0..40)) {
         if let Ok(record) = with(&any) {
             prop_assert_eq!(bytes(&record.lists), any);
         }
     }
 
     #[test]
-    fn a_step_is_found_again_and_changes_prefixes_by_one(length in 0usize..8, step in steps()) {
+    fn step_round_trips_and_changes_prefixes_by_one(length in 0usize..8, step in steps()) {
         let have: Vec<u32> = (0..length.min(REPLICAS_MAX) as u32).collect();
         if let Some(next) = step.apply(&have) {
             prop_assert!(next.len() <= REPLICAS_MAX);

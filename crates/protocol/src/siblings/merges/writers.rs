@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_that_count_at_the_same_time_lose_nothing() {
+    fn concurrent_tasks_lose_no_increments() {
         let mut writers = Writers::new(Incarnation([1; 16]));
         let mut seen = Counter::default();
         for round in 1..=20 {
@@ -111,11 +111,11 @@ mod tests {
             seen = merged(&all.iter().collect::<Vec<_>>());
             assert_eq!(seen.total(), 5 * round);
         }
-        assert_eq!(seen.0.len(), 5, "as many writers as count at a time");
+        assert_eq!(seen.0.len(), 5, "expected one writer per concurrent task");
     }
 
     #[test]
-    fn a_count_whose_fate_is_unknown_is_there_as_a_whole_or_not_at_all() {
+    fn increment_of_unknown_outcome_counts_fully_or_not_at_all() {
         let mut writers = Writers::new(Incarnation([1; 16]));
         let seen = added(&mut writers, &Counter::default(), 10);
         let lost = added(&mut writers, &seen, 5);
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn processes_count_beside_each_other_and_one_alone_is_one_writer() {
+    fn each_sequential_process_uses_one_writer_slot() {
         let mut processes = [1, 2].map(|number| Writers::new(Incarnation([number; 16])));
         let mut seen = Counter::default();
         for _ in 0..3 {
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_read_loses_no_count_however_many_came_since() {
+    fn increment_after_a_stale_read_loses_no_earlier_increment() {
         let mut writers = Writers::new(Incarnation([1; 16]));
         let stale = added(&mut writers, &Counter::default(), 50);
         let newest = added(&mut writers, &stale, 7);
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_writer_that_was_forgotten_counts_no_more_and_keeps_what_it_has_counted() {
+    fn evicted_writer_is_not_reused_and_keeps_its_count() {
         let mut writers = Writers::new(Incarnation([1; 16]));
         let first = added(&mut writers, &Counter::default(), 5);
         for _ in 0..KNOWN_MAX {

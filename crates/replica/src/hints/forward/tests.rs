@@ -112,7 +112,7 @@ impl Node {
         dropped
     }
 
-    /// What it tells the anti-entropy of its peers.
+    /// The forwarding state that the node reports to its peers during anti-entropy.
     fn announced(&self) -> Vec<Forwarding> {
         let states = States {
             time_ms: 0,
@@ -154,7 +154,7 @@ fn refused(kind: RefusalKind) -> Answer {
 }
 
 #[test]
-fn one_copy_of_the_latest_value_crosses_and_the_other_region_spreads_it() {
+fn latest_value_crosses_once_and_the_other_region_replicates_it() {
     let (mut north, mut south) = (Node::new(1), Node::new(4));
     north.put("k", 1);
     north.put("k", 2);

@@ -26,7 +26,7 @@ fn delete() -> (Head, Answer) {
     (head, Answer::Written(Written { superseded }))
 }
 
-/// Replicas 1 and 2 have the delete, and replica 1 has said that it is one.
+/// Replicas 1 and 2 have the delete, and replica 1 has reported that it is a tombstone.
 fn after_a_delete() -> Rig<WriteOperation> {
     let (mut rig, (head, superseded)) = (put(Level::Quorum), delete());
     (1..=2).for_each(|node| rig.answer(node, superseded.clone()));
