@@ -478,7 +478,7 @@ impl Core {
 
     /// The time by which expiry is judged, in milliseconds since the Unix epoch.
     pub fn judged_ms(&self, now: Now) -> u64 {
-        match self.heeds_expiry() {
+        match !fault!(self, ExpiryIgnored) {
             true => self.clock.reached_ms(now),
             false => 0,
         }
@@ -577,6 +577,4 @@ impl Core {
 }
 
 #[cfg(feature = "faults")]
-pub use faults::Fault;
-
-mod faults;
+pub use crate::faults::Fault;

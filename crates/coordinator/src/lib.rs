@@ -22,14 +22,32 @@
 //! - [`attempts`]: the state of each replica during an operation
 //! - [`policy`]: replica selection, hedging, retries and overload control
 //! - `error`, `op_id`: the public error type and write id; `testing`: test fixtures
+//! - `faults`: deliberate bugs for tests
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
+
+/// Whether a test has injected this deliberate bug. Without the `faults` feature it is
+/// `false`, and the compiler removes the broken branch.
+macro_rules! fault {
+    ($holder:expr, $fault:ident) => {{
+        #[cfg(feature = "faults")]
+        let is_injected = $holder.fault == Some($crate::faults::Fault::$fault);
+        #[cfg(not(feature = "faults"))]
+        let is_injected = {
+            let _ = &$holder;
+            false
+        };
+        is_injected
+    }};
+}
 
 pub mod attempts;
 pub mod batch;
 pub mod client;
 pub mod clock;
 mod error;
+#[cfg(feature = "faults")]
+mod faults;
 pub mod lww;
 mod op_id;
 pub mod policy;

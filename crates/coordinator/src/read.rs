@@ -254,14 +254,18 @@ impl<S: Replies> Reading<S> {
     fn advance(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
         loop {
             match self.phase {
-                Phase::Ask if self.is_answered() && self.widens() && core.heeds_sessions() => {
+                Phase::Ask
+                    if self.is_answered() && self.widens() && !fault!(core, SessionIgnored) =>
+                {
                     self.widened = true;
                     core.counts.widened += 1;
                 }
                 Phase::Ask if self.is_answered() && self.is_enough() => {
                     self.judge(core, now, effects);
                 }
-                Phase::Repair if !self.completed && (self.is_held() || !core.awaits_repair()) => {
+                Phase::Repair
+                    if !self.completed && (self.is_held() || fault!(core, RepairNotAwaited)) =>
+                {
                     self.complete(core, now, effects);
                 }
                 Phase::Repair if self.completed && !self.is_repairing() => self.phase = Phase::Over,
@@ -294,7 +298,7 @@ impl<S: Replies> Reading<S> {
     fn judge(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
         let holders = self.seen.holders();
         let agree = holders.len() == self.seen.nodes().len();
-        let repairs = !agree && core.repairs();
+        let repairs = !agree && !fault!(core, RepairOff);
         let record = self.seen.is_whole(core);
         let live = self.seen.is_live(core, now);
         let over = self.seen.is_gone() && !live;
@@ -311,7 +315,7 @@ impl<S: Replies> Reading<S> {
             let sampled = !self.completed
                 && self.start.level == Level::One
                 && core.samples(&self.start.op)
-                && core.repairs();
+                && !fault!(core, RepairOff);
             self.complete(core, now, effects);
             if sampled {
                 return self.begin_check();
@@ -358,7 +362,7 @@ impl<S: Replies> Reading<S> {
     fn begin_repair(&mut self, core: &Core, holders: Nodes) {
         self.phase = Phase::Repair;
         let mut hold = hold(&self.start, &self.quorum);
-        if core.repairs_like_writes()
+        if fault!(core, RepairOfWrites)
             && let Ok(written) = self.start.quorum(Side::Write, &self.start.owners())
         {
             hold = written;

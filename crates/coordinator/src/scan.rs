@@ -293,7 +293,7 @@ impl ScanOperation {
         let pages: Vec<_> = self.pages.drain(..).map(|(_, page)| page).collect();
         let count = pages.len();
         let cuts = pages.iter().filter_map(|page| page.reached.clone());
-        let cut = match core.ignores_cuts() {
+        let cut = match fault!(core, CutIgnored) {
             true => cuts.max(),
             false => cuts.min(),
         };

@@ -17,12 +17,30 @@
 //! - [`acceptor`]: the state of a Paxos acceptor; [`key_queue`]: turns on a hot strong key
 //! - [`changes`]: the logs of changed keys that clients poll
 //! - [`top`]: a sample of the hottest and largest keys
+//! - `faults`: deliberate bugs for tests
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
+
+/// Whether a test has injected this deliberate bug. Without the `faults` feature it is
+/// `false`, and the compiler removes the broken branch.
+macro_rules! fault {
+    ($holder:expr, $fault:ident) => {{
+        #[cfg(feature = "faults")]
+        let is_injected = $holder.fault == Some($crate::faults::Fault::$fault);
+        #[cfg(not(feature = "faults"))]
+        let is_injected = {
+            let _ = &$holder;
+            false
+        };
+        is_injected
+    }};
+}
 
 pub mod acceptor;
 pub mod capacity;
 pub mod changes;
+#[cfg(feature = "faults")]
+mod faults;
 pub mod hints;
 pub mod key_queue;
 pub mod metadata;

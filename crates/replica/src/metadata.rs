@@ -23,7 +23,6 @@
 //! - [`resync`]: recovering from the other voters after a torn write-ahead log
 
 mod checkpoint;
-mod faults;
 mod fence;
 pub mod incarnation;
 mod layout;
@@ -33,6 +32,8 @@ pub mod resync;
 mod tests;
 
 use crate::acceptor::{Accepted, Acceptor, Rejection};
+#[cfg(feature = "faults")]
+pub use crate::faults::Fault;
 use crate::rebalance::ownership::{self, RangeOwnership};
 use crate::repair::former;
 use crate::storage::{Batch, Change, Family, Span, Store, StoreError};
@@ -47,8 +48,6 @@ use annulet_protocol::view::View;
 use annulet_ring::metadata::{self, ApplyError, Relation};
 use bytes::Bytes;
 use checkpoint::Checkpoint;
-#[cfg(feature = "faults")]
-pub use faults::Fault;
 use std::sync::Arc;
 
 /// The most bytes of records in one message. A single larger record is still sent.
@@ -266,7 +265,7 @@ impl MetadataLog {
         if let Err(why) = sound {
             return Step::answer(ChainAnswer::Refused(why));
         }
-        if self.accepts_below_promises() && *ballot < self.votes.promised() {
+        if fault!(self, AcceptsBelowPromises) && *ballot < self.votes.promised() {
             self.votes = Acceptor::default();
         }
         let accepted = self.votes.accept(Accepted {
@@ -284,7 +283,7 @@ impl MetadataLog {
     }
 
     fn note_votes(&self) -> Batch {
-        if self.forgets_votes() {
+        if fault!(self, VotesForgotten) {
             return Batch::new();
         }
         let key = layout::votes_key(self.newest().hash);
@@ -322,7 +321,7 @@ impl MetadataLog {
         let newest = self.newest();
         let settled = offer.settled == newest.number
             && (offer.hash == newest.hash || offer.hash == EpochHash::default());
-        if (refused.is_none() && settled || self.acts_unsettled())
+        if (refused.is_none() && settled || fault!(self, ActsUnsettled))
             && let Err(error) = self.settle(store, &mut step)
         {
             refused = Some(error.to_string());

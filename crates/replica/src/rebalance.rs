@@ -8,11 +8,9 @@
 //! - [`drain`]: hands a lost range over to its new replicas before it is dropped
 //! - [`rebuild`]: finds the partitions that have lost a replica, which have priority
 //! - [`throttle`]: limits the streaming rate to protect clients; [`rate`]: measures it
-//! - `faults`: deliberate faults for tests
 
 pub mod drain;
 pub mod entry;
-pub(crate) mod faults;
 pub mod ownership;
 pub mod page;
 pub mod rate;

@@ -23,7 +23,6 @@
 mod anti_entropy;
 mod draft;
 mod drop_range;
-mod faults;
 mod forward;
 mod hints;
 mod late;
@@ -40,6 +39,8 @@ mod strong;
 #[cfg(test)]
 mod tests;
 
+#[cfg(feature = "faults")]
+pub use crate::faults::Fault;
 use crate::hints::forward::queue::Queued;
 use crate::hints::store::{self, HintRecord};
 use crate::rebalance::ownership::OwnershipChange;
@@ -66,8 +67,6 @@ use annulet_protocol::siblings::message::Compare;
 use annulet_protocol::view::View;
 use bytes::Bytes;
 use draft::Draft;
-#[cfg(feature = "faults")]
-pub use faults::Fault;
 pub use mutation::{Demand, Mutation, Sent, Task};
 use mutation::{family_of, is_of_siblings};
 pub(crate) use pending::Rescued;
@@ -78,21 +77,6 @@ pub use quota::FullQuota;
 pub(crate) use siblings::load as load_siblings;
 use std::cmp::Ordering;
 pub(crate) use strong::can_read_register;
-
-/// Whether a deliberate fault is enabled.
-macro_rules! breaks {
-    ($replica:expr, $fault:ident) => {{
-        #[cfg(feature = "faults")]
-        let broken = $replica.breaks(Fault::$fault);
-        #[cfg(not(feature = "faults"))]
-        let broken = {
-            let _ = $replica;
-            false
-        };
-        broken
-    }};
-}
-use breaks;
 
 /// One node's identity and limits, under which it answers operations.
 #[derive(Clone, Debug)]
@@ -271,7 +255,10 @@ impl Replica {
                 placed => (placed, true),
             };
             asked_for.push(placed.map(|place| {
-                if place.bucket.durability == Durability::Group && self.gates_reads() {
+                if place.bucket.durability == Durability::Group
+                    && !fault!(self, AckBeforeSync)
+                    && !fault!(self, ReadsPassTheGate)
+                {
                     touched.push(place.hash);
                 }
                 keys.push(storage_key(place.hash, read.bucket, &read.key));
@@ -287,7 +274,7 @@ impl Replica {
             if is_damage(&answer) {
                 damaged.push(keys[at].clone());
             }
-            match self.is_cache_in_recovery(moment, place) && !self.serves_unrecovered() {
+            match self.is_cache_in_recovery(moment, place) && !fault!(self, UnrecoveredServes) {
                 true => place::unless_stale(moment, answer),
                 false => answer,
             }
@@ -472,7 +459,9 @@ impl Replica {
                 let sound = touch
                     .expiry
                     .verify(touch.bucket, &touch.key, &touch.version);
-                sound.or_else(|damage| self.forgive(damage)).map_err(bad)?;
+                if !fault!(self, ChecksumIgnored) {
+                    sound.map_err(bad)?;
+                }
                 (place, touch.bucket, &touch.key)
             }
             Mutation::Hint(hint) => {
@@ -543,7 +532,7 @@ impl Replica {
 
     /// Whether writes of a key are durable before they are acknowledged.
     fn is_durable(&self, place: KeyLocation<'_>) -> bool {
-        place.bucket.durability == Durability::Group && !self.acks_before_sync()
+        place.bucket.durability == Durability::Group && !fault!(self, AckBeforeSync)
     }
 
     /// Validates a record sent without its value. It must have expired by this node's clock, and
@@ -581,8 +570,10 @@ impl Replica {
             );
             return Err(Refusal::new(RefusalKind::TooLarge, why));
         }
-        let sound = record.verify(bucket, key);
-        sound.or_else(|damage| self.forgive(damage)).map_err(bad)
+        if fault!(self, ChecksumIgnored) {
+            return Ok(());
+        }
+        record.verify(bucket, key).map_err(bad)
     }
 }
 

@@ -345,9 +345,9 @@ fn agree<'a>(
     answers.all(|(nth, answer)| match answer {
         _ if nth == 0 => true,
         Answer::Found(Record { head: other, .. }) | Answer::FoundHead(other) => {
-            head == Some(other) || !core.compares_heads()
+            head == Some(other) || fault!(core, HeadsNotCompared)
         }
-        Answer::Absent(_) => head.is_none() || !core.compares_heads(),
+        Answer::Absent(_) => head.is_none() || fault!(core, HeadsNotCompared),
         _ => false,
     })
 }
@@ -381,7 +381,8 @@ impl Coordinator for BatchRead {
             return effects;
         }
         let is_sampled = self.start.level == Level::One && core.samples(&self.start.op);
-        self.is_checked = is_sampled && core.repairs() && self.start.local_owners().is_none();
+        self.is_checked =
+            is_sampled && !fault!(core, RepairOff) && self.start.local_owners().is_none();
         self.ask_first(core, now, &mut effects);
         effects
     }

@@ -160,7 +160,7 @@ fn split_response(
         Ok(Answer::Refused(_)) | Err(_) => (Vec::new(), response),
         Ok(_) => (Vec::new(), Ok(Answer::Unknown)),
     };
-    if core.shares_bundle_replies()
+    if fault!(core, BundleReplyShared)
         && let Some(first) = answers.first().cloned()
     {
         answers.fill(first);

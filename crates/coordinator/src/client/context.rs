@@ -104,8 +104,11 @@ impl OpContext {
             let why = format!("level `{level}` requires no replica: it must require at least one");
             return Err(Error::new(ErrorKind::InvalidInput, why));
         }
-        let owners = self.counted(level, side, owners);
-        Quorum::of(level, side, &owners, self.home).map_err(|error| {
+        #[cfg(feature = "faults")]
+        let miscounted = crate::faults::miscounted_replicas(self.fault, level, side, owners);
+        #[cfg(feature = "faults")]
+        let owners = miscounted.as_ref().unwrap_or(owners);
+        Quorum::of(level, side, owners, self.home).map_err(|error| {
             let kind = match error {
                 LevelError::NoRegion => return self.no_region(),
                 LevelError::TooFewOwners { .. } => ErrorKind::InvalidInput,

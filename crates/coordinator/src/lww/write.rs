@@ -228,7 +228,7 @@ impl WriteOperation {
     /// Stores hints for the replicas that are unavailable.
     fn leave_hints(&mut self, core: &mut Core, now: Now, effects: &mut Effects<WriteDone>) {
         let failed = self.completed && !self.is_stored();
-        let early = self.is_available() || core.counts_hints();
+        let early = self.is_available() || fault!(core, HintsCounted);
         let kept = !matches!(self.change, Change::Touch(_));
         if !kept || failed || !self.completed && !early {
             return;
@@ -359,7 +359,7 @@ impl WriteOperation {
     /// skip background replication. This is only an optimisation.
     fn confirm(&mut self, core: &Core, now: Now, effects: &mut Effects<WriteDone>) {
         let done = |owner: &Owner| owner.state == OwnerState::Done;
-        let early = core.confirms_early() && self.completed;
+        let early = fault!(core, SpreadEarly) && self.completed;
         let is_everywhere = self.owners.iter().all(done) && self.is_forwarded();
         if !early && !is_everywhere {
             return;
@@ -386,10 +386,11 @@ impl WriteOperation {
         }
         self.ensure_forwarder(now, effects);
         let taken = &self.taken;
-        let met = match core.counts_duplicates() {
+        let met = match fault!(core, DuplicateCounted) {
             true => taken.len() >= self.quorum.missing(|_| false),
             false => self.quorum.is_met(|node| {
-                taken.contains(&node) || core.counts_hints() && self.fallbacks.holds_for(node)
+                taken.contains(&node)
+                    || fault!(core, HintsCounted) && self.fallbacks.holds_for(node)
             }),
         };
         if met || self.is_available() && self.fallbacks.any_holds() {
@@ -527,7 +528,7 @@ impl Coordinator for WriteOperation {
             self.confirmation = None;
             return effects;
         }
-        if !self.owners.expects(node, attempt) && !core.counts_duplicates() {
+        if !self.owners.expects(node, attempt) && !fault!(core, DuplicateCounted) {
             return effects;
         }
         match response {
@@ -551,7 +552,7 @@ impl Coordinator for WriteOperation {
                 self.owners.lose(node, Error::new(ErrorKind::Internal, why));
             }
             Err(failure) => {
-                self.uncertain |= may_have_arrived(&failure) && !core.guesses_outcomes();
+                self.uncertain |= may_have_arrived(&failure) && !fault!(core, OutcomeGuessed);
                 let at = (now, &self.start);
                 self.owners.unanswered(core, at, node, &failure);
             }
@@ -580,7 +581,7 @@ impl Coordinator for WriteOperation {
         (self.minted, self.confirmation, self.restamps.lookup) = (None, None, None);
         self.change.restart();
         // All acknowledgements of a quorum must come from one epoch.
-        if !core.mixes_epochs() {
+        if !fault!(core, EpochsMixed) {
             self.taken.clear();
         }
         if !self.start.move_to(view, core.home()) {

@@ -97,7 +97,7 @@ impl Replies for LwwReplies {
         let head = match answer {
             Answer::Found(record) => {
                 let sound = record.verify(bucket, key);
-                if let (Err(damage), true) = (sound, core.checks_records()) {
+                if let (Err(damage), true) = (sound, !fault!(core, ChecksumIgnored)) {
                     return Err(format!("node {node} sent a corrupt record: {damage}"));
                 }
                 let head = record.head;
@@ -193,7 +193,7 @@ impl Replies for LwwReplies {
     }
 
     fn is_whole(&self, core: &Core) -> bool {
-        let any = core.trusts_digests() && self.record.is_some();
+        let any = fault!(core, DigestTrusted) && self.record.is_some();
         !self.is_doubtful() && (self.newest().is_none() || self.record().is_some() || any)
     }
 
@@ -234,7 +234,7 @@ impl Replies for LwwReplies {
         // The read has judged it expired, and the clock may have stepped back since.
         let is_dropped = self.is_gone() && self.record().is_none();
         let live = self.is_live(core, now) && !is_dropped;
-        let record = match core.trusts_digests() {
+        let record = match fault!(core, DigestTrusted) {
             true => self.record.as_ref(),
             false => self.record(),
         };

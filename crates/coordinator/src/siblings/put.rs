@@ -139,10 +139,15 @@ impl Link for Putting {
         let siblings = record.iter().len();
         let alone = siblings == 1 && put.is_some();
         let context = || record.context().seal(bucket, &self.start.key);
-        let context = (alone || core.hides_siblings()).then(context);
+        let context = (alone || fault!(core, SiblingsHidden)).then(context);
         let minted = put.into_iter().flat_map(|put| &put.minted).map(|m| m.dot);
         let minted = minted.filter(|dot| dot.actor.node == minter).max();
-        let sealed = core.sent_on(&record, &op).seal(bucket, &self.start.key);
+        let replicated = &record;
+        #[cfg(feature = "faults")]
+        let own_value = fault!(core, DotAlone).then(|| record.only(&op));
+        #[cfg(feature = "faults")]
+        let replicated = own_value.as_ref().unwrap_or(replicated);
+        let sealed = replicated.seal(bucket, &self.start.key);
         let done = PutDone {
             context,
             siblings,
@@ -305,7 +310,7 @@ impl MintOperation {
             false => self.owned.iter().copied().collect(),
         };
         let mut write = self.write.clone();
-        if again && core.forgets_op_ids() {
+        if again && fault!(core, OpIdForgotten) {
             write.op.sequence += 1 << 40;
             let bucket = self.start.bucket().number;
             let (value, expires_at_ms) = (write.value, write.expires_at_ms);
@@ -452,7 +457,7 @@ impl Coordinator for MintOperation {
                     .lose(node, Error::new(ErrorKind::Internal, why));
             }
             Err(failure) => {
-                if may_have_arrived(&failure) && !core.guesses_outcomes() {
+                if may_have_arrived(&failure) && !fault!(core, OutcomeGuessed) {
                     self.doubtful.push(node);
                 }
                 let at = (now, &self.start);

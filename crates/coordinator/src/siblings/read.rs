@@ -110,7 +110,7 @@ impl Replies for Records {
                 let record = Siblings::unseal(bucket, key, &record);
                 let record = record.map_err(|error| damaged(error.to_string()))?;
                 let unsound = |one: &Sibling| !one.write.is_sound(bucket, key);
-                if !bare && record.iter().any(unsound) && context.core.checks_records() {
+                if !bare && record.iter().any(unsound) && !fault!(context.core, ChecksumIgnored) {
                     return Err(damaged("a value does not match its checksum".into()));
                 }
                 (record, bare)

@@ -48,15 +48,15 @@ impl StrongOperation {
             let last = self.ballot;
             self.tried = Some(Tried { first, last });
         }
-        if core.reserves_early() {
+        if fault!(core, ReservedEarly) {
             let reservation = proposal.reservation(self.start.lists_epoch());
             core.proposer.reserve(&self.slot(), reservation);
         }
         for node in self.order.clone() {
             self.send(node, now, effects);
         }
-        let skipped = self.is_read() && !core.settles_reads();
-        if skipped || core.counts_one_acceptance() && !self.accepted.is_empty() {
+        let skipped = self.is_read() && fault!(core, ReadUnsettled);
+        if skipped || fault!(core, OneAccepts) && !self.accepted.is_empty() {
             self.settle(core, now, effects);
         }
     }
@@ -73,7 +73,7 @@ impl StrongOperation {
         self.accepted.push(node);
         self.exposed |= self.carries();
         let met = self.quorum.is_met(|node| self.accepted.contains(&node));
-        if met || core.counts_one_acceptance() {
+        if met || fault!(core, OneAccepts) {
             self.settle(core, now, effects);
         }
     }

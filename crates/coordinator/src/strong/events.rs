@@ -71,7 +71,7 @@ impl Coordinator for StrongOperation {
             }
             Ok(answer) => self.take(core, now, node, answer, &mut effects),
             Err(failure) => {
-                let arrived = may_have_arrived(&failure) && !core.forgets_proposals();
+                let arrived = may_have_arrived(&failure) && !fault!(core, ProposalForgotten);
                 self.exposed |= self.carries() && arrived && !self.completed;
                 let at = (now, &self.start);
                 self.owners.unanswered(core, at, node, &failure);

@@ -156,7 +156,7 @@ impl StrongOperation {
     pub(super) fn show(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
         let head = self.votes.highest().map(|shown| shown.head);
         let stale = self.is_stale_read();
-        if stale && core.heeds_sessions() && head.map(|head| head.version) < self.floor {
+        if stale && !fault!(core, SessionIgnored) && head.map(|head| head.version) < self.floor {
             core.counts.widened += 1;
             let head_only = !self.wants_value();
             self.task = Task::Read {
@@ -194,7 +194,7 @@ impl StrongOperation {
     /// committed before the key is reported as absent.
     pub(super) fn must_settle(&self, core: &Core, now: Now, head: Option<&Head>) -> bool {
         let now_ms = core.clock.reached_ms(now);
-        core.settles_expiry() && head.is_some_and(|head| head.is_expired(now_ms))
+        !fault!(core, ExpiryUnsettled) && head.is_some_and(|head| head.is_expired(now_ms))
     }
 
     /// The value size limit for the next request. Only one replica sends a large value. None does

@@ -124,7 +124,7 @@ impl Proposal {
             register,
             value,
             verdict,
-        } = match core.judges_conditions_first() {
+        } = match fault!(core, ConditionFirst) {
             true => basis.register.first_time(at, turn, change),
             false => basis.register.change(at, turn, change),
         };

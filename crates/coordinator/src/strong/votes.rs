@@ -106,8 +106,8 @@ impl Votes {
             } = promise;
             let next = shown.as_ref().and_then(|shown| shown.next);
             let open = *promised > highest && next != Some(*promised);
-            let trusted = core.ignores_promises()
-                || core.takes_promises_below_next() && Some(*promised) <= self.next();
+            let trusted = fault!(core, PromisesIgnored)
+                || fault!(core, ReservationStretched) && Some(*promised) <= self.next();
             accepted(promise) == highest && (!open || trusted)
         })
     }

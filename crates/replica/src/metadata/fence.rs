@@ -52,7 +52,7 @@ impl MetadataLog {
         }
         let mut stands = self.stands(store, after)?;
         let mut step = Step::answer(ChainAnswer::Unknown);
-        if generation > 0 && !self.seals_nothing() {
+        if generation > 0 && !fault!(self, Unsealed) {
             self.sealed = generation;
             let value = layout::encode_number(generation);
             let key = layout::sealed_for_key();

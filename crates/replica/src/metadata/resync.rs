@@ -201,7 +201,7 @@ impl MetadataLog {
         let others = || voters.iter().filter(|voter| **voter != self.node);
         let needed = voters.len().div_ceil(2).min(others().count());
         let found = others().filter(|voter| merged.contains(voter)).count();
-        found + usize::from(self.recovers_early()) >= needed
+        found + usize::from(fault!(self, RecoversEarly)) >= needed
     }
 
     /// Answers as a recovering node: it stores decided records and reports its state, but counts

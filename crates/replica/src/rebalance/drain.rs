@@ -70,9 +70,9 @@ pub struct Drain {
     /// A round is in flight.
     busy: bool,
     due_ms: u64,
-    /// A deliberate fault: drops lost records without comparing them.
+    /// A deliberate bug, for tests.
     #[cfg(feature = "faults")]
-    pub drops_early: bool,
+    pub fault: Option<crate::faults::Fault>,
 }
 
 /// The progress of a scan of one range.
@@ -148,13 +148,6 @@ pub fn is_over(store: &impl Store) -> Result<bool, StoreError> {
 }
 
 impl Drain {
-    fn drops_early(&self) -> bool {
-        #[cfg(feature = "faults")]
-        return self.drops_early;
-        #[cfg(not(feature = "faults"))]
-        false
-    }
-
     /// Starts the next round, if one is due. [`Round::end`] and [`Drain::handle_end`] must follow.
     /// Ranges that are about to be cleared are not drained.
     ///
@@ -260,7 +253,7 @@ impl Drain {
             return;
         }
         let key = key.clone();
-        if self.drops_early() {
+        if fault!(self, DroppedEarly) {
             round.tasks.push(Task::Vacate { key, digest: None });
             return;
         }

@@ -28,7 +28,7 @@ mod progress;
 mod tests;
 
 #[cfg(feature = "faults")]
-pub use crate::rebalance::faults::Fault;
+pub use crate::faults::Fault;
 use crate::rebalance::ownership::OwnershipChange;
 use crate::rebalance::page::Between;
 use crate::rebalance::rebuild::Rebuilds;
@@ -184,7 +184,7 @@ impl Streamer {
                 // After a partition splits, its halves inherit its progress.
                 let inherited = || {
                     let wholes = before.iter().filter(|(whole, _)| {
-                        let same = whole.since == job.since || self.takes_old_copies();
+                        let same = whole.since == job.since || fault!(self, OldCopy);
                         same && whole.covers(&job)
                     });
                     wholes
@@ -226,7 +226,7 @@ impl Streamer {
         let (from, until) = KeyHash::arc(partition, view.table.partitions);
         let since = view.table.lists_epoch(partition);
         let owners = current_owners(view, partition);
-        if owners.contains(&own) && self.skips_comparing() {
+        if owners.contains(&own) && fault!(self, StayerSkips) {
             return Vec::new();
         }
         let mut others = owners;
@@ -507,10 +507,10 @@ impl Streamer {
         };
         let has = |owner: &NodeId| *owner == own || progress(*owner).is_some_and(|p| p.over);
         let owners = current_owners(view, joint.partition);
-        if self.skips_comparing() && owners.contains(&own) || !is_streaming(view, own, joint) {
+        if fault!(self, StayerSkips) && owners.contains(&own) || !is_streaming(view, own, joint) {
             return true;
         }
-        if self.takes_one_copy() {
+        if fault!(self, OneCopy) {
             return owners.iter().any(has);
         }
         // Retrying a node that is known to be dead would stall every group of moves for a second.
@@ -549,7 +549,7 @@ impl Streamer {
                     (true, false) => Sources::Region(&joint.region),
                     (true, true) => Sources::RegionAndAll(&joint.region),
                 };
-                let replicas = match self.takes_list_majority() {
+                let replicas = match fault!(self, ListMajority) {
                     true => u8::MAX,
                     false => layout.replicas,
                 };

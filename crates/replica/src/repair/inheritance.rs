@@ -77,7 +77,7 @@ impl Inheritance {
             let (standing, owners) = standing_in((view, marks), replica.node, range)?;
             let joint = view.table.joint(range.partition);
             let is_local = joint.is_some_and(|joint| sources::is_local(view, joint));
-            (standing.awaits_marks && !replica.skips_inheritance()).then(|| Heir {
+            (standing.awaits_marks && !fault!(replica, MarksNotInherited)).then(|| Heir {
                 range,
                 local: owners.region_of(replica.node).filter(|_| is_local),
                 owners,
@@ -163,7 +163,7 @@ impl Inheritance {
         let answered = answered.filter(|heir| heir.is_answered(|node| is_lost(view, node)));
         let change = |heir: &Heir| {
             let marks @ Marks { closed, .. } = inherited_marks(heir.states.values());
-            let discards = closed > heir.floor && !replica.keeps_old_records();
+            let discards = closed > heir.floor && !fault!(replica, OldRecordsKept);
             MarkChange {
                 range: heir.range,
                 since: heir.owners.epoch,

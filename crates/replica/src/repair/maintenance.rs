@@ -443,7 +443,7 @@ impl<S: Store> Step<'_, S> {
             let arc = KeyHash::arc(change.range.partition, partitions);
             let mut stored = Batch::new();
             marks.set(change.range.bucket, arc, change.marks, &mut stored);
-            if !self.replica.forgets_marks() {
+            if !fault!(self.replica, ClosedVolatile) {
                 self.done.batch.append(&mut stored);
             }
             stops_serving |= change.marks.stale && change.discard.is_none();

@@ -40,7 +40,7 @@ impl Replica {
         let counts = |report: &&Report| report.state.is_some_and(|state| !state.recovering);
         let counted: Vec<_> = reports.iter().filter(counts).collect();
         let states = || counted.iter().filter_map(|report| report.state);
-        let needed = match self.proves_by_majority() {
+        let needed = match fault!(self, ProvedByMajority) {
             true => reports.len().div_ceil(2),
             false => reports.len(),
         };
@@ -49,12 +49,12 @@ impl Replica {
         let mut marks = own;
         if all_pulled {
             let closed = states().map(|state| state.closed);
-            let closed = closed.filter(|_| !self.merges_from_open_replicas());
+            let closed = closed.filter(|_| !fault!(self, SourceOpen));
             marks.merged = own.merged.max(closed.fold(own.closed, Stamp::min));
         }
         if all_answered {
             let merged = states().map(|state| state.merged);
-            let merged = merged.filter(|_| !self.raises_floor_alone());
+            let merged = merged.filter(|_| !fault!(self, FloorAlone));
             marks.floor = own.floor.max(merged.fold(marks.merged, Stamp::min));
         }
         let proved = states().map(|state| state.floor);

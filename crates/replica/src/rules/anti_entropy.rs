@@ -248,7 +248,7 @@ impl Replica {
         }
         let place = self.place_range((moment, moment.view.ordinal()), bucket, (hash, hash))?;
         // The floor can rise during a slow transfer, past a delete that the source had not seen.
-        if merged < place.standing.floor() && !self.ignores_source_mark() {
+        if merged < place.standing.floor() && !fault!(self, SourceMarkIgnored) {
             let why = "the range was purged while the record was in flight";
             return Err(Refusal::new(RefusalKind::Closed, why));
         }

@@ -142,7 +142,7 @@ impl Replica {
             return Ok(Answer::Refused(Refusal::new(RefusalKind::Full, why)));
         }
         draft.needs_sync |= durable;
-        if !self.forgets_hints() {
+        if !fault!(self, HintsForgotten) {
             draft.put_hint(store, key, current.as_ref(), Some(stored))?;
         }
         Ok(answer)

@@ -26,7 +26,9 @@ pub(super) enum Lateness {
 impl Replica {
     /// Whether a new write with this timestamp must not be stored.
     pub(super) fn is_late(&self, standing: Standing, source: Source, stamp: Stamp) -> bool {
-        standing.is_closed(stamp) && !self.ignores_closed(source)
+        let is_ignored = fault!(self, ClosedIgnored)
+            || source == Source::Handoff && fault!(self, LateHintsTaken);
+        standing.is_closed(stamp) && !is_ignored
     }
 
     /// Judges an `lww` record against the stored one.
@@ -44,11 +46,11 @@ impl Replica {
         let is_merged = standing.complete && version <= standing.marks.merged;
         match current {
             _ if !is_late(version) => Lateness::InTime,
-            _ if self.judges_by_renewal() && !is_late(renewed) => Lateness::InTime,
+            _ if fault!(self, JudgedByRenewal) && !is_late(renewed) => Lateness::InTime,
             Some(current) if head.freshness(current).is_le() => Lateness::InTime,
             // Once `closed` has passed the expiry, another replica may purge the record.
             Some(current) if current.version == head.version => {
-                let is_over = is_late(record_dead_at(current)) && !self.renews_expired();
+                let is_over = is_late(record_dead_at(current)) && !fault!(self, ExpiredRenewed);
                 match is_late(renewed) || is_over {
                     true => Lateness::Late,
                     false => Lateness::InTime,

@@ -58,7 +58,7 @@ impl Replica {
             Mutation::Task(Task::Restore { copy, .. }) => {
                 // A key that is absent by now was purged after the copy was read.
                 let floor = admitted.standing(self, moment).floor();
-                let is_purged = matches!(current, Ok(None)) || self.restores_above_floor();
+                let is_purged = matches!(current, Ok(None)) || fault!(self, RestoredAboveFloor);
                 let copy = copy.as_ref();
                 let copy = copy.filter(|copy| !is_purged || copy.head.version.stamp > floor);
                 restore(key, copy, current, draft);
@@ -152,13 +152,13 @@ impl Replica {
         current: Option<&Stored>,
         draft: &mut Draft,
     ) -> bool {
-        let fresher = self.overwrites_blindly()
+        let fresher = fault!(self, StaleOverwrites)
             || current
                 .is_none_or(|stored| record.head.freshness(&stored.head) == Ordering::Greater);
         if fresher && *gone {
             put_gone(key, record.head, draft);
         } else if fresher {
-            match self.drops_tombstones() && record.head.kind == Kind::Tombstone {
+            match fault!(self, TombstoneDropped) && record.head.kind == Kind::Tombstone {
                 true => draft.remove(key),
                 false => draft.put(key, record, current),
             }
@@ -186,7 +186,7 @@ impl Replica {
 
     /// Refuses a write that adds data while the disk is full.
     pub(super) fn refuse_disk_full(&self, moment: Moment<'_>, adds: bool) -> Option<Refusal> {
-        let full = moment.disk_full && adds && !self.fills_the_disk();
+        let full = moment.disk_full && adds && !fault!(self, FullDiskIgnored);
         full.then(|| {
             let why = "this node's disk is full: it accepts only deletes until space is freed";
             Refusal::new(RefusalKind::Full, why)
@@ -201,7 +201,7 @@ impl Replica {
         stamp: Stamp,
         known: Option<Stamp>,
     ) -> Option<Refusal> {
-        if self.accepts_skew() {
+        if fault!(self, SkewAccepted) {
             return None;
         }
         if !moment.clock_trusted {
@@ -249,7 +249,7 @@ impl Replica {
         };
         let mut head = stored.head;
         head.expiry = Some(touch.expiry);
-        let later = head.freshness(&stored.head) == Ordering::Greater || self.rewinds_touches();
+        let later = head.freshness(&stored.head) == Ordering::Greater || fault!(self, TouchRewinds);
         match stored.head.version.cmp(&touch.version) {
             Ordering::Less => Touched::Lacking,
             Ordering::Greater => Touched::Unchanged,

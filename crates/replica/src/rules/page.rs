@@ -47,7 +47,7 @@ impl Replica {
             ..page.map_err(refusal)?
         };
         let synced = bucket.durability == Durability::Group || bucket.mode == Mode::Strong;
-        if synced && self.gates_reads() {
+        if synced && !fault!(self, AckBeforeSync) && !fault!(self, ReadsPassTheGate) {
             let keys = page.entries.iter().map(|entry| &entry.key);
             let keys = keys.chain(page.keys.iter().map(|key| &key.key));
             read.touched

@@ -39,7 +39,7 @@ impl Replica {
         }
         super::anti_entropy::check_ranges(view, asked)?;
         let lost = RangeOwnership::load(store).map_err(refusal)?.lost;
-        let lost = lost.iter().filter(|_| !self.hides_drains());
+        let lost = lost.iter().filter(|_| !fault!(self, DrainsNotAwaited));
         let mut draining: Vec<_> = lost.map(|lost| (lost.from, lost.until)).collect();
         // They are sorted, so the last one that fits can stand for the rest of the ring.
         if draining.len() > RANGES_MAX {
@@ -48,7 +48,7 @@ impl Replica {
         }
         let targets = Tally::of(store).map_err(refusal)?.waiting.into_keys();
         let mut search = HintSearch {
-            targets: targets.filter(|_| !self.hides_hints()).collect(),
+            targets: targets.filter(|_| !fault!(self, HintsNotAwaited)).collect(),
             left: READS_MAX,
         };
         let mut partitions = BTreeMap::new();
@@ -120,7 +120,7 @@ impl Replica {
             aside: false,
             ..StoredHint::join(current.as_ref(), record, &targets, moment)
         };
-        if !self.discards_unseen_writes() {
+        if !fault!(self, UnseenWritesDiscarded) {
             draft.put_hint(store, key, current.as_ref(), Some(hint))?;
         }
         Ok(entry.bytes())

@@ -45,7 +45,7 @@ impl Replica {
     ) -> Result<KeyLocation<'a>, Refusal> {
         let place = self.locate(moment, asked, bucket, key)?;
         let place = self.stand(moment, place)?;
-        match place.standing.has_lost_marks() && !self.serves_unrecovered() {
+        match place.standing.has_lost_marks() && !fault!(self, UnrecoveredServes) {
             true => Err(Refusal::recovering()),
             false => Ok(place),
         }
@@ -66,7 +66,7 @@ impl Replica {
         let marks = moment.marks;
         let standing = marks.standing((moment.view, self.node), (bucket, hash), &owners);
         let unready = |gained: &OwnershipChange| gained.covers(bucket, hash);
-        let awaits_marks = standing.awaits_marks && !self.skips_inheritance();
+        let awaits_marks = standing.awaits_marks && !fault!(self, MarksNotInherited);
         if awaits_marks || moment.unready.iter().any(unready) {
             let why = "this node is a new replica of the key and is not ready yet";
             return Err(Refusal::new(RefusalKind::Behind, why));
@@ -76,7 +76,7 @@ impl Replica {
 
     /// Rejects a read of a range that may lack acknowledged writes.
     pub(super) fn readable<'a>(&self, place: KeyLocation<'a>) -> Result<KeyLocation<'a>, Refusal> {
-        match place.standing.loss.is_some() && !self.serves_unrecovered() {
+        match place.standing.loss.is_some() && !fault!(self, UnrecoveredServes) {
             true => Err(Refusal::recovering()),
             false => Ok(place),
         }
@@ -126,7 +126,7 @@ impl Replica {
         hash: KeyHash,
     ) -> Result<&'a Bucket, Refusal> {
         let view = moment.view;
-        if epoch > view.ordinal() && !self.serves_behind() {
+        if epoch > view.ordinal() && !fault!(self, BehindServes) {
             let why = format!(
                 "this node is at epoch {}, behind the request's epoch {}",
                 view.epoch,
@@ -140,7 +140,7 @@ impl Replica {
         // Epoch numbers compare only within a generation. After a forced reconfiguration, the
         // numbers of lost epochs are reused.
         let given_up = generation_of(epoch) < view.tip.generation;
-        if (given_up || number_of(epoch) < lists_epoch) && self.is_fenced() {
+        if (given_up || number_of(epoch) < lists_epoch) && !fault!(self, Unfenced) {
             let why = format!(
                 "the replicas changed in epoch {lists_epoch} of generation {}, but the request is \
                  for epoch {} of generation {}: refresh the view",

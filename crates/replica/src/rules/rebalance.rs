@@ -56,14 +56,17 @@ impl Replica {
             let why = "the token range is not within one partition";
             return Err(Refusal::new(RefusalKind::NotOwner, why));
         }
-        if generation_of(epoch) < view.tip.generation && !self.copies_unfenced() {
+        if generation_of(epoch) < view.tip.generation
+            && !fault!(self, CopiedUnfenced)
+            && !fault!(self, BehindServes)
+        {
             let why = format!(
                 "the request predates a forced reconfiguration; this node is at epoch {}",
                 view.epoch
             );
             return Err(Refusal::new(RefusalKind::StaleEpoch, why));
         }
-        if epoch > view.ordinal() && !self.copies_unfenced() {
+        if epoch > view.ordinal() && !fault!(self, CopiedUnfenced) && !fault!(self, BehindServes) {
             let why = format!("this node is still at epoch {}", view.epoch);
             return Err(Refusal::new(RefusalKind::Behind, why));
         }
@@ -73,7 +76,7 @@ impl Replica {
             moment.marks.loss_in(bucket, marks) == Some(Loss::Synced)
                 && ReplicaSet::of(view, bucket, asked.from).contains(self.node)
         };
-        if view.buckets.iter().any(has_lost) && !self.serves_unrecovered() {
+        if view.buckets.iter().any(has_lost) && !fault!(self, UnrecoveredServes) {
             return Err(Refusal::recovering());
         }
         let between = Between {
@@ -94,7 +97,10 @@ impl Replica {
         let table = &moment.view.table;
         let partition = at.partition(table.partitions);
         let set = table.lists_epoch(partition);
-        if self.copies_unfenced() || set == since && table.joint(partition).is_some() {
+        if fault!(self, CopiedUnfenced)
+            || fault!(self, BehindServes)
+            || set == since && table.joint(partition).is_some()
+        {
             return Ok(());
         }
         let (kind, why) = match set.cmp(&since) {
@@ -239,7 +245,7 @@ impl Replica {
         {
             streamed = Some(value);
         }
-        if !self.leaves_promises() {
+        if !fault!(self, PromisesLeft) {
             acceptor.promise_too(promised);
         }
         if acceptor == current {

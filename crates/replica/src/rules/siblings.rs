@@ -51,11 +51,9 @@ impl Replica {
             );
             return Err(Refusal::new(RefusalKind::TooLarge, why));
         }
-        let sound = match write.is_sound(*bucket, key) {
-            true => Ok(()),
-            false => self.forgive(Damage::Record),
-        };
-        sound.map_err(bad)?;
+        if !write.is_sound(*bucket, key) && !fault!(self, ChecksumIgnored) {
+            return Err(bad(Damage::Record));
+        }
         if mint.context.is_empty() {
             return Ok(Siblings::default());
         }
@@ -86,11 +84,9 @@ impl Replica {
                 );
                 return Err(Refusal::new(RefusalKind::TooLarge, why));
             }
-            let sound = match write.is_sound(merge.bucket, &merge.key) {
-                true => Ok(()),
-                false => self.forgive(Damage::Record),
-            };
-            sound.map_err(bad)?;
+            if !write.is_sound(merge.bucket, &merge.key) && !fault!(self, ChecksumIgnored) {
+                return Err(bad(Damage::Record));
+            }
         }
         Ok(record)
     }
@@ -226,7 +222,11 @@ impl Replica {
             }
             Lateness::Covered | Lateness::InTime => Answer::Written(Written::default()),
         };
-        held.absorb(&self.record_to_merge(record));
+        #[cfg(feature = "faults")]
+        let without_base = fault!(self, BaseIgnored).then(|| record.without_base());
+        #[cfg(feature = "faults")]
+        let record = without_base.as_ref().unwrap_or(record);
+        held.absorb(record);
         held.forget_past(moment.safe_ms);
         refuse_size(moment, incoming, held).map_or(Ok(answer), Err)
     }
@@ -315,7 +315,10 @@ impl Replica {
         };
         let write = (mint.write.clone(), mint.again);
         let most = moment.view.value_bytes_max as usize;
-        self.forget_done(record, &mint.write.op);
+        #[cfg(feature = "faults")]
+        if fault!(self, LateMinted) {
+            *record = record.forgetting(&mint.write.op);
+        }
         let before = (record.iter().len() > 0).then(|| record.value_bytes() as u64);
         let bytes = record.value_bytes() + mint.write.value.len();
         if record.iter().len() >= self.siblings_tidied || bytes > most {
@@ -371,7 +374,7 @@ impl Replica {
             }
             None => Stamp::at(moment.now_ms + self.skew_ms_max),
         };
-        if record.base().millis() > latest.millis() && !self.accepts_skew() {
+        if record.base().millis() > latest.millis() && !fault!(self, SkewAccepted) {
             let why = "the context's base is newer than this replica's closed mark: read the key \
                        again, and write with the new context";
             return Some(Refusal::new(RefusalKind::SkewedClock, why));

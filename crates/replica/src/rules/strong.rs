@@ -50,7 +50,7 @@ impl Replica {
             match self.place(moment, (epoch, &[Mode::Strong]), asked.bucket, &asked.key) {
                 Err(refusal) => read.answers.push(Answer::Refused(refusal)),
                 Ok(KeyLocation { hash, standing, .. }) => {
-                    if self.gates_reads() {
+                    if !fault!(self, AckBeforeSync) && !fault!(self, ReadsPassTheGate) {
                         read.touched.push(hash);
                     }
                     keys.push(storage_key(hash, asked.bucket, &asked.key));
@@ -177,12 +177,13 @@ impl Replica {
             // Other mutations are not routed here.
             _ => Answer::Unknown,
         };
-        let forgets = matches!(admitted.mutation, Mutation::Prepare(_)) && self.forgets_promises();
-        if !self.acks_before_sync() && !forgets {
+        let forgets =
+            matches!(admitted.mutation, Mutation::Prepare(_)) && fault!(self, PromisesForgotten);
+        if !fault!(self, AckBeforeSync) && !forgets {
             draft.touched.extend(admitted.place.map(|place| place.hash));
         }
         if acceptor != before {
-            draft.needs_sync |= !self.acks_before_sync() && !forgets;
+            draft.needs_sync |= !fault!(self, AckBeforeSync) && !forgets;
             let value = match admitted.mutation {
                 Mutation::Accept(accept) => Some(&accept.value),
                 Mutation::Learn(learn) => Some(&learn.value),
@@ -209,7 +210,7 @@ impl Replica {
                 let accepted = acceptor.accepted();
                 let most = u64::from(prepare.value_bytes_max).min(INLINE_VALUE_BYTES_MAX as u64);
                 let accepted = accepted.map(|accepted| shown(accepted, Some(most), true));
-                let has_floor = floor.0 > 0 && !self.forgets_purges();
+                let has_floor = floor.0 > 0 && !fault!(self, PurgeForgotten);
                 Answer::Promise(Box::new(Promise {
                     promised: acceptor.promised(),
                     accepted: accepted.or_else(|| has_floor.then(|| purged(prepare, floor))),
@@ -236,14 +237,14 @@ impl Replica {
         };
         // A round that only confirms an existing value is a repair, so it passes on a full disk.
         let is_new = accept.head.kind == Kind::Value && accept.head.version == accept.ballot;
-        if moment.disk_full && is_new && !self.fills_the_disk() {
+        if moment.disk_full && is_new && !fault!(self, FullDiskIgnored) {
             let why = "this node's disk is full: it accepts only deletes until space is freed";
             return Answer::Refused(Refusal::new(RefusalKind::Full, why));
         }
         if is_new && let Some(refusal) = super::quota::refuse_accept(moment, accept, acceptor) {
             return Answer::Refused(refusal);
         }
-        if self.accepts_unpromised() {
+        if fault!(self, AcceptUnpromised) {
             *acceptor = Acceptor::new(Ballot::default(), acceptor.accepted().cloned());
         }
         let accepted = acceptor.accept(Accepted {

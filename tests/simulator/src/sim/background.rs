@@ -94,7 +94,9 @@ impl Upkeep {
             #[cfg(feature = "faults")]
             Fault::Copy(fault) => copier.fault = Some(fault),
             #[cfg(feature = "faults")]
-            Fault::Lists(ListsFault::DroppedEarly) => handover.drops_early = true,
+            Fault::Lists(ListsFault::DroppedEarly) => {
+                handover.fault = Some(annulet_replica::rules::Fault::DroppedEarly)
+            }
             _ => {}
         }
         Self {

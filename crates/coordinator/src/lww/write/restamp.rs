@@ -96,7 +96,7 @@ impl WriteOperation {
         // future version too.
         let may_be_reaction = !is_future(winner.stamp)
             || winner.stamp.millis() <= start.op.first_sent_ms + SKEW_MS_MAX;
-        let may_undo_delete = is_put && may_be_reaction && !core.restamps_blindly();
+        let may_undo_delete = is_put && may_be_reaction && !fault!(core, RestampedBlindly);
         let found = self.restamps.lookup.as_ref().and_then(|one| one.found);
         let is_value = found == Some((winner, Kind::Value));
         let is_unread = self.may_be_unread() && !self.owners.any_in_flight();

@@ -269,7 +269,7 @@ fn recovered<S>(local: &Local<'_, S>, compared: &Compared) -> Marks {
     let is_enough = |replicas: &[NodeId]| {
         let has = |peer: &&NodeId| pulled().any(|(node, _)| node == *peer);
         let others = || replicas.iter().filter(|other| **other != node);
-        let needed = match local.replica.recovers_from_one() {
+        let needed = match fault!(local.replica, RecoveredFromOne) {
             true => 1,
             false => replicas.len() - replicas.len() / 2,
         };

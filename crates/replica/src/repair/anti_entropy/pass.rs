@@ -283,7 +283,7 @@ impl Pass {
             let floors = compared.peers.iter().filter_map(|(_, report)| report.state);
             let floor = floors.map(|state| state.floor).max().unwrap_or_default();
             let Standing { marks, loss, .. } = compared.standing;
-            let is_outrun = floor > marks.merged && !local.replica.keeps_old_records();
+            let is_outrun = floor > marks.merged && !fault!(local.replica, OldRecordsKept);
             if !compared.sets_marks && (is_outrun || marks.stale || loss.is_some()) {
                 // A pull could bring back what the other loop discards for the recovery.
                 compared.at = compared.peers.len();
