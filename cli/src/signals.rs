@@ -26,9 +26,10 @@ impl StopSignals {
         Ok(Self {
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,
-            hangup: match ignores_hangup(&status) {
-                true => None,
-                false => Some(listen(SignalKind::hangup())?),
+            hangup: if ignores_hangup(&status) {
+                None
+            } else {
+                Some(listen(SignalKind::hangup())?)
             },
             input_ended: None,
         })

@@ -42,10 +42,7 @@ fn write(mut file: File, contents: &[u8], old: Option<Metadata>, sync: bool) -> 
         file.set_permissions(old.permissions())?;
     }
     file.write_all(contents)?;
-    match sync {
-        true => file.sync_all(),
-        false => Ok(()),
-    }
+    if sync { file.sync_all() } else { Ok(()) }
 }
 
 #[cfg(test)]

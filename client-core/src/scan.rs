@@ -311,10 +311,12 @@ impl Scan {
     pub async fn next_page(&mut self) -> Result<Option<ScanPage>> {
         self.heed();
         while self.page.len() < self.options.page_entries as usize && self.page_bytes < FULL_BYTES {
-            let more = match self.part.is_empty() {
-                true if self.position.is_none() => break,
-                true => self.fetch().await,
-                false => self.fill().await,
+            let more = if !self.part.is_empty() {
+                self.fill().await
+            } else if self.position.is_none() {
+                break;
+            } else {
+                self.fetch().await
             };
             match more {
                 // Return the entries first. If the error persists, the next call reports it.
@@ -415,9 +417,10 @@ impl Scan {
 
     /// Where the next page begins.
     fn cursor(&self) -> Option<Bytes> {
-        match self.part.is_empty() {
-            true => self.position.clone(),
-            false => Some(self.part.given().clone()),
+        if self.part.is_empty() {
+            self.position.clone()
+        } else {
+            Some(self.part.given().clone())
         }
     }
 
@@ -558,9 +561,10 @@ fn parse_cursor(cursor: &str) -> Result<Bytes> {
     };
     let pairs = cursor.as_bytes().chunks(2);
     let bytes: Option<Vec<u8>> =
-        match cursor.len() <= CURSOR_DIGITS_MAX && cursor.len().is_multiple_of(2) {
-            true => pairs.map(byte).collect(),
-            false => None,
+        if cursor.len() <= CURSOR_DIGITS_MAX && cursor.len().is_multiple_of(2) {
+            pairs.map(byte).collect()
+        } else {
+            None
         };
     match bytes {
         Some(bytes) if bytes.len() == 8 || parse_storage_key(&bytes).is_some() => Ok(bytes.into()),

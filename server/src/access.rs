@@ -78,9 +78,10 @@ impl Scope {
         };
         // It is refused here, because the bucket could exist by the time the operation runs.
         let Some(bucket) = view.bucket(number) else {
-            let kind = match view.had_bucket(number) {
-                true => RefusalKind::UnknownBucket,
-                false => RefusalKind::Behind,
+            let kind = if view.had_bucket(number) {
+                RefusalKind::UnknownBucket
+            } else {
+                RefusalKind::Behind
             };
             let why = format!("bucket number {number} was deleted, or is not known here yet");
             return Some(Refusal::new(kind, why));

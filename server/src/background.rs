@@ -133,9 +133,10 @@ impl Default for PageWrites {
 impl PageWrites {
     /// Waits for a permit to write one page. `None` if the semaphore is closed.
     async fn turn(&self, has_clients: bool) -> Option<SemaphorePermit<'_>> {
-        let places = match has_clients {
-            true => PAGES_WRITTEN_MAX / PAGES_WITH_CLIENTS_MAX,
-            false => 1,
+        let places = if has_clients {
+            PAGES_WRITTEN_MAX / PAGES_WITH_CLIENTS_MAX
+        } else {
+            1
         };
         self.0.acquire_many(places).await.ok()
     }

@@ -505,12 +505,12 @@ impl Config {
         if self.cluster.is_some() {
             let given = self.capacity != default_capacity()
                 || !(self.zone.is_empty() && self.region.is_empty());
-            return match given {
-                true => Err(
-                    "with a cluster file, set `capacity`, `zone` and `region` in that file".into(),
-                ),
-                false if self.replace.is_some() => Err(NOT_JOINING.into()),
-                false => Ok(()),
+            return if given {
+                Err("with a cluster file, set `capacity`, `zone` and `region` in that file".into())
+            } else if self.replace.is_some() {
+                Err(NOT_JOINING.into())
+            } else {
+                Ok(())
             };
         }
         if self.replace.is_some() && self.bootstrap {
@@ -535,11 +535,12 @@ impl Config {
             return Err("capacity must be at least 1".into());
         }
         let names = [address, &self.zone, &self.region];
-        match names.iter().any(|name| name.len() > NAME_BYTES_MAX) {
-            true => Err(format!(
+        if names.iter().any(|name| name.len() > NAME_BYTES_MAX) {
+            Err(format!(
                 "address, zone and region must each have at most {NAME_BYTES_MAX} bytes"
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

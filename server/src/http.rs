@@ -420,9 +420,10 @@ async fn view(state: &State, headers: &HeaderMap) -> Response {
         .get_all(header::ACCEPT_ENCODING)
         .iter()
         .any(accepts_zstd);
-    let compressed = match zstd && !known {
-        true => served.compressed().await,
-        false => None,
+    let compressed = if zstd && !known {
+        served.compressed().await
+    } else {
+        None
     };
     let is_compressed = compressed.is_some();
     let mut response = if known {

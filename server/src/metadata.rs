@@ -142,9 +142,10 @@ impl Metadata {
     /// [`Failed`]: the node is about to stop.
     async fn chain(&self) -> Result<OwnedMutexGuard<MetadataLog>, Failed> {
         let chain = Arc::clone(&self.chain).lock_owned().await;
-        match self.torn.load(Ordering::Relaxed) {
-            true => Err(Failed),
-            false => Ok(chain),
+        if self.torn.load(Ordering::Relaxed) {
+            Err(Failed)
+        } else {
+            Ok(chain)
         }
     }
 

@@ -188,10 +188,11 @@ impl Peers {
     /// Addresses are ignored, because they may differ while a node moves.
     pub(crate) fn compare(&self, theirs: &Hello, ours: &Hello) -> bool {
         let same = theirs.epoch == ours.epoch && theirs.generation == ours.generation;
-        let disagrees = match theirs.hash == EpochHash::default() {
+        let disagrees = if theirs.hash == EpochHash::default() {
             // The peer predates the metadata log.
-            true => same && theirs.view_digest != ours.view_digest,
-            false => same && theirs.hash != ours.hash,
+            same && theirs.view_digest != ours.view_digest
+        } else {
+            same && theirs.hash != ours.hash
         };
         if disagrees && self.may_warn() {
             tracing::error!(

@@ -382,9 +382,10 @@ fn marks_of(
     let mut marks = StoreIncarnations::load(&store).map_err(failed)?;
     let is_empty = !is_begun(&store).map_err(failed)?;
     let node = identity.node;
-    let noted = match identity.suspicion.torn_tail {
-        true => incarnation::after_torn_tail(marks.of(node)),
-        false => marks.of(node),
+    let noted = if identity.suspicion.torn_tail {
+        incarnation::after_torn_tail(marks.of(node))
+    } else {
+        marks.of(node)
     };
     let own = incarnation::at_start(
         noted,
@@ -444,21 +445,16 @@ async fn chain_of(
     engine: &dyn Engine,
 ) -> Result<MetadataLog, ServerError> {
     let node = folder.identity().node;
-    let (file, earlier) = match is_begun(&Plain(engine)).map_err(OpenError::Store)? {
-        true => (first.of_file(), Batch::new()),
-        false => {
-            let (view, earlier) = first.get(config, node, tls, notice).await?;
-            // Check before storing the view, so that a failed start leaves the store empty.
-            check_memory(config, &view)?;
-            if !config.peers.is_empty() {
-                folder.set_predecessor(membership::predecessor(
-                    &view,
-                    node,
-                    config.advertised(),
-                ))?;
-            }
-            (Some(view), earlier)
+    let (file, earlier) = if is_begun(&Plain(engine)).map_err(OpenError::Store)? {
+        (first.of_file(), Batch::new())
+    } else {
+        let (view, earlier) = first.get(config, node, tls, notice).await?;
+        // Check before storing the view, so that a failed start leaves the store empty.
+        check_memory(config, &view)?;
+        if !config.peers.is_empty() {
+            folder.set_predecessor(membership::predecessor(&view, node, config.advertised()))?;
         }
+        (Some(view), earlier)
     };
     let chain = begin_chain(engine, node, file, earlier)?;
     check_memory(config, chain.view())?;
@@ -504,12 +500,13 @@ fn check_memory(config: &Config, view: &View) -> Result<(), ServerError> {
     let is = config.limits.message_bytes;
     let values = view.value_bytes_max;
     let least = 2 * request_bytes_max(values as usize);
-    match is < least {
-        true => Err(ServerError::Config(format!(
+    if is < least {
+        Err(ServerError::Config(format!(
             "limits.message_bytes is {is}; with values of up to {values} bytes it must be at \
              least {least}"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 

@@ -88,11 +88,12 @@ impl<'py> FromPyObject<'_, 'py> for Binary {
 /// Copies even large values. Otherwise client threads would hold Python objects, which a forked
 /// child could never release.
 fn copied(bytes: &Bound<'_, PyBytes>) -> Bytes {
-    match bytes.as_bytes().len() > VALUE_BYTES_MAX {
+    if bytes.as_bytes().len() > VALUE_BYTES_MAX {
         // The client rejects an oversized value at once. Copying it first could exhaust memory and
         // abort the process.
-        true => Bytes::from_owner(PyBackedBytes::from(bytes.clone())),
-        false => Bytes::copy_from_slice(bytes.as_bytes()),
+        Bytes::from_owner(PyBackedBytes::from(bytes.clone()))
+    } else {
+        Bytes::copy_from_slice(bytes.as_bytes())
     }
 }
 

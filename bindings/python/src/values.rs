@@ -385,9 +385,10 @@ impl IntoPython for annulet::Entry {
         let value = bytes(py, &self.value)?;
         // Usually the only sibling is the value, so both share one object.
         let one = self.siblings.len() == 1 && self.siblings.first() == Some(&self.value);
-        let siblings = match one {
-            true => PyList::new(py, [&value])?,
-            false => PyList::new(py, all_bytes(py, &self.siblings)?)?,
+        let siblings = if one {
+            PyList::new(py, [&value])?
+        } else {
+            PyList::new(py, all_bytes(py, &self.siblings)?)?
         };
         let entry = Entry {
             value,

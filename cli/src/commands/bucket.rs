@@ -255,9 +255,10 @@ async fn delete(client: &Client, name: &str, yes: bool, common: &Common) -> Resu
         }
     }
     client.delete_bucket(name).await.map_err(refused)?;
-    match common.json {
-        true => output::json(&json!({ "deleted": true, "name": name }))?,
-        false => output::line(&format!("bucket {name} is deleted, with all its data"))?,
+    if common.json {
+        output::json(&json!({ "deleted": true, "name": name }))?
+    } else {
+        output::line(&format!("bucket {name} is deleted, with all its data"))?
     }
     Ok(Exit::Done)
 }

@@ -82,8 +82,9 @@ pub(crate) async fn run(command: ClusterCommand, common: &Common) -> Result<Exit
         ClusterCommand::TrustClocks(args) => trust_clocks::run(&client, &args, common.json).await,
     };
     client.close().await;
-    match changes {
-        true => result.map_err(Failure::cut_off),
-        false => result,
+    if changes {
+        result.map_err(Failure::cut_off)
+    } else {
+        result
     }
 }

@@ -182,17 +182,18 @@ pub(super) fn check_spelling<'a>(names: impl Iterator<Item = &'a str>) -> Result
 fn region_advice(args: &InitArgs) -> Option<String> {
     let names: BTreeSet<_> = args.region.iter().map(|(_, name)| name.as_str()).collect();
     let names = Vec::from_iter(names).join(",");
-    (!names.is_empty()).then(|| match args.add {
-        true => "note: a new region gets a copy of every bucket without home regions, and slows \
+    (!names.is_empty()).then(|| if args.add {
+        "note: a new region gets a copy of every bucket without home regions, and slows \
                  down those of mode strong; see which with `annulet cluster plan --join \
                  ZONE:CAPACITY:REGION`, and pin them with `annulet bucket set NAME --regions \
                  current`"
-            .to_owned(),
-        false => format!(
+            .to_owned()
+    } else {
+        format!(
             "note: once the cluster runs, refuse nodes with a misspelt region: `annulet cluster \
              set --regions {}`",
             output::readable(names.as_bytes())
-        ),
+        )
     })
 }
 

@@ -197,10 +197,11 @@ async fn leave(client: &Client, args: &LeaveArgs, common: &Common) -> Result<Exi
         object["warnings"] = json!(warnings);
         output::json(&object)
     };
-    let member = match member.state.is_to_go() {
+    let member = if member.state.is_to_go() {
         // The node is already leaving, for example because the command was repeated.
-        true => Some(member.clone()),
-        false => client.remove_member(id).await.map_err(refused)?,
+        Some(member.clone())
+    } else {
+        client.remove_member(id).await.map_err(refused)?
     };
     if !args.wait {
         report(member.as_ref(), "leaves", "is leaving")?;

@@ -134,9 +134,10 @@ pub(crate) async fn run(
     supervisor.serving(server.stop_limit());
     READINESS.get_or_init(|| Box::new(server.readiness()));
     let node = server.node();
-    announce(match common.json {
-        true => json!({ "address": advertised, "node": node.to_string() }).to_string(),
-        false => format!("listening address={advertised} node={node}"),
+    announce(if common.json {
+        json!({ "address": advertised, "node": node.to_string() }).to_string()
+    } else {
+        format!("listening address={advertised} node={node}")
     })?;
     let stopped = server.run(async move { stop.await.unwrap_or_default() });
     stopped.await.map_err(|error| refused(&error))?;
@@ -233,12 +234,13 @@ fn check_required(config: &Config) -> Result<(), Failure> {
     if !(has_seeds || config.bootstrap || config.cluster.is_some()) {
         missing.push("one of --peers, --join, --bootstrap and --cluster".into());
     }
-    match missing.is_empty() {
-        true => Ok(()),
-        false => Err(
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        Err(
             Failure::usage(format!("missing settings: {}", missing.join("; ")))
                 .advise("set them, or use --config with a file such as `annulet init` writes"),
-        ),
+        )
     }
 }
 

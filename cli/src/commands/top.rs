@@ -90,9 +90,10 @@ async fn show(client: &Client, args: &TopArgs, json: bool) -> Result<Exit, Failu
         seconds,
     )?;
     output::line("")?;
-    let title = match is_complete {
-        true => "Largest keys",
-        false => "Largest keys in a random sample",
+    let title = if is_complete {
+        "Largest keys"
+    } else {
+        "Largest keys in a random sample"
     };
     print(title, &view, &largest, seconds)?;
     for (node, error) in errors {

@@ -180,9 +180,10 @@ pub(crate) fn refuse_overlap(state: &Path, path: &Path) -> Result<(), Failure> {
 /// is missing or the path has no file name.
 fn resolve(path: &Path) -> Option<PathBuf> {
     let folder = path.parent()?;
-    let folder = match folder.as_os_str().is_empty() {
-        true => Path::new("."),
-        false => folder,
+    let folder = if folder.as_os_str().is_empty() {
+        Path::new(".")
+    } else {
+        folder
     };
     Some(folder.canonicalize().ok()?.join(path.file_name()?))
 }

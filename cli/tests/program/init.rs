@@ -315,9 +315,10 @@ fn long_tier_a_founder_that_crashes_before_its_peers_have_the_view_leaves_one_cl
             put.code, 0,
             "the only node with the view must accept no write"
         );
-        match loses_disk {
-            true => servers.lose_disks(&[0]),
-            false => servers.kill(&[0]),
+        if loses_disk {
+            servers.lose_disks(&[0])
+        } else {
+            servers.kill(&[0])
         }
         servers.start(&[1, 2, 0]);
         servers.await_healthy();

@@ -473,11 +473,10 @@ fn names(folder: &Path) -> Vec<String> {
 fn read_files(folder: &Path, prefix: &str, into: &mut Files) {
     for name in names(folder) {
         let path = folder.join(&name);
-        match path.is_dir() {
-            true => read_files(&path, &format!("{prefix}{name}/"), into),
-            false => {
-                into.insert(format!("{prefix}{name}"), std::fs::read(path).unwrap());
-            }
+        if path.is_dir() {
+            read_files(&path, &format!("{prefix}{name}/"), into)
+        } else {
+            into.insert(format!("{prefix}{name}"), std::fs::read(path).unwrap());
         }
     }
 }

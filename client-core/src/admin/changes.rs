@@ -157,9 +157,12 @@ where
         }
         Err(Error::new(ErrorKind::Timeout, why))
     })
-    .map_err(|error| match error.is_retryable() {
-        true => error.with_outcome(submission.outcome),
-        false => error,
+    .map_err(|error| {
+        if error.is_retryable() {
+            error.with_outcome(submission.outcome)
+        } else {
+            error
+        }
     })
 }
 

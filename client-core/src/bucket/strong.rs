@@ -267,10 +267,7 @@ impl Bucket {
             operation = operation.at_least(&floor);
         }
         let done = self.drive(operation, start.deadline_ms).await?;
-        let by = match done.stale {
-            true => By::StaleRead,
-            false => By::Read,
-        };
+        let by = if done.stale { By::StaleRead } else { By::Read };
         if let Some(head) = &done.head {
             self.note(&start, by, || Known::Register(head.version));
         }
@@ -359,9 +356,10 @@ impl Bucket {
         deadline_ms: u64,
     ) -> Result<StrongDone> {
         let span = tracing::debug_span!("annulet.strong", bucket = %self.name);
-        let operation = match self.is_update {
-            true => operation.in_update(),
-            false => operation,
+        let operation = if self.is_update {
+            operation.in_update()
+        } else {
+            operation
         };
         run(span, self.client.shared(), operation, deadline_ms).await
     }

@@ -106,9 +106,10 @@ impl Shared {
         let servers = addresses.map(|address| (address.clone(), None)).collect();
         let cached = self.bootstrap.cached.lock().ok().and_then(|mut v| v.take());
         let known = cached.map_or(Known::Nothing, |view| Known::Cached(Arc::new(view)));
-        let next_after = match self.bootstrap.is_racing {
-            true => RACE_NEXT_AFTER,
-            false => views::NEXT_AFTER,
+        let next_after = if self.bootstrap.is_racing {
+            RACE_NEXT_AFTER
+        } else {
+            views::NEXT_AFTER
         };
         let limits = (next_after, CONNECT_MAX);
         let told = views::fetch(servers, &self.dialer, limits, known, |_, _| true).await;

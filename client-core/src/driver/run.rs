@@ -93,9 +93,10 @@ where
             }
             state.is_kept |= idle;
             let target = Arc::clone(self) as Arc<dyn Target>;
-            let sleeper = match idle {
-                true => Sleeper::Idle(target),
-                false => Sleeper::Kept(Arc::downgrade(&target)),
+            let sleeper = if idle {
+                Sleeper::Idle(target)
+            } else {
+                Sleeper::Kept(Arc::downgrade(&target))
             };
             out.push(Out::Wake(wake_ms, sleeper));
         }
@@ -382,9 +383,10 @@ mod tests {
             self.is_over = self
                 .until_ms
                 .is_some_and(|until_ms| until_ms <= now.mono_ms);
-            match self.is_over {
-                true => vec![Effect::Complete(Ok(()))],
-                false => Effects::new(),
+            if self.is_over {
+                vec![Effect::Complete(Ok(()))]
+            } else {
+                Effects::new()
             }
         }
 

@@ -358,11 +358,14 @@ pub(super) fn parsed<T: FromStr<Err = String>>(given: Option<&str>) -> Result<Op
 /// Converts an integer of at least `least`. The core may enforce a lower maximum than `T`'s.
 pub(super) fn whole<T: TryFrom<i64>>(what: &str, given: i64, least: i64) -> Result<T> {
     let number = T::try_from(given).ok().filter(|_| given >= least);
-    number.ok_or_else(|| match given < least {
-        true => invalid(format!(
-            "invalid {what} {given}: it must be at least {least}"
-        )),
-        false => invalid(format!("invalid {what} {given}: it is too large")),
+    number.ok_or_else(|| {
+        if given < least {
+            invalid(format!(
+                "invalid {what} {given}: it must be at least {least}"
+            ))
+        } else {
+            invalid(format!("invalid {what} {given}: it is too large"))
+        }
     })
 }
 
@@ -389,9 +392,10 @@ pub(super) fn size(what: &str, bytes: f64) -> Result<u64> {
 }
 
 fn ttl(ms: f64) -> Result<Ttl> {
-    match ms == f64::INFINITY {
-        true => Ok(Ttl::Never),
-        false => Ok(Ttl::After(duration("TTL", ms)?)),
+    if ms == f64::INFINITY {
+        Ok(Ttl::Never)
+    } else {
+        Ok(Ttl::After(duration("TTL", ms)?))
     }
 }
 
@@ -409,11 +413,12 @@ pub(super) fn duration(what: &str, ms: f64) -> Result<Duration> {
 fn moment(at_ms: f64) -> Result<u64> {
     // 2^53, up to which an `f64` represents every integer.
     const LAST: f64 = 9_007_199_254_740_992.0;
-    match (0.0..=LAST).contains(&at_ms) {
-        true => Ok(at_ms as u64),
-        false => Err(invalid(format!(
+    if (0.0..=LAST).contains(&at_ms) {
+        Ok(at_ms as u64)
+    } else {
+        Err(invalid(format!(
             "invalid expiry time of {at_ms} ms since 1970: it must be 0 to 2^53 ms"
-        ))),
+        )))
     }
 }
 

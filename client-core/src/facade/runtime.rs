@@ -479,9 +479,12 @@ impl<T, F: FnOnce(Result<T>)> Done<T, F> {
 impl<T, F: FnOnce(Result<T>)> Drop for Done<T, F> {
     fn drop(&mut self) {
         let result = self.result.take();
-        let result = result.unwrap_or_else(|| match std::thread::panicking() {
-            true => Err(panicked()),
-            false => Err(Error::given_up()),
+        let result = result.unwrap_or_else(|| {
+            if std::thread::panicking() {
+                Err(panicked())
+            } else {
+                Err(Error::given_up())
+            }
         });
         if let Some(tell) = self.tell.take() {
             tell(result);

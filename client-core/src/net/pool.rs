@@ -207,9 +207,10 @@ impl Pool {
         // panic.
         open.sort_by_cached_key(|link| link.used_ms());
         let mut over = self.count().saturating_sub(most);
-        let idle_after = match host.is_closed() {
-            true => Duration::ZERO,
-            false => host.config().idle_after,
+        let idle_after = if host.is_closed() {
+            Duration::ZERO
+        } else {
+            host.config().idle_after
         };
         for link in open {
             let is_due = over > 0 || is_idle(link.used_ms(), now_ms, idle_after);

@@ -106,18 +106,20 @@ impl Queue {
     /// Whether the queue is full for this message. The limit `most` applies separately to ready and
     /// held-back messages, so that the latter cannot crowd out the former.
     pub(super) fn is_full_for(&self, send: &Outgoing, most: usize) -> bool {
-        let waiting = match self.known.is_behind(send) {
-            true => &self.ahead,
-            false => &self.ready,
+        let waiting = if self.known.is_behind(send) {
+            &self.ahead
+        } else {
+            &self.ready
         };
         // Released messages can push the ready queue over its limit, so bound the total too.
         waiting.weight >= most || self.count() >= 2 * most
     }
 
     pub(super) fn push(&mut self, now_ms: u64, pending: Pending) {
-        let waiting = match self.known.is_behind(&pending.send) {
-            true => &mut self.ahead,
-            false => &mut self.ready,
+        let waiting = if self.known.is_behind(&pending.send) {
+            &mut self.ahead
+        } else {
+            &mut self.ready
         };
         waiting.push((now_ms, pending));
     }

@@ -68,9 +68,10 @@ pub(crate) async fn fetch(
     known: Known,
     wanted: impl Fn(&str, &View) -> bool,
 ) -> Result<FetchedView> {
-    let nobody = match servers.is_empty() {
-        true => "no node address is known",
-        false => "no node responded",
+    let nobody = if servers.is_empty() {
+        "no node address is known"
+    } else {
+        "no node responded"
     };
     let mut last = Error::new(ErrorKind::Unavailable, nobody);
     let mut left = servers.into_iter().take(ASKED_MAX);

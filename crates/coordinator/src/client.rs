@@ -61,9 +61,10 @@ impl Home {
         let mut names = view.table.regions.iter().map(|table| &table.region);
         // This runs for every operation, usually with no region. Comparing two empty strings takes
         // 140 ns with AVX-512, because their pointers dangle.
-        match self.region.is_empty() {
-            true => names.position(String::is_empty),
-            false => names.position(|name| *name == self.region),
+        if self.region.is_empty() {
+            names.position(String::is_empty)
+        } else {
+            names.position(|name| *name == self.region)
         }
     }
 
@@ -74,9 +75,10 @@ impl Home {
             return (own, false);
         }
         let homes = view.bucket_regions(bucket);
-        match own.is_some() && !includes(homes, &self.region) {
-            true => (tables.iter().position(|t| homes.contains(&t.region)), false),
-            false => (own, view.feature_level() >= REGIONS),
+        if own.is_some() && !includes(homes, &self.region) {
+            (tables.iter().position(|t| homes.contains(&t.region)), false)
+        } else {
+            (own, view.feature_level() >= REGIONS)
         }
     }
 
@@ -452,13 +454,14 @@ impl Core {
         let peers = &mut self.peers;
         let busy = owners.filter(|node| peers.is_busy(*node, class, (timeout_ms, draw), now_ms));
         let busy: Nodes = busy.collect();
-        match quorum.is_possible(|node| busy.contains(&node)) {
-            true => Ok(()),
-            false => Err(Error::new(
+        if quorum.is_possible(|node| busy.contains(&node)) {
+            Ok(())
+        } else {
+            Err(Error::new(
                 ErrorKind::Overloaded,
                 "the replicas are overloaded and the request would miss its deadline: reduce the \
                  request rate or increase the timeout",
-            )),
+            ))
         }
     }
 
@@ -478,9 +481,10 @@ impl Core {
 
     /// The time by which expiry is judged, in milliseconds since the Unix epoch.
     pub fn judged_ms(&self, now: Now) -> u64 {
-        match !fault!(self, ExpiryIgnored) {
-            true => self.clock.reached_ms(now),
-            false => 0,
+        if !fault!(self, ExpiryIgnored) {
+            self.clock.reached_ms(now)
+        } else {
+            0
         }
     }
 

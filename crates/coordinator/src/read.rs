@@ -321,9 +321,10 @@ impl<S: Replies> Reading<S> {
                 return self.begin_check();
             }
         }
-        match repairs {
-            true => self.begin_repair(core, holders),
-            false => self.phase = Phase::Over,
+        if repairs {
+            self.begin_repair(core, holders)
+        } else {
+            self.phase = Phase::Over
         }
     }
 

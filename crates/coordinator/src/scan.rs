@@ -209,9 +209,10 @@ impl ScanOperation {
                 bytes_max: self.limits.bytes,
                 value_bytes_max: if whole { self.limits.value_bytes } else { 0 },
                 // A key that is known only by its hash must be shown, whatever its prefix.
-                prefix: match self.must_show.is_empty() {
-                    true => self.prefix.clone(),
-                    false => Bytes::new(),
+                prefix: if self.must_show.is_empty() {
+                    self.prefix.clone()
+                } else {
+                    Bytes::new()
                 },
             });
             let send = self.start.send(node, attempt, now, page);
@@ -281,9 +282,10 @@ impl ScanOperation {
 
     /// The reason to report if the scan fails.
     fn failure_reason(&self) -> &'static str {
-        match self.widened {
-            true => "no replica returned the versions that this session has read or written",
-            false => "too few replicas responded to the scan",
+        if self.widened {
+            "no replica returned the versions that this session has read or written"
+        } else {
+            "too few replicas responded to the scan"
         }
     }
 
@@ -293,9 +295,10 @@ impl ScanOperation {
         let pages: Vec<_> = self.pages.drain(..).map(|(_, page)| page).collect();
         let count = pages.len();
         let cuts = pages.iter().filter_map(|page| page.reached.clone());
-        let cut = match fault!(core, CutIgnored) {
-            true => cuts.max(),
-            false => cuts.min(),
+        let cut = if fault!(core, CutIgnored) {
+            cuts.max()
+        } else {
+            cuts.min()
         };
         let mut entries = BTreeMap::<Bytes, Vec<PageEntry>>::new();
         let mut keys = BTreeMap::<Bytes, Vec<PageKey>>::new();
@@ -331,9 +334,10 @@ impl ScanOperation {
             }
         }
         for keys in keys.into_values() {
-            let list = match are_absent(&keys, count) {
-                true => &mut done.absent,
-                false => &mut done.unsettled,
+            let list = if are_absent(&keys, count) {
+                &mut done.absent
+            } else {
+                &mut done.unsettled
             };
             list.extend(keys.into_iter().next().map(|key| key.key));
         }
@@ -393,9 +397,10 @@ fn agreed_entry(
         }
         (Some(_), Kind::Tombstone) | (None, _) => head.verify_expiry(bucket, &key),
     };
-    match agree && sound.is_ok() {
-        true => Ok(Scanned { key, head, value }),
-        false => Err(key),
+    if agree && sound.is_ok() {
+        Ok(Scanned { key, head, value })
+    } else {
+        Err(key)
     }
 }
 

@@ -189,9 +189,10 @@ impl Session {
 
     /// The effective read level for a key with this many replicas.
     pub fn level(&self, hash: KeyHash, level: Level, owners: usize) -> Level {
-        match self.may_ask_few(hash) {
-            true => level,
-            false => of_majority(level, owners),
+        if self.may_ask_few(hash) {
+            level
+        } else {
+            of_majority(level, owners)
         }
     }
 
@@ -239,10 +240,11 @@ impl Session {
             Some(before) => {
                 self.order.remove(&before.rank());
                 let (joined, newer) = join(before.known, known.clone());
-                let settled = match before.settled {
-                    true => settled || !newer,
+                let settled = if before.settled {
+                    settled || !newer
+                } else {
                     // The new state may be older than a write that only one replica has.
-                    false => settled && !join(known, joined.clone()).1,
+                    settled && !join(known, joined.clone()).1
                 };
                 Entry {
                     settled,
@@ -306,9 +308,10 @@ impl Session {
     /// The next batch of keys to settle. Empty once the session is within its size, which ends
     /// settling.
     pub fn next_to_settle(&mut self) -> Vec<Unsettled> {
-        let next = match self.is_crowded() {
-            true => self.oldest(SETTLE_BATCH),
-            false => Vec::new(),
+        let next = if self.is_crowded() {
+            self.oldest(SETTLE_BATCH)
+        } else {
+            Vec::new()
         };
         self.is_settling = !next.is_empty();
         next
@@ -322,9 +325,10 @@ impl Session {
 
     /// Evicts excess keys. If too many remain, returns the oldest that can be settled.
     pub fn crowded(&mut self) -> Option<Unsettled> {
-        match self.is_crowded() {
-            true => self.oldest(1).pop(),
-            false => None,
+        if self.is_crowded() {
+            self.oldest(1).pop()
+        } else {
+            None
         }
     }
 
@@ -400,10 +404,7 @@ impl Session {
                 entries: entries.into_iter().map(seen).collect(),
             };
             let bytes = token.encode();
-            let room = match self.overflowed {
-                true => 0,
-                false => OVERFLOWED_BYTES,
-            };
+            let room = if self.overflowed { 0 } else { OVERFLOWED_BYTES };
             if bytes.len() + room <= TOKEN_BYTES_MAX {
                 return Ok(bytes);
             }

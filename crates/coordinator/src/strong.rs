@@ -308,9 +308,10 @@ impl StrongOperation {
             return;
         }
         let is_open = std::mem::take(&mut self.is_open);
-        match self.is_read() || self.has_waited() || self.exposed && !is_open {
-            true => self.begin_look(now, effects),
-            false => self.begin_round(core, now, effects),
+        if self.is_read() || self.has_waited() || self.exposed && !is_open {
+            self.begin_look(now, effects)
+        } else {
+            self.begin_round(core, now, effects)
         }
     }
 
@@ -330,9 +331,10 @@ impl StrongOperation {
         }
         let epoch = self.start.lists_epoch();
         let first = self.tried.is_none() && self.lost_rounds == 0 && !self.is_read();
-        let reserved = match first {
-            true => core.proposer.take(&self.slot(), epoch),
-            false => None,
+        let reserved = if first {
+            core.proposer.take(&self.slot(), epoch)
+        } else {
+            None
         };
         let now_ms = core.clock.corrected_ms(now);
         let grace_ms = self.start.view.grace_ms(self.start.bucket().number);
@@ -398,10 +400,12 @@ impl StrongOperation {
                 bucket,
                 key,
                 ballot: self.ballot,
-                value_bytes_max: match self.wants_value() {
-                    true => SHIPPED_BYTES_MAX as u32,
-                    false if self.combined.is_some() => COUNTER_BYTES_MAX,
-                    false => 0,
+                value_bytes_max: if self.wants_value() {
+                    SHIPPED_BYTES_MAX as u32
+                } else if self.combined.is_some() {
+                    COUNTER_BYTES_MAX
+                } else {
+                    0
                 },
                 adds: self.may_add_key(),
             })),

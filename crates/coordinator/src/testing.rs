@@ -115,9 +115,10 @@ pub fn wide_view() -> Arc<View> {
     wide.members.extend(more);
     wide.table.partitions = 2;
     let first = wide.hash(BUCKET, KEY).partition(2) == 0;
-    let lists: [[u32; 3]; 2] = match first {
-        true => [[0, 1, 2], [3, 4, 5]],
-        false => [[3, 4, 5], [0, 1, 2]],
+    let lists: [[u32; 3]; 2] = if first {
+        [[0, 1, 2], [3, 4, 5]]
+    } else {
+        [[3, 4, 5], [0, 1, 2]]
     };
     wide.table.regions[0] = RegionTable::new("", 3, 6, lists.into_iter().flatten());
     wide.validate().expect("a sound view");

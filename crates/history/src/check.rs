@@ -87,9 +87,10 @@ fn check_key(key: &Bytes, operations: &[&Operation], steps_max: usize) -> Result
         prefix: search.longest.order.into_iter().map(clone).collect(),
         unplaced: search.longest.stuck.into_iter().map(clone).collect(),
     };
-    Err(match is_violation {
-        true => Failure::Violation(evidence),
-        false => Failure::Undecided(evidence),
+    Err(if is_violation {
+        Failure::Violation(evidence)
+    } else {
+        Failure::Undecided(evidence)
     })
 }
 

@@ -118,14 +118,15 @@ pub(crate) fn moves(operations: &[&Operation]) -> Result<Vec<Move>, Flaw> {
         None => State::Absent,
         Some(_) => {
             let is_version_known = facts.versions[writer].is_some();
-            match named.contains(&writer) {
-                true => State::Value {
+            if named.contains(&writer) {
+                State::Value {
                     writer,
                     is_version_known,
-                },
-                false => State::Unnamed {
+                }
+            } else {
+                State::Unnamed {
                     is_version_known: is_version_known || assume_known,
-                },
+                }
             }
         }
     };

@@ -80,12 +80,13 @@ fn default_level() -> Level {
 /// If the name is empty or too long.
 pub fn check_name(name: &str) -> Result<(), String> {
     let length = name.chars().count();
-    match (1..=BUCKET_NAME_LENGTH_MAX).contains(&length) {
-        true => Ok(()),
-        false => Err(format!(
+    if (1..=BUCKET_NAME_LENGTH_MAX).contains(&length) {
+        Ok(())
+    } else {
+        Err(format!(
             "bucket name `{name}` has {length} characters; it must have 1 to \
              {BUCKET_NAME_LENGTH_MAX}"
-        )),
+        ))
     }
 }
 

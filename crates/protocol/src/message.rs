@@ -256,9 +256,10 @@ named! {
 impl Source {
     /// The source of hint deliveries and drained records under a view.
     pub fn of_handoff(view: &View) -> Self {
-        match view.feature_level() >= features::PURGE {
-            true => Self::Handoff,
-            false => Self::Repair,
+        if view.feature_level() >= features::PURGE {
+            Self::Handoff
+        } else {
+            Self::Repair
         }
     }
 }

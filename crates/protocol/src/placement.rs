@@ -262,9 +262,10 @@ impl Table {
 
     fn validate_has_replica(&self, partition: u32) -> Result<(), String> {
         let mut tables = self.regions.iter();
-        match tables.any(|table| table.list(partition).next().is_some()) {
-            true => Ok(()),
-            false => Err(format!("partition {partition} has no replicas")),
+        if tables.any(|table| table.list(partition).next().is_some()) {
+            Ok(())
+        } else {
+            Err(format!("partition {partition} has no replicas"))
         }
     }
 

@@ -176,9 +176,10 @@ impl Expiry {
     /// # Errors
     /// [`Damage::Expiry`].
     pub fn verify(&self, bucket: u32, key: &[u8], version: &Version) -> Result<(), Damage> {
-        match self.checksum == expiry_checksum(bucket, key, version, self) {
-            true => Ok(()),
-            false => Err(Damage::Expiry),
+        if self.checksum == expiry_checksum(bucket, key, version, self) {
+            Ok(())
+        } else {
+            Err(Damage::Expiry)
         }
     }
 }

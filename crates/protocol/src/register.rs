@@ -95,9 +95,10 @@ impl Head {
             return Err(Damage::Seal);
         }
         let bare = self.length == 0 && self.expires_at_ms.is_none();
-        match self.kind == Kind::Value || bare {
-            true => Ok(()),
-            false => Err(Damage::Tombstone),
+        if self.kind == Kind::Value || bare {
+            Ok(())
+        } else {
+            Err(Damage::Tombstone)
         }
     }
 
@@ -107,9 +108,10 @@ impl Head {
     /// [`Damage::Value`].
     pub fn verify_value(&self, bucket: u32, key: &[u8], value: &[u8]) -> Result<(), Damage> {
         let same = value.len() == self.length as usize;
-        match same && self.checksum == self.checksum_over(bucket, key, value) {
-            true => Ok(()),
-            false => Err(Damage::Value),
+        if same && self.checksum == self.checksum_over(bucket, key, value) {
+            Ok(())
+        } else {
+            Err(Damage::Value)
         }
     }
 
@@ -202,9 +204,10 @@ impl Register {
     /// If either is corrupt or invalid.
     pub fn verify(&self, bucket: u32, key: &[u8]) -> Result<(), Damage> {
         self.head.verify(bucket, key)?;
-        match self.head.log_checksum == xxh3_64(self.log.bytes()) {
-            true => Ok(()),
-            false => Err(Damage::Log),
+        if self.head.log_checksum == xxh3_64(self.log.bytes()) {
+            Ok(())
+        } else {
+            Err(Damage::Log)
         }
     }
 }

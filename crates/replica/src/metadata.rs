@@ -226,9 +226,10 @@ impl MetadataLog {
         }
         let held =
             of.number >= self.first.number && self.hash_of(store, of.number)? == Some(of.hash);
-        let next = match held {
-            true => self.record(store, of.number + 1)?,
-            false => None,
+        let next = if held {
+            self.record(store, of.number + 1)?
+        } else {
+            None
         };
         Ok(Some(match next {
             Some(record) => ChainAnswer::Decided(Decided { record }),
@@ -295,9 +296,10 @@ impl MetadataLog {
         let mut step = Step::answer(ChainAnswer::Unknown);
         let mut refused = None;
         if self.is_sealed() && !self.reaches_fence(offer) {
-            step.answer = match offer.records.is_empty() {
-                true => ChainAnswer::Holds(self.newest()),
-                false => self.refused_as_sealed(),
+            step.answer = if offer.records.is_empty() {
+                ChainAnswer::Holds(self.newest())
+            } else {
+                self.refused_as_sealed()
             };
             return step;
         }
@@ -348,12 +350,15 @@ impl MetadataLog {
             Err(error) => return Ok(Taken::Unsound(error.to_string())),
         };
         let (number, newest) = (record.number, self.newest());
-        let fork = || match record.generation < newest.generation {
-            true => Taken::Unsound(format!(
-                "epoch {number} of generation {} was abandoned by a forced reconfiguration",
-                record.generation
-            )),
-            false => Taken::Fork(format!("a different record was decided for epoch {number}")),
+        let fork = || {
+            if record.generation < newest.generation {
+                Taken::Unsound(format!(
+                    "epoch {number} of generation {} was abandoned by a forced reconfiguration",
+                    record.generation
+                ))
+            } else {
+                Taken::Fork(format!("a different record was decided for epoch {number}"))
+            }
         };
         if number < self.first.number {
             // A late record from before this node joined, which it cannot check.
@@ -435,9 +440,10 @@ impl MetadataLog {
     /// If the store cannot be read.
     pub fn relation(&self, store: &impl Store, theirs: EpochId) -> Result<Relation, StoreError> {
         let within = (self.first.number..=self.newest().number).contains(&theirs.number);
-        let hash = match within {
-            true => self.hash_of(store, theirs.number)?,
-            false => None,
+        let hash = if within {
+            self.hash_of(store, theirs.number)?
+        } else {
+            None
         };
         let first = self.first.number;
         Ok(metadata::relation(self.newest(), first, theirs, |_| hash))
@@ -451,14 +457,16 @@ impl MetadataLog {
     pub fn deltas(&self, store: &impl Store, after: EpochId) -> Result<Deltas, StoreError> {
         let newest = self.view.point();
         let within = (self.first.number..=newest.number).contains(&after.number);
-        let holds = match after.hash == EpochHash::default() {
-            true => after.number <= newest.number,
-            false => within && self.hash_of(store, after.number)? == Some(after.hash),
+        let holds = if after.hash == EpochHash::default() {
+            after.number <= newest.number
+        } else {
+            within && self.hash_of(store, after.number)? == Some(after.hash)
         };
         let newer = after.ordinal() > newest.ordinal();
-        let records = match holds {
-            true => self.records(store, after.number, newest.number)?,
-            false => Vec::new(),
+        let records = if holds {
+            self.records(store, after.number, newest.number)?
+        } else {
+            Vec::new()
         };
         Ok(Deltas {
             cluster: self.view.cluster,

@@ -185,9 +185,10 @@ impl Decided {
     /// Registers the batch with the barrier, and returns the sync that its answers wait for. Call
     /// it before the batch is written.
     pub fn enter(&self, barrier: &mut DurabilityBarrier) -> SyncPoint {
-        match self.needs_sync {
-            true => barrier.begin(self.touched.iter().copied()),
-            false => barrier.rests_on(self.touched.iter().copied()),
+        if self.needs_sync {
+            barrier.begin(self.touched.iter().copied())
+        } else {
+            barrier.rests_on(self.touched.iter().copied())
         }
     }
 }
@@ -244,9 +245,12 @@ impl Replica {
             // Local data for a key that this node does not serve may have been deleted since, so a
             // hinted read uses only the hint.
             let placed = self.place(moment, asked, read.bucket, &read.key);
-            let readable = |place| match self.is_cache_in_recovery(moment, place) {
-                true => Ok(place),
-                false => self.readable(place),
+            let readable = |place| {
+                if self.is_cache_in_recovery(moment, place) {
+                    Ok(place)
+                } else {
+                    self.readable(place)
+                }
             };
             let (placed, owned) = match placed.and_then(readable) {
                 Err(_) if read.hinted => {
@@ -274,9 +278,10 @@ impl Replica {
             if is_damage(&answer) {
                 damaged.push(keys[at].clone());
             }
-            match self.is_cache_in_recovery(moment, place) && !fault!(self, UnrecoveredServes) {
-                true => place::unless_stale(moment, answer),
-                false => answer,
+            if self.is_cache_in_recovery(moment, place) && !fault!(self, UnrecoveredServes) {
+                place::unless_stale(moment, answer)
+            } else {
+                answer
             }
         };
         let asked_for = asked_for.into_iter();
@@ -446,11 +451,10 @@ impl Replica {
         let (place, bucket, key) = match mutation {
             Mutation::Write(write) => {
                 let place = self.place(moment, lww, write.bucket, &write.key)?;
-                match write.gone {
-                    true => self.admit_gone(moment, write)?,
-                    false => {
-                        self.admit_record(moment, write.bucket, &write.key, &write.record)?;
-                    }
+                if write.gone {
+                    self.admit_gone(moment, write)?
+                } else {
+                    self.admit_record(moment, write.bucket, &write.key, &write.record)?;
                 }
                 (place, write.bucket, &write.key)
             }
@@ -608,16 +612,15 @@ fn answer_read(
     storage_key: &Bytes,
     entry: Result<Option<Bytes>, StoreError>,
 ) -> Answer {
-    let hint = match read.hinted {
-        true => {
-            let hint = store::read(store, std::slice::from_ref(storage_key)).pop();
-            match hint.unwrap_or(Ok(None)) {
-                // A quarantined hint may have been deleted and purged since.
-                Ok(hint) => hint.filter(|hint| !hint.aside),
-                Err(error) => return Answer::Refused(refusal(error)),
-            }
+    let hint = if read.hinted {
+        let hint = store::read(store, std::slice::from_ref(storage_key)).pop();
+        match hint.unwrap_or(Ok(None)) {
+            // A quarantined hint may have been deleted and purged since.
+            Ok(hint) => hint.filter(|hint| !hint.aside),
+            Err(error) => return Answer::Refused(refusal(error)),
         }
-        false => None,
+    } else {
+        None
     };
     let floor = place.standing.floor();
     if place.bucket.mode == Mode::Siblings {

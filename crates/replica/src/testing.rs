@@ -121,18 +121,22 @@ impl<'a, S: Store> Torn<'a, S> {
 impl<S: Store> Store for Torn<'_, S> {
     fn read(&self, family: Family, keys: &[Bytes]) -> Vec<Result<Option<Bytes>, StoreError>> {
         let found = keys.iter().zip(self.store.read(family, keys));
-        let read = |(key, found)| match self.lacks(family, key) {
-            true => Err(self.why.clone()),
-            false => found,
+        let read = |(key, found)| {
+            if self.lacks(family, key) {
+                Err(self.why.clone())
+            } else {
+                found
+            }
         };
         found.map(read).collect()
     }
 
     fn range(&self, family: Family, span: &Span) -> Result<Slice, StoreError> {
         let slice = self.store.range(family, span)?;
-        match slice.entries.iter().any(|(key, _)| self.lacks(family, key)) {
-            true => Err(self.why.clone()),
-            false => Ok(slice),
+        if slice.entries.iter().any(|(key, _)| self.lacks(family, key)) {
+            Err(self.why.clone())
+        } else {
+            Ok(slice)
         }
     }
 

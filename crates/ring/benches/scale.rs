@@ -72,9 +72,10 @@ fn main() -> ExitCode {
     println!("\n| target with {} servers | measured | |", SIZES[2]);
     println!("|{}", "---|".repeat(3));
     targets.iter().for_each(Target::print);
-    match targets.iter().all(|one| one.is_met() || one.is_time()) {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
+    if targets.iter().all(|one| one.is_met() || one.is_time()) {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
     }
 }
 

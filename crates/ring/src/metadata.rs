@@ -120,9 +120,10 @@ pub fn apply(view: &View, record: &EpochRecord) -> Result<View, ApplyError> {
     if !record.keepers.is_empty() {
         next.tip.keepers.clone_from(&record.keepers);
     }
-    let changed = match record.generation > view.tip.generation && !changes_only_voters(record) {
-        true => Err("a forced reconfiguration must not contain other changes".into()),
-        false => change(&mut next, record, view).and_then(|()| check(&next, record)),
+    let changed = if record.generation > view.tip.generation && !changes_only_voters(record) {
+        Err("a forced reconfiguration must not contain other changes".into())
+    } else {
+        change(&mut next, record, view).and_then(|()| check(&next, record))
     };
     match changed {
         Ok(()) => Ok(next),

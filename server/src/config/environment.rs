@@ -91,10 +91,11 @@ impl Environment {
     /// These settings over the text of a file, not yet validated.
     pub(super) fn over_text(&self, text: &str) -> Result<Config, String> {
         let failed = |error: toml::de::Error| error.to_string();
-        match self.settings.is_empty() {
+        if self.settings.is_empty() {
             // Only this way gives errors a line number.
-            true => toml::from_str(text).map_err(failed),
-            false => self.over(text.parse().map_err(failed)?),
+            toml::from_str(text).map_err(failed)
+        } else {
+            self.over(text.parse().map_err(failed)?)
         }
     }
 

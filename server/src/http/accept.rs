@@ -171,9 +171,10 @@ fn serve_requests(
         return serve_http1(stream, service, stop, slot);
     }
     let state = &service.state;
-    let streams = match is_known || state.open_data {
-        true => state.limits.streams,
-        false => state.limits.streams.min(ANONYMOUS_STREAMS),
+    let streams = if is_known || state.open_data {
+        state.limits.streams
+    } else {
+        state.limits.streams.min(ANONYMOUS_STREAMS)
     };
     let mut tasks = Tasks::default();
     let io = TokioIo::new(Coalescing::new(stream));

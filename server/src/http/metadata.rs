@@ -157,9 +157,10 @@ fn made(changed: Result<impl Serialize, NotMade>) -> Result<Response, Refused> {
             why,
         )),
         Err(NotMade::Unavailable { why, exposed }) => {
-            let later = match exposed {
-                true => "; the change may still be applied later",
-                false => "",
+            let later = if exposed {
+                "; the change may still be applied later"
+            } else {
+                ""
             };
             let status = StatusCode::SERVICE_UNAVAILABLE;
             let why = format!("{why}{later}");

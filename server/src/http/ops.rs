@@ -131,9 +131,10 @@ fn kind(operations: &[Operation]) -> Kind {
         use Operation::{Read, ReadRegister, Scan};
         matches!(operation, Read(_) | ReadRegister(_) | Scan(_))
     };
-    match operations.iter().all(reads) {
-        true => Kind::Read,
-        false => Kind::Write,
+    if operations.iter().all(reads) {
+        Kind::Read
+    } else {
+        Kind::Write
     }
 }
 
@@ -191,9 +192,10 @@ pub(super) async fn answer(
     }
     let read_only = |scope: &Scope| scope.read_only(&state.view(), &request.operations);
     let read_only = caller.scope().map(read_only).unwrap_or_default();
-    let answered = match is_recovering {
-        true => Ok(refuse_all(&request.operations)),
-        false => run(state, request, (arrived, budget), (caller.scope(), is_peer)).await,
+    let answered = if is_recovering {
+        Ok(refuse_all(&request.operations))
+    } else {
+        run(state, request, (arrived, budget), (caller.scope(), is_peer)).await
     };
     let mut answered = answered.map_err(|Failed| {
         let why = "the store failed, so the write outcome is unknown; this node is shutting down";
@@ -218,12 +220,11 @@ pub(super) async fn answer(
     let pieces = Pieces::encode(&reply, about, reply.results.iter().find_map(value_of));
     drop((reply, answered.shares));
     // After a write the reply must be sent, because a refusal means that nothing was done.
-    let share = match answered.may_have_written {
-        true => memory.take_anyway(pieces.capacity()),
-        false => {
-            let share = memory.take(pieces.capacity());
-            share.ok_or_else(|| overloaded("too many reply bytes are in flight"))?
-        }
+    let share = if answered.may_have_written {
+        memory.take_anyway(pieces.capacity())
+    } else {
+        let share = memory.take(pieces.capacity());
+        share.ok_or_else(|| overloaded("too many reply bytes are in flight"))?
     };
     let Pieces { head, value, tail } = pieces;
     let length = head.len() + value.len() + tail.len();
@@ -319,9 +320,10 @@ async fn work(
     is_peer: bool,
 ) -> Result<Answered, Failed> {
     let (throttle, meters) = (&state.background.throttle, &state.background.meters);
-    let metered = match is_peer {
-        true => None,
-        false => meters.begin(&state.view(), &request.operations),
+    let metered = if is_peer {
+        None
+    } else {
+        meters.begin(&state.view(), &request.operations)
     };
     if let Some(metered) = &metered {
         Box::pin(meters.throttle(metered, budget)).await;
@@ -338,19 +340,18 @@ async fn work(
         None => arrived,
     };
     let (pipeline, epoch, asked) = (&state.pipeline, request.epoch, request.operations);
-    let answered = match is_peer {
-        true => {
-            let answered = pipeline.answer_peer(epoch, asked, arrived, deadline);
-            let mut answered = answered.await?;
-            if let [Answer::Repair(_), ..] = answered.answers[..] {
-                let (answers, now_ms) = (&mut answered.answers, clock::mono_ms());
-                pipeline
-                    .forwarder()
-                    .annotate(answers, &state.view(), now_ms);
-            }
-            answered
+    let answered = if is_peer {
+        let answered = pipeline.answer_peer(epoch, asked, arrived, deadline);
+        let mut answered = answered.await?;
+        if let [Answer::Repair(_), ..] = answered.answers[..] {
+            let (answers, now_ms) = (&mut answered.answers, clock::mono_ms());
+            pipeline
+                .forwarder()
+                .annotate(answers, &state.view(), now_ms);
         }
-        false => pipeline.answer(epoch, asked, arrived, deadline).await?,
+        answered
+    } else {
+        pipeline.answer(epoch, asked, arrived, deadline).await?
     };
     if let Some(metered) = metered {
         meters.finish(metered, &answered.answers, pipeline.clock().now_ms());

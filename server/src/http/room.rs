@@ -195,9 +195,10 @@ impl Activity {
     }
 
     fn priority(&self) -> Priority {
-        let used_ms = match self.is_idle() {
-            true => self.used_ms.load(Ordering::Relaxed),
-            false => self.now_ms(),
+        let used_ms = if self.is_idle() {
+            self.used_ms.load(Ordering::Relaxed)
+        } else {
+            self.now_ms()
         };
         Priority {
             known: self.known.load(Ordering::Relaxed),

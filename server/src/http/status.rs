@@ -30,9 +30,10 @@ pub(super) async fn status(state: &Arc<State>) -> Result<Response, Refused> {
 pub(super) async fn safe_to_stop(state: &Arc<State>) -> Result<Response, Refused> {
     let reply = safe_to_stop::ask(state).await;
     let reply = reply.map_err(|error| unread("the pending work", &error))?;
-    let status = match reply.reasons.is_empty() {
-        true => StatusCode::OK,
-        false => StatusCode::CONFLICT,
+    let status = if reply.reasons.is_empty() {
+        StatusCode::OK
+    } else {
+        StatusCode::CONFLICT
     };
     Ok(message(status, &reply))
 }

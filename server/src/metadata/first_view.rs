@@ -55,10 +55,12 @@ impl FirstView {
             return of_file(config);
         }
         let cluster = tls::cluster_of(config).map_err(ServerError::Tls)?;
-        Ok(match config.bootstrap {
-            true => Self::Bootstrap(cluster),
-            false if !config.peers.is_empty() => Self::Peers(cluster),
-            false => Self::Join(cluster),
+        Ok(if config.bootstrap {
+            Self::Bootstrap(cluster)
+        } else if config.peers.is_empty() {
+            Self::Join(cluster)
+        } else {
+            Self::Peers(cluster)
         })
     }
 

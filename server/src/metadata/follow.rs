@@ -256,9 +256,10 @@ pub(super) async fn fetch(state: &Arc<State>, node: NodeId) -> Result<(), String
             ));
         }
         if records.is_empty() {
-            return match newest == ours {
-                true => settle(state, ours).await,
-                false => Ok(()),
+            return if newest == ours {
+                settle(state, ours).await
+            } else {
+                Ok(())
             };
         }
         let offer = ChainQuestion::Offer(Offer::new(records, newest, newest));

@@ -360,12 +360,11 @@ fn advice(view: &View, request: &JoinRequest) -> String {
         return String::new();
     };
     let replaced = request.replaces.and_then(|id| view.member(id));
-    let to_do = match replaced.is_some_and(|member| member.address == *address) {
+    let to_do = if replaced.is_some_and(|member| member.address == *address) {
         // Two members were lost at this address, and this node replaces only one.
-        true => {
-            format!("decommission it with `annulet node leave {id}`, then start this node again")
-        }
-        false => format!("start this node with `--replace {id}`"),
+        format!("decommission it with `annulet node leave {id}`, then start this node again")
+    } else {
+        format!("start this node with `--replace {id}`")
     };
     format!("; if that node's data is lost or the node is being retired, {to_do}")
 }

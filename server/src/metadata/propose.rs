@@ -477,8 +477,9 @@ pub(super) async fn ask_over(
         .post(&view, node, message, limits, reuse)
         .await?;
     let reply = codec::decode_chain_reply(&body).map_err(|error| error.to_string())?;
-    match reply.node == node {
-        true => Ok(reply.answer),
-        false => Err(format!("a different node replied: {}", reply.node)),
+    if reply.node == node {
+        Ok(reply.answer)
+    } else {
+        Err(format!("a different node replied: {}", reply.node))
     }
 }

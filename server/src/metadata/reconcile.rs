@@ -81,9 +81,12 @@ async fn step(
     };
     let (opened, members) = (record.lists.len(), record.members.len());
     tracing::info!(lists = opened, members, "proposing the next rebalance step");
-    let own = |now: &View| match now.point() == view.point() {
-        true => Ok(record.clone()),
-        false => Err(Rejection::Conflict("the view has changed".into())),
+    let own = |now: &View| {
+        if now.point() == view.point() {
+            Ok(record.clone())
+        } else {
+            Err(Rejection::Conflict("the view has changed".into()))
+        }
     };
     propose::make(state, change, own).await?;
     Ok(true)

@@ -419,12 +419,7 @@ mod tests {
                 let dies = asked.fetch_add(1, Ordering::Relaxed) >= peer.most;
                 let mut response = Response::new(Full::new(Bytes::new()));
                 *response.status_mut() = peer.status;
-                async move {
-                    match dies {
-                        true => Err("it dies"),
-                        false => Ok(response),
-                    }
-                }
+                async move { if dies { Err("it dies") } else { Ok(response) } }
             });
             let served = Builder::new().serve_connection(TokioIo::new(stream.unwrap()), service);
             // Serving returns an error when the connection fails as configured.

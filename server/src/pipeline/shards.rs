@@ -148,9 +148,10 @@ impl Shards {
             reply,
             shares,
         };
-        match self.queues[shard].send(Job::Write(job)) {
-            true => Submitted::Queued(answers),
-            false => Submitted::Answered(refuse_all(count, &stopping())),
+        if self.queues[shard].send(Job::Write(job)) {
+            Submitted::Queued(answers)
+        } else {
+            Submitted::Answered(refuse_all(count, &stopping()))
         }
     }
 }

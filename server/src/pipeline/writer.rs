@@ -142,9 +142,10 @@ impl Writer {
             self.shared.write_delay.note(oldest);
         }
         let is_due = |since| self.stop || clock::since(since) >= ASYNC_SYNC;
-        match self.shared.commits.unsynced().is_some_and(is_due) {
-            true => self.sync(),
-            false => Ok(()),
+        if self.shared.commits.unsynced().is_some_and(is_due) {
+            self.sync()
+        } else {
+            Ok(())
         }
     }
 

@@ -38,9 +38,10 @@ impl FaultyStore {
     }
 
     fn check(&self) -> Result<(), StoreError> {
-        match self.is_broken.load(Ordering::Relaxed) {
-            false => Ok(()),
-            true => Err(StoreError::Failed("no disk".into())),
+        if self.is_broken.load(Ordering::Relaxed) {
+            Err(StoreError::Failed("no disk".into()))
+        } else {
+            Ok(())
         }
     }
 }

@@ -164,9 +164,10 @@ impl RecordCache {
                     let mut shard = write(self.shard(hash));
                     *shard.open.entry(hash).or_default() += 1;
                     // Large values are cached only once they are read.
-                    match keeps && family == Family::Records {
-                        true => shard.put(hash, family, key, entry),
-                        false => drop(shard.slots.remove(&hash)),
+                    if keeps && family == Family::Records {
+                        shard.put(hash, family, key, entry)
+                    } else {
+                        drop(shard.slots.remove(&hash))
                     }
                 }
                 Effect::Range => {

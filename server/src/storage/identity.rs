@@ -223,9 +223,10 @@ impl Folder {
     /// # Errors
     /// If the file cannot be written.
     pub fn clear_suspicion(&mut self) -> Result<(), FolderError> {
-        match std::mem::take(&mut self.identity.suspicion) == Suspicion::default() {
-            true => Ok(()),
-            false => self.save(),
+        if std::mem::take(&mut self.identity.suspicion) == Suspicion::default() {
+            Ok(())
+        } else {
+            self.save()
         }
     }
 

@@ -100,10 +100,12 @@ impl RocksStore {
         }
         let cache = Cache::new_hyper_clock_cache(sizes.cache / 2, 0);
         let mut options = options::database(path, sizes, create).map_err(String::from)?;
-        let there = match path.join("CURRENT").exists() {
-            true => DB::list_cf(&options, path).map_err(String::from)?,
-            false if create => Vec::new(),
-            false => return Err("the store does not exist, or its file CURRENT is missing".into()),
+        let there = if path.join("CURRENT").exists() {
+            DB::list_cf(&options, path).map_err(String::from)?
+        } else if create {
+            Vec::new()
+        } else {
+            return Err("the store does not exist, or its file CURRENT is missing".into());
         };
         let has = |family| there.iter().any(|name| name == family);
         let is_old = has(migration::OLD_RECORDS);

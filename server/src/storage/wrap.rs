@@ -74,11 +74,12 @@ impl Store for Counted<'_> {
             .entries
             .iter()
             .map(|(key, value)| key.len() + value.len());
-        match self.memory.grow(bytes.sum()) {
-            true => Ok(slice),
-            false => Err(busy(
+        if self.memory.grow(bytes.sum()) {
+            Ok(slice)
+        } else {
+            Err(busy(
                 "not enough memory is free for the requested page right now",
-            )),
+            ))
         }
     }
 

@@ -669,9 +669,10 @@ impl World {
     /// # Errors
     /// The invariant that was violated.
     pub fn run(mut self) -> Result<Seen, String> {
-        let steps = match self.members {
-            true => STEPS_OF_MEMBERS,
-            false => STEPS,
+        let steps = if self.members {
+            STEPS_OF_MEMBERS
+        } else {
+            STEPS
         };
         for _ in 0..steps {
             self.step();

@@ -327,9 +327,12 @@ impl Scenario {
         assert!(self.acts.len() <= ACTS_MAX, "too many operations");
         let listed = broken == Some(Broken::CopiedFromList);
         let epochs = self.lists.iter().zip(&self.whole);
-        let epochs = epochs.map(|(lists, whole)| match listed {
-            true => Epoch::new(self, *lists, *whole, broken),
-            false => Epoch::new(self, *lists, lists.0, broken),
+        let epochs = epochs.map(|(lists, whole)| {
+            if listed {
+                Epoch::new(self, *lists, *whole, broken)
+            } else {
+                Epoch::new(self, *lists, lists.0, broken)
+            }
         });
         let epochs: Vec<_> = epochs.collect();
         let mut search = Search {

@@ -293,9 +293,10 @@ impl World {
         let now = self.now(client);
         let (task, kind) = self.choose(client);
         // A short timeout leaves rounds half finished.
-        let timeout_ms = match self.setup.lossy > 0 && self.rng.random_bool(0.3) {
-            true => self.rng.random_range(5..60),
-            false => self.setup.timeout_ms,
+        let timeout_ms = if self.setup.lossy > 0 && self.rng.random_bool(0.3) {
+            self.rng.random_range(5..60)
+        } else {
+            self.setup.timeout_ms
         };
         let at = &mut self.clients[client];
         let call = Call {
@@ -341,9 +342,10 @@ impl World {
             follows,
             deletes: false,
         };
-        let draw = match self.setup.updates {
-            true => 3 * (self.clients[client].left % 2),
-            false => self.rng.random_range(0..10),
+        let draw = if self.setup.updates {
+            3 * (self.clients[client].left % 2)
+        } else {
+            self.rng.random_range(0..10)
         };
         match draw {
             0..3 => (
@@ -467,9 +469,10 @@ impl World {
     }
 
     fn delay_ms(&mut self) -> u64 {
-        match !self.setup.steady && self.rng.random_bool(0.05) {
-            true => self.rng.random_range(0..120),
-            false => self.rng.random_range(0..4),
+        if !self.setup.steady && self.rng.random_bool(0.05) {
+            self.rng.random_range(0..120)
+        } else {
+            self.rng.random_range(0..4)
         }
     }
 
@@ -497,9 +500,10 @@ impl World {
         let from = (send.node, send.attempt);
         let answer = self.ask_owner(send.node, send.operation);
         let lost = self.rng.random_range(0..100) < self.setup.lossy;
-        let (response, wait_ms) = match lost {
-            true => (Err(SendFailure::Unanswered("lost".into())), 60),
-            false => (Ok(answer), self.delay_ms()),
+        let (response, wait_ms) = if lost {
+            (Err(SendFailure::Unanswered("lost".into())), 60)
+        } else {
+            (Ok(answer), self.delay_ms())
         };
         self.answer(client, number, from, response, wait_ms);
     }

@@ -165,9 +165,10 @@ impl Load {
     async fn operate(self, number: u64, puts: bool) -> annulet::Result<()> {
         let key = key(number.wrapping_mul(0x9e37_79b9_7f4a_7c15) % KEYS);
         let bucket = &self.bucket;
-        let done = match puts {
-            true => bucket.put(key, VALUE).await.map(drop),
-            false => bucket.get(key).await.map(drop),
+        let done = if puts {
+            bucket.put(key, VALUE).await.map(drop)
+        } else {
+            bucket.get(key).await.map(drop)
         };
         done.inspect_err(|error| eprintln!("  {error}"))
     }

@@ -182,9 +182,10 @@ fn steps(view: &View, args: &PlanArgs, gone: &[String]) -> Result<Vec<Step>, Fai
         steps.push(Step {
             server: Some(member.address.clone()),
             action: Action::Set(member.id, changes),
-            state: match capacity && zone {
-                true => State::Already,
-                false => State::NotTried,
+            state: if capacity && zone {
+                State::Already
+            } else {
+                State::NotTried
             },
         });
     }
@@ -193,9 +194,10 @@ fn steps(view: &View, args: &PlanArgs, gone: &[String]) -> Result<Vec<Step>, Fai
         steps.push(Step {
             server: Some(member.address.clone()),
             action: Action::Leave(member.id),
-            state: match member.state.is_to_go() {
-                true => State::Already,
-                false => State::NotTried,
+            state: if member.state.is_to_go() {
+                State::Already
+            } else {
+                State::NotTried
             },
         });
     }
@@ -212,9 +214,10 @@ fn list_length(view: &View, length: u8) -> Step {
     Step {
         server: None,
         action: Action::ListLength(length),
-        state: match length == view.table.list_length {
-            true => State::Already,
-            false => State::NotTried,
+        state: if length == view.table.list_length {
+            State::Already
+        } else {
+            State::NotTried
         },
     }
 }
@@ -307,9 +310,10 @@ async fn wait(client: &Client, json: bool) -> Result<(), Failure> {
     loop {
         let progress = client.progress().await?;
         if is_over(&client.view(), &progress) {
-            return match json {
-                true => Ok(()),
-                false => output::line("the rebalance has finished"),
+            return if json {
+                Ok(())
+            } else {
+                output::line("the rebalance has finished")
             };
         }
         let now = status::still_to_do(&progress);

@@ -41,9 +41,10 @@ pub(super) async fn run(client: &Client, args: &HintsArgs, json: bool) -> Result
             output::line(&line)?;
         }
     }
-    Ok(match members.iter().any(|member| member.report.is_ok()) {
-        true => Exit::Done,
-        false => Exit::Failed,
+    Ok(if members.iter().any(|member| member.report.is_ok()) {
+        Exit::Done
+    } else {
+        Exit::Failed
     })
 }
 
@@ -112,9 +113,10 @@ fn rows(view: &View, members: &[Member]) -> Vec<Vec<String>> {
                 BinaryBytes(report.bytes).to_string(),
                 BinaryBytes(report.bytes_max).to_string(),
                 report.aside.to_string(),
-                match waiting.is_empty() {
-                    true => String::from("none"),
-                    false => waiting.join(", "),
+                if waiting.is_empty() {
+                    String::from("none")
+                } else {
+                    waiting.join(", ")
                 },
             ]
         }

@@ -368,9 +368,10 @@ fn members(view: &View, plan: &RebalancePlan) -> Vec<Vec<String>> {
 }
 
 fn share(share: f64, is_there: bool) -> String {
-    match is_there || share > 0.0 {
-        true => format!("{:.1} %", share * 100.0),
-        false => "-".into(),
+    if is_there || share > 0.0 {
+        format!("{:.1} %", share * 100.0)
+    } else {
+        "-".into()
     }
 }
 

@@ -38,9 +38,10 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let plan = client.plan_recovery().await?;
     let view = client.view();
-    let loss = match args.accept_loss.is_empty() {
-        true => None,
-        false => Some(Loss::of(client, &args.accept_loss).await?),
+    let loss = if args.accept_loss.is_empty() {
+        None
+    } else {
+        Some(Loss::of(client, &args.accept_loss).await?)
     };
     let recovers = matches!(plan.outcome, RecoverOutcome::Possible(_));
     if !recovers && loss.is_none() {
@@ -62,9 +63,10 @@ pub(super) async fn run(
         return Err(Failure::usage(why)
             .advise("if the nodes are permanently lost, run the command again with --yes"));
     }
-    let reply = match recovers {
-        true => client.recover().await?,
-        false => plan,
+    let reply = if recovers {
+        client.recover().await?
+    } else {
+        plan
     };
     let done = matches!(reply.outcome, RecoverOutcome::Done(_));
     if recovers && (!done || common.json && loss.is_none()) {
@@ -93,13 +95,15 @@ fn result_json(reply: &RecoverReply, view: &View, loss: Option<&Loss>, result: &
 
 /// Prints the nodes' state and the outcome.
 fn show(reply: &RecoverReply, view: &View, json: bool) -> Result<Exit, Failure> {
-    match json {
-        true => output::json(&to_json(reply, view))?,
-        false => found(reply, view)?,
+    if json {
+        output::json(&to_json(reply, view))?
+    } else {
+        found(reply, view)?
     }
-    match json && matches!(reply.outcome, RecoverOutcome::Done(_)) {
-        true => Ok(Exit::Done),
-        false => report_outcome(reply),
+    if json && matches!(reply.outcome, RecoverOutcome::Done(_)) {
+        Ok(Exit::Done)
+    } else {
+        report_outcome(reply)
     }
 }
 
@@ -151,9 +155,10 @@ fn found(reply: &RecoverReply, view: &View) -> Result<(), Failure> {
                     generation => format!("{} (generation {generation})", point.number),
                 },
             ),
-            match reply.keepers.contains(&found.id) {
-                true => "yes".into(),
-                false => "-".into(),
+            if reply.keepers.contains(&found.id) {
+                "yes".into()
+            } else {
+                "-".into()
             },
             note(found),
         ]

@@ -480,13 +480,12 @@ fn damaged(members: &[MemberStatus]) -> BTreeSet<NodeId> {
 /// Advice on a node whose corrupt data blocks a move.
 fn unreadable(member: &Member) -> String {
     let Member { id, address, .. } = member;
-    let to_do = match member.state.is_to_go() {
-        false => format!("decommission it with `annulet node leave {id}`"),
-        true => {
-            "stop it once nothing else is moving; the status then shows what would be lost and how \
+    let to_do = if member.state.is_to_go() {
+        "stop it once nothing else is moving; the status then shows what would be lost and how \
              to continue"
-                .into()
-        }
+            .into()
+    } else {
+        format!("decommission it with `annulet node leave {id}`")
     };
     format!(
         "CORRUPT: node {id} ({address}) has corrupt data that blocks a move. Check its disk. If \

@@ -19,9 +19,10 @@ impl Host {
 
     /// The name of its bundle and its certificate.
     pub(super) fn name(&self) -> String {
-        let host = match self.is_ipv6() {
-            true => format!("ipv6-{}", self.host.replace(':', "-")),
-            false => self.host.clone(),
+        let host = if self.is_ipv6() {
+            format!("ipv6-{}", self.host.replace(':', "-"))
+        } else {
+            self.host.clone()
         };
         match self.port {
             DEFAULT_PORT => host,
@@ -85,9 +86,10 @@ impl FromStr for Host {
 
 impl fmt::Display for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.is_ipv6() {
-            true => write!(f, "[{}]:{}", self.host, self.port),
-            false => write!(f, "{}:{}", self.host, self.port),
+        if self.is_ipv6() {
+            write!(f, "[{}]:{}", self.host, self.port)
+        } else {
+            write!(f, "{}:{}", self.host, self.port)
         }
     }
 }

@@ -41,10 +41,7 @@ pub(super) async fn run(client: &Client, node: &str, common: &Common) -> Result<
             output::line(&format!("- {}", reason.message))?;
         }
     }
-    Ok(match safe {
-        true => Exit::Done,
-        false => Exit::NotFound,
-    })
+    Ok(if safe { Exit::Done } else { Exit::NotFound })
 }
 
 pub(super) async fn run_zone(

@@ -312,9 +312,10 @@ fn create(path: &Path, force: bool) -> Result<File, Failure> {
     let mut options = OpenOptions::new();
     // The file holds all of a bucket's values, so it is private, like a node's data directory.
     options.write(true).mode(0o600);
-    match force {
-        true => options.create(true).truncate(true),
-        false => options.create_new(true),
+    if force {
+        options.create(true).truncate(true)
+    } else {
+        options.create_new(true)
     };
     options.open(path).map_err(|error| match error.kind() {
         ErrorKind::AlreadyExists => files::already_there(path),

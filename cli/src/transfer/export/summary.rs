@@ -81,12 +81,13 @@ impl Summary {
 
     /// Prints the report, on standard error if the export itself goes to standard output.
     pub(super) fn report(&self, json: bool, to_stderr: bool) -> Result<Exit, Failure> {
-        let say = |text: &str| match to_stderr {
-            true => {
+        let say = |text: &str| {
+            if to_stderr {
                 output::note(text);
                 Ok(())
+            } else {
+                output::line(text)
             }
-            false => output::line(text),
         };
         if json {
             say(&self.to_json().to_string())?;
@@ -101,9 +102,10 @@ impl Summary {
                 output::note(LEFT_OUT_TO_DO);
             }
         }
-        Ok(match self.left_out > 0 || self.stopped {
-            true => Exit::Failed,
-            false => Exit::Done,
+        Ok(if self.left_out > 0 || self.stopped {
+            Exit::Failed
+        } else {
+            Exit::Done
         })
     }
 
@@ -132,9 +134,10 @@ impl Summary {
             0 => String::new(),
             before => format!("; {before} of them in earlier runs"),
         };
-        let stopped = match self.stopped {
-            true => "; stopped early, so the export is incomplete",
-            false => "",
+        let stopped = if self.stopped {
+            "; stopped early, so the export is incomplete"
+        } else {
+            ""
         };
         format!(
             "exported {} ({}) in {seconds:.1} s ({:.0}/s), {left_out} skipped{before}{stopped}",
@@ -145,9 +148,10 @@ impl Summary {
     }
 
     fn rate(&self) -> f64 {
-        match self.seconds > 0.0 {
-            true => self.entries_now() as f64 / self.seconds,
-            false => 0.0,
+        if self.seconds > 0.0 {
+            self.entries_now() as f64 / self.seconds
+        } else {
+            0.0
         }
     }
 }

@@ -564,9 +564,10 @@ impl Import {
     /// Saves or removes the state file, then prints the summary and how to resume.
     fn end(mut self, ended: Result<(), Failure>, json: bool) -> Result<Exit, Failure> {
         let is_whole = ended.is_ok() && self.summary.is_whole();
-        let state = match is_whole {
-            true => self.state.take().map_or(Ok(()), StateFile::remove),
-            false => self.remember(),
+        let state = if is_whole {
+            self.state.take().map_or(Ok(()), StateFile::remove)
+        } else {
+            self.remember()
         };
         let exit = self.summary.report(json)?;
         match (ended, state, &self.state) {

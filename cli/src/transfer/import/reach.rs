@@ -38,9 +38,10 @@ impl Reach {
     /// The backoff for the next chunk. Once retries have failed, there are none until a write
     /// succeeds.
     pub(super) fn pauses(&self) -> &'static [Duration] {
-        match self.failed_keys.is_empty() {
-            true => &PAUSES,
-            false => &[],
+        if self.failed_keys.is_empty() {
+            &PAUSES
+        } else {
+            &[]
         }
     }
 }

@@ -227,9 +227,10 @@ impl Summary {
             output::line(&self.to_text())?;
         }
         Ok(
-            match self.counts.problems() > 0 || self.stopped || self.losses.evicted > 0 {
-                true => Exit::Failed,
-                false => Exit::Done,
+            if self.counts.problems() > 0 || self.stopped || self.losses.evicted > 0 {
+                Exit::Failed
+            } else {
+                Exit::Done
             },
         )
     }
@@ -332,9 +333,10 @@ impl Summary {
     }
 
     fn rate(&self) -> f64 {
-        match self.seconds > 0.0 {
-            true => (self.counts.stored - self.before.stored) as f64 / self.seconds,
-            false => 0.0,
+        if self.seconds > 0.0 {
+            (self.counts.stored - self.before.stored) as f64 / self.seconds
+        } else {
+            0.0
         }
     }
 }

@@ -246,9 +246,12 @@ fn of_move(view: &View, joint: &Joint, copy_states: &CopyStates) -> MoveProgress
         ReplicaProgress {
             id,
             is_new: !current.contains(&id),
-            copied: state.map(|state| match state.over {
-                true => 1.0,
-                false => f64::from(state.copied_ppm.min(1_000_000)) / 1e6,
+            copied: state.map(|state| {
+                if state.over {
+                    1.0
+                } else {
+                    f64::from(state.copied_ppm.min(1_000_000)) / 1e6
+                }
             }),
             over: state.map(|state| state.over),
         }

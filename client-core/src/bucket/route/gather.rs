@@ -120,9 +120,10 @@ impl Bucket {
             && self.session.is_none()
             && !self.uses_cache::<K>()
             && !tracing::span_enabled!(target: "annulet::bucket", tracing::Level::DEBUG);
-        let joined = match may_join {
-            true => self.join(kind, request),
-            false => Err(request),
+        let joined = if may_join {
+            self.join(kind, request)
+        } else {
+            Err(request)
         };
         let (position, result) = match joined {
             Ok(joined) => joined,

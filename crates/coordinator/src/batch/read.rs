@@ -193,9 +193,12 @@ impl BatchRead {
         self.detach(core, now, index, effects);
         if let State::Alone = self.keys[index].state {
             let from = self.origin(index, nth);
-            self.parts.call(index, effects, |part| match needs_value {
-                true => part.ask_again_for_value(core, now, from),
-                false => part.handle_response(core, now, from, epoch, response),
+            self.parts.call(index, effects, |part| {
+                if needs_value {
+                    part.ask_again_for_value(core, now, from)
+                } else {
+                    part.handle_response(core, now, from, epoch, response)
+                }
             });
         }
     }

@@ -195,9 +195,10 @@ where
                 self.now.wall_ms += ms;
                 let now_ms = self.now.mono_ms;
                 let due = move |wake_ms: Option<u64>| wake_ms.is_some_and(|ms| ms <= now_ms);
-                let together = match due(self.many.next_wake_ms()) {
-                    true => self.many.handle_timer(&mut self.core, self.now),
-                    false => Effects::new(),
+                let together = if due(self.many.next_wake_ms()) {
+                    self.many.handle_timer(&mut self.core, self.now)
+                } else {
+                    Effects::new()
                 };
                 let each = self.each(
                     |both, number| due(both.alone[number].next_wake_ms()),

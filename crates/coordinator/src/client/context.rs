@@ -213,9 +213,10 @@ impl OpContext {
     /// The same operation at the bucket's read level, unless the caller named one.
     #[must_use]
     pub fn reading(&self) -> Self {
-        let level = match self.is_level_named {
-            true => self.level,
-            false => self.bucket().read_level,
+        let level = if self.is_level_named {
+            self.level
+        } else {
+            self.bucket().read_level
         };
         Self {
             level,

@@ -150,13 +150,12 @@ impl WriteOperation {
     ) -> Effects<WriteDone> {
         let mut effects = Effects::new();
         self.uncertain = true;
-        match self.owners.has(minter) {
-            true => {
-                self.owners.set(minter, OwnerState::Done);
-                self.taken.push(minter);
-                self.minted = minted;
-            }
-            false => (self.kept, self.completed) = (true, true),
+        if self.owners.has(minter) {
+            self.owners.set(minter, OwnerState::Done);
+            self.taken.push(minter);
+            self.minted = minted;
+        } else {
+            (self.kept, self.completed) = (true, true)
         }
         self.send_all(core, now, &mut effects);
         self.conclude(core, now, &mut effects);
@@ -269,9 +268,10 @@ impl WriteOperation {
         let others = others.filter(|other| alone && *other != owner && *other != holder);
         let owners = std::iter::once(owner).chain(others).collect();
         // Once a replica has accepted the timestamp, it needs no further check.
-        let source = match self.taken.is_empty() {
-            true => Source::FirstHand,
-            false => Source::Repair,
+        let source = if self.taken.is_empty() {
+            Source::FirstHand
+        } else {
+            Source::Repair
         };
         let attempt = self.owners.name();
         self.fallbacks.asked(holder, attempt, owner);
@@ -328,15 +328,19 @@ impl WriteOperation {
 
     /// How long to wait before treating a silent replica as down.
     fn patience_ms(&self) -> u64 {
-        let most = match self.is_available() {
-            _ if self.has_far_owners && self.is_stored() && !self.hurried => FAR_HINT_AFTER_MS,
-            true if !(self.has_far_owners && self.is_stored()) => FALL_BACK_AFTER_MS,
-            true | false => HINT_AFTER_MS,
+        let awaits_far_replicas = self.has_far_owners && self.is_stored();
+        let most = if awaits_far_replicas && !self.hurried {
+            FAR_HINT_AFTER_MS
+        } else if self.is_available() && !awaits_far_replicas {
+            FALL_BACK_AFTER_MS
+        } else {
+            HINT_AFTER_MS
         };
         // A closing client does not allow for transfer time.
-        let travel_ms = match self.hurried {
-            true => 0,
-            false => travel_ms(self.change.value_bytes()),
+        let travel_ms = if self.hurried {
+            0
+        } else {
+            travel_ms(self.change.value_bytes())
         };
         let patience_ms = most + travel_ms;
         patience_ms.min(self.start.timeout_ms / 2)
@@ -386,12 +390,13 @@ impl WriteOperation {
         }
         self.ensure_forwarder(now, effects);
         let taken = &self.taken;
-        let met = match fault!(core, DuplicateCounted) {
-            true => taken.len() >= self.quorum.missing(|_| false),
-            false => self.quorum.is_met(|node| {
+        let met = if fault!(core, DuplicateCounted) {
+            taken.len() >= self.quorum.missing(|_| false)
+        } else {
+            self.quorum.is_met(|node| {
                 taken.contains(&node)
                     || fault!(core, HintsCounted) && self.fallbacks.holds_for(node)
-            }),
+            })
         };
         if met || self.is_available() && self.fallbacks.any_holds() {
             if !self.is_forwarded() || self.overtake_earlier_version(core, now, effects) {

@@ -63,9 +63,10 @@ impl Class {
 
     /// The class of a write of this size.
     pub fn of_value(bytes: usize) -> Self {
-        match bytes > ALONE_BYTES {
-            true => Self::Large,
-            false => Self::Write,
+        if bytes > ALONE_BYTES {
+            Self::Large
+        } else {
+            Self::Write
         }
     }
 }

@@ -114,9 +114,10 @@ impl Peers {
             Side::Write => &mut peer.writes,
         };
         let took_us = took_us.max(1);
-        times.us = match times.are_known(now_ms) {
-            true => (times.us * (SMOOTHING - 1) + took_us) / SMOOTHING,
-            false => took_us,
+        times.us = if times.are_known(now_ms) {
+            (times.us * (SMOOTHING - 1) + took_us) / SMOOTHING
+        } else {
+            took_us
         };
         times.at_ms = now_ms;
     }
@@ -311,9 +312,10 @@ impl Peer {
         if !times.are_known(now_ms) {
             return Score::Unknown;
         }
-        let reported = match self.reported_ms + REPORT_MS > now_ms {
-            true => u64::from(self.load.in_flight),
-            false => 0,
+        let reported = if self.reported_ms + REPORT_MS > now_ms {
+            u64::from(self.load.in_flight)
+        } else {
+            0
         };
         // In 16ths of the work of an idle peer.
         let work = 16 + 16 * reported / REPORTED_FULL + 16 * self.under_way / OWN_FULL;

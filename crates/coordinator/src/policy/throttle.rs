@@ -84,9 +84,10 @@ impl Throttle {
             }
             (self.in_a_row, self.refused_ms) = (self.in_a_row + 1, now_ms);
         }
-        match self.in_a_row > REFUSED_FEW {
-            true => self.refused += refused,
-            false => self.taken += refused,
+        if self.in_a_row > REFUSED_FEW {
+            self.refused += refused
+        } else {
+            self.taken += refused
         }
         self.taken += taken;
         self.judge(now_ms);

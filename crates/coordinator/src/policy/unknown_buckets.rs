@@ -44,9 +44,10 @@ impl UnknownBuckets {
     /// Notes that a bucket was not found.
     pub fn note(&mut self, name: String, told: Result<()>, now_ms: u64) {
         // Keep expired entries for their miss counts, unless the cache is full.
-        let kept_ms = match self.names.len() < NAMES_MAX {
-            true => AGAIN_MS_MAX,
-            false => 0,
+        let kept_ms = if self.names.len() < NAMES_MAX {
+            AGAIN_MS_MAX
+        } else {
+            0
         };
         self.names
             .retain(|_, lookup| now_ms < lookup.again_ms + kept_ms);

@@ -234,9 +234,10 @@ impl Replies for LwwReplies {
         // The read has judged it expired, and the clock may have stepped back since.
         let is_dropped = self.is_gone() && self.record().is_none();
         let live = self.is_live(core, now) && !is_dropped;
-        let record = match fault!(core, DigestTrusted) {
-            true => self.record.as_ref(),
-            false => self.record(),
+        let record = if fault!(core, DigestTrusted) {
+            self.record.as_ref()
+        } else {
+            self.record()
         };
         let value = record.filter(|_| live && with_value);
         let value = value.map(|record| record.value.clone());

@@ -365,9 +365,10 @@ fn only(rig: &mut Rig<ReadOperation>, there: &[u64]) {
     let mut next = 0;
     while let Some(node) = rig.sent.get(next).map(|send| send.node.0) {
         next += 1;
-        match there.contains(&node) {
-            true => rig.answer(node, found(5)),
-            false => rig.respond(node, 1, Err(not_sent())),
+        if there.contains(&node) {
+            rig.answer(node, found(5))
+        } else {
+            rig.respond(node, 1, Err(not_sent()))
         }
     }
 }

@@ -42,10 +42,12 @@ pub struct Part {
 impl Found {
     /// Expiry is evaluated at `now_ms`.
     fn new(scanned: Scanned, now_ms: u64, keys_only: bool) -> Self {
-        match scanned.head.is_live(now_ms) {
-            false => Self::Gone(scanned.key, Some(scanned.head.version)),
-            true if keys_only || scanned.value.is_some() => Self::Whole(scanned),
-            true => Self::Unread(scanned.key),
+        if !scanned.head.is_live(now_ms) {
+            Self::Gone(scanned.key, Some(scanned.head.version))
+        } else if keys_only || scanned.value.is_some() {
+            Self::Whole(scanned)
+        } else {
+            Self::Unread(scanned.key)
         }
     }
 

@@ -160,13 +160,12 @@ impl Link for Putting {
         };
         let owned = self.start.owners().contains(minter);
         let effects = replication.start_replication(core, now, (minter, minted));
-        match owned {
-            true => {
-                self.done = Some(done);
-                Joined::Second(replication, effects)
-            }
+        if owned {
+            self.done = Some(done);
+            Joined::Second(replication, effects)
+        } else {
             // The fallback delivers it as a hint, which satisfies `available`.
-            false => Joined::Both(Ok(done), replication, effects),
+            Joined::Both(Ok(done), replication, effects)
         }
     }
 
@@ -240,9 +239,10 @@ impl MintOperation {
 
     fn patience_ms(&self) -> u64 {
         // At `available`, leave as much time for the fallbacks as for all replicas in turn.
-        let (least_ms, turns) = match self.is_available() {
-            true => (FALL_BACK_AFTER_MS, 2 * self.start.owners().count()),
-            false => (MINT_MS, 3),
+        let (least_ms, turns) = if self.is_available() {
+            (FALL_BACK_AFTER_MS, 2 * self.start.owners().count())
+        } else {
+            (MINT_MS, 3)
         };
         let patience_ms = least_ms + travel_ms(self.write.value.len());
         patience_ms.min(self.start.timeout_ms / turns as u64).max(1)
@@ -305,9 +305,10 @@ impl MintOperation {
         let again = self.is_available() || self.doubtful.iter().any(|other| *other != node);
         let again = again || self.is_in_flight_elsewhere(node);
         let is_owner = self.owned.contains(&node);
-        let owners = match is_owner {
-            true => Vec::new(),
-            false => self.owned.iter().copied().collect(),
+        let owners = if is_owner {
+            Vec::new()
+        } else {
+            self.owned.iter().copied().collect()
         };
         let mut write = self.write.clone();
         if again && fault!(core, OpIdForgotten) {
@@ -378,9 +379,10 @@ impl MintOperation {
         self.completed = true;
         let unknown = !self.doubtful.is_empty() || self.minters.any_in_flight();
         self.minters.restart([]);
-        let outcome = match unknown {
-            true => Outcome::Unknown,
-            false => Outcome::NotApplied,
+        let outcome = if unknown {
+            Outcome::Unknown
+        } else {
+            Outcome::NotApplied
         };
         effects.push(Effect::Complete(Err(error.with_outcome(outcome))));
     }

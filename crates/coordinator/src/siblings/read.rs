@@ -42,9 +42,10 @@ impl SiblingsDone {
         let bucket = start.bucket();
         let lives = |one: &&Sibling| !one.write.is_expired(judged_ms);
         let live = record.iter().any(|one| lives(&one));
-        let values: Vec<_> = match with_values {
-            true => record.iter().filter(lives).cloned().collect(),
-            false => Vec::new(),
+        let values: Vec<_> = if with_values {
+            record.iter().filter(lives).cloned().collect()
+        } else {
+            Vec::new()
         };
         let merged = bucket.merge.filter(|_| values.len() > 1);
         let merged = merged.and_then(|merge| merge.apply(&values).ok().flatten());

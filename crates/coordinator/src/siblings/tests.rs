@@ -145,9 +145,10 @@ fn mint_request<C: Coordinator>(rig: &Rig<C>, index: usize) -> Mint {
 fn coordinate_at(rig: &mut Rig<SiblingsPut>, node: u64, record: &mut Siblings) {
     let asked = rig.sent.iter().rposition(|send| send.node == NodeId(node));
     let asked = mint_request(rig, asked.expect("the node was asked"));
-    let context = match asked.context.is_empty() {
-        true => Siblings::default(),
-        false => Siblings::unseal(BUCKET, KEY, &asked.context).expect("a valid context"),
+    let context = if asked.context.is_empty() {
+        Siblings::default()
+    } else {
+        Siblings::unseal(BUCKET, KEY, &asked.context).expect("a valid context")
     };
     let op = asked.write.op;
     mint(record, node, &context, asked.write, asked.again);

@@ -25,9 +25,10 @@ impl StrongOperation {
         let live = proposal.register.head.is_live(turn.now_ms);
         let shown = self.wants_value() && live && proposal.value.is_none();
         self.proposal = Some(proposal);
-        match short || shown {
-            true => self.begin_fetch(now, effects),
-            false => self.begin_accept(core, now, effects),
+        if short || shown {
+            self.begin_fetch(now, effects)
+        } else {
+            self.begin_accept(core, now, effects)
         }
     }
 

@@ -61,9 +61,10 @@ impl StrongOperation {
         // A write that may have been accepted must learn its outcome before the log drops it, so it
         // backs off least. So does the holder of a lock.
         let is_urgent = self.queue_until_ms == Some(0) && self.lost_rounds <= LEADS;
-        let tries = match self.exposed || is_urgent {
-            true => 1,
-            false => self.lost_rounds.min(LEADS).max(core.proposer.crowd(&slot)) + 1,
+        let tries = if self.exposed || is_urgent {
+            1
+        } else {
+            self.lost_rounds.min(LEADS).max(core.proposer.crowd(&slot)) + 1
         };
         self.pause(now, tries);
     }

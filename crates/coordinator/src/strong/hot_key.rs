@@ -41,9 +41,10 @@ impl StrongOperation {
     /// Waits before the next read.
     pub(super) fn wait_for_turn(&mut self, core: &Core, now: Now) {
         self.waiting.waits += 1;
-        let level = match self.exposed {
-            true => 0,
-            false => core.proposer.crowd(&self.slot()),
+        let level = if self.exposed {
+            0
+        } else {
+            core.proposer.crowd(&self.slot())
         };
         let left_ms = self.start.deadline_ms.saturating_sub(now.mono_ms);
         let most_ms = (WAIT_MS << level).min(left_ms / WAITS_LEFT).max(2);

@@ -101,9 +101,10 @@ impl Proposer {
         self.last = Stamp::at(now_ms).0.max(sound(self.last).saturating_add(1));
         let least = self.last.max(above.number.saturating_add(1));
         let known = self.known(slot);
-        let last = match above.number > most {
-            true => known.last,
-            false => sound(known.last),
+        let last = if above.number > most {
+            known.last
+        } else {
+            sound(known.last)
         };
         // Two rounds that saw the same ballot must get different ones, or they would conflict.
         known.last = least.max(last.saturating_add(1));
@@ -148,9 +149,10 @@ impl Proposer {
     /// starts from this level, which keeps the attempt rate near what the key can serve.
     pub fn note_round(&mut self, slot: &Slot, outbid: bool) {
         let crowd = &mut self.known(slot).crowd;
-        *crowd = match outbid {
-            true => (*crowd + 1).min(CROWD_MAX),
-            false => crowd.saturating_sub(1),
+        *crowd = if outbid {
+            (*crowd + 1).min(CROWD_MAX)
+        } else {
+            crowd.saturating_sub(1)
         };
     }
 

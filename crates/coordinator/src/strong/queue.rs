@@ -239,11 +239,10 @@ impl StrongOperation {
             ..self.queue_message(self.start.op)
         };
         // A silent node must leave time for a round without a turn.
-        let patience_ms = match has_answered {
-            true => POLL_MS + STOPPED_MS,
-            false => {
-                (POLL_MS + STOPPED_MS).min(self.start.budget_ms(now.mono_ms).div_ceil(2).into())
-            }
+        let patience_ms = if has_answered {
+            POLL_MS + STOPPED_MS
+        } else {
+            (POLL_MS + STOPPED_MS).min(self.start.budget_ms(now.mono_ms).div_ceil(2).into())
         };
         self.queue_state = QueueState::Waiting {
             has_answered,
@@ -382,11 +381,12 @@ impl StrongOperation {
         core.proposer.begin_turn(&self.slot(), queued.ballot);
         self.waiting = hot_key::Waiting::default();
         self.highest = self.highest.max(queued.ballot);
-        let slice_ms = match now_ms + timeout_ms / 2 < self.start.deadline_ms {
-            true => CYCLE_MS
+        let slice_ms = if now_ms + timeout_ms / 2 < self.start.deadline_ms {
+            CYCLE_MS
                 .min(timeout_ms * 3 / 8)
-                .div_ceil(u64::from(queued.rivals) + 1),
-            false => 0,
+                .div_ceil(u64::from(queued.rivals) + 1)
+        } else {
+            0
         };
         self.queue_state = QueueState::Holding(Turn {
             node,

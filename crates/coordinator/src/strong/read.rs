@@ -60,9 +60,10 @@ impl StrongOperation {
 
     /// Whether a clean quorum is still possible with the replicas that have not replied.
     fn may_become_clean(&self, core: &Core) -> bool {
-        self.quorum.is_possible(|node| match self.votes.has(node) {
-            true => !self.votes.is_clean(core, node),
-            false => {
+        self.quorum.is_possible(|node| {
+            if self.votes.has(node) {
+                !self.votes.is_clean(core, node)
+            } else {
                 let hopeless = self.owners.is(node, |state| match state {
                     OwnerState::Lost | OwnerState::Waiting { .. } => true,
                     OwnerState::InFlight { slow, .. } => slow,
@@ -144,11 +145,14 @@ impl StrongOperation {
                 (self.tried, self.exposed) = (None, false);
             }
         }
-        match self.exposed {
-            false if self.queue_node(core, now).is_some() => self.begin_round(core, now, effects),
-            _ if self.combined.is_some() => self.take_turn(core, now, was_exposed, effects),
-            true => self.begin_again(core, now, effects),
-            false => self.begin_round(core, now, effects),
+        if !self.exposed && self.queue_node(core, now).is_some() {
+            self.begin_round(core, now, effects)
+        } else if self.combined.is_some() {
+            self.take_turn(core, now, was_exposed, effects)
+        } else if self.exposed {
+            self.begin_again(core, now, effects)
+        } else {
+            self.begin_round(core, now, effects)
         }
     }
 

@@ -124,9 +124,10 @@ impl Proposal {
             register,
             value,
             verdict,
-        } = match fault!(core, ConditionFirst) {
-            true => basis.register.first_time(at, turn, change),
-            false => basis.register.change(at, turn, change),
+        } = if fault!(core, ConditionFirst) {
+            basis.register.first_time(at, turn, change)
+        } else {
+            basis.register.change(at, turn, change)
         };
         let (value, kept) = match value {
             NewValue::Is(value) => (Some(value), None),

@@ -81,9 +81,10 @@ impl Update {
 
     /// Blames a timeout on the conflicts that used up the update's time, if there were several.
     pub fn explain(&self, error: Error) -> Error {
-        match error.kind() == ErrorKind::Timeout && self.tries > 1 {
-            true => error.with_message(contention(self.tries)),
-            false => error,
+        if error.kind() == ErrorKind::Timeout && self.tries > 1 {
+            error.with_message(contention(self.tries))
+        } else {
+            error
         }
     }
 }

@@ -35,9 +35,10 @@ impl Placed {
     pub(super) fn none_of(moves: &[Move]) -> Self {
         let (mut required, mut optional) = (0, 0);
         let place = |a_move: &Move| {
-            let count = match a_move.is_required {
-                true => &mut required,
-                false => &mut optional,
+            let count = if a_move.is_required {
+                &mut required
+            } else {
+                &mut optional
             };
             *count += 1;
             (a_move.is_required, *count - 1)

@@ -37,10 +37,7 @@ fn checker_agrees_with_brute_force_on_small_histories() {
         }
         let undecided = matches!(checked, Err(Failure::Undecided(_)));
         assert!(!undecided, "seed {seed}: {checked:?}");
-        match by_definition {
-            true => good += 1,
-            false => bad += 1,
-        }
+        if by_definition { good += 1 } else { bad += 1 }
     }
     assert!(good > 5_000 && bad > 5_000, "{good} good, {bad} bad");
 }

@@ -186,9 +186,10 @@ impl Register {
     /// Keeps the current state, except that an expired value becomes a tombstone, so that no later
     /// reader can see it.
     fn unchanged(&self, at: (u32, &[u8]), turn: &Turn, verdict: Verdict) -> Changed {
-        let changed = match self.head.is_expired(turn.now_ms) {
-            true => self.overwritten(at, turn, None, false),
-            false => self.settled(verdict),
+        let changed = if self.head.is_expired(turn.now_ms) {
+            self.overwritten(at, turn, None, false)
+        } else {
+            self.settled(verdict)
         };
         Changed { verdict, ..changed }
     }
@@ -222,9 +223,10 @@ impl Register {
         // Values have at most 64 MiB.
         register.head.length = u32::try_from(value.len()).unwrap_or(u32::MAX);
         register.head.checksum = register.head.checksum_over(bucket, key, &value);
-        match logged {
-            true => register.log_outcome(((bucket, key), turn), Fate::Applied),
-            false => register.seal(bucket, key),
+        if logged {
+            register.log_outcome(((bucket, key), turn), Fate::Applied)
+        } else {
+            register.seal(bucket, key)
         }
         Changed {
             register,

@@ -213,9 +213,10 @@ mod tests {
                 number,
                 proposer: Incarnation([proposer; 16]),
             },
-            fate: match refused {
-                true => Fate::Refused,
-                false => Fate::Applied,
+            fate: if refused {
+                Fate::Refused
+            } else {
+                Fate::Applied
             },
         }
     }

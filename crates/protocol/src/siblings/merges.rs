@@ -248,14 +248,15 @@ fn malformed(kind: Merge, error: &DecodeError) -> MergeError {
 }
 
 fn no_more(kind: Merge, what: &'static str, count: usize, most: usize) -> Result<(), MergeError> {
-    match count > most {
-        true => Err(MergeError::TooMany {
+    if count > most {
+        Err(MergeError::TooMany {
             kind,
             what,
             count,
             most,
-        }),
-        false => Ok(()),
+        })
+    } else {
+        Ok(())
     }
 }
 

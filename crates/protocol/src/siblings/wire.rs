@@ -425,9 +425,10 @@ impl Siblings {
             let why = "a sibling has no dot, or a dot outside the record's version vector";
             return Err(DecodeError::Malformed(why.into()));
         }
-        match self.past.contains_key(&sibling.write.op) {
-            true => Err(duplicate_operation()),
-            false => Ok(()),
+        if self.past.contains_key(&sibling.write.op) {
+            Err(duplicate_operation())
+        } else {
+            Ok(())
         }
     }
 }

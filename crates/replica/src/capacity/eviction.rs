@@ -144,9 +144,10 @@ impl Evictor {
             done.is_cut = !self.take_sample(local, recency, wanted);
             if !done.is_cut {
                 done.questions = self.questions(local, bucket);
-                self.round = match done.questions.is_empty() {
-                    true => Round::Answered(BTreeMap::new()),
-                    false => Round::Asking,
+                self.round = if done.questions.is_empty() {
+                    Round::Answered(BTreeMap::new())
+                } else {
+                    Round::Asking
                 };
             }
         }

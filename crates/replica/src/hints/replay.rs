@@ -275,10 +275,11 @@ impl HintBatch {
         let to: Vec<_> = owners.all().filter(|node| *node != own).collect();
         let (from, alone) = (self.owner, to.is_empty());
         let reroute = Task::Reroute { key, from, to };
-        match alone {
+        if alone {
             // This node is the only replica. Drop the hint only if the preceding write succeeds.
-            true => self.own.push(Mutation::Task(reroute)),
-            false => self.tasks.push(reroute),
+            self.own.push(Mutation::Task(reroute))
+        } else {
+            self.tasks.push(reroute)
         }
         0
     }

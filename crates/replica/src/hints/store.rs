@@ -327,12 +327,11 @@ impl Tally {
     /// Adds a hint to the counts.
     pub fn add(&mut self, storage_key: &[u8], hint: &StoredHint) {
         self.bytes += hint.bytes(storage_key);
-        match hint.aside {
-            true => self.aside += 1,
-            false => {
-                for owner in &hint.owners {
-                    *self.waiting.entry(*owner).or_default() += 1;
-                }
+        if hint.aside {
+            self.aside += 1
+        } else {
+            for owner in &hint.owners {
+                *self.waiting.entry(*owner).or_default() += 1;
             }
         }
     }

@@ -72,9 +72,10 @@ impl MetadataLog {
             newest,
             sealed: self.sealed,
             known,
-            records: match known {
-                true => self.records(store, after.number, newest.number)?,
-                false => Vec::new(),
+            records: if known {
+                self.records(store, after.number, newest.number)?
+            } else {
+                Vec::new()
             },
             ballot: accepted.map_or_else(Default::default, |accepted| accepted.ballot),
             accepted: accepted.map(|accepted| accepted.value.clone()),

@@ -177,9 +177,10 @@ pub fn may_answer(is_new: bool, greetings: Greetings, waited_ms: u64) -> bool {
         answered,
         awaited,
     } = greetings;
-    match is_new {
-        true => awaited == 0 && answered >= others.div_ceil(2),
-        false => awaited == 0 || waited_ms >= STARTUP_WAIT_MS,
+    if is_new {
+        awaited == 0 && answered >= others.div_ceil(2)
+    } else {
+        awaited == 0 || waited_ms >= STARTUP_WAIT_MS
     }
 }
 
@@ -378,12 +379,11 @@ mod tests {
             let Some(known) = StoreIncarnations::load(&peer).unwrap().of(NODE) else {
                 return Ok(());
             };
-            let (mut disk, expected) = match after_loss {
-                true => {
-                    let empty = at_start(None, Incarnation([3; 16]), true);
-                    (empty, Some(Objection::OtherStore))
-                }
-                false => (copy, (known.age > copy.age).then_some(Objection::OldCopy)),
+            let (mut disk, expected) = if after_loss {
+                let empty = at_start(None, Incarnation([3; 16]), true);
+                (empty, Some(Objection::OtherStore))
+            } else {
+                (copy, (known.age > copy.age).then_some(Objection::OldCopy))
             };
             for _ in 0..50 {
                 prop_assert_eq!(start(&mut disk, &peer), expected);

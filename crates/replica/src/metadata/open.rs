@@ -222,9 +222,10 @@ fn read_records(
             {
                 chain.view = before;
             }
-            match settled >= Some(record.number) {
-                true => chain.view = view,
-                false => chain.held.push((bytes, view)),
+            if settled >= Some(record.number) {
+                chain.view = view
+            } else {
+                chain.held.push((bytes, view))
             }
         }
         match last.filter(|_| slice.cut) {

@@ -564,9 +564,10 @@ fn non_voter_can_propose_and_a_voter_majority_decides() {
         while let Some(Message::Ask(_, to, _) | Message::Answer(_, to, _)) =
             cluster.messages.first()
         {
-            match to.node.0 <= away {
-                true => cluster.lose(0),
-                false => cluster.deliver(0, false),
+            if to.node.0 <= away {
+                cluster.lose(0)
+            } else {
+                cluster.deliver(0, false)
             }
         }
         assert_eq!(cluster.settled.len(), settled, "{away} voters are down");

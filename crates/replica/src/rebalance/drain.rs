@@ -476,12 +476,11 @@ impl Round {
         let mut stuck = self.stuck;
         for entry in self.entries.into_iter().filter(|e| !e.skipped) {
             let is_superseded = entry.review.as_ref().is_some_and(Evidence::is_superseded);
-            match is_superseded || entry.quorum.is_met(|node| entry.has.contains(&node)) {
-                true => tasks.extend(entry.done),
-                false => {
-                    stuck = true;
-                    tasks.extend(entry.quarantine());
-                }
+            if is_superseded || entry.quorum.is_met(|node| entry.has.contains(&node)) {
+                tasks.extend(entry.done)
+            } else {
+                stuck = true;
+                tasks.extend(entry.quarantine());
             }
         }
         tasks.extend(note);

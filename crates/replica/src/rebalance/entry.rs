@@ -125,9 +125,10 @@ fn read_siblings(
         Some(values) => siblings_layout::decode_values(apart()?, values)?,
     };
     let sound = record.iter().all(|s| s.write.is_sound(bucket, name));
-    match sound {
-        true => Ok(StreamedEntry::Siblings(record)),
-        false => Err("a value does not match its checksum".into()),
+    if sound {
+        Ok(StreamedEntry::Siblings(record))
+    } else {
+        Err("a value does not match its checksum".into())
     }
 }
 

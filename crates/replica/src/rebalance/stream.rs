@@ -514,9 +514,12 @@ impl Streamer {
             return owners.iter().any(has);
         }
         // Retrying a node that is known to be dead would stall every group of moves for a second.
-        let most = |owner| match is_lost(view, owner) || self.rebuilds.is_dead(owner) {
-            true => 1,
-            false => self.failures_max,
+        let most = |owner| {
+            if is_lost(view, owner) || self.rebuilds.is_dead(owner) {
+                1
+            } else {
+                self.failures_max
+            }
         };
         let has_failed = |owner| progress(owner).is_some_and(|p| p.failures >= most(owner));
         let away = |owner: &NodeId| has_failed(*owner) || self.is_gone(*owner);
@@ -549,9 +552,10 @@ impl Streamer {
                     (true, false) => Sources::Region(&joint.region),
                     (true, true) => Sources::RegionAndAll(&joint.region),
                 };
-                let replicas = match fault!(self, ListMajority) {
-                    true => u8::MAX,
-                    false => layout.replicas,
+                let replicas = if fault!(self, ListMajority) {
+                    u8::MAX
+                } else {
+                    layout.replicas
                 };
                 // A lost replica that has returned does not count in place of a survivor.
                 let is_lost = |node| is_lost(view, node);
@@ -645,9 +649,12 @@ impl PageRequest {
         let within = (&asked.after, &Bytes::new());
         let most = (PAGE_ENTRIES_MAX as usize, asked.bytes_max as usize);
         let held = between.gather(store, (asked.from, asked.until), within, most);
-        let held = held.and_then(|held| match held.entries.is_empty() {
-            true => Ok(None),
-            false => Ok(Some((between.digest(&held.entries)?, held.reached))),
+        let held = held.and_then(|held| {
+            if held.entries.is_empty() {
+                Ok(None)
+            } else {
+                Ok(Some((between.digest(&held.entries)?, held.reached)))
+            }
         });
         match held {
             Ok(Some((digest, reached))) => {
@@ -678,9 +685,10 @@ fn part(job: &Job, whole: &Progress) -> Progress {
     let past = end.is_some_and(|end| whole.after[..] >= end[..]);
     let within = whole.after[..] >= job.from.0.to_be_bytes()[..];
     Progress {
-        after: match within && !past {
-            true => whole.after.clone(),
-            false => Bytes::new(),
+        after: if within && !past {
+            whole.after.clone()
+        } else {
+            Bytes::new()
         },
         over: whole.over || past,
         ..Progress::default()

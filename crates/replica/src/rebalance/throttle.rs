@@ -286,9 +286,10 @@ impl Throttle {
 
     /// The effective rate, including any catching up.
     fn pace(&self) -> f64 {
-        match self.is_behind() {
-            true => self.rate.max(CATCH_UP_FACTOR * self.least),
-            false => self.rate,
+        if self.is_behind() {
+            self.rate.max(CATCH_UP_FACTOR * self.least)
+        } else {
+            self.rate
         }
     }
 

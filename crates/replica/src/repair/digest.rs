@@ -190,9 +190,10 @@ fn of_siblings(key: &[u8], stored: &StoredSiblings) -> Digest {
     let has_values = record.iter().len() > 0;
     let value_bytes = stored.apart.map(|apart| apart.value_bytes);
     Digest {
-        fingerprint: match has_values || overwritten != NEVER {
-            true => hasher.0,
-            false => 0,
+        fingerprint: if has_values || overwritten != NEVER {
+            hasher.0
+        } else {
+            0
         },
         stamp: Stamp::default(),
         changed: record.newest(),

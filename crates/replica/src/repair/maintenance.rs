@@ -426,9 +426,10 @@ impl<S: Store> Step<'_, S> {
             if let Some(until) = change.discard {
                 // Earlier changes, which stop the range from serving, take effect first.
                 let waits = self.left == 0 || stops_serving;
-                let reached = match waits {
-                    true => Some(Some(from)),
-                    false => self.discard(change.range, &from, until)?,
+                let reached = if waits {
+                    Some(Some(from))
+                } else {
+                    self.discard(change.range, &from, until)?
                 };
                 match reached {
                     Some(None) => {}
@@ -598,8 +599,5 @@ fn newer_part(entry: &Bytes, until: Stamp) -> Newer {
         },
         _ => layout::decode(entry).is_ok_and(|stored| stored.head.version.stamp <= until),
     };
-    match is_old {
-        true => Newer::Nothing,
-        false => Newer::All,
-    }
+    if is_old { Newer::Nothing } else { Newer::All }
 }

@@ -85,9 +85,10 @@ pub struct Standing {
 impl Standing {
     /// The timestamp at or below which an absent key was purged or never written.
     pub fn floor(&self) -> Stamp {
-        match self.complete {
-            true => self.marks.floor,
-            false => Stamp::default(),
+        if self.complete {
+            self.marks.floor
+        } else {
+            Stamp::default()
         }
     }
 

@@ -40,9 +40,10 @@ impl Replica {
         let counts = |report: &&Report| report.state.is_some_and(|state| !state.recovering);
         let counted: Vec<_> = reports.iter().filter(counts).collect();
         let states = || counted.iter().filter_map(|report| report.state);
-        let needed = match fault!(self, ProvedByMajority) {
-            true => reports.len().div_ceil(2),
-            false => reports.len(),
+        let needed = if fault!(self, ProvedByMajority) {
+            reports.len().div_ceil(2)
+        } else {
+            reports.len()
         };
         let all_answered = counted.len() >= needed;
         let all_pulled = counted.iter().filter(|report| report.pulled).count() >= needed;

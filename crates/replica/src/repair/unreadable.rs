@@ -60,10 +60,12 @@ pub(crate) fn read_on(
                     .map(|(key, entry)| key.len() + entry.len());
                 bytes += sizes.sum::<usize>();
                 entries.extend(slice.entries);
-                match slice.cut {
-                    true => (entries.last().map(|(key, _)| key.clone()), None),
-                    false if entries.len() < entries_max && bytes < bytes_max => continue,
-                    false => (next_bucket(), None),
+                if slice.cut {
+                    (entries.last().map(|(key, _)| key.clone()), None)
+                } else if entries.len() < entries_max && bytes < bytes_max {
+                    continue;
+                } else {
+                    (next_bucket(), None)
                 }
             }
             Err(error) if !is_unreadable(&error) => return Err(error),
@@ -124,9 +126,10 @@ fn gap_end(store: &impl Store, bucket: u32, (at, end): (u64, u64), why: &StoreEr
     }
     while next - last > 1 {
         let middle = last.midpoint(next);
-        match is_over(middle) {
-            true => next = middle,
-            false => last = middle,
+        if is_over(middle) {
+            next = middle
+        } else {
+            last = middle
         }
     }
     next

@@ -326,12 +326,11 @@ pub(super) fn check_ranges(view: &View, asked: &Ranges) -> Result<(), Refusal> {
 }
 
 fn check_count(count: usize, most: usize) -> Result<(), Refusal> {
-    match count <= most {
-        true => Ok(()),
-        false => {
-            let why = format!("the question has more than {most} entries");
-            Err(Refusal::new(RefusalKind::TooLarge, why))
-        }
+    if count <= most {
+        Ok(())
+    } else {
+        let why = format!("the question has more than {most} entries");
+        Err(Refusal::new(RefusalKind::TooLarge, why))
     }
 }
 

@@ -240,9 +240,10 @@ impl Draft {
 
     /// Replaces a background replication entry with the keys that remain, or deletes it if none do.
     pub(super) fn note_left(&mut self, note: &Bytes, left: &BTreeMap<Bytes, Stamp>) {
-        self.batch.push(match left.is_empty() {
-            true => Change::Delete(Family::Notes, note.clone()),
-            false => Change::Put(Family::Notes, note.clone(), siblings::encode(left)),
+        self.batch.push(if left.is_empty() {
+            Change::Delete(Family::Notes, note.clone())
+        } else {
+            Change::Put(Family::Notes, note.clone(), siblings::encode(left))
         });
     }
 

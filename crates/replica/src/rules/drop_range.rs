@@ -79,9 +79,10 @@ impl Replica {
         draft: &mut Draft,
     ) -> Result<Answer, StoreError> {
         let is_meant = matches!(found, Ok(Some(entry)) if xxh3_64(&entry) == digest);
-        let moved = match is_meant && self.may_go(moment, key) && draft.hint(key).is_none() {
-            true => self.move_to_hints(store, moment, key, draft),
-            false => Ok(()),
+        let moved = if is_meant && self.may_go(moment, key) && draft.hint(key).is_none() {
+            self.move_to_hints(store, moment, key, draft)
+        } else {
+            Ok(())
         };
         match moved {
             Err(failed @ StoreError::Failed(_)) => Err(failed),

@@ -46,12 +46,13 @@ impl Replica {
             }
             seen.push(*owner);
         }
-        match seen.is_empty() {
-            true => Err(Refusal::new(
+        if seen.is_empty() {
+            Err(Refusal::new(
                 RefusalKind::NotOwner,
                 "the hint has no target",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -89,9 +90,10 @@ impl Replica {
                 if to.is_empty() && !draft.wrote_last(1) =>
             {
                 let aside = Task::SetAside { key: key.clone() };
-                match draft.answers.last().is_some_and(is_rejected_for_good) {
-                    true => note(store, key, &aside, current, draft),
-                    false => Ok(written()),
+                if draft.answers.last().is_some_and(is_rejected_for_good) {
+                    note(store, key, &aside, current, draft)
+                } else {
+                    Ok(written())
                 }
             }
             (Mutation::Task(task), _) => note(store, key, task, current, draft),

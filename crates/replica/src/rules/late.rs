@@ -51,9 +51,10 @@ impl Replica {
             // Once `closed` has passed the expiry, another replica may purge the record.
             Some(current) if current.version == head.version => {
                 let is_over = is_late(record_dead_at(current)) && !fault!(self, ExpiredRenewed);
-                match is_late(renewed) || is_over {
-                    true => Lateness::Late,
-                    false => Lateness::InTime,
+                if is_late(renewed) || is_over {
+                    Lateness::Late
+                } else {
+                    Lateness::InTime
                 }
             }
             _ if source == Source::FirstHand => Lateness::Late,
@@ -90,11 +91,14 @@ impl Replica {
             if !is_old || is_proved || held.has_done(&sibling.write.op) {
                 return Lateness::InTime;
             }
-            match dots().all(|dot| held.knows(&dot)) {
-                false => Lateness::Late,
-                true if dots().any(|dot| Some(dot.actor.tenure) == tenure) => Lateness::InTime,
-                true if dots().all(|dot| dot.stamp <= held.base()) => Lateness::Covered,
-                true => Lateness::InTime,
+            if !dots().all(|dot| held.knows(&dot)) {
+                Lateness::Late
+            } else if dots().any(|dot| Some(dot.actor.tenure) == tenure) {
+                Lateness::InTime
+            } else if dots().all(|dot| dot.stamp <= held.base()) {
+                Lateness::Covered
+            } else {
+                Lateness::InTime
             }
         };
         let all = || brought.iter().map(judge);

@@ -158,9 +158,10 @@ impl Replica {
         if fresher && *gone {
             put_gone(key, record.head, draft);
         } else if fresher {
-            match fault!(self, TombstoneDropped) && record.head.kind == Kind::Tombstone {
-                true => draft.remove(key),
-                false => draft.put(key, record, current),
+            if fault!(self, TombstoneDropped) && record.head.kind == Kind::Tombstone {
+                draft.remove(key)
+            } else {
+                draft.put(key, record, current)
             }
         }
         fresher

@@ -154,12 +154,11 @@ impl<'a> Reading<'a> {
         let wanted = stored.value != StoredValue::Gone
             && stored.value_bytes() <= u64::from(self.scan.value_bytes_max)
             && self.scan.value_bytes_max > 0;
-        let (head, value) = match wanted {
-            true => fetch_value(store, (bucket, &name), &key, stored)?,
-            false => {
-                let Stored { head, .. } = stored;
-                (head, None)
-            }
+        let (head, value) = if wanted {
+            fetch_value(store, (bucket, &name), &key, stored)?
+        } else {
+            let Stored { head, .. } = stored;
+            (head, None)
         };
         self.bytes += name.len() + value.as_ref().map_or(0, Bytes::len);
         let key = name;

@@ -45,9 +45,10 @@ impl Replica {
     ) -> Result<KeyLocation<'a>, Refusal> {
         let place = self.locate(moment, asked, bucket, key)?;
         let place = self.stand(moment, place)?;
-        match place.standing.has_lost_marks() && !fault!(self, UnrecoveredServes) {
-            true => Err(Refusal::recovering()),
-            false => Ok(place),
+        if place.standing.has_lost_marks() && !fault!(self, UnrecoveredServes) {
+            Err(Refusal::recovering())
+        } else {
+            Ok(place)
         }
     }
 
@@ -76,9 +77,10 @@ impl Replica {
 
     /// Rejects a read of a range that may lack acknowledged writes.
     pub(super) fn readable<'a>(&self, place: KeyLocation<'a>) -> Result<KeyLocation<'a>, Refusal> {
-        match place.standing.loss.is_some() && !fault!(self, UnrecoveredServes) {
-            true => Err(Refusal::recovering()),
-            false => Ok(place),
+        if place.standing.loss.is_some() && !fault!(self, UnrecoveredServes) {
+            Err(Refusal::recovering())
+        } else {
+            Ok(place)
         }
     }
 
@@ -152,9 +154,10 @@ impl Replica {
         }
         let Some(bucket) = view.bucket(bucket) else {
             let why = format!("epoch {} has no bucket number {bucket}", view.epoch);
-            let kind = match view.is_bucket_to_come(bucket) {
-                true => RefusalKind::Behind,
-                false => RefusalKind::UnknownBucket,
+            let kind = if view.is_bucket_to_come(bucket) {
+                RefusalKind::Behind
+            } else {
+                RefusalKind::UnknownBucket
             };
             return Err(Refusal::new(kind, why));
         };

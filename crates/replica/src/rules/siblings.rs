@@ -124,9 +124,10 @@ impl Replica {
         };
         // Count the whole record: its causal history alone can be megabytes, and every change
         // rewrites it.
-        let found = match held.record.is_nothing() {
-            true => 0,
-            false => held.record.wire_bytes(),
+        let found = if held.record.is_nothing() {
+            0
+        } else {
+            held.record.wire_bytes()
         };
         if is_asked && let Err(error) = draft.reserve_memory(found) {
             return Ok(Answer::Refused(refusal(error)));
@@ -147,9 +148,10 @@ impl Replica {
         let standing = admitted.standing(self, moment);
         if let Mutation::Compare(Compare { fingerprint, .. }) = admitted.mutation {
             self.note_touched(admitted, false, draft);
-            return match held.record.fingerprint() == *fingerprint {
-                true => Answer::Written(Written::default()),
-                false => Answer::Lacking(Lacking {}),
+            return if held.record.fingerprint() == *fingerprint {
+                Answer::Written(Written::default())
+            } else {
+                Answer::Lacking(Lacking {})
             };
         }
         let is_purged = standing.complete && held == Held::default();
@@ -334,9 +336,10 @@ impl Replica {
         let put = record.put(context, write, (actor, stamp), most);
         let put = put.map_err(put_refusal).map_err(|refusal| {
             let is_expired = |sibling: &Sibling| sibling.write.is_expired(moment.now_ms);
-            match record.iter().any(is_expired) {
-                true => super::quota::with_expiry_delay(moment, refusal),
-                false => refusal,
+            if record.iter().any(is_expired) {
+                super::quota::with_expiry_delay(moment, refusal)
+            } else {
+                refusal
             }
         })?;
         let grown =
@@ -345,9 +348,10 @@ impl Replica {
             return Err(refusal);
         }
         // The context may add actors, and push the record over the limit.
-        match record.fits() {
-            true => Ok(put),
-            false => Err(put_refusal(PutError::TooManyActors)),
+        if record.fits() {
+            Ok(put)
+        } else {
+            Err(put_refusal(PutError::TooManyActors))
         }
     }
 

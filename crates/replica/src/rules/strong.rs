@@ -115,11 +115,12 @@ impl Replica {
         };
         let at = (learn.bucket, &learn.key[..]);
         admit_register(moment, at, &register, Some(&learn.value))?;
-        match is_made_by(learn.ballot, &register) {
-            true => Ok(place),
-            false => Err(unsound(
+        if is_made_by(learn.ballot, &register) {
+            Ok(place)
+        } else {
+            Err(unsound(
                 "invalid register: no Paxos round could have produced it",
-            )),
+            ))
         }
     }
 
@@ -262,9 +263,10 @@ impl Replica {
 /// An acceptor that the next scan will purge counts as purged already, so that replicas with the
 /// same floor agree.
 fn unless_dead(acceptor: Stored, floor: Stamp) -> Stored {
-    match register_dead_at(&acceptor) <= floor {
-        true => Stored::default(),
-        false => acceptor,
+    if register_dead_at(&acceptor) <= floor {
+        Stored::default()
+    } else {
+        acceptor
     }
 }
 

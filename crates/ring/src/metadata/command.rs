@@ -109,9 +109,10 @@ fn with_voters(
         let active = |member: &Member| member.id == *keeper && member.state == MemberState::Active;
         members.iter().any(active)
     };
-    let keepers = match view.tip.keepers.iter().all(is_active) {
-        true => view.tip.keepers.clone(),
-        false => voters::follow(&members, &view.tip.keepers, lost),
+    let keepers = if view.tip.keepers.iter().all(is_active) {
+        view.tip.keepers.clone()
+    } else {
+        voters::follow(&members, &view.tip.keepers, lost)
     };
     check(
         view,
@@ -330,9 +331,10 @@ fn check_left(view: &View, id: NodeId) -> Result<(), Rejection> {
     let stays = |other: &&Member| other.id != id && other.state == MemberState::Active;
     let staying = view.members.iter().filter(stays);
     let staying: BTreeSet<_> = staying.map(|other| other.region.as_str()).collect();
-    let checked = match staying.is_empty() {
-        true => Err("no node would be left to hold data".into()),
-        false => regions::check_homes(view, &staying),
+    let checked = if staying.is_empty() {
+        Err("no node would be left to hold data".into())
+    } else {
+        regions::check_homes(view, &staying)
     };
     checked.map_err(|why| Rejection::Invalid(format!("cannot remove node {id}: {why}")))
 }

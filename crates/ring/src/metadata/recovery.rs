@@ -210,10 +210,12 @@ impl Recovery {
         };
         asked.reply = reply;
         let waits = |asked: &MemberRequest| matches!(asked.reply, MemberReply::Nothing);
-        match self.asked.iter().any(waits) {
-            true => Vec::new(),
-            false if self.generation == 0 => self.evaluate_heads(),
-            false => self.sealed(),
+        if self.asked.iter().any(waits) {
+            Vec::new()
+        } else if self.generation == 0 {
+            self.evaluate_heads()
+        } else {
+            self.sealed()
         }
     }
 
@@ -405,11 +407,12 @@ impl Recovery {
             found.hashes.insert(record.number, found.view.tip.hash);
             found.records.push(bytes.clone());
         }
-        match found.view.point() == stands.newest {
-            true => Ok(found),
-            false => Err(format!(
+        if found.view.point() == stands.newest {
+            Ok(found)
+        } else {
+            Err(format!(
                 "node {node} is too many epochs ahead of this node: run the recovery on that node"
-            )),
+            ))
         }
     }
 

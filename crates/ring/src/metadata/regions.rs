@@ -79,13 +79,14 @@ pub fn check_join(view: &View, region: &str) -> Result<(), String> {
     let used: BTreeSet<_> = view.members.iter().map(|m| m.region.as_str()).collect();
     let allowed = view.allowed_regions();
     if region.is_empty() {
-        return match used.contains("") {
-            true => Ok(()),
-            false => Err(format!(
+        return if used.contains("") {
+            Ok(())
+        } else {
+            Err(format!(
                 "the node has no region, but all other nodes have one: set `region` (existing \
                  regions: {})",
                 Vec::from_iter(used).join(", ")
-            )),
+            ))
         };
     }
     let known = used.into_iter().chain(allowed.iter().map(String::as_str));

@@ -26,10 +26,7 @@ pub(crate) fn follow(members: &[Member], before: &[NodeId], lost: &[NodeId]) -> 
     let stay = before.len() == count(active().count())
         && before.iter().all(is_active)
         && crowding(members, before) <= crowding(members, &others);
-    match stay {
-        true => before.to_vec(),
-        false => others,
-    }
+    if stay { before.to_vec() } else { others }
 }
 
 /// The most voters in one region, and in one zone: how many can fail together.
@@ -63,9 +60,10 @@ pub(super) fn after_recovery(
 
 /// The voters as a record lists them: empty if they are unchanged.
 pub(crate) fn if_others(keepers: &[NodeId], before: &View) -> Vec<NodeId> {
-    match *keepers == before.tip.keepers {
-        true => Vec::new(),
-        false => keepers.to_vec(),
+    if *keepers == before.tip.keepers {
+        Vec::new()
+    } else {
+        keepers.to_vec()
     }
 }
 

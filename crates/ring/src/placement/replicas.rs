@@ -194,13 +194,16 @@ pub fn current_lists(view: &View, partition: u32) -> Vec<Nodes> {
 /// The full next lists of a joint partition, one per region.
 pub fn next_lists(view: &View, joint: &Joint) -> Vec<Nodes> {
     let regions = view.table.regions.iter();
-    let list = regions.map(|table| match table.region == joint.region {
-        true => nodes(
-            view,
-            usize::MAX,
-            joint.next.iter().map(|owner| *owner as usize),
-        ),
-        false => nodes(view, usize::MAX, table.list(joint.partition)),
+    let list = regions.map(|table| {
+        if table.region == joint.region {
+            nodes(
+                view,
+                usize::MAX,
+                joint.next.iter().map(|owner| *owner as usize),
+            )
+        } else {
+            nodes(view, usize::MAX, table.list(joint.partition))
+        }
     });
     list.collect()
 }
@@ -226,9 +229,10 @@ fn next(view: &View, layout: Layout<'_>, joint: &Joint, current: &Lists) -> Opti
     );
     let tables = tables.filter(|(_, table)| layout.covers(&table.region));
     let lists = tables.filter_map(|(region, table)| {
-        let nodes = match table.region == joint.region {
-            true => nodes(view, most, joint.next.iter().map(|index| *index as usize)),
-            false => nodes(view, most, table.list(joint.partition)),
+        let nodes = if table.region == joint.region {
+            nodes(view, most, joint.next.iter().map(|index| *index as usize))
+        } else {
+            nodes(view, most, table.list(joint.partition))
         };
         (!nodes.is_empty()).then_some(RegionReplicas { region, nodes })
     });

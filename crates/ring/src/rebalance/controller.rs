@@ -324,9 +324,10 @@ impl Controller {
         }
         let long = |(node, silence): &(&NodeId, &Silence)| {
             let known_ms = silence.until_ms.saturating_sub(silence.since_ms);
-            match handing.contains(*node) {
-                true => known_ms >= self.handing_ms,
-                false => known_ms >= self.silent_ms,
+            if handing.contains(*node) {
+                known_ms >= self.handing_ms
+            } else {
+                known_ms >= self.silent_ms
             }
         };
         let lost = self.silent.iter().filter(long);

@@ -191,9 +191,10 @@ fn settle(
         for table in &view.table.regions {
             let is_here = table.region == joint.region;
             for owner in table.list(joint.partition).filter(|owner| is_lost(*owner)) {
-                match is_here && !joint.next.contains(&(owner as u32)) {
-                    true => go += 1,
-                    false => stay += 1,
+                if is_here && !joint.next.contains(&(owner as u32)) {
+                    go += 1
+                } else {
+                    stay += 1
                 }
             }
         }
@@ -210,11 +211,14 @@ fn settle(
             since: view.table.lists_epoch(joint.partition),
         };
         let is_futile = joint.next.iter().any(|i| arrives(joint, i) && !stays(i));
-        match done.contains(&joint.partition) {
-            _ if is_short(joint) => Some(ListChange::Aborted(place)),
-            true => Some(ListChange::Closed(place)),
-            false if is_futile || waits(joint) => Some(ListChange::Aborted(place)),
-            false => None,
+        if is_short(joint) {
+            Some(ListChange::Aborted(place))
+        } else if done.contains(&joint.partition) {
+            Some(ListChange::Closed(place))
+        } else if is_futile || waits(joint) {
+            Some(ListChange::Aborted(place))
+        } else {
+            None
         }
     });
     let changes: Vec<_> = changes.take(changes_max).collect();
@@ -290,12 +294,11 @@ fn lacking(
         let lacks =
             |sources: Sources<'_>| !sources.are_enough(*layout, &lists, answers, is_given_up);
         for (region, list) in &lists {
-            let is_needed = match is_local && *region != joint.region {
-                true => {
-                    !lacks(Sources::Region(&joint.region))
-                        && lacks(Sources::RegionAndAll(&joint.region))
-                }
-                false => lacks(Sources::Region(region)),
+            let is_needed = if is_local && *region != joint.region {
+                !lacks(Sources::Region(&joint.region))
+                    && lacks(Sources::RegionAndAll(&joint.region))
+            } else {
+                lacks(Sources::Region(region))
             };
             if is_needed {
                 lacking.extend(layout.prefix(region, list));
@@ -381,9 +384,10 @@ fn open(view: &View, missing: Missing<'_>, limits: Limits) -> Result<Vec<ListCha
     };
     let present: Vec<_> = view.table.regions.iter().map(present).collect();
     let under_way: Vec<_> = view.table.joint.iter().map(under_way).collect();
-    let then: Cow<'_, [_]> = match under_way.is_empty() {
-        true => Cow::Borrowed(&present),
-        false => present.iter().map(|now| now.after(&under_way)).collect(),
+    let then: Cow<'_, [_]> = if under_way.is_empty() {
+        Cow::Borrowed(&present)
+    } else {
+        present.iter().map(|now| now.after(&under_way)).collect()
     };
     let wanted = planner::rebalance(&then, &members, &spec)?;
     let limits = Limits {

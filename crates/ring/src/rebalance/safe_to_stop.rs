@@ -294,12 +294,11 @@ impl Reason {
                     buckets_of(view, *replicas)
                 );
                 let missing: Vec<_> = missing.iter().take(NAMED_MAX).map(place).collect();
-                match missing.is_empty() {
-                    true => format!("{of}: they have too few replicas to spare one"),
-                    false => format!(
-                        "{of}: wait for {} to be up and at the newest epoch",
-                        missing.join(", ")
-                    ),
+                let names = missing.join(", ");
+                if missing.is_empty() {
+                    format!("{of}: they have too few replicas to spare one")
+                } else {
+                    format!("{of}: wait for {names} to be up and at the newest epoch")
                 }
             }
             Self::Hindered(owner, block) => format!(

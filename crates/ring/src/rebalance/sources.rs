@@ -82,9 +82,10 @@ impl<'a> CopyRules<'a> {
 
     /// The most that a next replica reads when a region's list changes between these lengths.
     pub fn sources<'r>(&self, region: &'r str, (current, next): (usize, usize)) -> Sources<'r> {
-        match self.has_local_moves && keeps_replicas(current, next) {
-            true => Sources::RegionAndAll(region),
-            false => Sources::EachRegion,
+        if self.has_local_moves && keeps_replicas(current, next) {
+            Sources::RegionAndAll(region)
+        } else {
+            Sources::EachRegion
         }
     }
 }

@@ -366,9 +366,10 @@ fn decommissioning_node_stays_a_member_until_drained_or_lost() {
             4,
             "the node was removed before it drained"
         );
-        match is_lost {
-            true => cluster.lost = vec![leaves],
-            false => cluster.hands_over = None,
+        if is_lost {
+            cluster.lost = vec![leaves]
+        } else {
+            cluster.hands_over = None
         }
         cluster.settle(10).unwrap();
         assert_eq!(cluster.view.members.len(), 3);
@@ -779,9 +780,10 @@ fn check_moves_end(steps: &[(OperatorCommand, usize)], hindered: usize, is_away:
     }
     let active = cluster.active().len();
     let hindered = Some(cluster.active()[hindered % active].id);
-    match is_away {
-        true => cluster.away = hindered,
-        false => cluster.filling = hindered,
+    if is_away {
+        cluster.away = hindered
+    } else {
+        cluster.filling = hindered
     }
     // Every move that can finish is reported as done within three rounds.
     let mut looks = (0..1_000).map(|_| {

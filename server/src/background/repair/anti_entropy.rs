@@ -84,12 +84,11 @@ impl Shared {
         /// More waiting requests than this are combined into one for all buckets.
         const WAITING_MAX: usize = 1_024;
         let mut inner = self.lock();
-        match inner.requests.len() < WAITING_MAX {
-            true => {
-                inner.requests.push(bucket);
-                inner.requested += 1;
-            }
-            false => inner.requests[0] = None,
+        if inner.requests.len() < WAITING_MAX {
+            inner.requests.push(bucket);
+            inner.requested += 1;
+        } else {
+            inner.requests[0] = None
         }
         self.wake.iter().for_each(Notify::notify_one);
         inner.latest_request()

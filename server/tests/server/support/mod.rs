@@ -265,9 +265,10 @@ pub(crate) fn listener() -> TcpListener {
     let address = holder.local_addr().unwrap();
     // Keeps other sockets off the port while its server is stopped. Only Linux lets a server bind
     // beside this socket.
-    match cfg!(target_os = "linux") {
-        true => std::mem::forget(holder),
-        false => drop(holder),
+    if cfg!(target_os = "linux") {
+        std::mem::forget(holder)
+    } else {
+        drop(holder)
     }
     let listener = std::net::TcpListener::bind(address).unwrap();
     listener.set_nonblocking(true).unwrap();

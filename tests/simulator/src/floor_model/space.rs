@@ -165,10 +165,12 @@ impl<'a> Lww<'a> {
         let node = state.cluster.nodes[at];
         for (rank, write) in (1..).zip(&self.scenario.writes) {
             let (is_touch, bit) = (matches!(write, Write::Touch(..)), 1 << (rank - 1));
-            let routes: &[Route] = match is_touch {
-                false => &[Route::Client, Route::Hint, Route::Repair],
-                true if state.renewals & bit != 0 => &[Route::Client, Route::Repair],
-                true => &[Route::Client],
+            let routes: &[Route] = if !is_touch {
+                &[Route::Client, Route::Hint, Route::Repair]
+            } else if state.renewals & bit != 0 {
+                &[Route::Client, Route::Repair]
+            } else {
+                &[Route::Client]
             };
             for route in routes {
                 let step = Step::Send(own, *write, *route);
@@ -269,9 +271,12 @@ impl<'a> Lww<'a> {
     fn check_convergence(&mut self, state: &State, newest: Rank) -> Result<(), Violation> {
         let converged = self.converged.entry(state.cluster.nodes);
         let nodes = *converged.or_insert_with(|| state.cluster.converged(&mut self.replicas));
-        let is_right = |node: Node| match self.is_live(newest) {
-            true => self.read(node) == Shown::Record(newest),
-            false => self.replicas.is_empty(node),
+        let is_right = |node: Node| {
+            if self.is_live(newest) {
+                self.read(node) == Shown::Record(newest)
+            } else {
+                self.replicas.is_empty(node)
+            }
         };
         let is_converged = nodes.into_iter().all(is_right);
         is_converged.then_some(()).ok_or(Violation::NotConverged)
@@ -307,9 +312,10 @@ impl Space for Lww<'_> {
         let (acknowledged, purged) = (state.acknowledged, state.purged);
         let must_be_live = self.is_live(acknowledged) && purged < acknowledged;
         for (at, one) in shown.into_iter().enumerate() {
-            let is_ended = match self.scenario.allows_revival {
-                true => one.rank() < purged,
-                false => self.version(one.rank()) <= self.version(purged),
+            let is_ended = if self.scenario.allows_revival {
+                one.rank() < purged
+            } else {
+                self.version(one.rank()) <= self.version(purged)
             };
             if is_ended && self.is_live(one.rank()) {
                 return Err(Violation::Resurrected);
@@ -332,12 +338,11 @@ impl Space for Lww<'_> {
                 }
             }
         }
-        match shown.contains(&Shown::Corrupt) || self.replicas.is_faulty() {
-            true => Ok(()),
-            false => {
-                let newest = shown.map(Shown::rank).into_iter().max();
-                self.check_convergence(state, newest.unwrap_or(0))
-            }
+        if shown.contains(&Shown::Corrupt) || self.replicas.is_faulty() {
+            Ok(())
+        } else {
+            let newest = shown.map(Shown::rank).into_iter().max();
+            self.check_convergence(state, newest.unwrap_or(0))
         }
     }
 

@@ -96,9 +96,10 @@ impl Search<'_> {
     }
 
     pub(super) fn number(&self, state: &State, record: u8) -> u8 {
-        match record < RECOVERED {
-            true => self.scenario.records[usize::from(record)].number,
-            false => 1 + self.number(state, self.before(state, record)),
+        if record < RECOVERED {
+            self.scenario.records[usize::from(record)].number
+        } else {
+            1 + self.number(state, self.before(state, record))
         }
     }
 

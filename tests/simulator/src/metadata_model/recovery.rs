@@ -42,9 +42,10 @@ impl Search<'_> {
         let mut after = *state;
         let (here, running) = (&mut after.nodes[node], &mut after.recoveries[recovery]);
         let of_record = self.generation(state, here.newest);
-        let heard = match self.breaks(Broken::GenerationReused) {
-            true => of_record,
-            false => of_record.max(here.sealed),
+        let heard = if self.breaks(Broken::GenerationReused) {
+            of_record
+        } else {
+            of_record.max(here.sealed)
         };
         if running.asked == 0 {
             running.generation = running.generation.max(1 + heard);
@@ -67,9 +68,10 @@ impl Search<'_> {
         }
         let first = running.asked == 0;
         running.asked |= 1 << node;
-        let standing = match first {
-            true => Standing::GoesOn,
-            false => self.standing(state, running.newest, here.newest),
+        let standing = if first {
+            Standing::GoesOn
+        } else {
+            self.standing(state, running.newest, here.newest)
         };
         match standing {
             Standing::Fork => {

@@ -248,9 +248,10 @@ impl Search<'_> {
             return;
         }
         let here = state.nodes[node];
-        let last = match self.breaks(Broken::LeftEarly) {
-            true => here.newest,
-            false => here.acts,
+        let last = if self.breaks(Broken::LeftEarly) {
+            here.newest
+        } else {
+            here.acts
         };
         let keeps = |record: u8| has(self.keepers(state, record), node);
         let records = || self.records(state).filter(|record| keeps(*record));

@@ -94,15 +94,17 @@ impl Search<'_> {
                 continue;
             }
             // A replica that stays counts as one of its own sources.
-            at.copied = match self.copies(new, node) {
-                true => after.sources & 1 << node,
-                false => 0,
+            at.copied = if self.copies(new, node) {
+                after.sources & 1 << node
+            } else {
+                0
             };
             let gains = self.copies(new, node) && !has(after.current, node);
             let loses = !has(after.owners(), node);
-            let empties = match self.keeps_what_it_loses() {
-                true => gains && self.breaks(Broken::EmptiedEarly),
-                false => gains || loses,
+            let empties = if self.keeps_what_it_loses() {
+                gains && self.breaks(Broken::EmptiedEarly)
+            } else {
+                gains || loses
             };
             if empties && !self.breaks(Broken::ArcKept) {
                 at.empty();
@@ -189,17 +191,19 @@ impl Search<'_> {
         if let Some(next) = epoch.next.filter(|_| after.current != epoch.current) {
             let is_done = |node: usize| {
                 let at = &state.nodes[node];
-                let enough = match self.breaks(Broken::CopiedFromOne) {
-                    true => at.copied & epoch.current != 0,
-                    false => epoch.is_copied(node, at.copied),
+                let enough = if self.breaks(Broken::CopiedFromOne) {
+                    at.copied & epoch.current != 0
+                } else {
+                    epoch.is_copied(node, at.copied)
                 };
                 at.known >= decided && enough || !self.copies(decided, node)
             };
             let done = (0..self.nodes).filter(|node| has(next, *node) && is_done(*node));
             let done = done.fold(0, |set, node| set | 1 << node);
-            let closes = match self.breaks(Broken::ClosedEarly) {
-                true => is_majority(next, done | next & epoch.current),
-                false => done == next,
+            let closes = if self.breaks(Broken::ClosedEarly) {
+                is_majority(next, done | next & epoch.current)
+            } else {
+                done == next
             };
             if !closes {
                 return;
@@ -286,9 +290,10 @@ impl Search<'_> {
             if answered != 0 || !self.admits(&mut after.nodes[node], node, running.epoch) {
                 continue;
             }
-            let done = match asking {
-                true => self.ask(&mut after, op, node),
-                false => self.send(&mut after, op, node),
+            let done = if asking {
+                self.ask(&mut after, op, node)
+            } else {
+                self.send(&mut after, op, node)
             };
             if done {
                 out.push((Step::Deliver(op as u8, node as u8), after));
@@ -372,9 +377,10 @@ impl Search<'_> {
             let nodes = (0..self.nodes).filter(|node| answered(state.nodes[*node].answers[op]));
             nodes.fold(0, |set, node| set | 1usize << node)
         };
-        let reads = match self.acts[op].alone {
-            true => &epoch.shows,
-            false => &epoch.reads,
+        let reads = if self.acts[op].alone {
+            &epoch.shows
+        } else {
+            &epoch.reads
         };
         let mut after = *state;
         match running.phase {
@@ -385,9 +391,10 @@ impl Search<'_> {
             }
             Phase::Sending => {
                 let taken = who(&|answer| answer & TOOK != 0);
-                let enough = match self.acts[op].alone {
-                    true => epoch.takes[taken],
-                    false => epoch.writes[taken],
+                let enough = if self.acts[op].alone {
+                    epoch.takes[taken]
+                } else {
+                    epoch.writes[taken]
                 };
                 if !enough {
                     return;
@@ -483,9 +490,10 @@ impl Search<'_> {
                 continue;
             }
             let lists = &self.epochs[usize::from(epoch)];
-            let sources = match has(lists.current, to) {
-                true => lists.sources & !self.remote,
-                false => lists.sources,
+            let sources = if has(lists.current, to) {
+                lists.sources & !self.remote
+            } else {
+                lists.sources
             };
             if lists.is_copied(to, target.copied) {
                 // A further copy has no effect that a push would not have.

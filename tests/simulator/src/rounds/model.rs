@@ -385,12 +385,11 @@ impl Model {
                 let granted = state.owners[owner].prepare(ballot).is_ok();
                 let promise = promise(&state.owners[owner]);
                 let at = &mut state.clients[client];
-                match granted {
-                    false => {
-                        at.outbid = true;
-                        at.highest = at.highest.max(promise.promised.number);
-                    }
-                    true => at.votes.note(node, promise),
+                if granted {
+                    at.votes.note(node, promise)
+                } else {
+                    at.outbid = true;
+                    at.highest = at.highest.max(promise.promised.number);
                 }
                 if granted && self.quorum.is_met(|node| at.votes.has(node)) {
                     let basis = Basis::of(&at.votes, AT);
@@ -407,12 +406,11 @@ impl Model {
                 let accepted = self.ask(state, owner, ballot);
                 let promised = state.owners[owner].promised().number;
                 let at = &mut state.clients[client];
-                match accepted {
-                    false => {
-                        at.outbid = true;
-                        at.highest = at.highest.max(promised);
-                    }
-                    true => at.accepted |= 1 << owner,
+                if accepted {
+                    at.accepted |= 1 << owner
+                } else {
+                    at.outbid = true;
+                    at.highest = at.highest.max(promised);
                 }
                 let accepted = at.accepted;
                 if self.quorum.is_met(|node| accepted >> node.0 & 1 == 1) {

@@ -26,9 +26,10 @@ impl Search<'_> {
         let [puts, done, reached, acked] = self.ops(state);
         let replaced = seen_by(state, done);
         // A crash may have lost either the value or the write that replaced it.
-        let [needed, gone] = match state.crashed {
-            true => [acked, seen_by(state, acked)],
-            false => [reached, seen_by(state, reached)],
+        let [needed, gone] = if state.crashed {
+            [acked, seen_by(state, acked)]
+        } else {
+            [reached, seen_by(state, reached)]
         };
         let back = self.may_come_back(state);
         nothing("lost", needed & puts & !replaced & !shown)?;
@@ -71,9 +72,10 @@ impl Search<'_> {
             self.records.merge(ab, c)
         });
         merged.sort_unstable();
-        match merged[0] == merged[5] {
-            true => Ok(merged[0]),
-            false => Err("the merged record depends on the merge order".into()),
+        if merged[0] == merged[5] {
+            Ok(merged[0])
+        } else {
+            Err("the merged record depends on the merge order".into())
         }
     }
 
@@ -99,9 +101,10 @@ impl Search<'_> {
             minted.count() > 1
         };
         let ops = 0..self.scenario.acts.len();
-        match state.later {
-            true => ops.filter(twice).map(|op| 1u8 << op).sum(),
-            false => 0,
+        if state.later {
+            ops.filter(twice).map(|op| 1u8 << op).sum()
+        } else {
+            0
         }
     }
 
@@ -129,9 +132,10 @@ impl Search<'_> {
             *rest = after.records[order[0]];
         }
         let [one, other] = rests;
-        match self.agree(one, other) {
-            true => Ok(()),
-            false => Err("the converged record depends on the push order".into()),
+        if self.agree(one, other) {
+            Ok(())
+        } else {
+            Err("the converged record depends on the push order".into())
         }
     }
 

@@ -49,9 +49,10 @@ impl Search<'_> {
     pub(super) fn steps(&self, state: &State, next: &mut Vec<Step>) {
         next.clear();
         for (op, act) in (0..).zip(&self.scenario.acts) {
-            match state.ops[usize::from(op)].begun {
-                false => self.begin_steps(state, (op, act), next),
-                true => self.attempt_steps(state, (op, act), next),
+            if state.ops[usize::from(op)].begun {
+                self.attempt_steps(state, (op, act), next)
+            } else {
+                self.begin_steps(state, (op, act), next)
             }
         }
         self.transfer_steps(state, next);

@@ -108,9 +108,10 @@ impl Upkeep {
             forwarder: Forwarder::default(),
             sweep: Sweep::new(expired_kept_ms),
             remover: BucketRemover::default(),
-            restorer: CorruptionRepair::new(match fault.is(RepairFault::RestoredAtOnce) {
-                true => 0,
-                false => CORRUPTION_WAIT_MS,
+            restorer: CorruptionRepair::new(if fault.is(RepairFault::RestoredAtOnce) {
+                0
+            } else {
+                CORRUPTION_WAIT_MS
             }),
             spreader: SiblingRepair::new(SPREAD_AFTER_MS),
             confirmed: Confirmed::default(),

@@ -70,9 +70,12 @@ impl World {
         alone: &OpContext,
     ) -> Result<Machine, Error> {
         let (count, own, to_cancel) = self.draw_members();
-        let key = |index| match index == own {
-            true => errand.key,
-            false => self.rng.random_range(0..self.scenario.keys),
+        let key = |index| {
+            if index == own {
+                errand.key
+            } else {
+                self.rng.random_range(0..self.scenario.keys)
+            }
         };
         let keys = (0..count).map(key).map(key_bytes).collect();
         let (now, forgets) = (self.client_now(client), self.rng.random_bool(0.5));
@@ -149,9 +152,10 @@ impl World {
                 }
                 Err(error) => {
                     self.oracle.forget(op);
-                    match error == Error::given_up() {
-                        true => "companion_cancelled",
-                        false => "companion_unknown",
+                    if error == Error::given_up() {
+                        "companion_cancelled"
+                    } else {
+                        "companion_unknown"
                     }
                 }
             };

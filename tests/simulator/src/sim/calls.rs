@@ -178,9 +178,10 @@ impl World {
         let name = if sent { "unanswered" } else { "not_sent" };
         self.coverage.hit("network", name);
         for (op, node, attempt) in messages {
-            let failure = match sent {
-                true => SendFailure::Unanswered("no answer".into()),
-                false => SendFailure::NotSent("connection refused".into()),
+            let failure = if sent {
+                SendFailure::Unanswered("no answer".into())
+            } else {
+                SendFailure::NotSent("connection refused".into())
             };
             self.respond(client, op, (node, attempt), None, Err(failure));
         }
@@ -225,9 +226,10 @@ impl World {
             core.clock.time.stop_waiting(now);
             core.note_reply(reply.node, now, heard);
             core.peers.note_epoch(reply.node, reply.epoch);
-            let class = match known_read {
-                true => Class::Read,
-                false => Class::Write,
+            let class = if known_read {
+                Class::Read
+            } else {
+                Class::Write
             };
             let refused = reply.results.iter().map(|one| throttle::refused(one, 1));
             let refused: u64 = refused.sum();

@@ -177,9 +177,10 @@ impl Causal {
     pub(crate) fn value(&self, write: &Write) -> Bytes {
         let number = self.by_op.get(&write.op);
         let mut puts = self.puts.iter();
-        let left_out = match write.value.is_empty() {
-            true => puts.find(|(_, put)| Some(&put.number) == number),
-            false => None,
+        let left_out = if write.value.is_empty() {
+            puts.find(|(_, put)| Some(&put.number) == number)
+        } else {
+            None
         };
         left_out.map_or(&write.value, |(value, _)| value).clone()
     }
@@ -257,9 +258,10 @@ impl Causal {
     pub(crate) fn not_applied(&mut self, op: u64) -> Wrong {
         self.pending.remove(&op);
         self.not_applied.insert(op);
-        match self.stored.contains(&op) {
-            true => self.check_applied(op),
-            false => Ok(()),
+        if self.stored.contains(&op) {
+            self.check_applied(op)
+        } else {
+            Ok(())
         }
     }
 
@@ -338,9 +340,10 @@ impl Causal {
                 // A value that has expired by some clock leaves no trace, so a late duplicate may
                 // store it again. `check_values` checks that no reader receives it too late.
                 let ends = of(write).and_then(|put| put.expires_at_ms);
-                match ends.is_some_and(|end| end <= shown.at_ms + shown.margin_ms) {
-                    true => Ok(()),
-                    false => returned("an earlier read found it gone", write),
+                if ends.is_some_and(|end| end <= shown.at_ms + shown.margin_ms) {
+                    Ok(())
+                } else {
+                    returned("an earlier read found it gone", write)
                 }
             }
             What::Gone(_) => Ok(()),

@@ -87,9 +87,10 @@ impl World {
         }
         BucketCommand::Create(Bucket {
             replicas: rng.random_range(1..=3).max(least),
-            durability: match rng.random_bool(0.5) {
-                true => Durability::Group,
-                false => Durability::Async,
+            durability: if rng.random_bool(0.5) {
+                Durability::Group
+            } else {
+                Durability::Async
             },
             ..Bucket::new(0, &name)
         })

@@ -382,9 +382,10 @@ impl World {
         Now {
             mono_ms: self.now_us / 1_000 + at.mono_offset_ms,
             wall_ms: self.true_ms().saturating_add_signed(at.skew_ms),
-            fraction_us: match at.core.clock.yields_within_skew {
-                true => 0,
-                false => (self.now_us % 1_000) as u16,
+            fraction_us: if at.core.clock.yields_within_skew {
+                0
+            } else {
+                (self.now_us % 1_000) as u16
             },
         }
     }
@@ -708,10 +709,13 @@ fn path_of(running: &mut Running, send: &Outgoing, cause: Cause) -> Option<&'sta
             (false, false) => None,
         },
         Operation::Merge(merge) if !merge.owners.is_empty() => Some("siblings_hint"),
-        Operation::Merge(merge) if merge.source == Source::Repair => match completed {
-            true => Some("background_merge"),
-            false => Some("blocking_merge"),
-        },
+        Operation::Merge(merge) if merge.source == Source::Repair => {
+            if completed {
+                Some("background_merge")
+            } else {
+                Some("blocking_merge")
+            }
+        }
         _ => None,
     }
 }

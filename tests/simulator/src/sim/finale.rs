@@ -108,9 +108,10 @@ impl World {
                 }
                 let read = healthy as u8;
                 let owners: u8 = self.oracle.owners((bucket.number, key)).iter().sum();
-                let level = match self.scenario.grows {
-                    true => Level::All,
-                    false => Level::Explicit { read, write: 1 },
+                let level = if self.scenario.grows {
+                    Level::All
+                } else {
+                    Level::Explicit { read, write: 1 }
                 };
                 let errand = Errand {
                     bucket: bucket.clone(),

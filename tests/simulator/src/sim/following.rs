@@ -85,14 +85,16 @@ impl World {
             arriving: moves,
             giving: moves,
         };
-        let done = match self.options.fault.closes_early() {
-            true => self.copied(view),
-            false => found.done,
+        let done = if self.options.fault.closes_early() {
+            self.copied(view)
+        } else {
+            found.done
         };
         let over = (&done[..], &found.handed[..]);
-        let record = match self.may_cut(view) && self.operator.rng.random_bool(0.1) {
-            true => reconcile::follow(view, change, over, missing, limits),
-            false => reconcile::follow_uncut(view, change, over, missing, limits),
+        let record = if self.may_cut(view) && self.operator.rng.random_bool(0.1) {
+            reconcile::follow(view, change, over, missing, limits)
+        } else {
+            reconcile::follow_uncut(view, change, over, missing, limits)
         };
         let record = record.expect("there is a table for three members and more")?;
         if record.doubles {
@@ -166,9 +168,10 @@ impl World {
                     let next = joint.into_iter().flat_map(|joint| next_lists(view, joint));
                     let gone =
                         |id: NodeId| self.servers[self.server_of(id)].state == State::Perished;
-                    match next.flatten().any(gone) {
-                        true => "aborted_for_a_lost_one",
-                        false => "aborted",
+                    if next.flatten().any(gone) {
+                        "aborted_for_a_lost_one"
+                    } else {
+                        "aborted"
                     }
                 }
             };

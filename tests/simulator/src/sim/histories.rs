@@ -188,12 +188,13 @@ impl Histories {
             .proposed
             .entry((key, head.version))
             .or_insert(new.clone());
-        match *before == new {
-            true => Ok(()),
-            false => wrong(
+        if *before == new {
+            Ok(())
+        } else {
+            wrong(
                 "one-stamp",
                 format!("operation {op} proposes {new:?} and {before:?}"),
-            ),
+            )
         }
     }
 
@@ -430,12 +431,13 @@ impl Histories {
     /// A write was reported as not applied, which is final.
     fn is_not_applied(&mut self, op: u64, name: ids::OpId) -> Wrong {
         self.not_applied.insert(name);
-        match self.shown.contains(&name) {
-            true => wrong(
+        if self.shown.contains(&name) {
+            wrong(
                 "not-applied",
                 format!("write {op} was read, but is reported as not applied"),
-            ),
-            false => Ok(()),
+            )
+        } else {
+            Ok(())
         }
     }
 
@@ -495,12 +497,13 @@ impl Histories {
     }
 
     fn applied_after_all(&self, write: u64, name: ids::OpId) -> Wrong {
-        match self.not_applied.contains(&name) {
-            true => wrong(
+        if self.not_applied.contains(&name) {
+            wrong(
                 "not-applied",
                 format!("write {write} was reported as not applied, and now as applied"),
-            ),
-            false => Ok(()),
+            )
+        } else {
+            Ok(())
         }
     }
 

@@ -147,9 +147,12 @@ impl World {
         let is_new = own.is_some_and(|own| own.age == 0);
         // A peer that is down may be about to start. A lost peer is not awaited, because it
         // never answers and runs are short.
-        let may_come = |other: usize| match is_new {
-            true => self.listens(other),
-            false => self.servers[other].state != State::Perished,
+        let may_come = |other: usize| {
+            if is_new {
+                self.listens(other)
+            } else {
+                self.servers[other].state != State::Perished
+            }
         };
         let awaited = |other: &&usize| !heard.contains(*other) && may_come(**other);
         let greetings = Greetings {

@@ -311,9 +311,10 @@ fn next_list(view: &View, partition: u32, rng: &mut ChaCha8Rng) -> Option<Joint>
     if members[newcomer as usize].state != MemberState::Active {
         return None;
     }
-    match next.contains(&newcomer) {
-        true => next.swap(slot, rng.random_range(0..list.len())),
-        false => next[slot] = newcomer,
+    if next.contains(&newcomer) {
+        next.swap(slot, rng.random_range(0..list.len()))
+    } else {
+        next[slot] = newcomer
     }
     let changed = next.iter().zip(&list).any(|(a, b)| *a as usize != *b);
     changed.then(|| Joint {

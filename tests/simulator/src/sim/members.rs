@@ -234,10 +234,11 @@ impl World {
             self.servers[server].store = self.scenario.empty_store();
             return;
         }
-        match self.empty_disk(server) {
+        if self.empty_disk(server) {
             // The node restarts and is rejected.
-            true => self.forgive(server),
-            false => self.lose(server),
+            self.forgive(server)
+        } else {
+            self.lose(server)
         }
     }
 

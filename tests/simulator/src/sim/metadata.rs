@@ -325,9 +325,10 @@ impl World {
             let why = format!("node {server}: {why}");
             return self.oracle.fail("agreement", why);
         }
-        match writes && !at_once {
-            true => self.begin_sync(server),
-            false => self.release_chain(server),
+        if writes && !at_once {
+            self.begin_sync(server)
+        } else {
+            self.release_chain(server)
         }
     }
 

@@ -93,9 +93,10 @@ impl Network {
         let mut fate = Fate::default();
         for _ in 0..=u8::from(twice) {
             let spike = self.rng.random_bool(self.rates.spike);
-            let most = match spike {
-                true => self.rates.spike_us_max,
-                false => self.rates.delay_us_max,
+            let most = if spike {
+                self.rates.spike_us_max
+            } else {
+                self.rates.delay_us_max
             };
             fate.spike |= spike;
             fate.copies.push(self.rng.random_range(50..=most));

@@ -209,9 +209,10 @@ impl World {
             return;
         }
         let unsynced = at.store.unsynced();
-        let keep = match self.operator.rng.random_bool(0.5) {
-            true => 0,
-            false => self.operator.rng.random_range(0..=unsynced),
+        let keep = if self.operator.rng.random_bool(0.5) {
+            0
+        } else {
+            self.operator.rng.random_range(0..=unsynced)
         };
         at.store.crash_keeping(keep);
         let returns = at.waiting();
@@ -273,9 +274,10 @@ impl World {
             at.go_down(State::Down);
             let life = at.life;
             let down_us = self.operator.rng.random_range(1_000..500_000);
-            match self.quiet {
-                true => self.restart(server, life),
-                false => self.schedule(down_us, Event::Restart { server, life }),
+            if self.quiet {
+                self.restart(server, life)
+            } else {
+                self.schedule(down_us, Event::Restart { server, life })
             }
         }
     }
@@ -285,9 +287,10 @@ impl World {
         if at.state != State::Down || at.life != life {
             return;
         }
-        match self.scenario.returns_disks {
-            true => self.begin_greetings(server),
-            false => self.come_up(server),
+        if self.scenario.returns_disks {
+            self.begin_greetings(server)
+        } else {
+            self.come_up(server)
         }
     }
 
@@ -358,9 +361,10 @@ impl World {
         let client = self.operator.rng.random_range(0..self.clients.len());
         let old_view = Arc::clone(self.clients[client].core.view());
         let first_view = self.operator.views.values().next().map(Arc::clone);
-        let view = match self.operator.rng.random_bool(0.5) {
-            true => first_view.unwrap_or(old_view),
-            false => old_view,
+        let view = if self.operator.rng.random_bool(0.5) {
+            first_view.unwrap_or(old_view)
+        } else {
+            old_view
         };
         self.note_old_client(&view);
         let life = self.clients[client].life + 1;
@@ -391,9 +395,10 @@ impl World {
 
     /// Flips a bit on a disk. At most one replica of a key is corrupt at a time.
     fn damage_one(&mut self, server: usize) {
-        let family = match self.operator.rng.random_bool(0.5) {
-            true => Family::Records,
-            false => Family::Values,
+        let family = if self.operator.rng.random_bool(0.5) {
+            Family::Records
+        } else {
+            Family::Values
         };
         let entries = self.servers[server].store.entries(family);
         let Some((storage_key, value)) = entries.choose(&mut self.operator.rng) else {

@@ -101,12 +101,11 @@ impl World {
         let reports: Vec<_> = whole.map(report).collect();
         let step = part.chain.handle_reports(&at.store, probe.of, &reports);
         let step = step.expect("metadata is never corrupt here");
-        let then = match part.chain.is_recovering() {
-            true => Then::Nothing,
-            false => {
-                part.resync = None;
-                Then::Recovered
-            }
+        let then = if part.chain.is_recovering() {
+            Then::Nothing
+        } else {
+            part.resync = None;
+            Then::Recovered
         };
         self.take_chain_step(server, step, None, then);
     }

@@ -71,9 +71,10 @@ impl World {
         (partition, entries): (u32, u32),
     ) -> Result<Machine, Error> {
         let scan = scan(start, partition, entries)?;
-        let scan = match self.heeds_session(client) {
-            true => scan.in_session(&self.steps.entry(client).or_default().memory)?,
-            false => scan,
+        let scan = if self.heeds_session(client) {
+            scan.in_session(&self.steps.entry(client).or_default().memory)?
+        } else {
+            scan
         };
         Ok(Machine::Scan(scan))
     }

@@ -104,9 +104,10 @@ pub(crate) struct Scenario {
 
 /// Usually a random rate up to `most`, sometimes zero.
 fn rate_of(rng: &mut ChaCha8Rng, most: f64) -> f64 {
-    match rng.random_bool(0.7) {
-        true => most * rng.random::<f64>(),
-        false => 0.0,
+    if rng.random_bool(0.7) {
+        most * rng.random::<f64>()
+    } else {
+        0.0
     }
 }
 
@@ -150,9 +151,12 @@ const ZONES: usize = 3;
 /// Draws the network's fault rates, the chance that a node crashes after an acknowledgement, and
 /// the value of `from_the_future`.
 fn draw_rates(rng: &mut ChaCha8Rng) -> (Rates, f64, f64) {
-    let mut rate = |chance: f64, most: f64| match rng.random_bool(chance) {
-        true => most * rng.random::<f64>(),
-        false => 0.0,
+    let mut rate = |chance: f64, most: f64| {
+        if rng.random_bool(chance) {
+            most * rng.random::<f64>()
+        } else {
+            0.0
+        }
     };
     let network = Rates {
         lost: rate(0.5, 0.1),
@@ -173,9 +177,10 @@ fn draw_rates(rng: &mut ChaCha8Rng) -> (Rates, f64, f64) {
 impl Scenario {
     /// The member for the node with this index.
     pub(crate) fn member(&self, index: usize) -> Member {
-        let zone = match self.elastic && self.regions > 1 {
-            true => format!("z{}", index / self.regions % ZONES),
-            false => String::new(),
+        let zone = if self.elastic && self.regions > 1 {
+            format!("z{}", index / self.regions % ZONES)
+        } else {
+            String::new()
         };
         Member {
             zone,
@@ -257,10 +262,12 @@ impl Scenario {
 
     /// Biases some seeds towards one kind of situation.
     fn special(self, rng: &mut ChaCha8Rng) -> Self {
-        let mut drawn = match rng.random_bool(0.55) {
-            true => self.moving(rng),
-            false if rng.random_bool(0.5) => self.deciding(rng),
-            false => self,
+        let mut drawn = if rng.random_bool(0.55) {
+            self.moving(rng)
+        } else if rng.random_bool(0.5) {
+            self.deciding(rng)
+        } else {
+            self
         };
         if rng.random_bool(0.15) {
             drawn = drawn.contending(rng);
@@ -285,12 +292,13 @@ impl Scenario {
             // A client whose clock follows that node's would agree with it.
             drawn.siblings_tidied = SIBLINGS_WARNED;
         }
-        drawn.expired_kept_ms = match jumps {
-            true => drawn.server_jump_ms_max as u64 + 1_000,
-            false => match rng.random_range(1_500..3_000) {
+        drawn.expired_kept_ms = if jumps {
+            drawn.server_jump_ms_max as u64 + 1_000
+        } else {
+            match rng.random_range(1_500..3_000) {
                 _ if behind => CLIENT_SKEW_MS as u64 + 1_000,
                 short => short,
-            },
+            }
         };
         drawn
     }
@@ -298,9 +306,10 @@ impl Scenario {
     /// A cluster whose nodes decide their views.
     fn deciding(mut self, rng: &mut ChaCha8Rng) -> Self {
         self.decides_views = true;
-        self.proposer_dies = match rng.random_bool(0.5) {
-            true => 0.1 * rng.random::<f64>(),
-            false => 0.0,
+        self.proposer_dies = if rng.random_bool(0.5) {
+            0.1 * rng.random::<f64>()
+        } else {
+            0.0
         };
         self.troubles
             .retain(|t| !matches!(t, Trouble::Joint | Trouble::BumpTable));
@@ -349,9 +358,10 @@ impl Scenario {
 
     /// Few replicas have the latest write: many messages are lost, and writes do not wait.
     fn thin_out(&mut self, rng: &mut ChaCha8Rng) {
-        let level = match rng.random_bool(0.8) {
-            true => Level::Explicit { read: 2, write: 1 },
-            false => Level::Quorum,
+        let level = if rng.random_bool(0.8) {
+            Level::Explicit { read: 2, write: 1 }
+        } else {
+            Level::Quorum
         };
         (self.keys, self.strong, self.only_level) = (1, 0.02, Some(level));
         self.only_buckets = &[GROUP];
@@ -388,9 +398,10 @@ impl Scenario {
 
     /// A cluster whose partitions move all the time.
     fn moving(mut self, rng: &mut ChaCha8Rng) -> Self {
-        (self.regions, self.nodes) = match rng.random_bool(0.15) {
-            true => (2, 4),
-            false => (1, *[4, 5, 5, 6].choose(rng).expect("not empty")),
+        (self.regions, self.nodes) = if rng.random_bool(0.15) {
+            (2, 4)
+        } else {
+            (1, *[4, 5, 5, 6].choose(rng).expect("not empty"))
         };
         self.list_length = 3;
         self.timeout_ms_max = 2_000;

@@ -366,9 +366,10 @@ impl World {
                 }
             });
             let results = folds.fold(results.collect());
-            let epoch = match self.options.fault.claims_epochs() {
-                true => epoch.max(request.epoch),
-                false => epoch,
+            let epoch = if self.options.fault.claims_epochs() {
+                epoch.max(request.epoch)
+            } else {
+                epoch
             };
             let parked = Parked {
                 from: *from,
@@ -455,9 +456,10 @@ impl World {
         let stamp = at.clock.reserve(now_ms, writes.len() as u64);
         let moment = Moment {
             stamp,
-            marks: match self.options.fault.ignores_marks(at, writes) {
-                true => RangeMarks::NONE,
-                false => &at.marks,
+            marks: if self.options.fault.ignores_marks(at, writes) {
+                RangeMarks::NONE
+            } else {
+                &at.marks
             },
             ..at.moment(now_ms)
         };

@@ -103,9 +103,10 @@ impl World {
         }
         self.oracle.evicting(&head);
         let key = storage_key(hash, bucket, &write.key);
-        let mutation = match self.options.fault.is(RepairFault::EvictedLocally) {
-            true => Mutation::Task(Task::Remove { key }),
-            false => Mutation::Write(write),
+        let mutation = if self.options.fault.is(RepairFault::EvictedLocally) {
+            Mutation::Task(Task::Remove { key })
+        } else {
+            Mutation::Write(write)
         };
         self.note(server, &[mutation]);
     }

@@ -16,9 +16,10 @@ impl World {
     /// Encodes a message in the version of this node or client.
     pub(crate) fn said<M: Serialize>(&self, speaker: usize, message: &M) -> Bytes {
         let bytes = codec::encode(message);
-        match self.options.two_versions && speaker % 2 == 1 {
-            true => later(&bytes).into(),
-            false => bytes.into(),
+        if self.options.two_versions && speaker % 2 == 1 {
+            later(&bytes).into()
+        } else {
+            bytes.into()
         }
     }
 

@@ -140,9 +140,10 @@ impl World {
             4 if rng.random_bool(0.3) => VALUE_BYTES_MAX as usize + rng.random_range(0..2),
             _ => rng.random_range(0..60),
         };
-        let ttl_ms = match ends && rng.random_bool(0.6) {
-            true => Some(rng.random_range(1..1_500)),
-            false => None,
+        let ttl_ms = if ends && rng.random_bool(0.6) {
+            Some(rng.random_range(1..1_500))
+        } else {
+            None
         };
         let set = |condition| Ask::Set {
             bytes,
@@ -190,9 +191,10 @@ impl World {
     /// Picks a version that a client has seen, usually the latest.
     fn recall_version(&mut self, key: KeyId) -> Option<Ballot> {
         let seen = self.histories.seen(key);
-        match self.rng.random_bool(0.8) {
-            true => seen.last().copied(),
-            false => seen.choose(&mut self.rng).copied(),
+        if self.rng.random_bool(0.8) {
+            seen.last().copied()
+        } else {
+            seen.choose(&mut self.rng).copied()
         }
     }
 
@@ -312,9 +314,10 @@ impl World {
             // Some writes skip the queue, as the renewals of locks do.
             let skips_queue = self.options.fault == Fault::None && start.op.sequence % 7 == 6;
             let operation = StrongOperation::new(start, task)?;
-            return Ok(match skips_queue {
-                true => operation.queue_until(0),
-                false => operation,
+            return Ok(if skips_queue {
+                operation.queue_until(0)
+            } else {
+                operation
             });
         };
         self.histories

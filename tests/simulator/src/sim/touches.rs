@@ -55,12 +55,11 @@ impl Touches {
 
     fn check(&self, end: &End) -> Wrong {
         let both = self.not_applied.contains(end) && self.stored.contains(end);
-        match both && !self.doubled.contains(end) {
-            true => {
-                let why = format!("a touch was reported as not applied, but a node stored {end:?}");
-                Err(("not-applied", why))
-            }
-            false => Ok(()),
+        if both && !self.doubled.contains(end) {
+            let why = format!("a touch was reported as not applied, but a node stored {end:?}");
+            Err(("not-applied", why))
+        } else {
+            Ok(())
         }
     }
 }

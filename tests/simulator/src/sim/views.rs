@@ -124,9 +124,10 @@ impl World {
             view.tip.next_bucket = number + 1;
             view.buckets.push(Bucket {
                 replicas: rng.random_range(1..=3).max(least),
-                durability: match rng.random_bool(0.5) {
-                    true => Durability::Group,
-                    false => Durability::Async,
+                durability: if rng.random_bool(0.5) {
+                    Durability::Group
+                } else {
+                    Durability::Async
                 },
                 ..Bucket::new(number, &format!("extra {number}"))
             });

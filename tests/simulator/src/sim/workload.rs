@@ -85,9 +85,10 @@ impl World {
         }
         let errand = Errand {
             level: None,
-            action: match self.rng.random_bool(0.8) {
-                true => Action::Get,
-                false => Action::Exists,
+            action: if self.rng.random_bool(0.8) {
+                Action::Get
+            } else {
+                Action::Exists
             },
             ..first.clone()
         };
@@ -125,9 +126,10 @@ impl World {
         let key = self.rng.random_range(0..self.scenario.keys);
         if strong {
             return Errand {
-                action: match self.rng.random_bool(self.scenario.scans) {
-                    true => self.draw_scan(&view, &bucket, key),
-                    false => self.draw_strong(&bucket, key),
+                action: if self.rng.random_bool(self.scenario.scans) {
+                    self.draw_scan(&view, &bucket, key)
+                } else {
+                    self.draw_strong(&bucket, key)
                 },
                 bucket,
                 key,
@@ -179,9 +181,10 @@ impl World {
             return Some(level);
         }
         let rng = &mut self.rng;
-        match rng.random_bool(self.scenario.plain_level) {
-            true => None,
-            false => Some(match rng.random_range(0..7) {
+        if rng.random_bool(self.scenario.plain_level) {
+            None
+        } else {
+            Some(match rng.random_range(0..7) {
                 0 => Level::One,
                 1 => Level::Quorum,
                 2 => Level::All,
@@ -192,7 +195,7 @@ impl World {
                     read: rng.random_range(1..=3),
                     write: rng.random_range(1..=3),
                 },
-            }),
+            })
         }
     }
 

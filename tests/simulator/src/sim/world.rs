@@ -426,9 +426,10 @@ impl World {
     }
 
     pub(crate) fn crash_after_ack(&self) -> f64 {
-        match self.quiet {
-            true => 0.0,
-            false => self.scenario.crash_after_ack,
+        if self.quiet {
+            0.0
+        } else {
+            self.scenario.crash_after_ack
         }
     }
 
@@ -465,11 +466,12 @@ impl World {
     /// The number of replicas of a bucket's keys in each region.
     pub(crate) fn owners_of(&self, bucket: &Bucket) -> PerRegion {
         let mut owners = [0; REGIONS_MAX];
-        let count = match self.scenario.grows {
+        let count = if self.scenario.grows {
             // The number that exists from the start. Requests always go to a majority of all
             // replicas, which is at least one, and two majorities intersect at any size.
-            true => 1,
-            false => usize::from(bucket.replicas).min(self.scenario.list_length),
+            1
+        } else {
+            usize::from(bucket.replicas).min(self.scenario.list_length)
         };
         let homes = self.operator.view.bucket_regions(bucket.number);
         for (region, owners) in owners.iter_mut().enumerate().take(self.scenario.regions) {
@@ -506,13 +508,15 @@ fn draw(seed: u64, mut options: Options) -> (Scenario, Options) {
     }
     let mut of_scenario = stream(seed, 0);
     let drawn = Scenario::draw(&mut of_scenario);
-    let mut scenario = match options.elastic {
-        true => drawn.elastic(&mut of_scenario),
-        false => drawn.completed(&mut stream(seed, COMPLETING)),
+    let mut scenario = if options.elastic {
+        drawn.elastic(&mut of_scenario)
+    } else {
+        drawn.completed(&mut stream(seed, COMPLETING))
     };
-    match options.regions {
-        true => scenario.add_regions(&mut stream(seed, 5)),
-        false => scenario.devote(seed),
+    if options.regions {
+        scenario.add_regions(&mut stream(seed, 5))
+    } else {
+        scenario.devote(seed)
     }
     if options.repair {
         scenario.add_repair(&mut of_repair);

@@ -46,9 +46,10 @@ fn main() -> ExitCode {
         .env(SCENE_VARIABLE, scene.file())
         .env(FOLDERS_VARIABLE, folders)
         .env(PROFILE_VARIABLE, scene.profile("main"));
-    let status = match io::stdin().is_terminal() {
-        true => command.status(),
-        false => runtime.block_on(run_unattended(command)),
+    let status = if io::stdin().is_terminal() {
+        command.status()
+    } else {
+        runtime.block_on(run_unattended(command))
     };
     match status {
         Ok(status) if status.success() => ExitCode::SUCCESS,

@@ -129,9 +129,10 @@ impl Counter {
             .stdin(Stdio::null())
             .output();
         let output = output.expect("runs the CLI");
-        let said = match output.stdout.is_empty() {
-            true => output.stderr,
-            false => output.stdout,
+        let said = if output.stdout.is_empty() {
+            output.stderr
+        } else {
+            output.stdout
         };
         serde_json::from_slice(&said).expect("JSON")
     }

@@ -111,9 +111,10 @@ impl Node {
         // Every cluster has nodes with one write shard and with several, on any machine.
         let shards = 1 + index % 3;
         // The disk usage of the test machine must not block rebalancing.
-        let soft = match limits.contains("disk_soft_percent") {
-            true => "",
-            false => "disk_soft_percent = 100",
+        let soft = if limits.contains("disk_soft_percent") {
+            ""
+        } else {
+            "disk_soft_percent = 100"
         };
         let text = format!(
             "data = \"data-{index}\"\n\

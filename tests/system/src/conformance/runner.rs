@@ -248,9 +248,10 @@ impl Runner<'_> {
     /// A key of this case.
     fn key(&self, step: &Value, written: &Value) -> Bytes {
         let key = bytes(written).unwrap_or_default();
-        match flag(step, "exact") {
-            true => key,
-            false => [self.prefix().as_bytes(), &key].concat().into(),
+        if flag(step, "exact") {
+            key
+        } else {
+            [self.prefix().as_bytes(), &key].concat().into()
         }
     }
 

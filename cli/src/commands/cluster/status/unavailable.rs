@@ -151,9 +151,10 @@ impl<'a> Requirements<'a> {
         };
         let regions = &view.table.regions;
         let homes = (0..regions.len()).filter(|at| layout.covers(&regions[*at].region));
-        match regions.len() > 1 && [read, write].contains(&Level::LocalQuorum) {
-            true => homes.map(|region| requirements(Some(region))).collect(),
-            false => vec![requirements(None)],
+        if regions.len() > 1 && [read, write].contains(&Level::LocalQuorum) {
+            homes.map(|region| requirements(Some(region))).collect()
+        } else {
+            vec![requirements(None)]
         }
     }
 

@@ -77,9 +77,10 @@ fn answer(has: &[u8], read: &Read) -> Answer {
         _ => return refusal(RefusalKind::Damaged),
     };
     let is_long = |most: u32| record.value.len() > most as usize;
-    match read.head_only || read.value_bytes_max.is_some_and(is_long) {
-        true => Answer::FoundHead(record.head),
-        false => Answer::Found(record),
+    if read.head_only || read.value_bytes_max.is_some_and(is_long) {
+        Answer::FoundHead(record.head)
+    } else {
+        Answer::Found(record)
     }
 }
 

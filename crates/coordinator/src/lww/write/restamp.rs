@@ -77,16 +77,15 @@ impl WriteOperation {
         let is_own_successor = winner.writer == own.writer
             && is_future(own.stamp)
             && core.clock.is_overtaken(start.hash, start.op.sequence);
-        let overtakes = match is_future(winner.stamp) {
-            true => !is_own_successor,
+        let overtakes = if is_future(winner.stamp) {
+            !is_own_successor
+        } else {
             // A delayed write must not undo one that was clearly made during the delay, nor a
             // later write of its own client.
-            false => {
-                let during_call = own.stamp.millis() + CLOSE_MS + 1..=start.steady_ms(core, now);
-                !during_call.contains(&winner.stamp.millis())
-                    && !core.clock.yields_within_skew
-                    && core.clock.is_latest(start.hash, start.op.sequence)
-            }
+            let during_call = own.stamp.millis() + CLOSE_MS + 1..=start.steady_ms(core, now);
+            !during_call.contains(&winner.stamp.millis())
+                && !core.clock.yields_within_skew
+                && core.clock.is_latest(start.hash, start.op.sequence)
         };
         if self.restamps.is_above_quorum || !overtakes {
             return false;

@@ -211,9 +211,10 @@ fn session_read_at_one_finds_its_write_in_a_hint() {
         rig.answer(6, ABSENT);
         assert_eq!(rig.done, None);
         rig.answer(4, if kept { found(9) } else { ABSENT });
-        match kept {
-            true => assert_eq!(value(&rig), Some(text(9))),
-            false => assert_eq!(error(&rig), Some(ErrorKind::Unavailable)),
+        if kept {
+            assert_eq!(value(&rig), Some(text(9)))
+        } else {
+            assert_eq!(error(&rig), Some(ErrorKind::Unavailable))
         }
     }
 }

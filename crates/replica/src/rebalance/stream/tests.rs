@@ -297,9 +297,10 @@ fn remote_region_is_asked_only_after_the_local_source_fails_or_defers() {
         let near = next(&mut copier);
         assert_eq!(near.len(), PAGES_PER_SOURCE_MAX);
         assert!(near.iter().all(|errand| errand.owner == NodeId(4)));
-        match fails {
-            true => copier.handle_failure(&near[0]),
-            false => copier.put_off(&near[0], NOW_MS),
+        if fails {
+            copier.handle_failure(&near[0])
+        } else {
+            copier.put_off(&near[0], NOW_MS)
         }
         let after = next(&mut copier);
         let [other, far] = &after[..] else {
@@ -331,9 +332,10 @@ fn streaming_waits_for_a_majority_at_every_replication_factor() {
             !cluster.done(&copier, 4) || failures >= 2,
             "finished while node 2 may still answer"
         );
-        match errand.owner == NodeId(2) {
-            true => copier.handle_failure(&errand),
-            false => _ = cluster.take(&mut copier, 4, &errand),
+        if errand.owner == NodeId(2) {
+            copier.handle_failure(&errand)
+        } else {
+            _ = cluster.take(&mut copier, 4, &errand)
         }
         failures += u32::from(errand.owner == NodeId(2));
     }
@@ -367,9 +369,10 @@ fn streaming_needs_a_majority_in_every_region() {
         };
         copier.follow(&view, NodeId(own));
         for (job, progress) in &mut copier.jobs {
-            match told.contains(&job.source.0) {
-                true => progress.over = true,
-                false => progress.failures = 1,
+            if told.contains(&job.source.0) {
+                progress.over = true
+            } else {
+                progress.failures = 1
             }
         }
         let over = !copier.done(&view, NodeId(own)).is_empty();
@@ -396,9 +399,10 @@ fn accepted_loss_unblocks_streaming_but_survivors_are_still_required() {
             let Some(errand) = cluster.next(&mut copier, 4, now_ms) else {
                 break;
             };
-            match lost.contains(&errand.owner.0) {
-                true => copier.handle_failure(&errand),
-                false => _ = cluster.take(&mut copier, 4, &errand),
+            if lost.contains(&errand.owner.0) {
+                copier.handle_failure(&errand)
+            } else {
+                _ = cluster.take(&mut copier, 4, &errand)
             }
             asked.insert(errand.owner.0);
         }

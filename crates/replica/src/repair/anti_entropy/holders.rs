@@ -160,12 +160,11 @@ impl Holders {
         let delay = match clearance.filter(|clearance| clearance.since == compared.owners.epoch) {
             Some(clearance) => {
                 let mut states = compared.peers.iter().filter_map(|(_, report)| report.state);
-                let allowed = match states.any(|state| state.closed >= closed) {
-                    true => clearance.allow(closed, closed).map_err(Some),
-                    false => {
-                        let due = local.totals(range).map_or(closed, |totals| totals.due);
-                        clearance.begin(due.min(closed), closed, grace_ms)
-                    }
+                let allowed = if states.any(|state| state.closed >= closed) {
+                    clearance.allow(closed, closed).map_err(Some)
+                } else {
+                    let due = local.totals(range).map_or(closed, |totals| totals.due);
+                    clearance.begin(due.min(closed), closed, grace_ms)
                 };
                 match allowed {
                     Ok(allowed) => return allowed.max(own),

@@ -90,9 +90,10 @@ impl Policy<'_> {
                 continue;
             }
             let own = compared.standing.marks;
-            let marks = match compared.standing.loss.is_some() || own.stale {
-                true => recovered(local, compared),
-                false => self.proved(local, compared, safe_ms, findings),
+            let marks = if compared.standing.loss.is_some() || own.stale {
+                recovered(local, compared)
+            } else {
+                self.proved(local, compared, safe_ms, findings)
             };
             findings.hurry |= compared.postponed || marks != own;
             changes.extend((marks != own).then_some(MarkChange {
@@ -269,9 +270,10 @@ fn recovered<S>(local: &Local<'_, S>, compared: &Compared) -> Marks {
     let is_enough = |replicas: &[NodeId]| {
         let has = |peer: &&NodeId| pulled().any(|(node, _)| node == *peer);
         let others = || replicas.iter().filter(|other| **other != node);
-        let needed = match fault!(local.replica, RecoveredFromOne) {
-            true => 1,
-            false => replicas.len() - replicas.len() / 2,
+        let needed = if fault!(local.replica, RecoveredFromOne) {
+            1
+        } else {
+            replicas.len() - replicas.len() / 2
         };
         let mut left = others().filter(|other| !is_lost(view, **other));
         others().filter(has).count() >= needed || left.all(|other| has(&other))

@@ -81,13 +81,14 @@ impl Pull {
         restores_at_ms: Option<u64>,
     ) -> Self {
         let arc = KeyHash::arc(range.partition, partitions);
-        let probe = match entries <= LISTED_ENTRIES || restores_at_ms.is_some() {
-            true => Probe::list(arc, Bytes::new()),
-            false => Probe::Parts {
+        let probe = if entries <= LISTED_ENTRIES || restores_at_ms.is_some() {
+            Probe::list(arc, Bytes::new())
+        } else {
+            Probe::Parts {
                 arc,
                 leaves: LEAVES,
                 suspects: None,
-            },
+            }
         };
         Self {
             range,
@@ -198,13 +199,14 @@ impl Pull {
         for part in (0..FANOUT as u64).filter(|part| differing >> part & 1 == 1) {
             let from = arc.0.0 + part * (width + 1);
             let arc = (KeyHash(from), KeyHash(from + width));
-            self.probes.push(match divides {
-                true => Probe::Parts {
+            self.probes.push(if divides {
+                Probe::Parts {
                     arc,
                     leaves: part_leaves,
                     suspects: None,
-                },
-                false => Probe::list(arc, Bytes::new()),
+                }
+            } else {
+                Probe::list(arc, Bytes::new())
             });
         }
     }

@@ -214,20 +214,21 @@ impl Round {
 
     fn question(&self, entry: &Entry) -> Operation {
         let (bucket, key) = (entry.bucket, entry.key.clone());
-        match self.sends {
-            true => Operation::Merge(Merge {
+        if self.sends {
+            Operation::Merge(Merge {
                 bucket,
                 key,
                 source: Source::Repair,
                 record: entry.record.seal(bucket, &entry.key),
                 owners: Vec::new(),
                 forward: false,
-            }),
-            false => Operation::Compare(Compare {
+            })
+        } else {
+            Operation::Compare(Compare {
                 bucket,
                 key,
                 fingerprint: entry.record.fingerprint(),
-            }),
+            })
         }
     }
 

@@ -48,9 +48,10 @@ pub type Stored = Acceptor<StoredRegister>;
 impl StoredRegister {
     /// Pairs a register with its value, which is inline if it is small.
     pub fn of(register: Register, value: &Bytes) -> Self {
-        let value = match value.len() > INLINE_VALUE_BYTES_MAX {
-            true => StoredValue::Apart(value.len() as u64),
-            false => StoredValue::Inline(value.clone()),
+        let value = if value.len() > INLINE_VALUE_BYTES_MAX {
+            StoredValue::Apart(value.len() as u64)
+        } else {
+            StoredValue::Inline(value.clone())
         };
         Self { register, value }
     }
@@ -146,9 +147,10 @@ pub fn decode(mut bytes: Bytes) -> Result<Stored, String> {
     }
     let promised = take_ballot(&mut bytes).map_err(cut)?;
     if flags & ACCEPTED == 0 {
-        return match bytes.is_empty() {
-            true => Ok(Acceptor::new(promised, None)),
-            false => Err("a stored promise has trailing bytes".into()),
+        return if bytes.is_empty() {
+            Ok(Acceptor::new(promised, None))
+        } else {
+            Err("a stored promise has trailing bytes".into())
         };
     }
     let ballot = take_ballot(&mut bytes).map_err(cut)?;
@@ -247,13 +249,14 @@ pub fn decode_value(mut bytes: Bytes, head: &Head) -> Result<Bytes, String> {
     let version = take_ballot(&mut bytes).map_err(cut)?;
     let checksum = bytes.try_get_u64().map_err(cut)?;
     let same = (version, checksum, bytes.len()) == (head.version, head.checksum, head.length as _);
-    match same {
-        true => Ok(bytes),
-        false => Err(format!(
+    if same {
+        Ok(bytes)
+    } else {
+        Err(format!(
             "a stored value of {} bytes has version {version:?}, but its header has {:?}",
             bytes.len(),
             head.version
-        )),
+        ))
     }
 }
 

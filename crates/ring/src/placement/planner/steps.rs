@@ -204,9 +204,10 @@ pub fn moves<Z: PartialEq>(
             let is_allowed = arrivals(have, &one.next).all(answers)
                 && keeps_quorums(have, &one.next, &status)
                 && !moves_to_filling_disk(have, &one.next, &status);
-            let prospect = match is_allowed {
-                true => situation.prospect(&one),
-                false => Prospect::Waits,
+            let prospect = if is_allowed {
+                situation.prospect(&one)
+            } else {
+                Prospect::Waits
             };
             candidates.push((prospect, urgency(have, want, &status), have, one));
         }
@@ -379,10 +380,13 @@ fn step<Z: PartialEq>(
     let first = |lost: NodeStatus| have.iter().position(|owner| status(*owner) == lost);
     // Replace a `Lost` node first: no move waits for a `GivenUp` one, so it can stay for now.
     let lost = first(NodeStatus::Lost).or_else(|| first(NodeStatus::GivenUp));
-    let goes = lost.or_else(|| match have.len() < want.len() {
-        // Lengthen the list before removing any node.
-        true => None,
-        false => have.iter().position(|owner| !want.contains(owner)),
+    let goes = lost.or_else(|| {
+        if have.len() < want.len() {
+            // Lengthen the list before removing any node.
+            None
+        } else {
+            have.iter().position(|owner| !want.contains(owner))
+        }
     });
     let mut next = have.to_vec();
     match (next_incoming(have, want, goes, zone), goes) {

@@ -54,9 +54,10 @@ impl Candidates {
             node.ok_or(RebalancePlanError::NoMember(id))?.change(change);
         }
         let idle = |one: &NodePlan| one.stays && one.then.capacity == 0;
-        match nodes.iter().any(idle) {
-            true => Err(RebalancePlanError::NoCapacity),
-            false => Ok(Self(nodes)),
+        if nodes.iter().any(idle) {
+            Err(RebalancePlanError::NoCapacity)
+        } else {
+            Ok(Self(nodes))
         }
     }
 

@@ -208,9 +208,10 @@ impl Tally {
         let idle = unused.map(|unused| {
             let at = unused.member as usize;
             let holder: PlanNode = candidates.0[at].holder;
-            let cause = match self.held[at] >= u64::from(partitions) {
-                true => UnusableCause::InEveryList,
-                false => UnusableCause::ZoneInEveryList,
+            let cause = if self.held[at] >= u64::from(partitions) {
+                UnusableCause::InEveryList
+            } else {
+                UnusableCause::ZoneInEveryList
             };
             UnusableCapacity {
                 holder,

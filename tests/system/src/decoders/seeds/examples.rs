@@ -286,10 +286,7 @@ pub(super) fn spread() -> Operation {
 
 /// Concurrent values that were found.
 pub(super) fn found_siblings(bare: bool) -> Answer {
-    let record = match bare {
-        true => siblings().bare(),
-        false => siblings(),
-    };
+    let record = if bare { siblings().bare() } else { siblings() };
     Answer::Siblings(Found {
         record: record.seal(BUCKET, &KEY),
         bare,

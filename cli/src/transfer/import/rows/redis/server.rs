@@ -40,9 +40,10 @@ pub(super) fn prepare(
         }
     };
     if is_cluster && (is_replica || !args.redis_shard) {
-        let why = match is_replica {
-            true => "the server is a replica in a Redis Cluster, and redirects reads",
-            false => "the server is one node of a Redis Cluster, and has only its own slots' keys",
+        let why = if is_replica {
+            "the server is a replica in a Redis Cluster, and redirects reads"
+        } else {
+            "the server is one node of a Redis Cluster, and has only its own slots' keys"
         };
         let advice = "import from every primary in turn, with --redis-shard";
         return Err(connection.failure(why).advise(advice));

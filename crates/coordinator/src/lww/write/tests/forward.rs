@@ -87,9 +87,10 @@ fn a_replica_that_has_answered_replaces_a_forwarder_that_fails_or_lags() {
         let mut rig = local_put(Level::LocalQuorum);
         let (forwarder, others) = roles(&rig);
         others.iter().for_each(|node| rig.answer(*node, WRITTEN));
-        match fails {
-            true => rig.respond(forwarder, 1, Err(not_sent())),
-            false => rig.pass(50),
+        if fails {
+            rig.respond(forwarder, 1, Err(not_sent()))
+        } else {
+            rig.pass(50)
         }
         assert_eq!(forwarders(&rig), [forwarder, others[0]]);
         assert!(rig.done.is_none());

@@ -630,9 +630,10 @@ fn replica_with_a_full_disk_is_sent_tombstones_but_no_further_values() {
             for operation in operations {
                 let is_value =
                     matches!(&operation, Operation::Write(w) if !w.record.value.is_empty());
-                answers.push(match is_value && owner == NodeId(4) {
-                    true => Answer::Refused(Refusal::new(RefusalKind::Full, "no room")),
-                    false => answer(&cluster, owner, operation),
+                answers.push(if is_value && owner == NodeId(4) {
+                    Answer::Refused(Refusal::new(RefusalKind::Full, "no room"))
+                } else {
+                    answer(&cluster, owner, operation)
                 });
             }
             refused += answers
