@@ -160,7 +160,8 @@ pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
         .and_then(|file| file.take(TEXT_BYTES_MAX + 1).read_to_string(&mut text))
         .map_err(|error| Failure::unreadable(path, &error))?;
     if text.len() as u64 > TEXT_BYTES_MAX {
-        let (path, limit) = (path.display(), TEXT_BYTES_MAX >> 20);
+        let path = path.display();
+        let limit = TEXT_BYTES_MAX >> 20;
         return Err(Failure::usage(format!("{path} is larger than {limit} MiB")));
     }
     Ok(text)

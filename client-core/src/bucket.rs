@@ -196,7 +196,8 @@ impl Bucket {
     #[doc(hidden)]
     pub async fn mode(&self) -> Result<Mode> {
         self.client.shared().check_open()?;
-        let (level, timeout_ms) = (Some(Level::One), self.timeout_ms(None));
+        let level = Some(Level::One);
+        let timeout_ms = self.timeout_ms(None);
         let start = self.begin(timeout_ms, |core, now| {
             core.begin_scan(now, &self.name, level, timeout_ms)
         });
@@ -511,8 +512,10 @@ impl Bucket {
             .await?;
         let written = match stamped {
             Some(stamped) => {
-                let (shared, deadline_ms) = (self.client.shared(), start.deadline_ms);
-                let (bucket, level) = (&self.name, start.level);
+                let shared = self.client.shared();
+                let deadline_ms = start.deadline_ms;
+                let bucket = &self.name;
+                let level = start.level;
                 let span = tracing::debug_span!("annulet.write", %bucket, %level);
                 let operation = write_operation(start.clone(), value, stamped)?;
                 let done = run(span, shared, operation, deadline_ms).await;

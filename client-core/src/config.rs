@@ -87,7 +87,8 @@ impl Config {
     /// # Errors
     /// `InvalidInput`.
     pub(crate) fn check(&self) -> Result<()> {
-        let (timeout_ms, idle_ms) = (self.timeout.as_millis(), self.idle_after.as_millis());
+        let timeout_ms = self.timeout.as_millis();
+        let idle_ms = self.idle_after.as_millis();
         let why = if !(1..=u128::from(BUDGET_MS_MAX)).contains(&timeout_ms) {
             // Otherwise every operation with the default timeout would fail.
             format!("invalid timeout of {timeout_ms} ms: it must be 1 to {BUDGET_MS_MAX} ms")

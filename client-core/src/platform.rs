@@ -102,8 +102,11 @@ mod tests {
 
     #[test]
     fn another_users_profile_in_a_world_writable_directory_is_untrusted() {
-        let (root, us, other) = (0, 1_000, 1_001);
-        let (temporary, own) = (0o41777, 0o40755);
+        let root = 0;
+        let us = 1_000;
+        let other = 1_001;
+        let temporary = 0o41777;
+        let own = 0o40755;
         assert!(is_untrusted(other, temporary, us));
         assert!(is_untrusted(other, temporary, root));
         assert!(!is_untrusted(us, temporary, us));

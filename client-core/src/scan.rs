@@ -484,7 +484,8 @@ impl Scan {
                 VALUE_BYTES
             },
         };
-        let (bucket, reading) = (self.bucket.clone(), self.reading());
+        let bucket = self.bucket.clone();
+        let reading = self.reading();
         let part = (after.clone(), self.options.prefix.clone());
         let uses = bucket.uses();
         let task = self
@@ -532,7 +533,8 @@ impl Scan {
             Found::Gone(..) => return Ok(None),
             Found::Unread(key) => key,
         };
-        let (reading, keys_only) = (self.reading(), self.options.keys_only);
+        let reading = self.reading();
+        let keys_only = self.options.keys_only;
         self.bucket.read_scanned(key, &reading, keys_only).await
     }
 

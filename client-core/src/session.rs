@@ -234,7 +234,8 @@ impl State {
 
     /// Settles keys in the background until few enough remain or the session is dropped.
     fn settle_later(self: &Arc<Self>, client: &Client) {
-        let (session, user) = (Arc::downgrade(self), client.clone());
+        let session = Arc::downgrade(self);
+        let user = client.clone();
         client.shared().runtime.spawn(async move {
             while let Some(state) = session.upgrade()
                 && state.settle_next(&user).await
@@ -449,7 +450,8 @@ mod tests {
         for number in 0..3_000 {
             // No replica answers for the first key. The others need none: their bucket is deleted.
             let bucket = BUCKET + u32::from(number > 0);
-            let (hash, key) = (KeyHash(number), number.to_string().into_bytes());
+            let hash = KeyHash(number);
+            let key = number.to_string().into_bytes();
             let mut memory = session.state.lock();
             memory.observe(hash, Known::Version(Version::default()), false);
             memory.place(hash, bucket, &key);

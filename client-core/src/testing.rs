@@ -76,7 +76,8 @@ pub(crate) async fn gone() -> (Client, TcpListener) {
 
 /// A client of many unresponsive nodes at one address, their listener, and its seed's.
 pub(crate) async fn crowd() -> (Client, TcpListener, TcpListener) {
-    let ((servers, address), (seed, seeds)) = (listen().await, listen().await);
+    let (servers, address) = listen().await;
+    let (seed, seeds) = listen().await;
     let mut view = View::clone(&annulet_coordinator::testing::view(1));
     let first = view.members[0].clone();
     let more = (5..=20).map(|id| Member {
@@ -96,7 +97,8 @@ fn client(mut view: View, address: &str, seeds: Vec<String>, config: Config) -> 
     let incarnation = Incarnation([7; 16]);
     let clock = system::Clock::start();
     let mut core = Core::new(incarnation, Arc::new(view), Home::default());
-    let (time_ms, took_ms) = (clock.now().wall_ms, 1_000);
+    let time_ms = clock.now().wall_ms;
+    let took_ms = 1_000;
     core.clock
         .time
         .handle_first(Sample { time_ms, took_ms }, clock.now());

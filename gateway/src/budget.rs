@@ -121,7 +121,9 @@ impl Reservation {
 
     /// Like [`Self::grow`], but returns `false` instead of waiting.
     pub(crate) fn try_grow(&mut self, bytes: usize, final_bytes_max: usize) -> bool {
-        let (account, held, wanted) = (&self.account, self.bytes, self.charge(bytes));
+        let account = &self.account;
+        let held = self.bytes;
+        let wanted = self.charge(bytes);
         if wanted <= held {
             return true;
         }
@@ -137,10 +139,8 @@ impl Reservation {
     /// Grows a reply that is built from values in memory, overdrawing the budget by at most a
     /// quarter. Reads cannot reserve that part, so they never block the replies that free memory.
     pub(crate) fn try_overdraw(&mut self, bytes: usize) -> bool {
-        let (limit, more) = (
-            self.account.limit,
-            self.charge(bytes).saturating_sub(self.bytes),
-        );
+        let limit = self.account.limit;
+        let more = self.charge(bytes).saturating_sub(self.bytes);
         let take =
             |used: usize| ((used + more).saturating_sub(limit) <= limit / 4).then_some(used + more);
         if more > 0
@@ -258,7 +258,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_reservation_keeps_waiting_only_while_values_are_delivered() {
-        let (budget, wait) = (Budget::new(2 * MIB), Duration::from_secs(600));
+        let budget = Budget::new(2 * MIB);
+        let wait = Duration::from_secs(600);
         let _stuck = budget.reserve(MIB, wait).await.unwrap();
         let mut waiting = pin!(budget.reserve_unless_stalled(2 * MIB, wait, STALL));
         for _ in 0..3 {

@@ -104,7 +104,8 @@ fn list(mut text: &str) -> Option<Vec<Tag>> {
         }
         let weak = text.strip_prefix("W/");
         let (version, rest) = weak.unwrap_or(text).strip_prefix('"')?.split_once('"')?;
-        let (version, is_weak) = (version.to_owned(), weak.is_some());
+        let version = version.to_owned();
+        let is_weak = weak.is_some();
         tags.push(Tag { version, is_weak });
         text = rest;
     }

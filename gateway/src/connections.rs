@@ -107,7 +107,9 @@ impl Listener {
         stop: impl Future<Output = T>,
     ) -> (T, Closing) {
         let (_serving, stopping) = watch::channel(());
-        let (service, mut open, mut stop) = (Arc::new(service), JoinSet::new(), pin!(stop));
+        let service = Arc::new(service);
+        let mut open = JoinSet::new();
+        let mut stop = pin!(stop);
         let open_max = limits.connections + S::REFUSALS_MAX;
         let result = loop {
             tokio::select! {
@@ -116,7 +118,8 @@ impl Listener {
                 accepted = self.socket.accept(), if open.len() < open_max => {
                     match accepted {
                         Ok((stream, peer)) => {
-                            let (service, stopping) = (Arc::clone(&service), stopping.clone());
+                            let service = Arc::clone(&service);
+                            let stopping = stopping.clone();
                             open.spawn(Connection { limits, peer, stopping }.run(stream, service));
                         }
                         Err(error) => {
@@ -190,7 +193,9 @@ impl Connection {
     async fn serve_http(mut self, mut stream: impl Stream, handler: &impl Handler) {
         // The time that the caller has for its next step; `None` while a request is handled.
         let (allowed, caller) = watch::channel(Some(self.opening_timeout()));
-        let (limits, peer, allowed) = (self.limits, self.peer, &allowed);
+        let limits = self.limits;
+        let peer = self.peer;
+        let allowed = &allowed;
         let service = service_fn(|request: Request<_>| async move {
             allowed.send_replace(None);
             let method = request.method().clone();
@@ -206,13 +211,15 @@ impl Connection {
             // With `half_close`, a write is not cancelled halfway when its caller disconnects.
             http.half_close(true).max_buf_size(HEAD_BYTES_MAX);
             let mut http = pin!(http.serve_connection(TokioIo::new(&mut stream), service));
-            let (mut late, mut is_stopping) = (pin!(overdue(caller)), false);
+            let mut late = pin!(overdue(caller));
+            let mut is_stopping = false;
             loop {
                 tokio::select! {
                     _ = &mut http => break,
                     () = &mut late => return,
                     _ = self.stopping.changed(), if !is_stopping => {
-                        (is_stopping, is_idle) = (true, allowed.borrow().is_some());
+                        is_stopping = true;
+                        is_idle = allowed.borrow().is_some();
                         http.as_mut().graceful_shutdown();
                     }
                 }

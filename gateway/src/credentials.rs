@@ -122,7 +122,8 @@ impl Sources {
         let Some((cert_path, key_path)) = &self.tls else {
             return Ok(None);
         };
-        let (cert, key) = (read(cert_path)?, read(key_path)?);
+        let cert = read(cert_path)?;
+        let key = read(key_path)?;
         if loaded
             .as_ref()
             .is_some_and(|last| last.0 == cert && last.1 == key)

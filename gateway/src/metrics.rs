@@ -24,7 +24,8 @@ pub(crate) struct Metrics {
 impl Metrics {
     pub(crate) fn new(budget: Budget, redis: Option<&RedisMetrics>) -> Self {
         let mut registry = Registry::with_prefix("annulet_gateway");
-        let (responses, memory_used) = (Family::default(), Gauge::default());
+        let responses = Family::default();
+        let memory_used = Gauge::default();
         for status in STATUSES {
             drop(responses.get_or_create(&[("status", status)]));
         }

@@ -56,11 +56,14 @@ impl Bound {
             http,
             ..
         } = self;
-        let (limits, budget) = (options.limits, Budget::new(options.body_memory_bytes));
+        let limits = options.limits;
+        let budget = Budget::new(options.body_memory_bytes);
         let mut redis = None;
         if let Some(listener) = self.redis {
-            let (port, credentials) = (listener.address().port(), credentials.clone());
-            let (budget, client) = (budget.clone(), client.clone());
+            let port = listener.address().port();
+            let credentials = credentials.clone();
+            let budget = budget.clone();
+            let client = client.clone();
             let opened = Redis::open(options.redis, port, limits, credentials, budget, client);
             redis = Some((listener, opened.await?));
         }

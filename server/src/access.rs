@@ -54,7 +54,8 @@ impl Scope {
     /// The inverse of [`Scope::to_query`]. An unknown parameter is an error, because it could be a
     /// restriction that a later version adds.
     pub(crate) fn from_query(query: &str) -> Result<Self, String> {
-        let (mut read, mut write) = (Vec::new(), Vec::new());
+        let mut read = Vec::new();
+        let mut write = Vec::new();
         for pair in query.split('&') {
             let (list, name) = match pair.split_once('=') {
                 Some(("read", name)) => (&mut read, name),

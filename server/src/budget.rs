@@ -21,14 +21,16 @@ pub(crate) struct Share {
 
 impl Budget {
     pub(crate) fn new(most: usize) -> Arc<Self> {
-        let (used, whole) = (AtomicUsize::new(0), None);
+        let used = AtomicUsize::new(0);
+        let whole = None;
         Arc::new(Self { used, most, whole })
     }
 
     /// A child budget for one consumer, which must leave half as much free as it holds. A lone
     /// consumer gets two thirds, and room remains however many take all that they can.
     pub(crate) fn for_one(self: &Arc<Self>) -> Arc<Self> {
-        let (used, whole) = (AtomicUsize::new(0), Some(self.clone()));
+        let used = AtomicUsize::new(0);
+        let whole = Some(self.clone());
         let most = self.most;
         Arc::new(Self { used, most, whole })
     }
@@ -234,7 +236,8 @@ mod tests {
     #[test]
     fn one_consumer_cannot_exhaust_the_budget() {
         let budget = Budget::new(90);
-        let (one, other) = (budget.for_one(), budget.for_one());
+        let one = budget.for_one();
+        let other = budget.for_one();
         let mut most = one.take(0).unwrap();
         while most.grow(1) {}
         assert_eq!(budget.used(), 60);

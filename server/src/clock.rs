@@ -92,7 +92,8 @@ impl ClusterClock {
     pub(crate) fn skew(&self) {
         use annulet_protocol::{ids::NodeId, time::Sample};
         self.update(|clock, now| {
-            let (time_ms, took_ms) = (now.wall_ms + 60_000, 0);
+            let time_ms = now.wall_ms + 60_000;
+            let took_ms = 0;
             for peer in [1, 2].map(NodeId) {
                 clock.handle_sample(peer, Sample { time_ms, took_ms }, None, now);
             }

@@ -312,7 +312,8 @@ async fn answer(
             .await
     {
         let why = "this node has just started without data and is waiting for its peers";
-        let (status, kind) = (StatusCode::SERVICE_UNAVAILABLE, FailureKind::Unavailable);
+        let status = StatusCode::SERVICE_UNAVAILABLE;
+        let kind = FailureKind::Unavailable;
         return Err(refusal(status, kind, why));
     }
     match endpoint {
@@ -340,7 +341,8 @@ async fn answer(
         Endpoint::Hello => hello(state, request).await,
         Endpoint::Propose => metadata::answer(state, request).await,
         Endpoint::Metrics => {
-            let (under_way, usage) = (state.pipeline.under_way(), state.pipeline.engine().usage());
+            let under_way = state.pipeline.under_way();
+            let usage = state.pipeline.engine().usage();
             let room = state.pipeline.disk().room().unwrap_or_default();
             state.metrics.repair.note(&state.background.repair.report());
             forward::sample_metrics(state);
@@ -361,7 +363,8 @@ async fn answer(
 }
 
 pub(crate) fn readiness(state: &State) -> (StatusCode, &'static str) {
-    let (not_ready, ready) = (StatusCode::SERVICE_UNAVAILABLE, StatusCode::OK);
+    let not_ready = StatusCode::SERVICE_UNAVAILABLE;
+    let ready = StatusCode::OK;
     match () {
         () if state.stopping.load(Ordering::Acquire) => (not_ready, "stopping\n"),
         () if state.serves_nothing() => (not_ready, "recovering\n"),
@@ -477,12 +480,14 @@ async fn hello(state: &Arc<State>, request: Request<Arriving>) -> Result<Respons
         return Ok(reply(&state.hello(clock::now_ms(), state.node)));
     }
     incarnation::hear(state, &theirs).await.map_err(|Failed| {
-        let (status, kind) = (StatusCode::INTERNAL_SERVER_ERROR, FailureKind::Internal);
+        let status = StatusCode::INTERNAL_SERVER_ERROR;
+        let kind = FailureKind::Internal;
         refusal(status, kind, "this node is shutting down")
     })?;
     if state.pipeline.is_stuck() {
         // Failing heartbeats lets another voter take over as controller.
-        let (status, kind) = (StatusCode::SERVICE_UNAVAILABLE, FailureKind::Unavailable);
+        let status = StatusCode::SERVICE_UNAVAILABLE;
+        let kind = FailureKind::Unavailable;
         return Err(refusal(status, kind, "this node's disk is not responding"));
     }
     if state.view().member(theirs.node).is_some() {

@@ -120,8 +120,10 @@ mod tests {
     #[expect(unsafe_code, reason = "no safe library has this socket option")]
     fn cut(end: &TcpStream) {
         let ttl: libc::c_int = 255;
-        let (value, size) = ((&raw const ttl).cast(), size_of_val(&ttl) as _);
-        let (level, option) = (libc::IPPROTO_IP, libc::IP_MINTTL);
+        let value = (&raw const ttl).cast();
+        let size = size_of_val(&ttl) as _;
+        let level = libc::IPPROTO_IP;
+        let option = libc::IP_MINTTL;
         // SAFETY: `value` points to `size` readable bytes, and `end` keeps the socket open.
         let result = unsafe { libc::setsockopt(end.as_raw_fd(), level, option, value, size) };
         assert_eq!(result, 0, "{}", io::Error::last_os_error());

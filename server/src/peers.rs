@@ -229,11 +229,10 @@ impl Peers {
 
 /// Begins a round of heartbeats, and returns its peers.
 fn next_peers(state: &State) -> Vec<Peer> {
-    let (view, peers) = (state.view(), &state.peers);
-    let (overlay, now_ms) = (
-        peers.overlay(&view),
-        clock::since(peers.began).as_millis() as u64,
-    );
+    let view = state.view();
+    let peers = &state.peers;
+    let overlay = peers.overlay(&view);
+    let now_ms = clock::since(peers.began).as_millis() as u64;
     let voters = &view.tip.keepers;
     let round = peers
         .heartbeats()
@@ -391,7 +390,8 @@ async fn say_hello(state: &Arc<State>, peer: &Peer) -> Result<Greeted, String> {
     }
     if theirs.node == peer.node {
         state.pipeline.clock().update(|clock, now| {
-            let (time_ms, took_ms) = (theirs.time_ms, clock::since(sent).as_millis() as u64 + 1);
+            let time_ms = theirs.time_ms;
+            let took_ms = clock::since(sent).as_millis() as u64 + 1;
             clock.handle_sample(peer.node, Sample { time_ms, took_ms }, theirs.safe_ms, now);
         });
         // Silent peers must not delay the first confirmation.
@@ -431,7 +431,9 @@ mod tests {
             hello_ms: 10_000,
             ..Limits::default()
         };
-        let (mut peers, keeper, at) = (Peers::new(NodeId(2), &limits), NodeId(1), clock::now());
+        let mut peers = Peers::new(NodeId(2), &limits);
+        let keeper = NodeId(1);
+        let at = clock::now();
         assert!(!peers.is_in_touch(keeper), "the voter has never responded");
         let heard = Heard {
             at,

@@ -565,7 +565,8 @@ impl Shared {
 
     /// The context of a read, which ignores free disk space.
     fn moment<'a>(&self, at: &'a Snapshot) -> Moment<'a> {
-        let (time, now) = (self.parts.clock.time(), clock::read());
+        let time = self.parts.clock.time();
+        let now = clock::read();
         Moment {
             now_ms: time.now_ms(now),
             safe_ms: time.safe_ms(now),

@@ -112,7 +112,8 @@ impl Server {
         if let FirstView::File(view, ..) = &first {
             check_memory(&config, view)?;
         }
-        let (cluster, level) = (first.cluster(), first.feature_level());
+        let cluster = first.cluster();
+        let level = first.feature_level();
         let tls = Arc::new(Tls::load(&config, cluster).map_err(ServerError::Tls)?);
         let notice = Arc::default();
         let port = Port::open(&config, listener, cluster, &tls, &notice)?;
@@ -231,7 +232,8 @@ impl Server {
         state.pipeline.stop_polls();
         tracing::info!("stopping");
         tasks.stop(failed).await;
-        let (ended, node) = (state.metadata.ended(), state.node);
+        let ended = state.metadata.ended();
+        let node = state.node;
         let finished = close(state).await;
         folder.close(finished.is_none());
         match ended {

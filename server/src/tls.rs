@@ -310,7 +310,8 @@ impl<'a> Content<'a> {
             return Ok(());
         };
         let now = Duration::from_millis(crate::clock::now_ms());
-        let (now, roots) = (UnixTime::since_unix_epoch(now), self.roots()?);
+        let now = UnixTime::since_unix_epoch(now);
+        let roots = self.roots()?;
         let algorithms = provider().signature_verification_algorithms.all;
         // A node is the server of some connections and the client of others.
         let checked = verifier.verify_client_cert(own, others, now).and_then(|_| {

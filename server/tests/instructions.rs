@@ -154,7 +154,8 @@ fn coordinate() {
         measured(&mut || {
             let mut own = core.take().unwrap();
             let start = testing::begin(&mut own, Side::Write, Level::Quorum);
-            let (stamp, op) = (own.mint_after(&start, None, testing::NOW), start.op);
+            let stamp = own.mint_after(&start, None, testing::NOW);
+            let op = start.op;
             let put = WriteOperation::new(start, Origin { stamp, op }, Some(value.clone()), None);
             let mut rig = Rig::new(own, put.unwrap());
             (1..=3).for_each(|node| rig.answer(node, WRITTEN));

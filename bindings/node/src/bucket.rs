@@ -84,7 +84,8 @@ fn unpacked_keys(packed: &[u8]) -> Vec<Bytes> {
     if packed.len() > SHARED_MAX {
         return unpacked(packed);
     }
-    let (all, mut keys) = (copied(packed), Vec::with_capacity(pieces(packed).count()));
+    let all = copied(packed);
+    let mut keys = Vec::with_capacity(pieces(packed).count());
     keys.extend(pieces(&all).map(|key| all.slice_ref(key)));
     keys
 }
@@ -251,7 +252,8 @@ impl Bucket {
             timeout_ms,
             must_exist,
         };
-        let (key, (by, _)) = (bytes_of(key), by.get_i64());
+        let key = bytes_of(key);
+        let (by, _) = by.get_i64();
         self.port
             .begin(id, self.bucket.increment_detailed(key, by, options));
     }
@@ -290,7 +292,8 @@ impl Bucket {
         timeout_ms: Option<f64>,
     ) {
         let options = writing(None, timeout_ms, (ttl_ms, expires_at_ms));
-        let (key, value) = (bytes_of(key), copied(value));
+        let key = bytes_of(key);
+        let value = copied(value);
         self.port
             .begin(id, self.bucket.put_if_version(key, value, version, options));
     }

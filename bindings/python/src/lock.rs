@@ -13,7 +13,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 pub(crate) fn acquire(
     work: impl Future<Output = annulet::Result<facade::Lock>> + Send + 'static,
 ) -> Operation {
-    let (delivery, process) = (Arc::new(Mutex::default()), facade::process());
+    let delivery = Arc::new(Mutex::default());
+    let process = facade::process();
     let granted = Arc::clone(&delivery);
     let operation = Operation::new(async move {
         let lock = work.await?;

@@ -122,7 +122,8 @@ impl Operation {
     /// event loop.
     fn begin_on<'py>(&self, event_loop: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
         let port = Port::of(event_loop)?;
-        let (py, work) = (event_loop.py(), self.take()?);
+        let py = event_loop.py();
+        let work = self.take()?;
         if let Some(entry) = work.hit(py) {
             let future = event_loop.call_method0(intern!(py, "create_future"))?;
             future.call_method1(intern!(py, "set_result"), (entry?,))?;

@@ -145,7 +145,8 @@ impl Port {
         event_loop: &Bound<'py, PyAny>,
         work: Work,
     ) -> PyResult<(Bound<'py, PyAny>, Call)> {
-        let (py, port) = (event_loop.py(), this.get());
+        let py = event_loop.py();
+        let port = this.get();
         let future = event_loop.call_method0(intern!(py, "create_future"))?;
         let pending = future.clone().unbind();
         let (slot, is_alone) = {

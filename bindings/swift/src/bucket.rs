@@ -78,7 +78,8 @@ impl Bucket {
         value: Vec<u8>,
         mut options: WriteOptions,
     ) -> Result<Written, Failure> {
-        let (key, value) = (key.into(), value.into());
+        let key = key.into();
+        let value = value.into();
         let put = self.get_bucket()?.put(key, value, options.for_facade());
         Ok(token.run(put).await?.into())
     }
@@ -165,7 +166,9 @@ impl Bucket {
         version: String,
         mut options: WriteOptions,
     ) -> Result<Written, Failure> {
-        let (bucket, key, value) = (self.get_bucket()?, key.into(), value.into());
+        let bucket = self.get_bucket()?;
+        let key = key.into();
+        let value = value.into();
         let put = bucket.put_if_version(key, value, version, options.for_facade());
         Ok(token.run(put).await?.into())
     }
@@ -177,7 +180,9 @@ impl Bucket {
         value: Vec<u8>,
         mut options: WriteOptions,
     ) -> Result<Written, Failure> {
-        let (bucket, key, value) = (self.get_bucket()?, key.into(), value.into());
+        let bucket = self.get_bucket()?;
+        let key = key.into();
+        let value = value.into();
         let put = bucket.put_if_absent(key, value, options.for_facade());
         Ok(token.run(put).await?.into())
     }

@@ -183,7 +183,8 @@ async fn create(client: &Client, args: CreateArgs, common: &Common) -> Result<Ex
     };
     args.eviction.check(spec.max_bytes.or(spec.cache))?;
     let created = client.create_bucket_with(args.name, &spec).await;
-    let (bucket, view) = (created.map_err(refused)?, client.view());
+    let bucket = created.map_err(refused)?;
+    let view = client.view();
     let mut object = report::settings_json(&bucket, &view);
     object["created"] = true.into();
     print(&object, &report::settings_rows(&bucket, &view), common)
@@ -215,8 +216,10 @@ async fn set(client: &Client, args: SetArgs, common: &Common) -> Result<Exit, Fa
         pinned.map_err(refused)?;
     }
     let changed = client.set_bucket(&args.name, &changes).await;
-    let (bucket, view) = (changed.map_err(refused)?, client.view());
-    let (old_ms, new_ms) = (before.grace_ms(number), view.grace_ms(number));
+    let bucket = changed.map_err(refused)?;
+    let view = client.view();
+    let old_ms = before.grace_ms(number);
+    let new_ms = view.grace_ms(number);
     let is_shortened = args.eviction.evict && args.grace.is_none() && new_ms < old_ms;
     if is_shortened && !common.json {
         output::note(&format!(
@@ -305,7 +308,8 @@ const LIST_HELP: &str = "KEYS and BYTES describe one copy of the keys and values
 async fn list(client: &Client, common: &Common) -> Result<Exit, Failure> {
     let (refreshed, status) = tokio::join!(client.buckets(), client.repair_status());
     refreshed?;
-    let (view, sizes) = (client.view(), status.bucket_sizes());
+    let view = client.view();
+    let sizes = status.bucket_sizes();
     let to_json = |bucket: &Bucket| usage_json(bucket, &view, sizes.get(&bucket.number));
     let buckets: Vec<Value> = view.buckets.iter().map(to_json).collect();
     let rows = report::list_rows(&view, &sizes);

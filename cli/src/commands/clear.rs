@@ -59,7 +59,8 @@ async fn run(prefix: Option<&[u8]>, flags: &ClearArgs, common: &Common) -> Resul
     if flags.dry_run {
         let counted = count(prefix, &session).await;
         session.client.close().await;
-        let (keys, bucket) = (counted?, &session.bucket_name);
+        let keys = counted?;
+        let bucket = &session.bucket_name;
         if common.json {
             output::json(&json!({ "deleted": 0, "would_delete": keys }))?;
         } else {
@@ -72,7 +73,8 @@ async fn run(prefix: Option<&[u8]>, flags: &ClearArgs, common: &Common) -> Resul
     let asks = !flags.yes && !common.json && std::io::stdin().is_terminal();
     let deleted = delete(prefix, &session, asks).await;
     session.client.close().await;
-    let (deleted, bucket) = (deleted?, &session.bucket_name);
+    let deleted = deleted?;
+    let bucket = &session.bucket_name;
     if common.json {
         output::json(&json!({ "deleted": deleted }))?;
     } else {
@@ -91,7 +93,8 @@ async fn count(prefix: Option<&[u8]>, session: &Session) -> Result<usize, Failur
         timeout: reading.timeout,
         ..ScanOptions::default()
     };
-    let (mut pages, mut keys) = (Pages::of(session.bucket.clone(), options, None)?, 0);
+    let mut pages = Pages::of(session.bucket.clone(), options, None)?;
+    let mut keys = 0;
     while let Some(page) = pages.next(|_| ()).await? {
         keys += page.entries.len();
     }

@@ -177,7 +177,8 @@ pub(crate) async fn delete(args: DeleteArgs, common: &Common) -> Result<Exit, Fa
 pub(crate) async fn cas(args: CasArgs, common: &Common) -> Result<Exit, Failure> {
     let value = value_given(args.file.as_deref(), args.value)?;
     let session = connect::session_in(common, &args.target).await?;
-    let (bucket, key) = (&session.bucket, bytes_of(args.key));
+    let bucket = &session.bucket;
+    let key = bytes_of(args.key);
     let options = session.writing(args.ttl);
     let written = match &args.if_version {
         Some(version) => {

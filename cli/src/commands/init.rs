@@ -319,7 +319,8 @@ fn write_admin(dir: &Path, seeds: &[String], authority: &Authority) -> Result<()
 /// Extends `peers` in the bundles that have the list as it was written, and leaves all other lines
 /// alone. Returns the files that changed.
 fn update_peers(dir: &Path, known: &[String], peers: &[String]) -> Result<Vec<PathBuf>, Failure> {
-    let (old, new) = (line("peers", known.to_vec()), line("peers", peers.to_vec()));
+    let old = line("peers", known.to_vec());
+    let new = line("peers", peers.to_vec());
     let mut updated = Vec::new();
     for host in known
         .iter()

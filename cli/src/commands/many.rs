@@ -159,7 +159,8 @@ async fn put_all(args: MputArgs, session: &Session, json: bool) -> Result<Exit, 
     }
     let mut lines = Lines::of_standard_input(LINE_BYTES_MAX);
     loop {
-        let (mut chunk, mut bytes) = (Vec::new(), 0);
+        let mut chunk = Vec::new();
+        let mut bytes = 0;
         while chunk.len() < PUT_CHUNK
             && bytes < PUT_CHUNK_BYTES
             && let Some(line) = lines.next()?

@@ -132,7 +132,8 @@ pub(crate) async fn run(command: NodeCommand, common: &Common) -> Result<Exit, F
 }
 
 async fn join(client: &Client, node: &str, common: &Common) -> Result<Exit, Failure> {
-    let (mut has_announced, mut waits_for) = (false, Vec::new());
+    let mut has_announced = false;
+    let mut waits_for = Vec::new();
     loop {
         newest(client).await?;
         let members = client.members().await;
@@ -166,7 +167,8 @@ fn owns_its_share(member: &Member, members: &[MemberStatus], progress: &Progress
 
 async fn replace(client: &Client, args: &ReplaceArgs, common: &Common) -> Result<Exit, Failure> {
     let view = newest(client).await?;
-    let (old, new) = (find(&view, &args.old)?, find(&view, &args.new)?);
+    let old = find(&view, &args.old)?;
+    let new = find(&view, &args.new)?;
     if old.id == new.id || new.state.is_to_go() {
         let why = format!(
             "node {} cannot replace node {}: the replacement must be a different node that is \

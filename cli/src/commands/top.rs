@@ -53,8 +53,10 @@ async fn show(client: &Client, args: &TopArgs, json: bool) -> Result<Exit, Failu
     let sample = async |node: &Member| client.top_keys(node.id, args.duration).await;
     let samples = stream::iter(&nodes).map(|node| async move { (*node, sample(node).await) });
     let mut samples = samples.buffer_unordered(CONCURRENT_MAX);
-    let (mut hottest, mut largest) = (Ranking::new(), Ranking::new());
-    let (mut errors, mut is_complete) = (Vec::new(), true);
+    let mut hottest = Ranking::new();
+    let mut largest = Ranking::new();
+    let mut errors = Vec::new();
+    let mut is_complete = true;
     while let Some((node, top)) = samples.next().await {
         match top {
             Ok(top) => {

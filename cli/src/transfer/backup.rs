@@ -217,7 +217,8 @@ fn report(
     json: bool,
 ) -> Result<Exit, Failure> {
     let total = |of: fn(&SavedBucket) -> u64| buckets.iter().copied().map(of).sum::<u64>();
-    let (keys, bytes) = (total(SavedBucket::keys), total(SavedBucket::bytes));
+    let keys = total(SavedBucket::keys);
+    let bytes = total(SavedBucket::bytes);
     let stored_bytes = total(SavedBucket::stored_bytes);
     let contents = &manifest.contents;
     if json {

@@ -72,7 +72,8 @@ impl<'a> Written<'a> {
     /// Decodes and validates the fields.
     fn read(self) -> Result<Record, String> {
         let plain = |text: Option<Cow<'_, str>>| text.map(|text| Bytes::from(text.into_owned()));
-        let (key_base64, value_base64) = (self.key_base64.as_deref(), self.value_base64.as_deref());
+        let key_base64 = self.key_base64.as_deref();
+        let value_base64 = self.value_base64.as_deref();
         let key = bytes("key", plain(self.key), key_base64.map(str::as_bytes))?;
         if key.is_empty() {
             return Err(String::from("the key is empty"));
@@ -109,7 +110,9 @@ pub(crate) fn read_json(line: &[u8]) -> Result<Record, String> {
 
 /// Describes an error in one row of JSON. Its own line number would be mistaken for the file's.
 pub(crate) fn json_error(error: &serde_json::Error) -> String {
-    let (text, line, column) = (error.to_string(), error.line(), error.column());
+    let text = error.to_string();
+    let line = error.line();
+    let column = error.column();
     match text.strip_suffix(&format!(" at line {line} column {column}")) {
         Some(why) if line == 1 => format!("{why} at byte {column} of the row"),
         Some(why) => format!("{why}, {} lines further down", line - 1),
@@ -141,7 +144,8 @@ pub(crate) fn write_csv(
 pub(crate) fn read_csv(fields: [&[u8]; 5]) -> Result<Record, String> {
     let [key, value, key_base64, value_base64, expires_at_ms] = fields;
     let some = |field: &'_ [u8]| Some(field.to_owned()).filter(|field| !field.is_empty());
-    let (key_base64, value_base64) = (some(key_base64), some(value_base64));
+    let key_base64 = some(key_base64);
+    let value_base64 = some(value_base64);
     // A key is never empty. A value is empty if both of its columns are.
     let key = some(key).map(Bytes::from);
     let value = match value_base64 {

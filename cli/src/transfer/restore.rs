@@ -110,7 +110,8 @@ struct Summary {
 
 impl Restore<'_> {
     async fn run(&self, manifest: &Manifest, buckets: &[&SavedBucket]) -> Result<Summary, Failure> {
-        let (client, args) = (self.client, self.args);
+        let client = self.client;
+        let args = self.args;
         let mut journal = Journal::load(client, manifest, buckets, args).await?;
         let targets = target::plan(client, buckets, &journal, args).await?;
         for target in targets.iter().filter(|_| !args.dry_run) {
@@ -188,7 +189,8 @@ impl Restore<'_> {
         });
         let remaining: Vec<_> = remaining.collect();
         let limit = self.client.view().value_bytes_max as usize;
-        let (mut count, mut oversized) = (0, Vec::new());
+        let mut count = 0;
+        let mut oversized = Vec::new();
         let inspect = |policy: &Policy, records: Vec<Record>| {
             let now_ms = now_ms();
             let selected = records
@@ -198,7 +200,8 @@ impl Restore<'_> {
             for record in live.filter(|record| !record.fits(limit)) {
                 count += 1;
                 if oversized.len() < PROBLEMS_SHOWN {
-                    let (key, bucket) = (record.describe(), policy.shown_name());
+                    let key = record.describe();
+                    let bucket = policy.shown_name();
                     oversized.push(format!("{key} of bucket {bucket}"));
                 }
             }
@@ -255,7 +258,8 @@ impl Restore<'_> {
             Ok::<_, Failure>((index, chunk, tally))
         });
         let mut writes = writes.buffer_unordered(self.args.transfer.parallel.into());
-        let (mut keys, mut position) = (0, 0);
+        let mut keys = 0;
+        let mut position = 0;
         while let Some((index, chunk, tally)) = writes.try_next().await? {
             tallies[index] += tally;
             keys += tally.keys;
@@ -301,7 +305,8 @@ impl Summary {
             ]
         }));
         output::table(&rows)?;
-        let (keys, bytes) = (counted(total.keys, "key"), BinaryBytes(total.bytes));
+        let keys = counted(total.keys, "key");
+        let bytes = BinaryBytes(total.bytes);
         let verb = if self.is_dry_run {
             "would restore"
         } else {

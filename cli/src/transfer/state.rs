@@ -168,7 +168,8 @@ pub(crate) fn refuse_overlap(state: &Path, path: &Path) -> Result<(), Failure> {
         return Ok(());
     };
     if folder.is_dir() && resolved.starts_with(&folder) {
-        let (state, path) = (state.display(), path.display());
+        let state = state.display();
+        let path = path.display();
         return refused(format!(
             "the state file {state} is inside the directory {path}"
         ));
@@ -253,7 +254,8 @@ fn read<P: DeserializeOwned>(path: &Path, of: &Map<String, Value>) -> Result<P, 
         Some(value) => value.to_string(),
     };
     for name in names {
-        let (then, now) = (value(&content.of, name), value(of, name));
+        let then = value(&content.of, name);
+        let now = value(of, name);
         if then != now {
             return Err(Failure::usage(format!(
                 "{} belongs to a different import or export: {name} was {then} and is {now}",

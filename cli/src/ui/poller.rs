@@ -42,7 +42,8 @@ impl Poller {
 
     pub(super) async fn run(&self) -> Result<Infallible, Failure> {
         let mut asked_at_ms = self.asked_at_ms.subscribe();
-        let (mut timeline, mut sequence) = (Timeline::default(), 0);
+        let mut timeline = Timeline::default();
+        let mut sequence = 0;
         loop {
             let poll = self.poll().await?;
             let interval = poll.interval;
@@ -82,7 +83,8 @@ impl Poller {
     /// The client queries 512 nodes at a time, so a large cluster gets the two requests in
     /// sequence.
     async fn ask(&self) -> (Vec<MemberStatus>, RepairStatus) {
-        let (members, repairs) = (self.client.members(), self.client.repair_status());
+        let members = self.client.members();
+        let repairs = self.client.repair_status();
         if self.client.view().members.len() <= ASKED_TOGETHER_MAX {
             return tokio::join!(members, repairs);
         }

@@ -41,7 +41,8 @@ impl Dashboard {
             let why = "the dashboard requires a Host header with localhost or a loopback address";
             return Err(Refusal::new(StatusCode::FORBIDDEN, "Unauthorized", why));
         }
-        let (path, query) = (request.uri.path(), request.uri.query());
+        let path = request.uri.path();
+        let query = request.uri.query();
         if path == "/api/session" {
             if request.method != Method::POST {
                 return Ok(reply::method_not_allowed("POST"));

@@ -63,7 +63,8 @@ impl Activity {
     /// `None` if a counter fell, which means that the node restarted.
     fn between(before: &Metrics, now: &Metrics) -> Option<Self> {
         let seconds = now.at_ms.checked_sub(before.at_ms)?.max(1) as f64 / 1e3;
-        let (mut requests, mut below) = (BTreeMap::new(), 0);
+        let mut requests = BTreeMap::new();
+        let mut below = 0;
         for ((bound, count), (_, earlier)) in now.latency.iter().zip(&before.latency) {
             let up_to_bound = count.checked_sub(*earlier)?;
             requests.insert(*bound, up_to_bound.checked_sub(below)?);
@@ -104,7 +105,8 @@ impl Activity {
                 let width = if upper == UNBOUNDED { 0 } else { upper - lower };
                 return Some(lower + (width as f64 * rank / count).round() as u64);
             }
-            (rank, lower) = (rank - count, upper);
+            rank = rank - count;
+            lower = upper;
         }
         None
     }
@@ -147,7 +149,8 @@ mod tests {
     fn a_node_that_restarts_joins_or_returns_causes_no_spike() {
         let mut traffic = Traffic::default();
         poll(&mut traffic, 0, &[(1_000, [9; 3])]);
-        let (restarted, joined) = ((5, [1; 3]), (7_000, [7; 3]));
+        let restarted = (5, [1; 3]);
+        let joined = (7_000, [7; 3]);
         assert_eq!(poll(&mut traffic, 1_000, &[restarted, joined]), None);
         assert_eq!(poll(&mut traffic, 2_000, &[]), None);
         assert_eq!(poll(&mut traffic, 3_000, &[(9_000, [1; 3])]), None);

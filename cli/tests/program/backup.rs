@@ -103,7 +103,8 @@ fn a_read_only_backup_during_writes_holds_a_whole_recent_value_of_every_key() {
 /// The fixture holds the data of `fill`, and the key `gone`, which has expired since.
 #[test]
 fn a_backup_of_format_1_is_restored() {
-    let (expected, target) = (one_node(), one_node());
+    let expected = one_node();
+    let target = one_node();
     fill(&expected);
     let restored = restore(&target, &fixture(), "").expect(0).object();
     assert_eq!(restored["expired"], 1);
@@ -214,7 +215,8 @@ fn long_tier_a_backup_names_an_unavailable_bucket_and_can_be_completed_without_i
     let saved = run(&dev, "--json backup saved --exclude-bucket pages").expect(0);
     assert_eq!(saved.object()["resumed"], true);
 
-    let (target, saved) = (one_node(), dev.place.path("saved"));
+    let target = one_node();
+    let saved = dev.place.path("saved");
     let without = |name| restore(&target, &saved, &format!("--exclude-bucket {name}"));
     refused(without("default"), 2, "leaves no bucket");
     refused(without("pages"), 2, "has no bucket pages");
@@ -289,7 +291,8 @@ fn fill(dev: &Dev) {
         counter.encode().unwrap()
     };
     let set = |element: &'static str| Set([element.into()].into()).encode().unwrap();
-    let (never, year_2200) = (Ttl::Never, Ttl::Until(7_258_118_400_000));
+    let never = Ttl::Never;
+    let year_2200 = Ttl::Until(7_258_118_400_000);
     let writes: [(&str, &[u8], Bytes, Ttl); 14] = [
         ("default", b"\0\xff\n", vec![0, 255, 13].into(), year_2200),
         ("default", b"empty", "".into(), never),

@@ -218,7 +218,8 @@ fn ca_key_must_match_a_certificate_in_the_ca_bundle() {
     ];
     place.run(&next).expect(0);
     let read = |name| std::fs::read_to_string(place.path(name)).unwrap();
-    let (old, new) = (read("certs/ca.pem"), read("next/ca.pem"));
+    let old = read("certs/ca.pem");
+    let new = read("next/ca.pem");
     std::fs::write(place.path("certs/ca.pem"), &new).unwrap();
     let refused = place.run(&["cert", "client", "shop"]).expect(2);
     assert!(format!("{refused:?}").contains("ca.key is not the key of ca.pem"));

@@ -181,7 +181,8 @@ fn non_linearizable_history_is_reported() {
     let unseen = line("get", "null", "{\"value\":null}", 30);
     let good = place.write("good", format!("{put}{seen}"));
     let bad = place.write("bad", unseen);
-    let (good, bad) = (good.to_str().unwrap(), bad.to_str().unwrap());
+    let good = good.to_str().unwrap();
+    let bad = bad.to_str().unwrap();
     place.run(&["check", "--of", good]).expect(0);
     let found = place.run(&["--json", "check", "--of", good, bad]).expect(1);
     assert_eq!(found.object()["linearizable"], false, "{found:?}");

@@ -116,7 +116,8 @@ fn the_gateway_uses_201_and_403_only_with_precise_statuses() {
 }
 
 fn values_are_opaque_bytes(gateway: &Gateway) {
-    let (path, page) = ("/v1/kv/default/page", b"<script>1</script>\xff\0");
+    let path = "/v1/kv/default/page";
+    let page = b"<script>1</script>\xff\0";
     let call = |method, headers: &[&str]| gateway.call(&format!("{method} {path}"), headers, "");
     assert_eq!(
         gateway.get(path).expect(404).json()["error"]["kind"],
@@ -235,7 +236,8 @@ fn conditions_are_atomic(gateway: &Gateway) {
 }
 
 fn concurrent_increments_are_exact(gateway: &Gateway) {
-    let (path, put) = ("/v1/kv/strong/count", "PUT /v1/kv/strong/count");
+    let path = "/v1/kv/strong/count";
+    let put = "PUT /v1/kv/strong/count";
     gateway.call(put, &[], "0").expect(204);
     let increment = |mut caller: caller::Caller<_>| loop {
         let read = caller.call(&format!("GET {path}"), &[], "").expect(200);
@@ -255,7 +257,8 @@ fn concurrent_increments_are_exact(gateway: &Gateway) {
 }
 
 fn siblings_are_a_conflict(gateway: &Gateway) {
-    let (path, put) = ("/v1/kv/siblings/cart", "PUT /v1/kv/siblings/cart");
+    let path = "/v1/kv/siblings/cart";
+    let put = "PUT /v1/kv/siblings/cart";
     gateway.call(put, &[], "a").expect(204);
     gateway.call(put, &[], "b").expect(204);
     let both = gateway.get(path).expect(409);
@@ -276,7 +279,8 @@ fn keys_are_listed_by_prefix(gateway: &Gateway) {
             .call(&format!("PUT /v1/kv/default/l%20/{n}"), &[], "")
             .expect(204);
     }
-    let (mut listed, mut cursor) = (Vec::new(), String::new());
+    let mut listed = Vec::new();
+    let mut cursor = String::new();
     loop {
         let path = format!("/v1/kv/default?prefix=l+/&limit=3{cursor}");
         let page = gateway.get(&path).expect(200).json();
@@ -309,7 +313,8 @@ fn keys_are_listed_by_prefix(gateway: &Gateway) {
 fn the_gateway_bounds_bodies_and_time_and_stops_cleanly() {
     let dev = Dev::start();
     let gateway = Gateway::start(&dev, &format!("{PATIENT} --body-memory 1MiB"));
-    let (put, over) = ("PUT /v1/kv/default/k", (16 << 20) + 1);
+    let put = "PUT /v1/kv/default/k";
+    let over = (16 << 20) + 1;
     let mut caller = gateway.connect();
     caller.send_head(
         put,
@@ -332,13 +337,15 @@ fn the_gateway_bounds_bodies_and_time_and_stops_cleanly() {
 
     // With one connection allowed, a caller is served only after the previous one timed out.
     let strict = Gateway::start(&dev, "--request-timeout 500ms --connections 1");
-    let (silent, mut slow) = (strict.connect(), strict.connect());
+    let silent = strict.connect();
+    let mut slow = strict.connect();
     slow.send_head(put, &["Content-Length: 2"]);
     slow.send("1");
     slow.reply().expect(408);
     silent.expect_closed();
 
-    let (idle, mut writer) = (gateway.connect(), gateway.connect());
+    let idle = gateway.connect();
+    let mut writer = gateway.connect();
     writer.send_head(put, &["Content-Length: 4", "Expect: 100-continue"]);
     writer.reply().expect(100);
     gateway.running.signal("TERM");
@@ -358,8 +365,10 @@ fn the_gateway_distinguishes_unknown_outcomes_from_unavailability() {
     let put = || gateway.call("PUT /v1/kv/default/k?level=all", &[], "v");
     wait_until(|| put().status == 204);
     paused().for_each(|pid| signal(pid, "STOP"));
-    let (write, read) = (put(), gateway.get("/v1/kv/default/k"));
-    let (health, ready) = (gateway.get("/healthz"), gateway.get("/readyz"));
+    let write = put();
+    let read = gateway.get("/v1/kv/default/k");
+    let health = gateway.get("/healthz");
+    let ready = gateway.get("/readyz");
     paused().for_each(|pid| signal(pid, "CONT"));
     assert_eq!(write.expect(504).json()["error"]["outcome"], "unknown");
     assert_eq!(read.expect(503).header("retry-after"), Some("1"));
@@ -380,7 +389,8 @@ fn the_gateway_fails_fast_in_an_outage_unless_its_breaker_is_off() {
     let signal_all = |name| dev.servers.iter().for_each(|(pid, _)| signal(*pid, name));
     signal_all("STOP");
     let opened = (0..20).any(|_| is_rejected(&fast));
-    let (write, plain_opened) = (put(&fast), (0..3).any(|_| is_rejected(&plain)));
+    let write = put(&fast);
+    let plain_opened = (0..3).any(|_| is_rejected(&plain));
     signal_all("CONT");
     assert!(opened && !plain_opened);
     assert_eq!(write.expect(503).json()["error"]["outcome"], "not_applied");

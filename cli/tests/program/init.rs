@@ -229,10 +229,8 @@ fn nodes_form_one_cluster_once_all_have_started() {
 #[test]
 fn node_can_be_configured_by_environment_variables_alone() {
     let servers = Servers::new(1);
-    let (address, config) = (
-        &servers.addresses[0],
-        servers.place.path(&servers.configs[0]),
-    );
+    let address = &servers.addresses[0];
+    let config = servers.place.path(&servers.configs[0]);
     let mut command = servers.place.command(&["serve", "--zone", "flag"]);
     command.current_dir(config.parent().unwrap());
     for (name, value) in [

@@ -133,7 +133,8 @@ fn node_join_waits_for_the_replacement_at_the_same_address() {
     let lost = serve(&place, addresses[2], &join);
     let active = |member: &&Value| member["membership"] == "active";
     wait_until(|| members(&place).iter().filter(active).count() == 3);
-    let (gone, address) = (lost.id.clone(), lost.address.clone());
+    let gone = lost.id.clone();
+    let address = lost.address.clone();
     drop(lost);
     let data = format!("data-{}", addresses[2].port());
     std::fs::remove_dir_all(place.path(&data)).unwrap();

@@ -82,7 +82,8 @@ fn plan_reports_moves_without_changing_the_cluster() {
 #[test]
 fn apply_makes_changes_in_order_and_is_idempotent() {
     let dev = four();
-    let (larger, gone) = (format!("{}=2", dev.servers[0].1), dev.servers[3].1.clone());
+    let larger = format!("{}=2", dev.servers[0].1);
+    let gone = dev.servers[3].1.clone();
     let args = ["cluster", "apply", "--leave", &gone, "--capacity", &larger];
     let made = dev
         .run(&[&args[..], &["--json"]].concat())

@@ -406,7 +406,8 @@ impl Client {
         if let Some(bucket) = known() {
             return Ok(Some(bucket));
         }
-        let (view, called_us) = (self.view(), shared.clock.mono_us());
+        let view = self.view();
+        let called_us = shared.clock.mono_us();
         if !shared.look_for_bucket(name).await? {
             // The answer may have come from the negative cache.
             let limit = shared.config.timeout;
@@ -420,7 +421,8 @@ impl Client {
     pub(super) async fn existing(&self, name: &str) -> Result<BucketPolicy> {
         // The bucket of the cached view may have been replaced by another of its name.
         let shared = self.shared();
-        let (called_us, limit) = (shared.clock.mono_us(), shared.config.timeout);
+        let called_us = shared.clock.mono_us();
+        let limit = shared.config.timeout;
         shared.has_newer_view(&self.view(), called_us, limit).await;
         let found = self.find_bucket(name).await;
         let found = found.map_err(|error| error.with_outcome(Outcome::NotApplied))?;

@@ -80,7 +80,8 @@ impl Listing {
             while source.page.is_empty() && source.next.is_some() {
                 let reply = ask(client, source.node, Vec::new(), source.next.clone()).await?;
                 self.unreadable += reply.unreadable;
-                (source.page, source.next) = (reply.hints.into(), reply.next);
+                source.page = reply.hints.into();
+                source.next = reply.next;
             }
         }
         let fronts = self.sources.iter().filter_map(|source| source.page.front());
@@ -110,7 +111,8 @@ impl Hint {
     /// Whether the content matches its writers' checksums.
     #[doc(hidden)]
     pub fn is_intact(&self) -> bool {
-        let (bucket, key) = (self.bucket, &self.key);
+        let bucket = self.bucket;
+        let key = &self.key;
         match &self.content {
             Content::Lww(record) => record.verify(bucket, key).is_ok(),
             Content::Siblings(record) => record.iter().all(|one| one.write.is_sound(bucket, key)),

@@ -27,7 +27,8 @@ impl Bucket {
         bytes_max: u32,
         options: &ReadOptions,
     ) -> Result<Option<Entry>> {
-        let (key, options) = (Bytes::copy_from_slice(key), *options);
+        let key = Bytes::copy_from_slice(key);
+        let options = *options;
         let kind = LimitedRead { options, bytes_max };
         Ok(self.submit_one(&kind, key).await?.map(Entry::from))
     }
@@ -74,7 +75,8 @@ impl Bucket {
     /// may return `None` if the key was deleted right afterwards.
     #[doc(hidden)]
     pub async fn set_expiry(&self, key: &[u8], expires_at_ms: u64) -> Result<bool> {
-        let (key, expires_at_ms) = (Bytes::copy_from_slice(key), Some(expires_at_ms));
+        let key = Bytes::copy_from_slice(key);
+        let expires_at_ms = Some(expires_at_ms);
         let _writing = self.writing(&key);
         let attempt = |timeout| {
             let options = WriteOptions::default().with_timeout(timeout);

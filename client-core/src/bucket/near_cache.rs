@@ -126,13 +126,15 @@ impl Bucket {
     ) -> Result<Found> {
         let counters = &self.client.shared().counters;
         let (read, timeout) = {
-            let (mut store, now_us) = (self.store(cache), boot_us());
+            let mut store = self.store(cache);
+            let now_us = boot_us();
             if let Some(found) = store.hit(&key, options, now_us) {
                 add(&counters.near_cache_hits, 1);
                 return Ok(found);
             }
             store.join_or_start(&key, options, now_us, |id, outdated| {
-                let (cache, key) = (Arc::clone(cache), key.clone());
+                let cache = Arc::clone(cache);
+                let key = key.clone();
                 self.fill(Placeholder { cache, key, id }, *options, outdated)
             })
         };
@@ -226,7 +228,8 @@ impl Bucket {
     /// The time until the first of the entry's values expires.
     fn ttl_ms(&self, entry: &Entry) -> Option<u64> {
         let expiries = entry.siblings_with_expiry().filter_map(|(_, at_ms)| at_ms);
-        let (first_ms, shared) = (expiries.min()?, self.client.shared());
+        let first_ms = expiries.min()?;
+        let shared = self.client.shared();
         let now_ms = shared.core().clock.reached_ms(shared.clock.now());
         // The clock rounds down.
         Some(first_ms.saturating_sub(now_ms + 1))

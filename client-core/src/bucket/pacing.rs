@@ -105,7 +105,8 @@ impl Bucket {
     ) -> Result<Paced> {
         let shared = self.client.shared();
         let pacer = &shared.pacers[class as usize];
-        let (is_bounded, since_ms) = (self.client.breaker().is_some(), shared.clock.mono_ms());
+        let is_bounded = self.client.breaker().is_some();
+        let since_ms = shared.clock.mono_ms();
         let permit = match permit {
             Some(permit) => permit,
             None => pacer.acquire(load, self.wait_ms_max(), is_bounded).await?,
@@ -123,7 +124,8 @@ impl Bucket {
             attempt += 1;
             tokio::time::sleep(ADMIT_AGAIN).await;
         }
-        let (core, now_ms) = (shared.core(), shared.clock.mono_ms());
+        let core = shared.core();
+        let now_ms = shared.clock.mono_ms();
         for start in starts {
             start.deadline_ms = now_ms + start.timeout_ms;
             if start.view.ordinal() < core.view().ordinal()

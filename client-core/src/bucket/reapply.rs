@@ -39,7 +39,8 @@ impl Bucket {
         let held = self.read_siblings(start, &reading(), false).await?.record;
         let missing = reapply::missing(hint, &held, merge);
         for write in &missing {
-            let (value, options) = (write.value.clone(), writing(write.expires_at_ms));
+            let value = write.value.clone();
+            let options = writing(write.expires_at_ms);
             self.write(key.clone(), Some(value), &options).await?;
         }
         let start = self.begin_write(key.clone(), &writing(None)).await?;

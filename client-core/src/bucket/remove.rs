@@ -204,7 +204,8 @@ impl Bucket {
     async fn delete_all(&self, prefix: Bytes, options: &WriteOptions) -> Result<u64> {
         // The scan does not list a cached key that another client has deleted.
         let _writing = self.writing_prefix(&prefix);
-        let (level, timeout) = (options.level, options.timeout);
+        let level = options.level;
+        let timeout = options.timeout;
         let scanning = ScanOptions {
             keys_only: true,
             prefix: prefix.clone(),
@@ -219,7 +220,8 @@ impl Bucket {
         };
         let mut outcome = Outcome::NotApplied;
         let deleted = async {
-            let (mut scan, mut deleted) = (self.scan(scanning)?, 0);
+            let mut scan = self.scan(scanning)?;
+            let mut deleted = 0;
             while let Some(page) = scan.next_page().await? {
                 outcome = Outcome::Unknown;
                 let keys = page.entries.into_iter().map(|entry| entry.key);

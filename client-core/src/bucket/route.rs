@@ -108,7 +108,8 @@ impl Bucket {
         }
         if let Some(request) = requests.next() {
             // Not `tokio::select!`, which may yield first: a later write could overtake this one.
-            let (one, mut cancelled) = (pin!(kind.run_one(self, request)), pin!(cancelled));
+            let one = pin!(kind.run_one(self, request));
+            let mut cancelled = pin!(cancelled);
             let result = match future::select(one, cancelled.next()).await {
                 Either::Left((result, _)) => result,
                 Either::Right(_) => Err(Error::given_up()),
@@ -152,9 +153,11 @@ impl Bucket {
         } else {
             batches(requests.iter().map(K::written_bytes))
         };
-        let (mut requests, mut cancelled) = (requests.into_iter(), Some(cancelled));
+        let mut requests = requests.into_iter();
+        let mut cancelled = Some(cancelled);
         let chunks = stream::iter(ranges).map(|range: Range<usize>| {
-            let (offset, chunk) = (range.start, requests.by_ref().take(range.len()).collect());
+            let offset = range.start;
+            let chunk = requests.by_ref().take(range.len()).collect();
             let sink = Arc::clone(&sink);
             let tell = Box::new(move |index, result| lock(&sink).accept(offset + index, result));
             let cancelled = stream::iter(cancelled.take()).flatten();
@@ -194,7 +197,8 @@ impl Bucket {
         if shared.time.is_open(&mut shared.core(), shared.clock.now()) {
             return true;
         }
-        let (level, timeout_ms) = (Some(Level::One), self.timeout_ms(timeout));
+        let level = Some(Level::One);
+        let timeout_ms = self.timeout_ms(timeout);
         let begun = self.begin(timeout_ms, |core, now| {
             core.begin_scan(now, &self.name, level, timeout_ms)
         });
@@ -212,7 +216,9 @@ impl Bucket {
         tell: Tell<K::Output>,
         cancelled: impl Stream<Item = usize> + Send,
     ) {
-        let (mut sequences, mut of_key, mut aborts) = (Vec::new(), HashMap::new(), Vec::new());
+        let mut sequences = Vec::new();
+        let mut of_key = HashMap::new();
+        let mut aborts = Vec::new();
         for (index, request) in requests.into_iter().enumerate() {
             let next = sequences.len();
             let key = (K::SIDE == Side::Write).then(|| K::key(&request).clone());
@@ -276,7 +282,8 @@ impl Bucket {
 /// Splits requests into batches, given the bytes that each writes. A batch has one deadline, so its
 /// bytes are limited too.
 fn batches(sizes: impl Iterator<Item = usize>) -> Vec<Range<usize>> {
-    let (mut batches, mut bytes) = (Vec::<Range<usize>>::new(), 0);
+    let mut batches = Vec::<Range<usize>>::new();
+    let mut bytes = 0;
     for (index, size) in sizes.enumerate() {
         match batches.last_mut() {
             Some(last) if last.len() < KEYS_MAX && bytes + size <= BATCH_BYTES_MAX => {

@@ -55,7 +55,8 @@ impl Bucket {
         let counters = &self.client.shared().counters;
         add(&counters.scans, 1);
         let attempt = |timeout| {
-            let (part, options) = (part.clone(), options.with_timeout(timeout));
+            let part = part.clone();
+            let options = options.with_timeout(timeout);
             async move { self.try_scan_part(part, limits, &options).await }
         };
         let done = self.retrying(Side::Read, options.timeout, attempt).await;

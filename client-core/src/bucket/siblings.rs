@@ -185,7 +185,8 @@ impl Bucket {
         let mut renewal = Renewal::new(read.map_err(refused)?);
         let puts = std::mem::take(&mut renewal.puts);
         let count = puts.len();
-        let (shared, bucket) = (self.client.shared(), start.bucket().number);
+        let shared = self.client.shared();
+        let bucket = start.bucket().number;
         let span = tracing::debug_span!("annulet.touch", bucket = %self.name, level = %start.level);
         let partly = |error: Error| error.with_outcome(Outcome::Unknown);
         for (at, (value, context)) in puts.into_iter().enumerate() {

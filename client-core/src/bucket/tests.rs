@@ -281,7 +281,8 @@ async fn update_commit_without_a_read_is_rejected() {
     let mut view = View::clone(&annulet_coordinator::testing::view(1));
     view.buckets[0].mode = Mode::Strong;
     let silent = Silent::of(view).await;
-    let (bucket, options) = (silent.bucket(), WriteOptions::default());
+    let bucket = silent.bucket();
+    let options = WriteOptions::default();
     let update = bucket.begin_update(KEY, &options).await;
     let mut update = update.expect("a valid update");
     for value in [None, Some(Bytes::new())] {
@@ -320,7 +321,8 @@ async fn touch_needs_a_ttl_from_the_caller_or_the_bucket() {
 async fn the_futures_of_data_calls_are_send_and_sync() {
     fn check(_: impl Future + Send + Sync) {}
     let silent = Silent::new().await;
-    let (bucket, key) = (silent.bucket(), Bytes::from_static(b"k"));
+    let bucket = silent.bucket();
+    let key = Bytes::from_static(b"k");
     check(bucket.get(KEY));
     check(bucket.put(KEY, "v"));
     check(bucket.delete(KEY));

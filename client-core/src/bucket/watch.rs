@@ -104,8 +104,10 @@ impl Bucket {
     }
 
     async fn read_state(&self, read: &Reread, start: OpContext) -> Result<(State, Option<Entry>)> {
-        let (shared, deadline_ms) = (self.client.shared(), start.deadline_ms);
-        let (head_only, notifier) = (read.head_only, read.notifier);
+        let shared = self.client.shared();
+        let deadline_ms = start.deadline_ms;
+        let head_only = read.head_only;
+        let notifier = read.notifier;
         let span = tracing::debug_span!("annulet.watch", bucket = %self.name);
         match start.bucket().mode {
             Mode::Lww => {
@@ -137,7 +139,8 @@ impl Bucket {
                     version: head.version.to_string(),
                     expires_at_ms: head.expires_at_ms,
                 });
-                let (state, value) = (State::of_strong(&done), done.value);
+                let state = State::of_strong(&done);
+                let value = done.value;
                 Ok((state, entry(Read { value, live })))
             }
         }

@@ -48,7 +48,8 @@ fn each_setting_comes_from_the_first_source_that_has_it() {
     let path = write_profile(folder.path(), "named:1");
     let profile = ("ANNULET_PROFILE", path.to_str().unwrap());
     let url = ("ANNULET_URL", "annulet://env:1/env?ca=env&cert=env&key=env");
-    let (seeds, key) = (("ANNULET_SEEDS", "var:1, b:2"), ("ANNULET_KEY", "var"));
+    let seeds = ("ANNULET_SEEDS", "var:1, b:2");
+    let key = ("ANNULET_KEY", "var");
     let none = ConnectOptions::default();
     check(&none, &Fake(&[], true), ["found:1", "found", "found"]);
     check(&none, &Fake(&[url], true), ["env:1", "env", "env"]);
@@ -60,7 +61,8 @@ fn each_setting_comes_from_the_first_source_that_has_it() {
     check(&none, &Fake(&[seeds], true), ["var:1", "found", "found"]);
 
     let partial = with_url("annulet://url:1");
-    let (ca, cert) = (("ANNULET_CA", "var"), ("ANNULET_CERT", "var"));
+    let ca = ("ANNULET_CA", "var");
+    let cert = ("ANNULET_CERT", "var");
     check(
         &partial,
         &Fake(&[url, ca, cert, key], true),
@@ -95,7 +97,8 @@ fn variables_do_not_change_a_program_that_has_its_profile() {
     let path = write_profile(folder.path(), "named:1");
     let profile = ("ANNULET_PROFILE", path.to_str().unwrap());
     let (url, key) = (("ANNULET_URL", "annulet://env:1/env"), ("ANNULET_KEY", "x"));
-    let (none, expected) = (ConnectOptions::default(), ["named:1", "all.pem", ""]);
+    let none = ConnectOptions::default();
+    let expected = ["named:1", "all.pem", ""];
     check(&none, &Fake(&[profile, url, key], true), expected);
     let named = ConnectOptions {
         profile: Some(path.clone()),

@@ -90,10 +90,12 @@ async fn watch(shared: Weak<Shared>) {
 fn tick(shared: &Weak<Shared>, probes: &mut JoinSet<()>) -> Option<Duration> {
     let shared = shared.upgrade().filter(|shared| !shared.is_closed())?;
     while probes.try_join_next().is_some() {}
-    let (view, now_ms) = (shared.view(), shared.clock.mono_ms());
+    let view = shared.view();
+    let now_ms = shared.clock.mono_ms();
     let mut breaker = shared.breaker()?;
     let due = breaker.handle_tick(&view, PROBES_MAX - probes.len(), now_ms)?;
-    let (is_open, tick_ms) = (breaker.is_open(), breaker.tick_ms());
+    let is_open = breaker.is_open();
+    let tick_ms = breaker.tick_ms();
     drop(breaker);
     for probe in due {
         probes.spawn(shared.probe(probe));

@@ -196,7 +196,8 @@ mod tests {
         let order = Arc::new(Mutex::new(Vec::new()));
         let mut tasks = JoinSet::new();
         for number in 0..32 {
-            let (turns, order) = (Arc::clone(&turns), Arc::clone(&order));
+            let turns = Arc::clone(&turns);
+            let order = Arc::clone(&order);
             tasks.spawn(async move {
                 let turn = turns.next(KEY).await;
                 order.lock().unwrap().push(number);
@@ -249,7 +250,8 @@ mod tests {
         let together = Arc::new(AtomicU64::new(0));
         let mut tasks = JoinSet::new();
         for _ in 0..8 {
-            let (turns, together) = (Arc::clone(&turns), Arc::clone(&together));
+            let turns = Arc::clone(&turns);
+            let together = Arc::clone(&together);
             tasks.spawn(async move {
                 let turn = turns.next(KEY).await;
                 let others = together.fetch_add(1, Ordering::Relaxed);

@@ -44,15 +44,16 @@ impl Pacer {
         limit_ms: u64,
         is_bounded: bool,
     ) -> Result<Permit> {
-        let (since_ms, (sender, mut granted)) = (self.clock.mono_ms(), oneshot::channel());
+        let since_ms = self.clock.mono_ms();
+        let (sender, mut granted) = oneshot::channel();
         if !self.window().enqueue(load, sender, since_ms) {
             return Err(overloaded());
         }
         // The last call in flight may have ended meanwhile.
         self.start_waiting(self.window());
         loop {
-            let (now_ms, stalled_ms) =
-                (self.clock.mono_ms(), self.stalled_ms(since_ms, is_bounded));
+            let now_ms = self.clock.mono_ms();
+            let stalled_ms = self.stalled_ms(since_ms, is_bounded);
             if now_ms >= since_ms + limit_ms {
                 return Err(overloaded());
             }

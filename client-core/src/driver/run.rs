@@ -196,7 +196,8 @@ where
     let cell = Arc::clone(&guard.cell);
     let parted = shared.register_batch(Arc::downgrade(&cell) as Weak<dyn Target>);
     let cancel = given_up.for_each(move |number| {
-        let (mut state, mut out) = (cell.lock(), Vec::new());
+        let mut state = cell.lock();
+        let mut out = Vec::new();
         let effects = state.machine.cancel_part(number);
         cell.apply_effects(&mut state, effects, &mut out);
         drop(state);
@@ -431,7 +432,8 @@ mod tests {
             until_ms: None,
             is_over: false,
         };
-        let (deadline_ms, empty) = (shared.clock.mono_ms() + 10_000, stream::empty());
+        let deadline_ms = shared.clock.mono_ms() + 10_000;
+        let empty = stream::empty();
         let finished = run_parts(Span::none(), shared, machine, deadline_ms, empty);
         silent.client.close().await;
         assert_eq!(finished.now_or_never(), Some(()));
@@ -465,7 +467,8 @@ mod tests {
         guard.arm();
         let mut out = Vec::new();
         let failure = Err(SendFailure::NotSent(String::new()));
-        let (now, from) = (shared.clock.now(), (NodeId(1), Attempt::default()));
+        let now = shared.clock.now();
+        let from = (NodeId(1), Attempt::default());
         cell.respond(&mut shared.core(), now, from, None, failure, &mut out);
         assert!(out.is_empty(), "only the caller should set the timer");
         let Ok(CallerEvent::Sooner(rest)) = result.try_recv() else {

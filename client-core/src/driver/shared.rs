@@ -203,7 +203,8 @@ impl Shared {
             let mut core = self.core();
             core.install_first(Arc::clone(&view));
             if let Some((time_ms, asked)) = time {
-                let (now, took_ms) = (self.clock.now(), asked.mono_ms() + 1);
+                let now = self.clock.now();
+                let took_ms = asked.mono_ms() + 1;
                 core.clock
                     .time
                     .handle_first(Sample { time_ms, took_ms }, now);
@@ -267,7 +268,8 @@ impl Shared {
         for out in out {
             match out {
                 Out::Send(pending) => {
-                    let (node, class) = (pending.send.node, Class::of(&pending.send.operation));
+                    let node = pending.send.node;
+                    let class = Class::of(&pending.send.operation);
                     let known = channels
                         .iter()
                         .position(|(n, c, _)| (*n, *c) == (node, class));
@@ -331,7 +333,8 @@ impl Shared {
     /// Wakes an operation at this time, or a little after it.
     fn wake_later(self: &Arc<Self>, at_ms: u64, sleeper: Sleeper) {
         if (1..=SOON_MS).contains(&at_ms.saturating_sub(self.clock.mono_ms())) {
-            let (shared, sleeper) = (Arc::clone(self), sleeper.clone());
+            let shared = Arc::clone(self);
+            let sleeper = sleeper.clone();
             self.runtime.spawn(async move {
                 tokio::time::sleep_until(shared.clock.instant(at_ms)).await;
                 if let Some(target) = sleeper.target() {

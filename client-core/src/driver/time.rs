@@ -82,7 +82,8 @@ impl Shared {
         let mut start = start.clone();
         // The operation's own view may name nodes that have left since.
         start.move_to(&self.view(), self.core().home());
-        let (span, deadline_ms) = (tracing::debug_span!("annulet.time"), start.deadline_ms);
+        let span = tracing::debug_span!("annulet.time");
+        let deadline_ms = start.deadline_ms;
         run(span, self, TimeCheck::new(start, until_ms), deadline_ms).await
     }
 }

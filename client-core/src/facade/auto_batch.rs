@@ -45,7 +45,8 @@ impl Get {
     /// The result, if the bucket's near cache has it. It neither blocks nor uses the runtime.
     /// After `None`, run the get, which also reports any error.
     pub fn hit(&self) -> Option<Option<Entry>> {
-        let (bucket, options) = (self.bucket.ours().ok()?, self.options.as_ref().ok()?);
+        let bucket = self.bucket.ours().ok()?;
+        let options = self.options.as_ref().ok()?;
         Some(bucket.cache_hit(&self.key, options)?.as_deref().cloned())
     }
 
@@ -55,9 +56,12 @@ impl Get {
     /// As [`Bucket::get`].
     pub fn alone(self) -> impl Future<Output = Result<Option<Entry>>> + Send {
         // Not an `async fn`, which would hold all of this twice.
-        let (bucket, key, options) = (self.bucket, self.key, self.options);
+        let bucket = self.bucket;
+        let key = self.key;
+        let options = self.options;
         async move {
-            let (bucket, options) = (bucket.ours()?, options?);
+            let bucket = bucket.ours()?;
+            let options = options?;
             Box::pin(bucket.get_bytes(key, &options)).await
         }
     }
@@ -102,9 +106,13 @@ impl Put {
     /// # Errors
     /// As [`Bucket::put`].
     pub fn alone(self) -> impl Future<Output = Result<Written>> + Send {
-        let (bucket, key, value, options) = (self.bucket, self.key, self.value, self.options);
+        let bucket = self.bucket;
+        let key = self.key;
+        let value = self.value;
+        let options = self.options;
         async move {
-            let (bucket, options) = (bucket.ours_to_write()?, options?);
+            let bucket = bucket.ours_to_write()?;
+            let options = options?;
             Box::pin(bucket.write(key, Some(value), &options)).await
         }
     }
@@ -118,7 +126,8 @@ impl Put {
         let is_short = self.value.len() <= VALUE_BYTES_MAX;
         match self.options {
             Ok(options) if is_short && self.bucket.can_batch(&options) => {
-                let (bucket, request) = (self.bucket, (self.key, Some(self.value)));
+                let bucket = self.bucket;
+                let request = (self.key, Some(self.value));
                 begin_together(
                     |batch, tell| batch.add_put(bucket, options, (request, tell)),
                     done,

@@ -90,7 +90,8 @@ impl Bucket {
     ) -> impl Future<Output = Result<Merging>> + Send + use<> {
         let (owned, options) = self.reading(options);
         async move {
-            let (bucket, options) = (owned.get()?, options?);
+            let bucket = owned.get()?;
+            let options = options?;
             let merging = Box::pin(bucket.begin_merge(key, &options)).await?;
             Ok(Merging::new(merging))
         }
@@ -107,7 +108,8 @@ impl Bucket {
     ) -> impl Future<Output = Result<bool>> + Send + use<> {
         let (owned, options) = self.reading(options);
         async move {
-            let (bucket, options) = (owned.get()?, options?);
+            let bucket = owned.get()?;
+            let options = options?;
             Box::pin(bucket.exists_with(key, &options)).await
         }
     }
@@ -136,7 +138,8 @@ impl Bucket {
     ) -> impl Future<Output = Result<Written>> + Send + use<> {
         let (owned, options) = self.writing(options);
         async move {
-            let (bucket, options) = (used(&owned)?, options?);
+            let bucket = used(&owned)?;
+            let options = options?;
             Box::pin(bucket.delete_with(key, &options)).await
         }
     }
@@ -152,7 +155,8 @@ impl Bucket {
     ) -> impl Future<Output = Result<bool>> + Send + use<> {
         let (owned, options) = self.writing(options);
         async move {
-            let (bucket, options) = (used(&owned)?, options?);
+            let bucket = used(&owned)?;
+            let options = options?;
             Box::pin(bucket.remove_with(key, &options)).await
         }
     }
@@ -168,7 +172,8 @@ impl Bucket {
     ) -> impl Future<Output = Result<u64>> + Send + use<> {
         let (owned, options) = self.writing(options);
         async move {
-            let (bucket, options) = (used(&owned)?, options?);
+            let bucket = used(&owned)?;
+            let options = options?;
             Box::pin(bucket.delete_prefix_with(prefix, &options)).await
         }
     }
@@ -183,7 +188,8 @@ impl Bucket {
     ) -> impl Future<Output = Result<u64>> + Send + use<> {
         let (owned, options) = self.writing(options);
         async move {
-            let (bucket, options) = (used(&owned)?, options?);
+            let bucket = used(&owned)?;
+            let options = options?;
             Box::pin(bucket.clear_with(&options)).await
         }
     }
@@ -198,9 +204,11 @@ impl Bucket {
         by: i64,
         options: IncrementOptions,
     ) -> impl Future<Output = Result<i64>> + Send + use<> {
-        let (owned, options) = (Arc::clone(&self.owned), options.read());
+        let owned = Arc::clone(&self.owned);
+        let options = options.read();
         async move {
-            let (bucket, options) = (used(&owned)?, options?);
+            let bucket = used(&owned)?;
+            let options = options?;
             Box::pin(bucket.increment_with(key, by, &options)).await
         }
     }
@@ -215,9 +223,11 @@ impl Bucket {
         by: i64,
         options: IncrementOptions,
     ) -> impl Future<Output = Result<Count>> + Send + use<> {
-        let (owned, options) = (Arc::clone(&self.owned), options.read());
+        let owned = Arc::clone(&self.owned);
+        let options = options.read();
         async move {
-            let (bucket, options) = (used(&owned)?, options?);
+            let bucket = used(&owned)?;
+            let options = options?;
             Box::pin(bucket.increment_detailed(key, by, &options)).await
         }
     }
@@ -232,9 +242,11 @@ impl Bucket {
         ttl_ms: f64,
         options: LockOptions,
     ) -> impl Future<Output = Result<Lock>> + Send + use<> {
-        let (owned, options) = (Arc::clone(&self.owned), options.read(ttl_ms));
+        let owned = Arc::clone(&self.owned);
+        let options = options.read(ttl_ms);
         async move {
-            let (bucket, (ttl, options)) = (used(&owned)?, options?);
+            let bucket = used(&owned)?;
+            let (ttl, options) = options?;
             Box::pin(bucket.lock_with(name, ttl, &options))
                 .await
                 .map(Lock::new)
@@ -252,7 +264,8 @@ impl Bucket {
     ) -> impl Future<Output = Result<Option<Written>>> + Send + use<> {
         let (owned, options) = self.writing(options);
         async move {
-            let (bucket, options) = (used(&owned)?, options?);
+            let bucket = used(&owned)?;
+            let options = options?;
             Box::pin(bucket.touch_with(key, &options)).await
         }
     }
@@ -270,7 +283,8 @@ impl Bucket {
     ) -> impl Future<Output = Result<Written>> + Send + use<> {
         let (owned, options) = self.writing(options);
         async move {
-            let (bucket, options) = (used(&owned)?, options?);
+            let bucket = used(&owned)?;
+            let options = options?;
             let put = bucket.put_if_version_with(key, value, &version, &options);
             Box::pin(put).await
         }
@@ -288,7 +302,8 @@ impl Bucket {
     ) -> impl Future<Output = Result<Written>> + Send + use<> {
         let (owned, options) = self.writing(options);
         async move {
-            let (bucket, options) = (used(&owned)?, options?);
+            let bucket = used(&owned)?;
+            let options = options?;
             Box::pin(bucket.put_if_absent_with(key, value, &options)).await
         }
     }
@@ -305,7 +320,8 @@ impl Bucket {
     ) -> impl Future<Output = Result<Written>> + Send + use<> {
         let (owned, options) = self.writing(options);
         async move {
-            let (bucket, options) = (used(&owned)?, options?);
+            let bucket = used(&owned)?;
+            let options = options?;
             let delete = bucket.delete_if_version_with(key, &version, &options);
             Box::pin(delete).await
         }
@@ -322,7 +338,8 @@ impl Bucket {
     ) -> impl Future<Output = Result<Update>> + Send + use<> {
         let (owned, options) = self.writing(options);
         async move {
-            let (bucket, options) = (used(&owned)?, options?);
+            let bucket = used(&owned)?;
+            let options = options?;
             let update = Box::pin(bucket.begin_update(key, &options)).await?;
             Ok(Update::new(update))
         }
@@ -352,7 +369,8 @@ impl Bucket {
     ) -> impl Future<Output = Result<Each<Option<T>>>> + Send + use<T> {
         let (owned, options) = self.reading(options);
         async move {
-            let (bucket, options) = (owned.get()?, options?);
+            let bucket = owned.get()?;
+            let options = options?;
             Ok(Box::pin(bucket.multi_get_as(keys, &options)).await)
         }
     }
@@ -368,7 +386,8 @@ impl Bucket {
     ) -> impl Future<Output = Result<Each<Written>>> + Send + use<> {
         let (owned, options) = self.writing(options);
         async move {
-            let (bucket, options) = (used(&owned)?, options?);
+            let bucket = used(&owned)?;
+            let options = options?;
             Ok(Box::pin(bucket.multi_put_with(entries, &options)).await)
         }
     }
@@ -384,7 +403,8 @@ impl Bucket {
     ) -> impl Future<Output = Result<Each<Written>>> + Send + use<> {
         let (owned, options) = self.writing(options);
         async move {
-            let (bucket, options) = (used(&owned)?, options?);
+            let bucket = used(&owned)?;
+            let options = options?;
             Ok(Box::pin(bucket.multi_delete_with(keys, &options)).await)
         }
     }

@@ -122,7 +122,8 @@ impl Client {
     ) -> impl Future<Output = Result<BucketPolicy>> + Send + 'static {
         let owned = Arc::clone(&self.owned);
         async move {
-            let (regions, changes) = (&changes.regions, changes.read()?);
+            let regions = &changes.regions;
+            let changes = changes.read()?;
             let client = owned.get()?;
             if let Some(regions) = regions {
                 client.set_bucket_regions(&name, regions).await?;
@@ -149,7 +150,8 @@ impl Client {
         let owned = Arc::clone(&self.owned);
         async move {
             let client = owned.get()?;
-            let (buckets, view) = (client.buckets().await?, client.view());
+            let buckets = client.buckets().await?;
+            let view = client.view();
             let policy = |bucket| BucketPolicy::of(bucket, &view);
             Ok(buckets.into_iter().map(policy).collect())
         }

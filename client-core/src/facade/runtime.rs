@@ -110,7 +110,8 @@ impl ProcessRuntime {
         thread.spawn(run_background).map_err(no_threads)?;
 
         let is_waiting = Arc::new(Notify::new());
-        let (wake, asks) = (Arc::clone(&is_waiting), ask.clone());
+        let wake = Arc::clone(&is_waiting);
+        let asks = ask.clone();
         let begun = Arc::new(Completions::<AutoBatch>::new(move || {
             wake.notify_one();
             // No thread may be driving the runtime. A full channel already holds a request.

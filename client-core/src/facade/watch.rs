@@ -90,7 +90,8 @@ impl Next {
         mut keep_waiting: impl FnMut() -> bool,
     ) -> Option<Result<Option<NumberedEvent>>> {
         let (sender, woken) = sync_channel(1);
-        let (waker, parent) = (Waker::from(Arc::new(Wakeup(sender))), process());
+        let waker = Waker::from(Arc::new(Wakeup(sender)));
+        let parent = process();
         loop {
             if let Poll::Ready(result) = self.poll_unpin(&mut Context::from_waker(&waker)) {
                 return Some(result);

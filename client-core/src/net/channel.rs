@@ -266,7 +266,8 @@ impl NodeChannel {
         if self.class == Class::Queue {
             return self.deliver_turn(host, sent, exchanged);
         }
-        let (count, waited_us) = (count_of(&sent), host.clock().mono_us() - sent_us);
+        let count = count_of(&sent);
+        let waited_us = host.clock().mono_us() - sent_us;
         let checked = exchanged.map(|e| e.and_then(|body| self.check(host, body, &sent)));
         let replied = checked.iter().flatten().next();
         let done = replied.map_or(0, |(reply, _)| done_of(&sent, &reply.results));
@@ -303,7 +304,8 @@ impl NodeChannel {
                     core.note_reply(self.node, now, heard);
                     core.note_read_only(&reply.read_only);
                     core.peers.note_epoch(self.node, epoch);
-                    let (channel, now_ms) = ((self.node, self.class), now.mono_ms);
+                    let channel = (self.node, self.class);
+                    let now_ms = now.mono_ms;
                     let taken = count as u64 - refused;
                     core.peers.note_taken(channel, (taken, refused), now_ms);
                     core.peers

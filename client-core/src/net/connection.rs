@@ -429,7 +429,9 @@ async fn whole(
     announced: usize,
     mut hear: impl FnMut(),
 ) -> Result<Bytes, String> {
-    let (mut first, mut all, mut length) = (Bytes::new(), BytesMut::new(), 0);
+    let mut first = Bytes::new();
+    let mut all = BytesMut::new();
+    let mut length = 0;
     while let Some(part) = body.data().await {
         let part = part.map_err(|error| describe(&error))?;
         hear();
@@ -616,7 +618,8 @@ mod tests {
                 sent.expect("an open stream");
             }
         });
-        let (mut connection, mut told) = (connection.expect("a connection"), 0);
+        let mut connection = connection.expect("a connection");
+        let mut told = 0;
         let got = connection.exchange(Method::GET, "/", Body::default(), |_| told += 1);
         assert_eq!(got.await.expect("an answer").1.len(), 64 << 10);
         // One notification was for the response header.
@@ -637,7 +640,8 @@ mod tests {
             Connection::over(here, "server:1", Frames::Short, false),
             h2::server::handshake(there)
         );
-        let (mut connection, mut server) = (connection.unwrap(), server.unwrap());
+        let mut connection = connection.unwrap();
+        let mut server = server.unwrap();
         tokio::spawn(async move {
             while let Some(Ok((_, mut respond))) = server.accept().await {
                 let refusal = Response::builder().status(403).body(()).unwrap();
@@ -682,7 +686,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_requests_that_the_server_disclaims_count_as_not_sent() {
-        let (reset, go_away) = (3, 7);
+        let reset = 3;
+        let go_away = 7;
         for (kind, stream, payload, is_unsent) in [
             // REFUSED_STREAM, and INTERNAL_ERROR.
             (reset, 1, &[0, 0, 0, 7][..], true),

@@ -80,7 +80,8 @@ impl Dialer {
         may_upgrade: bool,
         limit: Duration,
     ) -> std::result::Result<Opened, SendFailure> {
-        let (route, tls) = (self.route(address), self.tls.load_full());
+        let route = self.route(address);
+        let tls = self.tls.load_full();
         let mut lacks_frames = true;
         if may_upgrade {
             match self

@@ -202,7 +202,8 @@ impl<S: AsyncBufRead + AsyncWrite + Unpin> Driver<S> {
                 }
             }
             ready!(stream.as_mut().poll_flush(context))?;
-            (self.out, self.written) = (Vec::new(), 0);
+            self.out = Vec::new();
+            self.written = 0;
         }
     }
 }

@@ -137,14 +137,16 @@ impl Link {
     ) -> Result<Transport, SendFailure> {
         let mut state = self.state.lock().await;
         if self.is_reset.swap(false, Ordering::Relaxed) {
-            (state.connection, state.backoff_until_ms) = (None, 0);
+            state.connection = None;
+            state.backoff_until_ms = 0;
             state.lacks_frames = false;
         }
         if let Some(known) = state.known(host) {
             return known;
         }
         drop(state);
-        let (link, client) = (Arc::clone(self), Arc::clone(host));
+        let link = Arc::clone(self);
+        let client = Arc::clone(host);
         let opened = host
             .runtime()
             .spawn(async move { link.reopen(&client).await });

@@ -194,7 +194,8 @@ impl Queue {
 /// counts once per key, and may take the batch over `most`.
 fn gather(waiting: &mut Line, now_ms: u64, most: usize) -> Vec<Pending> {
     let mut batch = Vec::with_capacity(waiting.messages.len().min(most));
-    let (mut bytes, mut count) = (0, 0);
+    let mut bytes = 0;
+    let mut count = 0;
     while count < most {
         let Some((_, next)) = waiting.messages.front() else {
             break;

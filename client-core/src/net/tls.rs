@@ -53,7 +53,8 @@ impl Credentials {
         for authority in self.ca.certificates()? {
             roots.add(authority).map_err(|e| self.ca.unusable(&e))?;
         }
-        let (chain, key) = (self.cert.certificates()?, self.key.private_key()?);
+        let chain = self.cert.certificates()?;
+        let key = self.key.private_key()?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])

@@ -59,7 +59,8 @@ impl ViewCache {
         mut newest: impl FnMut() -> Option<Arc<View>>,
     ) {
         loop {
-            let (cache, saved) = (self.clone(), view.point());
+            let cache = self.clone();
+            let saved = view.point();
             let written = tokio::task::spawn_blocking(move || cache.save(&view));
             if written.await.is_err() {
                 return;
@@ -120,7 +121,8 @@ mod tests {
     async fn only_a_changed_view_is_written_again() {
         let folder = tempfile::tempdir().unwrap();
         let cache = cache(&folder, &["a:1"]);
-        let (mut views, mut written) = ([3, 3].into_iter().map(view), Vec::new());
+        let mut views = [3, 3].into_iter().map(view);
+        let mut written = Vec::new();
         let newest = || {
             written.push(cache.load().map(|view| view.epoch));
             std::fs::remove_file(&cache.path).ok();

@@ -84,7 +84,9 @@ pub(crate) async fn fetch(
         let more = left.next();
         let waits = more.is_some();
         if let Some(server) = more {
-            let (dialer, known, arrives) = (Arc::clone(dialer), known.clone(), arrives.clone());
+            let dialer = Arc::clone(dialer);
+            let known = known.clone();
+            let arrives = arrives.clone();
             asked.spawn(ask(server, dialer, limit, known, arrives));
         } else if asked.is_empty() {
             return Err(last);
@@ -163,7 +165,8 @@ async fn ask(
     let (body, time) = match (followed, known, &mut connection) {
         (Some(view), Known::Current(_), _) => return Ok(fetched(view, None)),
         (Some(view), _, Transport::Http(connection)) => {
-            let (tag, clock) = (codec::view_tag(&codec::encode(&view)), Clock::start());
+            let tag = codec::view_tag(&codec::encode(&view));
+            let clock = Clock::start();
             let got = connection.get_if_changed(("/v1/view", &tag), note_arrival);
             let (body, time_ms) = got.await.map_err(fail)?;
             let time = time_ms.map(|time_ms| (time_ms, clock));
@@ -289,8 +292,10 @@ mod tests {
 
     #[tokio::test]
     async fn certificate_error_from_one_node_does_not_stop_the_fetch() {
-        let ((stranger, first), (other, second)) = (listen().await, listen().await);
-        let (dialer, limit) = (dialer(), Duration::from_millis(200));
+        let (stranger, first) = listen().await;
+        let (other, second) = listen().await;
+        let dialer = dialer();
+        let limit = Duration::from_millis(200);
         let servers = vec![(first, None), (second, None)];
         let fetched = fetch(
             servers,
@@ -322,7 +327,8 @@ mod tests {
             h2::server::handshake(there)
         );
         let mut server = server.expect("a connection");
-        let (dialer, limit) = (dialer(), Duration::from_secs(1));
+        let dialer = dialer();
+        let limit = Duration::from_secs(1);
         let served = async move {
             let asked = server.accept().await.expect("an open connection");
             let (_, mut answer) = asked.expect("a request");

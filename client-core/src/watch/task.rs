@@ -124,8 +124,10 @@ impl Drop for Subscription {
 
 impl Task {
     async fn run(mut self, bucket: Bucket) {
-        let (shared, inbox) = (Arc::clone(&self.shared), Arc::clone(&self.inbox));
-        let (mut reads, mut polls) = (FuturesUnordered::new(), FuturesUnordered::new());
+        let shared = Arc::clone(&self.shared);
+        let inbox = Arc::clone(&self.inbox);
+        let mut reads = FuturesUnordered::new();
+        let mut polls = FuturesUnordered::new();
         let mut open_polls = Vec::new();
         while !shared.is_closed() && self.catch_up() {
             let now_ms = shared.clock.mono_ms();

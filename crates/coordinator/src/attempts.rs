@@ -157,7 +157,8 @@ impl Owners {
         self.note_refusal(node, refusal);
         if let Some(owner) = self.get_mut(node) {
             owner.absent = is_transient(refusal.kind);
-            (owner.is_recovering, owner.is_unreachable) = (refusal.recovering, false);
+            owner.is_recovering = refusal.recovering;
+            owner.is_unreachable = false;
         }
         if refusal.kind == RefusalKind::Overloaded {
             core.hedging.note_overload(now.mono_ms);
@@ -450,7 +451,8 @@ impl Owners {
                 && !*overdue
                 && *since_ms + after_ms <= now_ms
             {
-                (*slow, *overdue) = (true, true);
+                *slow = true;
+                *overdue = true;
                 newly.push(owner.node);
             }
         }

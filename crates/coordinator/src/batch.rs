@@ -112,7 +112,8 @@ impl<C: Coordinator> Batch<C> {
             match machine {
                 Ok(machine) => {
                     let part = &mut batch.parts[number];
-                    (part.machine, part.is_finished) = (Some(machine), false);
+                    part.machine = Some(machine);
+                    part.is_finished = false;
                     batch.unfinished += 1;
                 }
                 Err(error) => batch.refused.push((number, error)),
@@ -227,7 +228,8 @@ impl<C: Coordinator> Batch<C> {
                 }
             }
         }
-        let (is_finished, is_idle) = (machine.is_finished(), machine.is_idle());
+        let is_finished = machine.is_finished();
+        let is_idle = machine.is_idle();
         let wake_ms = machine.next_wake_ms().filter(|_| !is_finished);
         if is_finished && is_idle {
             part.machine = None;
@@ -365,7 +367,8 @@ impl<C: Coordinator> Coordinator for Batch<C> {
     }
 
     fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
-        let (mut questions, mut none) = (Vec::new(), Effects::new());
+        let mut questions = Vec::new();
+        let mut none = Effects::new();
         for number in 0..self.parts.len() {
             self.call(number, &mut none, |part| {
                 let own = part.cancel().into_iter();

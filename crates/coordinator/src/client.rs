@@ -70,7 +70,8 @@ impl Home {
 
     /// The region that local levels use in a bucket, and whether writes can stay within it.
     pub(crate) fn region_for(&self, view: &View, bucket: u32) -> (Option<usize>, bool) {
-        let (own, tables) = (self.region_of(view), &view.table.regions);
+        let own = self.region_of(view);
+        let tables = &view.table.regions;
         if tables.len() == 1 {
             return (own, false);
         }

@@ -50,7 +50,8 @@ impl ClientClock {
 
     /// The time by which expiry is judged: never below a plausible timestamp that was seen.
     pub fn reached_ms(&self, now: Now) -> u64 {
-        let (now_ms, mut hybrid) = (self.corrected_ms(now), self.hybrid.clone());
+        let now_ms = self.corrected_ms(now);
+        let mut hybrid = self.hybrid.clone();
         hybrid.rewind(now_ms, AHEAD_MS_MAX);
         hybrid.reached_ms(now_ms)
     }
@@ -149,9 +150,11 @@ mod tests {
 
     #[test]
     fn timestamps_follow_cluster_time_once_a_skewed_clock_is_corrected() {
-        let (mut clock, now) = (ClientClock::default(), at(9_000_000));
+        let mut clock = ClientClock::default();
+        let now = at(9_000_000);
         assert_eq!(clock.mint(KEY, 1, now).millis(), 9_000_000);
-        let (time_ms, took_ms) = (5_000, 0);
+        let time_ms = 5_000;
+        let took_ms = 0;
         for node in [1, 2].map(NodeId) {
             let sample = Sample { time_ms, took_ms };
             clock.time.handle_sample(node, sample, now);

@@ -388,7 +388,8 @@ fn agreed_entry(
     let (first, others) = entries.split_first().expect("a key comes with an entry");
     let same = |entry: &PageEntry| entry.head.freshness(&first.head) == Ordering::Equal;
     let agree = entries.len() == count && others.iter().all(same);
-    let (key, head) = (first.key.clone(), first.head);
+    let key = first.key.clone();
+    let head = first.head;
     let value = entries.into_iter().find_map(|entry| entry.value);
     let sound = match (&value, head.kind) {
         (Some(value), Kind::Value) => {

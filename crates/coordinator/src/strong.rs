@@ -425,7 +425,8 @@ impl StrongOperation {
 
     /// Verifies and records a promise or the reply to a read.
     fn take_promise(&mut self, node: NodeId, promise: Promise) {
-        let (bucket, key) = (self.start.bucket().number, &self.start.key[..]);
+        let bucket = self.start.bucket().number;
+        let key = &self.start.key[..];
         let is_promise = self.phase == Phase::Prepare;
         let sound = promise.accepted.as_ref().is_none_or(|shown| {
             let value = shown.value.as_ref();

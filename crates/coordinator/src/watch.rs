@@ -289,7 +289,8 @@ impl Watches {
         result: &Result<Observed>,
         now_ms: u64,
     ) -> Vec<(u64, Yield)> {
-        let (is_covered, draw) = (self.is_covered(key), self.draw());
+        let is_covered = self.is_covered(key);
+        let draw = self.draw();
         let is_refused = self.is_refused(key);
         let Some(watched) = self.keys.get_mut(key) else {
             return Vec::new();

@@ -195,7 +195,8 @@ impl<'a> Search<'a> {
                 branches.pop();
                 continue;
             };
-            let (state, length) = (branch.state, branch.length);
+            let state = branch.state;
+            let length = branch.length;
             if self.steps_left == 0 {
                 self.record_longest();
                 return End::StepLimit;

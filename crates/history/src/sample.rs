@@ -13,7 +13,8 @@ pub(crate) fn delete(times: Range<u64>) -> Operation {
 }
 
 pub(crate) fn get(value: &'static str, times: Range<u64>) -> Operation {
-    let (value, version) = (value.into(), None);
+    let value = value.into();
+    let version = None;
     done(Op::Get, Answer::Found { value, version }, times)
 }
 

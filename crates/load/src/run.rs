@@ -153,7 +153,9 @@ impl<S: Store> Caller<S> {
 
     /// Does one kind of operation on a batch of keys, with results as from [`Self::operate`].
     async fn operate_on_batch(&mut self) -> Vec<Result<bool, S::Error>> {
-        let (plan, store, random) = (&self.plan, &mut self.store, &mut self.random);
+        let plan = &self.plan;
+        let store = &mut self.store;
+        let random = &mut self.random;
         let operation = plan.workload.operation(random);
         let key = |_| match operation {
             Operation::Insert => plan.keys.fresh(&self.taken),
@@ -179,7 +181,9 @@ impl<S: Store> Caller<S> {
 
     /// Returns false if a read found no value.
     async fn operate(&mut self) -> Result<bool, S::Error> {
-        let (plan, store, random) = (&self.plan, &mut self.store, &mut self.random);
+        let plan = &self.plan;
+        let store = &mut self.store;
+        let random = &mut self.random;
         let operation = plan.workload.operation(random);
         let key = match operation {
             Operation::Read => return store.get(plan.keys.existing(random)).await,
@@ -314,7 +318,9 @@ mod tests {
     async fn warm_up_backlog_is_skipped_when_measuring_begins() {
         let second = Duration::from_secs(1);
         let now = clock::now();
-        let (start, from, end) = (now - 2 * second, now - second, now + 60 * second);
+        let start = now - 2 * second;
+        let from = now - second;
+        let end = now + 60 * second;
         let pace = Pace::new(start, 100.0);
         pace.due.add_permits(150);
         assert_eq!(pace.next(from, end).await, Some(from));
@@ -327,7 +333,8 @@ mod tests {
     fn values_have_their_size_and_differ() {
         let values = Values::new(100, 1);
         let mut random = ChaCha8Rng::seed_from_u64(2);
-        let (one, other) = (values.next(&mut random), values.next(&mut random));
+        let one = values.next(&mut random);
+        let other = values.next(&mut random);
         assert_eq!((one.len(), other.len()), (100, 100));
         assert_ne!(one, other);
         assert_eq!(Values::new(0, 1).next(&mut random), Bytes::new());

@@ -114,7 +114,8 @@ impl Keys {
     /// The key with this number.
     pub fn name(number: u64) -> String {
         // `format!` would be a noticeable part of the CPU time of a batched get.
-        let (mut digits, mut rest) = ([b'0'; 12], number);
+        let mut digits = [b'0'; 12];
+        let mut rest = number;
         for digit in digits.iter_mut().rev() {
             *digit += (rest % 10) as u8;
             rest /= 10;

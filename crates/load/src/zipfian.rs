@@ -14,7 +14,8 @@ pub(super) struct Zipfian {
 impl Zipfian {
     pub(super) fn new(items: u64) -> Self {
         let zeta = |n: u64| (1..=n).map(|i| (i as f64).powf(-THETA)).sum::<f64>();
-        let (all, two) = (zeta(items), zeta(items.min(2)));
+        let all = zeta(items);
+        let two = zeta(items.min(2));
         let items = items as f64;
         let eta = (1.0 - (2.0 / items).powf(1.0 - THETA)) / (1.0 - two / all);
         Self {

@@ -99,7 +99,8 @@ impl TryFrom<Bytes> for Keys {
     type Error = &'static str;
 
     fn try_from(bytes: Bytes) -> Result<Self, Self::Error> {
-        let (mut rest, mut count) = (&bytes[..], 0);
+        let mut rest = &bytes[..];
+        let mut count = 0;
         while count == 0 || !rest.is_empty() {
             take_key(&mut rest).ok_or("the key list is empty or truncated")?;
             count += 1;
@@ -160,7 +161,8 @@ impl FoundMany {
     /// Decodes exactly `count` answers, or returns `None`. Values are copied, so that keeping one
     /// does not keep the whole buffer alive.
     pub fn read(self, count: usize) -> Option<Vec<Answer>> {
-        let (mut rest, mut refusals) = (&self.answers[..], self.refusals.into_iter());
+        let mut rest = &self.answers[..];
+        let mut refusals = self.refusals.into_iter();
         let mut answers = Vec::with_capacity(count);
         for _ in 0..count {
             let [flags] = take(&mut rest)?;
@@ -389,7 +391,8 @@ mod tests {
     proptest! {
         #[test]
         fn answers_are_read_as_they_were_and_as_no_other_number(answers in answers()) {
-            let (found, count) = (FoundMany::new(&answers), answers.len());
+            let found = FoundMany::new(&answers);
+            let count = answers.len();
             prop_assert_eq!(found.clone().read(count - 1), None);
             prop_assert_eq!(found.clone().read(count + 1), None);
             for end in 0..found.answers.len() {
@@ -445,7 +448,8 @@ mod tests {
         let folds = unfold(&mut operations);
         assert_eq!(operations, ["a", "", "c", "d", "e", "f"].map(read));
 
-        let (absent, busy) = (Answer::Absent(Absent::default()), RefusalKind::Overloaded);
+        let absent = Answer::Absent(Absent::default());
+        let busy = RefusalKind::Overloaded;
         let no_record = Answer::Written(Written::default());
         let answers = [
             [refused(busy), no_record, absent.clone()],

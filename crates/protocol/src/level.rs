@@ -80,7 +80,8 @@ impl FromStr for Level {
 /// Parses `r=2,w=2`.
 fn explicit(text: &str) -> Option<Level> {
     let (read, write) = text.strip_prefix("r=")?.split_once(",w=")?;
-    let (read, write) = (read.parse().ok()?, write.parse().ok()?);
+    let read = read.parse().ok()?;
+    let write = write.parse().ok()?;
     (read > 0 && write > 0).then_some(Level::Explicit { read, write })
 }
 

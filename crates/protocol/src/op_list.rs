@@ -129,7 +129,8 @@ mod tests {
             sequence,
             first_sent_ms,
         };
-        let (mut bytes, mut list) = (Vec::new(), OpList::default());
+        let mut bytes = Vec::new();
+        let mut list = OpList::default();
         list.put(&mut bytes, 1, &op(5, 300));
         assert_eq!(bytes, [&[1][..], &[7; 16], &[10, 0xd8, 4]].concat());
         let first = bytes.len();
@@ -145,11 +146,13 @@ mod tests {
             let ops: Vec<_> = ops.into_iter().map(|(flags, client, sequence, first_sent_ms)| {
                 (flags, OpId { client: Incarnation([client; 16]), sequence, first_sent_ms })
             }).collect();
-            let (mut bytes, mut list) = (Vec::new(), OpList::default());
+            let mut bytes = Vec::new();
+            let mut list = OpList::default();
             for (flags, op) in &ops {
                 list.put(&mut bytes, *flags, op);
             }
-            let (mut rest, mut list) = (&bytes[..], OpList::default());
+            let mut rest = &bytes[..];
+            let mut list = OpList::default();
             for op in ops {
                 prop_assert_eq!(list.take(&mut rest, 1), Ok(op));
             }

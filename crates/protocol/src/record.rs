@@ -58,7 +58,8 @@ impl std::fmt::Display for Version {
 fn write_hexadecimal(text: &mut [u8], bytes: &[u8]) {
     const PAIRS: [[u8; 2]; 256] = {
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
-        let (mut pairs, mut byte) = ([[0; 2]; 256], 0);
+        let mut pairs = [[0; 2]; 256];
+        let mut byte = 0;
         while byte < pairs.len() {
             pairs[byte] = [DIGITS[byte >> 4], DIGITS[byte & 15]];
             byte += 1;

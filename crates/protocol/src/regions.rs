@@ -66,7 +66,8 @@ pub fn includes(regions: &[String], region: &str) -> bool {
 /// The known region that differs from `name` only in case or spaces, unless `name` is known too.
 pub fn misspelt<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let normal = |name: &str| name.split_whitespace().collect::<String>().to_lowercase();
-    let (mut similar, wanted) = (None, normal(name));
+    let mut similar = None;
+    let wanted = normal(name);
     for other in known {
         if other == name {
             return None;

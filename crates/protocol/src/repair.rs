@@ -232,7 +232,8 @@ impl From<RangeState> for PackedState {
     fn from(state: RangeState) -> Self {
         let below = |mark: Stamp| state.closed.0.saturating_sub(mark.0);
         let flags = (u8::from(state.purging) * PURGING) | (u8::from(state.recovering) * RECOVERING);
-        let (merged, floor) = (below(state.merged), below(state.floor));
+        let merged = below(state.merged);
+        let floor = below(state.floor);
         (state.fingerprint, state.closed, merged, floor, flags)
     }
 }

@@ -199,7 +199,8 @@ impl View {
             ));
         }
         if self.epoch > EPOCH_NUMBER_MAX || self.tip.generation > GENERATION_MAX {
-            let (generation, number) = (self.tip.generation, self.epoch);
+            let generation = self.tip.generation;
+            let number = self.epoch;
             return Err(format!(
                 "epoch {number} of generation {generation} is out of range; the limits are epoch \
                  {EPOCH_NUMBER_MAX} and generation {GENERATION_MAX}"

@@ -53,7 +53,8 @@ impl Float {
             return sum.is_finite().then(|| sum.to_string());
         };
         let sign = if sum < 0 { "-" } else { "" };
-        let (units, one) = (sum.unsigned_abs(), 10u128.pow(PLACES as u32));
+        let units = sum.unsigned_abs();
+        let one = 10u128.pow(PLACES as u32);
         let text = format!("{sign}{}.{:0PLACES$}", units / one, units % one);
         Some(text.trim_end_matches('0').trim_end_matches('.').to_owned())
     }

@@ -232,12 +232,15 @@ impl Key {
         } else {
             0
         };
-        let (ms, unit_ms) = (at_ms.saturating_sub(origin_ms), u64::from(format.unit_ms));
+        let ms = at_ms.saturating_sub(origin_ms);
+        let unit_ms = u64::from(format.unit_ms);
         i64::try_from(ms.saturating_add(unit_ms / 2) / unit_ms).unwrap_or(i64::MAX)
     }
 
     fn delete(&mut self) {
-        (self.value, self.expires_at_ms, self.is_written) = (None, None, true);
+        self.value = None;
+        self.expires_at_ms = None;
+        self.is_written = true;
     }
 
     fn expire(&mut self, deadline: Option<Deadline>) {

@@ -52,9 +52,11 @@ impl Pattern {
             loops: 0,
         };
         let mut words = vec![empty; self.0.len() / 64 + 1];
-        let (mut rest, mut state) = (&self.0[..], 0);
+        let mut rest = &self.0[..];
+        let mut state = 0;
         loop {
-            let (word, bit) = (&mut words[state / 64], 1 << (state % 64));
+            let word = &mut words[state / 64];
+            let bit = 1 << (state % 64);
             rest = match rest {
                 [] => break,
                 [b'*', after @ ..] => {
@@ -112,7 +114,8 @@ impl Word {
 /// Parses a class after its `[`, and returns the rest. As in Redis, the `]` may be missing.
 fn class(text: &[u8]) -> ([bool; 256], &[u8]) {
     let is_negated = text.starts_with(b"^");
-    let (mut members, mut rest) = ([is_negated; 256], &text[usize::from(is_negated)..]);
+    let mut members = [is_negated; 256];
+    let mut rest = &text[usize::from(is_negated)..];
     loop {
         let (from, to, after) = match rest {
             [] => return (members, rest),

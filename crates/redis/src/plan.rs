@@ -120,7 +120,8 @@ impl Rules {
     /// # Errors
     /// The database refuses one of the commands, so none of them may run.
     pub fn steps(&self, commands: Vec<Command>) -> Result<Vec<Step>, Reply> {
-        let (mut steps, mut batch) = (Vec::new(), Batch::default());
+        let mut steps = Vec::new();
+        let mut batch = Batch::default();
         for command in commands {
             match command {
                 Command::Reply(reply) => batch.outputs.push(Output::Known(reply)),
@@ -154,7 +155,8 @@ impl Rules {
     /// # Errors
     /// The cluster cannot store the key.
     pub fn check_key(&self, key: &[u8]) -> Result<(), Reply> {
-        let (length, limit) = (key.len(), self.key_bytes_max);
+        let length = key.len();
+        let limit = self.key_bytes_max;
         if !(1..=limit).contains(&length) {
             let why = format!("the key is {length} bytes long: it must be 1 to {limit} bytes");
             return Err(Reply::refusal(Reason::Limit, why));

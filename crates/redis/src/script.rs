@@ -50,7 +50,8 @@ pub struct Script {
 
 impl Script {
     fn new(sha: String, source: &Bytes) -> Result<Self, Reply> {
-        let (mut start, mut is_read_only) = (0, false);
+        let mut start = 0;
+        let mut is_read_only = false;
         if source.starts_with(b"#!") {
             let end = source.iter().position(|byte| *byte == b'\n');
             start = end.ok_or_else(|| Reply::error("ERR Invalid script shebang"))?;

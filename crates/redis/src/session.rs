@@ -158,7 +158,8 @@ impl<W, M: Default> Session<W, M> {
     /// Parses at most one request from one chunk of input, and returns whether it was complete.
     /// An error closes the session.
     pub fn admit(&mut self, host: &impl Host) -> Result<bool, ProtocolError> {
-        let (mut rest, settings) = (self.input.front(), host.settings());
+        let mut rest = self.input.front();
+        let settings = host.settings();
         let parsed = self.parser.parse(&mut rest, &self.state.limits(settings));
         let consumed = self.input.front().len() - rest.len();
         self.input.consume(consumed);
@@ -228,7 +229,8 @@ impl<W, M: Default> Session<W, M> {
     /// Closes with a last reply.
     pub fn close_with(&mut self, reply: Reply) {
         if !self.is_closing {
-            let (name, protocol) = ("other", self.state.protocol);
+            let name = "other";
+            let protocol = self.state.protocol;
             self.window.push_reply(reply, Origin { name, protocol });
             self.encode_replies();
         }

@@ -82,7 +82,8 @@ impl Share {
     /// The ranges are ordered by the node's place among their replicas, so that the replicas of a
     /// range reach it at different times.
     pub fn all<S>(local: &Local<'_, S>, is_wanted: impl Fn(u32) -> bool) -> BTreeMap<u32, Self> {
-        let (view, node) = (local.moment.view, local.replica.node);
+        let view = local.moment.view;
+        let node = local.replica.node;
         let mut shares = BTreeMap::<u32, Self>::new();
         if !view.buckets.iter().any(|bucket| is_wanted(bucket.number)) {
             return shares;
@@ -104,7 +105,10 @@ impl Share {
 
     /// Measures the share against a limit on the whole bucket. It reads nothing from the store.
     pub fn usage<S>(&self, local: &Local<'_, S>, max_bytes: u64) -> Usage {
-        let (mut indexed, mut bytes, mut keys, mut entries) = (0, 0, 0, 0);
+        let mut indexed = 0;
+        let mut bytes = 0;
+        let mut keys = 0;
+        let mut entries = 0;
         for totals in self.ranges.iter().filter_map(|range| local.totals(*range)) {
             indexed += 1;
             bytes += totals.bytes;

@@ -83,7 +83,8 @@ impl<W> ChangeLogs<W> {
     /// Opens a poll, which the caller must [finish](Self::finish). Also returns the waker if there
     /// already is something to report. `None`: a limit is reached.
     pub fn open(&mut self, poll: ChangePoll, waker: W) -> Option<(Ticket, Option<W>)> {
-        let (bucket, mut keys) = (poll.bucket, poll.keys);
+        let bucket = poll.bucket;
+        let mut keys = poll.keys;
         let has_log = self.is_watched(bucket) || self.logs.len() < LOGS_MAX;
         if !has_log || self.polls >= self.polls_max || self.keys + keys.len() > LISTED_KEYS_MAX {
             return None;

@@ -86,7 +86,8 @@ impl<R> KeyQueues<R> {
         if let Some(queue) = self.0.get_mut(&hash) {
             queue.waiters.retain(|waiter| waiter.ticket != ticket);
             if queue.holder == ticket {
-                (queue.expires_ms, queue.ballot) = (0, ballot);
+                queue.expires_ms = 0;
+                queue.ballot = ballot;
             }
         }
         self.handle_timer(hash, now_ms)
@@ -103,7 +104,8 @@ impl<R> KeyQueues<R> {
                 // The queue stays until its room is needed, for the sake of its ballot.
                 return answers;
             };
-            (queue.holder, queue.expires_ms) = (next.ticket, now_ms + next.turn_ms);
+            queue.holder = next.ticket;
+            queue.expires_ms = now_ms + next.turn_ms;
             answers.push((next.request, queue.grant()));
         }
         while let Some(place) = queue.waiters.iter().position(|w| w.answer_by_ms <= now_ms) {
@@ -223,7 +225,8 @@ mod tests {
         for n in 1..=WAITERS_MAX as u64 {
             assert_eq!(queues.handle(KEY, &endless(n), n, 0), []);
         }
-        let (other, last) = (KeyHash(u64::MAX), endless(u64::MAX));
+        let other = KeyHash(u64::MAX);
+        let last = endless(u64::MAX);
         for key in [KEY, other] {
             assert_eq!(queues.handle(key, &last, 0, 0), [(0, full())]);
         }

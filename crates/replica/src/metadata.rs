@@ -349,7 +349,8 @@ impl MetadataLog {
             Ok(record) => record,
             Err(error) => return Ok(Taken::Unsound(error.to_string())),
         };
-        let (number, newest) = (record.number, self.newest());
+        let number = record.number;
+        let newest = self.newest();
         let fork = || {
             if record.generation < newest.generation {
                 Taken::Unsound(format!(
@@ -387,7 +388,8 @@ impl MetadataLog {
         }
         let votes = layout::votes_key(newest.hash);
         step.batch.push(Change::Delete(Family::Notes, votes));
-        let (key, value) = (layout::record_key(number), layout::sealed(bytes));
+        let key = layout::record_key(number);
+        let value = layout::sealed(bytes);
         step.batch.push(Change::Put(Family::Notes, key, value));
         self.votes = Acceptor::default();
         self.held.push((bytes.clone(), view));
@@ -402,9 +404,11 @@ impl MetadataLog {
         if self.held.is_empty() {
             return Ok(());
         }
-        let (noted, damaged) = (RangeOwnership::load(store)?, ownership::damaged(store)?);
+        let noted = RangeOwnership::load(store)?;
+        let damaged = ownership::damaged(store)?;
         for (_, view) in std::mem::take(&mut self.held) {
-            let (key, value) = (layout::settled_key(), layout::encode_number(view.epoch));
+            let key = layout::settled_key();
+            let value = layout::encode_number(view.epoch);
             step.batch.push(Change::Put(Family::Notes, key, value));
             let mut changed = RangeOwnership::between(&self.view, &view, self.node);
             changed.keep(&[&noted, &step.changed], &damaged);

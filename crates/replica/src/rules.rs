@@ -369,7 +369,8 @@ impl Replica {
                 Ok(admitted) => {
                     let found = reads_record(admitted.mutation).then(|| records.next());
                     let found = found.flatten().unwrap_or(Ok(None));
-                    let (before, changes) = (found.clone(), draft.changes());
+                    let before = found.clone();
+                    let changes = draft.changes();
                     let answer = self.decide_own(store, moment, &admitted, found, &mut draft)?;
                     draft.note_replaced(&admitted.storage_key, before, changes);
                     if matches!(answer, Answer::Written(_)) {

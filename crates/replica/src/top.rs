@@ -99,9 +99,11 @@ impl Sample {
             .sort_by_key(|usage| Reverse(usage.reads + usage.writes));
         top.hottest.truncate(KEYS_MAX);
         top.is_complete = true;
-        let (buckets, from) = (store.buckets()?, from.0.max(1));
+        let buckets = store.buckets()?;
+        let from = from.0.max(1);
         for bucket in buckets.iter().filter_map(|number| view.bucket(*number)) {
-            let (mut records, mut bytes) = (RECORDS_MAX / buckets.len(), BYTES_MAX / buckets.len());
+            let mut records = RECORDS_MAX / buckets.len();
+            let mut bytes = BYTES_MAX / buckets.len();
             for (from, until) in [(from, u64::MAX), (0, from - 1)] {
                 let span = Span::arc(KeyHash(from), KeyHash(until), records.max(1), bytes.max(1));
                 let slice = store.range(Family::Records, &span.in_bucket(bucket.number))?;
@@ -168,7 +170,8 @@ mod tests {
 
     #[test]
     fn a_hot_key_stands_out_among_more_keys_than_counters() {
-        let (view, mut sample) = (many(3, vec![Bucket::new(1, "b")]), Sample::default());
+        let view = many(3, vec![Bucket::new(1, "b")]);
+        let mut sample = Sample::default();
         for n in 0..100_000 {
             let key = if n % 100 == 99 {
                 "hot".into()

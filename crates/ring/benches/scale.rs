@@ -107,7 +107,8 @@ fn plan_tables() -> Vec<Target> {
             let choose = || moves(&lists, &next, &[], LIMITS, &replicas, standing, zone);
             let (begun, chosen) = timed(choose);
             let (moved, must) = moved(&plans[0], &next[0], members.len());
-            let (partitions, begun) = (wish.partitions, begun.len());
+            let partitions = wish.partitions;
+            let begun = begun.len();
             let fullest = fullest(&next[0], &members);
             print!("| {count} | {partitions} | {first:.1?} | {joins} | {planned:.1?} ");
             println!("| {begun} in {chosen:.1?} | {moved} | {must} | {fullest:.3} |");
@@ -165,7 +166,8 @@ fn memory_read(bytes: usize) -> f64 {
 fn join(view: View) -> (Vec<usize>, Duration, Duration) {
     let mut join = Join::begin(view);
     let mut bytes = Vec::new();
-    let (mut made, mut applied) = (Duration::ZERO, Duration::ZERO);
+    let mut made = Duration::ZERO;
+    let mut applied = Duration::ZERO;
     loop {
         let (record, took) = timed(|| join.plan());
         made = made.max(took);
@@ -191,7 +193,8 @@ fn serve_views() -> Vec<Target> {
         let look_up = look_up(&view);
         let read = memory_read(view.table.regions[0].size());
         let (records, made, applied) = join(view);
-        let (all, longest) = (records.iter().sum::<usize>(), records.iter().max().unwrap());
+        let all = records.iter().sum::<usize>();
+        let longest = records.iter().max().unwrap();
         let size = bytes.len() as f64 / 1e6;
         print!(
             "| {count} | {size:.1} MB | {memory:.1} MB | {look_up:.0} ns | {read:.0} ns | {} ",

@@ -134,7 +134,8 @@ impl Quorum {
         };
         for Share { owners, need } in &shares {
             if *need > owners.len() || owners.is_empty() {
-                let (need, have) = (*need, owners.len());
+                let need = *need;
+                let have = owners.len();
                 return Err(LevelError::TooFewOwners { level, need, have });
             }
         }

@@ -69,7 +69,8 @@ impl Api {
         limit: usize,
         memory: &mut Reservation,
     ) -> Result<Bytes, Refusal> {
-        let (mut value, mut awaits_memory) = (Vec::with_capacity(declared), false);
+        let mut value = Vec::with_capacity(declared);
+        let mut awaits_memory = false;
         let frames = async {
             while let Some(frame) = body.frame().await {
                 let broken = |error| Refusal::invalid(format!("the body is incomplete: {error}"));
@@ -164,7 +165,9 @@ struct Write<'a> {
 impl Write<'_> {
     /// Stores a value, or deletes the key.
     async fn run(&self, value: Option<Bytes>) -> Result<Written, Refusal> {
-        let (bucket, key, options) = (self.bucket, self.key, &self.options);
+        let bucket = self.bucket;
+        let key = self.key;
+        let options = &self.options;
         if self.conditions.is_empty() {
             return Ok(match value {
                 Some(value) => bucket.put_with(key, value, options).await?,
@@ -210,7 +213,9 @@ impl Write<'_> {
         value: Option<Bytes>,
         expected: Expected,
     ) -> Result<Option<Written>, Error> {
-        let (bucket, key, options) = (self.bucket, self.key, &self.options);
+        let bucket = self.bucket;
+        let key = self.key;
+        let options = &self.options;
         let written = match (value, &expected) {
             (Some(value), Expected::Absent) => bucket.put_if_absent_with(key, value, options).await,
             (Some(value), Expected::Version(version)) => {

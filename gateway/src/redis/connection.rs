@@ -168,7 +168,8 @@ impl<'a, S: Stream> Driver<'a, S> {
     }
 
     fn write(&mut self, context: &mut Context<'_>) -> bool {
-        let (output, stream) = (self.session.output(), self.stream.as_mut());
+        let output = self.session.output();
+        let stream = self.stream.as_mut();
         let written = if self.is_broken {
             Poll::Ready(Ok(output.len()))
         } else if output.is_empty() {
@@ -271,7 +272,8 @@ impl<'a, S: Stream> Driver<'a, S> {
 
     fn abandon(&mut self) {
         self.session.close();
-        (self.is_broken, self.has_input_ended) = (true, true);
+        self.is_broken = true;
+        self.has_input_ended = true;
     }
 
     fn record_close(&self, why: Closed) {

@@ -56,7 +56,8 @@ impl LocalRedis {
             allows_scripts: true,
         };
         let (_, credentials) = watch::channel(Credentials::default());
-        let (port, budget) = (listener.address().port(), Budget::new(MEMORY_BYTES));
+        let port = listener.address().port();
+        let budget = Budget::new(MEMORY_BYTES);
         let redis = Redis::open(options, port, LIMITS, credentials, budget, client.clone()).await?;
         Ok(Self {
             listener,

@@ -19,7 +19,8 @@ pub(super) fn watch(client: Client, buckets: Vec<(u32, String)>) -> watch::Recei
 }
 
 async fn estimate(client: &Client, buckets: &[(u32, String)]) -> Vec<Size> {
-    let (status, view) = (client.repair_status().await, client.view());
+    let status = client.repair_status().await;
+    let view = client.view();
     let size = |(database, name): &(u32, String)| {
         let size = status.bucket_size(view.bucket_named(name)?.number)?;
         Some(Size {

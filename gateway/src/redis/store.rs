@@ -126,7 +126,8 @@ impl Store {
             if !database.is_created_on_use {
                 consistency(&database, bucket.mode().await?)?;
             }
-            let (flushes, size_warning) = (Flushes::default(), Once::new());
+            let flushes = Flushes::default();
+            let size_warning = Once::new();
             opened.insert(
                 number,
                 Opened {
@@ -223,12 +224,10 @@ impl Store {
     async fn target(&self, db: u32, departure: Departure) -> Result<Target<'_>> {
         let unknown = || Reply::refusal(Reason::Database, format!("database {db} has no bucket"));
         let opened = self.databases.get(&db).ok_or_else(unknown)?;
-        let (
-            Opened {
-                bucket, database, ..
-            },
-            view,
-        ) = (opened, self.client.view());
+        let Opened {
+            bucket, database, ..
+        } = opened;
+        let view = self.client.view();
         let mode = match view.bucket_named(&database.bucket) {
             Some(policy) => policy.mode,
             None if database.is_created_on_use => {

@@ -69,10 +69,8 @@ pub(super) async fn run(state: &Arc<State>) {
             followed = Some(view.ordinal());
         }
         let states = || state.background.streamer().states(&view, state.node);
-        let (now_ms, bytes) = (
-            clock::since(start).as_millis(),
-            state.metrics.copied_bytes.get(),
-        );
+        let now_ms = clock::since(start).as_millis();
+        let bytes = state.metrics.copied_bytes.get();
         state
             .background
             .rate_meter()
@@ -179,7 +177,8 @@ impl Drop for PendingPage<'_> {
 
 /// Fetches a page and merges it.
 async fn fetch(state: &Arc<State>, mut request: PageRequest) {
-    let (owner, page_bytes) = (request.owner, request.asked.bytes_max as usize);
+    let owner = request.owner;
+    let page_bytes = request.asked.bytes_max as usize;
     let asked = PendingPage {
         state,
         request: Some(request.clone()),
@@ -223,7 +222,8 @@ async fn fetch(state: &Arc<State>, mut request: PageRequest) {
     let answers = ask(state, owner, question, limits).await;
     match answers.map(|mut answers| answers.pop()) {
         Ok(Some(Answer::Copied(page))) => {
-            let (bytes, took_ms) = (page.bytes(), clock::since(sent).as_millis() as u64);
+            let bytes = page.bytes();
+            let took_ms = clock::since(sent).as_millis() as u64;
             passed.had(bytes);
             let background = &state.background;
             background
@@ -483,7 +483,8 @@ mod tests {
             lost: vec![lost],
             ..RangeOwnership::default()
         };
-        let (mut handover, mut told) = (Drain::default(), HashSet::new());
+        let mut handover = Drain::default();
+        let mut told = HashSet::new();
         for now_ms in [0, 10_000, 20_000] {
             let round = handover.round(&UnreadableStore, &state.view(), NODE, &noted, now_ms);
             let round = round.unwrap().expect("the drain was not retried");

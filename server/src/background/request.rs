@@ -39,11 +39,10 @@ pub(super) async fn ask(
     }
     let request = request(view, view.ordinal(), operations, stall);
     let message = codec::encode(&request);
-    let (sent_bytes, is_far) = (message.len(), is_far(view, state.node, owner));
-    let (count, is_repair) = (
-        request.operations.len(),
-        matches!(request.operations[0], Operation::Repair(_)),
-    );
+    let sent_bytes = message.len();
+    let is_far = is_far(view, state.node, owner);
+    let count = request.operations.len();
+    let is_repair = matches!(request.operations[0], Operation::Repair(_));
     drop(request);
     let limit = Some(&state.background.wan_limit).filter(|_| is_far);
     if let Some(limit) = limit {
@@ -86,7 +85,8 @@ pub(super) async fn ask_under(
     if operations.is_empty() || owner == state.node {
         return answer(state, epoch, operations, limits.0).await;
     }
-    let (view, count) = (&state.view(), operations.len());
+    let view = &state.view();
+    let count = operations.len();
     let message = codec::encode(&request(view, epoch, operations, limits.0));
     let links = &state.links;
     let body = links.post(view, owner, (PATH, message), limits, Reuse::Brief);

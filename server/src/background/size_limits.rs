@@ -75,9 +75,12 @@ struct Sender {
 
 /// Runs until the node stops.
 pub(super) async fn run(state: &Arc<State>) {
-    let (mut limiter, mut sender) = (Limiter::default(), Sender::default());
-    let (started, mut views) = (clock::now(), state.pipeline.view_changes());
-    let (meters, idle) = (&state.background.meters, Duration::from_millis(IDLE_MS));
+    let mut limiter = Limiter::default();
+    let mut sender = Sender::default();
+    let started = clock::now();
+    let mut views = state.pipeline.view_changes();
+    let meters = &state.background.meters;
+    let idle = Duration::from_millis(IDLE_MS);
     // The stored view may have a limit that was raised or removed since.
     while !state.metadata.begun(clock::now() + idle).await {}
     loop {
@@ -91,12 +94,15 @@ pub(super) async fn run(state: &Arc<State>) {
             return;
         };
         limiter = next;
-        let (mut is_evicting, mut is_cut) = (false, false);
+        let mut is_evicting = false;
+        let mut is_cut = false;
         for (meter, batch) in batches {
-            let (count, was_cut) = (batch.count, batch.is_cut);
+            let count = batch.count;
+            let was_cut = batch.is_cut;
             if sender.send(state, limiter.epoch, batch).await {
                 meter.series.evictions.inc_by(count);
-                (is_evicting, is_cut) = (true, is_cut || was_cut);
+                is_evicting = true;
+                is_cut = is_cut || was_cut;
             }
         }
         if !is_cut {
@@ -136,10 +142,12 @@ impl Limiter {
             self.next_idle_ms = local.mono_ms + IDLE_MS;
             self.publish_purge_delays(state);
         }
-        let (mut batches, mut full_quotas) = (Vec::new(), Vec::new());
+        let mut batches = Vec::new();
+        let mut full_quotas = Vec::new();
         for (&bucket, limited) in &mut self.buckets {
             let meter = Arc::clone(&limited.meter);
-            let (max_bytes, evicts) = (meter.limit.max_bytes, meter.limit.evict);
+            let max_bytes = meter.limit.max_bytes;
+            let evicts = meter.limit.evict;
             let was_written = meter.was_written.swap(false, Ordering::Relaxed);
             if measures_all || was_written || evicts && limited.usage.is_full() {
                 let share = limited.evictor.share();
@@ -265,7 +273,8 @@ impl Sender {
 fn requests(writes: Vec<Operation>) -> impl Iterator<Item = Vec<Operation>> {
     let mut writes = writes.into_iter();
     std::iter::from_fn(move || {
-        let (mut request, mut bytes) = (Vec::new(), 0);
+        let mut request = Vec::new();
+        let mut bytes = 0;
         while bytes < BATCH_BYTES
             && let Some(operation) = writes.next()
         {

@@ -13,7 +13,8 @@ use std::time::Duration;
 
 /// Runs passes until the node stops.
 pub(super) async fn run(state: &Arc<State>) {
-    let (mut ended, mut took) = (clock::now(), Duration::ZERO);
+    let mut ended = clock::now();
+    let mut took = Duration::ZERO;
     let pause_min = Duration::from_millis(state.limits.reclaim_ms);
     let mut last = Ok(Reclaimed::Done);
     loop {
@@ -34,7 +35,8 @@ pub(super) async fn run(state: &Arc<State>) {
         let Some(outcome) = in_store(state, move |state| pass(state, urgency)).await else {
             return;
         };
-        (ended, took) = (clock::now(), clock::since(began));
+        ended = clock::now();
+        took = clock::since(began);
         match (&outcome, &last) {
             (Ok(Reclaimed::NeedsRoom(_)), Ok(Reclaimed::NeedsRoom(_))) | (Err(_), Err(_)) => {}
             (Ok(Reclaimed::NeedsRoom(bytes)), _) => tracing::warn!("{}", needs_room(*bytes)),

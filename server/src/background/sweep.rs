@@ -95,10 +95,12 @@ pub(super) async fn run_search(state: &Arc<State>) {
 
 /// Removes expired values early while the disk or a quota is nearly full, until the node stops.
 pub(super) async fn run_under_pressure(state: &Arc<State>) {
-    let (mut search, started) = (ExpirySearch::default(), clock::now());
+    let mut search = ExpirySearch::default();
+    let started = clock::now();
     loop {
         let stepped = in_store(state, move |state| {
-            let (began, disk) = (clock::now(), state.pipeline.disk().state());
+            let began = clock::now();
+            let disk = state.pipeline.disk().state();
             let is_short =
                 |bucket| disk != DiskState::Ok || state.background.meters.is_short(bucket);
             let found = with_local(state, clock::since(started).as_millis() as u64, |local| {

@@ -29,7 +29,8 @@ impl Environment {
         let mut variables: Vec<_> = variables.into_iter().collect();
         // A whole table comes before its settings, which override it.
         variables.sort();
-        let (mut environment, defaults) = (Self::default(), defaults());
+        let mut environment = Self::default();
+        let defaults = defaults();
         for (name, text) in variables {
             let name = name.to_string_lossy();
             let Some(setting) = name.strip_prefix(PREFIX).filter(|_| !text.is_empty()) else {
@@ -198,9 +199,12 @@ mod tests {
     #[test]
     fn every_setting_has_a_variable() {
         let mut all = config(&[]);
-        (all.advertise, all.cluster) = (Some("a:1".into()), Some("c.toml".into()));
-        (all.cache_bytes, all.value_bytes_max) = (Some(7), Some(8));
-        (all.replace, all.limits.open_files) = ("0000000000000001".parse().ok(), Some(9));
+        all.advertise = Some("a:1".into());
+        all.cluster = Some("c.toml".into());
+        all.cache_bytes = Some(7);
+        all.value_bytes_max = Some(8);
+        all.replace = "0000000000000001".parse().ok();
+        all.limits.open_files = Some(9);
         all.cluster_id = "1".repeat(32).parse().ok();
         let mut settings = Table::try_from(&all).unwrap();
         let limits = settings.remove("limits").unwrap();

@@ -80,7 +80,9 @@ pub(crate) async fn serve(
             () = await_stop(&mut stop) => break,
             slot = room.slot() => slot,
         };
-        let (state, tls, stop) = (state.clone(), tls.clone(), stop.clone());
+        let state = state.clone();
+        let tls = tls.clone();
+        let stop = stop.clone();
         let served = connection(stream, state, tls, stop, slot);
         connections.spawn(super::IN_REQUEST.scope((), served));
     }
@@ -206,7 +208,8 @@ fn serve_http1(
     slot: Slot,
 ) -> Phase<()> {
     let is_upgraded = Arc::new(AtomicBool::new(false));
-    let (called, upgrades) = (service.clone(), Arc::clone(&is_upgraded));
+    let called = service.clone();
+    let upgrades = Arc::clone(&is_upgraded);
     let call = service_fn(move |request| {
         let upgrades = Arc::clone(&upgrades);
         called.call_http(request).inspect(move |response| {
@@ -307,8 +310,10 @@ impl Service {
         request: Request<Source>,
         under_way: UnderWay,
     ) -> impl Future<Output = Response<Waiting>> + use<> {
-        let (state, caller) = (self.state.clone(), self.caller.clone());
-        let (memory, unread) = (self.memory.clone(), self.unread.clone());
+        let state = self.state.clone();
+        let caller = self.caller.clone();
+        let memory = self.memory.clone();
+        let unread = self.unread.clone();
         let request = request.map(|body| Arriving { body, memory });
         async move {
             let mut response = handle(state, caller, request).await;

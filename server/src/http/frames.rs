@@ -144,7 +144,8 @@ impl Connection {
             }
         }
         ready!(stream.poll_flush(context))?;
-        (self.out, self.written) = (Vec::new(), 0);
+        self.out = Vec::new();
+        self.written = 0;
         Poll::Ready(Ok(()))
     }
 }

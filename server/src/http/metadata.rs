@@ -108,7 +108,8 @@ pub(super) async fn change_member(
     }
     if is_peer && !matches!(request.command, MemberCommand::Join(_)) {
         let why = "role peer may only join; other membership changes require role admin";
-        let (status, kind) = (StatusCode::FORBIDDEN, FailureKind::Unauthorized);
+        let status = StatusCode::FORBIDDEN;
+        let kind = FailureKind::Unauthorized;
         return Err(refusal(status, kind, why));
     }
     let changing = Arc::clone(state);
@@ -130,7 +131,8 @@ pub(super) async fn recover(
     // A replacement that waits at a lost voter's address sends the client on to the next node.
     if state.view().member(state.node).is_none() {
         let why = "this node is not a member, so it cannot run a recovery";
-        let (status, kind) = (StatusCode::SERVICE_UNAVAILABLE, FailureKind::Unavailable);
+        let status = StatusCode::SERVICE_UNAVAILABLE;
+        let kind = FailureKind::Unavailable;
         return Err(refusal(status, kind, why));
     }
     // Spawned, so that a cancelled request does not leave members fenced.

@@ -52,7 +52,8 @@ fn refuse_pages(operations: &[Operation]) -> Result<(), Refused> {
         return Ok(());
     }
     let why = "streaming or comparing a token range requires role peer";
-    let (status, kind) = (StatusCode::FORBIDDEN, FailureKind::Unauthorized);
+    let status = StatusCode::FORBIDDEN;
+    let kind = FailureKind::Unauthorized;
     Err(refusal(status, kind, why))
 }
 
@@ -108,7 +109,8 @@ fn is_read(answer: &Answer) -> bool {
 /// Replaces the reads that do not fit in the reply by retryable refusals. Returns the reply's
 /// approximate size.
 fn shorten(answers: &mut [Answer]) -> usize {
-    let (mut bytes, mut refused) = (0, 0);
+    let mut bytes = 0;
+    let mut refused = 0;
     for answer in answers {
         let more = answer_bytes(answer);
         if is_read(answer) && bytes > 0 && bytes + more > REPLY_BYTES_MAX {
@@ -160,7 +162,8 @@ pub(super) async fn answer(
     request: Request<Arriving>,
     caller: &Caller,
 ) -> Result<Response, Refused> {
-    let (arrived, is_peer) = (clock::now(), super::is_peer(caller));
+    let arrived = clock::now();
+    let is_peer = super::is_peer(caller);
     let view = state.view();
     let value_bytes_max = view.value_bytes_max as usize;
     let most = codec::request_bytes_max(value_bytes_max);
@@ -319,7 +322,8 @@ async fn work(
     (arrived, budget): (Instant, Duration),
     is_peer: bool,
 ) -> Result<Answered, Failed> {
-    let (throttle, meters) = (&state.background.throttle, &state.background.meters);
+    let throttle = &state.background.throttle;
+    let meters = &state.background.meters;
     let metered = if is_peer {
         None
     } else {
@@ -339,12 +343,15 @@ async fn work(
         Some(_) => arrived + budget,
         None => arrived,
     };
-    let (pipeline, epoch, asked) = (&state.pipeline, request.epoch, request.operations);
+    let pipeline = &state.pipeline;
+    let epoch = request.epoch;
+    let asked = request.operations;
     let answered = if is_peer {
         let answered = pipeline.answer_peer(epoch, asked, arrived, deadline);
         let mut answered = answered.await?;
         if let [Answer::Repair(_), ..] = answered.answers[..] {
-            let (answers, now_ms) = (&mut answered.answers, clock::mono_ms());
+            let answers = &mut answered.answers;
+            let now_ms = clock::mono_ms();
             pipeline
                 .forwarder()
                 .annotate(answers, &state.view(), now_ms);

@@ -36,7 +36,8 @@ impl Wake for Signal {
 }
 
 pub(super) async fn repolling<F: Future>(future: F) -> F::Output {
-    let (mut future, signal) = (pin!(future), Arc::new(Signal::default()));
+    let mut future = pin!(future);
+    let signal = Arc::new(Signal::default());
     let waker = Waker::from(Arc::clone(&signal));
     poll_fn(|context| {
         signal.task.register(context.waker());
@@ -70,10 +71,8 @@ mod tests {
     #[test]
     fn the_task_is_woken_only_from_outside_or_after_too_many_polls() {
         for (self_wakes, expected) in [(POLLS_MAX - 1, 0), (POLLS_MAX, 1)] {
-            let (wakers, wakes) = (
-                std::sync::Mutex::new(Vec::new()),
-                Arc::new(Wakes::default()),
-            );
+            let wakers = std::sync::Mutex::new(Vec::new());
+            let wakes = Arc::new(Wakes::default());
             let future = pin!(repolling(poll_fn(|context| {
                 let mut wakers = wakers.lock().unwrap();
                 wakers.push(context.waker().clone());

@@ -23,7 +23,8 @@ pub(super) fn divide(
     scope: Option<&Scope>,
     operations: &mut Vec<Operation>,
 ) -> (Routes, Vec<Operation>) {
-    let (mut routes, mut delegated) = (Vec::new(), Vec::new());
+    let mut routes = Vec::new();
+    let mut delegated = Vec::new();
     if scope.is_some() || operations.iter().any(is_delegated) {
         for operation in std::mem::take(operations) {
             if let Some(refusal) = scope.and_then(|scope| scope.refusal(view, &operation)) {
@@ -54,7 +55,8 @@ impl Routes {
         if self.0.is_empty() {
             return pipeline;
         }
-        let (mut pipeline, mut delegated) = (pipeline.into_iter(), delegated.into_iter());
+        let mut pipeline = pipeline.into_iter();
+        let mut delegated = delegated.into_iter();
         let answers = self.0.into_iter().map_while(|route| match route {
             Route::Pipeline => pipeline.next(),
             Route::Delegated => delegated.next(),

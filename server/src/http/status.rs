@@ -51,7 +51,8 @@ pub(super) async fn prepare_stop(
 
 /// Compacts the store, and answers when that is done.
 pub(super) async fn compact(state: &Arc<State>) -> Result<Response, Refused> {
-    let (status, kind) = (StatusCode::SERVICE_UNAVAILABLE, FailureKind::Unavailable);
+    let status = StatusCode::SERVICE_UNAVAILABLE;
+    let kind = FailureKind::Unavailable;
     let reply = space::compact(state).await;
     let reply = reply.map_err(|why| refusal(status, kind, why))?;
     Ok(message(StatusCode::OK, &reply))

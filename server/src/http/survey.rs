@@ -38,7 +38,8 @@ pub(super) async fn delegate(
     }
     let invalid = |why| refusal(StatusCode::BAD_REQUEST, FailureKind::InvalidInput, why);
     if request.to != state.node {
-        let (own, asked) = (state.node, request.to);
+        let own = state.node;
+        let asked = request.to;
         return Err(invalid(format!("this is node {own}, not node {asked}")));
     }
     if request.topic == Topic::Unknown {

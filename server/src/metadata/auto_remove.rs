@@ -42,7 +42,8 @@ pub(super) async fn run(state: &Arc<State>) {
         // First, because the epoch of a removal may make this node a voter.
         report(state, &mut reported, due.is_some());
         let Some(interval) = interval(state) else {
-            (remover, due) = (AutoRemover::default(), None);
+            remover = AutoRemover::default();
+            due = None;
             publish(state, Vec::new());
             continue;
         };
@@ -89,7 +90,8 @@ async fn check(
         return Ok(false);
     }
     let change = ChangeId(random::bytes().map_err(|_| NotMade::Failed)?);
-    let (removed, at_ms) = (&decision.removed, state.pipeline.clock().now_ms());
+    let removed = &decision.removed;
+    let at_ms = state.pipeline.clock().now_ms();
     // Moves may make epochs meanwhile, but a new exemption or member voids the decision.
     let own = |now: &View| {
         if now.members != view.members || now.auto_remove() != view.auto_remove() {
@@ -129,7 +131,9 @@ fn publish(state: &State, held: Vec<(NodeId, Hold)>) {
     let new = held.iter().filter(|one| known.binary_search(one).is_err());
     for group in NodeGroup::all(new.copied()) {
         let nodes: Vec<_> = group.nodes.iter().map(ToString::to_string).collect();
-        let (count, nodes, why) = (group.count, nodes.join(","), group.kind.describe());
+        let count = group.count;
+        let nodes = nodes.join(",");
+        let why = group.kind.describe();
         if group.kind.is_refusal() {
             tracing::warn!(count, nodes, why, "refusing to remove unreachable nodes");
         } else {

@@ -89,7 +89,9 @@ pub(crate) fn heard(state: &Arc<State>, theirs: &Hello) {
     if point.hash == Default::default() || point == state.view().point() {
         return;
     }
-    let (state, node, first) = (Arc::clone(state), theirs.node, theirs.first);
+    let state = Arc::clone(state);
+    let node = theirs.node;
+    let first = theirs.first;
     tokio::spawn(async move {
         if let Err(why) = compare(&state, node, point, first).await {
             tracing::debug!(peer = %node, %why, "failed to fetch newer epochs");

@@ -64,7 +64,8 @@ pub(super) async fn first_view(
 ) -> Result<(View, Batch), ServerError> {
     let own = candidate(config, node);
     let mut founding = Founding::new(own.clone());
-    let (started, mut logged) = (clock::now(), None);
+    let started = clock::now();
+    let mut logged = None;
     loop {
         notice.set(Standing::Empty(own.clone()));
         let addresses = founding.addresses();

@@ -16,7 +16,8 @@ pub(super) fn announce(state: &Arc<State>, record: Bytes, settled: EpochId) {
     let view = state.view();
     let offer = Offer::new(vec![record], settled, settled);
     for node in gossip::announced_to(view.members.ids(), &view.tip.keepers, state.node) {
-        let (state, offer) = (Arc::clone(state), offer.clone());
+        let state = Arc::clone(state);
+        let offer = offer.clone();
         tokio::spawn(async move { send(&state, node, offer, Reuse::Brief).await });
     }
 }
@@ -32,7 +33,8 @@ async fn forward(state: &Arc<State>, ring: usize, mut forwarding: Forwarding) {
     let mut changes = state.metadata.changes();
     loop {
         let view = state.view();
-        let (newest, overlay) = (view.epoch, state.peers.overlay(&view));
+        let newest = view.epoch;
+        let overlay = state.peers.overlay(&view);
         let successor = gossip::successor(&overlay, &view, state.node, ring);
         // A large view must not stay in memory while this task waits.
         drop(view);

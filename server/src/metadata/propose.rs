@@ -210,7 +210,8 @@ pub(super) async fn make(
     own: impl Fn(&View) -> Result<EpochRecord, Rejection>,
 ) -> Result<(Arc<View>, EpochRecord), NotMade> {
     let deadline = clock::now() + CHANGE_TIMEOUT;
-    let (mut exposed, mut is_newest) = (false, false);
+    let mut exposed = false;
+    let mut is_newest = false;
     let mut why = "other changes are in progress".to_owned();
     let unavailable = |why, exposed| Err(NotMade::Unavailable { why, exposed });
     if state.metadata.is_recovering() {

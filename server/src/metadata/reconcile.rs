@@ -79,7 +79,8 @@ async fn step(
     let Some(record) = look(state, view, change, controller, started).await? else {
         return Ok(false);
     };
-    let (opened, members) = (record.lists.len(), record.members.len());
+    let opened = record.lists.len();
+    let members = record.members.len();
     tracing::info!(lists = opened, members, "proposing the next rebalance step");
     let own = |now: &View| {
         if now.point() == view.point() {
@@ -196,7 +197,8 @@ async fn ask_all(
         if asked.len() >= ASKED_MAX {
             answers.extend(asked.join_next().await);
         }
-        let (state, question) = (Arc::clone(state), question.clone());
+        let state = Arc::clone(state);
+        let question = question.clone();
         asked.spawn(async move { (node, propose::ask(&state, node, question).await) });
     }
     while let Some(answer) = asked.join_next().await {

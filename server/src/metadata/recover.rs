@@ -198,7 +198,8 @@ async fn run(state: &Arc<State>, mut machine: Recovery) -> Result<Report, Failed
         while let Some(effect) = effects.pop_front() {
             match effect {
                 Effect::Ask(to, question) => {
-                    let (state, room) = (Arc::clone(state), Arc::clone(&room));
+                    let state = Arc::clone(state);
+                    let room = Arc::clone(&room);
                     asked.spawn(async move {
                         // The semaphore is never closed.
                         let _place = room.acquire_owned().await;

@@ -14,7 +14,8 @@ pub(crate) struct About {
 
 impl About {
     pub(super) fn add_to(&self, r: &mut Registry) {
-        let (build, version) = (Labelled::default(), env!("CARGO_PKG_VERSION"));
+        let build = Labelled::default();
+        let version = env!("CARGO_PKG_VERSION");
         build.get_or_create(&[("version", version)]).set(1);
         r.register("build_info", "Always 1, with the version as a label", build);
         let help = "Unix time at which the node's certificate, or the first trusted CA, expires";

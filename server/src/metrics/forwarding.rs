@@ -78,7 +78,8 @@ mod tests {
 
     #[test]
     fn only_known_regions_have_a_series_and_their_names_stay_text() {
-        let (metrics, mut registry) = (Forwarding::default(), Registry::default());
+        let metrics = Forwarding::default();
+        let mut registry = Registry::default();
         metrics.add_to(&mut registry);
         let scrape = |backlogs: &[RegionBacklog]| {
             metrics.note(0, backlogs);

@@ -92,7 +92,8 @@ async fn check_at(state: &State, address: &str) -> Result<(), Failed> {
         state.peers.own_address.set_reached();
         return Ok(());
     }
-    let (why, address) = ("another process runs as this node", address.to_owned());
+    let why = "another process runs as this node";
+    let address = address.to_owned();
     tracing::error!(address, "{why}");
     end(state, Ended::Duplicate { address }, why);
     Err(Failed)

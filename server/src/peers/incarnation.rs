@@ -69,7 +69,8 @@ pub(crate) async fn hear(state: &Arc<State>, theirs: &Hello) -> Result<(), Faile
         return note(state, theirs.node, mark).await;
     }
     // A mere increase in age need not delay the heartbeat for a sync.
-    let (state, node) = (Arc::clone(state), theirs.node);
+    let state = Arc::clone(state);
+    let node = theirs.node;
     tokio::spawn(async move { note(&state, node, mark).await });
     Ok(())
 }

@@ -61,7 +61,8 @@ async fn wait(state: &Arc<State>) {
 /// Sends one round of heartbeats. Returns its counts if this node may now serve.
 async fn round(state: &Arc<State>) -> Option<Greetings> {
     let peers = peers_at_start(state);
-    let (is_new, began) = (state.known.is_new(), clock::now());
+    let is_new = state.known.is_new();
+    let began = clock::now();
     let mut greetings = Greetings {
         others: peers.len(),
         answered: 0,

@@ -142,7 +142,8 @@ impl Links {
         // Forwarding can reach every member within seconds.
         let extra = view.members.len().min(self.extra_max);
         self.brief.extra.store(extra, Ordering::Relaxed);
-        let (message, address) = (Bytes::from(message), self.address(view, to)?);
+        let message = Bytes::from(message);
+        let address = self.address(view, to)?;
         let call = Call {
             method: Method::POST,
             path,
@@ -186,7 +187,8 @@ impl Links {
 
     /// Sends a request over one connection. `None`: it has stalled.
     async fn exchange(link: &mut Link, call: &mut Call<'_>) -> Result<Option<Answer>, String> {
-        let (meter, (stall, most)) = (link.meter.clone(), call.limits);
+        let meter = link.meter.clone();
+        let (stall, most) = call.limits;
         tokio::select! {
             answer = link.ask(call.method.clone(), call.path, (call.body)(), most) => {
                 answer.map(Some)
@@ -237,7 +239,9 @@ impl Pool {
     }
 
     fn take(&self, address: &str, tls: &Tls) -> Option<Link> {
-        let (mut idle, now, credentials) = (self.idle(), clock::now(), tls.client());
+        let mut idle = self.idle();
+        let now = clock::now();
+        let credentials = tls.client();
         let is_within = |since, most| now.saturating_duration_since(since) < most;
         let expired = idle.partition_point(|l| !is_within(l.idle_since, self.limits.idle_max));
         idle.drain(..expired);
@@ -470,7 +474,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_lasting_connection_outlives_a_heartbeat_interval_but_not_a_revocation() {
-        let (status, most) = (StatusCode::OK, usize::MAX);
+        let status = StatusCode::OK;
+        let most = usize::MAX;
         let (links, address, opened) = start(Peer { status, most }).await;
         call(&links, &address, Reuse::Lasting).await.unwrap();
         links.lasting.idle()[0].idle_since -= Duration::from_secs(10);

@@ -35,7 +35,8 @@ impl Metered {
 impl Meter {
     /// Returns once nothing has been received or acknowledged for this long.
     pub(super) async fn stalled(&self, timeout: Duration) {
-        let (mut last, mut idle) = (self.moved(), 0);
+        let mut last = self.moved();
+        let mut idle = 0;
         while idle < SAMPLES {
             tokio::time::sleep(timeout / SAMPLES).await;
             let moved = self.moved();
@@ -59,7 +60,8 @@ impl AsyncRead for Metered {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (mut counted, before) = (lock(&self.0), buffer.filled().len());
+        let mut counted = lock(&self.0);
+        let before = buffer.filled().len();
         ready!(Pin::new(&mut counted.stream).poll_read(context, buffer))?;
         counted.bytes += (buffer.filled().len() - before) as u64;
         Poll::Ready(Ok(()))

@@ -133,7 +133,8 @@ mod tests {
 
     #[test]
     fn discovered_address_is_used_until_the_view_changes_the_address() {
-        let (moved, node) = (Moved::default(), NodeId(1));
+        let moved = Moved::default();
+        let node = NodeId(1);
         moved.note(node, found("new:1", "old:1"));
         assert_eq!(moved.address(node, "old:1"), "new:1");
         assert_eq!(moved.address(NodeId(2), "old:1"), "old:1");
@@ -156,7 +157,8 @@ mod tests {
             ..files
         };
         let server = Server::bind(config).await.unwrap();
-        let (state, moved) = (&server.state, &server.state.links.moved);
+        let state = &server.state;
+        let moved = &server.state.links.moved;
         let heard = Heard {
             at: crate::clock::now(),
             disagrees: false,

@@ -114,7 +114,8 @@ async fn send(state: &State, request: Request) -> (Request, Option<SurveyReply>)
 
 /// A node whose store does not answer counts as unreachable, as it does for heartbeats.
 async fn own_reply(state: &Arc<State>, topic: &Topic) -> SurveyReply {
-    let (node, mut reply) = (state.node, SurveyReply::default());
+    let node = state.node;
+    let mut reply = SurveyReply::default();
     if !is_asked(topic, node) {
         return reply;
     }
@@ -146,8 +147,10 @@ async fn own_copies(state: &Arc<State>) -> Option<ChainAnswer> {
 
 async fn own_summary(state: &Arc<State>) -> Option<ClusterSummary> {
     let status = background::status(state).await.ok()?;
-    let (report, health) = (status.report, status.health.unwrap_or_default());
-    let (view, repair) = (state.view(), state.background.repair.report());
+    let report = status.report;
+    let health = status.health.unwrap_or_default();
+    let view = state.view();
+    let repair = state.background.repair.report();
     let mut summary = ClusterSummary::default();
     summary.epoch = view.ordinal();
     let Some(member) = view.member(state.node) else {

@@ -19,7 +19,8 @@ const SAVE_MS: u64 = 5_000;
 /// Asks the peers at once after a step, and stores safe time, until the node stops.
 pub(super) async fn run(state: &Arc<State>) {
     let cluster = state.pipeline.clock();
-    let (mut extra_rounds, mut saved_ms) = (0, 0);
+    let mut extra_rounds = 0;
+    let mut saved_ms = 0;
     loop {
         tokio::time::sleep(WATCH_EVERY).await;
         let has_stepped = cluster.update(|clock, now| clock.has_stepped(now));
@@ -58,7 +59,8 @@ pub(super) fn judge(state: &State) {
 }
 
 fn report(state: &State, before: NodeTime, time: NodeTime) {
-    let (metrics, now) = (&state.metrics, clock::read());
+    let metrics = &state.metrics;
+    let now = clock::read();
     let safe_ms = time.reported_safe_ms(now);
     let lag_ms = safe_ms.map_or(0, |safe_ms| time.now_ms(now) - safe_ms);
     metrics.safe_time_lag_seconds.set((lag_ms / 1_000) as i64);

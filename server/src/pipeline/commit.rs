@@ -107,7 +107,8 @@ impl GroupCommit {
             return Ok(());
         }
         state.started = number;
-        let (group, unsynced) = (std::mem::take(&mut state.next), state.unsynced);
+        let group = std::mem::take(&mut state.next);
+        let unsynced = state.unsynced;
         drop(state);
         let mut leader = Leader {
             commit: self,
@@ -147,10 +148,12 @@ fn write(shared: &Shared, group: Group, unsynced: &mut Option<Instant>) -> Resul
         batches,
         wants_sync,
     } = group;
-    let (mut point, mut needs_sync) = (SyncPoint::NONE, false);
+    let mut point = SyncPoint::NONE;
+    let mut needs_sync = false;
     for decided in &batches {
         let (its_point, waits) = shared.sync_waiters.enter(decided);
-        (point, needs_sync) = (point.max(its_point), needs_sync || waits);
+        point = point.max(its_point);
+        needs_sync = needs_sync || waits;
     }
     let changes = batches.iter().map(|decided| &decided.batch);
     let changes: Vec<_> = changes.filter(|batch| !batch.is_empty()).collect();
@@ -167,8 +170,10 @@ fn write(shared: &Shared, group: Group, unsynced: &mut Option<Instant>) -> Resul
         *unsynced = None;
         let written = shared.written.load(Ordering::SeqCst);
         shared.synced.send_replace(written);
-        let (took, mut state) = (clock::since(began), shared.commits.lock());
-        (state.sync_began, state.last_sync) = (None, took);
+        let took = clock::since(began);
+        let mut state = shared.commits.lock();
+        state.sync_began = None;
+        state.last_sync = took;
         drop(state);
         let seconds = took.as_secs_f64();
         shared.parts.metrics.sync_seconds.observe(seconds);

@@ -144,7 +144,8 @@ mod tests {
         let (queue, jobs) = Queue::<Arc<Barrier>>::new(THREADS);
         let (done, finished) = mpsc::channel();
         let threads = [(); THREADS].map(|()| {
-            let (jobs, done) = (Arc::clone(&jobs), done.clone());
+            let jobs = Arc::clone(&jobs);
+            let done = done.clone();
             std::thread::spawn(move || {
                 while let Ok(barrier) = jobs.take(None) {
                     if barrier.wait().is_leader() {

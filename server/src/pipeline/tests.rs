@@ -234,7 +234,8 @@ impl Bench {
 
     /// Sends a request on its own task. Returns the answers and the number of syncs done by then.
     fn spawn(&self, operations: Vec<Operation>) -> tokio::task::JoinHandle<(Vec<Answer>, usize)> {
-        let (pipeline, probe) = (self.pipeline.clone(), self.probe.clone());
+        let pipeline = self.pipeline.clone();
+        let probe = self.probe.clone();
         tokio::spawn(async move {
             let arrived = clock::now();
             let answered = pipeline
@@ -246,7 +247,8 @@ impl Bench {
 
     /// Installs a view with a note, on its own task.
     fn install(&self, view: View) -> tokio::task::JoinHandle<Result<(), Failed>> {
-        let (pipeline, view) = (self.pipeline.clone(), Arc::new(served(view)));
+        let pipeline = self.pipeline.clone();
+        let view = Arc::new(served(view));
         let note = Change::Put(Family::Notes, "note".into(), "1".into());
         tokio::spawn(async move { pipeline.install(vec![note], Some(view), Vec::new()).await })
     }
@@ -391,7 +393,8 @@ async fn failed_sync_is_reported_and_fails_all_later_requests() {
     let bench = Bench::new();
     bench.probe.broken.store(true, Ordering::SeqCst);
     bench.probe.hold();
-    let (pipeline, arrived) = (bench.pipeline.clone(), clock::now());
+    let pipeline = bench.pipeline.clone();
+    let arrived = clock::now();
     let write = vec![put(GROUP, "a", 1, "1".into())];
     let write = tokio::spawn(async move {
         let answered = pipeline.answer(1, write, arrived, arrived + PATIENCE).await;
@@ -454,7 +457,8 @@ async fn peer_reads_wait_for_durability_in_async_buckets_too() {
     let write = vec![put(ASYNC, "a", 1, "1".into())];
     assert_eq!(kinds(&bench.ask(write).await.unwrap()), ["written"]);
     let told = async || {
-        let (read, arrived) = (vec![get(ASYNC, "a")], clock::now());
+        let read = vec![get(ASYNC, "a")];
+        let arrived = clock::now();
         let deadline = arrived + PATIENCE;
         let answered = bench.pipeline.answer_peer(1, read, arrived, deadline).await;
         (kinds(&answered.unwrap().answers), bench.probe.syncs())

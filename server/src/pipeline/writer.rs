@@ -89,7 +89,8 @@ impl Writer {
 
     /// Works until the queue is closed or the store fails.
     pub(super) fn run(&mut self) {
-        let (shared, jobs) = (self.shared.clone(), self.jobs.clone());
+        let shared = self.shared.clone();
+        let jobs = self.jobs.clone();
         run_stage(&shared, &jobs, || {
             while !self.stop {
                 self.round()?;
@@ -161,7 +162,8 @@ impl Writer {
                 None
             }
         };
-        let (mut operations, mut bytes) = (0, 0);
+        let mut operations = 0;
+        let mut bytes = 0;
         while let Some(job) = next {
             let job = match job {
                 Job::Write(job) => job,
@@ -208,7 +210,8 @@ impl Writer {
         ahead: Option<Arc<ReadAhead>>,
     ) -> Result<Progress, StoreError> {
         let shared = &*self.shared;
-        let (parts, at) = (&shared.parts, shared.snapshot());
+        let parts = &shared.parts;
+        let at = shared.snapshot();
         let store = Prefetched::new(&*parts.engine, ahead.as_deref());
         let fingerprints = &parts.ranges.fingerprints;
         let done = parts
@@ -246,7 +249,8 @@ impl Writer {
         let stamp = shared.stamps().reserve(parts.clock.now_ms(), count);
         let at = shared.snapshot();
         let full_quotas = parts.ranges.full_quotas.load_full();
-        let (served, mut moment) = (&at.served, shared.write_moment(&at, stamp));
+        let served = &at.served;
+        let mut moment = shared.write_moment(&at, stamp);
         moment.full_quotas = &full_quotas;
         let aheads = writes().filter_map(|writes| writes.read_ahead.as_deref());
         let mut store = Prefetched::new(&*parts.engine, aheads);

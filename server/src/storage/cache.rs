@@ -141,7 +141,8 @@ impl RecordCache {
         let slot = |hash: &u64| shard(*hash).filter(|s| !s.is_open(*hash))?.slots.get(hash);
         let slots: SmallVec<[_; 32]> = hashes.iter().map(slot).collect();
         let bytes = slots.iter().flatten().map(|slot| slot.prefetch()).sum();
-        let (mut buffer, mut missing) = (BytesMut::with_capacity(bytes), Vec::new());
+        let mut buffer = BytesMut::with_capacity(bytes);
+        let mut missing = Vec::new();
         let entry = |(at, slot): (usize, &Option<&Slot>)| {
             let cached = slot.and_then(|slot| slot.entry(family, &keys[at], &mut buffer));
             if cached.is_none() {

@@ -169,7 +169,8 @@ impl RocksStore {
         changes.put_log_data(wal::sync_marker(self.synced.load(Ordering::Relaxed)));
         let handles = Family::ALL.map(|family| self.family(family));
         let notes = handles[Family::Notes as usize];
-        let (mut puts_records, mut listed) = (false, None);
+        let mut puts_records = false;
+        let mut listed = None;
         for change in batches.iter().copied().flatten() {
             match change {
                 Change::Put(family, key, value) => {

@@ -211,8 +211,10 @@ impl Scan {
 }
 
 fn scan(mut file: impl Read) -> io::Result<Scan> {
-    let (mut scan, mut in_record) = (Scan::default(), false);
-    let (mut block, mut prefix) = (Vec::with_capacity(BLOCK_BYTES), Vec::new());
+    let mut scan = Scan::default();
+    let mut in_record = false;
+    let mut block = Vec::with_capacity(BLOCK_BYTES);
+    let mut prefix = Vec::new();
     loop {
         block.clear();
         let mut next_block = (&mut file).take(BLOCK_BYTES as u64);

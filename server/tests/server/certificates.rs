@@ -26,7 +26,8 @@ fn der(identity: &Identity) -> CertificateDer<'static> {
 #[tokio::test]
 async fn client_certificate_from_another_ca_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
-    let (authority, other) = (Authority::new(), Authority::new());
+    let authority = Authority::new();
+    let other = Authority::new();
     let server = Running::start(alone(folder.path(), &authority)).await;
     let forged = other.issue(CLUSTER, "admin");
     let client = Arc::new(authority.client(Some(&forged), HTTP1));
@@ -77,7 +78,8 @@ async fn resumed_tls_session_keeps_the_callers_role() {
 #[tokio::test]
 async fn certificates_are_replaced_while_serving() {
     let folder = tempfile::tempdir().unwrap();
-    let (authority, next) = (Authority::new(), Authority::new());
+    let authority = Authority::new();
+    let next = Authority::new();
     let server = Running::start(watchful(alone(folder.path(), &authority))).await;
     let identity = authority.issue(CLUSTER, "client");
     let client = Arc::new(authority.client(Some(&identity), HTTP1));
@@ -114,7 +116,8 @@ async fn certificates_are_replaced_while_serving() {
 async fn both_cas_in_one_file_are_trusted() {
     let folder = tempfile::tempdir().unwrap();
     let elsewhere = tempfile::tempdir().unwrap();
-    let (authority, next) = (Authority::new(), Authority::new());
+    let authority = Authority::new();
+    let next = Authority::new();
     let config = alone(folder.path(), &authority);
     write_certificates(elsewhere.path(), &next, &next.issue(CLUSTER, "peer"));
     let read = |folder: &tempfile::TempDir| std::fs::read(folder.path().join("ca.pem")).unwrap();

@@ -224,7 +224,8 @@ async fn malformed_bodies_are_refused() {
     let whole = codec::encode(&request(vec![put("a", vec![1; 1000]), get("b")]));
     let trailing = [&whole[..], &[0]].concat();
     // Deeply nested arrays, and an array that claims 4 billion elements.
-    let (deep, wide) = (vec![0x91; 100_000], b"\xdd\xff\xff\xff\xff".to_vec());
+    let deep = vec![0x91; 100_000];
+    let wide = b"\xdd\xff\xff\xff\xff".to_vec();
     for body in [
         &[][..],
         &whole[..whole.len() / 2],

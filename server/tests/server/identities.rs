@@ -59,7 +59,8 @@ fn config(folder: &std::path::Path, authority: &Authority) -> Config {
 
 #[tokio::test]
 async fn the_first_matching_entry_gives_a_certificate_its_role() {
-    let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+    let folder = tempfile::tempdir().unwrap();
+    let authority = Authority::new();
     let server = Running::start(config(folder.path(), &authority)).await;
     let caller = async |identity| {
         server
@@ -111,7 +112,8 @@ async fn refusal(config: Config) -> String {
 
 #[tokio::test]
 async fn a_node_with_a_foreign_certificate_needs_the_cluster_id_and_role_peer() {
-    let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+    let folder = tempfile::tempdir().unwrap();
+    let authority = Authority::new();
     let good = config(folder.path(), &authority);
     let mut without_id = good.clone();
     without_id.cluster_id = None;
@@ -131,7 +133,8 @@ fn node_params() -> CertificateParams {
 #[tokio::test]
 async fn a_node_certificate_must_be_valid_for_both_ends_of_a_connection() {
     use ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
-    let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+    let folder = tempfile::tempdir().unwrap();
+    let authority = Authority::new();
     for (usage, missing) in [(ClientAuth, "server auth"), (ServerAuth, "client auth")] {
         let config = config(folder.path(), &authority);
         let mut params = node_params();
@@ -144,7 +147,8 @@ async fn a_node_certificate_must_be_valid_for_both_ends_of_a_connection() {
 
 #[tokio::test]
 async fn the_metrics_show_the_version_and_when_the_certificate_in_use_expires() {
-    let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+    let folder = tempfile::tempdir().unwrap();
+    let authority = Authority::new();
     let mut config = config(folder.path(), &authority);
     config.limits.certificates_ms = 10;
     let server = Running::start(config).await;

@@ -49,7 +49,8 @@ impl Choices {
 #[test]
 fn the_store_on_disk_agrees_with_the_store_in_memory() {
     let folder = tempfile::tempdir().unwrap();
-    let (mut disk, memory) = (open(folder.path()), MemoryStore::default());
+    let mut disk = open(folder.path());
+    let memory = MemoryStore::default();
     let mut choices = Choices(0);
     for round in 0..2_000 {
         let batch = vec![choices.change(), choices.change(), choices.change()];

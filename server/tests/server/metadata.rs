@@ -354,7 +354,8 @@ async fn epoch_lookup_continues_after_its_first_request_is_cancelled() {
         // The node has seen the cancellation once the request's memory is released.
         while metric(&mut others, "annulet_message_bytes ").await > 0 {}
         // A second request waits for the same lookup, and is answered when it finishes.
-        let (mut second, ahead) = (cluster.caller(0, "client").await, ahead());
+        let mut second = cluster.caller(0, "client").await;
+        let ahead = ahead();
         let goes_on = tokio::select! {
             _ = accept_epoch_request(&third, &cluster.authority) => true,
             _ = results(&mut second, &ahead) => false,

@@ -425,7 +425,9 @@ fn the_disk_use_of_an_evicting_cache_levels_off() {
     for (family, bytes) in [(Family::Records, 2_000), (Family::Values, 16_000)] {
         let bench = Bench::new();
         let slots = LIMIT / bytes as u64;
-        let (mut live, mut evicted, mut most) = (Vec::new(), Vec::new(), 0);
+        let mut live = Vec::new();
+        let mut evicted = Vec::new();
+        let mut most = 0;
         // Ten times the limit.
         for round in 0..40 {
             let new = round * slots / 4..(round + 1) * slots / 4;

@@ -43,7 +43,8 @@ async fn check_health(authority: &Authority, at: SocketAddr, ready: u16) {
 
 #[tokio::test]
 async fn the_health_checks_answer_head() {
-    let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+    let folder = tempfile::tempdir().unwrap();
+    let authority = Authority::new();
     let server = Running::start(alone(folder.path(), &authority)).await;
     let mut caller = caller(&authority, server.address, None, "h2").await;
     eventually(async || caller.get("/readyz").await.status == 200).await;
@@ -57,8 +58,10 @@ async fn the_health_checks_answer_head() {
 
 #[tokio::test]
 async fn a_node_that_waits_for_its_peers_is_alive_and_answers_only_them() {
-    let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new());
-    let (own, silent) = (listener(), listener());
+    let folder = tempfile::tempdir().unwrap();
+    let authority = Authority::new();
+    let own = listener();
+    let silent = listener();
     let at = own.local_addr().unwrap();
     let peers =
         [&own, &silent].map(|one| format!("localhost:{}", one.local_addr().unwrap().port()));

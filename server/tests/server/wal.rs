@@ -222,7 +222,8 @@ async fn unsynced_corruption_before_a_rotation_drops_the_newer_file_too() {
 #[tokio::test]
 async fn corruption_in_a_log_without_markers_is_refused_if_any_record_follows() {
     let (_folder, config) = used().await;
-    let (path, options) = (config.data.join("store"), rocksdb::Options::default());
+    let path = config.data.join("store");
+    let options = rocksdb::Options::default();
     let families = rocksdb::DB::list_cf(&options, &path).unwrap();
     let earlier_release = rocksdb::DB::open_cf(&options, &path, families).unwrap();
     for key in KEYS {

@@ -161,7 +161,8 @@ fn every_public_method_of_the_rust_client_has_an_example() {
         path.starts_with("client-core/src/") && !is_facade || exported.contains(&path.as_str())
     });
     let mut without = Vec::new();
-    let (mut methods, mut has_example) = (0, false);
+    let mut methods = 0;
+    let mut has_example = false;
     for (place, line) in files.iter().flat_map(|file| numbered_lines(file)) {
         let code = line.trim_start();
         let declared = line

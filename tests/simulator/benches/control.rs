@@ -76,7 +76,8 @@ fn measure(nodes: usize, [steady, rebuilds, repairs, views]: &mut [Vec<String>; 
     std::thread::scope(|scope| {
         let runs = LOSSES.map(|loss| scope.spawn(move || with_loss(view, loss, [one, percent])));
         let rest = anti_entropy::at_rest(view);
-        let (peers, pause) = (pair(rest.peers, 1.0, 0), pair(rest.pause, 1.0, 0));
+        let peers = pair(rest.peers, 1.0, 0);
+        let pause = pair(rest.pause, 1.0, 0);
         let traffic = pair(rest.traffic, 1e3, 1);
         repairs.push(format!("{nodes} | {peers} | {pause} | {traffic}"));
         for run in runs {
@@ -128,7 +129,8 @@ fn rebuild_row(view: &View, loss: f64, gossip_ms: u64, dead: usize, costs: Costs
         plans_max: PLANNED_NODES_MAX / nodes,
     };
     let rebuilt = rebuild::measure(view, scenario);
-    let (replicas, traffic) = (rebuilt.replicas, rebuilt.controller_traffic / 1e3);
+    let replicas = rebuilt.replicas;
+    let traffic = rebuilt.controller_traffic / 1e3;
     let time = duration(rebuilt);
     let row = format!("{name} | {dead} | {replicas} | {time} | {traffic:.0}");
     eprintln!("  {row}");
@@ -139,7 +141,8 @@ fn rebuild_row(view: &View, loss: f64, gossip_ms: u64, dead: usize, costs: Costs
 fn costs(view: &View, dead: usize) -> Costs {
     let view = &rebuild::after_removal(view, dead);
     let began = Instant::now();
-    let (change, missing) = (ChangeId::default(), Missing::default());
+    let change = ChangeId::default();
+    let missing = Missing::default();
     let record = reconcile::follow(view, change, (&[], &[]), missing, limits(view));
     let plan_ms = began.elapsed().as_millis() as u64;
     let mut record = record.unwrap().unwrap();
@@ -164,7 +167,8 @@ fn in_memory(view: &View) -> usize {
 }
 
 fn without_majority(view: &View) -> usize {
-    let (members, mut rng) = (view.members.ids(), ChaCha8Rng::seed_from_u64(1));
+    let members = view.members.ids();
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
     let dead = members.choose_multiple(&mut rng, members.len() / 100);
     let dead: BTreeSet<_> = dead.collect();
     let lost = losses(view, |node| dead.contains(&node));
@@ -172,7 +176,8 @@ fn without_majority(view: &View) -> usize {
 }
 
 fn pair(spread: Spread, unit: f64, digits: usize) -> String {
-    let (median, most) = (spread.median / unit, spread.most / unit);
+    let median = spread.median / unit;
+    let most = spread.most / unit;
     format!("{median:.digits$}; {most:.digits$}")
 }
 

@@ -170,9 +170,11 @@ impl World {
         }
         let safe_ms =
             |world: &Self| Vec::from_iter(minority.iter().map(|n| world.cluster.safe_ms(*n)));
-        let (before, began_ms) = (safe_ms(self), self.cluster.true_ms);
+        let before = safe_ms(self);
+        let began_ms = self.cluster.true_ms;
         self.wait_up_to(25 * MINUTE_MS);
-        let (after, waited_ms) = (safe_ms(self), self.cluster.true_ms - began_ms);
+        let after = safe_ms(self);
+        let waited_ms = self.cluster.true_ms - began_ms;
         if before
             .iter()
             .zip(&after)
@@ -233,7 +235,8 @@ impl World {
     fn settle(&mut self) -> Step {
         for node in 0..self.cluster.nodes.len() {
             let at = &mut self.cluster.nodes[node];
-            (at.skew_ms, at.is_cut_off) = (0, false);
+            at.skew_ms = 0;
+            at.is_cut_off = false;
             self.cluster.start(node);
         }
         self.cluster.wait(30_000);

@@ -222,7 +222,8 @@ impl World {
             file,
         };
         for at in 0..world.file.members.len() {
-            let (store, node) = (MemoryStore::default(), world.file.members[at].id);
+            let store = MemoryStore::default();
+            let node = world.file.members[at].id;
             let chain = world.open(&store, node, Some(world.file.clone()));
             world.servers.push(Server {
                 node,
@@ -600,7 +601,8 @@ impl World {
 
     /// A node learns another node's epoch, and fetches the records that it lacks.
     fn hear(&mut self, at: usize, from: usize) {
-        let (server, other) = (&self.servers[at], &self.servers[from]);
+        let server = &self.servers[at];
+        let other = &self.servers[from];
         if at == from || server.state != State::Up || other.state != State::Up {
             return;
         }
@@ -766,7 +768,8 @@ impl World {
         let up = || self.servers.iter().filter(|of| of.state == State::Up);
         let mut pairs = up().flat_map(|one| up().map(move |other| (one, other)));
         pairs.find_map(|(one, other)| {
-            let (ours, theirs) = (one.chain.view().point(), other.chain.view().point());
+            let ours = one.chain.view().point();
+            let theirs = other.chain.view().point();
             (!one.holds(theirs) && !other.holds(ours)).then_some((ours, theirs))
         })
     }

@@ -328,7 +328,8 @@ impl World {
         text.resize(text.len() + self.setup.padding, b' ');
         let expires_at_ms = (self.setup.expiring && self.rng.random_bool(0.5))
             .then(|| self.now_ms + self.rng.random_range(1..60));
-        let (read, stale) = (Kind::Read, false);
+        let read = Kind::Read;
+        let stale = false;
         let absent = seen == Ballot::default();
         let set = |condition| {
             Task::Write(Change::Set {
@@ -588,7 +589,8 @@ impl World {
             .running
             .as_ref()
             .expect("only a running operation completes");
-        let (kind, began_ms) = (running.kind, running.began_ms);
+        let kind = running.kind;
+        let began_ms = running.began_ms;
         let seen = match result {
             Ok(done) => {
                 let head = done.head.unwrap_or_else(unwritten);

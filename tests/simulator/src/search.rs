@@ -72,8 +72,10 @@ pub(crate) fn explore<S: Space>(
     } else {
         VecDeque::pop_front
     };
-    let (mut origins, mut next) = (Vec::new(), Vec::new());
-    let (mut depth, mut goals) = (0, 0);
+    let mut origins = Vec::new();
+    let mut next = Vec::new();
+    let mut depth = 0;
+    let mut goals = 0;
     while let Some((state, number, level)) = take(&mut open) {
         depth = depth.max(level);
         space.successors(&state, &mut next);
@@ -101,7 +103,8 @@ pub(crate) fn explore<S: Space>(
 
 /// The steps to the newest state. Entry n has the predecessor of state n + 1 and the step from it.
 fn trace(origins: &[(u32, impl Debug)]) -> Vec<String> {
-    let (mut steps, mut number) = (Vec::new(), origins.len());
+    let mut steps = Vec::new();
+    let mut number = origins.len();
     while let Some((before, step)) = origins[..number].last() {
         steps.push(format!("{step:?}"));
         number = *before as usize;

@@ -224,7 +224,8 @@ impl World {
     /// Shares one step of the link equally. What a transfer cannot use goes to the longer ones.
     fn move_bytes(&mut self) {
         self.transfers.sort_by_key(|transfer| transfer.bytes_left);
-        let (mut free, count) = (self.bytes_per_ms * STEP_MS, self.transfers.len());
+        let mut free = self.bytes_per_ms * STEP_MS;
+        let count = self.transfers.len();
         let transfers = self.transfers.iter_mut().enumerate();
         for (index, transfer) in transfers.filter(|(_, transfer)| transfer.bytes_left > 0) {
             let share = free / (count - index) as u64;
@@ -238,7 +239,8 @@ impl World {
     }
 
     fn end_transfers(&mut self) {
-        let (now_ms, is_cut) = (self.now_ms, self.is_cut);
+        let now_ms = self.now_ms;
+        let is_cut = self.is_cut;
         let is_answered = |transfer: &Transfer| {
             !is_cut && transfer.bytes_left == 0 && transfer.moved_ms + ROUND_TRIP_MS <= now_ms
         };

@@ -36,7 +36,8 @@ fn main() {
             }
             let key = format!("{call}/{callers}/{clients}");
             let figures = load::closed(callers as u64, TIME, move |number| {
-                let (bucket, key) = (buckets[number as usize % clients].clone(), key.clone());
+                let bucket = buckets[number as usize % clients].clone();
+                let key = key.clone();
                 async move {
                     match call {
                         "update" => bucket.update(key, added).await.map(drop),

@@ -223,7 +223,8 @@ fn key(number: u64) -> String {
 /// since the first move and the completed share, which is below 1 after a timeout.
 #[expect(clippy::disallowed_methods, reason = "a benchmark measures real time")]
 async fn all_moved(client: Client, servers: usize) -> (Duration, f64) {
-    let (mut began, mut most) = (None, 0u64);
+    let mut began = None;
+    let mut most = 0u64;
     loop {
         let view = client.newest_view().await.unwrap();
         let left = RebalancePlan::of(&view, &[], &BTreeMap::new()).unwrap();
@@ -248,7 +249,8 @@ async fn moving(
 ) -> ((Duration, f64), LoadFigures) {
     let over = Arc::new(AtomicBool::new(false));
     let moves = tokio::spawn({
-        let (over, client) = (Arc::clone(&over), client.clone());
+        let over = Arc::clone(&over);
+        let client = client.clone();
         async move {
             let moved = all_moved(client, servers).await;
             over.store(true, Ordering::Relaxed);
@@ -412,7 +414,8 @@ async fn all_rebuilt(client: &Client, dead: NodeId) -> (Duration, f64) {
     let mut first = None;
     loop {
         let view = client.newest_view().await.unwrap();
-        let (index, places) = (view.place(dead), view.table.regions[0].places());
+        let index = view.place(dead);
+        let places = view.table.regions[0].places();
         let left = places.filter(|at| Some(*at as usize) == index).count();
         if first.is_some() || !view.table.joint.is_empty() {
             let (began, held) = *first.get_or_insert((tokio::time::Instant::now(), left));
@@ -435,7 +438,8 @@ async fn store(bucket: &Bucket, records: usize) {
         if storing.len() >= STORING {
             storing.join_next().await.unwrap().unwrap();
         }
-        let (bucket, pool) = (bucket.clone(), pool.clone());
+        let bucket = bucket.clone();
+        let pool = pool.clone();
         storing.spawn(async move {
             let record = |number: usize| {
                 let at = number * 7_919 % (POOL_BYTES - RECORD_BYTES);

@@ -52,7 +52,8 @@ async fn reads(client: &Client, rate: f64, time: Duration) -> Figures {
     let bucket = client.bucket("default");
     let options = Arc::new(read_at(Level::Quorum));
     load::open(rate, time, IN_FLIGHT_MAX, move |number| {
-        let (bucket, options) = (bucket.clone(), Arc::clone(&options));
+        let bucket = bucket.clone();
+        let options = Arc::clone(&options);
         async move { bucket.get_with(key(number), &options).await.map(drop) }
     })
     .await
@@ -74,7 +75,9 @@ async fn slow() {
     let rate = most.await.rate() * SHARE;
     println!("One server of three answers {} ms late", LATE.as_millis());
     println!("  reads at quorum, {rate:.0} a second: a quarter of what this machine can do");
-    let (mut ratios, mut healthy, mut late) = (Vec::new(), Figures::default(), Figures::default());
+    let mut ratios = Vec::new();
+    let mut healthy = Figures::default();
+    let mut late = Figures::default();
     let before = client.statistics();
     for round in 0..ROUNDS {
         let well = reads(&client, rate, ROUND).await;
@@ -136,7 +139,9 @@ async fn stopped() {
     let load = tokio::spawn(load::closed(32, Duration::from_secs(25), {
         let done = Arc::clone(&done);
         move |number| {
-            let (bucket, done, other) = (bucket.clone(), Arc::clone(&done), Arc::clone(&other));
+            let bucket = bucket.clone();
+            let done = Arc::clone(&done);
+            let other = Arc::clone(&other);
             async move {
                 let at = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) % KEYS;
                 let key = format!("key/{at}");
@@ -172,11 +177,9 @@ async fn stopped() {
     let mean = |seconds: &[[u64; 3]], at: usize| {
         seconds.iter().map(|counts| counts[at]).sum::<u64>() / seconds.len() as u64
     };
-    let (before, first, after) = (
-        &each_second[2..12],
-        &each_second[12..13],
-        &each_second[13..],
-    );
+    let before = &each_second[2..12];
+    let first = &each_second[12..13];
+    let after = &each_second[13..];
     println!("  operations a second           not its own    its own    failed");
     for (name, seconds) in [
         ("before", before),

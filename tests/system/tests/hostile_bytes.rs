@@ -73,7 +73,8 @@ fn every_decoder_withstands_its_corpus() {
                 )),
             }
         }
-        let (name, count) = (decoder.name, entries.len());
+        let name = decoder.name;
+        let count = entries.len();
         assert!(read > 0, "{name}: nothing in its corpus is well-formed");
         assert!(read < count, "{name}: nothing in its corpus is malformed");
     }

@@ -329,8 +329,10 @@ fn compare(name: &str, found: &BTreeMap<String, BTreeSet<String>>, advice: &str)
     let kept = std::fs::read_to_string(&path).unwrap();
     let (found, kept): (BTreeSet<_>, BTreeSet<_>) =
         (found.lines().collect(), kept.lines().collect());
-    let (new, gone) = (found.difference(&kept), kept.difference(&found));
-    let (new, gone) = (Vec::from_iter(new), Vec::from_iter(gone));
+    let new = found.difference(&kept);
+    let gone = kept.difference(&found);
+    let new = Vec::from_iter(new);
+    let gone = Vec::from_iter(gone);
     assert!(
         new.is_empty() && gone.is_empty(),
         "{advice}\nOnly unreleased entries may change in {}, with WRITE_VERSIONS=1.\n\

@@ -37,7 +37,9 @@ impl WorkerSlot {
 
     /// This worker's share of `whole` callers.
     pub(super) fn part_of(self, whole: usize) -> usize {
-        let (whole, index, of) = (whole as u64, self.index, self.of);
+        let whole = whole as u64;
+        let index = self.index;
+        let of = self.of;
         (whole / of + u64::from(index < whole % of)) as usize
     }
 }

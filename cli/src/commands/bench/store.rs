@@ -42,7 +42,8 @@ impl Store for BucketStore {
     }
 
     async fn multi_get(&mut self, keys: Vec<String>) -> Vec<Result<bool>> {
-        let (keys, options) = (keys.into_iter().map(Bytes::from), self.session.reading());
+        let keys = keys.into_iter().map(Bytes::from);
+        let options = self.session.reading();
         let found = self.session.bucket.multi_get_with(keys, &options).await;
         found.into_iter().map(|read| Ok(read?.is_some())).collect()
     }

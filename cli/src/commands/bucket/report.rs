@@ -66,7 +66,8 @@ pub(super) fn list_rows(view: &View, sizes: &BTreeMap<u32, BucketSize>) -> Rows 
     heading.extend(has_homes.then_some("REGIONS"));
     let mut rows = vec![heading.into_iter().map(str::to_owned).collect()];
     for bucket in &view.buckets {
-        let (limit, size) = (limit_of(bucket), sizes.get(&bucket.number));
+        let limit = limit_of(bucket);
+        let size = sizes.get(&bucket.number);
         let mut row = vec![
             output::readable(bucket.name.as_bytes()),
             bucket.mode.to_string(),

@@ -50,7 +50,8 @@ fn print(prefix: &str, entry: &RevokedCertificate, common: &Common) -> Result<()
     let bytes = bytes.unwrap_or(&entry.id.serial).iter();
     let serial: String = bytes.map(|byte| format!("{byte:02X}")).collect();
     if common.json {
-        let (name, expires_at_ms) = (&entry.name, entry.expires_at_ms);
+        let name = &entry.name;
+        let expires_at_ms = entry.expires_at_ms;
         return output::json(
             &json!({"name": name, "serial": serial, "expires_at_ms": expires_at_ms}),
         );

@@ -192,7 +192,8 @@ impl Worker {
         let outcome = self.call(&key, &op).await;
         let end_ns = Some(clock::monotonic_ns()).filter(|_| outcome != Outcome::Unknown);
         let operation = &mut self.history[at];
-        (operation.end_ns, operation.outcome) = (end_ns, outcome);
+        operation.end_ns = end_ns;
+        operation.outcome = outcome;
     }
 
     fn draw(&mut self, key: &Bytes) -> Op {
@@ -228,7 +229,8 @@ impl Worker {
     }
 
     async fn call(&mut self, key: &Bytes, op: &Op) -> Outcome {
-        let (bucket, options) = (&self.bucket, &self.writing);
+        let bucket = &self.bucket;
+        let options = &self.writing;
         let written = match op {
             Op::Get => return self.get(key).await,
             Op::Put { value } => bucket.put_with(key, value.clone(), options).await,

@@ -532,7 +532,8 @@ mod tests {
         let expect_table = |rows: Vec<Vec<String>>| {
             rows.iter().for_each(|row| expect_shown(&row.join("  ")));
         };
-        let (larger, leaves) = (NodeId(2), NodeId(3));
+        let larger = NodeId(2);
+        let leaves = NodeId(3);
         let changes = [RingChange::Leave(leaves), RingChange::Capacity(larger, 2)];
         let (view, plan) = planned([3, 1, 4, 2], &changes);
         expect_shown(&summary(&plan)[0]);

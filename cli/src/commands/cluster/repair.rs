@@ -169,7 +169,8 @@ const PROBLEMS: [(RepairState, &str, Option<&str>); 4] = [
 
 /// The failure to report if the repair did not start or finish on some nodes.
 fn incomplete(members: &[RepairProgress]) -> Option<Failure> {
-    let (mut problems, mut remedies) = (Vec::new(), Vec::new());
+    let mut problems = Vec::new();
+    let mut remedies = Vec::new();
     for (state, problem, remedy) in PROBLEMS {
         let nodes = members.iter().filter(|member| member.state == state);
         let nodes: Vec<_> = nodes.map(|member| &member.address).collect();

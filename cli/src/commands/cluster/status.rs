@@ -150,7 +150,8 @@ async fn show_all(client: &Client, json: bool) -> Result<Condition, Failure> {
         regions::add_json(&mut json, &view, &reported);
         return output::json(&json).map(|()| condition);
     }
-    let (level, lag) = (features.level, repair::summary(&repairs));
+    let level = features.level;
+    let lag = repair::summary(&repairs);
     let mut notes = vec![format!("feature level {level}, {lag}")];
     notes.extend(regions::lines(&view, &reported));
     notes.extend(features::holdouts(&features));
@@ -166,7 +167,8 @@ async fn show_all(client: &Client, json: bool) -> Result<Condition, Failure> {
 /// Asks the nodes. A silent node delays questions that are asked together only once.
 async fn ask(client: &Client) -> (Vec<MemberStatus>, RepairStatus, FeatureStatus) {
     let members = client.members();
-    let (repairs, features) = (client.repair_status(), client.feature_status());
+    let repairs = client.repair_status();
+    let features = client.feature_status();
     if client.view().members.len() <= ASKED_TOGETHER_MAX {
         return tokio::join!(members, repairs, features);
     }

@@ -73,7 +73,8 @@ pub(super) async fn run(
     } else if is_safe {
         output::line(&format!("{address} can be stopped now"))?;
     } else {
-        let (waited, reasons) = (units::format_duration(args.max_wait), reasons.join("; "));
+        let waited = units::format_duration(args.max_wait);
+        let reasons = reasons.join("; ");
         output::line(&format!(
             "{address} is still needed after {waited}: {reasons}"
         ))?;

@@ -53,7 +53,8 @@ pub(super) async fn run_zone(
     let view = client.newest_view().await?;
     let nodes = nodes_of(&view, zone, region.as_deref())?;
     let reasons = zone_reasons(client, &view, &nodes).await?;
-    let (zone, addresses) = (&nodes[0].zone, nodes.iter().map(|node| &node.address));
+    let zone = &nodes[0].zone;
+    let addresses = nodes.iter().map(|node| &node.address);
     let shown = output::readable(zone.as_bytes());
     if common.json {
         let reasons = reasons.iter().map(|(address, reason)| {

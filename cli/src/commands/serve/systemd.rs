@@ -25,7 +25,8 @@ pub(super) fn report_start(readiness: &'static OnceLock<Readiness>) {
         return;
     };
     let report = move || -> io::Result<()> {
-        let (socket, began) = (UnixDatagram::unbound()?, clock::now());
+        let socket = UnixDatagram::unbound()?;
+        let began = clock::now();
         let opening = Some((false, "opening the store, or waiting for peers"));
         let mut last = String::new();
         while let Some((is_ready, state)) = readiness.get().map_or(opening, |read| read()) {

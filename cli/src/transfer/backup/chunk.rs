@@ -85,7 +85,8 @@ impl Record {
 
     /// Names the key and its size, for a message.
     pub(crate) fn describe(&self) -> String {
-        let (key, bytes) = (output::brief(&self.key), self.bytes() - self.key.len());
+        let key = output::brief(&self.key);
+        let bytes = self.bytes() - self.key.len();
         match self.values.len() {
             1 => format!("key {key} ({bytes} bytes)"),
             count => format!("key {key} ({count} siblings, {bytes} bytes)"),
@@ -151,7 +152,8 @@ impl Chunk {
     /// Checks the file against this entry, and returns its records.
     pub(super) fn decode(&self, stored: Bytes, mode: Mode) -> Result<Vec<Record>, String> {
         if stored.len() as u64 != self.stored_bytes {
-            let (found, expected) = (stored.len(), self.stored_bytes);
+            let found = stored.len();
+            let expected = self.stored_bytes;
             return Err(format!("it has {found} bytes instead of {expected}"));
         }
         if Sha256::of(&stored) != self.sha256 {

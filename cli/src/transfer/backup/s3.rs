@@ -51,7 +51,8 @@ impl S3Args {
 /// Builds the client for `BUCKET/PREFIX`, without sending a request.
 pub(super) fn open(location: &str, flags: &S3Args, json: bool) -> Result<S3, Failure> {
     let variables = std::env::vars_os().filter_map(|(name, value)| {
-        let (name, value) = (name.into_string().ok()?, value.into_string().ok()?);
+        let name = name.into_string().ok()?;
+        let value = value.into_string().ok()?;
         let value = value.trim().to_owned();
         (name.starts_with("AWS_") && !value.is_empty()).then_some((name, value))
     });
@@ -106,8 +107,10 @@ impl Secrets {
                 let (_, rest) = text.split_once(&format!("<{name}>"))?;
                 rest.split('<').next()
             };
-            let (code, message) = (field("Code"), field("Message"));
-            let (code, message) = (code.unwrap_or_default(), message.unwrap_or_default());
+            let code = field("Code");
+            let message = field("Message");
+            let code = code.unwrap_or_default();
+            let message = message.unwrap_or_default();
             text = format!("{}{code}: {message}", &text[..start]);
         }
         for secret in &self.0 {

@@ -162,7 +162,8 @@ impl Backup<'_> {
     }
 
     async fn save_range(&self, mut range: Range<'_>) -> Result<(u32, Vec<Chunk>), Failure> {
-        let (mut chunks, mut reader) = (Vec::new(), None);
+        let mut chunks = Vec::new();
+        let mut reader = None;
         while range.cursor.is_some() {
             let receipt = self.next_chunk(&range, &mut reader).await?;
             chunks.extend(receipt.chunk);
@@ -236,7 +237,8 @@ impl Backup<'_> {
         range: &Range<'_>,
         reader: &mut Reader,
     ) -> Result<(Builder, Option<String>), Failure> {
-        let (number, limit) = (range.bucket.number, self.view.value_bytes_max as usize);
+        let number = range.bucket.number;
+        let limit = self.view.value_bytes_max as usize;
         let mut builder = Builder::default();
         loop {
             let Some(entry) = reader.entries.pop_front() else {
@@ -278,7 +280,8 @@ impl Backup<'_> {
         let weight = self.weights.get(&range.bucket.number).copied().unwrap_or(0);
         let steps = (u128::from(to.saturating_sub(from)) * u128::from(weight)) >> u64::BITS;
         let (saved, position) = self.done.get();
-        let (saved, position) = (saved + keys, position + steps as u64);
+        let saved = saved + keys;
+        let position = position + steps as u64;
         self.done.set((saved, position));
         self.progress.done(saved, position);
     }

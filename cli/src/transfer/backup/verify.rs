@@ -21,7 +21,8 @@ pub(crate) async fn run(
     let reads = stream::iter(chunks)
         .map(|&(policy, chunk)| async move { (policy, chunk, read(store, policy, chunk).await) });
     let mut reads = reads.buffer_unordered(parallel.into());
-    let (mut keys, mut position) = (0, 0);
+    let mut keys = 0;
+    let mut position = 0;
     while let Some((policy, chunk, records)) = reads.next().await {
         inspect(policy, records?);
         keys += chunk.keys;
@@ -42,7 +43,8 @@ pub(crate) async fn read(
     let corrupt = |why: &str| store.corrupt(&format!("{file} of bucket {}", policy.name), why);
     let stored = store.read(&file, chunk.stored_bytes).await?;
     let stored = stored.ok_or_else(|| corrupt("the file is missing"))?;
-    let (chunk, mode) = (chunk.clone(), policy.mode);
+    let chunk = chunk.clone();
+    let mode = policy.mode;
     let records = compute(move || chunk.decode(stored, mode)).await?;
     records.map_err(|why| corrupt(&why))
 }

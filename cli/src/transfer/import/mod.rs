@@ -105,7 +105,9 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
     let (state, done) = open_state(&args, &source, &session)?;
     let is_resumed = done.is_some();
     let done = done.unwrap_or_default();
-    let (rows, last_path, last_line) = (done.rows(), done.last_path(), done.last_line());
+    let rows = done.rows();
+    let last_path = done.last_path();
+    let last_line = done.last_line();
     let mut summary = Summary::new(done, args.strict);
     summary.note = source.rows.note().map(str::to_owned);
     summary.input_warning = input_warning;
@@ -225,7 +227,8 @@ impl Source {
         let Rows::Redis(rows) = &mut self.rows else {
             return Ok(());
         };
-        let (view, name) = (session.client.view(), &session.bucket_name);
+        let view = session.client.view();
+        let name = &session.bucket_name;
         rows.value_bytes_max = view.value_bytes_max as usize;
         if view
             .bucket_named(name)

@@ -176,7 +176,8 @@ async fn put_one(row: &Row, to: Destination<'_>, again: bool) -> Outcome {
         }
     }
     let options = to.session.writing(Some(ttl));
-    let (key, value) = (&row.key, row.value.clone());
+    let key = &row.key;
+    let value = row.value.clone();
     match to.session.bucket.put_with(key, value, &options).await {
         Ok(_) => Outcome::Stored,
         Err(error) => Outcome::Failed(error),

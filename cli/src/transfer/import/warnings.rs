@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn repeated_keys_are_counted_in_bounded_memory() {
-        let (mut seen, mut warnings) = (SeenKeys::default(), Warnings::default());
+        let mut seen = SeenKeys::default();
+        let mut warnings = Warnings::default();
         for line in 0..1_000_u64 {
             if seen.repeats(&(line / 2).to_be_bytes()) {
                 warnings.add(Warning::ReplacedValue, Position::Line(line));

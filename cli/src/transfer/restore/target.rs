@@ -95,7 +95,8 @@ fn regions(view: &View, saved: &Policy, given: &[String]) -> Result<Vec<String>,
         _ => given.iter().cloned().collect(),
     };
     if let Some(unknown) = regions.difference(&known).next() {
-        let (name, unknown) = (saved.shown_name(), output::readable(unknown.as_bytes()));
+        let name = saved.shown_name();
+        let unknown = output::readable(unknown.as_bytes());
         let why = format!("bucket {name} belongs in region `{unknown}`, which the cluster lacks");
         return Err(Failure::usage(why).advise("choose others with --regions, or --regions all"));
     }
@@ -105,7 +106,8 @@ fn regions(view: &View, saved: &Policy, given: &[String]) -> Result<Vec<String>,
 impl Target<'_> {
     fn check(&self, view: &View, overwrite: bool) -> Result<(), Failure> {
         let replicas_max = view.table.list_length;
-        let (policy, name) = (&self.policy, self.policy.shown_name());
+        let policy = &self.policy;
+        let name = self.policy.shown_name();
         let Some(existing) = &self.existing else {
             let replicas = policy.replicas;
             if replicas_max == 0 || replicas <= replicas_max {
@@ -211,7 +213,8 @@ impl Target<'_> {
         let name = self.policy.shown_name();
         let mut actual = Policy::of(bucket, view);
         actual.max_bytes = actual.max_bytes.or(self.suspended_quota);
-        let (actual, wanted) = (json!(actual), json!(self.policy));
+        let actual = json!(actual);
+        let wanted = json!(self.policy);
         let fields = wanted.as_object().into_iter().flatten();
         let differing = fields.filter(|(field, wanted)| actual[*field] != **wanted);
         let warning = |(field, wanted): (&String, &Value)| {

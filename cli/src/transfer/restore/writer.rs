@@ -46,7 +46,9 @@ impl<'a> Writer<'a> {
         let mut tally = Tally::default();
         let mut records = records.into_iter().peekable();
         while records.peek().is_some() {
-            let (mut batch, mut bytes, now_ms) = (Vec::new(), 0, now_ms());
+            let mut batch = Vec::new();
+            let mut bytes = 0;
+            let now_ms = now_ms();
             while batch.len() < BATCH_KEYS
                 && bytes < BATCH_BYTES
                 && let Some(record) = records.next()
@@ -61,7 +63,8 @@ impl<'a> Writer<'a> {
                     }
                 }
             }
-            let (count, say) = (batch.len(), |text: &str| self.progress.say(text));
+            let count = batch.len();
+            let say = |text: &str| self.progress.say(text);
             if target.keeps_existing {
                 batch = retry(|_| self.absent(target, &batch), say).await?;
             }
@@ -77,7 +80,8 @@ impl<'a> Writer<'a> {
 
     /// The records whose keys have no value in the cluster.
     async fn absent(&self, target: &Target<'_>, batch: &[Record]) -> annulet::Result<Vec<Record>> {
-        let (bucket, mode) = (&self.client.bucket(&target.policy.name), target.policy.mode);
+        let bucket = &self.client.bucket(&target.policy.name);
+        let mode = target.policy.mode;
         let reads = batch.iter().map(|record| async move {
             let exists = |options| async move { bucket.exists_with(&record.key, &options).await };
             let exists = self.read_all(mode, exists).await?;
@@ -97,7 +101,8 @@ impl<'a> Writer<'a> {
         batch: &[Record],
         is_retry: bool,
     ) -> annulet::Result<()> {
-        let (bucket, mode) = (&self.client.bucket(&target.policy.name), target.policy.mode);
+        let bucket = &self.client.bucket(&target.policy.name);
+        let mode = target.policy.mode;
         if mode == Mode::Siblings {
             let replace = is_retry || target.holds_data && !target.keeps_existing;
             let writes = batch.iter();

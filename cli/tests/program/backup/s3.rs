@@ -112,7 +112,8 @@ fn serve(
     objects: &mut HashMap<String, Vec<u8>>,
     refuse: impl Fn(&str) -> Refusal,
 ) -> io::Result<()> {
-    let (mut reader, mut head) = (BufReader::new(stream), String::new());
+    let mut reader = BufReader::new(stream);
+    let mut head = String::new();
     while reader.read_line(&mut head)? > "\r\n".len() {}
     let length = head
         .lines()

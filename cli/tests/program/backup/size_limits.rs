@@ -113,7 +113,8 @@ fn a_full_quota_is_not_explained_as_overload() {
 
 #[test]
 fn a_restore_keeps_limits_and_is_not_stopped_by_a_quota() {
-    let (source, target) = (one_node(), one_node());
+    let source = one_node();
+    let target = one_node();
     let pairs = Vec::from_iter((0..300).map(|key| format!("{key}={key:0100}")));
     object(&source, "bucket create pages --cache 1M --grace 1h");
     run(&source, &format!("mput {}", pairs.join(" "))).expect(0);

@@ -32,7 +32,8 @@ pub(super) fn capped(dev: &Dev, flags: &str) -> Gateway {
 fn long_tier_slow_downloads_neither_exhaust_memory_nor_block_small_reads() {
     let dev = super::dev_with_every_mode();
     let flags = format!("{PATIENT} --body-memory 64MiB --request-timeout 10m");
-    let (gateway, large) = (capped(&dev, &flags), vec![7; 16 * MIB]);
+    let gateway = capped(&dev, &flags);
+    let large = vec![7; 16 * MIB];
     for bucket in BUCKETS {
         for (key, value) in [("large", &large[..]), ("small", &large[..64 << 10])] {
             let put = format!("PUT /v1/kv/{bucket}/{key}");

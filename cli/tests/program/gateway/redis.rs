@@ -87,7 +87,8 @@ fn each_key_sees_its_commands_in_order(redis: &Redis) {
 
 /// 30 MB each way is more than the sockets hold.
 fn a_pipeline_can_be_written_before_any_reply_is_read(redis: &Redis) {
-    let (mut client, message) = (redis.connect(), |index| format!("{index:01000}"));
+    let mut client = redis.connect();
+    let message = |index| format!("{index:01000}");
     for index in 0..30_000 {
         client.send(format!(
             "*2\r\n$4\r\nECHO\r\n$1000\r\n{}\r\n",
@@ -110,7 +111,8 @@ fn the_body_of_an_http_request_does_not_run(redis: &Redis) {
 }
 
 fn a_stop_answers_every_command_that_it_applied(redis: Redis, dev: &Dev) {
-    let (mut client, mut idle) = (redis.connect(), redis.connect());
+    let mut client = redis.connect();
+    let mut idle = redis.connect();
     assert_eq!(idle.call("SET counter 0"), "+OK");
     let signal_all = |name| dev.servers.iter().for_each(|(pid, _)| signal(*pid, name));
     signal_all("STOP");
@@ -135,7 +137,8 @@ fn redis_over_tls_checks_passwords_and_rights_and_follows_revocation() {
     for args in ["cert ca --dir .", "cert peer web --host localhost --dir ."] {
         dev.run(&args.split(' ').collect::<Vec<_>>()).expect(0);
     }
-    let (old, new) = ("the-first-token-0001", "the-other-token-0002");
+    let old = "the-first-token-0001";
+    let new = "the-other-token-0002";
     dev.place.write("tokens", format!("{old}\n{new}\n"));
     let flags = "--tls-cert web.pem --tls-key web.key --token-file tokens --read-only";
     let redis = Redis::start(&dev, &format!("--db 0=default {flags}"));

@@ -12,10 +12,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 /// Issues the first node's certificate again, valid from 100 days before `end`.
 fn reissue(servers: &Servers, end: SystemTime) {
     let bundle = servers.place.path(&servers.configs[0]);
-    let (cert, key) = (
-        bundle.with_file_name("node.pem"),
-        bundle.with_file_name("node.key"),
-    );
+    let cert = bundle.with_file_name("node.pem");
+    let key = bundle.with_file_name("node.key");
     let read = |path| std::fs::read_to_string(path).unwrap();
     let host = servers.addresses[0].rsplit_once(':').unwrap().0;
     let mut params = CertificateParams::new([host.replace(['[', ']'], "")]).unwrap();

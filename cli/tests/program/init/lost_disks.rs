@@ -147,7 +147,8 @@ fn long_tier_a_roll_onto_empty_directories_stops_at_the_second_node_and_loses_no
     assert!(cancel.expect(2).stderr.contains("cannot cancel"));
 
     servers.kill(&[1]);
-    let (data, right) = (servers.data(1), servers.place.path("right"));
+    let data = servers.data(1);
+    let right = servers.place.path("right");
     std::fs::rename(&data, &right).unwrap();
     servers.start(&[1]);
     servers.await_log(1, &format!("waits before it replaces node {}", ids[1]));
@@ -167,7 +168,8 @@ fn long_tier_a_clone_of_a_running_node_exits_and_a_stopped_node_can_move() {
     let (mut servers, ids) = Servers::with_value();
     let elsewhere = reserve_addresses(1)[0].to_string();
     let start_clone = |servers: &Servers, advertise: &str| {
-        let (clone, log) = (servers.place.path("clone"), servers.place.path("9.log"));
+        let clone = servers.place.path("clone");
+        let log = servers.place.path("9.log");
         let _ = std::fs::remove_dir_all(&clone);
         let mut copy = Command::new("cp");
         let copied = copy.arg("-a").arg(servers.data(2)).arg(&clone).status();

@@ -232,7 +232,8 @@ impl Dev {
                 break PathBuf::from(profile);
             }
             let mut fields = line.split([' ', '=']);
-            let (pid, address) = (fields.nth(3).unwrap(), fields.nth(1).unwrap());
+            let pid = fields.nth(3).unwrap();
+            let address = fields.nth(1).unwrap();
             servers.push((pid.parse().unwrap(), address.to_owned()));
         };
         place.use_profile(&profile);

@@ -44,7 +44,8 @@ impl Claim {
                 expires_at_ms: Some(bucket.now_ms() + self.ttl_ms),
                 condition,
             };
-            let (deadline_ms, hash) = (start.deadline_ms, start.hash);
+            let deadline_ms = start.deadline_ms;
+            let hash = start.hash;
             let operation = StrongOperation::new(start, Task::Write(change))?.fenced();
             let operation = operation.queue_until(queue_until_ms);
             let version = bucket.drive(operation, deadline_ms).await?.written;
@@ -68,7 +69,8 @@ impl Claim {
 
     /// Deletes the key if it has this version. Returns the version of the tombstone.
     pub(super) async fn delete(&self, version: Ballot) -> Result<Ballot> {
-        let (bucket, condition) = (&self.bucket, Condition::Version(version));
+        let bucket = &self.bucket;
+        let condition = Condition::Version(version);
         let _writing = bucket.writing(&self.key);
         let attempt = |_| async move {
             let call = bucket.call(self.key.clone(), None, None);

@@ -214,7 +214,8 @@ impl Task {
     }
 
     async fn release(&self) -> Result<()> {
-        let (claim, lease) = (&self.claim, self.status.borrow().lease);
+        let claim = &self.claim;
+        let lease = self.status.borrow().lease;
         let (mut release, mut step) = Release::start(claim.id, lease, claim.ttl_ms, self.now_ms());
         loop {
             step = match step {

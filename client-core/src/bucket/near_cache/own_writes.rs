@@ -94,7 +94,8 @@ impl Bucket {
     pub(in crate::bucket) fn before_touch(&self, start: &OpContext) -> Option<Stamp> {
         self.own_writes()?;
         self.client.stamp_gathered();
-        let (shared, sequence) = (self.client.shared(), start.op.sequence);
+        let shared = self.client.shared();
+        let sequence = start.op.sequence;
         let now = shared.clock.now();
         Some(shared.core().clock.mint_renewal(start.hash, sequence, now))
     }
@@ -250,7 +251,8 @@ mod tests {
 
     #[test]
     fn the_newest_versions_of_recent_keys_are_remembered_within_limits() {
-        let (mut recent, view) = (Recent::default(), view(1));
+        let mut recent = Recent::default();
+        let view = view(1);
         let hash = |number: usize| view.hash(BUCKET, &number.to_le_bytes());
         for number in 0..3 * KEYS_MIN {
             recent.insert(hash(number), known(2), 0);

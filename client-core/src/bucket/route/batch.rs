@@ -35,7 +35,8 @@ impl Bucket {
             failed: Vec::new(),
             read_bytes: None,
         }));
-        let (mut cancelled, mut gone) = (pin!(cancelled), Vec::new());
+        let mut cancelled = pin!(cancelled);
+        let mut gone = Vec::new();
         let noted = cancelled.as_mut().inspect(|index| gone.push(*index));
         let tell = self.collector(&requests, Arc::clone(&results));
         let paced = kind.run_batch(self, requests.clone(), tell, noted).await;

@@ -138,7 +138,8 @@ impl Bucket {
 
     /// Adds a request to a group, or returns it.
     fn join<K: Gathered>(&self, kind: &K, request: K::Request) -> Joined<K> {
-        let (shared, gather) = (self.client.shared(), self.client.gather());
+        let shared = self.client.shared();
+        let gather = self.client.gather();
         if shared.check_open().is_err() {
             return Err(request);
         }
@@ -223,8 +224,10 @@ impl Client {
         if IS_STARTING.replace(true) {
             return;
         }
-        let (gather, runtime) = (self.gather(), &self.shared().runtime);
-        let (_thread, _turn) = (Starting, lock(&gather.starting));
+        let gather = self.gather();
+        let runtime = &self.shared().runtime;
+        let _thread = Starting;
+        let _turn = lock(&gather.starting);
         let Waiting {
             writes,
             reads,
@@ -232,7 +235,8 @@ impl Client {
             ..
         } = std::mem::take(&mut *lock(&gather.waiting));
         let _runtime = runtime.enter();
-        let (writes, reads) = (writes.into_iter().map(run), reads.into_iter().map(run));
+        let writes = writes.into_iter().map(run);
+        let reads = reads.into_iter().map(run);
         for mut group in writes.chain(reads).chain(limited.into_iter().map(run)) {
             let begun = group.poll_unpin(&mut Context::from_waker(Waker::noop()));
             if begun.is_pending() {
@@ -266,7 +270,8 @@ mod tests {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_all().build().unwrap();
         let silent = runtime.block_on(Silent::new());
-        let (bucket, gather) = (silent.bucket(), silent.client.gather());
+        let bucket = silent.bucket();
+        let gather = silent.client.gather();
         let entered = runtime.enter();
         let mut calls = Vec::new();
         for groups in [&[0; CALLS_MIN][..], &[1, 1]].concat() {

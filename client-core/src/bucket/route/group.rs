@@ -45,7 +45,8 @@ impl<K: Kind, C: Caller<K::Output>> Group<K, C> {
     }
 
     pub(crate) fn add(&mut self, request: K::Request, caller: C) -> GroupPosition {
-        let (group, position) = (Arc::clone(&self.given_up), self.members.len());
+        let group = Arc::clone(&self.given_up);
+        let position = self.members.len();
         self.members.push((request, caller));
         GroupPosition { group, position }
     }

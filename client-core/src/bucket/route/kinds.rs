@@ -222,7 +222,8 @@ impl Kind for WriteOptions {
         mut tell: Tell<Written>,
         cancelled: impl Stream<Item = usize> + Send,
     ) -> Paced {
-        let (count, mut cancelled) = (requests.len(), pin!(cancelled));
+        let count = requests.len();
+        let mut cancelled = pin!(cancelled);
         let load = (count, requests.iter().map(Self::written_bytes).sum());
         let (keys, values): (Vec<_>, Vec<_>) = requests.into_iter().unzip();
         let mut begun = begin_writes(bucket, keys, self);
@@ -246,7 +247,8 @@ impl Kind for WriteOptions {
             let (start, stamped) = begun?;
             write_operation(start, value, stamped).map(Box::new)
         });
-        let (shared, batch) = (bucket.client.shared(), BatchWrite::new(writes, tell));
+        let shared = bucket.client.shared();
+        let batch = BatchWrite::new(writes, tell);
         run_parts(span(bucket, count), shared, batch, deadline_ms, cancelled).await;
         paced
     }
@@ -260,7 +262,8 @@ async fn read_batch(
     mut tell: Tell<Option<RawEntry>>,
     cancelled: impl Stream<Item = usize> + Send,
 ) -> Paced {
-    let (count, mut cancelled) = (keys.len(), pin!(cancelled));
+    let count = keys.len();
+    let mut cancelled = pin!(cancelled);
     let begun = async {
         let mut start = begin_reads(bucket, count, options)?;
         start.read_bytes_max = bytes_max;
@@ -275,7 +278,8 @@ async fn read_batch(
         Err(error) => return fail(count, &error, tell),
     };
     let tell = move |index, done: Result<ReadDone>| tell(index, done.map(RawEntry::of));
-    let (shared, deadline_ms) = (bucket.client.shared(), start.deadline_ms);
+    let shared = bucket.client.shared();
+    let deadline_ms = start.deadline_ms;
     let batch = BatchRead::new(start, keys, Box::new(tell));
     let cancelled = stream::iter(gone).chain(cancelled);
     run_parts(span(bucket, count), shared, batch, deadline_ms, cancelled).await;
@@ -290,7 +294,8 @@ async fn wait_cancellable<R, T>(
     mut cancelled: Pin<&mut impl Stream<Item = usize>>,
     tell: &mut Tell<T>,
 ) -> (R, Vec<usize>) {
-    let (mut waiting, mut gone) = (pin!(waiting), Vec::new());
+    let mut waiting = pin!(waiting);
+    let mut gone = Vec::new();
     loop {
         match future::select(waiting.as_mut(), cancelled.next()).await {
             Either::Left((result, _)) => return (result, gone),
@@ -314,7 +319,8 @@ fn begin_reads(bucket: &Bucket, count: usize, options: &ReadOptions) -> Result<O
     let shared = bucket.client.shared();
     shared.check_open()?;
     let level = options.level.or(shared.config.level);
-    let (now, timeout_ms) = (shared.clock.now(), bucket.timeout_ms(options.timeout));
+    let now = shared.clock.now();
+    let timeout_ms = bucket.timeout_ms(options.timeout);
     let mut core = shared.core();
     core.begin_reads(now, (&bucket.name, count), level, timeout_ms)
 }

@@ -44,7 +44,8 @@ impl Shared {
         let check = self.runtime.spawn(async move {
             let view = shared.view();
             let addresses = view.members.iter().map(|m| m.address.clone()).collect();
-            let (enough, told) = (view.members.len().min(CHECKED), AtomicUsize::new(0));
+            let enough = view.members.len().min(CHECKED);
+            let told = AtomicUsize::new(0);
             let is_enough = |_: &str, found: &View| {
                 found.ordinal() > view.ordinal()
                     || told.fetch_add(1, Ordering::Relaxed) + 1 >= enough
@@ -86,7 +87,8 @@ impl Shared {
             }
             if let Some(target) = target {
                 let mut out = Vec::new();
-                let (now, view) = (shared.clock.now(), shared.view());
+                let now = shared.clock.now();
+                let view = shared.view();
                 target.view(&mut shared.core(), now, &view, &mut out);
                 shared.carry_out(out);
             }
@@ -119,7 +121,8 @@ impl Shared {
         if let Some(told) = missed.told(name, self.clock.mono_ms()) {
             return told.map(|()| false);
         }
-        let (shared, wanted) = (Arc::clone(self), name.to_owned());
+        let shared = Arc::clone(self);
+        let wanted = name.to_owned();
         // The lookup outlives this caller's timeout, and the next caller waits for it. Otherwise
         // lookups would pile up during an outage, and delay every view refresh.
         let look = self.runtime.spawn(async move {
@@ -153,7 +156,8 @@ impl Shared {
         let is_asked = |id: &NodeId| keepers.is_empty() || keepers.contains(id);
         let asked = view.members.iter().filter(|member| is_asked(&member.id));
         let asked: Vec<_> = asked.map(|member| member.address.clone()).collect();
-        let (told, newest) = (AtomicUsize::new(0), AtomicU64::new(0));
+        let told = AtomicUsize::new(0);
+        let newest = AtomicU64::new(0);
         let has_it = |from: &str, found: &View| {
             newest.fetch_max(found.ordinal(), Ordering::Relaxed);
             // Without voters no bucket can be created, so every node knows them all.
@@ -230,12 +234,11 @@ impl Shared {
         let mut servers: Vec<views::Source> = servers.collect();
         servers
             .sort_by_key(|(address, connection)| (!first.contains(address), connection.is_none()));
-        let (cluster, ordinal) = (view.cluster, view.ordinal());
+        let cluster = view.cluster;
+        let ordinal = view.ordinal();
         let wanted = |from: &str, found: &View| found.cluster == cluster && wanted(from, found);
-        let (limits, known) = (
-            (views::NEXT_AFTER, REFRESH_MAX),
-            views::Known::Current(view),
-        );
+        let limits = (views::NEXT_AFTER, REFRESH_MAX);
+        let known = views::Known::Current(view);
         let told = views::fetch(servers, &self.dialer, limits, known, wanted).await?;
         add(
             &self.counters.views,

@@ -87,7 +87,8 @@ const KINDS: [Add; 2] = [Calls::get, Calls::put];
 #[test]
 fn batched_calls_each_get_their_own_result_and_are_counted() {
     for add in KINDS {
-        let ((silent, bucket), mut calls) = (silent(), Calls::default());
+        let (silent, bucket) = silent();
+        let mut calls = Calls::default();
         for key in ["a", "", "b"] {
             add(&mut calls, &bucket, key, 30);
         }
@@ -101,7 +102,8 @@ fn batched_calls_each_get_their_own_result_and_are_counted() {
 #[test]
 fn one_call_can_be_cancelled_before_or_after_its_batch_starts() {
     for (add, count) in KINDS.into_iter().flat_map(|add| [(add, 2), (add, 5)]) {
-        let ((silent, bucket), mut calls) = (silent(), Calls::default());
+        let (silent, bucket) = silent();
+        let mut calls = Calls::default();
         (0..count).for_each(|_| add(&mut calls, &bucket, "a", 60_000));
         // This invalid call fails once the others have started.
         add(&mut calls, &bucket, "", 30);
@@ -145,7 +147,8 @@ fn only_compatible_calls_are_batched_and_puts_keep_their_order() {
 
 #[test]
 fn close_rejects_only_calls_queued_after_it() {
-    let ((silent, bucket), mut calls) = (silent(), Calls::default());
+    let (silent, bucket) = silent();
+    let mut calls = Calls::default();
     let some = |calls: &mut Calls| {
         for add in [KINDS, KINDS].concat() {
             add(calls, &bucket, "a", 30);
@@ -163,7 +166,8 @@ fn close_rejects_only_calls_queued_after_it() {
 
 #[test]
 fn gets_and_small_puts_are_batched_except_in_a_session() {
-    let ((silent, bucket), mut calls) = (silent(), Calls::default());
+    let (silent, bucket) = silent();
+    let mut calls = Calls::default();
     let of_session = Bucket::new(silent.client.session().bucket("b"));
     let mut joins = |bucket: &Bucket, value_bytes: usize| {
         let get = Get::new(bucket, "a".into(), ReadOptions::default());
@@ -182,8 +186,10 @@ fn gets_and_small_puts_are_batched_except_in_a_session() {
 
 #[test]
 fn calls_with_invalid_options_are_still_rejected() {
-    let ((_silent, bucket), mut calls) = (silent(), Calls::default());
-    let (level, stale) = (Some("most"), true);
+    let (_silent, bucket) = silent();
+    let mut calls = Calls::default();
+    let level = Some("most");
+    let stale = true;
     let usual = ReadOptions::default();
     for odd in [
         ReadOptions { level, ..usual },

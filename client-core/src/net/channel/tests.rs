@@ -22,7 +22,8 @@ fn reply_with_only_refusals_does_not_count_as_work() {
 #[test]
 fn read_batches_grow_only_after_a_fast_response() {
     let channel = |class| NodeChannel::new(Link::new(NodeId(9), "server:1", true), class);
-    let (reads, writes) = (channel(Class::Read), channel(Class::Write));
+    let reads = channel(Class::Read);
+    let writes = channel(Class::Write);
     assert_eq!(reads.batch_max(), BATCH_MAX);
     let after = |channel: &NodeChannel, (done, round_trip_us)| {
         channel.note_pace(done, round_trip_us);
@@ -84,7 +85,8 @@ async fn connection_attempt_outlives_a_request_timeout() {
         Link::new(NodeId(9), &address, true),
         Class::Write,
     ));
-    let (shared, short) = (silent.client.shared(), Duration::from_millis(50));
+    let shared = silent.client.shared();
+    let short = Duration::from_millis(50);
     for _ in 0..3 {
         let sent = channel.exchange_or_give_up(shared, &[], Body::default(), short);
         assert!(matches!(sent.await, Some(Err(_))));

@@ -267,7 +267,8 @@ proptest! {
     fn every_message_is_sent_exactly_once(
         steps in prop::collection::vec((0..5u8, 1..VIEW, 0..4u32), 0..80)
     ) {
-        let (mut work, mut count) = (Work::default(), 0u32);
+        let mut work = Work::default();
+        let mut count = 0u32;
         for (step, epoch, bucket) in steps {
             match step {
                 0..3 => {
@@ -314,10 +315,8 @@ fn batches_of_many(most: usize) -> Vec<usize> {
 
 #[test]
 fn batch_write_counts_each_record_toward_the_queue_limit() {
-    let (mut queue, record) = (
-        queue(VIEW, 1),
-        annulet_coordinator::testing::record(0, None),
-    );
+    let mut queue = queue(VIEW, 1);
+    let record = annulet_coordinator::testing::record(0, None);
     let records = Records::new(std::iter::repeat_n((&b"k"[..], &record), BATCH_LIMIT));
     let mut many = message(0, 0, 1);
     many.send.operation = Operation::WriteMany(WriteMany {

@@ -404,7 +404,8 @@ impl Coordinator for BatchRead {
         };
         let question = &mut self.questions[number];
         question.is_open = false;
-        let (purpose, keys) = (question.purpose, std::mem::take(&mut question.keys));
+        let purpose = question.purpose;
+        let keys = std::mem::take(&mut question.keys);
         let mut effects = Effects::new();
         if purpose == Purpose::Trial {
             return effects;

@@ -162,7 +162,8 @@ where
             });
         }
         assert_eq!(all, each);
-        let (many, alone) = (&self.many, &self.alone);
+        let many = &self.many;
+        let alone = &self.alone;
         assert_eq!(many.is_finished(), alone.iter().all(C::is_finished));
         let rests = |part: &C| part.is_finished() || part.is_idle();
         assert_eq!(many.is_idle(), alone.iter().all(rests));
@@ -181,8 +182,11 @@ where
         match event {
             Event::Answer(place, response) => {
                 let (node, attempt) = self.sent[place % self.sent.len()];
-                let (epoch, of) = (response.is_ok().then_some(2), (node, attempt));
-                let (core, now, answer) = (&mut self.core, self.now, response.clone());
+                let epoch = response.is_ok().then_some(2);
+                let of = (node, attempt);
+                let core = &mut self.core;
+                let now = self.now;
+                let answer = response.clone();
                 let together = self.many.handle_response(core, now, of, epoch, answer);
                 let (number, own) = own(attempt);
                 let each = self.one(number, |part, core, now| {
@@ -207,7 +211,8 @@ where
                 self.agree(together, each);
             }
             Event::Cancel(number) => {
-                let (together, mut each) = (self.many.cancel_part(number), Vec::new());
+                let together = self.many.cancel_part(number);
+                let mut each = Vec::new();
                 if self.results.get(number).is_some_and(Option::is_none) {
                     each = self.one(number, |part, _, _| {
                         let questions = part.cancel().into_iter();

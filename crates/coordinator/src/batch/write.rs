@@ -73,7 +73,8 @@ impl BatchWrite {
         };
         let writes = members.iter().map(|(.., write)| *write);
         let records = Records::new(writes.map(|write| (&write.key[..], &write.record)))?;
-        let (sends, bucket) = (members.iter().map(|(_, send, _)| *send), first.bucket);
+        let sends = members.iter().map(|(_, send, _)| *send);
+        let bucket = first.bucket;
         let send = Outgoing {
             attempt: bundle_attempt(self.bundles.len()),
             epoch: sends.clone().map(|send| send.epoch).max()?,
@@ -125,7 +126,8 @@ fn short_write(effect: &Effect<()>) -> Option<(&Outgoing, &Write)> {
 /// Groups the writes that may share a request. Those that may make the node fetch a newer epoch are
 /// grouped separately, so that they do not delay the rest.
 fn group_writes<'a>(core: &Core, effects: &'a [Effect<()>]) -> Vec<WriteGroup<'a>> {
-    let (mut all, mut newest) = (Vec::<WriteGroup<'a>>::new(), HashMap::default());
+    let mut all = Vec::<WriteGroup<'a>>::new();
+    let mut newest = HashMap::default();
     for (index, effect) in effects.iter().enumerate() {
         let Some((send, write)) = short_write(effect) else {
             continue;
@@ -173,7 +175,8 @@ impl Coordinator for BatchWrite {
 
     fn start(&mut self, core: &mut Core, now: Now) -> Effects<()> {
         let mut effects = self.parts.start(core, now);
-        let (mut bundled, mut is_bundled) = (Effects::new(), vec![false; effects.len()]);
+        let mut bundled = Effects::new();
+        let mut is_bundled = vec![false; effects.len()];
         for group in group_writes(core, &effects) {
             let Some(send) = self.bundle(&group) else {
                 continue;
@@ -201,10 +204,8 @@ impl Coordinator for BatchWrite {
         let Some(bundle) = number.and_then(|number| self.bundles[number].take()) else {
             return self.parts.handle_response(core, now, from, epoch, response);
         };
-        let (mut effects, responses) = (
-            Effects::new(),
-            split_response(core, response, bundle.attempts.len()),
-        );
+        let mut effects = Effects::new();
+        let responses = split_response(core, response, bundle.attempts.len());
         for (attempt, response) in bundle.attempts.into_iter().zip(responses) {
             let from = (from.0, attempt);
             effects.extend(self.parts.handle_response(core, now, from, epoch, response));

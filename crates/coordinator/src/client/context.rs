@@ -73,7 +73,8 @@ impl OpContext {
 
     /// The replicas in the client's region, if there are others to which they can forward writes.
     pub(crate) fn local_owners(&self) -> Option<ReplicaSet> {
-        let (region, owners) = (self.home.filter(|_| self.can_stay_local)?, self.owners());
+        let region = self.home.filter(|_| self.can_stay_local)?;
+        let owners = self.owners();
         owners
             .only(region)
             .filter(|local| local.count() < owners.count())
@@ -81,7 +82,9 @@ impl OpContext {
 
     /// Makes local levels use another region until the operation ends.
     pub(crate) fn fail_over_to(&mut self, region: usize) {
-        (self.home, self.can_stay_local, self.has_failed_over) = (Some(region), false, true);
+        self.home = Some(region);
+        self.can_stay_local = false;
+        self.has_failed_over = true;
     }
 
     /// The quorum of these replicas at the operation's level.

@@ -118,7 +118,8 @@ impl Coordinator for TimeCheck {
         } else {
             ASKED_MIN
         };
-        let (start, replicas) = (&self.start, self.start.owners());
+        let start = &self.start;
+        let replicas = self.start.owners();
         let more = asked.saturating_sub(replicas.count());
         let others = replicas.fallbacks(&start.view, start.hash, start.home.unwrap_or(0), more);
         let others = others.into_iter().filter(|node| !replicas.contains(*node));
@@ -193,7 +194,8 @@ mod tests {
 
     /// Delivers a response from a node whose clock is a minute ahead.
     fn hear(rig: &mut Rig<TimeCheck>, node: u64) {
-        let (time_ms, took_ms) = (rig.now.wall_ms + 60_000, 0);
+        let time_ms = rig.now.wall_ms + 60_000;
+        let took_ms = 0;
         let time = &mut rig.core.clock.time;
         time.handle_sample(NodeId(node), Sample { time_ms, took_ms }, rig.now);
         rig.answer(node, WRITTEN);

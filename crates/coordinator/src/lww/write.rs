@@ -246,7 +246,8 @@ impl WriteOperation {
                 _ => Offered::Value,
             };
             let wanted = (owner, record);
-            let (at, owners) = ((now, &self.start), &self.owners);
+            let at = (now, &self.start);
+            let owners = &self.owners;
             let holder = self.fallbacks.choose(core, at, owners, wanted);
             if let Some(holder) = holder {
                 core.counts.hints += 1;
@@ -402,7 +403,8 @@ impl WriteOperation {
             if !self.is_forwarded() || self.overtake_earlier_version(core, now, effects) {
                 return;
             }
-            (self.completed, self.restamps.lookup) = (true, None);
+            self.completed = true;
+            self.restamps.lookup = None;
             let version = self
                 .change
                 .head()

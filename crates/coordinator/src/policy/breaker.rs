@@ -127,7 +127,8 @@ impl Breaker {
             Endpoint::Node(node) => view.member(*node).is_some(),
         });
         let is_outdated = self.is_outdated(now_ms);
-        let (mut due, mut down) = (Vec::new(), 0);
+        let mut due = Vec::new();
+        let mut down = 0;
         for (endpoint, suspect) in &mut self.suspects {
             if is_outdated {
                 *suspect = Suspect::new(now_ms);
@@ -221,7 +222,8 @@ impl Breaker {
         let Some(home) = start.home.filter(|_| is_local && self.has_down(now_ms)) else {
             return false;
         };
-        let (replicas, tables) = (start.owners(), &start.view.table.regions);
+        let replicas = start.owners();
+        let tables = &start.view.table.regions;
         let has_majority = |region: &usize| {
             let quorum = Quorum::of(Level::LocalQuorum, Side::Read, &replicas, Some(*region));
             quorum.is_ok_and(|quorum| quorum.is_possible(|node| self.is_down(node)))

@@ -151,7 +151,8 @@ fn bucket(us: u64) -> usize {
 
 /// The upper bound of a histogram bucket.
 fn upper_us(bucket: usize) -> u64 {
-    let (octave, within) = (bucket as u32 / STEPS, bucket as u32 % STEPS);
+    let octave = bucket as u32 / STEPS;
+    let within = bucket as u32 % STEPS;
     (u64::from(STEPS + within + 1) << octave >> 2).saturating_sub(1)
 }
 

@@ -112,9 +112,11 @@ impl<W> Window<W> {
     /// failures say nothing of the load: a partition may be down while the rest is fast.
     pub fn note_answer(&mut self, grant: &Grant, read_bytes: u64, now_ms: u64) {
         self.answered_ms = now_ms;
-        let (each, weight) = (read_bytes / grant.keys.max(1), grant.keys.min(8));
+        let each = read_bytes / grant.keys.max(1);
+        let weight = grant.keys.min(8);
         self.read_bytes = (self.read_bytes * (8 - weight) + each * weight) / 8;
-        let (target_ms, took_ms) = (self.timeout_ms / 4, now_ms.saturating_sub(grant.started_ms));
+        let target_ms = self.timeout_ms / 4;
+        let took_ms = now_ms.saturating_sub(grant.started_ms);
         let cleared = grant.in_flight.saturating_mul(target_ms) / took_ms.max(1);
         let limit = if took_ms > target_ms {
             self.limit.min(cleared)
@@ -221,7 +223,10 @@ mod tests {
     fn burst(count: usize, bytes: u64, rate: u64) -> (u64, u64) {
         let mut window = Window::new(TIMEOUT_MS);
         assert!((0..count).all(|_| window.enqueue(put(bytes), (), 0)));
-        let (mut sent, mut free_us, mut now_ms, mut longest_ms) = (VecDeque::new(), 0, 0, 0);
+        let mut sent = VecDeque::new();
+        let mut free_us = 0;
+        let mut now_ms = 0;
+        let mut longest_ms = 0;
         loop {
             while let Some(((), grant)) = window.start_next(now_ms, |()| false) {
                 free_us = free_us.max(now_ms * 1_000) + grant.cost * 1_000 / rate;

@@ -82,7 +82,8 @@ impl Throttle {
             if now_ms >= self.refused_ms + CALM_MS {
                 self.in_a_row = 0;
             }
-            (self.in_a_row, self.refused_ms) = (self.in_a_row + 1, now_ms);
+            self.in_a_row = self.in_a_row + 1;
+            self.refused_ms = now_ms;
         }
         if self.in_a_row > REFUSED_FEW {
             self.refused += refused
@@ -122,7 +123,9 @@ impl Throttle {
                 self.grow();
             }
         }
-        (self.taken, self.refused, self.judged_ms) = (0, 0, now_ms);
+        self.taken = 0;
+        self.refused = 0;
+        self.judged_ms = now_ms;
     }
 
     /// Grows the share slowly while it is near the node's capacity, and then faster.
@@ -145,11 +148,13 @@ mod tests {
         seconds: std::ops::Range<u64>,
         (asked, room): (u64, u64),
     ) -> (u64, u64) {
-        let (mut sent, mut taken) = (0, 0);
+        let mut sent = 0;
+        let mut taken = 0;
         let last_ms = seconds.end * 1_000 - 1_000;
         for now_ms in (seconds.start * 1_000..seconds.end * 1_000).step_by(10) {
             if now_ms == last_ms {
-                (sent, taken) = (0, 0);
+                sent = 0;
+                taken = 0;
             }
             let passes = (0..asked).filter(|n| {
                 let draw = (n * 617 + now_ms * 389) % WHOLE;
@@ -157,7 +162,8 @@ mod tests {
             });
             let passed = passes.count() as u64;
             throttle.note(passed.min(room), passed.saturating_sub(room), now_ms);
-            (sent, taken) = (sent + passed, taken + passed.min(room));
+            sent = sent + passed;
+            taken = taken + passed.min(room);
         }
         (sent, taken)
     }
@@ -211,10 +217,8 @@ mod tests {
     #[test]
     fn overload_refusals_count_per_key_up_to_the_number_requested() {
         let refusal = |kind| Answer::Refused(Refusal::new(kind, ""));
-        let (busy, other) = (
-            refusal(RefusalKind::Overloaded),
-            refusal(RefusalKind::Damaged),
-        );
+        let busy = refusal(RefusalKind::Overloaded);
+        let other = refusal(RefusalKind::Damaged);
         assert_eq!((refused(&busy, 200), refused(&other, 200)), (200, 0));
         let each = [busy.clone(), other, busy];
         let found = Answer::FoundMany(annulet_protocol::batch::FoundMany::new(&each));

@@ -93,7 +93,8 @@ mod tests {
 
     #[test]
     fn lookups_of_a_name_that_stays_unknown_back_off() {
-        let (mut missed, mut looks) = (UnknownBuckets::default(), Vec::new());
+        let mut missed = UnknownBuckets::default();
+        let mut looks = Vec::new();
         // The application uses the name constantly.
         for now_ms in (0..300_000).step_by(100) {
             if missed.told("a", now_ms).is_none() {

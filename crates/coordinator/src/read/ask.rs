@@ -157,8 +157,10 @@ impl<S: Replies> Reading<S> {
             return;
         }
         self.fallbacks_wanted = (self.fallbacks_wanted * 4).max(FALLBACKS);
-        let (view, hash) = (&self.start.view, self.start.hash);
-        let (home, most) = (self.start.home.unwrap_or(0), self.fallbacks_wanted);
+        let view = &self.start.view;
+        let hash = self.start.hash;
+        let home = self.start.home.unwrap_or(0);
+        let most = self.fallbacks_wanted;
         let found = self.start.owners().fallbacks(view, hash, home, most);
         let found = found.into_iter().filter(|node| !self.owned.contains(node));
         let mut more: Vec<_> = found.skip(known).collect();

@@ -93,7 +93,8 @@ impl Replies for LwwReplies {
         let ReplyContext {
             core, now, start, ..
         } = context;
-        let (bucket, key) = (start.bucket().number, &start.key);
+        let bucket = start.bucket().number;
+        let key = &start.key;
         let head = match answer {
             Answer::Found(record) => {
                 let sound = record.verify(bucket, key);
@@ -120,7 +121,8 @@ impl Replies for LwwReplies {
             }
             Answer::Absent(absent) => {
                 if absent.floor > self.floor {
-                    (self.floor, self.confirmed) = (absent.floor, None);
+                    self.floor = absent.floor;
+                    self.confirmed = None;
                 }
                 None
             }

@@ -32,7 +32,9 @@ pub fn question(view: &View, pull: &Pull, source: NodeId) -> Operation {
 /// # Errors
 /// The reason, if the answer has no record.
 pub fn repair(pull: &Pull, answer: Answer) -> Result<Operation, String> {
-    let (bucket, key, source) = (pull.bucket, pull.key.clone(), Source::Repair);
+    let bucket = pull.bucket;
+    let key = pull.key.clone();
+    let source = Source::Repair;
     let (record, gone) = match answer {
         Answer::Found(record) => (record, false),
         // The whole record was requested, so its value has expired and was dropped.

@@ -41,7 +41,8 @@ impl<S: Replies> Reading<S> {
             && !self.order.iter().copied().any(is_awaited)
         {
             self.cancel_questions(effects);
-            (self.seen, self.phase) = (S::default(), Phase::Over);
+            self.seen = S::default();
+            self.phase = Phase::Over;
             return self.complete(core, now, effects);
         }
         if self.next_silent_ms().is_some_and(|ms| ms <= now.mono_ms) {

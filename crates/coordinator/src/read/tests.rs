@@ -126,7 +126,8 @@ fn quorum_read_returns_only_after_a_majority_has_the_value() {
 #[test]
 fn slow_read_repair_is_also_sent_to_another_replica() {
     let mut rig = get(Level::Quorum);
-    let (nodes, third) = (asked(&rig), third(&rig));
+    let nodes = asked(&rig);
+    let third = third(&rig);
     rig.answer(nodes[0].0, found(9));
     rig.answer(nodes[1].0, ABSENT);
     rig.pass(SLOW_MS);
@@ -172,7 +173,8 @@ fn read_at_all_repairs_stale_replicas_after_returning() {
 #[test]
 fn read_fails_when_no_replica_accepts_the_repair() {
     let mut rig = get(Level::Quorum);
-    let (nodes, third) = (asked(&rig), third(&rig));
+    let nodes = asked(&rig);
+    let third = third(&rig);
     rig.answer(nodes[0].0, found(9));
     rig.answer(nodes[1].0, ABSENT);
     rig.answer(nodes[1].0, refusal(RefusalKind::Damaged));
@@ -230,7 +232,8 @@ fn fetched_record_overrides_a_newer_header_from_the_same_replica() {
 #[test]
 fn replica_whose_fetch_fails_is_replaced_by_another() {
     let mut rig = exists(Level::Quorum);
-    let (nodes, third) = (asked(&rig), third(&rig));
+    let nodes = asked(&rig);
+    let third = third(&rig);
     rig.answer(nodes[0].0, head(9));
     rig.answer(nodes[1].0, head(3));
     rig.answer(nodes[0].0, refusal(RefusalKind::Damaged));
@@ -242,7 +245,8 @@ fn replica_whose_fetch_fails_is_replaced_by_another() {
 #[test]
 fn corrupt_record_does_not_count_towards_the_quorum() {
     let mut rig = get(Level::Quorum);
-    let (nodes, third) = (asked(&rig), third(&rig));
+    let nodes = asked(&rig);
+    let third = third(&rig);
     let mut damaged = record(9, None);
     damaged.value = Bytes::from_static(b"other");
     rig.answer(nodes[0].0, Answer::Found(damaged));
@@ -259,7 +263,8 @@ fn corrupt_record_does_not_count_towards_the_quorum() {
 #[test]
 fn slow_replica_is_bypassed_but_its_late_answer_counts() {
     let mut rig = get(Level::Quorum);
-    let (nodes, third) = (asked(&rig), third(&rig));
+    let nodes = asked(&rig);
+    let third = third(&rig);
     rig.answer(nodes[0].0, found(5));
     rig.pass(SLOW_MS - 1);
     assert_eq!(rig.sent.len(), 2);
@@ -272,7 +277,8 @@ fn slow_replica_is_bypassed_but_its_late_answer_counts() {
 #[test]
 fn unreachable_replica_is_replaced_immediately() {
     let mut rig = get(Level::Quorum);
-    let (nodes, third) = (asked(&rig), third(&rig));
+    let nodes = asked(&rig);
+    let third = third(&rig);
     rig.respond(nodes[0].0, 1, Err(not_sent()));
     assert_eq!(rig.sent_since(2), [(third, "read")]);
     rig.answer(third, found(5));
@@ -334,7 +340,8 @@ fn sampled_read_at_one_returns_first_and_repairs_in_the_background() {
 
 #[test]
 fn expired_value_is_hidden_but_still_repaired() {
-    let (over, alive) = (WALL_MS - 1, WALL_MS + 500);
+    let over = WALL_MS - 1;
+    let alive = WALL_MS + 500;
     for (expires_at_ms, live) in [(over, false), (alive, true)] {
         let mut rig = get(Level::Quorum);
         let nodes = asked(&rig);

@@ -50,7 +50,8 @@ fn key_is_settled_only_when_a_majority_is_known_to_have_it() {
         assert!(settled(By::Write, mode, Level::All));
         assert!(!settled(By::Write, mode, Level::One));
         assert!(!settled(By::Write, mode, Level::Available));
-        let (few, many) = (1, 2);
+        let few = 1;
+        let many = 2;
         let write = |write| Level::Explicit { read: 1, write };
         assert!(!settled(By::Write, mode, write(few)));
         assert!(settled(By::Write, mode, write(many)));
@@ -109,7 +110,8 @@ fn session_floor_never_decreases() {
 #[test]
 fn entry_of_a_repeatedly_written_key_stays_bounded() {
     let mut session = Session::default();
-    let (hash, key) = (KeyHash(1), key(1));
+    let hash = KeyHash(1);
+    let key = key(1);
     let client = Incarnation([2; 16]);
     let actor = Actor {
         node: NodeId(1),
@@ -124,7 +126,8 @@ fn entry_of_a_repeatedly_written_key_stays_bounded() {
             first_sent_ms: number,
         };
         let write = Write::seal(BUCKET, &key, op, Bytes::from_static(b"v"), None);
-        let (seen, stamp) = (record.context(), Stamp::at(number));
+        let seen = record.context();
+        let stamp = Stamp::at(number);
         let put = record.put(&seen, (write, false), (actor, stamp), 100);
         put.expect("the write replaces the previous one");
         record.forget_past(number);
@@ -370,7 +373,8 @@ fn seen_versions_are_listed_by_token_range_also_after_import() {
     session.place(KeyHash(3), 7, &key(3));
     let arc = (KeyHash(2), KeyHash(4));
     let seen: Vec<_> = session.seen(7, arc).collect();
-    let (two, four) = (key(2), key(4));
+    let two = key(2);
+    let four = key(4);
     let expected = [
         (KeyHash(2), Some(&two), &version(2)),
         (KeyHash(4), Some(&four), &version(4)),

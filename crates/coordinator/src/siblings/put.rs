@@ -71,7 +71,8 @@ impl Sequence<Putting> {
             let error = Error::new(ErrorKind::InvalidInput, why);
             error.with_outcome(Outcome::NotApplied)
         };
-        let (most, length) = (start.view.value_bytes_max as usize, write.value.len());
+        let most = start.view.value_bytes_max as usize;
+        let length = write.value.len();
         if length > most {
             return Err(refuse(format!(
                 "the value is {length} bytes long: the limit is {most} bytes"
@@ -288,7 +289,8 @@ impl MintOperation {
             return;
         }
         self.fallbacks = (self.fallbacks * 4).max(FALLBACKS);
-        let (view, hash) = (&self.start.view, self.start.hash);
+        let view = &self.start.view;
+        let hash = self.start.hash;
         let home = self.start.home.unwrap_or(0);
         let mut more = self
             .start
@@ -314,7 +316,8 @@ impl MintOperation {
         if again && fault!(core, OpIdForgotten) {
             write.op.sequence += 1 << 40;
             let bucket = self.start.bucket().number;
-            let (value, expires_at_ms) = (write.value, write.expires_at_ms);
+            let value = write.value;
+            let expires_at_ms = write.expires_at_ms;
             write = Write::seal(bucket, &self.start.key, write.op, value, expires_at_ms);
         }
         let operation = Operation::Mint(Mint {
@@ -340,7 +343,8 @@ impl MintOperation {
             return self.fail(error, effects);
         }
         op.first_sent_ms = closed.millis() + 1;
-        let (bucket, value) = (self.start.bucket().number, self.write.value.clone());
+        let bucket = self.start.bucket().number;
+        let value = self.write.value.clone();
         self.write = Write::seal(bucket, &self.start.key, op, value, self.write.expires_at_ms);
         self.minters.set(node, OwnerState::Idle);
     }
@@ -352,7 +356,8 @@ impl MintOperation {
     }
 
     fn take(&mut self, node: NodeId, minted: &Minted, effects: &mut Effects<MintDone>) {
-        let (bucket, key) = (self.start.bucket().number, &self.start.key);
+        let bucket = self.start.bucket().number;
+        let key = &self.start.key;
         self.minters.set(node, OwnerState::Done);
         let record = match Siblings::unseal(bucket, key, &minted.record) {
             Ok(record) => record,
@@ -366,7 +371,8 @@ impl MintOperation {
         };
         let record = record.with_value(&self.write.op, self.write.value.clone());
         self.completed = true;
-        let (minter, op) = (node, self.write.op);
+        let minter = node;
+        let op = self.write.op;
         effects.push(Effect::Complete(Ok(MintDone { minter, op, record })));
         // Any other node that was asked stores the same sibling and replicates it itself.
         self.minters.restart([]);

@@ -103,7 +103,8 @@ impl Replies for Records {
         node: NodeId,
         answer: Answer,
     ) -> Result<(), String> {
-        let (bucket, key) = (context.start.bucket().number, &context.start.key);
+        let bucket = context.start.bucket().number;
+        let key = &context.start.key;
         let (record, bare) = match answer {
             Answer::Absent(_) => (Siblings::default(), false),
             Answer::Siblings(Found { record, bare }) => {
@@ -186,7 +187,8 @@ impl Replies for Records {
     }
 
     fn origins(&self) -> Nodes {
-        let (holder, nothing) = (self.holders().first().copied(), Siblings::default());
+        let holder = self.holders().first().copied();
+        let nothing = Siblings::default();
         let is_needed = |one: &&NodeRecord| {
             one.record != nothing && holder.is_none_or(|holder| one.node == holder)
         };

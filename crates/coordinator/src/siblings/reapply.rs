@@ -89,8 +89,10 @@ mod tests {
 
     #[test]
     fn only_values_that_the_replicas_may_never_have_had_are_put() {
-        let (a, b) = (written("a", 10), written("b", 20));
-        let (hint, purged) = (a.merge(&b), Siblings::default().trimmed(Stamp::at(50)));
+        let a = written("a", 10);
+        let b = written("b", 20);
+        let hint = a.merge(&b);
+        let purged = Siblings::default().trimmed(Stamp::at(50));
         check(&hint, &purged, None, &["a", "b"]);
         check(&hint, &a, None, &["b"]);
         check(&hint, &a.filtered(|_| false), None, &["b"]);

@@ -172,7 +172,8 @@ fn sent_record<C: Coordinator>(rig: &Rig<C>, index: usize) -> Siblings {
 fn read_returns_all_siblings_and_writes_them_back() {
     let mut rig = reading(Level::Quorum, None, false);
     let nodes = [rig.sent[0].node.0, rig.sent[1].node.0];
-    let (left, right) = (record(&[(1, "a")]), record(&[(2, "b")]));
+    let left = record(&[(1, "a")]);
+    let right = record(&[(2, "b")]);
     rig.answer(nodes[0], whole(&left));
     rig.answer(nodes[1], whole(&right));
     assert_eq!(rig.done, None, "each value is on only one replica so far");
@@ -196,7 +197,8 @@ fn read_returns_all_siblings_and_writes_them_back() {
 fn replica_whose_write_back_fails_still_contributes_its_siblings() {
     let mut rig = reading(Level::Quorum, None, false);
     let nodes = [rig.sent[0].node.0, rig.sent[1].node.0];
-    let (left, right) = (record(&[(1, "a")]), record(&[(2, "b")]));
+    let left = record(&[(1, "a")]);
+    let right = record(&[(2, "b")]);
     rig.answer(nodes[0], whole(&left));
     rig.answer(nodes[1], whole(&right));
     // Each replica is sent the merged record. The outcome of one write-back is unknown.
@@ -240,7 +242,8 @@ fn large_values_come_from_one_replica_and_missing_ones_are_fetched() {
         mint(&mut record, node, &nothing, value(node, bytes, None), false);
         record
     };
-    let (here, there) = (long(1), long(2));
+    let here = long(1);
+    let there = long(2);
     rig.answer(nodes[0], whole(&here));
     rig.answer(nodes[1], bare(&there));
     assert_eq!(rig.sent_since(2), [(nodes[1], "read")]);
@@ -411,7 +414,8 @@ fn failover_resends_the_same_write_marked_as_a_retry() {
     let first = rig.sent[0].node.0;
     rig.respond(first, 1, Err(unanswered()));
     assert_eq!(rig.sent.len(), 2);
-    let (before, second) = (mint_request(&rig, 0), mint_request(&rig, 1));
+    let before = mint_request(&rig, 0);
+    let second = mint_request(&rig, 1);
     assert_ne!(rig.sent[1].node.0, first);
     assert_eq!((second.write, second.again), (before.write, true));
     // The put stops waiting for a slow replica, but its late answer still counts.

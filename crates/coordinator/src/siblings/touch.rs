@@ -215,7 +215,8 @@ mod tests {
     fn concurrent_touches_do_not_multiply_siblings() {
         let mut replicas = Replicas::with(&["a", "b"]);
         for _ in 0..10 {
-            let (one, other) = (replicas.read(), replicas.read());
+            let one = replicas.read();
+            let other = replicas.read();
             replicas.touch(one, &[0; 3]);
             replicas.touch(other, &[2; 3]);
             assert_eq!(replicas.values(), renewed(&["a", "a", "b", "b"]));

@@ -47,7 +47,8 @@ impl StrongOperation {
             self.lost_rounds = self.lost_rounds.saturating_add(1);
             return self.pause(now, 1);
         }
-        let (bucket, key) = (self.start.bucket().number, &self.start.key[..]);
+        let bucket = self.start.bucket().number;
+        let key = &self.start.key[..];
         let live = head.is_some_and(|head| head.is_live(core.clock.reached_ms(now)));
         let value = value.filter(|_| live && self.wants_value());
         let is_sound = head.is_none_or(|head| {

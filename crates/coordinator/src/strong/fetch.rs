@@ -40,7 +40,8 @@ impl StrongOperation {
 
     /// Handles a fetch reply. The value counts only if the replica still has the same ballot.
     pub(super) fn take_value(&mut self, node: NodeId, promise: Promise) {
-        let (bucket, key) = (self.start.bucket().number, &self.start.key[..]);
+        let bucket = self.start.bucket().number;
+        let key = &self.start.key[..];
         let wanted = self.votes.accepted();
         self.highest = self.highest.max(promise.promised);
         let found = promise.accepted.filter(|shown| shown.ballot == wanted);

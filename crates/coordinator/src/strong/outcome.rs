@@ -107,7 +107,8 @@ impl StrongOperation {
     }
 
     fn outcome_of_task(&self, proposal: &Proposal, done: StrongDone) -> Result<StrongDone> {
-        let (head, live) = (proposal.register.head, done.live);
+        let head = proposal.register.head;
+        let live = done.live;
         match (&self.task, proposal.verdict) {
             (Task::Read { .. }, _) => Ok(done),
             (Task::Resolve(_), verdict) => {

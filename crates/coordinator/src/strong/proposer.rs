@@ -225,7 +225,8 @@ mod tests {
     #[test]
     fn ballots_increase_and_a_high_ballot_affects_only_its_key() {
         let mut proposer = Proposer::new(Incarnation([7; 16]));
-        let (key, other) = (slot("k"), slot("other"));
+        let key = slot("k");
+        let other = slot("other");
         let first = proposer.mint(&key, Ballot::default(), 1_000);
         assert_eq!(first, ballot(Stamp::at(1_000).0));
         assert!(proposer.mint(&key, Ballot::default(), 900) > first);
@@ -236,7 +237,8 @@ mod tests {
 
     #[test]
     fn cached_key_does_not_retain_its_source_buffer() {
-        let (mut proposer, whole) = (Proposer::new(Incarnation([7; 16])), slot("one, two").1);
+        let mut proposer = Proposer::new(Incarnation([7; 16]));
+        let whole = slot("one, two").1;
         proposer.reserve(&(1, whole.slice(..3)), reservation(1, 5));
         assert!(whole.is_unique());
         assert_eq!(proposer.take(&slot("one"), 1), Some(reservation(1, 5)));
@@ -245,7 +247,8 @@ mod tests {
     #[test]
     fn rounds_that_saw_the_same_ballot_get_distinct_ballots() {
         let mut proposer = Proposer::new(Incarnation([7; 16]));
-        let (key, far) = (slot("k"), ballot(u64::MAX / 2));
+        let key = slot("k");
+        let far = ballot(u64::MAX / 2);
         let first = proposer.mint(&key, far, 1_000);
         assert!(proposer.mint(&key, far, 1_000) > first);
         proposer.reserve(&key, reservation(1, u64::MAX / 2 + 9));
@@ -255,7 +258,8 @@ mod tests {
     #[test]
     fn ballots_follow_the_clock_again_after_it_was_far_ahead() {
         let mut proposer = Proposer::new(Incarnation([7; 16]));
-        let (key, other) = (slot("k"), slot("other"));
+        let key = slot("k");
+        let other = slot("other");
         let far = proposer.mint(&key, Ballot::default(), 2 * AHEAD_MS_MAX);
         for slot in [&other, &key] {
             let sound = proposer.mint(slot, Ballot::default(), 1_000);

@@ -196,7 +196,8 @@ impl StrongOperation {
     /// The node to ask for a turn, if the operation should wait for one. A write that may have been
     /// accepted does not wait, because the key's log would forget it.
     pub(super) fn queue_node(&self, core: &Core, now: Now) -> Option<NodeId> {
-        let (hot, now_ms) = (&core.hot_keys, now.mono_ms);
+        let hot = &core.hot_keys;
+        let now_ms = now.mono_ms;
         let key = hot.keys.get(&self.start.hash);
         let is_hot = key.is_some_and(|key| now_ms < key.hot_until_ms);
         let has_turn =
@@ -326,7 +327,8 @@ impl StrongOperation {
             Effect::Complete(result) => Some(result.as_ref().map(drop).map_err(|e| e.kind())),
             _ => None,
         });
-        let (hash, now_ms) = (self.start.hash, now.mono_ms);
+        let hash = self.start.hash;
+        let now_ms = now.mono_ms;
         let retries = self.is_update && result == Some(Err(ErrorKind::Conflict));
         if retries {
             core.hot_keys.mark_hot(hash, now_ms, self.far_ms);
@@ -339,7 +341,8 @@ impl StrongOperation {
             turn.ballot = proposal.next;
         }
         let key = core.hot_keys.entry(hash, now_ms);
-        (key.ended_ms, key.took_ms) = (now_ms, now_ms.saturating_sub(turn.granted_ms));
+        key.ended_ms = now_ms;
+        key.took_ms = now_ms.saturating_sub(turn.granted_ms);
         let has_slice = key.took_ms < turn.slice_ms && now_ms >= key.hot_since_ms + SLOW_START_MS;
         let park_ms = match result {
             _ if retries => Some(UPDATE_MS),
@@ -364,17 +367,17 @@ impl StrongOperation {
             return;
         }
         self.queue_state = QueueState::Outside;
-        let (key, own) = (
-            core.hot_keys.keys.get_mut(&self.start.hash),
-            self.start.op.sequence,
-        );
+        let key = core.hot_keys.keys.get_mut(&self.start.hash);
+        let own = self.start.op.sequence;
         if let Some((_, turn)) = key.and_then(|key| key.parked.take_if(|(by, _)| *by == own)) {
             self.release(turn, now, effects);
         }
     }
 
     fn hold(&mut self, core: &mut Core, now: Now, node: NodeId, queued: Queued) {
-        let (hash, now_ms, timeout_ms) = (self.start.hash, now.mono_ms, self.start.timeout_ms);
+        let hash = self.start.hash;
+        let now_ms = now.mono_ms;
+        let timeout_ms = self.start.timeout_ms;
         if queued.rivals > 0 {
             core.hot_keys.mark_hot(hash, now_ms, self.far_ms);
         }

@@ -34,7 +34,8 @@ impl StrongOperation {
     pub(super) fn begin_look(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
         self.phase = Phase::Look;
         // Discard the previous round's state, so that it does not affect this phase.
-        (self.outbid, self.proposal) = (false, None);
+        self.outbid = false;
+        self.proposal = None;
         self.votes.clear();
         self.owners.restart(self.order.iter().copied());
         self.look_further(now, effects);
@@ -139,10 +140,12 @@ impl StrongOperation {
                 self.phase = Phase::Over;
                 return;
             }
-            let (ballot, register) = (basis.ballot, &basis.register);
+            let ballot = basis.ballot;
+            let register = &basis.register;
             let nothing = |tried: Tried| tried.came_to_nothing(&turn.op, ballot, register);
             if matches!(self.task, Task::Write(_)) && self.tried.is_some_and(nothing) {
-                (self.tried, self.exposed) = (None, false);
+                self.tried = None;
+                self.exposed = false;
             }
         }
         if !self.exposed && self.queue_node(core, now).is_some() {
@@ -183,7 +186,8 @@ impl StrongOperation {
         if live && self.wants_value() && value.is_none() {
             return self.begin_fetch(now, effects);
         }
-        let (slot, votes) = (self.slot(), &self.votes);
+        let slot = self.slot();
+        let votes = &self.votes;
         core.proposer
             .observe(&slot, votes.accepted(), votes.promised());
         let done = StrongDone {

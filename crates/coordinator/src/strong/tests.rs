@@ -327,7 +327,8 @@ fn unclean_read_is_retried_and_then_runs_its_own_round() {
     rig.promise(1, &open);
     rig.promise(2, &Promise::default());
     let accept = rig.accept(2);
-    let (held, value) = (accept.head, accept.value.clone());
+    let held = accept.head;
+    let value = accept.value.clone();
     assert_eq!(
         (held, value),
         (made(5, &SHORT, None).head, SHORT),
@@ -460,7 +461,8 @@ fn shows_until(end_ms: u64, value: &Bytes, promised: Option<Ballot>) -> Promise 
     let Register { head, log } = made(5, value, Some(end_ms));
     let mut shown = shows(5, value, promised);
     let accepted = shown.accepted.as_mut().expect("a register");
-    (accepted.head, accepted.log) = (head, Some(log));
+    accepted.head = head;
+    accepted.log = Some(log);
     shown
 }
 

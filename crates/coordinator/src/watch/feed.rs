@@ -151,7 +151,9 @@ impl Feed {
             self.next_ms = self.next_ms.min(now_ms + GAP_MS);
         }
         self.was_reset = is_reset && self.cursor.is_some();
-        (self.cursor, self.epoch, self.failures) = (Some(notices.cursor), notices.epoch, 0);
+        self.cursor = Some(notices.cursor);
+        self.epoch = notices.epoch;
+        self.failures = 0;
         if is_reset {
             self.keys().cloned().collect()
         } else {

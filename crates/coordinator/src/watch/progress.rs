@@ -109,7 +109,8 @@ impl State {
 impl Progress {
     pub(super) fn handle_state(&mut self, state: &State, bucket: u32, name: &str) -> Option<Yield> {
         let Some((last_bucket, last)) = &mut self.last else {
-            (self.last, self.is_unavailable) = (Some((bucket, state.clone())), false);
+            self.last = Some((bucket, state.clone()));
+            self.is_unavailable = false;
             return Some(Yield::State);
         };
         if *last_bucket != bucket {

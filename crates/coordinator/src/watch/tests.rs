@@ -69,7 +69,8 @@ impl World {
 
     /// Writes to all replicas but one.
     fn write(&mut self, number: u64, skipped: u64) {
-        let (key, view) = (key(number), &self.watches.view);
+        let key = key(number);
+        let view = &self.watches.view;
         let hash = view.hash(BUCKET, &key);
         let replicas = ReplicaSet::of(view, &view.buckets[0], hash);
         for node in replicas.all().filter(|node| node.0 != skipped) {
@@ -202,7 +203,8 @@ fn idle_keys_are_read_rarely_and_together_while_a_majority_sends_notices() {
 #[test]
 fn a_refused_client_reads_less_and_less_often_until_it_is_admitted() {
     let mut world = World::new(1, 0);
-    (world.failing, world.are_full) = ([1, 2, 3].into(), true);
+    world.failing = [1, 2, 3].into();
+    world.are_full = true;
     world.pass(4 * COVERED_INTERVAL_MS);
     assert!((6..=10).contains(&world.reads.len()), "{:?}", world.reads);
     world.write(0, 0);
@@ -268,7 +270,8 @@ fn the_reads_of_a_hot_key_are_rate_limited() {
             world.write(0, tick % 4);
             world.pass(TICK_MS);
         }
-        let (reads, rate) = (world.reads.len() as u64, 2_000 / gap_ms);
+        let reads = world.reads.len() as u64;
+        let rate = 2_000 / gap_ms;
         assert!(
             (rate / 2..=rate + READ_BURST + 1).contains(&reads),
             "{reads}"

@@ -33,7 +33,8 @@ struct Bits {
 impl Placed {
     /// An empty set over `moves`.
     pub(super) fn none_of(moves: &[Move]) -> Self {
-        let (mut required, mut optional) = (0, 0);
+        let mut required = 0;
+        let mut optional = 0;
         let place = |a_move: &Move| {
             let count = if a_move.is_required {
                 &mut required

@@ -15,7 +15,8 @@ use real_run::{Shape, run};
 
 #[test]
 fn checker_agrees_with_brute_force_on_small_histories() {
-    let (mut good, mut bad) = (0, 0);
+    let mut good = 0;
+    let mut bad = 0;
     for seed in 0..40_000 {
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
         let mut history = run(small(random), random);

@@ -70,7 +70,8 @@ impl Records {
     pub fn new<'a>(each: impl Iterator<Item = (&'a [u8], &'a Record)> + Clone) -> Option<Self> {
         let size = |(key, record): (&[u8], &Record)| 2 + key.len() + record.value.len();
         let sizes = each.clone().map(|one| ANSWER_BYTES_MAX + size(one));
-        let (mut bytes, mut count) = (Vec::with_capacity(sizes.sum()), 0);
+        let mut bytes = Vec::with_capacity(sizes.sum());
+        let mut count = 0;
         for (key, record) in each {
             bytes.put_u16(key.len().try_into().ok()?);
             bytes.put_slice(key);
@@ -96,7 +97,8 @@ impl TryFrom<Bytes> for Records {
     type Error = &'static str;
 
     fn try_from(bytes: Bytes) -> Result<Self, Self::Error> {
-        let (mut rest, mut count) = (&bytes[..], 0);
+        let mut rest = &bytes[..];
+        let mut count = 0;
         while count == 0 || !rest.is_empty() {
             take_record(&mut rest).ok_or("the record list is empty, truncated or malformed")?;
             count += 1;
@@ -132,7 +134,8 @@ pub struct WrittenMany {
 impl WrittenMany {
     /// Encodes the answers to writes.
     pub fn new(answers: &[Answer]) -> Self {
-        let (mut bytes, mut refusals) = (Vec::with_capacity(answers.len()), Vec::new());
+        let mut bytes = Vec::with_capacity(answers.len());
+        let mut refusals = Vec::new();
         for answer in answers {
             match answer {
                 Answer::Written(Written { superseded: None }) => bytes.put_u8(WRITTEN),
@@ -154,7 +157,8 @@ impl WrittenMany {
 
     /// Decodes exactly `count` answers, or returns `None`.
     pub fn read(self, count: usize) -> Option<Vec<Answer>> {
-        let (mut rest, mut refusals) = (&self.answers[..], self.refusals.into_iter());
+        let mut rest = &self.answers[..];
+        let mut refusals = self.refusals.into_iter();
         let mut answers = Vec::with_capacity(count);
         for _ in 0..count {
             answers.push(match take(&mut rest)? {
@@ -211,7 +215,9 @@ mod tests {
             let mut operations = vec![Operation::WriteMany(many(&entries))];
             let folds = unfold(&mut operations);
             let write = |(key, record): (Vec<u8>, Record)| {
-                let (key, source, forward) = (key.into(), Source::FirstHand, false);
+                let key = key.into();
+                let source = Source::FirstHand;
+                let forward = false;
                 Operation::Write(Write { bucket: 3, key, source, record, gone: false, forward })
             };
             let count = entries.len();
@@ -239,7 +245,8 @@ mod tests {
 
         #[test]
         fn answers_are_read_as_they_were_and_as_no_other_number(answers in answers()) {
-            let (written, count) = (WrittenMany::new(&answers), answers.len());
+            let written = WrittenMany::new(&answers);
+            let count = answers.len();
             prop_assert_eq!(written.clone().read(count - 1), None);
             prop_assert_eq!(written.clone().read(count + 1), None);
             for end in 0..written.answers.len() {

@@ -105,7 +105,8 @@ impl<'de> Visitor<'de> for Shared {
     fn visit_borrowed_bytes<E: Error>(self, bytes: &'de [u8]) -> Result<Bytes, E> {
         let share = |source: &Option<Bytes>| {
             let source = source.as_ref()?;
-            let (whole, part) = (source.as_ptr_range(), bytes.as_ptr_range());
+            let whole = source.as_ptr_range();
+            let part = bytes.as_ptr_range();
             let is_within = whole.start <= part.start && part.end <= whole.end;
             (is_within && bytes.len() > source.len() / 2).then(|| source.slice_ref(bytes))
         };
@@ -141,7 +142,8 @@ mod tests {
 
     #[test]
     fn only_a_value_that_is_most_of_a_large_message_is_shared() {
-        let (small, large) = (BYTES_MIN - 1, BYTES_MIN);
+        let small = BYTES_MIN - 1;
+        let large = BYTES_MIN;
         for (before, value, is_split, is_shared) in [
             (1, small, false, false),
             (1, large, true, true),

@@ -116,7 +116,8 @@ impl Step {
                 next.remove(usize::from(position));
             }
             Self::Swapped { position, with } => {
-                let (one, other) = (usize::from(position), usize::from(with));
+                let one = usize::from(position);
+                let other = usize::from(with);
                 if one.max(other) >= next.len() {
                     return None;
                 }
@@ -173,7 +174,8 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<ListChange>, D::Error> {
     let bytes: ByteBuf = serde_bytes::deserialize(deserializer)?;
-    let (mut rest, mut last) = (&bytes[..], Last::default());
+    let mut rest = &bytes[..];
+    let mut last = Last::default();
     let mut lists = Vec::new();
     while !rest.is_empty() && lists.len() <= LIST_CHANGES_MAX {
         let change = read(&mut rest, &mut last);

@@ -250,7 +250,8 @@ proptest! {
             prop_assert_eq!(table.validate(epoch, &members(3)), Ok(()));
             for other in 0..table.partitions {
                 let whole = if halves { other / 2 } else { other };
-                let (old, new) = (before.lists_epoch(whole), table.lists_epoch(other));
+                let old = before.lists_epoch(whole);
+                let new = table.lists_epoch(other);
                 prop_assert!(new >= old);
                 let same = list(&before, whole) == list(&table, other)
                     && before.joint(whole).map(|j| &j.next) == table.joint(other).map(|j| &j.next);

@@ -237,7 +237,8 @@ impl Register {
 
     /// Appends the operation to the log, and recomputes the checksums.
     fn log_outcome(&mut self, ((bucket, key), turn): ((u32, &[u8]), &Turn), fate: Fate) {
-        let (op, at) = (turn.op, turn.ballot);
+        let op = turn.op;
+        let at = turn.ballot;
         self.log.push(Entry { op, at, fate });
         self.seal(bucket, key);
     }

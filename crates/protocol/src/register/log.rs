@@ -105,7 +105,8 @@ impl Log {
         let mut bytes = BytesMut::with_capacity(64 + ENTRY_BYTES_USUAL * entries.len());
         bytes.put_u64(complete_since.number);
         bytes.put_slice(&complete_since.proposer.0);
-        let (mut operations, mut last) = (OpList::default(), complete_since.number);
+        let mut operations = OpList::default();
+        let mut last = complete_since.number;
         for Entry { op, at, fate } in entries {
             let refused = u8::from(*fate == Fate::Refused) * REFUSED;
             let other = u8::from(at.proposer != op.client) * OTHER_PROPOSER;
@@ -134,7 +135,8 @@ impl Log {
         if rest.is_empty() && last == Ballot::default() {
             return Err("an empty operation log must be encoded as zero bytes".into());
         }
-        let (mut operations, mut count) = (OpList::default(), 0);
+        let mut operations = OpList::default();
+        let mut count = 0;
         while rest.has_remaining() {
             let entry = take_entry(&mut rest, &mut operations, last.number);
             let entry =

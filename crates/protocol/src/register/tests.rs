@@ -328,7 +328,8 @@ proptest! {
             };
             let before = key.clone();
             let verdict = key.turn(&turn, &change);
-            let (old, new) = (before.register.head.version, key.register.head.version);
+            let old = before.register.head.version;
+            let new = key.register.head.version;
             prop_assert!(new >= old);
             if change == Change::Identity {
                 continue;

@@ -296,7 +296,8 @@ fn minter(node: u64, ms: u64) -> (Actor, Stamp) {
 #[test]
 fn write_with_two_dots_is_one_sibling_and_is_overwritten_as_one() {
     let nothing = Siblings::default();
-    let (mut a, mut b) = (nothing.clone(), nothing.clone());
+    let mut a = nothing.clone();
+    let mut b = nothing.clone();
     a.put(&nothing, (write(1), false), minter(1, 5), BYTES_MAX)
         .unwrap();
     b.put(&nothing, (write(1), true), minter(2, 5), BYTES_MAX)
@@ -523,7 +524,8 @@ fn decoding_sorts_the_maximum_of_siblings_and_rejects_duplicates() {
     let (actor, stamp) = minter(1, 5);
     let dot = Dot { actor, stamp };
     let sibling = |number| {
-        let (write, minted) = (write(number), vec![Minting { dot, again: false }]);
+        let write = write(number);
+        let minted = vec![Minting { dot, again: false }];
         (op(number), Sibling { write, minted })
     };
     let mut siblings: Vec<_> = (0..SIBLINGS_MERGED_MAX as u64).map(sibling).collect();
@@ -549,7 +551,8 @@ fn merging_and_pruning_scale_to_many_siblings() {
         let (actor, stamp) = minter(node, 5);
         let dot = Dot { actor, stamp };
         let sibling = |number| {
-            let (write, minted) = (write(number), vec![Minting { dot, again: false }]);
+            let write = write(number);
+            let minted = vec![Minting { dot, again: false }];
             (op(number), Sibling { write, minted })
         };
         let mut record = Siblings::default();
@@ -558,7 +561,8 @@ fn merging_and_pruning_scale_to_many_siblings() {
         record.siblings = numbers.map(sibling).collect();
         record
     };
-    let (even, odd) = (minted_by(0), minted_by(1));
+    let even = minted_by(0);
+    let odd = minted_by(1);
     let both = even.merge(&odd);
     assert!(numbers(&both).into_iter().eq(0..2 * COUNT));
     assert!(odd.merge(&even) == both);

@@ -165,7 +165,8 @@ fn take_sibling(bytes: &mut &[u8]) -> Result<Sibling, DecodeError> {
     let checksum = bytes.try_get_u64().map_err(truncated)?;
     let length = bytes.try_get_u32().map_err(truncated)? as usize;
     let Some((value, rest)) = bytes.split_at_checked(length) else {
-        let (requested, available) = (length, bytes.len());
+        let requested = length;
+        let available = bytes.len();
         return Err(truncated(TryGetError {
             requested,
             available,

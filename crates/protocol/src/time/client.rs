@@ -152,7 +152,8 @@ impl ClientTime {
 
     fn confirm(&mut self, correction_ms: i64) {
         self.correction_ms = correction_ms;
-        (self.confidence, self.was_confirmed) = (Confidence::Confirmed, true);
+        self.confidence = Confidence::Confirmed;
+        self.was_confirmed = true;
     }
 
     /// Starts to doubt the estimate after a step, which looks the same as a suspension, and when it

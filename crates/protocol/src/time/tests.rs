@@ -98,7 +98,8 @@ fn the_time_of_the_first_view_is_followed_only_in_a_cluster_of_one_node() {
         (3, 0, (0, Confidence::Confirmed)),
         (3, -5, (0, Confidence::Confirmed)),
     ] {
-        let (mut time, now) = (ClientTime::default(), at(0, 0));
+        let mut time = ClientTime::default();
+        let now = at(0, 0);
         time.handle_members(members, |_| true);
         time.handle_first(sample(now, skew_ms), now);
         assert_eq!(hear(&mut time, now, &[]), expected);
@@ -108,7 +109,8 @@ fn the_time_of_the_first_view_is_followed_only_in_a_cluster_of_one_node() {
 
 #[test]
 fn a_client_follows_the_only_node_that_answers_until_another_does() {
-    let (mut time, now) = (ClientTime::default(), at(0, 0));
+    let mut time = ClientTime::default();
+    let now = at(0, 0);
     time.stop_waiting(now);
     assert_eq!(hear(&mut time, now, &[DAY]), (DAY, Confidence::OneNode));
     assert_eq!(hear(&mut time, now, &[DAY, 0]), (0, Confidence::Confirmed));
@@ -147,7 +149,9 @@ fn an_idle_client_asks_again_only_if_it_overrules_its_own_clock() {
 
 #[test]
 fn no_reported_time_causes_an_overflow() {
-    let (mut time, mut clock, now) = (ClientTime::default(), running(), at(1, 0));
+    let mut time = ClientTime::default();
+    let mut clock = running();
+    let now = at(1, 0);
     for time_ms in [0, 1 << 63, u64::MAX, 0] {
         let took_ms = 1;
         for node in [0, 1].map(NodeId) {
@@ -184,7 +188,8 @@ fn a_skewed_node_reports_its_peers_time() {
 
 #[test]
 fn a_minority_that_is_cut_off_does_not_confirm_itself() {
-    let (mut clock, now) = (running(), at(1, DAY));
+    let mut clock = running();
+    let now = at(1, DAY);
     clock.handle_sample(NodeId(0), sample(now, DAY), None, now);
     clock.judge(4, now);
     assert_eq!(clock.time().now_ms(now), START_MS + 1);

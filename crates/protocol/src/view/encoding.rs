@@ -46,9 +46,12 @@ struct HomedBucket {
 
 impl Serialize for View {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (mut tip, mut buckets, mut homed_buckets) = (self.tip.clone(), Vec::new(), Vec::new());
+        let mut tip = self.tip.clone();
+        let mut buckets = Vec::new();
+        let mut homed_buckets = Vec::new();
         for bucket in &self.buckets {
-            let (number, regions) = (bucket.number, self.bucket_regions(bucket.number));
+            let number = bucket.number;
+            let regions = self.bucket_regions(bucket.number);
             if regions.is_empty() {
                 buckets.push(Cow::Borrowed(bucket));
                 continue;
@@ -94,7 +97,8 @@ impl<'de> Deserialize<'de> for View {
         };
         let has_homed = !encoded.homed_buckets.is_empty();
         for homed in encoded.homed_buckets {
-            let (number, features) = (homed.bucket.number, &mut view.tip.features);
+            let number = homed.bucket.number;
+            let features = &mut view.tip.features;
             features.set_grace_ms(number, homed.grace_ms);
             features.set_size_limit(number, homed.limit);
             features.set_bucket_regions(number, homed.regions);

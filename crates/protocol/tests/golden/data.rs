@@ -707,7 +707,8 @@ proptest! {
         let request = Request { epoch, budget_ms, ..request(vec![write, read(true)]) };
         let bytes = encode(&request);
         let operations: Vec<_> = request.operations.iter().collect();
-        let (cluster, operations) = (request.cluster, &operations[..]);
+        let cluster = request.cluster;
+        let operations = &operations[..];
         let same = RequestOf { cluster, epoch, budget_ms, operations };
         prop_assert_eq!(&bytes, &encode(&same));
         prop_assert_eq!(any_request(&bytes), Ok(request));

@@ -125,7 +125,8 @@ fn metadata_request_encoding_is_stable() {
         cluster: CLUSTER,
         question,
     };
-    let (of, ballot) = (point(), ballot());
+    let of = point();
+    let ballot = ballot();
     let record = Bytes::from_static(b"record");
     for (question, expected) in [
         (

@@ -25,7 +25,9 @@ fn check<M: Serialize + DeserializeOwned + PartialEq + Debug>(message: M, golden
 
 #[test]
 fn questions_never_change() {
-    let (bucket, from, until) = (1, KeyHash(2), KeyHash(3));
+    let bucket = 1;
+    let from = KeyHash(2);
+    let until = KeyHash(3);
     let ranges = Ranges {
         partitions: 8,
         ranges: vec![RangeId::from((1, 5))],

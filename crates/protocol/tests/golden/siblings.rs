@@ -113,7 +113,8 @@ fn pin(bytes: &[u8], golden: &str) {
 
 #[test]
 fn siblings_request_encoding_is_stable() {
-    let (bucket, key) = (1, Bytes::from("key"));
+    let bucket = 1;
+    let key = Bytes::from("key");
     let mint = Mint {
         bucket,
         key: key.clone(),

@@ -25,7 +25,8 @@ fn the_commands_keep_their_encoding() {
         grace_ms: Some(10_000),
         limit: SizeLimit::new(4096, true),
     };
-    let (bucket, grace) = (encode(&create.bucket), b"\xa8grace_ms\xcd\x27\x10");
+    let bucket = encode(&create.bucket);
+    let grace = b"\xa8grace_ms\xcd\x27\x10";
     let start = b"\x81\xb1create_with_limit\x83\xa6bucket";
     check(
         &BucketCommand::CreateWithLimit(create),
@@ -39,7 +40,8 @@ fn the_commands_keep_their_encoding() {
         max_bytes: Some(0),
         evict: Some(false),
     };
-    let (start, set) = (b"\x81\xaeset_with_limit\x83\xa3set", encode(&change.set));
+    let start = b"\x81\xaeset_with_limit\x83\xa3set";
+    let set = encode(&change.set);
     let end = b"\xa9max_bytes\x00\xa5evict\xc2";
     check(&BucketCommand::SetWithLimit(change), &[start, &set, end]);
 }

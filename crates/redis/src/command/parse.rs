@@ -201,7 +201,9 @@ fn plain(value: &Bytes) -> Set {
 }
 
 fn set(value: &Bytes, options: &[Bytes]) -> Result<Set> {
-    let (mut set, mut options, mut expiry) = (plain(value), options.iter(), None);
+    let mut set = plain(value);
+    let mut options = options.iter();
+    let mut expiry = None;
     while let Some(option) = options.next() {
         if is(option, "nx") && set.if_exists != Some(true) {
             set.if_exists = Some(false);
@@ -287,7 +289,8 @@ fn scan(name: &str, cursor: &[u8], options: &[Bytes]) -> Result<(Scan, bool)> {
         count: SCAN_COUNT_DEFAULT,
         type_name: None,
     };
-    let (mut options, mut with_values) = (options.iter(), true);
+    let mut options = options.iter();
+    let mut with_values = true;
     while let Some(option) = options.next() {
         if name == "hscan" && is(option, "novalues") {
             with_values = false;

@@ -50,7 +50,8 @@ pub fn apply(
         work_bytes: 0,
         context,
     };
-    let (mut results, mut reply_bytes) = (Vec::with_capacity(members.len()), 0);
+    let mut results = Vec::with_capacity(members.len());
+    let mut reply_bytes = 0;
     for member in members {
         let has_changed = existed && (key.is_written || key.is_touched);
         if member
@@ -97,7 +98,8 @@ impl Key {
         interpreter: &mut dyn Interpreter,
     ) -> Result<(Vec<Reply>, usize), Reply> {
         self.work_bytes = 0;
-        let (mut replies, mut bytes) = (Vec::with_capacity(operations.len()), 0);
+        let mut replies = Vec::with_capacity(operations.len());
+        let mut bytes = 0;
         for operation in operations {
             let reply = match operation {
                 Operation::Script(call) => self.run_script(call, interpreter),

@@ -204,7 +204,8 @@ impl Key {
     }
 
     fn insert(&mut self, collection: &mut Collection, pairs: &[(Bytes, Bytes)]) -> Result<usize> {
-        let (kind, limit) = (collection.kind().name(), self.context.rules.value_bytes_max);
+        let kind = collection.kind().name();
+        let limit = self.context.rules.value_bytes_max;
         let added = collection.insert_all(pairs, limit).ok_or_else(|| {
             let why =
                 format!("the {kind} would exceed {limit} bytes: split it across several keys");

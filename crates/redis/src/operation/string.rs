@@ -137,7 +137,8 @@ impl Key {
     }
 
     fn store(&mut self, string: Bytes) {
-        (self.value, self.is_written) = (Some(Value::String(string)), true);
+        self.value = Some(Value::String(string));
+        self.is_written = true;
     }
 
     fn write_at(&mut self, offset: usize, part: &[u8]) -> Result<Reply, Reply> {

@@ -166,7 +166,9 @@ fn check_folding(operations: impl Iterator<Item = Operation>) {
         let mut applied = apply(&[member], stored, context, &mut NoScripts);
         (applied.results.remove(0).unwrap(), applied.write)
     };
-    let (operations, mut state, mut replies) = (Vec::from_iter(operations), None, Vec::new());
+    let operations = Vec::from_iter(operations);
+    let mut state = None;
+    let mut replies = Vec::new();
     for one in operations.chunks(1) {
         let (reply, write) = apply(one, state.clone());
         assert!(write.is_none() || one[0].access() != Access::Read);

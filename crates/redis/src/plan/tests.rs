@@ -33,7 +33,8 @@ pub(crate) fn batch(script: &str) -> Batch {
 
 #[test]
 fn each_group_gets_the_cheapest_safe_strategy() {
-    let (head, get) = ("Read { needs_value: false", "Read { needs_value: true");
+    let head = "Read { needs_value: false";
+    let get = "Read { needs_value: true";
     for (script, strong, lww) in [
         ("GET k", get, get),
         ("EXISTS k; TTL k", head, head),

@@ -4,7 +4,8 @@ use super::ProtocolError;
 use bytes::Bytes;
 
 pub(super) fn split(line: &[u8], words_max: usize) -> Result<Vec<Bytes>, ProtocolError> {
-    let (mut rest, mut words) = (line.trim_ascii_start(), Vec::new());
+    let mut rest = line.trim_ascii_start();
+    let mut words = Vec::new();
     while !rest.is_empty() {
         if words.len() == words_max {
             return Err(ProtocolError::LongLine);

@@ -186,7 +186,8 @@ impl Parser {
         if !limits.is_authenticated {
             return Err(ProtocolError::Unauthenticated);
         }
-        (self.arguments, self.arguments_bytes) = (Vec::new(), 0);
+        self.arguments = Vec::new();
+        self.arguments_bytes = 0;
         self.is_discarding = true;
         Ok(())
     }
@@ -243,7 +244,8 @@ fn advance<'a>(input: &mut &'a [u8], count: usize) -> &'a [u8] {
 /// The method proves nothing: after DNS rebinding, a page can choose any, such as `DEL`.
 fn is_http(line: &[u8], is_first: bool) -> bool {
     let mut words = line.trim_ascii().split(|byte| *byte == b' ');
-    let (first, last) = (words.next().unwrap_or_default(), words.next_back());
+    let first = words.next().unwrap_or_default();
+    let last = words.next_back();
     first.eq_ignore_ascii_case(b"post")
         || first.eq_ignore_ascii_case(b"host:")
         || (is_first && last.is_some_and(|word| word.starts_with(b"HTTP/")))

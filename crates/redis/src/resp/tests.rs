@@ -4,7 +4,8 @@ use bytes::Bytes;
 /// Parses `input` whole and in pieces, which must agree.
 fn parse(input: &str, limits: Limits) -> Result<Vec<Request>, ProtocolError> {
     let in_pieces = |size| {
-        let (mut parser, mut requests) = (Parser::default(), Vec::new());
+        let mut parser = Parser::default();
+        let mut requests = Vec::new();
         for mut piece in input.as_bytes().chunks(size) {
             while !piece.is_empty() {
                 requests.extend(parser.parse(&mut piece, &limits)?);
@@ -89,7 +90,8 @@ fn an_oversized_request_is_skipped_and_the_next_one_is_parsed() {
 fn replies_are_encoded_in_both_versions() {
     let check = |reply: Reply, resp2: &str, resp3: &str| {
         for (protocol, expected) in [(Protocol::Resp2, resp2), (Protocol::Resp3, resp3)] {
-            let (mut output, mut bytes) = (Buffer::default(), Vec::new());
+            let mut output = Buffer::default();
+            let mut bytes = Vec::new();
             encode(reply.clone(), protocol, &mut output);
             while let Some(byte) = output.front().first() {
                 bytes.push(*byte);

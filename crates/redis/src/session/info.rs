@@ -31,7 +31,8 @@ pub(super) fn time(_: &[Bytes], host: &dyn Host) -> Reply {
 }
 
 pub(super) fn info(wanted: &[Bytes], host: &dyn Host) -> Reply {
-    let (status, settings) = (host.status(), host.settings());
+    let status = host.status();
+    let settings = host.settings();
     let server = format!(
         "redis_version:{REDIS_VERSION}\nredis_mode:standalone\nserver_name:annulet\n\
          annulet_version:{}\ntcp_port:{}\nuptime_in_seconds:{}\n",

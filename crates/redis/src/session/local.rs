@@ -108,11 +108,13 @@ impl<W> State<W> {
                 return Err(Reply::error(why));
             }
         };
-        let (mut login, mut name) = (None, self.name.clone());
+        let mut login = None;
+        let mut name = self.name.clone();
         while let Some(option) = arguments.split_off_first() {
             match arguments {
                 [user, password, rest @ ..] if is(option, "auth") => {
-                    (login, arguments) = (Some((user, password)), rest);
+                    login = Some((user, password));
+                    arguments = rest;
                 }
                 [given, rest @ ..] if is(option, "setname") => {
                     (name, arguments) = (client_name(given)?, rest);
@@ -132,7 +134,8 @@ impl<W> State<W> {
                  option AUTH <user> <pass>",
             ));
         }
-        (self.protocol, self.name) = (protocol, name);
+        self.protocol = protocol;
+        self.name = name;
         Ok(info::hello(self.id, protocol))
     }
 
@@ -158,7 +161,9 @@ impl<W> State<W> {
             }
             ("setinfo", [_, _]) => Reply::OK,
             ("info", []) => {
-                let (id, database, protocol) = (self.id, self.database, self.protocol as u8);
+                let id = self.id;
+                let database = self.database;
+                let protocol = self.protocol as u8;
                 let name = String::from_utf8_lossy(&self.name);
                 Reply::Text(format!(
                     "id={id} name={name} db={database} resp={protocol}\n"

@@ -12,7 +12,8 @@ use std::sync::Arc;
 /// # Errors
 /// A refusal, which aborts a transaction. Other errors are the command's reply.
 pub(super) fn parse(request: &[Bytes], database: u32, host: &impl Host) -> Result<Command, Reply> {
-    let (name, arguments) = (command::name(&request[0]), &request[1..]);
+    let name = command::name(&request[0]);
+    let arguments = &request[1..];
     let parsed = match (name, host.scripts().as_deref_mut()) {
         ("script", None) if is(&arguments[0], "flush") => Ok(Command::Reply(Reply::OK)),
         (_, None) => Err(command::unknown(

@@ -108,7 +108,8 @@ impl<W> State<W> {
         host: &impl Host,
     ) -> Result<Action<W>, Reply> {
         use Local::{Auth, Client, Hello, Quit, Reset, Select};
-        let (settings, local) = (host.settings(), local::parse(arguments)?);
+        let settings = host.settings();
+        let local = local::parse(arguments)?;
         if !self.is_authenticated && !matches!(local, Some(Auth | Hello | Quit | Reset)) {
             return Err(Reply::error("NOAUTH Authentication required."));
         }
@@ -116,7 +117,8 @@ impl<W> State<W> {
             return self.submit_data(Command::parse(arguments)?, bytes, settings);
         };
         let request = arguments;
-        let (arguments, is_queuing) = (&arguments[1..], self.transaction.is_some());
+        let arguments = &arguments[1..];
+        let is_queuing = self.transaction.is_some();
         let reply = match local {
             Select if is_queuing => {
                 // Some clients select their database again before each command.
@@ -155,7 +157,8 @@ impl<W> State<W> {
                 return self.submit(Command::Reply(Reply::OK), bytes, settings);
             }
             Local::Discard | Local::Unwatch => {
-                (self.transaction, self.watched) = (None, None);
+                self.transaction = None;
+                self.watched = None;
                 Reply::OK
             }
             Local::Query(query) => {
@@ -238,7 +241,8 @@ impl<W> State<W> {
             watch: None,
             has_other_keys: false,
         });
-        let (is_new, is_several) = (watched.key != key, keys.iter().any(|one| *one != key.1));
+        let is_new = watched.key != key;
+        let is_several = keys.iter().any(|one| *one != key.1);
         watched.has_other_keys |= is_new || is_several;
         if is_several || (is_new && watched.watch.is_some()) {
             return Err(Reply::refusal(

@@ -271,7 +271,8 @@ proptest! {
             tester.session.handle_input(line.as_bytes());
         }
         let conflict = |a: u64, b: u64| {
-            let (a, b) = (&commands[a as usize], &commands[b as usize]);
+            let a = &commands[a as usize];
+            let b = &commands[b as usize];
             serial || a.is_empty() || b.is_empty() || a.contains(|key| b.contains(key))
         };
         let mut unfinished: BTreeSet<u64> = (0..commands.len() as u64).collect();

@@ -84,7 +84,8 @@ impl<W, M: Default> Window<W, M> {
     }
 
     pub(super) fn push_job(&mut self, work: Work<W>, database: u32, bytes: usize, origin: Origin) {
-        let (id, mut slot) = (self.first + self.len() as u64, Slot::new(bytes, origin));
+        let id = self.first + self.len() as u64;
+        let mut slot = Slot::new(bytes, origin);
         if let Work::Command(command) = &work
             && !self.is_serial
         {

@@ -117,7 +117,8 @@ struct Base {
 
 impl Collection {
     pub(crate) fn new(kind: Kind) -> Self {
-        let (stored, offsets) = (Encoder::new(kind).into_bytes(), HashTable::new());
+        let stored = Encoder::new(kind).into_bytes();
+        let offsets = HashTable::new();
         Self::of(
             Base {
                 kind,
@@ -136,7 +137,8 @@ impl Collection {
         let mut offsets = HashTable::with_capacity(count.min(stored.len() / 2));
         let field_at = |offset: &u32| parse(kind, stored, *offset as usize).unwrap_or_default().0;
         let hash = |field| xxh3_64_with_seed(field, seed);
-        let (mut offset, mut repeated) = (HEADER_BYTES, Vec::new());
+        let mut offset = HEADER_BYTES;
+        let mut repeated = Vec::new();
         for _ in 0..count {
             let (field, _, end) = parse(kind, stored, offset)?;
             match offsets.entry(
@@ -171,7 +173,8 @@ impl Collection {
     }
 
     pub(super) fn encode(&self) -> Bytes {
-        let (mut encoder, stored) = (Encoder::new(self.kind()), &self.base.stored);
+        let mut encoder = Encoder::new(self.kind());
+        let stored = &self.base.stored;
         encoder.stored.reserve_exact(self.bytes - HEADER_BYTES);
         let mut copied = HEADER_BYTES;
         for (&position, entry) in &self.changed {
@@ -235,7 +238,8 @@ impl Collection {
         pairs: &[(Bytes, Bytes)],
         bytes_max: usize,
     ) -> Option<usize> {
-        let (mut latest, mut bytes) = (BTreeMap::new(), self.bytes);
+        let mut latest = BTreeMap::new();
+        let mut bytes = self.bytes;
         for (field, value) in pairs {
             let new = self.kind().entry_bytes(field, value);
             let old = latest.insert(&field[..], new);

@@ -42,7 +42,8 @@ fn strings_that_resemble_a_collection_stay_strings() {
 
 #[test]
 fn the_size_limit_of_a_hash_is_exact() {
-    let (mut hash, limit) = (Collection::new(Kind::Hash), 100_000);
+    let mut hash = Collection::new(Kind::Hash);
+    let limit = 100_000;
     let pair = |length| [(vec![1; 256].into(), vec![2; length].into())];
     let longest = limit - 22 - 259 - 5;
     assert_eq!(hash.insert_all(&pair(longest), limit), Some(1));
@@ -55,7 +56,8 @@ proptest! {
     fn a_hash_behaves_like_a_list_of_pairs(
         steps in vec(("[a-f]?", prop::option::of(0..300_usize), any::<bool>()), 0..60),
     ) {
-        let (mut hash, mut model) = (Collection::new(Kind::Hash), Vec::<(Bytes, Bytes)>::new());
+        let mut hash = Collection::new(Kind::Hash);
+        let mut model = Vec::<(Bytes, Bytes)>::new();
         for (field, length, is_stored) in steps {
             let field = Bytes::from(field);
             let at = model.iter().position(|(known, _)| *known == field);

@@ -123,7 +123,8 @@ impl Evictor {
         recency: &Recency,
         usage: Usage,
     ) -> Evictions {
-        let (view, mut done) = (local.moment.view, Evictions::default());
+        let view = local.moment.view;
+        let mut done = Evictions::default();
         let number = self.share.ranges.front().map(|range| range.bucket);
         let number = number.filter(|number| view.evicts(*number));
         let Some(bucket) = number.and_then(|number| view.bucket(number)) else {
@@ -191,7 +192,8 @@ impl Evictor {
                 }
             }
         }
-        let (mut read, mut found) = (0, 0);
+        let mut read = 0;
+        let mut found = 0;
         while let Some(&range) = self.search.ranges.front() {
             if read >= SCANNED_MAX || found >= VICTIMS_MAX {
                 done.is_cut = true;
@@ -220,7 +222,8 @@ impl Evictor {
     /// The size of the share without the oversized values that the search has missed. The totals
     /// count such a value before it is stored, and another replica may have evicted it since.
     fn bytes_without_oversized<S>(&self, local: &Local<'_, S>, limit_bytes: u64) -> u64 {
-        let (mut bytes, mut indexed) = (0, 0);
+        let mut bytes = 0;
+        let mut indexed = 0;
         for range in &self.share.ranges {
             if let Some(totals) = local.totals(*range) {
                 let others = self.searched.get(range).copied().unwrap_or(0);
@@ -244,7 +247,8 @@ impl Evictor {
         if left >= wanted || self.victims.len() >= VICTIMS_MAX {
             return true;
         }
-        let (mut bytes, mut read) = (self.sample.iter().map(Candidate::bytes).sum::<u64>(), 0);
+        let mut bytes = self.sample.iter().map(Candidate::bytes).sum::<u64>();
+        let mut read = 0;
         while self.passed < self.share.ranges.len()
             && self.sample.len() < SAMPLE_MAX
             && (self.sample.len() < SAMPLE || left + bytes / 4 < wanted)
@@ -398,7 +402,8 @@ impl Evictions {
     }
 
     fn add(&mut self, moment: Moment<'_>, bucket: &Bucket, victim: Candidate) {
-        let (number, mut head) = (bucket.number, victim.head);
+        let number = bucket.number;
+        let mut head = victim.head;
         if head.is_expired(moment.safe_ms.saturating_sub(KEPT_MS)) {
             let key = victim.key;
             return self.expired.push(Task::Expire { key, head });

@@ -99,7 +99,8 @@ impl ExpirySearch {
             self.start_passes(local, |bucket| wanted.contains(&bucket), cutoff.until_ms());
         }
         let mut pass = self.passes.pop_front()?;
-        let (mut found, mut read) = (Found::default(), 0);
+        let mut found = Found::default();
+        let mut read = 0;
         while let Some(&range) = pass.share.ranges.front() {
             if read >= STEP {
                 self.passes.push_back(pass);

@@ -86,10 +86,8 @@ mod tests {
 
     #[test]
     fn reads_reach_a_replica_with_another_clock() {
-        let (recency, keys) = (
-            Recency::new(8),
-            [1, 2, 3].map(|n| KeyHash(n << TAG_BITS | n)),
-        );
+        let recency = Recency::new(8);
+        let keys = [1, 2, 3].map(|n| KeyHash(n << TAG_BITS | n));
         recency.record(keys[0], 900);
         recency.record(keys[2], 1_001 + AHEAD_MS_MAX);
         let answer = recency.answer(&question(&keys), 1_000).unwrap();

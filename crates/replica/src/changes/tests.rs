@@ -105,7 +105,9 @@ proptest! {
         steps in prop::collection::vec((0..4usize, prop::option::of(0..6u64), any::<bool>()), 0..99)
     ) {
         let (mut logs, cursor) = started();
-        let (mut cursors, mut tickets, mut wakes) = ([cursor; 4], [None; 4], [0; 4]);
+        let mut cursors = [cursor; 4];
+        let mut tickets = [None; 4];
+        let mut wakes = [0; 4];
         let mut unseen: [BTreeSet<KeyHash>; 4] = Default::default();
         let listed = |client: usize| [client as u64 + 1, client as u64];
         for (client, write, is_received) in steps {

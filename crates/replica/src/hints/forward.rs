@@ -165,7 +165,8 @@ impl Forwarder {
     }
 
     fn is_full(&self) -> bool {
-        let (mut bytes, mut requests) = (0, 0);
+        let mut bytes = 0;
+        let mut requests = 0;
         for route in self.routes.values() {
             bytes += route.bytes_in_flight();
             requests += route.requests_in_flight();

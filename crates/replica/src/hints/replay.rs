@@ -153,7 +153,8 @@ impl Replayer {
             damaged: 0,
         };
         let ended = waiting.len() < BATCH_HINTS_MAX;
-        let (mut bytes, mut full) = (0, false);
+        let mut bytes = 0;
+        let mut full = false;
         let mut after = Bytes::new();
         for Waiting { key, .. } in waiting {
             let is_own_full = batch.own_bytes >= OWN_BYTES;
@@ -273,7 +274,8 @@ impl HintBatch {
             self.own_bytes += bytes;
         }
         let to: Vec<_> = owners.all().filter(|node| *node != own).collect();
-        let (from, alone) = (self.owner, to.is_empty());
+        let from = self.owner;
+        let alone = to.is_empty();
         let reroute = Task::Reroute { key, from, to };
         if alone {
             // This node is the only replica. Drop the hint only if the preceding write succeeds.

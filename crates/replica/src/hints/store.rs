@@ -96,7 +96,8 @@ impl HintRecord {
                 self.clone()
             }
             (Self::Siblings { record, tenure }, Self::Siblings { record: other, .. }) => {
-                let (record, tenure) = (record.merge(&other), *tenure);
+                let record = record.merge(&other);
+                let tenure = *tenure;
                 Self::Siblings { record, tenure }
             }
             (_, other) => other,

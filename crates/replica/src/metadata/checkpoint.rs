@@ -85,7 +85,8 @@ impl Checkpoint {
             return;
         }
         let stored = [&self.addresses.0[..], &codec::encode(view)[..]].concat();
-        let (key, value) = (layout::checkpoint_key(), layout::sealed(&stored));
+        let key = layout::checkpoint_key();
+        let value = layout::sealed(&stored);
         batch.push(Change::Put(Family::Notes, key, value));
         self.epoch = view.epoch;
     }

@@ -252,7 +252,9 @@ mod tests {
 
     #[test]
     fn temporary_empty_disk_does_not_lock_out_the_original_store() {
-        let (data, empty, other) = (mark(1, 4), mark(2, 0), mark(3, 0));
+        let data = mark(1, 4);
+        let empty = mark(2, 0);
+        let other = mark(3, 0);
         let mut marks = StoreIncarnations::default();
         marks.set(NODE, empty);
         assert_eq!(objection(data, empty), None);

@@ -139,7 +139,8 @@ pub fn earlier(view: &View, records: &[Bytes]) -> Batch {
             && let Ok(record) = EpochRecord::decode(bytes)
             && record.number <= view.epoch
         {
-            let (key, value) = (layout::record_key(record.number), layout::sealed(bytes));
+            let key = layout::record_key(record.number);
+            let value = layout::sealed(bytes);
             batch.push(Change::Put(Family::Notes, key, value));
             last = record.before;
         }

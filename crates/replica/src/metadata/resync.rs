@@ -90,7 +90,8 @@ impl MetadataLog {
             let offer = Offer::new(records.collect(), self.view.point(), of);
             questions.push(ChainQuestion::Offer(offer));
         }
-        let (ballot, generation) = (Ballot::default(), 0);
+        let ballot = Ballot::default();
+        let generation = 0;
         questions.push(ChainQuestion::Prepare(Prepare { of, ballot }));
         questions.push(ChainQuestion::Seal(Seal {
             generation,
@@ -132,7 +133,8 @@ impl MetadataLog {
             step.batch.extend(self.note_votes());
         }
         if self.sealed != before.sealed {
-            let (key, value) = (layout::sealed_for_key(), layout::encode_number(self.sealed));
+            let key = layout::sealed_for_key();
+            let value = layout::encode_number(self.sealed);
             step.batch.push(Change::Put(Family::Notes, key, value));
         }
         let voters = &self.end().tip.keepers;
@@ -158,7 +160,8 @@ impl MetadataLog {
     /// the newest epoch.
     fn merge(&mut self, reports: &[Report]) -> (Vec<NodeId>, Vec<NodeId>) {
         let newest = self.newest();
-        let (mut merged, mut holders) = (Vec::new(), vec![self.node]);
+        let mut merged = Vec::new();
+        let mut holders = vec![self.node];
         for report in reports {
             let Some((promise, stands)) = report.parts() else {
                 continue;

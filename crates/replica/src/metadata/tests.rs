@@ -95,7 +95,8 @@ impl Server {
     }
 
     fn set(&mut self, set: SetMember) {
-        let (before, command) = (self.chain.view(), MemberCommand::Set(set));
+        let before = self.chain.view();
+        let command = MemberCommand::Set(set);
         let record =
             annulet_ring::metadata::propose_member(before, ChangeId::default(), &command, &[]);
         let number = before.epoch + 1;
@@ -146,7 +147,8 @@ fn voter_answers_a_decided_epoch_with_its_record() {
     server.offer(std::slice::from_ref(&first), 2);
     let second = create(server.chain.view(), "b");
     server.offer(std::slice::from_ref(&second), 2);
-    let (of, ballot) = (file.point(), ballot(9));
+    let of = file.point();
+    let ballot = ballot(9);
     let decided = ChainAnswer::Decided(Decided { record: first });
     let prepare = |of| ChainQuestion::Prepare(Prepare { of, ballot });
     assert_eq!(server.ask(prepare(of)).answer, decided);
@@ -234,7 +236,8 @@ fn accept_is_refused_for_an_invalid_record_or_by_a_non_voter() {
 fn conflicting_decided_record_is_detected_as_a_fork() {
     let file = view(3, |_| {});
     let mut server = Server::new(1, &file);
-    let (one, other) = (create(&file, "a"), create(&file, "b"));
+    let one = create(&file, "a");
+    let other = create(&file, "b");
     assert_eq!(server.offer(std::slice::from_ref(&one), 2).fork, None);
     assert!(server.offer(std::slice::from_ref(&other), 2).fork.is_some());
     assert_eq!(
@@ -581,10 +584,12 @@ fn committed_change_is_found_by_its_id() {
     let mut server = Server::new(1, &file);
     let record = create(&file, "a");
     server.offer(std::slice::from_ref(&record), 1);
-    let (change, chain) = (ChangeId([1; 16]), &server.chain);
+    let change = ChangeId([1; 16]);
+    let chain = &server.chain;
     assert_eq!(chain.made(&server.store, change), Ok(None), "not committed");
     server.offer(&[], 2);
-    let (made, chain) = (EpochRecord::decode(&record).unwrap(), &server.chain);
+    let made = EpochRecord::decode(&record).unwrap();
+    let chain = &server.chain;
     assert_eq!(chain.made(&server.store, change), Ok(Some(made)));
     assert_eq!(chain.made(&server.store, ChangeId([9; 16])), Ok(None));
     let gone = DeleteBucket {
@@ -605,7 +610,8 @@ fn late_joiner_finds_earlier_changes() {
     let mut server = Server::new(1, &view(3, |_| {}));
     let mut grow = |name: &str| {
         let before = server.chain.view();
-        let (record, number) = (create(before, name), before.epoch + 1);
+        let record = create(before, name);
+        let number = before.epoch + 1;
         server.offer(&[record], number);
         View::clone(server.chain.view())
     };
@@ -644,7 +650,8 @@ fn late_joiner_finds_earlier_changes() {
 fn move_away_and_back(file: &View) -> (u64, Vec<Bytes>) {
     let owners: Vec<_> = file.table.regions[0].list(0).collect();
     let others = (0..file.members.len()).find(|index| !owners.contains(index));
-    let (first, other) = (owners[0], others.unwrap());
+    let first = owners[0];
+    let other = others.unwrap();
     let to = |owner: usize| {
         ListChange::Opened(NextList {
             partition: 0,

@@ -399,7 +399,8 @@ impl Round {
         self.asked.iter().map(|(owner, indexes)| {
             let entries = indexes.iter().map(|index| &self.entries[*index]);
             let operations = entries.map(|entry| {
-                let (bucket, key) = (entry.bucket, entry.name.clone());
+                let bucket = entry.bucket;
+                let key = entry.name.clone();
                 match entry.streamed.as_ref().zip(self.sends) {
                     Some((streamed, source)) => streamed.brings(bucket, key, source),
                     None => entry.record_digest.compares(bucket, key),

@@ -161,7 +161,8 @@ impl RangeOwnership {
             let found = view.members.binary_search_by_key(&node, |member| member.id);
             found.ok()
         };
-        let (was, is) = (own(before), own(after));
+        let was = own(before);
+        let is = own(after);
         let doublings = after.table.partitions.max(1) / before.table.partitions.max(1);
         let compare = |partition: u32| {
             let then = first(&before.table, was, partition / doublings.max(1));
@@ -243,7 +244,8 @@ fn read(store: &impl Store, tag: [u8; 2]) -> Result<Vec<OwnershipChange>, StoreE
 
 /// The partitions whose preference lists the view's own epoch has set.
 pub(crate) fn changed_partitions(view: &View) -> impl Iterator<Item = u32> {
-    let (table, sets_all) = (&view.table, view.table.epoch == view.epoch);
+    let table = &view.table;
+    let sets_all = view.table.epoch == view.epoch;
     let all = sets_all
         .then_some(0..table.partitions)
         .into_iter()

@@ -70,7 +70,8 @@ impl Between<'_> {
         (entries_max, bytes_max): (usize, usize),
     ) -> Result<Gathered, StoreError> {
         let mut found = Gathered::default();
-        let (mut bytes, mut examined) = (0, 0);
+        let mut bytes = 0;
+        let mut examined = 0;
         let mut after = after.clone();
         loop {
             if found.entries.len() >= entries_max {
@@ -184,7 +185,8 @@ impl Between<'_> {
             }
         }
         let mut copied = Copied::default();
-        let (mut bytes, mut at_once) = (0, FIRST_BATCH);
+        let mut bytes = 0;
+        let mut at_once = FIRST_BATCH;
         let mut after = asked.after.clone();
         loop {
             let within = (&after, &asked.last);
@@ -229,7 +231,8 @@ impl Between<'_> {
         entries: &[(Bytes, Bytes)],
         bytes_max: usize,
     ) -> Vec<Option<Found>> {
-        let (mut bytes, mut keys) = (0, Vec::new());
+        let mut bytes = 0;
+        let mut keys = Vec::new();
         let asked: Vec<_> = entries
             .iter()
             .map(|(key, entry)| {

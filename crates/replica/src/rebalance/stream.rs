@@ -540,10 +540,8 @@ impl Streamer {
         joint: &Joint,
         has: impl Fn(NodeId) -> bool,
     ) -> bool {
-        let (lists, is_local) = (
-            named_lists(view, joint.partition),
-            sources::is_local(view, joint),
-        );
+        let lists = named_lists(view, joint.partition);
+        let is_local = sources::is_local(view, joint);
         layouts(view, own, joint)
             .into_iter()
             .all(|(layout, is_new)| {
@@ -733,10 +731,8 @@ fn is_in(view: &View, node: NodeId, region: &str) -> bool {
 
 /// The layouts in which a node is a next replica of a partition, each with whether it is new there.
 fn layouts<'a>(view: &'a View, own: NodeId, joint: &Joint) -> Vec<(Layout<'a>, bool)> {
-    let (current, next) = (
-        current_lists(view, joint.partition),
-        next_lists(view, joint),
-    );
+    let current = current_lists(view, joint.partition);
+    let next = next_lists(view, joint);
     let holds = |layout: &Layout<'_>, lists: &[Nodes]| {
         let mut regions = view.table.regions.iter().zip(lists);
         regions.any(|(table, list)| layout.prefix(&table.region, list).contains(&own))

@@ -344,7 +344,8 @@ impl Throttle {
             .filter(|t| t.len() >= SAMPLES_MIN)
             .for_each(Vec::clear);
         let used = self.bytes / (lasted_us as f64 / 1e6);
-        (self.began_us, self.bytes) = (now_us, 0.0);
+        self.began_us = now_us;
+        self.bytes = 0.0;
         match self.phase {
             Phase::Paused => {
                 if let WindowOutcome::Some(slowest) = outcome {
@@ -383,7 +384,8 @@ impl Throttle {
             SLOWDOWN_MAX
         };
         let ratio = |(now, base): (&Option<f64>, &Option<f64>)| {
-            let (now, base) = ((*now)?, (*base)?);
+            let now = (*now)?;
+            let base = (*base)?;
             Some(now / (base * slower + LATENCY_SLACK_US))
         };
         let worst = match outcome {

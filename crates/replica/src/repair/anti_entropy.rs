@@ -140,7 +140,8 @@ impl<S> Local<'_, S> {
         &self,
         is_wanted: impl Fn(u32) -> bool,
     ) -> impl Iterator<Item = (RangeId, Stamp)> {
-        let (Moment { view, marks, .. }, node) = (self.moment, self.replica.node);
+        let Moment { view, marks, .. } = self.moment;
+        let node = self.replica.node;
         ranges_of(view, node, is_wanted)
             .into_iter()
             .filter_map(move |range| {

@@ -106,7 +106,8 @@ mod tests {
         }
         expected.push(Task::RemoveBucket { bucket: 1 });
         let view = three_of_four(vec![Bucket::new(2, "kept")]);
-        let (mut remover, mut tasks) = (BucketRemover::default(), Vec::new());
+        let mut remover = BucketRemover::default();
+        let mut tasks = Vec::new();
         while !matches!(tasks.last(), Some(Task::RemoveBucket { .. })) {
             tasks.extend(remover.step(&store, &view).unwrap().unwrap());
         }

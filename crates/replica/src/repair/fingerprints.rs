@@ -58,7 +58,8 @@ struct Difference<'a> {
 impl<'a> Difference<'a> {
     /// Each change of a key names the same `before`, and the last one decides `after`.
     fn of(changes: &[&'a Replaced]) -> Option<Self> {
-        let (Replaced { key, before, .. }, last) = (changes[0], changes[changes.len() - 1]);
+        let Replaced { key, before, .. } = changes[0];
+        let last = changes[changes.len() - 1];
         let digest = |entry: &Option<Bytes>| entry.as_ref().map(|e| Digest::of(key, e)).transpose();
         let before = before.as_ref().ok().and_then(|entry| digest(entry).ok());
         let after = last.after.as_ref().map(|e| Digest::or_corrupt(key, e));
@@ -290,7 +291,8 @@ impl Fingerprints {
         (from, until): (KeyHash, KeyHash),
     ) -> Option<[u64; FANOUT]> {
         let partition = from.partition(partitions);
-        let (first, last) = (leaf_of(from, partitions), leaf_of(until, partitions));
+        let first = leaf_of(from, partitions);
+        let last = leaf_of(until, partitions);
         let leaves = usize::from(last.checked_sub(first)?) + 1;
         if leaves != LEAVES && leaves != FANOUT {
             return None;

@@ -17,7 +17,9 @@ use bytes::{Buf, Bytes};
 
 /// The entries that node `own` adds when one view follows another.
 pub fn notes(before: &View, after: &View, own: NodeId) -> Batch {
-    let (old, new, own_place) = (&before.table, &after.table, after.place(own));
+    let old = &before.table;
+    let new = &after.table;
+    let own_place = after.place(own);
     let doublings = (new.partitions / old.partitions.max(1)).max(1);
     let is_own = |partition: &u32| u8::try_from(first(new, own_place, *partition)).is_ok();
     let mut batch = Batch::new();

@@ -344,7 +344,8 @@ impl<S: Store> Step<'_, S> {
 
     /// Purges a page, and returns the digests of the records that remain.
     fn purge(&mut self, entries: Vec<(Bytes, Bytes)>, floor: Stamp) -> Vec<(Bytes, Digest)> {
-        let (mut kept, mut replaced) = (Vec::with_capacity(entries.len()), Vec::new());
+        let mut kept = Vec::with_capacity(entries.len());
+        let mut replaced = Vec::new();
         for (key, entry) in entries {
             let digest = match Digest::of(&key, &entry) {
                 Ok(digest) if digest.due > floor => {
@@ -470,7 +471,8 @@ impl<S: Store> Step<'_, S> {
         let Some((entries, reached)) = self.page(range, after)? else {
             return Ok(None);
         };
-        let (mut replaced, mut next) = (Vec::new(), Some(reached));
+        let mut replaced = Vec::new();
+        let mut next = Some(reached);
         for (key, entry) in entries {
             let after = match newer_part(&entry, until) {
                 Newer::All => continue,
@@ -493,7 +495,8 @@ impl<S: Store> Step<'_, S> {
                 after,
             });
             if self.done.progress.bytes > DISCARD_BYTES {
-                (self.left, next) = (0, Some(Some(key)));
+                self.left = 0;
+                next = Some(Some(key));
                 break;
             }
         }

@@ -290,7 +290,8 @@ fn encode((until, marks): (KeyHash, Marks)) -> Bytes {
 
 fn decode(key: Bytes, mut value: Bytes) -> Option<(u32, KeyHash, (KeyHash, Marks))> {
     let mut key = key.get(MARKS.len()..)?;
-    let (bucket, from) = (key.try_get_u32().ok()?, key.try_get_u64().ok()?);
+    let bucket = key.try_get_u32().ok()?;
+    let from = key.try_get_u64().ok()?;
     unseal(&mut value).ok()?;
     let mut number = || value.try_get_u64().ok();
     let until = KeyHash(number()?);
@@ -319,7 +320,8 @@ mod tests {
 
     #[test]
     fn marks_survive_a_restart_and_a_doubling_of_the_partitions() {
-        let (store, mut marks) = (MemoryStore::default(), RangeMarks::default());
+        let store = MemoryStore::default();
+        let mut marks = RangeMarks::default();
         let mut batch = Batch::new();
         marks.set(1, KeyHash::arc(1, 2), closed(5), &mut batch);
         marks.set(1, KeyHash::arc(5, 8), closed(7), &mut batch);
@@ -340,7 +342,8 @@ mod tests {
 
     #[test]
     fn corrupt_marks_are_an_error() {
-        let (store, mut batch) = (MemoryStore::default(), Batch::new());
+        let store = MemoryStore::default();
+        let mut batch = Batch::new();
         RangeMarks::default().set(1, KeyHash::arc(0, 1), closed(5), &mut batch);
         store.write(batch).unwrap();
         store.damage(Family::Notes, &key(1, Some(KeyHash(0))), |v| v[9] ^= 1);

@@ -192,7 +192,8 @@ impl Found {
     }
 
     fn examine_lww(&mut self, cutoff: Cutoff, key: &Bytes, stored: Stored) -> Option<u64> {
-        let (head, is_dropped) = (stored.head, stored.value == StoredValue::Gone);
+        let head = stored.head;
+        let is_dropped = stored.value == StoredValue::Gone;
         if is_dropped && cutoff.safe_ms > 0 && head.is_live(cutoff.safe_ms) {
             self.dropped_early.push(key.clone());
         }

@@ -44,7 +44,8 @@ pub(crate) fn read_on(
     let mut buckets = store.buckets()?;
     buckets.retain(|bucket| position.is_none_or(|(_, first)| *bucket >= first));
     let start_of = |bucket: &u32| storage_key(token_range.from, *bucket, &[]);
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     for (index, bucket) in buckets.iter().enumerate() {
         let span = token_range.span(entries_max - entries.len(), bytes_max - bytes);
         let (span, from) = match position {
@@ -118,7 +119,8 @@ fn gap_end(store: &impl Store, bucket: u32, (at, end): (u64, u64), why: &StoreEr
     // only if it is shorter than an eighth of the first gap. The first step is not minimal, because
     // each failed read may be slow on a failing disk.
     let mut step = ((end - at) >> 32).max(1);
-    let (mut last, mut next) = (at, at.saturating_add(step).min(end));
+    let mut last = at;
+    let mut next = at.saturating_add(step).min(end);
     while next < end && !is_over(next) {
         step = step.saturating_add(step / 8 + 1);
         last = next;
@@ -160,7 +162,9 @@ mod tests {
             least: 1,
             most: u8::MAX,
         };
-        let (mut read, mut gaps, mut next) = (Vec::new(), Vec::new(), Some(Bytes::new()));
+        let mut read = Vec::new();
+        let mut gaps = Vec::new();
+        let mut next = Some(Bytes::new());
         while let Some(after) = next {
             let part = read_on(store, ring, &after, (64, 1 << 20)).unwrap();
             read.extend(part.entries.into_iter().map(|(key, _)| key));

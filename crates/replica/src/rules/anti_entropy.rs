@@ -270,7 +270,8 @@ impl Replica {
         found: Result<Option<Bytes>, StoreError>,
         draft: &mut Draft,
     ) -> Result<Answer, StoreError> {
-        let (key, floor) = (&admitted.storage_key, place.standing.floor());
+        let key = &admitted.storage_key;
+        let floor = place.standing.floor();
         let changed = match StreamedEntry::read(place.bucket.mode, entry) {
             Err(why) => return Ok(Answer::Refused(Refusal::new(RefusalKind::BadChecksum, why))),
             Ok(StreamedEntry::Record(head, value)) => {

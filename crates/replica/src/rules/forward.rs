@@ -16,7 +16,8 @@ impl Replica {
             _ => return,
         };
         let Some(place) = admitted.place else { return };
-        let (view, key) = (moment.view, &admitted.storage_key);
+        let view = moment.view;
+        let key = &admitted.storage_key;
         let replicas = ReplicaSet::of(view, place.bucket, place.hash);
         let own = replicas.region_of(self.node);
         let mut add = |destination| {

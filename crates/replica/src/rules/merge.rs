@@ -279,7 +279,8 @@ fn restore(
     match (copy, current) {
         (Some(copy), Ok(Some(stored))) if fresher(&stored, copy) => draft.put_head(key, stored),
         (Some(Copy { head, value }), _) if head.kind == Kind::Tombstone || value.is_some() => {
-            let (head, value) = (*head, value.clone().unwrap_or_default());
+            let head = *head;
+            let value = value.clone().unwrap_or_default();
             // Any separately stored value may belong to the old record.
             draft.remove_value(key);
             draft.put(key, &Record { head, value }, None);
@@ -311,6 +312,7 @@ fn expire(key: &Bytes, head: &Head, current: Option<&Stored>, draft: &mut Draft)
         StoredValue::Apart(_) => draft.remove_value(key),
         StoredValue::Inline(_) => {}
     }
-    let (head, value) = (stored.head, StoredValue::Gone);
+    let head = stored.head;
+    let value = StoredValue::Gone;
     draft.put_head(key, Stored { head, value });
 }

@@ -195,7 +195,8 @@ impl HintSearch {
         store: &impl Store,
         (from, until): (KeyHash, KeyHash),
     ) -> Option<BTreeMap<u32, Stamp>> {
-        let (mut oldest, mut count) = (BTreeMap::new(), 0);
+        let mut oldest = BTreeMap::new();
+        let mut count = 0;
         for target in &self.targets {
             let mut after = Bytes::copy_from_slice(&from.0.to_be_bytes());
             loop {

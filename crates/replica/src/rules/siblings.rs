@@ -459,7 +459,8 @@ impl Replica {
         let changed = current.is_some_and(|before| before.record != hint.record);
         if hint.aside || changed {
             // The replicas take the new values, and reject the hint again for the old ones.
-            (hint.aside, hint.since_ms) = (false, moment.now_ms);
+            hint.aside = false;
+            hint.since_ms = moment.now_ms;
         }
         Ok((hint, answer))
     }

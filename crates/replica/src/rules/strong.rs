@@ -333,7 +333,8 @@ fn admit_register(
     register: &Register,
     value: Option<&Bytes>,
 ) -> Result<(), Refusal> {
-    let (most, length) = (moment.view.value_bytes_max, register.head.length);
+    let most = moment.view.value_bytes_max;
+    let length = register.head.length;
     if u64::from(length) > u64::from(most) {
         let why = format!("the value has {length} bytes; the limit is {most}");
         return Err(Refusal::new(RefusalKind::TooLarge, why));

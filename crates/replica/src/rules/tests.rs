@@ -279,7 +279,8 @@ fn old_epoch_is_stale_only_for_partitions_whose_lists_changed() {
         let mut keys = keys.filter(|key| partition(key) == wanted);
         keys.next().expect("no key is in the partition")
     };
-    let (changed, other) = (in_partition(0), in_partition(1));
+    let changed = in_partition(0);
+    let other = in_partition(1);
     let next = Joint {
         partition: 0,
         region: String::new(),
@@ -345,10 +346,8 @@ fn oversized_record_or_one_with_a_bad_checksum_is_refused() {
 
 #[test]
 fn higher_version_wins_in_any_order_of_arrival() {
-    let (old, new) = (
-        put(GROUP, "k", NOW_MS, text("old")),
-        put(GROUP, "k", NOW_MS + 1, text("new")),
-    );
+    let old = put(GROUP, "k", NOW_MS, text("old"));
+    let new = put(GROUP, "k", NOW_MS + 1, text("new"));
     for (first, second, superseded) in [
         (&old, &new, None),
         (&new, &old, Some(version(&new))),
@@ -436,7 +435,8 @@ fn batch_has_the_same_effect_as_sequential_writes() {
         put(SIBLINGS, "k", NOW_MS, text("v")),
         put(GROUP, "k", NOW_MS + 4, text("last")),
     ];
-    let (mut together, mut apart) = (Rig::new(), Rig::new());
+    let mut together = Rig::new();
+    let mut apart = Rig::new();
     let (answers, _) = together.write_all(EPOCH, &writes);
     let one_by_one: Vec<_> = writes.iter().map(|write| apart.write(write)).collect();
     assert_eq!(answers, one_by_one);

@@ -77,7 +77,8 @@ pub fn propose_removals(
     unreachable: &[NodeId],
     at_ms: u64,
 ) -> Result<EpochRecord, Rejection> {
-    let (mut record, mut nodes) = (after(view, change), Vec::new());
+    let mut record = after(view, change);
+    let mut nodes = Vec::new();
     for &(id, silent_ms) in dead {
         record = member_record(view, record, &MemberCommand::Leave(LeaveMember { id }))?;
         let mut removal = Removal::default();
@@ -366,7 +367,8 @@ fn unknown() -> Rejection {
 }
 
 fn bucket_changes(view: &View, command: &BucketCommand) -> Result<Vec<BucketChange>, Rejection> {
-    let (mut new_limit, mut new_regions) = (None, None);
+    let mut new_limit = None;
+    let mut new_regions = None;
     let ((number, change), grace_ms) = match command {
         BucketCommand::Create(bucket) => {
             let grace_ms = default_grace_ms(bucket).filter(|_| view.feature_level() >= PURGE);

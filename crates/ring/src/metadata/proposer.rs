@@ -335,7 +335,8 @@ impl Proposer {
 
     /// The current stage's request for one voter.
     fn ask(&self, at: usize) -> Effect {
-        let (of, ballot) = (self.of, self.ballot);
+        let of = self.of;
+        let ballot = self.ballot;
         let question = match &self.stage {
             Stage::Preparing(_) => ChainQuestion::Prepare(Prepare { of, ballot }),
             Stage::Accepting(record) => ChainQuestion::Accept(Accept {

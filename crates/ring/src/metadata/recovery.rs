@@ -169,7 +169,8 @@ impl Recovery {
                 reply: MemberReply::Nothing,
             })
             .collect();
-        let (generation, after) = (self.generation, self.base.point());
+        let generation = self.generation;
+        let after = self.base.point();
         let ask = |asked: &MemberRequest| {
             let MemberRequest { node, name, .. } = *asked;
             let seal = Seal { generation, after };
@@ -250,7 +251,8 @@ impl Recovery {
         let begun = self.stands().map(sealed).max() > Some(found.view.tip.generation);
         let keepers = &found.view.tip.keepers;
         let there = keepers.iter().filter(|keeper| self.answers(**keeper));
-        let (there, all) = (there.count(), keepers.len());
+        let there = there.count();
+        let all = keepers.len();
         // A recovering voter votes again only after it has heard from enough of the others.
         let can_recover = there == all || there > all.div_ceil(2);
         let stuck = self.stands().filter(|(node, stands, _)| {

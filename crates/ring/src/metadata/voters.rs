@@ -162,7 +162,9 @@ mod tests {
     #[test]
     fn voters_spread_to_zones_and_regions_added_later() {
         let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
-        let (eu, us, ap) = (("eu", "a"), ("us", "a"), ("ap", "a"));
+        let eu = ("eu", "a");
+        let us = ("us", "a");
+        let ap = ("ap", "a");
         let regions = members(&[eu, eu, eu, us, us, us, ap, ap]);
         let before = ids(&[1, 2, 3, 4, 5]);
         assert_eq!(

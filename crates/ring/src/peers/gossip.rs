@@ -129,7 +129,8 @@ mod tests {
             buckets: Vec::new(),
         };
         let view = plan.view().unwrap();
-        let (nodes, mut reached) = (view.members.ids(), std::collections::BTreeSet::new());
+        let nodes = view.members.ids();
+        let mut reached = std::collections::BTreeSet::new();
         for (node, ring) in nodes
             .iter()
             .flat_map(|n| (0..FANOUT).map(|ring| (*n, ring)))

@@ -138,7 +138,8 @@ mod tests {
 
     #[test]
     fn a_round_has_few_peers_and_only_voters_contact_the_voters() {
-        let (overlay, voters) = (overlay(5_000), [1, 2, 3].map(NodeId));
+        let overlay = overlay(5_000);
+        let voters = [1, 2, 3].map(NodeId);
         let round = |own| Heartbeats::new(own, 5_000).begin_round(&overlay, &voters, 0, 77);
         assert_eq!(round(NodeId(9)).regular, overlay.successors(NodeId(9)));
         assert_eq!(round(NodeId(9)).occasional, Some(NodeId(78)));
@@ -149,7 +150,8 @@ mod tests {
     #[test]
     fn a_neighbor_is_probed_and_then_reported_until_its_next_contact() {
         let overlay = overlay(100);
-        let (neighbors, successors) = (overlay.neighbors(OWN), overlay.successors(OWN));
+        let neighbors = overlay.neighbors(OWN);
+        let successors = overlay.successors(OWN);
         let silent = *neighbors.iter().find(|n| !successors.contains(n)).unwrap();
         let mut heartbeats = Heartbeats::new(OWN, 5_000);
         let mut round = |now_ms, is_heard: bool| {

@@ -125,7 +125,8 @@ pub(crate) mod tests {
 
     #[test]
     fn a_join_changes_only_the_neighbors_of_the_new_node() {
-        let (before, after) = (overlay(1_000), overlay(1_001));
+        let before = overlay(1_000);
+        let after = overlay(1_001);
         let members = before.members().iter().copied();
         let changed = members.filter(|node| before.neighbors(*node) != after.neighbors(*node));
         assert_eq!(changed.collect::<Vec<_>>(), after.neighbors(NodeId(1_001)));

@@ -194,7 +194,8 @@ impl Survey {
     }
 
     fn request(&mut self, share: &[NodeId], is_retry: bool, elapsed_ms: u64) -> Option<Request> {
-        let (to, until) = (*share.first()?, *share.last()?);
+        let to = *share.first()?;
+        let until = *share.last()?;
         let left_ms = self.budget_ms.saturating_sub(elapsed_ms);
         if left_ms < LEFT_MS_MIN || self.requests >= REQUESTS_MAX {
             self.give_up(share);
@@ -315,7 +316,8 @@ mod tests {
             members: (1..=6).map(member).collect(),
             buckets: Vec::new(),
         };
-        let (view, all) = (plan.view().unwrap(), [1, 2, 4, 5, 6].map(NodeId));
+        let view = plan.view().unwrap();
+        let all = [1, 2, 4, 5, 6].map(NodeId);
         let detours = |heard: &[u64]| {
             let shares = by_region(&view, NodeId(3), &all, |node| heard.contains(&node.0));
             Vec::from_iter(shares.into_iter().map(|share| share.detours))

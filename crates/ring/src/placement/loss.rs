@@ -73,7 +73,9 @@ pub fn losses(view: &View, is_gone: impl Fn(NodeId) -> bool) -> Vec<BucketLoss> 
 fn affected(view: &View, gone: &[bool], layout: Layout<'_>) -> Affected {
     let mut affected = Affected::default();
     for partition in 0..view.table.partitions {
-        let (mut lacks, mut all, mut left_in_all) = (false, 0, 0);
+        let mut lacks = false;
+        let mut all = 0;
+        let mut left_in_all = 0;
         let tables = view.table.regions.iter();
         for table in tables.filter(|table| layout.covers(&table.region)) {
             let owners = table.list(partition).take(layout.replicas.into());

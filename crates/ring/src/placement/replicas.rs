@@ -58,7 +58,8 @@ impl ReplicaSet {
 
     /// The general case of [`Self::of`].
     fn of_any(view: &View, layout: Layout<'_>, partition: u32) -> Self {
-        let (table, most) = (&view.table, usize::from(layout.replicas));
+        let table = &view.table;
+        let most = usize::from(layout.replicas);
         // Built in place, to avoid copies.
         let mut owners = Self {
             regions: Lists::new(),
@@ -223,10 +224,8 @@ fn three(view: &View, partition: u32) -> Option<[NodeId; 3]> {
 /// The next replicas of a joint partition, or `None` if the layout's prefixes keep the same nodes.
 #[cold]
 fn next(view: &View, layout: Layout<'_>, joint: &Joint, current: &Lists) -> Option<Box<Lists>> {
-    let (tables, most) = (
-        view.table.regions.iter().enumerate(),
-        layout.replicas.into(),
-    );
+    let tables = view.table.regions.iter().enumerate();
+    let most = layout.replicas.into();
     let tables = tables.filter(|(_, table)| layout.covers(&table.region));
     let lists = tables.filter_map(|(region, table)| {
         let nodes = if table.region == joint.region {
@@ -302,7 +301,8 @@ mod tests {
         let mut view = plan.view().expect("the plan is invalid");
         view.table.regions[0].set(1, &[4, 2]);
         for (partition, takes) in [(2, None), (3, Some(true))] {
-            let (region, next) = (String::new(), vec![5, 0, 3]);
+            let region = String::new();
+            let next = vec![5, 0, 3];
             let joint = Joint {
                 partition,
                 region,

@@ -60,7 +60,8 @@ impl AutoRemover {
         summary: &ClusterSummary,
         now_ms: u64,
     ) -> Decision {
-        let (settings, mut decision) = (view.auto_remove(), Decision::default());
+        let settings = view.auto_remove();
+        let mut decision = Decision::default();
         let Some(after_ms) = settings.after_ms else {
             self.calm_ms = None;
             return decision;

@@ -187,7 +187,8 @@ fn settle(
     };
     let is_lost = |index: usize| node_status(view, missing, index) == NodeStatus::Lost;
     let waits = |joint: &Joint| {
-        let (mut stay, mut go) = (0, 0);
+        let mut stay = 0;
+        let mut go = 0;
         for table in &view.table.regions {
             let is_here = table.region == joint.region;
             for owner in table.list(joint.partition).filter(|owner| is_lost(*owner)) {
@@ -288,7 +289,8 @@ fn lacking(
 ) -> BTreeSet<NodeId> {
     let answers = |node: NodeId| !silent.contains(&node);
     let is_given_up = |node: NodeId| is_in(view, node, MemberState::Lost);
-    let (lists, is_local) = (named_lists(view, joint.partition), is_local(view, joint));
+    let lists = named_lists(view, joint.partition);
+    let is_local = is_local(view, joint);
     let mut lacking = BTreeSet::new();
     for layout in &rules.layouts {
         let lacks =

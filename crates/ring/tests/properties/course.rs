@@ -151,7 +151,8 @@ impl Cluster {
 
     /// The node's positions in the preference lists of the first region that contain it.
     fn positions(&self, node: NodeId) -> Vec<usize> {
-        let (place, table) = (self.view.place(node), &self.view.table);
+        let place = self.view.place(node);
+        let table = &self.view.table;
         let position = |partition| {
             let mut owners = table.regions[0].list(partition);
             owners.position(|index| Some(index) == place)

@@ -58,7 +58,8 @@ fn check_move(have: &[u32], next: &[u32]) {
 /// The moves in progress exceed no limit.
 fn check_limits(present: &[Present], under_way: &[Move]) {
     assert!(under_way.len() <= LIMITS.total);
-    let (mut arriving, mut giving) = (BTreeMap::new(), BTreeMap::new());
+    let mut arriving = BTreeMap::new();
+    let mut giving = BTreeMap::new();
     let mut partitions = BTreeSet::new();
     for one in under_way {
         assert!(partitions.insert(one.partition), "two moves of a partition");
@@ -263,7 +264,8 @@ proptest! {
             length: old.len(),
             owners: old.clone(),
         }];
-        let (wanted, replicas) = ([plan], CopyRules::everywhere([3]));
+        let wanted = [plan];
+        let replicas = CopyRules::everywhere([3]);
         let mut have = old.clone();
         while have != planned {
             let new = moves(&lists, &wanted, &[], LIMITS, &replicas, standing, zone);
@@ -282,7 +284,8 @@ proptest! {
 #[test]
 fn rebalance_copies_at_most_five_percent_more_than_the_minimum() {
     let wish = wish(256, 3);
-    let (mut all_copied, mut all_fewest) = (0, 0);
+    let mut all_copied = 0;
+    let mut all_fewest = 0;
     for (count, zones) in [(9, 3), (14, 4), (20, 3), (29, 6)] {
         let candidates = mixed(count, zones);
         let before = build(&candidates, &wish).unwrap();

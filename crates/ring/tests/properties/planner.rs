@@ -361,7 +361,8 @@ fn three_equal_nodes_share_every_prefix_evenly_to_within_one() {
     let plan = build_one(&candidates, &wish(256, 3));
     for k in 1..=3 {
         let loads = loads(&candidates, &plan, k);
-        let (least, most) = (loads.iter().min().unwrap(), loads.iter().max().unwrap());
+        let least = loads.iter().min().unwrap();
+        let most = loads.iter().max().unwrap();
         assert!(most - least <= 1, "prefix {k}: {loads:?}");
     }
 }

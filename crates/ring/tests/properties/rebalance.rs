@@ -317,7 +317,8 @@ proptest! {
     /// A single table may exceed the minimum by a few copies if zones constrain nearly every move.
     #[test]
     fn rebalance_moves_close_to_the_minimum(cases in prop::collection::vec(case(), 20)) {
-        let (mut all_moved, mut all_fewest) = (0, 0);
+        let mut all_moved = 0;
+        let mut all_fewest = 0;
         for Case { count, zones, joins, leaves } in cases {
             let (moved, fewest, reordered) = change(&mixed(count, zones), &wish(128, 3), |members| {
                 for leave in leaves {

@@ -98,7 +98,8 @@ impl Interpreter for Luau {
         match ran {
             Ok(reply) | Err(Abort::Refused(reply)) => reply,
             Err(abort) => {
-                (self.machine, self.has_exceeded_limits) = (None, true);
+                self.machine = None;
+                self.has_exceeded_limits = true;
                 over_limit(&abort, self.limits)
             }
         }
@@ -138,7 +139,9 @@ impl Machine {
             next_check: Cell::new(clock::now()),
             thread_time_max: Cell::new(Duration::ZERO),
         });
-        let (refusing, exceeding, checking) = (guard.clone(), guard.clone(), guard.clone());
+        let refusing = guard.clone();
+        let exceeding = guard.clone();
+        let checking = guard.clone();
         let refuse = lua.create_function(move |_, feature: String| {
             let why = format!("Annulet does not support {feature} in scripts");
             Err::<(), _>(refusing.abort(Abort::Refused(Reply::refusal(Reason::Command, why))))
@@ -170,7 +173,8 @@ impl Machine {
         seed: u64,
         command: &mut dyn FnMut(&[Bytes]) -> Reply,
     ) -> Result<Reply, Abort> {
-        let (lua, guard) = (&self.lua, &self.guard);
+        let lua = &self.lua;
+        let guard = &self.guard;
         let extractor = || Extractor {
             bytes_left: self.limits.memory_bytes,
         };
@@ -201,11 +205,10 @@ impl Machine {
                     items.iter().cloned().map(Reply::Bulk).collect(),
                 ))
             };
-            let (keys, arguments) = (list(&call.keys), list(&call.arguments));
-            let (dispatch, sha) = (
-                scope.create_function_mut(dispatch)?,
-                call.script.sha.as_str(),
-            );
+            let keys = list(&call.keys);
+            let arguments = list(&call.arguments);
+            let dispatch = scope.create_function_mut(dispatch)?;
+            let sha = call.script.sha.as_str();
             let inputs = (
                 script.into_function()?,
                 sha,

@@ -12,7 +12,8 @@ use std::sync::Arc;
 async fn run_in(consistency: Consistency, sources: &[&str]) -> (Vec<Reply>, Option<Write>) {
     let call = |source: &&str| {
         let script = Cache::default().insert(&source.to_string().into()).unwrap();
-        let (keys, arguments) = (vec!["k".into()], Vec::new());
+        let keys = vec!["k".into()];
+        let arguments = Vec::new();
         Operation::Script(Arc::new(Call {
             script,
             purpose: Purpose::Run,

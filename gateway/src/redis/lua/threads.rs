@@ -102,7 +102,9 @@ impl Threads {
         lock(&shared).permit = permit;
         let (sender, mut receiver) = oneshot::channel();
         let batch = Arc::clone(batch);
-        let (limits, watched, refused) = (tier.limits, Arc::clone(&shared), refused.to_vec());
+        let limits = tier.limits;
+        let watched = Arc::clone(&shared);
+        let refused = refused.to_vec();
         spawn(move || {
             let mut luau = Luau::watched(limits, watched, refused);
             let result = batch(&mut luau);

@@ -45,7 +45,8 @@ impl Target<'_> {
     }
 
     pub(super) async fn run_commands(&self, commands: Vec<Command>) -> Result<Done> {
-        let (mut tally, mut replies) = (self.tally(), Vec::new());
+        let mut tally = self.tally();
+        let mut replies = Vec::new();
         for step in self.rules.steps(commands)? {
             let result = match step {
                 Step::Batch(batch) => {

@@ -68,7 +68,8 @@ impl Target<'_> {
                 Ok(Done::written(Reply::OK))
             }
             Keyspace::FlushAll => {
-                let (mut deleted, view) = (0, self.store.client.view());
+                let mut deleted = 0;
+                let view = self.store.client.view();
                 for opened in self.store.databases.values() {
                     let database = &opened.database;
                     if database.is_created_on_use && view.bucket_named(&database.bucket).is_none() {
@@ -119,7 +120,8 @@ impl Target<'_> {
     }
 
     async fn count(&self) -> Result<Done> {
-        let (mut scan, mut count) = (self.bucket.scan(listing(Bytes::new()))?, 0);
+        let mut scan = self.bucket.scan(listing(Bytes::new()))?;
+        let mut count = 0;
         while let Some(page) = scan.next_page().await? {
             count += page.entries.len();
         }
@@ -127,7 +129,9 @@ impl Target<'_> {
     }
 
     async fn keys(&self, pattern: &Pattern) -> Result<Done> {
-        let (matcher, mut tally, mut keys) = (pattern.compile(), self.tally(), Vec::new());
+        let matcher = pattern.compile();
+        let mut tally = self.tally();
+        let mut keys = Vec::new();
         let mut scan = self.bucket.scan(listing(pattern.prefix()))?;
         while let Some(page) = scan.next_page().await? {
             let matching = page

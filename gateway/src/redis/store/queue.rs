@@ -56,7 +56,8 @@ impl Queues {
     }
 
     pub(super) fn enter(&self, db: u32, key: &Bytes) -> Ticket<'_> {
-        let (mut queues, key) = (lock(&self.0), (db, key.clone()));
+        let mut queues = lock(&self.0);
+        let key = (db, key.clone());
         let (queue, users) = queues.entry(key.clone()).or_default();
         *users += 1;
         let id = queue.tickets.fetch_add(1, Ordering::Relaxed);

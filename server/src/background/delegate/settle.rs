@@ -118,7 +118,9 @@ impl Reader<'_> {
     /// key's replicas: that read then fails.
     async fn drive(&self, reads: Vec<StrongOperation>) -> Result<Vec<Outcome>, Refusal> {
         let mut reads: BTreeMap<_, _> = reads.into_iter().enumerate().collect();
-        let (mut sent, mut outcomes, mut effects) = (JoinSet::new(), Vec::new(), Vec::new());
+        let mut sent = JoinSet::new();
+        let mut outcomes = Vec::new();
+        let mut effects = Vec::new();
         self.with_core(|core, now| {
             effects.extend(
                 reads

@@ -34,10 +34,12 @@ pub(crate) async fn run(state: &Arc<State>) {
         None => return,
     }
     let bytes_max = state.limits.hint_bytes / LIMIT_DIVISOR;
-    let (mut reads, mut requests) = (JoinSet::new(), JoinSet::new());
+    let mut reads = JoinSet::new();
+    let mut requests = JoinSet::new();
     loop {
         let pause_ms = {
-            let (mut forwarder, now_ms) = (state.pipeline.forwarder(), clock::mono_ms());
+            let mut forwarder = state.pipeline.forwarder();
+            let now_ms = clock::mono_ms();
             while reads.len() < READS_MAX
                 && let Some(turn) = forwarder.next(bytes_max, now_ms)
             {
@@ -67,7 +69,8 @@ pub(crate) async fn run(state: &Arc<State>) {
 
 /// What this node has yet to forward to each other region. Empty while that is unknown.
 pub(crate) fn backlogs(state: &State) -> Vec<RegionBacklog> {
-    let (view, now_ms) = (state.view(), state.pipeline.clock().now_ms());
+    let view = state.view();
+    let now_ms = state.pipeline.clock().now_ms();
     let backlogs = state
         .pipeline
         .forwarder()
@@ -101,7 +104,8 @@ async fn deliver(state: Arc<State>, request: ForwardRequest) {
             Err(why) => tracing::debug!(%node, why, "forwarding failed"),
         }
     }
-    let (outcome, metrics) = (Outcome::of(request, &answers), &state.metrics.forwarding);
+    let outcome = Outcome::of(request, &answers);
+    let metrics = &state.metrics.forwarding;
     metrics.delivered.inc_by(outcome.delivered());
     metrics.dropped.inc_by(outcome.dropped());
     note(&state, Vec::from_iter(outcome.task().map(Mutation::Task))).await;

@@ -112,8 +112,10 @@ pub(in crate::background) fn with_local<T>(
     mono_ms: u64,
     work: impl FnOnce(&Local<'_, Plain<'_>>) -> T,
 ) -> T {
-    let (served, ranges) = (state.served(), state.pipeline.ranges());
-    let (time, now) = (state.pipeline.clock().time(), clock::read());
+    let served = state.served();
+    let ranges = state.pipeline.ranges();
+    let time = state.pipeline.clock().time();
+    let now = clock::read();
     let moment = Moment {
         now_ms: time.now_ms(now),
         safe_ms: time.safe_ms(now),
@@ -256,7 +258,9 @@ impl Loop<'_> {
 
     /// Sends the requests, and hands each reply to the logic as it arrives.
     async fn ask(&self, requests: Vec<(NodeId, Vec<Operation>)>) -> Option<()> {
-        let (mut asked, mut requests, scope) = (JoinSet::new(), requests.into_iter(), self.scope);
+        let mut asked = JoinSet::new();
+        let mut requests = requests.into_iter();
+        let scope = self.scope;
         loop {
             for (peer, operations) in requests.by_ref().take(ASKED_MAX - asked.len()) {
                 let state = Arc::clone(self.state);

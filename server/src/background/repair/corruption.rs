@@ -84,7 +84,8 @@ pub(crate) async fn run(state: &Arc<State>) {
 async fn ask(state: &Arc<State>, inquiry: &Inquiry) -> Vec<(NodeId, Answer)> {
     let mut asked = JoinSet::new();
     for owner in inquiry.owners.iter().copied() {
-        let (state, read) = (state.clone(), inquiry.read.clone());
+        let state = state.clone();
+        let read = inquiry.read.clone();
         asked.spawn(async move {
             match ask_one(&state, owner, read).await {
                 Ok(answer) => Some((owner, answer)),

@@ -65,7 +65,8 @@ struct Demand {
 impl Meters {
     /// Replaces the meters for a new view, and returns them.
     pub(super) fn follow(&self, view: &View, metrics: &BucketMetrics) -> BTreeMap<u32, Arc<Meter>> {
-        let (old, mut new) = (self.buckets.load(), BTreeMap::new());
+        let old = self.buckets.load();
+        let mut new = BTreeMap::new();
         for (number, meter) in old.iter() {
             let name = view.bucket(*number).map(|bucket| &bucket.name);
             match view
@@ -178,7 +179,9 @@ impl Meters {
             meter, operations, ..
         } in metered.0.into_values()
         {
-            let (mut hits, mut misses, mut refusals) = (0, 0, 0);
+            let mut hits = 0;
+            let mut misses = 0;
+            let mut refusals = 0;
             for (index, read_key) in operations {
                 match (&answers[index], read_key) {
                     (Answer::Refused(no), _) => {

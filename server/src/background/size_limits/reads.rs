@@ -33,7 +33,8 @@ pub(super) fn ask(
     silent: &Arc<Silent>,
 ) -> oneshot::Receiver<Reads> {
     let (sender, receiver) = oneshot::channel();
-    let (state, silent) = (Arc::clone(state), Arc::clone(silent));
+    let state = Arc::clone(state);
+    let silent = Arc::clone(silent);
     tokio::spawn(async move {
         let view = state.view();
         silent.lock().retain(|peer, _| view.member(*peer).is_some());
@@ -57,13 +58,12 @@ async fn ask_one(
     if was_asked == Some(true) {
         return None;
     }
-    let (state, silent) = (Arc::clone(state), Arc::clone(silent));
+    let state = Arc::clone(state);
+    let silent = Arc::clone(silent);
     let (sender, receiver) = oneshot::channel();
     tokio::spawn(async move {
-        let (view, message) = (
-            state.view(),
-            (PATH, codec::encode(&recency::question(&keys))),
-        );
+        let view = state.view();
+        let message = (PATH, codec::encode(&recency::question(&keys)));
         let limits = (REQUEST, MESSAGE_BYTES_MAX);
         let request = state.links.post(&view, peer, message, limits, Reuse::Brief);
         let mut request = std::pin::pin!(request);

@@ -86,7 +86,8 @@ impl Session {
 
     /// Stops accepting requests, and tells the client.
     pub(super) fn close(&mut self) {
-        (self.is_closing, self.upload) = (true, None);
+        self.is_closing = true;
+        self.upload = None;
         self.signal(Kind::Close);
     }
 

@@ -69,10 +69,8 @@ async fn anonymous_connections_are_evicted_before_authenticated_ones() {
 #[tokio::test]
 async fn connection_with_a_request_in_flight_is_not_evicted() {
     let room = room(2);
-    let (busy, idle) = (
-        slot_last_used(&room, 10).await,
-        slot_last_used(&room, 20).await,
-    );
+    let busy = slot_last_used(&room, 10).await;
+    let idle = slot_last_used(&room, 20).await;
     let under_way = busy.requests().begin();
     let other = busy.requests().begin();
     drop(other);
@@ -87,10 +85,8 @@ async fn connection_with_a_request_in_flight_is_not_evicted() {
 #[tokio::test]
 async fn eviction_sees_a_use_that_did_not_update_the_list() {
     let room = room(2);
-    let (first, second) = (
-        slot_last_used(&room, 0).await,
-        slot_last_used(&room, 0).await,
-    );
+    let first = slot_last_used(&room, 0).await;
+    let second = slot_last_used(&room, 0).await;
     first.activity.used_ms.store(1_000, Ordering::Relaxed);
     assert!(room.make_room());
     assert_eq!(told(&[&first, &second]).await, [1]);

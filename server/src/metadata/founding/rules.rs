@@ -132,7 +132,8 @@ impl Founding {
 
     /// All peers, if they are empty and this node is the one to found the cluster.
     fn founders(&self, answers: &BTreeMap<String, Answer>) -> Result<Vec<Candidate>, String> {
-        let (mut founders, mut obstacles) = (Vec::new(), Vec::new());
+        let mut founders = Vec::new();
+        let mut obstacles = Vec::new();
         for address in &self.own.peers {
             match self.founder(address, answers.get(address)) {
                 Ok(founder) => founders.push(founder.clone()),

@@ -182,7 +182,8 @@ fn repair(view: &View, key: &'static str, stamp: u64) -> Mutation {
 #[tokio::test]
 async fn repairs_and_scans_prefetch_and_still_see_intervening_writes() {
     let bench = on_slow_disk(1).await;
-    let (pipeline, disk) = (&bench.pipeline, &bench.probe.disk);
+    let pipeline = &bench.pipeline;
+    let disk = &bench.probe.disk;
     let view = Arc::clone(&pipeline.shared.parts.current.load().view);
     let partitions = view.table.partitions;
     let ranges = ["hot", "0"].map(|key| {

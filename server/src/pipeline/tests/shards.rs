@@ -96,7 +96,8 @@ async fn a_view_takes_effect_only_after_the_batches_of_all_shards() {
     let write = bench.spawn(put_to(1));
     bench.probe.sync_begun(1).await;
     // It has no notes, so it needs no sync of its own.
-    let (pipeline, next) = (bench.pipeline.clone(), Arc::new(served(next)));
+    let pipeline = bench.pipeline.clone();
+    let next = Arc::new(served(next));
     let install = async move { pipeline.install(Vec::new(), Some(next), Vec::new()).await };
     let installing = tokio::spawn(install);
     eventually(|| bench.pipeline.shared.turn.try_read().is_err()).await;

@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn a_slot_gives_its_last_entry_and_only_for_its_own_key() {
-        let (key, buffer) = (Bytes::from("ab"), &mut BytesMut::new());
+        let key = Bytes::from("ab");
+        let buffer = &mut BytesMut::new();
         let lengths = [
             None,
             Some(0),

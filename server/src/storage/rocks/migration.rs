@@ -95,7 +95,9 @@ fn step(db: &DB, bytes_max: usize, progress: &mut Progress) -> Result<bool, Erro
     let [new, notes] = [Family::Records, Family::Notes].map(|of| family(db, name_of(of)));
     let position = db.get_cf(notes, keys::MIGRATED_NOTE)?;
     let from = position.map_or_else(Vec::new, |key| [&key[..], &[0]].concat());
-    let (mut copy, mut buckets, mut last) = (WriteBatch::default(), BTreeSet::new(), Vec::new());
+    let mut copy = WriteBatch::default();
+    let mut buckets = BTreeSet::new();
+    let mut last = Vec::new();
     let mut found = seek(db, &from);
     while let Some((key, record)) = found.item()
         && copy.size_in_bytes() < bytes_max

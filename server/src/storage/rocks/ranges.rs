@@ -65,7 +65,8 @@ impl RocksStore {
         for (index, run) in runs.iter_mut().enumerate() {
             heads.extend(run.next(&source)?.map(|entry| Reverse((entry, index))));
         }
-        let (mut slice, mut bytes) = (Slice::default(), 0);
+        let mut slice = Slice::default();
+        let mut bytes = 0;
         while let Some(Reverse(((key, value), index))) = heads.pop() {
             bytes += key.len() + value.len();
             slice.entries.push((key, value));

@@ -48,7 +48,8 @@ impl Padder {
                     // An append cannot overwrite a record, even one that is written meanwhile.
                     let mut file = File::options().append(true).open(&self.file)?;
                     file.write_all(&vec![BYTE; STEP_BYTES])?;
-                    (self.length, self.is_padded) = (self.length + STEP_BYTES as u64, true);
+                    self.length = self.length + STEP_BYTES as u64;
+                    self.is_padded = true;
                 }
             }
         }
@@ -64,7 +65,8 @@ fn length_of(path: &Path) -> io::Result<u64> {
 
 /// Removes the padding that follows a log's last record. RocksDB would take it for corruption.
 pub(in crate::storage) fn trim(path: &Path) -> io::Result<()> {
-    let (mut file, mut last) = (File::open(path)?, [0]);
+    let mut file = File::open(path)?;
+    let mut last = [0];
     if file.seek(SeekFrom::End(-1)).is_err() || file.read(&mut last)? == 0 || last != [BYTE] {
         return Ok(());
     }

@@ -44,7 +44,8 @@ fn passes_during_slow_writes_do_not_rewrite_the_store() {
     bench.pass(Urgency::Requested);
     // A few overwrites, and then enough inserts for a write-ahead log of 600 kB in each pass.
     for (first, puts, flushes_max) in [(0, 10, 0), (STORED, 300, 1)] {
-        let (before, mut all) = (bench.files(".sst"), BTreeSet::new());
+        let before = bench.files(".sst");
+        let mut all = BTreeSet::new();
         for from in (0..PASSES).map(|pass| first + pass * puts) {
             bench.put(Family::Records, from..from + puts, 2_000);
             bench.pass(Urgency::Routine);

@@ -43,7 +43,8 @@ pub(crate) async fn store_keys(
     let mut callers = JoinSet::new();
     let loaders = (LOAD_BYTES / stores[0].value_size).clamp(1, LOADERS);
     for (caller, store) in (0..loaders as u64).zip(stores.iter().cycle()) {
-        let (mut store, values) = (store.clone(), values.clone());
+        let mut store = store.clone();
+        let values = values.clone();
         let mut random = ChaCha8Rng::seed_from_u64(caller);
         callers.spawn(async move {
             for key in (caller..keys).step_by(loaders).map(Keys::name) {

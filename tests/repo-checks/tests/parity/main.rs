@@ -436,7 +436,8 @@ fn every_language_has_every_method_option_and_kind_of_error() {
             }
         };
         for method in &methods {
-            let (class, call) = (&method.class, method.call());
+            let class = &method.class;
+            let call = method.call();
             let (declared, scope) = language.declared(&types, method);
             expect(format!("{class}.{call}"), &declared, scope);
             for field in method.meant_options() {

@@ -213,7 +213,8 @@ impl<'a> Strong<'a> {
         let is_same = |a: &Proposal| {
             (a.ballot, a.verdict, &a.register) == (ballot, proposal.verdict, &proposal.register)
         };
-        let (known, carries) = (self.proposals.iter().position(is_same), proposal.carries);
+        let known = self.proposals.iter().position(is_same);
+        let carries = proposal.carries;
         let id = intern(&mut self.proposals, known, proposal);
         let progress = &mut state.calls[call];
         progress.proposals[usize::from(progress.round)] = Some(id);
@@ -279,7 +280,8 @@ impl<'a> Strong<'a> {
 
     /// A replica gets the message of the call's phase, and the client acts on the answer.
     fn ask(&mut self, state: &mut State, call: usize, replica: usize) -> Result<(), Violation> {
-        let (progress, (client, (_, ballots))) = (state.calls[call], self.calls[call]);
+        let progress = state.calls[call];
+        let (client, (_, ballots)) = self.calls[call];
         let round = usize::from(progress.round);
         let message = match (progress.phase, progress.proposals.get(round)) {
             (Phase::Accept, Some(Some(id))) => Message::Accept(*id),
@@ -316,7 +318,8 @@ impl<'a> Strong<'a> {
     fn conclude_read(&mut self, state: &mut State, call: usize) -> Result<(), Violation> {
         let votes = self.votes(state.calls[call].answers);
         if votes.are_clean(&self.core, &self.quorum) {
-            let (basis, op) = (Basis::of(&votes, (BUCKET, &KEY)), self.op(call));
+            let basis = Basis::of(&votes, (BUCKET, &KEY));
+            let op = self.op(call);
             let register = &basis.register;
             if let Some(id) = state.calls[call].tried {
                 if let Some(entry) = register.log.find(&op) {
@@ -393,7 +396,8 @@ impl<'a> Strong<'a> {
     }
 
     fn call_steps(&mut self, state: &State, call: usize, next: &mut Successors<Self>) {
-        let (progress, (_, (request, ballots))) = (state.calls[call], self.calls[call]);
+        let progress = state.calls[call];
+        let (_, (request, ballots)) = self.calls[call];
         if progress.phase == Phase::Waiting && self.may_begin(state, call) {
             let mut after = *state;
             self.begin(&mut after, call);
@@ -508,7 +512,8 @@ impl State {
 
 impl Progress {
     fn enter(&mut self, phase: Phase) {
-        (self.phase, self.answers) = (phase, [None; REPLICAS]);
+        self.phase = phase;
+        self.answers = [None; REPLICAS];
     }
 
     /// The outcome, if the call has ended with a known one.

@@ -52,7 +52,9 @@ impl Client {
         // Calls run one at a time here, so these nodes have no queues.
         client.core.hot_keys.is_disabled = true;
         let seed = cluster.rng.random_range(0..cluster.nodes.len());
-        let (time_ms, took_ms, now) = (cluster.reported_ms(seed), 0, client.now(cluster));
+        let time_ms = cluster.reported_ms(seed);
+        let took_ms = 0;
+        let now = client.now(cluster);
         let time = &mut client.core.clock.time;
         if cluster.fault == Some(Fault::OneSampleFollowed) {
             time.handle_members(1, |_| true);
@@ -85,7 +87,8 @@ impl Client {
         let start = self.begin(cluster, key)?;
         let found = match (request, key.0) {
             (Request::Get, Mode::Strong) => {
-                let (head_only, stale) = (false, false);
+                let head_only = false;
+                let stale = false;
                 let read = StrongOperation::new(start, Task::Read { head_only, stale })?;
                 self.drive(cluster, read)?.value
             }
@@ -113,7 +116,9 @@ impl Client {
         value: Option<Bytes>,
         ttl_ms: Option<u64>,
     ) -> Result<()> {
-        let (now, op, condition) = (self.now(cluster), start.op, Condition::Always);
+        let now = self.now(cluster);
+        let op = start.op;
+        let condition = Condition::Always;
         let expires_at_ms = ttl_ms.map(|ttl_ms| self.core.clock.corrected_ms(now) + ttl_ms);
         match (start.bucket().mode, value) {
             (Mode::Lww, value) => {
@@ -173,7 +178,9 @@ impl Client {
 
     /// Runs a coordinator to its result. The replies that are then outstanding are lost.
     fn drive<C: Coordinator>(&mut self, cluster: &mut Cluster, mut machine: C) -> Result<C::Done> {
-        let (mut now, mut sent, mut result) = (self.now(cluster), Vec::new(), None);
+        let mut now = self.now(cluster);
+        let mut sent = Vec::new();
+        let mut result = None;
         let mut effects = machine.start(&mut self.core, now);
         loop {
             for effect in effects {

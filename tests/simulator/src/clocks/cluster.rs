@@ -61,7 +61,8 @@ pub(super) fn key_bytes(key: usize) -> Bytes {
 impl Cluster {
     pub(super) fn new(seed: u64, count: usize, fault: Option<Fault>) -> Self {
         let view = Arc::new(first_view(seed, count));
-        let (mono_ms, wall_ms) = (0, 1_700_000_000_000);
+        let mono_ms = 0;
+        let wall_ms = 1_700_000_000_000;
         let node = |id: &NodeId| Node {
             skew_ms: 0,
             is_cut_off: false,
@@ -140,8 +141,11 @@ impl Cluster {
     /// A node's answer. `None`: it is down.
     pub(super) fn answer(&self, id: NodeId, operation: Operation) -> Option<Answer> {
         let node = self.index(id);
-        let (at, moment, epoch) = (&self.nodes[node], self.moment(node), self.view.ordinal());
-        let (rules, store) = (&at.replica, &at.store);
+        let at = &self.nodes[node];
+        let moment = self.moment(node);
+        let epoch = self.view.ordinal();
+        let rules = &at.replica;
+        let store = &at.store;
         at.started_ms?;
         let mut read = match Demand::from(operation) {
             Demand::Change(mutation) => return self.decide(node, &[mutation]).pop(),
@@ -194,7 +198,8 @@ impl Cluster {
     }
 
     fn moment(&self, node: usize) -> Moment<'_> {
-        let (time, now) = (self.nodes[node].clock.time(), self.now(node));
+        let time = self.nodes[node].clock.time();
+        let now = self.now(node);
         let follows = self.fault == Some(Fault::PurgeFollowsJump) && time.is_confirmed;
         let now_ms = time.now_ms(now);
         Moment {
@@ -218,11 +223,14 @@ impl Cluster {
     }
 
     fn send_heartbeats(&mut self, node: usize) {
-        let (now, count) = (self.now(node), self.nodes.len());
+        let now = self.now(node);
+        let count = self.nodes.len();
         for peer in 0..count {
             if self.reaches(node, peer) {
-                let (at, theirs) = (&self.nodes[peer], self.now(peer));
-                let (id, safe_ms) = (at.replica.node, at.clock.time().reported_safe_ms(theirs));
+                let at = &self.nodes[peer];
+                let theirs = self.now(peer);
+                let id = at.replica.node;
+                let safe_ms = at.clock.time().reported_safe_ms(theirs);
                 let wall = Sample {
                     time_ms: theirs.wall_ms,
                     took_ms: 0,
@@ -241,7 +249,8 @@ impl Cluster {
     }
 
     fn sweep(&self, node: usize) {
-        let (time, now) = (self.nodes[node].clock.time(), self.now(node));
+        let time = self.nodes[node].clock.time();
+        let now = self.now(node);
         let safe_ms = match self.fault {
             Some(Fault::UnconfirmedSweep) if !time.was_confirmed() => now.wall_ms,
             Some(Fault::SweepFollowsJump) if time.is_confirmed => time.now_ms(now),
@@ -259,7 +268,8 @@ impl Cluster {
     }
 
     fn decide(&self, node: usize, mutations: &[Mutation]) -> Vec<Answer> {
-        let (at, epoch) = (&self.nodes[node], self.view.ordinal());
+        let at = &self.nodes[node];
+        let epoch = self.view.ordinal();
         let mutations = mutations.iter().map(|mutation| (epoch, mutation));
         let decided = at.replica.decide(&at.store, self.moment(node), mutations);
         let mut decided = decided.expect(IN_MEMORY);
@@ -272,7 +282,8 @@ impl Cluster {
     fn repair(&mut self, node: usize) {
         let mut logic = std::mem::take(&mut self.nodes[node].anti_entropy);
         loop {
-            let (at, moment) = (&self.nodes[node], self.moment(node));
+            let at = &self.nodes[node];
+            let moment = self.moment(node);
             let local = Local {
                 replica: &at.replica,
                 store: &at.store,

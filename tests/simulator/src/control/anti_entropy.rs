@@ -34,8 +34,10 @@ pub fn at_rest(view: &View) -> AtRest {
     }
     let first_bytes = comparison_bytes(view, 1);
     let further_bytes = comparison_bytes(view, 2) - first_bytes;
-    let (mut traffic, mut shared) = (vec![0.0; nodes], vec![0; nodes]);
-    let (mut counts, mut pauses) = (Vec::new(), Vec::new());
+    let mut traffic = vec![0.0; nodes];
+    let mut shared = vec![0; nodes];
+    let mut counts = Vec::new();
+    let mut pauses = Vec::new();
     for (at, partitions) in partitions.iter().enumerate() {
         let mut peers = Vec::new();
         let all = partitions.iter().flat_map(|partition| replicas(*partition));
@@ -61,7 +63,9 @@ pub fn at_rest(view: &View) -> AtRest {
 
 /// The bytes to compare this many ranges with one peer.
 fn comparison_bytes(view: &View, count: usize) -> u64 {
-    let (cluster, partitions, time_ms) = (view.cluster, view.table.partitions, 1_800_000_000_000);
+    let cluster = view.cluster;
+    let partitions = view.table.partitions;
+    let time_ms = 1_800_000_000_000;
     let ranges = vec![RangeId::from((1, partitions - 1)); count];
     let question = RepairQuestion::Ranges(Ranges { partitions, ranges });
     let mark = Stamp::at(time_ms);

@@ -40,7 +40,8 @@ pub struct Figures {
 /// # Panics
 /// If an epoch never arrives everywhere, or a death is never detected.
 pub fn measure(view: &View, loss: f64, costs: Costs) -> Figures {
-    let (nodes, regions) = (view.members.len(), view.table.regions.len());
+    let nodes = view.members.len();
+    let regions = view.table.regions.len();
     let network = Network::new(1, nodes, regions, loss);
     let mut world = World::new(view.clone(), network, costs.apply_ms);
     let controller = index(view.tip.keepers[0]);
@@ -78,7 +79,8 @@ fn detect_deaths(world: &mut World) -> Vec<f64> {
     for at in &dead {
         world.network.hosts[*at].is_down = true;
     }
-    let (began_ms, mut times) = (world.now_ms, Vec::new());
+    let began_ms = world.now_ms;
+    let mut times = Vec::new();
     while !dead.is_empty() {
         assert!(world.now_ms < began_ms + PATIENCE_MS, "a death is missed");
         world.run_for(STEP_MS);

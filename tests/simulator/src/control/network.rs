@@ -114,7 +114,8 @@ impl Network {
     }
 
     pub(super) fn call(&mut self, call: Call, now_ms: u64) -> Outcome {
-        let (from, to) = (call.from, call.to);
+        let from = call.from;
+        let to = call.to;
         let open = call.is_lasting.then(|| self.take(from, to, now_ms));
         let open = open.flatten();
         let sent = self.send(from, to, call.bytes[0], open.is_some());
@@ -204,14 +205,16 @@ impl Network {
     /// The time until one message arrives. `None`: the connection broke.
     fn message(&mut self, from: usize, to: usize, bytes: u64, retry_ms: u64) -> Option<u64> {
         let delay_ms = DELAY_MS[from % self.regions][to % self.regions];
-        let (mut waited_ms, mut retry_ms) = (0, retry_ms + 2 * delay_ms);
+        let mut waited_ms = 0;
+        let mut retry_ms = retry_ms + 2 * delay_ms;
         while waited_ms < UNACKNOWLEDGED_MS_MAX {
             self.hosts[from].bytes += bytes;
             if !self.is_lost() {
                 self.hosts[to].bytes += bytes;
                 return Some(waited_ms + delay_ms);
             }
-            (waited_ms, retry_ms) = (waited_ms + retry_ms, 2 * retry_ms);
+            waited_ms = waited_ms + retry_ms;
+            retry_ms = 2 * retry_ms;
         }
         None
     }

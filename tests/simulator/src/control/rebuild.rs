@@ -92,7 +92,8 @@ pub fn after_removal(view: &View, count: usize) -> View {
 
 /// Simulates a rebuild.
 pub fn measure(view: &View, scenario: Scenario) -> Rebuilt {
-    let (nodes, regions) = (view.members.len(), view.table.regions.len());
+    let nodes = view.members.len();
+    let regions = view.table.regions.len();
     let mut network = Network::new(1, nodes, regions, scenario.loss);
     for node in doomed(view, scenario.dead) {
         network.hosts[index(node)].is_down = true;
@@ -114,15 +115,18 @@ pub fn measure(view: &View, scenario: Scenario) -> Rebuilt {
     };
     let mut controller = Controller::default();
     let replicas = rebuild.replicas_left();
-    let (mut left, mut progressed_ms) = (replicas, 0);
+    let mut left = replicas;
+    let mut progressed_ms = 0;
     while left > 0 && rebuild.plans < scenario.plans_max {
-        let (view, began_ms) = (Arc::clone(&rebuild.view), rebuild.now_ms);
+        let view = Arc::clone(&rebuild.view);
+        let began_ms = rebuild.now_ms;
         let record = rebuild.look(&mut controller);
         if let Some(record) = &record {
             rebuild.commit(record);
             let now_left = rebuild.replicas_left();
             if now_left < left {
-                (left, progressed_ms) = (now_left, rebuild.now_ms);
+                left = now_left;
+                progressed_ms = rebuild.now_ms;
             }
         }
         rebuild.now_ms += controller.handle_end(&view, record.is_some(), rebuild.now_ms - began_ms);
@@ -145,7 +149,8 @@ impl Rebuild {
     }
 
     fn look(&mut self, controller: &mut Controller) -> Option<EpochRecord> {
-        let (view, change) = (Arc::clone(&self.view), ChangeId::default());
+        let view = Arc::clone(&self.view);
+        let change = ChangeId::default();
         let (mut look, mut next) = Look::begin(controller, view, change, self.now_ms);
         loop {
             next = match next {
@@ -165,7 +170,8 @@ impl Rebuild {
         let mut over = HashMap::<NodeId, Vec<ListPlace>>::new();
         let joints = view.table.joint.iter();
         for joint in joints.filter(|joint| self.streamed_ms[&joint.partition] <= self.now_ms) {
-            let (partition, since) = (joint.partition, view.table.lists_epoch(joint.partition));
+            let partition = joint.partition;
+            let since = view.table.lists_epoch(joint.partition);
             for node in next_lists(view, joint).into_iter().flatten() {
                 let places = over.entry(node).or_default();
                 places.push(ListPlace { partition, since });

@@ -83,7 +83,8 @@ impl Run {
     fn new(seed: u64, fault: Option<Fault>) -> Self {
         let mut draw = Network::new(seed, 0, 1, 0.0).rng;
         let mut pick = |options: &[u64]| *options.choose(&mut draw).expect("some options");
-        let (regions, zones) = (pick(&[1, 1, 2]), pick(&[2, 3, 3, 3, 4, 5]));
+        let regions = pick(&[1, 1, 2]);
+        let zones = pick(&[2, 3, 3, 3, 4, 5]);
         let shape = Shape {
             nodes: (regions * zones * pick(&[2, 3, 5])) as usize,
             regions: regions as usize,
@@ -117,7 +118,8 @@ impl Run {
     /// One second: each controller may check the cluster, and a rebalance may take a step.
     fn step(&mut self) -> Result<(), Violation> {
         self.world.run_for(EVERY_MS);
-        let (view, network) = (&self.world.view, &self.world.network);
+        let view = &self.world.view;
+        let network = &self.world.network;
         let is_controller = |at: &usize| {
             let hears = |other| network.reaches(*at, index(other));
             !network.hosts[*at].is_down && leads(view, id(*at), hears)
@@ -162,7 +164,8 @@ impl Run {
             self.seen
                 .insert(if is_voter { "voter_removed" } else { "removed" });
         }
-        let (view, change) = (&self.world.view, ChangeId::default());
+        let view = &self.world.view;
+        let change = ChangeId::default();
         let record = propose_removals(view, change, &decision.removed, &summary.unreachable, 0);
         self.world.commit(at, &record.expect("a valid decision"));
         Ok(())
@@ -204,7 +207,8 @@ impl Run {
     }
 
     fn has_majority(&self, at: usize) -> bool {
-        let (voters, network) = (&self.world.view.tip.keepers, &self.world.network);
+        let voters = &self.world.view.tip.keepers;
+        let network = &self.world.network;
         let reached = voters.iter().filter(|to| network.reaches(at, index(**to)));
         reached.count() > voters.len() / 2
     }

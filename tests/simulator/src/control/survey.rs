@@ -24,7 +24,8 @@ impl Surveyor<'_> {
     pub(super) fn run(&mut self, own: NodeId, topic: Topic, budget_ms: u64) -> (SurveyReply, u64) {
         let answer = is_asked(&topic, own).then(|| (self.answer)(own));
         let (mut survey, mut next) = Survey::begin(own, self.view.members.ids(), topic, budget_ms);
-        let (mut sent, mut now_ms) = (Vec::new(), 0);
+        let mut sent = Vec::new();
+        let mut now_ms = 0;
         loop {
             for request in next {
                 let (reply, took_ms) = self.delegate(own, &request);
@@ -41,7 +42,8 @@ impl Surveyor<'_> {
     }
 
     fn delegate(&mut self, own: NodeId, request: &Request) -> (Option<SurveyReply>, u64) {
-        let (from, to) = (index(own), index(request.to));
+        let from = index(own);
+        let to = index(request.to);
         let message = codec::encode(&SurveyRequest {
             cluster: self.view.cluster,
             to: request.to,

@@ -128,11 +128,13 @@ impl World {
     /// Applies a decided record on its proposer, which announces it.
     pub(super) fn commit(&mut self, proposer: usize, record: &EpochRecord) {
         self.view = metadata::apply(&self.view, record).expect("a record for this view");
-        let (members, point) = (self.view.members.ids(), self.view.point());
+        let members = self.view.members.ids();
+        let point = self.view.point();
         if self.overlay.members() != members {
             self.overlay = Overlay::new(members);
         }
-        let (cluster, node) = (self.view.cluster, id(proposer));
+        let cluster = self.view.cluster;
+        let node = id(proposer);
         let question = ChainQuestion::Offer(Offer::new(vec![record.encode()], point, point));
         let answer = ChainAnswer::Holds(point);
         let reply = ChainReply {
@@ -152,7 +154,8 @@ impl World {
     /// Surveys the whole cluster. Returns the summary, and the milliseconds that it took.
     pub(super) fn survey(&mut self, at: usize) -> (ClusterSummary, u64) {
         let answer = |node| {
-            let (mut reply, mut zone) = (SurveyReply::default(), ZoneSummary::default());
+            let mut reply = SurveyReply::default();
+            let mut zone = ZoneSummary::default();
             let member = self.view.member(node).expect("only members are asked");
             (zone.region, zone.zone) = (member.region.clone(), member.zone.clone());
             zone.capacity = member.capacity.into();
@@ -181,8 +184,10 @@ impl World {
     fn round(&mut self, at: usize) {
         let mut longest_ms = 0;
         if !self.network.hosts[at].is_down {
-            let (clock_ms, random) = (self.clock_ms(at), self.network.rng.random());
-            let (heartbeats, voters) = (&mut self.nodes[at].heartbeats, &self.view.tip.keepers);
+            let clock_ms = self.clock_ms(at);
+            let random = self.network.rng.random();
+            let heartbeats = &mut self.nodes[at].heartbeats;
+            let voters = &self.view.tip.keepers;
             let round = heartbeats.begin_round(&self.overlay, voters, clock_ms, random);
             let regular = round.regular.into_iter().map(|node| (node, true));
             for (to, is_lasting) in regular.chain(round.occasional.map(|node| (node, false))) {
@@ -245,7 +250,8 @@ impl World {
         if epoch <= node.epoch {
             return;
         }
-        (node.epoch, node.learned_ms) = (epoch, self.now_ms);
+        node.epoch = epoch;
+        node.learned_ms = self.now_ms;
         for ring in 0..FANOUT {
             if !self.nodes[at].forwarding[ring].1 {
                 self.forward(at, ring);
@@ -254,7 +260,8 @@ impl World {
     }
 
     fn forward(&mut self, at: usize, ring: usize) {
-        let (newest, (mut forwarding, _)) = (self.nodes[at].epoch, self.nodes[at].forwarding[ring]);
+        let newest = self.nodes[at].epoch;
+        let (mut forwarding, _) = self.nodes[at].forwarding[ring];
         let next = (forwarding.next(newest)).zip(self.overlay.successor(id(at), ring));
         if let Some((after, successor)) = next {
             let (holds, took_ms) = self.offer(at, index(successor), after, true);
@@ -272,7 +279,8 @@ impl World {
         after: u64,
         is_lasting: bool,
     ) -> (Option<u64>, u64) {
-        let (sent, has) = (self.nodes[from].epoch, self.nodes[to].epoch);
+        let sent = self.nodes[from].epoch;
+        let has = self.nodes[to].epoch;
         let is_news = (after..sent).contains(&has);
         let call = Call {
             from,

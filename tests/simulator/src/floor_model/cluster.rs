@@ -105,7 +105,8 @@ impl Cluster {
         | Background::Pull(own, _)
         | Background::Poll(own, _)
         | Background::Purge(own)) = step;
-        let (at, nodes) = (usize::from(own), self.nodes);
+        let at = usize::from(own);
+        let nodes = self.nodes;
         let before = replicas.marks(nodes[at]);
         let mut marks = before;
         match step {

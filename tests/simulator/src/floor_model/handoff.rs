@@ -147,7 +147,8 @@ impl Handoff {
     }
 
     fn hand_off(&mut self, to: Node) -> Result<Node, Violation> {
-        let (stamp, op) = (Stamp::at(WRITTEN_MS), OpId::default());
+        let stamp = Stamp::at(WRITTEN_MS);
+        let op = OpId::default();
         let write = Write {
             bucket: BUCKET,
             key: KEY,

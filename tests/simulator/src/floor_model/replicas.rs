@@ -160,7 +160,8 @@ impl Replicas {
 
     /// Makes the stored record unreadable.
     pub(super) fn corrupt(&mut self, node: Node) -> Node {
-        let (entry, stored) = (Some(CORRUPT), self.stored(node).clone());
+        let entry = Some(CORRUPT);
+        let stored = self.stored(node).clone();
         self.intern(Stored { entry, ..stored })
     }
 
@@ -225,7 +226,8 @@ impl Replicas {
         put(&running.store, &stored.indexed);
         self.run_scan(&running);
         put(&running.store, &stored.entry);
-        let (arc, marks) = (KeyHash::arc(0, 1), stored.marks);
+        let arc = KeyHash::arc(0, 1);
+        let marks = stored.marks;
         running.marks.set(BUCKET, arc, marks, &mut Vec::new());
         running
     }
@@ -266,8 +268,11 @@ impl Replicas {
     }
 
     fn answer(&self, running: &Running, demand: Demand) -> Answer {
-        let (rules, moment, epoch) = (&self.rules, self.moment(running), self.view.ordinal());
-        let (store, fingerprints) = (&running.store, &running.fingerprints);
+        let rules = &self.rules;
+        let moment = self.moment(running);
+        let epoch = self.view.ordinal();
+        let store = &running.store;
+        let fingerprints = &running.fingerprints;
         let mut answers = match demand {
             Demand::Change(mutation) => {
                 let decided = rules.decide(store, moment, [(epoch, &mutation)]);
@@ -296,7 +301,8 @@ impl Replicas {
             partitions: 1,
             ranges: [RANGE].into(),
         };
-        let (store, fingerprints) = (&running.store, &running.fingerprints);
+        let store = &running.store;
+        let fingerprints = &running.fingerprints;
         let moment = self.moment(running);
         let done = self.rules.maintain(store, moment, fingerprints, scan);
         store.write(done.expect(RELIABLE).batch).expect(RELIABLE);

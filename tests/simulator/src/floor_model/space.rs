@@ -164,7 +164,8 @@ impl<'a> Lww<'a> {
         let at = usize::from(own);
         let node = state.cluster.nodes[at];
         for (rank, write) in (1..).zip(&self.scenario.writes) {
-            let (is_touch, bit) = (matches!(write, Write::Touch(..)), 1 << (rank - 1));
+            let is_touch = matches!(write, Write::Touch(..));
+            let bit = 1 << (rank - 1);
             let routes: &[Route] = if !is_touch {
                 &[Route::Client, Route::Hint, Route::Repair]
             } else if state.renewals & bit != 0 {
@@ -196,7 +197,8 @@ impl<'a> Lww<'a> {
 
     /// Whether a touch is in time and finds its value alive, however old the version is.
     fn must_renew(&mut self, node: Node, touch: Rank) -> bool {
-        let (held, closed) = (self.read(node).rank(), self.replicas.marks(node).closed);
+        let held = self.read(node).rank();
+        let closed = self.replicas.marks(node).closed;
         let expiry = self.head(touch).and_then(|head| head.expiry);
         self.is_live(held)
             && self.version(held) == self.version(touch)
@@ -252,7 +254,8 @@ impl<'a> Lww<'a> {
     /// Records what a step has stored and purged.
     fn observe(&mut self, before: &State, mut after: State) -> State {
         for at in 0..REPLICAS {
-            let (old, new) = (before.cluster.nodes[at], after.cluster.nodes[at]);
+            let old = before.cluster.nodes[at];
+            let new = after.cluster.nodes[at];
             if old != new {
                 let shown = self.read(new);
                 after.confirmed[at] = after.confirmed[at].max(shown.rank());
@@ -309,7 +312,8 @@ impl Space for Lww<'_> {
 
     fn check(&mut self, state: &State) -> Result<(), Violation> {
         let shown = state.cluster.nodes.map(|node| self.read(node));
-        let (acknowledged, purged) = (state.acknowledged, state.purged);
+        let acknowledged = state.acknowledged;
+        let purged = state.purged;
         let must_be_live = self.is_live(acknowledged) && purged < acknowledged;
         for (at, one) in shown.into_iter().enumerate() {
             let is_ended = if self.scenario.allows_revival {
@@ -364,7 +368,8 @@ impl Space for Lww<'_> {
 /// The record that a write produces. A touch changes the expiry of the one before it.
 fn record(write: Write, before: Option<&Record>) -> Record {
     let (Write::Put(ms, _) | Write::Delete(ms) | Write::Touch(ms, _)) = write;
-    let (stamp, op) = (Stamp::at(ms.into()), OpId::default());
+    let stamp = Stamp::at(ms.into());
+    let op = OpId::default();
     let origin = Origin { stamp, op };
     let at_ms = |expires| match expires {
         Expires::At(ms) => u64::from(ms),

@@ -190,7 +190,9 @@ impl Search<'_> {
         let before = self.before(state, record);
         let at = &mut state.nodes[node];
         at.newest = record;
-        (at.promised, at.accepted, at.value) = (0, 0, 0);
+        at.promised = 0;
+        at.accepted = 0;
+        at.value = 0;
         if record < RECOVERED {
             // The proposer served under the preceding epoch.
             at.acts = before;

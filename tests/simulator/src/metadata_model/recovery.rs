@@ -32,7 +32,8 @@ impl Search<'_> {
             let mut after = *state;
             let written = &mut after.recoveries[recovery];
             written.course = Course::Written;
-            (written.full, written.keepers) = (full, keepers(running.asked));
+            written.full = full;
+            written.keepers = keepers(running.asked);
             out.push((Step::Write(recovery as u8), after));
         }
     }
@@ -40,7 +41,8 @@ impl Search<'_> {
     /// A node is fenced and replies.
     fn ask(&self, state: &State, recovery: usize, node: usize) -> Option<State> {
         let mut after = *state;
-        let (here, running) = (&mut after.nodes[node], &mut after.recoveries[recovery]);
+        let here = &mut after.nodes[node];
+        let running = &mut after.recoveries[recovery];
         let of_record = self.generation(state, here.newest);
         let heard = if self.breaks(Broken::GenerationReused) {
             of_record
@@ -80,12 +82,14 @@ impl Search<'_> {
             }
             Standing::GoesOn => {
                 running.newest = here.newest;
-                (running.ballot, running.value) = (0, 0);
+                running.ballot = 0;
+                running.value = 0;
             }
             Standing::Known => {}
         }
         if here.newest == running.newest && here.accepted > running.ballot {
-            (running.ballot, running.value) = (here.accepted, here.value);
+            running.ballot = here.accepted;
+            running.value = here.value;
         }
         Some(after)
     }

@@ -142,7 +142,8 @@ impl Search<'_> {
             return;
         }
         at.become_acceptor(&acceptor);
-        let (accepted, value) = (at.accepted, at.value);
+        let accepted = at.accepted;
+        let value = at.value;
         let step = |answer| Step::Prepare(proposal as u8, node as u8, answer);
         out.push((step(Answer::Lost), after));
         let asking = state.proposals[proposal].phase == Phase::Preparing;
@@ -152,7 +153,8 @@ impl Search<'_> {
         let running = &mut after.proposals[proposal];
         running.answered |= 1 << node;
         if accepted > running.ballot {
-            (running.ballot, running.value) = (accepted, value);
+            running.ballot = accepted;
+            running.value = value;
         }
         out.push((step(Answer::Came), after));
     }
@@ -204,7 +206,8 @@ impl Search<'_> {
             Phase::Preparing => {
                 let after = &mut after.proposals[proposal];
                 after.phase = Phase::Accepting;
-                (after.ballot, after.answered) = (0, 0);
+                after.ballot = 0;
+                after.answered = 0;
                 if running.value == 0 || self.breaks(Broken::OwnRecordKept) {
                     after.value = own_record(proposal);
                 }
@@ -275,9 +278,12 @@ impl Search<'_> {
         let here = &mut after.nodes[node];
         let voted = here.promised > 0;
         if self.breaks(Broken::VotesForgotten) && !state.forgotten && voted {
-            (here.promised, here.accepted, here.value) = (0, 0, 0);
+            here.promised = 0;
+            here.accepted = 0;
+            here.value = 0;
             here.life = Life::Up;
-            (after.forgotten, after.deaths) = (true, state.deaths);
+            after.forgotten = true;
+            after.deaths = state.deaths;
             out.push((Step::Forget(node as u8), after));
         }
     }
@@ -300,5 +306,6 @@ fn end(state: &mut State, proposal: usize) {
         running.value = 0;
     }
     running.phase = Phase::Over;
-    (running.ballot, running.answered) = (0, 0);
+    running.ballot = 0;
+    running.answered = 0;
 }

@@ -101,8 +101,10 @@ impl Node {
 
     /// Removes all state of the key.
     pub(super) fn empty(&mut self) {
-        (self.promised, self.accepted) = (0, 0);
-        (self.reserved, self.value) = (0, 0);
+        self.promised = 0;
+        self.accepted = 0;
+        self.reserved = 0;
+        self.value = 0;
         self.floor = 0;
     }
 

@@ -85,7 +85,8 @@ impl Search<'_> {
     /// former replicas keep their data until it is drained.
     fn catch_up(&self, at: &mut Node, node: usize, epoch: u8) {
         while at.known < epoch {
-            let (old, new) = (at.known, at.known + 1);
+            let old = at.known;
+            let new = at.known + 1;
             let [before, after] = [old, new].map(|e| &self.epochs[usize::from(e)]);
             // A retargeted move keeps its progress.
             let goes_on = self.copies(old, node) && before.current == after.current;
@@ -160,7 +161,8 @@ impl Search<'_> {
         let mut after = *state;
         for node in owners {
             let at = &mut after.nodes[node];
-            (at.floor, at.accepted) = (at.shown(), 0);
+            at.floor = at.shown();
+            at.accepted = 0;
         }
         out.push((Step::Forget, after));
     }
@@ -248,7 +250,8 @@ impl Search<'_> {
             begun.epoch = epoch;
             begun.phase = Phase::Asking;
             if act.kind == Kind::Write {
-                (begun.phase, begun.ballot) = (Phase::Sending, act.ballot);
+                begun.phase = Phase::Sending;
+                begun.ballot = act.ballot;
             }
             out.push((Step::Begin(op as u8, epoch), after));
         }
@@ -305,7 +308,8 @@ impl Search<'_> {
     fn ask(&self, state: &mut State, op: usize, node: usize) -> bool {
         let act = &self.acts[op];
         let first = state.nodes.iter().all(|at| at.answers[op] == 0);
-        let (at, running) = (&mut state.nodes[node], &mut state.ops[op]);
+        let at = &mut state.nodes[node];
+        let running = &mut state.ops[op];
         match act.kind {
             Kind::Write => return false,
             Kind::Read => {
@@ -320,7 +324,8 @@ impl Search<'_> {
                 at.become_acceptor(&acceptor);
                 at.answers[op] = 1;
                 if at.accepted > running.ballot {
-                    (running.ballot, running.value) = (at.accepted, at.value);
+                    running.ballot = at.accepted;
+                    running.value = at.value;
                 }
             }
             Kind::FastRead => {
@@ -329,7 +334,8 @@ impl Search<'_> {
                     return false;
                 }
                 at.answers[op] = 1;
-                (running.ballot, running.value) = (at.accepted, at.value);
+                running.ballot = at.accepted;
+                running.value = at.value;
             }
         }
         true
@@ -349,7 +355,8 @@ impl Search<'_> {
     /// A node stores an operation's write.
     fn send(&self, state: &mut State, op: usize, node: usize) -> bool {
         let act = &self.acts[op];
-        let (at, running) = (&mut state.nodes[node], &state.ops[op]);
+        let at = &mut state.nodes[node];
+        let running = &state.ops[op];
         match act.kind {
             Kind::Write | Kind::Read => at.take(running.ballot),
             Kind::Change => {
@@ -438,7 +445,8 @@ impl Search<'_> {
     fn complete(&self, state: &mut State, op: usize) {
         let running = &mut state.ops[op];
         running.phase = Phase::Over;
-        let (bound, completed) = (running.bound, state.completed);
+        let bound = running.bound;
+        let completed = state.completed;
         match self.acts[op].kind {
             // Reads need not see a single-replica write yet.
             Kind::Write if self.acts[op].alone => state.alone = state.alone.max(running.ballot),

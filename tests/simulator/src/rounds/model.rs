@@ -265,7 +265,9 @@ impl Model {
         if at.phase == Phase::Idle {
             let mut after = state.clone();
             let began = &mut after.clients[client];
-            (began.must_see, began.rounds, began.exposed) = (state.seen, 0, false);
+            began.must_see = state.seen;
+            began.rounds = 0;
+            began.exposed = false;
             began.since = match act {
                 Act::Resolve(number) => {
                     let since = state.since[usize::from(*number)];
@@ -310,7 +312,9 @@ impl Model {
         let at = &mut state.clients[client];
         at.phase = phase;
         at.votes.clear();
-        (at.answered, at.accepted, at.outbid) = (0, 0, false);
+        at.answered = 0;
+        at.accepted = 0;
+        at.outbid = false;
     }
 
     fn begin_round(&self, state: &mut State, client: usize) {
@@ -524,9 +528,13 @@ impl Client {
         self.act += 1;
         self.highest = self.highest.max(self.ballot.number);
         self.votes.clear();
-        (self.answered, self.accepted) = (0, 0);
-        (self.outbid, self.exposed, self.since) = (false, false, None);
-        (self.must_see, self.rounds) = (0, 0);
+        self.answered = 0;
+        self.accepted = 0;
+        self.outbid = false;
+        self.exposed = false;
+        self.since = None;
+        self.must_see = 0;
+        self.rounds = 0;
     }
 }
 

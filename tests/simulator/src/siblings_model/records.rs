@@ -123,7 +123,8 @@ impl Records {
         if let Some(met) = self.merges.get(&pair) {
             return *met;
         }
-        let (a, b) = (self.get(one), self.get(other));
+        let a = self.get(one);
+        let b = self.get(other);
         let ab = a.merge(b);
         let laws = [
             ("commutative", ab == b.merge(a)),

@@ -204,7 +204,8 @@ impl Search<'_> {
             Step::Delete { attempt } => {
                 let context = state.ops[self.op_of(usize::from(attempt))].context;
                 let at = &mut state.attempts[usize::from(attempt)];
-                (at.made, at.record) = (true, context);
+                at.made = true;
+                at.record = context;
             }
             Step::Relay { attempt, to } => {
                 self.relay(&mut state, usize::from(attempt), usize::from(to))?;
@@ -300,15 +301,21 @@ impl Search<'_> {
         };
         if early {
             // Model a slow clock, and a record that does not have the floor as its base.
-            (mint.record, mint.tenure, mint.sent_later) = (NOTHING, u8::MAX, false);
+            mint.record = NOTHING;
+            mint.tenure = u8::MAX;
+            mint.sent_later = false;
         }
         let (mut record, dot) = self.records.put(mint)?;
         if early {
             record = self.records.merge(held, record);
         }
         let made = &mut state.attempts[attempt];
-        (made.made, made.node, made.dot) = (true, at as u8, dot);
-        (made.holders, made.done, made.reached) = (1 << at, true, at != FALLBACK);
+        made.made = true;
+        made.node = at as u8;
+        made.dot = dot;
+        made.holders = 1 << at;
+        made.done = true;
+        made.reached = at != FALLBACK;
         made.record = record;
         if dot.is_some() && self.broken == Some(Broken::DottedAlone) {
             let alone = Mint {
@@ -428,7 +435,8 @@ impl Search<'_> {
         for attempt in &mut state.attempts {
             if attempt.waits {
                 // The reply was never sent, so no other node will learn of the attempt.
-                (attempt.record, attempt.holders) = (NOTHING, 0);
+                attempt.record = NOTHING;
+                attempt.holders = 0;
             }
             let has = self.records.merge(durable, attempt.record) == durable;
             if !has {
@@ -479,7 +487,9 @@ fn begin(state: &mut State, op: usize, context: Id, shown: u8) {
         .map(|of| state.ops[of].seen)
         .fold(shown, |a, b| a | b);
     let begun = &mut state.ops[op];
-    (begun.begun, begun.context, begun.seen) = (true, context, seen);
+    begun.begun = true;
+    begun.context = context;
+    begun.seen = seen;
 }
 
 fn sync(state: &mut State) {

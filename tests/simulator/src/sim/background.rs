@@ -173,7 +173,8 @@ impl World {
     fn spread(&mut self, server: usize) {
         let now_ms = self.server_ms(server);
         let at = &mut self.servers[server];
-        let (own, view) = (at.replica.node, std::sync::Arc::clone(&at.view));
+        let own = at.replica.node;
+        let view = std::sync::Arc::clone(&at.view);
         let Upkeep {
             spreader,
             confirmed,
@@ -223,7 +224,8 @@ impl World {
         let tally = Tally::of(&at.store).expect("notes are never corrupted here");
         for owner in at.upkeep.courier.due(&tally, now_ms) {
             let at = &mut self.servers[server];
-            let (courier, own) = (&mut at.upkeep.courier, at.replica.node);
+            let courier = &mut at.upkeep.courier;
+            let own = at.replica.node;
             let parcel = courier.parcel(&at.store, &at.view, own, owner);
             let parcel = parcel.expect("hints are never corrupted here");
             let items = parcel.items.iter();
@@ -267,7 +269,8 @@ impl World {
                 at.fingerprints.note_corrupt(&key);
             }
         }
-        let (view, own) = (std::sync::Arc::clone(&at.view), at.replica.node);
+        let view = std::sync::Arc::clone(&at.view);
+        let own = at.replica.node;
         while let Some(inquiry) = self.servers[server].upkeep.restorer.due(&view, own, now_ms) {
             let number = self.next_number();
             for owner in inquiry.owners.clone() {
@@ -424,7 +427,8 @@ impl World {
             }
             Some(Asked::Inquiry(inquiry, mut answers)) => {
                 self.options.fault.misreport(&inquiry, &mut answers);
-                let (view, own) = (std::sync::Arc::clone(&at.view), at.replica.node);
+                let view = std::sync::Arc::clone(&at.view);
+                let own = at.replica.node;
                 let restorer = &mut at.upkeep.restorer;
                 if let Some(task) = restorer.handle_answers(&view, own, &inquiry, answers) {
                     self.note_task(&task);
@@ -437,7 +441,8 @@ impl World {
     }
 
     fn settle_parcel(&mut self, server: usize, parcel: &HintBatch, answers: Option<&[Answer]>) {
-        let (now_ms, random) = (self.server_ms(server), self.rng.random());
+        let now_ms = self.server_ms(server);
+        let random = self.rng.random();
         let courier = &mut self.servers[server].upkeep.courier;
         // Without writes there is nothing to answer.
         let answers = answers.or(parcel.items.is_empty().then_some(&[]));

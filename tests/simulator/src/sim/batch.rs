@@ -78,7 +78,8 @@ impl World {
             }
         };
         let keys = (0..count).map(key).map(key_bytes).collect();
-        let (now, forgets) = (self.client_now(client), self.rng.random_bool(0.5));
+        let now = self.client_now(client);
+        let forgets = self.rng.random_bool(0.5);
         let core = &mut self.clients[client].core;
         // Otherwise one large value would suspend shared messages for the rest of so short a run.
         core.batch_backoff.retain(|_| !forgets);
@@ -96,7 +97,8 @@ impl World {
         (write, level): (WriteOperation, Level),
     ) -> Result<Machine, Error> {
         let (count, own, to_cancel) = self.draw_members();
-        let (mut writes, mut companions) = (Vec::new(), BTreeMap::new());
+        let mut writes = Vec::new();
+        let mut companions = BTreeMap::new();
         for index in (0..count).filter(|index| *index != own) {
             let (write, companion) = self.make_companion(client, errand, level)?;
             writes.push(write);
@@ -180,7 +182,8 @@ impl World {
         errand: &Errand,
         level: Level,
     ) -> Result<(WriteOperation, Companion), Error> {
-        let (op, now) = (self.next_number(), self.client_now(client));
+        let op = self.next_number();
+        let now = self.client_now(client);
         let key = self.rng.random_range(0..self.scenario.keys);
         let value = self.rng.random_bool(0.9).then(|| value_of(op, 20));
         let call = Call {
@@ -191,9 +194,11 @@ impl World {
         };
         let core = &mut self.clients[client].core;
         let start = core.begin(now, quorum::Side::Write, call)?;
-        let (id, stamp) = (start.op, core.mint(start.hash, now));
+        let id = start.op;
+        let stamp = core.mint(start.hash, now);
         let write = WriteOperation::new(start, Origin { stamp, op: id }, value, None)?;
-        let (key, home) = ((errand.bucket.number, key), client % self.scenario.regions);
+        let key = (errand.bucket.number, key);
+        let home = client % self.scenario.regions;
         if let Some(needs) = Needs::of(level, Side::Write, self.oracle.owners(key), home) {
             let lags = self.somebody_lags();
             self.oracle.lags(lags);

@@ -130,8 +130,10 @@ impl World {
     /// The proposal of a client that found the first key absent and creates it. The client never
     /// reports a result.
     fn propose(&mut self, client: u8) -> Accept {
-        let (op, now_ms) = (self.next_number(), self.true_ms());
-        let (bucket, key) = (STRONG[0], key_bytes(0));
+        let op = self.next_number();
+        let now_ms = self.true_ms();
+        let bucket = STRONG[0];
+        let key = key_bytes(0);
         let client = Incarnation([client; 16]);
         let turn = Turn {
             ballot: Ballot {
@@ -197,7 +199,8 @@ impl World {
 
     /// Adds a short value that every replica holds, coordinated by incarnation `start` at `at_ms`.
     fn mint_before(&mut self, record: &mut Siblings, (start, at_ms): (u8, u64)) {
-        let (op, key) = (self.next_number(), (SIBLINGS, 0));
+        let op = self.next_number();
+        let key = (SIBLINGS, 0);
         let start = Incarnation([start; 16]);
         let name = OpId {
             client: start,
@@ -224,7 +227,8 @@ impl World {
 
     /// The replicas of a bucket's first key, and its storage key.
     pub(crate) fn owners_of_first(&self, bucket: u32) -> (Vec<usize>, Bytes) {
-        let (view, key) = (&self.operator.view, key_bytes(0));
+        let view = &self.operator.view;
+        let key = key_bytes(0);
         let hash = view.hash(bucket, &key);
         let owners = ReplicaSet::of(view, view.bucket(bucket).expect("the bucket exists"), hash);
         let owners = owners.all().map(|node| self.server_of(node)).collect();

@@ -126,7 +126,8 @@ impl World {
             self.coverage.hit("network", "delay_spike");
         }
         for delay_us in fate.copies {
-            let (from, bytes) = (Return::Client(client, life, call), bytes.clone());
+            let from = Return::Client(client, life, call);
+            let bytes = bytes.clone();
             let event = Event::RequestArrives {
                 server,
                 from,
@@ -170,7 +171,8 @@ impl World {
         };
         open.open = false;
         let messages = open.messages.clone();
-        let (node, is_read) = (messages[0].1, open.is_read);
+        let node = messages[0].1;
+        let is_read = open.is_read;
         if is_read {
             at.core.peers.note_over(node, messages.len() as u64);
         }
@@ -200,7 +202,8 @@ impl World {
             return;
         };
         let in_time = std::mem::take(&mut known.open);
-        let (messages, server) = (known.messages.clone(), known.server);
+        let messages = known.messages.clone();
+        let server = known.server;
         let known_read = known.is_read;
         let took_us = self.now_us - known.sent_us;
         if !in_time {

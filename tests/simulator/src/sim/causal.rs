@@ -119,7 +119,9 @@ impl Causal {
     pub(crate) fn begin(&mut self, op: u64, key: KeyId, needs: Needs) {
         let facts = self.keys.get(&key).map(|key| &key.facts);
         let floor = facts.into_iter().flatten().copied().collect();
-        let (losses, moves, lags) = (self.losses, self.moves, self.lags);
+        let losses = self.losses;
+        let moves = self.moves;
+        let lags = self.lags;
         let pending = Pending {
             key,
             needs,
@@ -443,7 +445,8 @@ mod tests {
     /// The oracle that rejects an empty read under the lists of epoch `since`, after the only
     /// replica under the lists of epoch 5 has acknowledged a put.
     fn shows_nothing(level: Level, since: u64) -> Option<&'static str> {
-        let (key, owners) = ((5, 0), [1, 0, 0]);
+        let key = (5, 0);
+        let owners = [1, 0, 0];
         let needs = |level, side| Needs::of(level, side, owners, 0).unwrap();
         let mut causal = Causal::default();
         causal.know(key, owners, true);
@@ -477,7 +480,8 @@ mod tests {
     /// The oracle that rejects a read which returns a put together with the put that overwrote it.
     /// Nodes have coordinated the overwritten put `times` times.
     fn shows_again(times: usize, forgets: bool) -> Option<&'static str> {
-        let (key, owners) = ((5, 0), [3, 0, 0]);
+        let key = (5, 0);
+        let owners = [3, 0, 0];
         let needs = |side| Needs::of(Level::Quorum, side, owners, 0).unwrap();
         let mut causal = Causal::default();
         causal.know(key, owners, true);

@@ -109,7 +109,8 @@ impl World {
             return self.coverage.hit("chain", "change_given_up");
         }
         if self.chain_is_busy(server) {
-            let (life, change) = (at.life, Box::new(change));
+            let life = at.life;
+            let change = Box::new(change);
             let event = ChainEvent::Again {
                 server,
                 life,
@@ -368,7 +369,8 @@ impl World {
 
     fn acknowledge(&mut self, server: usize, change: &Change, record: &EpochRecord) {
         self.coverage.hit("chain", "acknowledged");
-        let (number, now_us) = (record.number, self.now_us);
+        let number = record.number;
+        let now_us = self.now_us;
         self.trace.line(now_us, || {
             format!(
                 "s{server} acknowledges {:?} in epoch {number}",

@@ -399,7 +399,8 @@ impl World {
 
     /// Starts a prepared operation.
     pub(crate) fn start(&mut self, client: usize, op: u64, running: Running) {
-        let (now, life) = (self.client_now(client), self.clients[client].life);
+        let now = self.client_now(client);
+        let life = self.clients[client].life;
         self.operations_begun += u32::from(!self.quiet);
         let check_us = running.deadline_us + 1;
         self.schedule_at(check_us, Event::DeadlineOver { client, life, op });

@@ -548,7 +548,8 @@ impl Coverage {
         let mut rare = Vec::new();
         for (group, names) in LEAST.iter().copied() {
             for (name, least) in names.iter().copied() {
-                let (least, count) = (least * runs / RUNS_OF_LEAST, self.count(group, name));
+                let least = least * runs / RUNS_OF_LEAST;
+                let count = self.count(group, name);
                 // A smaller sample varies more, so it may fall short by one standard deviation.
                 let slack = if runs < RUNS_OF_LEAST {
                     least.isqrt()

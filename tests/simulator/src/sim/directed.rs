@@ -133,7 +133,8 @@ impl Stage {
 
     /// A new value or tombstone of a key, which no node has yet.
     fn mint(&mut self, key: usize, has_value: bool, ttl_ms: Option<u64>) -> Write {
-        let (sequence, now_ms) = (self.world.next_number(), self.world.true_ms());
+        let sequence = self.world.next_number();
+        let now_ms = self.world.true_ms();
         let op = OpId {
             client: Incarnation([7; 16]),
             sequence,
@@ -141,7 +142,8 @@ impl Stage {
         };
         let stamp = Stamp(Stamp::at(now_ms - 1).0 + sequence % 1_000);
         let value = has_value.then(|| value_of(sequence, 0));
-        let (key, ends_ms) = (key_bytes(key), ttl_ms.map(|ttl_ms| now_ms + ttl_ms));
+        let key = key_bytes(key);
+        let ends_ms = ttl_ms.map(|ttl_ms| now_ms + ttl_ms);
         let record = Record::seal(GROUP, &key, Origin { stamp, op }, value, ends_ms);
         self.world.oracle.minted(sequence, &record);
         Write {
@@ -164,7 +166,8 @@ impl Stage {
 
     /// The expiry that a touch sets now, to keep a value permanently.
     fn renewal(&mut self, write: &Write) -> Expiry {
-        let (version, stamp) = (write.record.head.version, Stamp::at(self.world.true_ms()));
+        let version = write.record.head.version;
+        let stamp = Stamp::at(self.world.true_ms());
         let expiry = Expiry::seal(GROUP, &write.key, &version, 0, stamp);
         let op = self.world.next_number();
         self.world.oracle.touching(op, version, expiry);

@@ -22,7 +22,9 @@ impl World {
             return;
         }
         at.syncing = true;
-        let (mark, point, life) = (at.store.mark(), at.last_point, at.life);
+        let mark = at.store.mark();
+        let point = at.last_point;
+        let life = at.life;
         let slow = if at.slow_disk_until_us > now_us {
             20
         } else {

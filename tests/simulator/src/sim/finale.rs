@@ -37,7 +37,8 @@ impl World {
         for at in &mut self.servers {
             at.queue_max = QUEUE_MAX;
             at.disk_full = false;
-            (at.slow_disk_until_us, at.throttled_until_us) = (0, 0);
+            at.slow_disk_until_us = 0;
+            at.throttled_until_us = 0;
             at.stalled_until_us = at.stalled_until_us.min(now_us + 1_000);
         }
         for server in 0..self.servers.len() {
@@ -249,7 +250,8 @@ impl World {
                 }
                 let held = |server: &usize| held(&self.servers[*server].store, &storage_key);
                 // Replicas purge a dead record at different times.
-                let (id, now_ms) = ((bucket.number, key), self.true_ms());
+                let id = (bucket.number, key);
+                let now_ms = self.true_ms();
                 let is_kept = |copy: &Copy| {
                     copy.head.is_live(now_ms + self.oracle.expiry_margin_ms())
                         || !self.oracle.may_be_purged(id, freshness(&copy.head), now_ms)

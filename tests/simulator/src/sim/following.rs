@@ -269,7 +269,8 @@ impl World {
         };
         // These inputs can be empty: a move or a decommission in progress fails the check anyway.
         let nothing: (&[u32], &[NodeId]) = (&[], &[]);
-        let (change, missing) = (ChangeId::default(), Missing::default());
+        let change = ChangeId::default();
+        let missing = Missing::default();
         let more = reconcile::follow_uncut(&view, change, nothing, missing, limits);
         let more = more.expect("there is a table for three members and more");
         let active = |member: &Member| member.state == MemberState::Active;

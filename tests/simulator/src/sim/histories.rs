@@ -172,7 +172,8 @@ impl Histories {
         };
         asked.by_reserved |= asked.prepared.is_empty();
         asked.proposed = true;
-        let (head, key) = (&accept.head, asked.key);
+        let head = &accept.head;
+        let key = asked.key;
         self.ends.insert((key, head.version, head.expires_at_ms));
         if head.version != accept.ballot {
             return Ok(());
@@ -279,11 +280,13 @@ impl Histories {
 
     /// Whether a floor covers a version without a value that the operation could have seen.
     fn may_be_purged(&self, asked: &Asked, moment: Moment) -> bool {
-        let (key, floor) = (asked.key, Ballot::last_of(moment.floor.0));
+        let key = asked.key;
+        let floor = Ballot::last_of(moment.floor.0);
         let is_covered = |of: KeyId, version| of == key && (asked.floor..=floor).contains(version);
         let is_over =
             |end: &Option<u64>| end.is_some_and(|ms| ms <= moment.at_ms + moment.margin_ms);
-        let (mut proposed, mut ends) = (self.proposed.iter(), self.ends.iter());
+        let mut proposed = self.proposed.iter();
+        let mut ends = self.ends.iter();
         let was_purged = asked.floor == Ballot::last_of(asked.floor.number);
         was_purged
             || proposed.any(|((of, at), new)| is_covered(*of, at) && new.value.is_none())

@@ -230,11 +230,9 @@ impl World {
         }
         let own = self.servers[server].replica.node;
         let theirs = &self.servers[speaker];
-        let (node, mark, known) = (
-            theirs.replica.node,
-            theirs.own_mark(),
-            theirs.known.marks.of(own),
-        );
+        let node = theirs.replica.node;
+        let mark = theirs.own_mark();
+        let known = theirs.known.marks.of(own);
         let at = &mut self.servers[server];
         let is_member = at.view.member(node).is_some();
         if let Some(mark) = mark
@@ -306,7 +304,8 @@ impl World {
         }
         let at = &mut self.servers[server];
         at.replica.incarnation = store;
-        (at.store, at.known.is_old) = (MemoryStore::default().into(), true);
+        at.store = MemoryStore::default().into();
+        at.known.is_old = true;
         true
     }
 
@@ -351,6 +350,8 @@ impl World {
         self.coverage.hit("members", "disk_put_back");
         self.crash(server);
         let at = &mut self.servers[server];
-        (at.store, at.view, at.known.is_old) = (copy.store.into(), copy.view, true);
+        at.store = copy.store.into();
+        at.view = copy.view;
+        at.known.is_old = true;
     }
 }

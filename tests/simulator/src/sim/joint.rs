@@ -46,7 +46,8 @@ impl World {
                 }
                 if is_joint && rng.random_bool(0.4) {
                     view.table.settle(partition, false, view.epoch);
-                    (changed, aborted) = (true, true);
+                    changed = true;
+                    aborted = true;
                 } else if let Some(joint) = next_list(view, partition, rng) {
                     view.table.open(joint, view.epoch);
                     changed = true;
@@ -112,7 +113,8 @@ impl World {
         if view.table.joint.is_empty() {
             return;
         }
-        let (quiet, over) = (self.quiet, self.copied(&view));
+        let quiet = self.quiet;
+        let over = self.copied(&view);
         let rng = &mut self.operator.rng;
         let closing: Vec<_> = over
             .into_iter()

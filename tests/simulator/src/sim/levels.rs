@@ -154,7 +154,8 @@ impl World {
         let Some(running) = at.operations.get(&op).filter(|_| needs_owner) else {
             return;
         };
-        let (view, errand) = (at.core.view(), &running.errand);
+        let view = at.core.view();
+        let errand = &running.errand;
         let Some(bucket) = view.bucket(errand.bucket.number) else {
             return;
         };

@@ -612,7 +612,8 @@ impl World {
         let Some(part) = &mut at.part else { return };
         part.reopen(&at.store, at.replica.node);
         at.view = Arc::clone(part.chain.view());
-        let (newest, life) = (part.chain.newest(), at.life);
+        let newest = part.chain.newest();
+        let life = at.life;
         let view = Arc::clone(&at.view);
         self.note_decided(server, newest);
         // The view may have become durable before the crash without being installed.

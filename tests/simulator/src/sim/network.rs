@@ -64,7 +64,8 @@ impl Network {
         let (Link::Peer(from, to), Some(thin)) = (link, self.rates.thin_links) else {
             return (copies, 0);
         };
-        let (from, to) = (from % thin.regions, to % thin.regions);
+        let from = from % thin.regions;
+        let to = to % thin.regions;
         if from == to || copies.is_empty() {
             return (copies, 0);
         }

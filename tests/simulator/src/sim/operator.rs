@@ -350,7 +350,8 @@ impl World {
 
     /// Cuts a node off from all clients for a while, but not from the other nodes.
     fn isolate(&mut self, server: usize, until_us: u64) {
-        let (trouble, number) = (Trouble::Partition, self.next_number());
+        let trouble = Trouble::Partition;
+        let number = self.next_number();
         for client in 0..self.clients.len() {
             self.network.cut(Link::Request(client, server), number);
         }

@@ -146,7 +146,9 @@ impl Oracle {
     pub(crate) fn begin(&mut self, op: u64, key: KeyId, needs: Needs) {
         let facts = self.keys.get(&key).map(|key| &key.facts);
         let floor = facts.into_iter().flatten().map(|(n, f)| (*n, *f)).collect();
-        let (losses, moves, lags) = (self.losses, self.moves, self.lags);
+        let losses = self.losses;
+        let moves = self.moves;
+        let lags = self.lags;
         self.pending.insert(
             op,
             Pending {
@@ -320,7 +322,8 @@ impl Oracle {
 
     /// A read returned. Checks it against what was known when it began.
     pub(crate) fn read(&mut self, op: u64, done: &ReadDone, exists: bool, at_ms: u64) {
-        let (head, live) = (done.head.as_ref(), done.live);
+        let head = done.head.as_ref();
+        let live = done.live;
         let Some(pending) = self.pending.remove(&op) else {
             return;
         };
@@ -501,7 +504,8 @@ impl Oracle {
     /// Sets whether a view is so stale that a write may go to former replicas. A write to less
     /// than a majority may then exist only on those.
     pub(crate) fn lags(&mut self, lags: bool) {
-        (self.lags, self.causal.lags) = (lags, lags);
+        self.lags = lags;
+        self.causal.lags = lags;
     }
 
     /// The replicas of some keys changed.
@@ -554,7 +558,8 @@ mod tests {
     /// The oracle, if any, that an empty read under the preference lists of epoch `since` violates
     /// after the only replica under the lists of epoch 5 has accepted a write.
     fn shows_nothing(level: Level, since: u64) -> Option<&'static str> {
-        let (key, owners) = ((4, 0), [1, 0, 0]);
+        let key = (4, 0);
+        let owners = [1, 0, 0];
         let needs = |level, side| Needs::of(level, side, owners, 0).unwrap();
         let mut oracle = Oracle::default();
         oracle.know(key, owners, true);

@@ -105,7 +105,8 @@ impl World {
         }
         let Some(after) = &done.marks else { return };
         let at = &self.servers[server];
-        let (before, partitions) = (at.marks.clone(), at.view.table.partitions);
+        let before = at.marks.clone();
+        let partitions = at.view.table.partitions;
         match before.loss().filter(|_| after.loss().is_none()) {
             Some(Loss::Async) => self.coverage.hit("recovery", "async_recovered"),
             Some(Loss::Synced) => self.coverage.hit("recovery", "synced_recovered"),
@@ -116,7 +117,8 @@ impl World {
         };
         for range in changes.iter().map(|change| change.range) {
             let (from, _) = KeyHash::arc(range.partition % partitions, partitions);
-            let (old, new) = (before.at(range.bucket, from), after.at(range.bucket, from));
+            let old = before.at(range.bucket, from);
+            let new = after.at(range.bucket, from);
             if old == new {
                 continue;
             }
@@ -193,7 +195,8 @@ impl World {
         if at.state != State::Up || !at.has_begun() {
             return;
         }
-        let (moment, table) = (at.moment(self.server_ms(server)), &at.view.table);
+        let moment = at.moment(self.server_ms(server));
+        let table = &at.view.table;
         let returned = self.oracle.buried().find_map(|((bucket, key), dead)| {
             let read = Read::new(bucket, key_bytes(key));
             let hash = at.view.hash(bucket, &read.key);
@@ -281,7 +284,8 @@ impl World {
         let keys = |bucket| (0..self.scenario.keys).map(move |key| (bucket, key));
         let mut keys = view.buckets.iter().flat_map(keys);
         keys.find_map(|(bucket, key): (&Bucket, usize)| {
-            let (number, name) = (bucket.number, key_bytes(key));
+            let number = bucket.number;
+            let name = key_bytes(key);
             let place = storage_key(view.hash(number, &name), number, &name);
             let healthy = self.healthy_owners(number, key);
             let state = |server: &usize| self.servers[*server].state_of(bucket, &place);
@@ -311,7 +315,8 @@ impl World {
                 let (hash, number, _) = parse_storage_key(&key)?;
                 let bucket = at.view.bucket(number)?;
                 let since = at.dead_since(bucket, &key, self.quiet_ms)?;
-                let (state, marks) = (at.state_of(bucket, &key), at.marks.at(number, hash));
+                let state = at.state_of(bucket, &key);
+                let marks = at.marks.at(number, hash);
                 let why = format!("s{server} keeps {key:?}: {state} of {since:?} under {marks:?}");
                 (since.millis() <= self.quiet_ms).then_some(("purged", why))
             })

@@ -28,7 +28,8 @@ impl World {
         let fault = at.upkeep.copier.fault;
         let mut copier = Streamer::load(&at.store).expect("metadata is never corrupt here");
         // Moves are short here, so streaming would otherwise rarely fall back to a majority.
-        (copier.pause_ms, copier.failures_max) = (20, 1);
+        copier.pause_ms = 20;
+        copier.failures_max = 1;
         at.upkeep.copier = copier;
         #[cfg(feature = "faults")]
         (at.upkeep.copier.fault = fault);
@@ -39,7 +40,8 @@ impl World {
     /// Runs a node's next clearing, streaming and draining steps.
     pub(crate) fn copy(&mut self, server: usize) {
         let at = &mut self.servers[server];
-        let (view, own) = (Arc::clone(&at.view), at.replica.node);
+        let view = Arc::clone(&at.view);
+        let own = at.replica.node;
         let emptied = at.upkeep.emptier.step(&at.store, &view, &at.unready);
         let emptied = emptied.expect("a store in memory does not fail");
         let stale = at.upkeep.copier.follow(&view, own);
@@ -55,7 +57,8 @@ impl World {
         let unready = self.servers[server].unstreamable();
         loop {
             let at = &mut self.servers[server];
-            let (view, own) = (Arc::clone(&at.view), at.replica.node);
+            let view = Arc::clone(&at.view);
+            let own = at.replica.node;
             let copier = &mut at.upkeep.copier;
             let Some(mut errand) = copier.next(own, &unready, now_ms) else {
                 return;
@@ -108,7 +111,8 @@ impl World {
         if at.upkeep.has_lost_nothing == Some(written) {
             return;
         }
-        let (view, own) = (Arc::clone(&at.view), at.replica.node);
+        let view = Arc::clone(&at.view);
+        let own = at.replica.node;
         let noted = RangeOwnership::load(&at.store).expect("metadata is never corrupt here");
         at.upkeep.has_lost_nothing = noted.lost.is_empty().then_some(written);
         let handover = &mut at.upkeep.handover;

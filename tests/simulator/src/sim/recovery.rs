@@ -71,7 +71,8 @@ impl World {
         self.give_keys_up(&view);
         self.recover(self.server_of(by));
         let members = &mut self.operator.members;
-        (members.looks, members.moves) = (0, MOVES);
+        members.looks = 0;
+        members.moves = MOVES;
         self.schedule(RECHECK_US, Event::ReadEverything);
         true
     }

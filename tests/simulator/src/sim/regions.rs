@@ -27,7 +27,8 @@ impl Scenario {
     /// Spreads the cluster over two or three regions, whose links are thin, or cut now and then.
     pub(crate) fn add_regions(&mut self, rng: &mut ChaCha8Rng) {
         self.regions = if rng.random_bool(0.7) { 3 } else { 2 };
-        (self.nodes, self.list_length) = (if self.moves_lists() { 4 } else { 3 }, 3);
+        self.nodes = if self.moves_lists() { 4 } else { 3 };
+        self.list_length = 3;
         self.clients = self.clients.max(self.regions);
         // An explicit level may ask for more replicas than a homed bucket has.
         let levels = [None, Some(Level::LocalQuorum), Some(Level::Quorum)];
@@ -58,7 +59,8 @@ pub(crate) fn set_homes(view: &mut View, rng: &mut ChaCha8Rng) {
 impl World {
     /// Cuts the nodes and clients of a node's region off from all others, or from the next one.
     pub(crate) fn cut_region(&mut self, server: usize, trouble: Trouble) {
-        let (regions, number) = (self.scenario.regions, self.next_number());
+        let regions = self.scenario.regions;
+        let number = self.next_number();
         let is_inside = |index: usize| index % regions == server % regions;
         let is_spared = |index: usize| {
             trouble == Trouble::CutLink && !is_inside(index) && !is_inside(index + 1)
@@ -110,7 +112,8 @@ impl World {
         let Some(node) = request.target else {
             return self.forward_ends(server, request, &[]);
         };
-        let (number, regions) = (self.next_number(), self.scenario.regions);
+        let number = self.next_number();
+        let regions = self.scenario.regions;
         let is_near = self.server_of(node) % regions == server % regions;
         let name = if is_near { "spread" } else { "forwarded" };
         self.coverage.hit("regions", name);

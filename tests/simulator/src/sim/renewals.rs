@@ -77,14 +77,16 @@ impl World {
         op: u64,
     ) -> Result<Machine, Error> {
         let renewing = self.renewals.get_mut(&touch).expect("the touch has begun");
-        let (causal, seen) = (&mut self.oracle.causal, renewing.seen.clone());
+        let causal = &mut self.oracle.causal;
+        let seen = renewing.seen.clone();
         if renewing.renewal.puts.is_empty() {
             causal.writes(op, seen);
             self.coverage.hit("call", "siblings_touch_closed");
             return renewing.renewal.closing(start).map(Machine::DeleteUnder);
         }
         let (_, context) = renewing.renewal.puts.remove(0);
-        let (bucket, ends_ms) = (start.bucket().number, Some(renewing.ends_ms));
+        let bucket = start.bucket().number;
+        let ends_ms = Some(renewing.ends_ms);
         let write = Write::seal(bucket, &start.key, start.op, value_of(op, 0), ends_ms);
         if renewing.closes {
             // The originals may go from now on, and must be gone after the closing write.

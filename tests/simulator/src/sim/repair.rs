@@ -118,7 +118,8 @@ impl World {
 
     fn step_after(&mut self, least_us: Micros, server: usize, step: RepairStep) {
         let delay_us = least_us + self.rng.random_range(1..=self.scenario.service_us_max);
-        let (life, step) = (self.servers[server].life, Box::new(step));
+        let life = self.servers[server].life;
+        let step = Box::new(step);
         self.schedule(delay_us, Event::Repair { server, life, step });
     }
 

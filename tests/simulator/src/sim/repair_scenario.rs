@@ -72,7 +72,8 @@ impl Scenario {
         }
         repair.has_counters = self.strong > 0.0 && rng.random_bool(0.3);
         if repair.has_counters {
-            (self.strong, repair.deletes) = (self.strong.max(0.7), repair.deletes.min(0.1));
+            self.strong = self.strong.max(0.7);
+            repair.deletes = repair.deletes.min(0.1);
         }
         self.repair = Some(repair);
     }
@@ -94,18 +95,22 @@ impl Scenario {
         if self.nodes >= 3 {
             self.only_level = one_of(rng, &[None, Some(Level::Quorum)]);
         }
-        (self.network.spike, self.network.spike_us_max) = (one_of(rng, &[0.02, 0.1]), 1_500_000);
+        self.network.spike = one_of(rng, &[0.02, 0.1]);
+        self.network.spike_us_max = 1_500_000;
     }
 
     /// Proofs are quick and clients slow, so that writes arrive at every step of a proof, and each
     /// replica takes the steps at its own pace.
     fn race(&mut self, rng: &mut ChaCha8Rng, repair: &mut Repair) {
-        (repair.timing.grace_ms_max, repair.timing.settle_ms_max) = (one_of(rng, &[5, 50]), 0);
+        repair.timing.grace_ms_max = one_of(rng, &[5, 50]);
+        repair.timing.settle_ms_max = 0;
         (self.partitions, self.keys) = (1, self.keys.min(3));
-        (self.service_us_max, self.server_skew_ms_max) = (500, 0);
+        self.service_us_max = 500;
+        self.server_skew_ms_max = 0;
         self.timeout_ms_max = 2_000;
         let network = &mut self.network;
-        (network.spares_peers, network.spike) = (true, one_of(rng, &[0.1, 0.3]));
+        network.spares_peers = true;
+        network.spike = one_of(rng, &[0.1, 0.3]);
         network.spike_us_max = one_of(rng, &[100_000, 600_000]);
         let count = self.troubles.len().max(1);
         self.troubles

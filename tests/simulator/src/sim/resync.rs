@@ -48,7 +48,8 @@ impl World {
         let Some(probe) = part.chain.probe() else {
             return;
         };
-        let (peers, asked) = (probe.peers.clone(), probe.questions[0].clone());
+        let peers = probe.peers.clone();
+        let asked = probe.questions[0].clone();
         part.resync = Some(Round {
             number,
             probe,

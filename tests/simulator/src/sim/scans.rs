@@ -143,7 +143,8 @@ impl World {
         let core = &mut self.clients[client].core;
         let started = core.begin_scan(now, &errand.bucket.name, None, errand.timeout_ms);
         let made = started.and_then(|start| {
-            let (name, deadline_ms) = (start.op, start.deadline_ms);
+            let name = start.op;
+            let deadline_ms = start.deadline_ms;
             let machine = self.make_scan(client, start, (partition, entries))?;
             Ok((machine, name, deadline_ms))
         });
@@ -234,7 +235,8 @@ impl World {
         let Action::Scan { partition, .. } = errand.action else {
             return;
         };
-        let (now, heeds) = (self.client_now(client), self.heeds_session(client));
+        let now = self.client_now(client);
+        let heeds = self.heeds_session(client);
         let core = &self.clients[client].core;
         let after = start_cursor(core.view(), partition);
         let mut part = Part::new(core.view(), after, done, core.judged_ms(now), false);
@@ -282,7 +284,8 @@ impl World {
         let until_ms = self.true_ms() + self.oracle.expiry_margin_ms();
         let causal = &self.oracle.causal;
         let is_over = |put| causal.may_be_gone(put, until_ms);
-        let (nothing, purged) = (BTreeSet::new(), self.oracle.floor(id.0));
+        let nothing = BTreeSet::new();
+        let purged = self.oracle.floor(id.0);
         let checked = match errand.bucket.mode {
             Mode::Lww => floor.check(op, version, purged),
             Mode::Siblings => floor.check_siblings(op, (&nothing, &nothing), is_over),
@@ -301,7 +304,8 @@ impl World {
         let (level, action) = match errand.bucket.mode {
             Mode::Lww | Mode::Siblings => (Some(Level::Quorum), Action::Get),
             Mode::Strong => {
-                let (head_only, stale) = (false, false);
+                let head_only = false;
+                let stale = false;
                 (None, Action::Strong(Ask::Read { head_only, stale }))
             }
         };

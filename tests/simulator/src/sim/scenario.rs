@@ -278,7 +278,8 @@ impl Scenario {
         }
         // Scan pages that end in the middle of the data.
         if rng.random_bool(0.25) {
-            (drawn.keys, drawn.partitions) = (rng.random_range(5..=9), 1);
+            drawn.keys = rng.random_range(5..=9);
+            drawn.partitions = 1;
             drawn.scans = 0.4;
         }
         // A node whose clock jumps must not remove unexpired values, nor a value that a client
@@ -323,18 +324,22 @@ impl Scenario {
     /// So many writes to few strong keys that the outcomes of the first ones are forgotten, and
     /// Paxos rounds preempt each other.
     fn contending(mut self, rng: &mut ChaCha8Rng) -> Self {
-        (self.keys, self.strong, self.resolves) = (1, 0.9, 0.02);
+        self.keys = 1;
+        self.strong = 0.9;
+        self.resolves = 0.02;
         self.repairs = *[0.3, 0.9].choose(rng).expect("not empty");
         self.clients = 4;
         if rng.random_bool(0.5) {
             // Clients start with ballots of the same distant time, and build on each other's.
             self.client_skew_ms_max = 3_600_000;
         }
-        (self.gap_us, self.timeout_ms_max) = (10_000, 2_000);
+        self.gap_us = 10_000;
+        self.timeout_ms_max = 2_000;
         if rng.random_bool(0.5) {
             let more = [Trouble::Crash, Trouble::PowerFailure];
             self.troubles.extend(more);
-            (self.crash_after_ack, self.sync_us_max) = (0.05, 30_000);
+            self.crash_after_ack = 0.05;
+            self.sync_us_max = 30_000;
             self.trouble_gap_us = 40_000;
         } else {
             self.operations = 250;
@@ -344,9 +349,13 @@ impl Scenario {
 
     /// A network that redelivers requests after later writes have superseded them.
     fn linger(&mut self) {
-        (self.keys, self.strong, self.only_buckets) = (2, 0.02, &[SIBLINGS, HASTY]);
-        (self.clients, self.operations) = (4, 200);
-        (self.gap_us, self.timeout_ms_max) = (10_000, 400);
+        self.keys = 2;
+        self.strong = 0.02;
+        self.only_buckets = &[SIBLINGS, HASTY];
+        self.clients = 4;
+        self.operations = 200;
+        self.gap_us = 10_000;
+        self.timeout_ms_max = 400;
         self.network = Rates {
             duplicated: 0.3,
             spike: 0.2,
@@ -363,11 +372,16 @@ impl Scenario {
         } else {
             Level::Quorum
         };
-        (self.keys, self.strong, self.only_level) = (1, 0.02, Some(level));
+        self.keys = 1;
+        self.strong = 0.02;
+        self.only_level = Some(level);
         self.only_buckets = &[GROUP];
-        (self.scans, self.sessions) = (0.0, false);
-        (self.gap_us, self.timeout_ms_max) = (2_000, 400);
-        (self.network.lost, self.network.delay_us_max) = (0.3, 5_000);
+        self.scans = 0.0;
+        self.sessions = false;
+        self.gap_us = 2_000;
+        self.timeout_ms_max = 400;
+        self.network.lost = 0.3;
+        self.network.delay_us_max = 5_000;
     }
 
     /// Partitions are in joint configuration most of the time, keys are read elsewhere right after
@@ -385,13 +399,20 @@ impl Scenario {
         }
         if rng.random_bool(0.5) {
             // Barely more than a majority has the latest write, and nothing repairs it.
-            (self.keys, self.strong) = (1, *[0.02, 0.9].choose(rng).expect("not empty"));
-            (self.nodes, self.partitions) = (4, *[1, 2].choose(rng).expect("not empty"));
-            (self.scans, self.gap_us, self.timeout_ms_max) = (0.0, 4_000, 600);
-            (self.network.lost, self.network.delay_us_max) = (0.25, 2_000);
+            self.keys = 1;
+            self.strong = *[0.02, 0.9].choose(rng).expect("not empty");
+            self.nodes = 4;
+            self.partitions = *[1, 2].choose(rng).expect("not empty");
+            self.scans = 0.0;
+            self.gap_us = 4_000;
+            self.timeout_ms_max = 600;
+            self.network.lost = 0.25;
+            self.network.delay_us_max = 2_000;
             if self.strong > 0.5 {
                 // Ballots of one client are below those that another one has used already.
-                (self.clients, self.repairs, self.client_skew_ms_max) = (4, 0.2, CLIENT_SKEW_MS);
+                self.clients = 4;
+                self.repairs = 0.2;
+                self.client_skew_ms_max = CLIENT_SKEW_MS;
             }
         }
     }
@@ -447,46 +468,71 @@ impl Scenario {
     /// A cluster that starts with one or two nodes, as real ones do, and grows under load.
     /// Preference lists get longer, and so do quorums.
     fn grow(&mut self, seed: u64) {
-        (self.regions, self.nodes) = (1, 1 + (seed / GROWING % 2) as usize);
-        (self.grows, self.only_level) = (true, Some(Level::Quorum));
-        (self.loses_disks, self.returns_disks) = (false, false);
+        self.regions = 1;
+        self.nodes = 1 + (seed / GROWING % 2) as usize;
+        self.grows = true;
+        self.only_level = Some(Level::Quorum);
+        self.loses_disks = false;
+        self.returns_disks = false;
         let rare = [Trouble::LoseDisk, Trouble::CopyDisk];
         self.troubles.retain(|trouble| !rare.contains(trouble));
         self.troubles.extend([Trouble::Arrive; 8]);
         self.operations = 200;
-        (self.gap_us, self.trouble_gap_us) = (10_000, 20_000);
+        self.gap_us = 10_000;
+        self.trouble_gap_us = 20_000;
     }
 
     /// Clients scan in sessions that other processes resume, while only one replica may have the
     /// latest write.
     fn scan_in_sessions(&mut self) {
-        (self.sessions, self.scans_in_sessions, self.scans) = (true, true, 0.3);
-        (self.keys, self.partitions, self.strong) = (3, 1, 0.2);
-        (self.only_buckets, self.only_level) = (&[GROUP, SIBLINGS], Some(Level::One));
-        (self.gap_us, self.timeout_ms_max) = (10_000, 400);
-        (self.network.lost, self.trouble_gap_us) = (0.2, 20_000);
+        self.sessions = true;
+        self.scans_in_sessions = true;
+        self.scans = 0.3;
+        self.keys = 3;
+        self.partitions = 1;
+        self.strong = 0.2;
+        self.only_buckets = &[GROUP, SIBLINGS];
+        self.only_level = Some(Level::One);
+        self.gap_us = 10_000;
+        self.timeout_ms_max = 400;
+        self.network.lost = 0.2;
+        self.trouble_gap_us = 20_000;
         self.troubles.extend([Trouble::ClientDies; 4]);
     }
 
     /// Most operations go to buckets that are soon deleted, while some replicas are unreachable.
     fn churn_buckets(&mut self) {
         self.only_buckets = &[GROUP, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20];
-        (self.strong, self.only_level, self.timeout_ms_max) = (0.0, None, 100);
-        (self.gap_us, self.trouble_gap_us, self.hurry) = (20_000, 40_000, 1.0);
+        self.strong = 0.0;
+        self.only_level = None;
+        self.timeout_ms_max = 100;
+        self.gap_us = 20_000;
+        self.trouble_gap_us = 40_000;
+        self.hurry = 1.0;
         let buckets = [Trouble::AddBucket, Trouble::DeleteBucket];
         self.troubles = [buckets, [Trouble::Crash; 2]].concat();
     }
 
     /// The data of a single-replica bucket has to move while its replica is unreachable.
     fn strand(&mut self) {
-        (self.regions, self.nodes, self.list_length) = (1, SERVERS, 3);
-        (self.keys, self.partitions, self.strong) = (8, 1, 0.0);
-        (self.only_buckets, self.only_level) = (&[NARROW], None);
-        (self.scans, self.follow) = (0.0, 0.3);
+        self.regions = 1;
+        self.nodes = SERVERS;
+        self.list_length = 3;
+        self.keys = 8;
+        self.partitions = 1;
+        self.strong = 0.0;
+        self.only_buckets = &[NARROW];
+        self.only_level = None;
+        self.scans = 0.0;
+        self.follow = 0.3;
         // The run outlasts the timeouts between nodes, and reads follow after those expire.
-        (self.operations, self.gap_us, self.timeout_ms_max) = (400, 10_000, 200);
-        (self.troubles, self.trouble_gap_us) = (vec![Trouble::Strand], 50_000);
-        (self.service_us_max, self.sync_us_max) = (200, 300);
+        self.operations = 400;
+        self.gap_us = 10_000;
+        self.timeout_ms_max = 200;
+        self.troubles = vec![Trouble::Strand];
+        self.trouble_gap_us = 50_000;
+        self.service_us_max = 200;
+        self.sync_us_max = 300;
         self.network = Rates {
             delay_us_max: 500,
             ..Rates::default()
@@ -496,7 +542,8 @@ impl Scenario {
     /// A cluster whose members join, leave and lose their disks.
     pub(crate) fn elastic(mut self, rng: &mut ChaCha8Rng) -> Self {
         (self.elastic, self.decides_views) = (true, false);
-        (self.nodes, self.list_length) = (rng.random_range(4..=6), 3);
+        self.nodes = rng.random_range(4..=6);
+        self.list_length = 3;
         self.partitions = *[1, 2, 4, 8].choose(rng).expect("not empty");
         self.proposer_dies = 0.0;
         self.loses_disks = rng.random_bool(0.7);
@@ -536,10 +583,15 @@ impl Scenario {
         self.returns_disks = true;
         self.troubles.extend([Trouble::CopyDisk; 6]);
         if rng.random_bool(0.5) {
-            (self.keys, self.repairs, self.follow) = (1, 0.2, 0.8);
+            self.keys = 1;
+            self.repairs = 0.2;
+            self.follow = 0.8;
             self.strong = *[0.02, 0.9].choose(rng).expect("not empty");
-            (self.operations, self.gap_us, self.timeout_ms_max) = (400, 10_000, 600);
-            (self.network.lost, self.network.delay_us_max) = (0.25, 2_000);
+            self.operations = 400;
+            self.gap_us = 10_000;
+            self.timeout_ms_max = 600;
+            self.network.lost = 0.25;
+            self.network.delay_us_max = 2_000;
         }
     }
 

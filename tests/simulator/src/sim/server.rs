@@ -339,7 +339,8 @@ impl World {
         };
         let epoch = self.servers[server].view.ordinal();
         self.check_deleted(server, &reads, &found);
-        let (mut written, mut found) = (written.into_iter(), found.into_iter());
+        let mut written = written.into_iter();
+        let mut found = found.into_iter();
         for (Queued { from, request, .. }, folds) in batch.iter().zip(folds) {
             let mut point = SyncPoint::NONE;
             let results = request.operations.iter().map(|operation| match operation {
@@ -429,7 +430,8 @@ impl World {
                     at.replica.copy(&at.store, moment, &at.fingerprints, asked)
                 }
                 Question::Repair(asked) => {
-                    let (fingerprints, asked) = (&at.fingerprints, [(*epoch, *asked)]);
+                    let fingerprints = &at.fingerprints;
+                    let asked = [(*epoch, *asked)];
                     at.replica
                         .answer_repairs(&at.store, moment, fingerprints, asked)
                 }
@@ -633,7 +635,8 @@ impl World {
         epoch: u64,
         mut results: Vec<Answer>,
     ) {
-        let (now_us, at) = (self.now_us, &self.servers[server]);
+        let now_us = self.now_us;
+        let at = &self.servers[server];
         at.upkeep
             .forwarder
             .annotate(&mut results, &at.view, now_us / 1_000);
@@ -724,7 +727,9 @@ fn too_far_ahead(
         let (Mutation::Write(write), Answer::Written(_)) = (write, answer) else {
             continue;
         };
-        let (bucket, key, head) = (write.bucket, &write.key, write.record.head);
+        let bucket = write.bucket;
+        let key = &write.key;
+        let head = write.record.head;
         let stamp_ms = head.version.stamp.millis();
         let first_hand = write.source == Source::FirstHand;
         if first_hand && stamp_ms > now_ms + at.replica.skew_ms_max {
@@ -750,7 +755,8 @@ type WithEpoch<T> = Vec<(u64, T)>;
 
 /// Splits requests into their reads and their mutations, in order.
 fn split(batch: &[Queued]) -> (WithEpoch<Question<'_>>, WithEpoch<Mutation>) {
-    let (mut reads, mut writes) = (Vec::new(), Vec::new());
+    let mut reads = Vec::new();
+    let mut writes = Vec::new();
     for Queued { request, .. } in batch {
         let epoch = request.epoch;
         for operation in &request.operations {

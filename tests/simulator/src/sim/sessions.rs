@@ -240,7 +240,8 @@ mod tests {
             ..Floor::default()
         };
         let puts = |numbers: &[u64]| numbers.iter().copied().collect::<BTreeSet<_>>();
-        let (shown, given) = (puts(shown), puts(given));
+        let shown = puts(shown);
+        let given = puts(given);
         let read = floor.check_siblings(3, (&shown, &given), |_| false);
         read.err().map(|(oracle, _)| oracle)
     }

@@ -157,7 +157,8 @@ impl World {
         self.session_saw_siblings(client, key, (&done.record, level), news);
         let checked = self.oracle.causal.read(op, &shown, owners);
         self.check(checked);
-        let (context, seen) = (done.context.clone(), self.oracle.causal.seen_by(&all));
+        let context = done.context.clone();
+        let seen = self.oracle.causal.seen_by(&all);
         self.begin_renewal((client, op), &errand, (done, seen.clone()));
         self.remember(key, Memory { context, seen });
     }

@@ -79,7 +79,9 @@ impl World {
     }
 
     fn evict(&mut self, server: usize, write: Write) {
-        let (bucket, head, at) = (write.bucket, write.record.head, &self.servers[server]);
+        let bucket = write.bucket;
+        let head = write.record.head;
+        let at = &self.servers[server];
         let hash = at.view.hash(bucket, &write.key);
         let is_moving = at
             .view

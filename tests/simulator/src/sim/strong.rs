@@ -132,7 +132,8 @@ impl World {
         let version = self.recall_version(id);
         let rng = &mut self.rng;
         if let Some((write, name)) = open.choose(rng).filter(|_| rng.random_bool(resolves)) {
-            let (write, name) = (*write, *name);
+            let write = *write;
+            let name = *name;
             return Action::Strong(Ask::Resolve { write, name });
         }
         let bytes = match rng.random_range(0..30) {
@@ -244,7 +245,8 @@ impl World {
                 condition,
             })
         };
-        let (mut errand, name) = (errand.clone(), start.op);
+        let mut errand = errand.clone();
+        let name = start.op;
         let task = match ask {
             Ask::Read { head_only, stale } => Task::Read {
                 head_only: *head_only,
@@ -257,7 +259,8 @@ impl World {
                 };
                 let update = Some(update.clone().unwrap_or_else(new));
                 errand.action = Action::Strong(Ask::Look { update });
-                let (head_only, stale) = (false, false);
+                let head_only = false;
+                let stale = false;
                 Task::Read { head_only, stale }
             }
             Ask::Set {

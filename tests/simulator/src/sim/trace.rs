@@ -31,7 +31,8 @@ impl Trace {
     /// Adds a line, which is formatted only if tracing is enabled.
     pub(crate) fn line(&mut self, now_us: u64, text: impl FnOnce() -> String) {
         if self.enabled {
-            let (ms, us) = (now_us / 1_000, now_us % 1_000);
+            let ms = now_us / 1_000;
+            let us = now_us % 1_000;
             let mut text = text();
             if let Some((end, _)) = text.char_indices().nth(LINE_CHARACTERS_MAX) {
                 text.truncate(end);

@@ -249,7 +249,8 @@ impl World {
         let needs = asked.and_then(|level| Needs::of(level, needs_side, owners, home));
         self.note_call(&errand, level);
         let mut running = Running::new(machine, errand, deadline_us);
-        (running.floor, running.level) = (floor, level);
+        running.floor = floor;
+        running.level = level;
         if let Some(needs) = needs {
             running.scanned = self.begin_scanned(client, &running.errand, needs);
         }

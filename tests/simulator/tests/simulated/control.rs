@@ -61,7 +61,8 @@ fn shape(nodes: usize, partitions: u32) -> Shape {
 #[test]
 fn the_traffic_of_a_node_does_not_grow_with_the_cluster() {
     let measure = |nodes, loss| figures::measure(&shape(nodes, 1_024).view(), loss, COSTS);
-    let (small, large) = (measure(300, 0.0), measure(3_000, 0.0));
+    let small = measure(300, 0.0);
+    let large = measure(3_000, 0.0);
     assert!(large.traffic.median < 1.1 * small.traffic.median);
     assert!(large.traffic.most < 1.2 * small.traffic.most);
     assert_eq!(large.missed, 0.0);
@@ -70,7 +71,8 @@ fn the_traffic_of_a_node_does_not_grow_with_the_cluster() {
     assert!(measure(1_000, 0.25).epoch.most < 10.0);
 
     let at_rest = |nodes| anti_entropy::at_rest(&shape(nodes, partitions_for(nodes, 3)).view());
-    let (small, large) = (at_rest(120), at_rest(1_200));
+    let small = at_rest(120);
+    let large = at_rest(1_200);
     assert!(large.peers.median > 3.0 * small.peers.median);
     assert!(large.traffic.median < 1.1 * small.traffic.median);
 }

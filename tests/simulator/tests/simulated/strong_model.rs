@@ -67,7 +67,8 @@ fn model(case: usize, broken: Broken) -> Model {
 
 fn model_of(clients: Vec<Vec<Act>>, (rounds, learns): (u8, u8), broken: Broken) -> Model {
     let mut model = Model::new(clients, broken);
-    (model.rounds, model.learns) = (rounds, learns);
+    model.rounds = rounds;
+    model.learns = learns;
     model
 }
 

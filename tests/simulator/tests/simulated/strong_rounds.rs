@@ -10,7 +10,9 @@ const SEEDS: u64 = 2_000;
 #[test]
 fn every_history_is_linearizable() {
     let mut failed = Vec::new();
-    let (mut successes, mut unknown, mut all) = (0, 0, 0);
+    let mut successes = 0;
+    let mut unknown = 0;
+    let mut all = 0;
     for seed in tier::seeds(200, SEEDS) {
         let history = World::new(Setup::new(seed)).run();
         successes += history.successes();

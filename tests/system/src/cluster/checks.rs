@@ -97,7 +97,8 @@ impl Recorded {
     /// Asserts that the history is linearizable.
     pub fn expect_linearizable(&self) {
         let said = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let (out, errors) = (said(&self.verdict.stdout), said(&self.verdict.stderr));
+        let out = said(&self.verdict.stdout);
+        let errors = said(&self.verdict.stderr);
         assert!(self.verdict.status.success(), "{out}\n{errors}");
         assert!(out.contains("linearizable"), "{out}");
     }

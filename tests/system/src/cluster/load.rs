@@ -137,7 +137,8 @@ where
         let due = Arc::clone(&due);
         move || pace(rate, begun, time, &due)
     });
-    let (mut offered, mut withheld) = (0, 0);
+    let mut offered = 0;
+    let mut withheld = 0;
     let mut under_way = JoinSet::new();
     while let Ok(permit) = due.acquire().await {
         permit.forget();
@@ -148,7 +149,8 @@ where
             withheld += 1;
             continue;
         }
-        let (operation, figures) = (operation(offered), Arc::clone(&figures));
+        let operation = operation(offered);
+        let figures = Arc::clone(&figures);
         under_way.spawn(async move {
             let done = operation.await.map_err(|error| error.kind());
             let over_at = Instant::now();
@@ -162,7 +164,8 @@ where
     pacer.join().expect("the pacer does not panic");
     // These operations were due, but this process was too busy to start them.
     let left = due.available_permits() as u64;
-    (offered, withheld) = (offered + left, withheld + left);
+    offered = offered + left;
+    withheld = withheld + left;
     let elapsed = begun.elapsed();
     let mut figures = figures.lock().unwrap_or_else(PoisonError::into_inner);
     let (figures, done_ones) = std::mem::take(&mut *figures);
@@ -209,7 +212,8 @@ where
     let over = Arc::new(AtomicBool::new(false));
     let mut set = JoinSet::new();
     for caller in 0..callers {
-        let (operation, over) = (operation.clone(), Arc::clone(&over));
+        let operation = operation.clone();
+        let over = Arc::clone(&over);
         set.spawn(async move {
             let mut figures = Figures::default();
             let mut number = caller;

@@ -85,7 +85,8 @@ impl Node {
             region,
             capacity,
         } = &self.place;
-        let (id, address) = (index + 1, &self.address);
+        let id = index + 1;
+        let address = &self.address;
         let mut entry = format!("[[member]]\nid = \"{id:016x}\"\naddress = \"{address}\"\n");
         entry.extend(capacity.map(|capacity| format!("capacity = {capacity}\n")));
         for (name, value) in [("zone", zone), ("region", region)] {

@@ -23,10 +23,8 @@ pub enum Cut {
 impl Cluster {
     /// Simulates the disks of the nodes that start from now on.
     pub fn simulate_disks(&mut self) {
-        let (source, library) = (
-            self.folder().join("power.c"),
-            self.folder().join("power.so"),
-        );
+        let source = self.folder().join("power.c");
+        let library = self.folder().join("power.so");
         fs::write(&source, include_str!("power.c")).expect("writes a file");
         let mut cc = Command::new("cc");
         cc.args(["-shared", "-fPIC", "-Wall", "-Werror", "-o"]);
@@ -70,7 +68,8 @@ impl Cluster {
             }
             let mut bytes = fs::read(&path).expect("reads the log");
             let (offset, size) = synced.get(&path).copied().unwrap_or_default();
-            let (length, written) = (bytes.len(), wal::unpadded(&bytes).len().max(offset));
+            let length = bytes.len();
+            let written = wal::unpadded(&bytes).len().max(offset);
             unsynced += written - offset;
             // The disk's contents without the unsynced writes.
             let mut durable = bytes[..offset].to_vec();

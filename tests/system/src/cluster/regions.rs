@@ -70,7 +70,8 @@ impl Regions {
                 let port = PORTS[region] + u16::try_from(index).expect("few nodes");
                 let address = format!("{}:{port}", HOSTS[region]);
                 let other = 1 - region;
-                let (at, target) = (address.clone(), format!("{}:{port}", ENDS[region]));
+                let at = address.clone();
+                let target = format!("{}:{port}", ENDS[region]);
                 let relay = spaces[other].run(async move { Relay::at(&at, target) });
                 let relay = relay.await;
                 relay.delay(delay);

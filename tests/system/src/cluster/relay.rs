@@ -135,7 +135,8 @@ impl Relay {
     /// Sets the same delay in both directions.
     pub fn delay(&self, delay: Duration) {
         self.change(|conditions| {
-            (conditions.delay_there, conditions.delay_back) = (delay, delay);
+            conditions.delay_there = delay;
+            conditions.delay_back = delay;
         });
     }
 

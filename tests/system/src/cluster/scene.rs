@@ -37,7 +37,8 @@ impl Scene {
         };
         let cluster = Cluster::start_with(options).await;
         let client = cluster.client().await;
-        let (done, stop) = (Arc::default(), Arc::default());
+        let done = Arc::default();
+        let stop = Arc::default();
         let load = tokio::spawn(run_client(
             client.clone(),
             Arc::clone(&done),
@@ -127,7 +128,8 @@ async fn run_client(client: Client, done: Arc<AtomicUsize>, stop: Arc<AtomicBool
         if stop.load(Ordering::Relaxed) {
             break;
         }
-        let (key, value) = (format!("k{}", number % 100), format!("value {number}"));
+        let key = format!("k{}", number % 100);
+        let value = format!("value {number}");
         let put = bucket.put(&key, value.clone()).await;
         put.unwrap_or_else(|error| panic!("{key}: {error}"));
         let entry = bucket.get(&key).await;

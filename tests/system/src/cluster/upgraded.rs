@@ -85,7 +85,8 @@ impl Upgraded {
 
 /// An encoded frame.
 pub fn frame(kind: Kind, id: u64, payload: &[u8]) -> Vec<u8> {
-    let (mut header, mut bytes) = (Header::new(kind, id), Vec::new());
+    let mut header = Header::new(kind, id);
+    let mut bytes = Vec::new();
     header.length = payload.len() as u32;
     header.encode(&mut bytes);
     bytes.extend(payload);

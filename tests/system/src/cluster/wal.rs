@@ -27,7 +27,8 @@ pub fn tear_from(data: &Path, content: &[u8]) {
     let mut bytes = std::fs::read(&path).expect("reads the log");
     let found = (0..bytes.len()).rfind(|at| bytes[*at..].starts_with(content));
     let found = found.expect("the log has the content");
-    let (mut at, mut last) = (0, 0);
+    let mut at = 0;
+    let mut last = 0;
     while let Some(&[.., low, high, kind]) = bytes.get(at..at + HEADER_BYTES) {
         if STARTS.contains(&kind) && at <= found {
             last = at;

@@ -344,7 +344,8 @@ impl Runner<'_> {
     }
 
     fn read(&mut self, step: &Value) -> Done {
-        let (bucket, options) = (self.bucket(step)?, reading(step));
+        let bucket = self.bucket(step)?;
+        let options = reading(step);
         let key = self.key(step, &step["key"]);
         match text(step, "do").unwrap_or_default() {
             "get" => shown(bucket.get(key, options)),
@@ -359,7 +360,8 @@ impl Runner<'_> {
     }
 
     fn write(&mut self, step: &Value) -> Done {
-        let (bucket, options) = (self.bucket(step)?, self.writing(step));
+        let bucket = self.bucket(step)?;
+        let options = self.writing(step);
         let key = self.key(step, &step["key"]);
         let value = self.stored(step, "value").unwrap_or_default();
         let version = self.given_text(step, "version").unwrap_or_default();
@@ -402,7 +404,8 @@ impl Runner<'_> {
             prefix: step.get("prefix").map(|prefix| self.key(step, prefix)),
         })?;
         let pages = step["pages"].as_u64().unwrap_or(u64::MAX);
-        let (mut found, mut cursor) = (Vec::new(), Item::None);
+        let mut found = Vec::new();
+        let mut cursor = Item::None;
         for seen in 0..pages {
             let Some(page) = wait(scan.next_page(seen))?.page else {
                 break;
@@ -438,7 +441,8 @@ impl Runner<'_> {
     }
 
     fn policy(&mut self, step: &Value) -> Done {
-        let (client, name) = (self.client(step)?, self.name(step, "name"));
+        let client = self.client(step)?;
+        let name = self.name(step, "name");
         let owned = |name| text(step, name).map(str::to_owned);
         let regions = serde_json::from_value(step["regions"].clone()).ok();
         match text(step, "do").unwrap_or_default() {

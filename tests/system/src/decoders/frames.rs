@@ -16,7 +16,8 @@ pub(super) fn stream(bytes: &[u8]) -> bool {
 
 /// The frames before the first error, and whether there was no error.
 fn encoded_again(bytes: &[u8], chunk_bytes: usize) -> (Vec<u8>, bool) {
-    let (mut decoder, mut missing) = (Decoder::default(), 0);
+    let mut decoder = Decoder::default();
+    let mut missing = 0;
     let mut again = Vec::with_capacity(bytes.len());
     for mut chunk in bytes.chunks(chunk_bytes) {
         while let Some(piece) = decoder.decode(&mut chunk).transpose() {

@@ -37,7 +37,8 @@ fn parse(
     piece_bytes: usize,
     limits: &Limits,
 ) -> (Vec<Request>, Option<ProtocolError>) {
-    let (mut parser, mut requests) = (Parser::default(), Vec::new());
+    let mut parser = Parser::default();
+    let mut requests = Vec::new();
     for mut piece in bytes.chunks(piece_bytes) {
         while !piece.is_empty() {
             match parser.parse(&mut piece, limits) {
@@ -89,7 +90,8 @@ fn check_session(bytes: &[u8], requires_password: bool) {
 
 fn skip_reply(bytes: &[u8]) -> Option<&[u8]> {
     let (line, rest) = bytes.split_at(bytes.iter().position(|byte| b"\r\n".contains(byte))?);
-    let ((kind, text), rest) = (line.split_first()?, rest.strip_prefix(b"\r\n")?);
+    let (kind, text) = line.split_first()?;
+    let rest = rest.strip_prefix(b"\r\n")?;
     let length = || str::from_utf8(text).ok()?.parse::<usize>().ok();
     match kind {
         b'+' | b'-' | b':' | b'_' => Some(rest),

@@ -51,7 +51,8 @@ async fn long_tier_a_dead_node_is_rebuilt_elsewhere_unless_it_is_exempt_or_too_m
     let set = "cluster set --auto-remove-after 10s --auto-remove-max-unreachable 20";
     assert!(cli(&cluster, set).starts_with("auto-remove: after 10s, unless more than 20 %"));
     // The first node is the controller.
-    let (dead, exempt) = (cluster.address(0), cluster.address(6));
+    let dead = cluster.address(0);
+    let exempt = cluster.address(6);
     cli(&cluster, &format!("node maintenance {exempt} on"));
     cluster.kill(0);
     cluster.kill(6);
@@ -92,7 +93,8 @@ async fn long_tier_a_node_that_returns_after_its_removal_exits_and_keeps_its_dat
     let mut cluster = Cluster::start(4).await;
     let admin = cluster.admin().await;
     admin.delete_bucket("single").await.unwrap();
-    let (bucket, mut held) = (admin.bucket("default"), 0);
+    let bucket = admin.bucket("default");
+    let mut held = 0;
     for key in (0..200).map(|n| n.to_string()) {
         bucket
             .put_with(&key, "v", &write_at(Level::All))

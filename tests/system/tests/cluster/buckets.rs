@@ -49,7 +49,8 @@ async fn all_at(cluster: &Cluster, epoch: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bucket_is_usable_after_a_create_conflict_despite_a_recent_lookup_miss() {
     let cluster = Cluster::start(3).await;
-    let (first, second) = (cluster.admin().await, cluster.admin().await);
+    let first = cluster.admin().await;
+    let second = cluster.admin().await;
     // Both clients act like an application that creates its bucket if it is missing.
     assert_eq!(second.find_bucket("carts").await, Ok(None));
     first.create_bucket("carts", &lww()).await.unwrap();
@@ -61,7 +62,8 @@ async fn bucket_is_usable_after_a_create_conflict_despite_a_recent_lookup_miss()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bucket_creation_change_and_deletion_reach_other_clients() {
     let cluster = Cluster::start(3).await;
-    let (admin, other) = (cluster.admin().await, cluster.client().await);
+    let admin = cluster.admin().await;
+    let other = cluster.client().await;
     let made = admin.create_bucket("carts", &lww()).await.unwrap();
     assert_eq!((made.number, made.replicas), (FILE_BUCKETS + 1, 3));
     // A client with an older view finds the bucket, and every replica accepts a write.
@@ -131,7 +133,8 @@ async fn whole_views(cluster: &Cluster) -> f64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_follow_a_change_without_the_whole_view() {
     let cluster = Cluster::start(3).await;
-    let (admin, client) = (cluster.admin().await, cluster.client().await);
+    let admin = cluster.admin().await;
+    let client = cluster.client().await;
     let before = whole_views(&cluster).await;
     assert!(
         before >= 2.0,
@@ -269,7 +272,8 @@ async fn bucket_creation_is_atomic_when_a_node_is_killed() {
         let victim = round as usize % 3;
         let name = format!("b{round}");
         let changing = {
-            let (name, admin) = (name.clone(), admin.clone());
+            let name = name.clone();
+            let admin = admin.clone();
             tokio::spawn(async move { admin.create_bucket(name, &lww()).await })
         };
         tokio::time::sleep(Duration::from_millis(round)).await;
@@ -346,9 +350,11 @@ async fn node_that_missed_a_new_bucket_serves_other_buckets_without_a_lookup() {
     };
     let cluster = Cluster::start_with(options).await;
     let admin = cluster.admin().await;
-    let (address, tls) = (cluster.address(2), wire::tls(&cluster, Some("tester")));
+    let address = cluster.address(2);
+    let tls = wire::tls(&cluster, Some("tester"));
     let look_ups = async || wire::metric(&address, &tls, "annulet_epoch_lookups_total").await;
-    let (reads, writes) = (read_at(Level::All), write_at(Level::All));
+    let reads = read_at(Level::All);
+    let writes = write_at(Level::All);
     let mut made = 0;
     // A round is repeated if a peer interferes: its heartbeat reveals the new epoch, and its
     // anti-entropy request causes a look-up. If the client's requests did, no round would succeed.
@@ -364,7 +370,8 @@ async fn node_that_missed_a_new_bucket_serves_other_buckets_without_a_lookup() {
             cluster.relay(2).set(Passage::Open);
             let before = look_ups().await;
             for key in 0..10 {
-                let (key, bucket) = (format!("key {key}"), client.bucket("default"));
+                let key = format!("key {key}");
+                let bucket = client.bucket("default");
                 bucket.put_with(key.clone(), "v", &writes).await.unwrap();
                 let entry = bucket.get_with(key, &reads).await.unwrap();
                 assert_eq!(entry.unwrap().value, "v");
@@ -415,7 +422,8 @@ async fn a_grace_is_refused_until_the_last_node_supports_it() {
     let mut cluster = Cluster::prepared(Options::servers(3));
     cluster.restart(0).await;
     cluster.restart(1).await;
-    let (admin, minute) = (cluster.admin().await, Duration::from_secs(60));
+    let admin = cluster.admin().await;
+    let minute = Duration::from_secs(60);
     let check_held = async |cluster: &Cluster, level: Option<u32>| {
         let options = lww();
         let refused = admin.create_bucket_with_grace("new", &options, minute);

@@ -40,9 +40,11 @@ fn assert_all_succeeded<T>(what: &str, results: &[Result<T>]) {
 
 /// Starts all puts at once, and then all gets from a client that does not know their size.
 async fn check(cluster: &Cluster, name: &str, count: usize, bytes: usize) {
-    let (value, writer) = (Bytes::from(vec![7; bytes]), bucket(cluster, name).await);
+    let value = Bytes::from(vec![7; bytes]);
+    let writer = bucket(cluster, name).await;
     let put = |key| {
-        let (bucket, value) = (writer.clone(), value.clone());
+        let bucket = writer.clone();
+        let value = value.clone();
         async move { bucket.put(key, value).await }
     };
     let puts = keys(count)
@@ -93,7 +95,8 @@ async fn long_tier_multi_calls_of_large_values_succeed() {
 #[tokio::test(flavor = "current_thread")]
 async fn long_tier_queued_write_does_not_overwrite_a_later_one() {
     let cluster = slow_cluster().await;
-    let (bucket, large) = (bucket(&cluster, "default").await, vec![7; 3 << 20]);
+    let bucket = bucket(&cluster, "default").await;
+    let large = vec![7; 3 << 20];
     let (ahead, first, second) = tokio::join!(
         biased;
         bucket.put("other", large.clone()),
@@ -107,13 +110,12 @@ async fn long_tier_queued_write_does_not_overwrite_a_later_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_tier_queued_calls_time_out_unsent_when_the_cluster_is_silent() {
     let cluster = slow_cluster().await;
-    let (bucket, value) = (
-        bucket(&cluster, "default").await,
-        Bytes::from(vec![7; 1 << 20]),
-    );
+    let bucket = bucket(&cluster, "default").await;
+    let value = Bytes::from(vec![7; 1 << 20]);
     (0..3).for_each(|node| cluster.relay(node).set(Passage::Cut));
     let put = |key| {
-        let (bucket, value) = (bucket.clone(), value.clone());
+        let bucket = bucket.clone();
+        let value = value.clone();
         async move { bucket.put(key, value).await.unwrap_err() }
     };
     let errors = keys(100).map(put).collect::<JoinSet<_>>().join_all().await;

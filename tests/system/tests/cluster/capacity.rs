@@ -74,7 +74,8 @@ async fn cache_accepts_ten_times_its_limit_and_keeps_hot_keys() {
     let admin = cluster.admin().await;
     let name = "a\"b\\c";
     let spec = BucketSpec::cache(MAX_BYTES);
-    let (cache, sessions) = (create(&admin, name, spec).await, admin.bucket("default"));
+    let cache = create(&admin, name, spec).await;
+    let sessions = admin.bucket("default");
     sessions.put("session", PAGE).await.unwrap();
     cache.put("hot", PAGE).await.unwrap();
     for number in 0..10 * PAGES {
@@ -91,7 +92,8 @@ async fn cache_accepts_ten_times_its_limit_and_keeps_hot_keys() {
     assert_eq!(cache.touch("page0", Ttl::Never).await.unwrap(), None);
     assert!(sessions.exists("session").await.unwrap());
     let hits = r#"annulet_bucket_hits_total{bucket="a\"b\\c"}"#;
-    let (mut hit_count, mut miss_count) = (0.0, 0.0);
+    let mut hit_count = 0.0;
+    let mut miss_count = 0.0;
     for node in 0..3 {
         hit_count += metric_of(&cluster, node, hits).await;
         miss_count += metric_of(&cluster, node, "annulet_bucket_misses_total").await;
@@ -128,7 +130,8 @@ async fn a_read_at_any_replica_protects_a_key_from_a_distant_or_restarted_one() 
     let admin = cluster.admin().await;
     let cache = create(&admin, "cache", BucketSpec::cache(MAX_BYTES)).await;
     for number in 0..10 {
-        let (key, all) = (format!("hot{number}"), write_at(Level::All));
+        let key = format!("hot{number}");
+        let all = write_at(Level::All);
         cache.put_with(key, PAGE, &all).await.unwrap();
     }
     cluster.relay(2).delay(Duration::from_millis(10));
@@ -168,7 +171,8 @@ async fn a_value_larger_than_the_cache_evicts_only_itself() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refusals_store_nothing_and_name_the_quota_while_a_node_is_down() {
     let mut cluster = Cluster::start(3).await;
-    let (admin, mut buckets) = (cluster.admin().await, Vec::new());
+    let admin = cluster.admin().await;
+    let mut buckets = Vec::new();
     for &mode in Mode::ALL {
         let bucket = create(&admin, &format!("quota-{mode}"), quota(mode)).await;
         for prefix in ["a", "b", "c"] {
@@ -349,12 +353,15 @@ async fn long_tier_renewals_survive_on_a_replica_that_missed_them_and_at_the_las
         ..Options::servers(3)
     })
     .await;
-    let (admin, mut buckets, mut renewals) = (cluster.admin().await, Vec::new(), JoinSet::new());
+    let admin = cluster.admin().await;
+    let mut buckets = Vec::new();
+    let mut renewals = JoinSet::new();
     for &mode in Mode::ALL {
         buckets.push(create(&admin, &format!("of-{mode}"), quota(mode)).await);
     }
     for (number, bucket) in (0..KEYS).flat_map(|n| buckets.iter().map(move |b| (n, b.clone()))) {
-        let (key, expires) = (format!("page{number}"), Instant::now() + TTL);
+        let key = format!("page{number}");
+        let expires = Instant::now() + TTL;
         bucket.put_with(&key, PAGE, &expiring(TTL)).await.unwrap();
         let lead = match number % 3 {
             0 => continue,

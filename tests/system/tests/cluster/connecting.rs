@@ -116,7 +116,8 @@ async fn error_behind_a_tunnel_suggests_the_address_map_which_fixes_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cli_connects_from_environment_variables_alone() {
     let cluster = Cluster::start(1).await;
-    let (profile, empty) = (cluster.profile(), tempfile::tempdir().unwrap());
+    let profile = cluster.profile();
+    let empty = tempfile::tempdir().unwrap();
     let url = format!("annulet://{}/single", cluster.address(0));
     let put = Command::new(binary())
         .args(["put", "k", "v"])
@@ -208,7 +209,8 @@ async fn burst_of_cancelled_requests_does_not_close_the_connection() {
     requests.extend(frames::headers(401, &frames::get("/healthz"), true));
     stream.write_all(&requests).await.unwrap();
     stream.flush().await.unwrap();
-    let (headers, go_away) = (1, 7);
+    let headers = 1;
+    let go_away = 7;
     let mut head = [0; 9];
     while head[3] != headers || head[5..] != 401u32.to_be_bytes() {
         stream.read_exact(&mut head).await.unwrap();

@@ -130,7 +130,8 @@ async fn flipped_bits_are_detected_and_restored_from_the_replicas() {
     let mut cluster = start_and_kill_victim().await;
     let path = store(&cluster);
     settle(&path);
-    let (sorted, values) = (files(&path, "sst"), files(&path, "blob"));
+    let sorted = files(&path, "sst");
+    let values = files(&path, "blob");
     assert!(!sorted.is_empty() && !values.is_empty());
     for file in &sorted {
         // Into the first block of data.
@@ -198,7 +199,8 @@ async fn corrupt_node_without_peers_serves_only_intact_records() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_with_an_unreadable_block_can_be_decommissioned() {
     let mut cluster = Cluster::start(4).await;
-    let (admin, client) = (cluster.admin().await, cluster.client().await);
+    let admin = cluster.admin().await;
+    let client = cluster.client().await;
     // A bucket with one replica has no other copy to restore from.
     admin.delete_bucket("single").await.unwrap();
     // Few such values fit in a block, so one block covers a small part of the ring.

@@ -102,7 +102,8 @@ async fn long_tier_full_disks_accept_deletes_and_lose_nothing() {
     let bucket = client.bucket("default");
     let taken = fill(&bucket).await;
     assert!(taken >= 300, "only {taken} values were accepted");
-    let (mut more, noise) = (0, value(0));
+    let mut more = 0;
+    let noise = value(0);
     until("two nodes report a full disk", async || {
         // A full node frees its write-ahead log and overwritten values, so only new keys refill it.
         while bucket.put(format!("m{more}"), noise.clone()).await.is_ok() {
@@ -243,7 +244,8 @@ async fn expired_values_free_full_disks(nodes: usize, mode: Mode) {
         };
         admin.create_bucket_with(name, &spec).await.unwrap();
     }
-    let (pages, ttl) = (admin.bucket("pages"), Duration::from_secs(10));
+    let pages = admin.bucket("pages");
+    let ttl = Duration::from_secs(10);
     let put = async |number| {
         pages
             .put_with(format!("k{number}"), value(number), &expiring(ttl))

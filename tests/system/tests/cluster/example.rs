@@ -42,7 +42,8 @@ async fn login_survives_an_app_restart_and_a_node_crash_until_logout() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_expires_and_a_siblings_bucket_is_refused() {
     let cluster = Cluster::start(3).await;
-    let (app, mut visitor) = (App::start(&cluster, "strong").await, Visitor::default());
+    let app = App::start(&cluster, "strong").await;
+    let mut visitor = Visitor::default();
     visitor.post(&app, "/login", "name=Ada").await;
     let bucket = cluster.client().await.bucket("strong");
     let [session] = &sessions(&bucket).await[..] else {
@@ -53,7 +54,8 @@ async fn a_session_expires_and_a_siblings_bucket_is_refused() {
     bucket.touch(&session.key, expired).await.unwrap();
     assert_eq!(visitor.get(&app).await, "401 who are you?");
 
-    let (admin, siblings) = (cluster.admin().await, BucketOptions::new(Mode::Siblings));
+    let admin = cluster.admin().await;
+    let siblings = BucketOptions::new(Mode::Siblings);
     admin.create_bucket("carts", &siblings).await.unwrap();
     let app = App::start(&cluster, "carts").await;
     let login = Visitor::default().post(&app, "/login", "name=Ada").await;

@@ -14,7 +14,8 @@ async fn each_of_many_concurrent_calls_gets_its_own_result() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     let tasks = (0..CALLS).map(|number| {
-        let (bucket, key) = (client.bucket("default"), number.to_string());
+        let bucket = client.bucket("default");
+        let key = number.to_string();
         tokio::spawn(async move {
             let written = bucket.put(&key, key.clone()).await.unwrap();
             let entry = bucket.get(&key).await.unwrap().unwrap();
@@ -43,7 +44,8 @@ async fn writes_keep_the_order_of_their_calls_whether_they_are_gathered_or_not()
         ttl: Ttl::After(Duration::from_secs(3_600)),
         ..WriteOptions::default()
     };
-    let (bucket, options) = (&bucket, [WriteOptions::default(), expiring]);
+    let bucket = &bucket;
+    let options = [WriteOptions::default(), expiring];
     let mut puts: Vec<_> = (0..CALLS)
         .map(|number| {
             let value = vec![0; if number % 50 == 0 { 10_000 } else { 1 }];

@@ -67,7 +67,8 @@ async fn client_stores_its_hints_before_close_returns() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_stops_waiting_for_a_silent_replica_has_stored_its_hint() {
     let cluster = Cluster::start(3).await;
-    let (client, other) = (cluster.client().await, cluster.client().await);
+    let client = cluster.client().await;
+    let other = cluster.client().await;
     cluster.signal(1, "STOP");
     client.bucket("default").put("k", "v").await.unwrap();
     client.close().await;

@@ -104,7 +104,8 @@ async fn local_write_is_forwarded_after_the_client_exits_and_nodes_restart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn local_watch_sees_forwarded_writes_and_survives_a_remote_outage() {
     let (mut cluster, eu) = start(&["eu", "us"]).await;
-    let (us, local) = (client(&cluster, "us").await, write_at(Level::LocalQuorum));
+    let us = client(&cluster, "us").await;
+    let local = write_at(Level::LocalQuorum);
     let options = WatchOptions {
         level: Some(Level::LocalQuorum),
     };
@@ -190,7 +191,8 @@ async fn a_client_with_a_cached_view_downloads_only_what_has_changed() {
     for number in 0..BUCKETS {
         admin.create_bucket_with(name(number), &spec).await.unwrap();
     }
-    let (mut profile, cache) = (cluster.profile(), cluster.folder().join("view.cache"));
+    let mut profile = cluster.profile();
+    let cache = cluster.folder().join("view.cache");
     profile.view_cache = Some(cache.clone());
     let connect = async || {
         let before = cluster.relay(0).counts().bytes_back;

@@ -66,7 +66,8 @@ async fn long_tier_idle_connections_use_bounded_memory_and_block_no_client() {
     let tls = scene.tls(false, "h2");
     let mut opening = JoinSet::new();
     for _ in 0..AT_ONCE {
-        let (address, tls) = (scene.address(), Arc::clone(&tls));
+        let address = scene.address();
+        let tls = Arc::clone(&tls);
         opening.spawn(async move {
             let mut open = Vec::new();
             for _ in 0..CONNECTIONS / AT_ONCE {
@@ -95,7 +96,8 @@ async fn long_tier_connection_churn_leaks_no_memory() {
     let churn = async |count: usize| {
         let mut coming = JoinSet::new();
         for _ in 0..10 {
-            let (address, tls) = (scene.address(), Arc::clone(&tls));
+            let address = scene.address();
+            let tls = Arc::clone(&tls);
             coming.spawn(async move {
                 for _ in 0..count / 10 {
                     drop(idle(&address, &tls).await);
@@ -128,7 +130,8 @@ async fn long_tier_connection_churn_leaks_no_memory() {
 async fn long_tier_anonymous_connections_are_evicted_at_the_connection_limit() {
     const PLACES: u64 = 50;
     let scene = Scene::begin(&format!("connections = {PLACES}")).await;
-    let (address, tls) = (scene.address(), scene.tls(false, "h2"));
+    let address = scene.address();
+    let tls = scene.tls(false, "h2");
     let opened_before = scene.client.statistics().connections;
     let mut first = idle(&address, &tls).await;
     let mut open = Vec::new();

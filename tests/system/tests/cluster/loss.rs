@@ -46,7 +46,8 @@ async fn fill(client: &Client) {
 
 /// Returns the keys of bucket `one` whose only replica is this node.
 fn owned(client: &Client, node: usize) -> Vec<String> {
-    let (view, bucket) = (client.view(), client.bucket("one"));
+    let view = client.view();
+    let bucket = client.bucket("one");
     let keys = (0..KEYS).map(|key| format!("key {key}"));
     keys.filter(|key| owners(&view, &bucket, key) == [node])
         .collect()
@@ -55,7 +56,8 @@ fn owned(client: &Client, node: usize) -> Vec<String> {
 /// Whether the node is third in any preference list. In such a partition, the other replicas
 /// are a majority in every bucket.
 fn is_third(view: &View, id: NodeId) -> bool {
-    let (place, table) = (view.place(id), &view.table);
+    let place = view.place(id);
+    let table = &view.table;
     let mut partitions = 0..table.partitions;
     partitions.any(|partition| table.regions[0].list(partition).nth(2) == place)
 }

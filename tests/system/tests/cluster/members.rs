@@ -31,7 +31,8 @@ async fn until_view(client: &Client, what: &str, is: impl Fn(&View) -> bool) -> 
     let seen = tokio::time::timeout(MOVES, look).await;
     seen.unwrap_or_else(|_| {
         let view = client.view();
-        let (epoch, joint) = (view.epoch, view.table.joint.len());
+        let epoch = view.epoch;
+        let joint = view.table.joint.len();
         panic!("timed out waiting until {what}: epoch {epoch}, {joint} partitions are joint")
     })
 }
@@ -125,7 +126,8 @@ async fn check(client: &Client) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn decommission_under_load_loses_no_data() {
     let mut cluster = Cluster::start(4).await;
-    let (admin, client) = (cluster.admin().await, cluster.client().await);
+    let admin = cluster.admin().await;
+    let client = cluster.client().await;
     fill(&client).await;
     let load = Load::start(&cluster).await;
     let leaves = id_of(&client, &cluster.address(3));
@@ -144,7 +146,8 @@ async fn decommission_under_load_loses_no_data() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn capacity_change_makes_progress_while_another_node_is_down() {
     let mut cluster = Cluster::start(5).await;
-    let (admin, client) = (cluster.admin().await, cluster.client().await);
+    let admin = cluster.admin().await;
+    let client = cluster.client().await;
     fill(&client).await;
     let larger = id_of(&client, &cluster.address(0));
     let changes = MemberChanges {
@@ -195,7 +198,8 @@ async fn expect_all(client: &Client, bucket: &str, value: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_tier_list_length_grows_for_five_replicas_and_shrinks_again() {
     let mut cluster = Cluster::start(5).await;
-    let (admin, client) = (cluster.admin().await, cluster.client().await);
+    let admin = cluster.admin().await;
+    let client = cluster.client().await;
     fill(&client).await;
     let five = |mode| BucketOptions {
         replicas: Some(5),
@@ -385,7 +389,8 @@ async fn long_tier_node_that_joins_in_a_new_region_receives_all_existing_data() 
         };
         Client::connect(profile).await.unwrap().bucket("default")
     };
-    let (east, west) = (connect("east").await, connect("west").await);
+    let east = connect("east").await;
+    let west = connect("west").await;
     // Read from the new node alone first, because reads at `quorum` would repair it.
     for (level, bucket) in [
         (Level::LocalQuorum, &west),

@@ -113,7 +113,8 @@ async fn concurrent_misses_share_a_read_that_outlives_its_first_caller() {
 #[tokio::test]
 async fn calls_that_share_a_read_keep_their_own_timeouts() {
     let (cluster, client) = start(1).await;
-    let (near, short) = (cached(&client, "default"), within(20));
+    let near = cached(&client, "default");
+    let short = within(20);
     warm(&near, "connect").await;
     cluster.relay(0).delay(SECOND / 4);
     let first = tokio::join!(biased; near.get_with("a", &short), near.get("a"));
@@ -181,7 +182,8 @@ async fn check_write<T>(near: &Bucket, plain: &Bucket, write: impl Future<Output
 async fn every_kind_of_write_through_another_handle_invalidates() {
     let (_cluster, client) = start(1).await;
     for name in BUCKETS {
-        let (near, plain) = (&cached(&client, name), &client.bucket(name));
+        let near = &cached(&client, name);
+        let plain = &client.bucket(name);
         for other in [
             plain.clone(),
             cached(&client, name),
@@ -208,7 +210,8 @@ async fn every_kind_of_write_through_another_handle_invalidates() {
         tokio::join!(plain.multi_delete(keys(40)), present());
         assert_eq!(present().await, 0);
     }
-    let (near, plain) = (&cached(&client, "strong"), &client.bucket("strong"));
+    let near = &cached(&client, "strong");
+    let plain = &client.bucket("strong");
     check_write(near, plain, plain.increment("k", 1))
         .await
         .unwrap();
@@ -253,7 +256,8 @@ async fn own_writes_are_seen_at_one_although_two_replicas_missed_them() {
             config.check_one_in = 0;
         })
         .await;
-    let (near, plain) = (cached(&writer, "default"), writer.bucket("default"));
+    let near = cached(&writer, "default");
+    let plain = writer.bucket("default");
     for key in keys(5) {
         one.put_with(key, "old", &write_at(Level::All))
             .await
@@ -329,7 +333,8 @@ async fn a_large_value_is_revalidated_by_its_header() {
         plain.put("k", vec![1; BYTES]).await.unwrap();
         let near = client.bucket(name).cached(SECOND / 1_000, 1 << 20).unwrap();
         let entry = near.get("k").await;
-        let (reads, bytes) = (counts(&client)[2], cluster.relay(0).counts().bytes_back);
+        let reads = counts(&client)[2];
+        let bytes = cluster.relay(0).counts().bytes_back;
         while counts(&client)[2] < reads + 20 {
             assert!(near.get("k").await == entry);
         }
@@ -351,7 +356,8 @@ async fn a_large_value_is_revalidated_by_its_header() {
 #[tokio::test]
 async fn the_entries_of_a_deleted_bucket_are_dropped() {
     let cluster = Cluster::bootstrap().await;
-    let (admin, options) = (cluster.admin().await, BucketOptions::new(Mode::Lww));
+    let admin = cluster.admin().await;
+    let options = BucketOptions::new(Mode::Lww);
     let near = cached(&admin, "pages");
     for _ in 0..2 {
         admin.create_bucket("pages", &options).await.unwrap();
@@ -368,7 +374,8 @@ async fn a_notice_drops_the_entry_that_another_client_changed() {
     let (cluster, client) = start(1).await;
     let other = connect(&cluster).await;
     for name in BUCKETS {
-        let (near, plain) = (cached(&client, name), other.bucket(name));
+        let near = cached(&client, name);
+        let plain = other.bucket(name);
         warm(&near, "k").await;
         warm(&near, "unchanged").await;
         // A write before the first poll causes no notice.
@@ -386,7 +393,8 @@ async fn a_notice_drops_the_entry_that_another_client_changed() {
 async fn long_tier_bulk_changes_invalidate_their_keys_and_missed_notices_invalidate_all() {
     let (mut cluster, writer) = start(1).await;
     let (client, relays) = cluster.relayed_client().await;
-    let (near, plain) = (cached(&client, "default"), writer.bucket("default"));
+    let near = cached(&client, "default");
+    let plain = writer.bucket("default");
     let is_new = async |key: &str| near.get(key).await.is_ok_and(|entry| entry.is_some());
     // The first notice shows that the client has a position in the node's log.
     for key in (0..).map(|number| format!("first {number}")) {
@@ -399,7 +407,8 @@ async fn long_tier_bulk_changes_invalidate_their_keys_and_missed_notices_invalid
     }
     // The delay lets thousands of changes collect between two polls.
     for (count, is_complete) in [(5_000, true), (40_000, false)] {
-        let (changed, other) = (format!("changed {count}"), format!("other {count}"));
+        let changed = format!("changed {count}");
+        let other = format!("other {count}");
         warm(&near, &changed).await;
         warm(&near, &other).await;
         relays[0].change(|link| link.delay_back = 5 * SECOND);

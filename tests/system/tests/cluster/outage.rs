@@ -203,7 +203,8 @@ async fn long_tier_timeouts_on_a_responsive_node_do_not_open_the_breaker() {
 async fn queued_writes_fail_unsent_when_the_cluster_stops() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await.with_circuit_breaker(true);
-    let (bucket, value) = (client.bucket("single"), Bytes::from(vec![0; 512 << 10]));
+    let bucket = client.bucket("single");
+    let value = Bytes::from(vec![0; 512 << 10]);
     until_served(&bucket, "k", Level::One).await;
     cluster.signal(0, "STOP");
     let puts = (0..200).map(|number| bucket.put(format!("k{number}"), value.clone()));

@@ -21,7 +21,8 @@ async fn start(options: Options) -> (Cluster, Bucket) {
     let mut cluster = Cluster::prepared(options);
     cluster.simulate_disks();
     cluster.start_all().await;
-    let (admin, spec) = (cluster.admin().await, BucketSpec::cache(1 << 30));
+    let admin = cluster.admin().await;
+    let spec = BucketSpec::cache(1 << 30);
     admin.create_bucket_with("cache", &spec).await.unwrap();
     (cluster, admin.bucket("cache"))
 }
@@ -51,14 +52,17 @@ async fn long_tier_every_node_restarts_after_any_power_cut_and_keeps_its_durable
     })
     .await;
     assert!(verify_fingerprints(&cluster).await > 0.0);
-    let (mut random, mut unsynced) = (ChaCha8Rng::seed_from_u64(1), 0);
+    let mut random = ChaCha8Rng::seed_from_u64(1);
+    let mut unsynced = 0;
     let cuts = [Cut::Reordered, Cut::Lost, Cut::Reordered, Cut::Torn];
     for (round, cut) in cuts.into_iter().cycle().take(12).enumerate() {
-        let (client, mut writers) = (cluster.client().await, JoinSet::new());
+        let client = cluster.client().await;
+        let mut writers = JoinSet::new();
         let acknowledged = Arc::new(Mutex::new(Vec::new()));
         let names = ["default", "strong"].into_iter().chain(["cache"; 12]);
         for (writer, name) in names.enumerate() {
-            let (bucket, acknowledged) = (client.bucket(name), Arc::clone(&acknowledged));
+            let bucket = client.bucket(name);
+            let acknowledged = Arc::clone(&acknowledged);
             writers.spawn(async move {
                 for key in (0..).map(|number| format!("{round}.{writer}.{number}")) {
                     if bucket.put(&key, PAGE).await.is_ok() {
@@ -131,7 +135,8 @@ async fn a_cache_answers_beside_a_blocked_recovery_and_never_with_a_replaced_val
     for passage in [Passage::Refused, Passage::Cut] {
         cluster.relay(2).set(passage);
         let client = cluster.client().await;
-        let (cache, since) = (client.bucket("cache"), format!("{passage:?}"));
+        let cache = client.bucket("cache");
+        let since = format!("{passage:?}");
         cache.put(&since, "v").await.unwrap();
         assert_eq!(cache.get(&since).await.unwrap().unwrap().value, "v");
         assert_eq!(cache.get(keys[0]).await, Ok(None));

@@ -28,7 +28,8 @@ async fn count(client: Client, times: usize) -> (Vec<i64>, usize) {
         timeout: Some(PATIENCE),
         ..IncrementOptions::default()
     };
-    let (mut counts, mut unknown) = (Vec::new(), 0);
+    let mut counts = Vec::new();
+    let mut unknown = 0;
     for _ in 0..times {
         match client
             .bucket("strong")
@@ -90,12 +91,14 @@ async fn queued_increments_share_rounds() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_has_one_holder_at_a_time_and_rising_tokens() {
     let cluster = Cluster::start(3).await;
-    let (inside, newest) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let inside = Arc::new(AtomicU64::new(0));
+    let newest = Arc::new(AtomicU64::new(0));
     let mut tasks = JoinSet::new();
     for _ in 0..4 {
         let client = cluster.client_with(|config| config.timeout = PATIENCE);
         let bucket = client.await.bucket("strong");
-        let (inside, newest) = (Arc::clone(&inside), Arc::clone(&newest));
+        let inside = Arc::clone(&inside);
+        let newest = Arc::clone(&newest);
         tasks.spawn(async move {
             for _ in 0..10 {
                 let lock = bucket.lock("job", PATIENCE).await.unwrap();
@@ -113,8 +116,10 @@ async fn a_lock_has_one_holder_at_a_time_and_rising_tokens() {
 #[tokio::test]
 async fn a_lock_is_renewed_until_its_holder_is_gone() {
     let cluster = Cluster::start(3).await;
-    let (holder, other) = (cluster.client().await, cluster.client().await);
-    let (bucket, ttl) = (other.bucket("strong"), Duration::from_millis(1_500));
+    let holder = cluster.client().await;
+    let other = cluster.client().await;
+    let bucket = other.bucket("strong");
+    let ttl = Duration::from_millis(1_500);
     let lock = holder.bucket("strong").lock("job", ttl).await.unwrap();
     let expiry = async || bucket.get("job").await.unwrap().unwrap().expires_at_ms;
     let past_the_ttl = expiry().await.map(|at_ms| at_ms + 1_500);
@@ -151,7 +156,8 @@ async fn a_client_role_deletes_by_prefix_in_every_mode_and_in_a_session() {
     let client = cluster
         .client_with(|config| config.timeout = PATIENCE)
         .await;
-    let (admin, siblings) = (cluster.admin().await, BucketOptions::new(Mode::Siblings));
+    let admin = cluster.admin().await;
+    let siblings = BucketOptions::new(Mode::Siblings);
     admin.create_bucket("siblings", &siblings).await.unwrap();
     for name in ["default", "siblings", "strong"] {
         let bucket = client.session().bucket(name);

@@ -26,7 +26,8 @@ impl Load {
         let mut set = JoinSet::new();
         for writer in 0..writers {
             let bucket = client.bucket("default");
-            let (stop, count) = (Arc::clone(&stop), Arc::clone(&acknowledged));
+            let stop = Arc::clone(&stop);
+            let count = Arc::clone(&acknowledged);
             set.spawn(async move {
                 let mut kept = Vec::new();
                 for number in 0.. {
@@ -368,7 +369,8 @@ async fn mismatched_ca_is_reported_as_unauthorized() {
     let cluster = Cluster::start(1).await;
     let other = Cluster::start(1).await;
     let mut profile = cluster.profile();
-    (profile.cert, profile.key) = (other.profile().cert, other.profile().key);
+    profile.cert = other.profile().cert;
+    profile.key = other.profile().key;
     let error = Client::connect(profile).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unauthorized, "{error}");
     let mut profile = cluster.profile();

@@ -184,7 +184,8 @@ async fn long_tier_late_hint_is_quarantined_and_resurrects_no_deleted_value() {
     // Purging waits for stored hints, so this one must have been delayed in the network.
     let view = admin.view();
     let number = view.bucket_named("brief").unwrap().number;
-    let (stamp, op) = (Stamp::at(1), OpId::default());
+    let stamp = Stamp::at(1);
+    let op = OpId::default();
     let hint = Hint {
         bucket: number,
         key: key.clone().into(),

@@ -51,7 +51,8 @@ impl Fixture {
         profile.save(&cluster.folder().join("admin.toml")).unwrap();
         let admin = cluster.admin().await;
         for (name, mode) in [(LWW, Mode::Lww), (SIBLINGS, Mode::Siblings)] {
-            let (options, grace) = (BucketOptions::new(mode), Duration::from_secs(10));
+            let options = BucketOptions::new(mode);
+            let grace = Duration::from_secs(10);
             admin
                 .create_bucket_with_grace(name, &options, grace)
                 .await
@@ -66,7 +67,8 @@ impl Fixture {
 
     /// Keys of the first partition.
     fn keys<const N: usize>(&self, bucket: &str, prefix: &str) -> [String; N] {
-        let (view, number) = (self.admin.view(), self.number(bucket));
+        let view = self.admin.view();
+        let number = self.number(bucket);
         let partition = |key: &str| {
             view.hash(number, key.as_bytes())
                 .partition(view.table.partitions)
@@ -77,7 +79,8 @@ impl Fixture {
 
     /// Closes the first partition, by waiting until a delete in it is purged.
     async fn close(&self, name: &str) {
-        let ([key], bucket) = (self.keys(name, "purged"), self.admin.bucket(name));
+        let [key] = self.keys(name, "purged");
+        let bucket = self.admin.bucket(name);
         bucket
             .put_with(&key, "v", &write_at(Level::All))
             .await
@@ -148,7 +151,8 @@ impl Fixture {
 
     /// A value as a fallback node mints it.
     fn sibling(&self, key: &str, ms: u64, value: &'static str, expiry: Option<u64>) -> Siblings {
-        let (bucket, stamp) = (self.number(SIBLINGS), Stamp::at(ms));
+        let bucket = self.number(SIBLINGS);
+        let stamp = Stamp::at(ms);
         let write = siblings::Write::seal(bucket, key.as_bytes(), op(ms), value.into(), expiry);
         let actor = Actor {
             node: NodeId(9),
@@ -269,7 +273,8 @@ async fn dashboard_problems(fixture: &Fixture) -> String {
             "{route} HTTP/1.1\r\nhost: {address}\r\nauthorization: Bearer {token}\r\n\
              connection: close\r\n\r\n"
         );
-        let (mut stream, mut reply) = (connect_tcp(address).await, String::new());
+        let mut stream = connect_tcp(address).await;
+        let mut reply = String::new();
         stream.write_all(request.as_bytes()).await.unwrap();
         stream.read_to_string(&mut reply).await.unwrap();
         serde_json::from_str(reply.split_once("\r\n\r\n").unwrap().1).unwrap_or_default()
@@ -393,7 +398,8 @@ async fn the_newest_lww_hint_of_each_key_is_applied_and_harmless_ones_are_droppe
 async fn late_siblings_are_applied_once_beside_newer_values_and_harmless_ones_are_dropped() {
     let it = Fixture::start().await;
     let [cart, expired, overwritten] = it.keys(SIBLINGS, "k");
-    let (bucket, all) = (it.admin.bucket(SIBLINGS), write_at(Level::All));
+    let bucket = it.admin.bucket(SIBLINGS);
+    let all = write_at(Level::All);
     let kept = it.sibling(&cart, 1_000, "kept", None);
     let replaced = it.sibling(&cart, 2_000, "replaced", None);
     it.send(0, vec![it.merge(&cart, &kept.merge(&replaced), &[])])
@@ -439,7 +445,8 @@ async fn long_tier_an_apply_that_fails_or_is_killed_loses_no_hint() {
     let (mut it, keys) = Fixture::with_hints::<1_000>().await;
     assert!(it.cluster.stop(2));
     it.check("cluster hints --apply", 3, "cannot list the hints of");
-    let (node, key) = (it.cluster.address(0), &keys[0]);
+    let node = it.cluster.address(0);
+    let key = &keys[0];
     let one = format!("cluster hints --apply --node {node} --bucket {LWW} --key {key}");
     it.check(&one, 3, "hints: 1 kept");
     it.cluster.restart(2).await;

@@ -337,7 +337,8 @@ async fn long_tier_regions_converge_after_an_outage_without_read_repair() {
             .into_iter()
             .flat_map(|of| (0..KEYS).map(move |number| (of, number)))
         {
-            let (key, value) = (key(of, number), format!("new of {region}"));
+            let key = key(of, number);
+            let value = format!("new of {region}");
             until("the local region accepts the write", async || {
                 let put = put(bucket, &key, &value, Level::LocalQuorum, SHORT);
                 put.await.is_ok()
@@ -377,7 +378,8 @@ async fn long_tier_cross_region_reads_repair_writes_that_one_region_missed() {
     regions.cut(Outage::Lossy);
     for number in 0..KEYS {
         // The timeout is too short for the client to store hints for the unreachable replicas.
-        let (short, key) = (Duration::from_millis(20), number.to_string());
+        let short = Duration::from_millis(20);
+        let key = number.to_string();
         until("the local region accepts the write", async || {
             let put = put(buckets[EAST], &key, "new", Level::LocalQuorum, short);
             put.await.is_ok()
@@ -450,7 +452,8 @@ async fn long_tier_a_local_put_crosses_the_link_once() {
         regions.run(EAST, level).await >= REGIONS
     })
     .await;
-    let (before, value) = (regions.bytes_sent(EAST), "v".repeat(BYTES as usize));
+    let before = regions.bytes_sent(EAST);
+    let value = "v".repeat(BYTES as usize);
     for number in 0..PUTS {
         let key = number.to_string();
         let put = put(east, &key, &value, Level::LocalQuorum, None);

@@ -79,7 +79,8 @@ async fn until_shown(cluster: &Cluster, line: &str, part: &str) {
 /// Writes [`KEYS`] records of 3 + 5 bytes.
 async fn fill(cluster: &Cluster, bucket: &str, level: Level) {
     let client = cluster.client().await;
-    let (bucket, options) = (client.bucket(bucket), write_at(level));
+    let bucket = client.bucket(bucket);
+    let options = write_at(level);
     for key in (0..KEYS).map(|number| format!("{number:03}")) {
         bucket.put_with(key, "value", &options).await.unwrap();
     }
@@ -165,7 +166,8 @@ fn waiting(cluster: &Cluster) -> Child {
 async fn long_tier_a_node_that_is_down_delays_purging_and_fails_a_repair() {
     let mut cluster = start("").await;
     let admin = cluster.admin().await;
-    let (options, grace) = (BucketOptions::new(Mode::Lww), Duration::from_secs(10));
+    let options = BucketOptions::new(Mode::Lww);
+    let grace = Duration::from_secs(10);
     let created = admin.create_bucket_with_grace("brief", &options, grace);
     created.await.unwrap();
     fill(&cluster, "default", Level::All).await;

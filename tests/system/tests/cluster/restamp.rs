@@ -34,7 +34,8 @@ async fn check(other: &Bucket, relays: &[Relay], mut put: impl AsyncFnMut(&str))
 async fn a_value_that_was_read_and_deleted_does_not_return() {
     let cluster = Cluster::start(3).await;
     let (slow, relays) = cluster.relayed_client().await;
-    let (slow, other) = (slow.bucket("default"), cluster.client().await);
+    let slow = slow.bucket("default");
+    let other = cluster.client().await;
     let put = async |key: &str| drop(slow.put(key, "v").await.unwrap());
     check(&other.bucket("default"), &relays, put).await;
 }
@@ -59,7 +60,8 @@ async fn nor_does_it_return_through_the_redis_gateway() {
     let line = lines.next_line().await.unwrap().unwrap();
     let mut redis = BufReader::new(connect_tcp(line.split_once("://").unwrap().1).await);
     let set = async |key: &str| {
-        let (command, mut reply) = (format!("SET {key} v\r\n"), String::new());
+        let command = format!("SET {key} v\r\n");
+        let mut reply = String::new();
         redis.write_all(command.as_bytes()).await.unwrap();
         redis.read_line(&mut reply).await.unwrap();
         assert_eq!(reply, "+OK\r\n");

@@ -128,7 +128,8 @@ async fn replace(bucket: Bucket, caller: usize, course: LoadState) -> CallerRepo
 /// time out even when all nodes are up.
 async fn add(bucket: Bucket, caller: usize, course: LoadState) -> CallerReport {
     let mut did = CallerReport::default();
-    let (key, mut sum) = (format!("sum {caller}"), 0);
+    let key = format!("sum {caller}");
+    let mut sum = 0;
     while !course.over.load(Ordering::Relaxed) {
         let add = |value: Option<&Bytes>| Some((number(value) + 1).to_string().into());
         let added = bucket.update(&key, add).await;

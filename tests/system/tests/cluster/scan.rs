@@ -175,7 +175,8 @@ async fn buckets_of_every_mode_are_scanned() {
     let carts = "[[bucket]]\nnumber = 7\nname = \"carts\"\nmode = \"siblings\"";
     cluster.write_cluster_file(1, carts);
     cluster.start_all().await;
-    let (client, other) = (cluster.client().await, cluster.client().await);
+    let client = cluster.client().await;
+    let other = cluster.client().await;
     let few = ScanOptions {
         page_entries: 50,
         ..ScanOptions::default()

@@ -87,7 +87,8 @@ async fn showing(bucket: &Bucket, value: &str, level: Level) -> usize {
 
 /// Like [`showing`], but with one batched read.
 async fn count_in_batch(bucket: &Bucket, value: &str, level: Level) -> usize {
-    let (keys, options) = (keys().map(Bytes::from), read_at(level));
+    let keys = keys().map(Bytes::from);
+    let options = read_at(level);
     let entries = bucket.multi_get_with(keys, &options).await;
     let entries = entries.into_iter().map(Result::unwrap);
     entries

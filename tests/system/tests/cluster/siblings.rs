@@ -67,8 +67,10 @@ fn texts(entry: Option<&Entry>) -> BTreeSet<Bytes> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn siblings_remain_until_a_write_with_their_context_replaces_them() {
     let cluster = start("").await;
-    let (one, two) = (cluster.client().await, cluster.client().await);
-    let (left, right) = (one.bucket("carts"), two.bucket("carts"));
+    let one = cluster.client().await;
+    let two = cluster.client().await;
+    let left = one.bucket("carts");
+    let right = two.bucket("carts");
     let first = left.put("k", "apple").await.unwrap();
     assert_eq!(first.siblings, 1);
     let beside = right.put("k", "pear").await.unwrap();
@@ -132,7 +134,8 @@ async fn put_until_stopped(
         if course.over.load(Ordering::Relaxed) {
             break;
         }
-        let (key, value) = (format!("k{}", round / 20), format!("{writer}/{round}"));
+        let key = format!("k{}", round / 20);
+        let value = format!("{writer}/{round}");
         // A failed write may or may not be stored.
         if bucket.put(&key, value.clone()).await.is_ok() {
             put.push((key, value.into()));
@@ -302,11 +305,14 @@ async fn write_on_a_single_replica_is_replicated_without_the_client() {
 async fn rebalance_preserves_siblings_and_their_contexts() {
     const KEYS: usize = 24;
     let mut cluster = start("").await;
-    let (one, two) = (cluster.admin().await, cluster.client().await);
-    let (left, right) = (one.bucket("carts"), two.bucket("carts"));
+    let one = cluster.admin().await;
+    let two = cluster.client().await;
+    let left = one.bucket("carts");
+    let right = two.bucket("carts");
     let mut before = Vec::new();
     for number in 0..KEYS {
-        let (key, values) = (format!("cart {number}"), 1 + number % 2);
+        let key = format!("cart {number}");
+        let values = 1 + number % 2;
         let put = left.put(&key, format!("{number} apples"));
         put.await.unwrap();
         if values == 2 {

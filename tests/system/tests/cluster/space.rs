@@ -77,7 +77,8 @@ async fn long_tier_idle_node_frees_the_space_of_deleted_large_values() {
 async fn long_tier_manual_compaction_frees_space_immediately() {
     let (cluster, bucket) = filled().await;
     delete_most(&bucket).await;
-    let (client, admin) = (cluster.client().await, cluster.admin().await);
+    let client = cluster.client().await;
+    let admin = cluster.admin().await;
     let node = admin.view().members[0].id;
     let refused = client.compact(node).await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Unauthorized, "{refused}");

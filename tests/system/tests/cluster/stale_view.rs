@@ -78,8 +78,10 @@ async fn every_call_works_at_once_in_a_bucket_that_was_deleted_and_created_again
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bucket_that_was_just_created_or_changed_is_used_at_once() {
     let cluster = Cluster::start(1).await;
-    let (admin, other) = (cluster.admin().await, cluster.admin().await);
-    let (bucket, lww) = (other.bucket("t"), BucketOptions::new(Mode::Lww));
+    let admin = cluster.admin().await;
+    let other = cluster.admin().await;
+    let bucket = other.bucket("t");
+    let lww = BucketOptions::new(Mode::Lww);
     let missing = bucket.put("k", "v").await.unwrap_err();
     assert_eq!(missing.kind(), ErrorKind::InvalidInput);
     admin.create_bucket("t", &lww).await.unwrap();

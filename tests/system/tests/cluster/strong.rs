@@ -210,7 +210,8 @@ async fn concurrent_updates_from_one_client_rarely_retry() {
     let tries = Arc::new(AtomicUsize::new(0));
     let mut tasks = JoinSet::new();
     for _ in 0..UPDATES {
-        let (bucket, tries) = (bucket.clone(), Arc::clone(&tries));
+        let bucket = bucket.clone();
+        let tries = Arc::clone(&tries);
         tasks.spawn(async move {
             let next = |value: Option<&Bytes>| {
                 tries.fetch_add(1, Ordering::Relaxed);
@@ -281,7 +282,8 @@ async fn no_increment_is_lost_while_nodes_are_killed_and_paused() {
 async fn options_of_another_bucket_mode_are_rejected_as_invalid() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
-    let (strong, lww) = (client.bucket("strong"), client.bucket("default"));
+    let strong = client.bucket("strong");
+    let lww = client.bucket("default");
     let invalid = |error: annulet::Error, what: &str| {
         assert_eq!(error.kind(), ErrorKind::InvalidInput, "{what}: {error}");
         error.outcome()

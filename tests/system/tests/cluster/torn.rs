@@ -107,7 +107,8 @@ async fn acknowledged_write_in_a_torn_tail_is_restored_from_a_peer() {
 async fn after_an_unclean_stop_only_reads_of_async_buckets_wait_for_the_other_replicas() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client().await;
-    let (synced, unsynced) = (client.bucket("default"), client.bucket("async"));
+    let synced = client.bucket("default");
+    let unsynced = client.bucket("async");
     for bucket in [&synced, &unsynced] {
         let written = bucket.put_with("k", "v", &write_at(Level::All)).await;
         written.unwrap();

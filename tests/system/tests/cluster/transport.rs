@@ -69,7 +69,8 @@ async fn reads_writes_and_views_share_one_connection_with_or_without_frames() {
         store_long(&cluster).await;
         let before = requests(&cluster, "frames", status).await;
         let client = cluster.client_with(|config| {
-            (config.timeout, config.connections_max) = (PATIENCE, 1);
+            config.timeout = PATIENCE;
+            config.connections_max = 1;
         });
         let client = client.await;
         let bucket = client.bucket("default");

@@ -131,7 +131,8 @@ impl Selection {
             Content::Lww(record) => record.value.len(),
             Content::Siblings(record) => record.wire_bytes(),
         };
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while batch.len() < BATCH_KEYS
             && bytes < BATCH_BYTES
             && let Some(hints) = listing.next_key(client).await?

@@ -37,7 +37,8 @@ impl HeldUp {
         if !silent.iter().any(|member| member.state.is_to_go()) {
             return Ok(None);
         }
-        let (mut to_go, mut to_stay) = (Vec::new(), Vec::new());
+        let mut to_go = Vec::new();
+        let mut to_stay = Vec::new();
         for member in silent {
             match member.state {
                 MemberState::Leaving => to_go.push(member.id),

@@ -30,10 +30,8 @@ pub(crate) fn summary_of(members: &[MemberStatus]) -> ClusterSummary {
 
 pub(super) fn lines(view: &View, summary: &ClusterSummary) -> Vec<String> {
     let controllers = summary.controllers.iter().map(|controller| {
-        let (address, cut) = (
-            repair::address(view, controller.node),
-            &controller.unreachable,
-        );
+        let address = repair::address(view, controller.node);
+        let cut = &controller.unreachable;
         if cut.is_empty() {
             return format!("controller: {address}");
         }
@@ -82,7 +80,8 @@ fn backlogs<'a>(view: &'a View, summary: &ClusterSummary) -> Vec<Backlog<'a>> {
 impl Backlog<'_> {
     fn text(&self) -> String {
         let region = output::readable(self.region.as_bytes());
-        let (lag, bytes) = (repair::duration(self.lag_ms), BinaryBytes(self.bytes));
+        let lag = repair::duration(self.lag_ms);
+        let bytes = BinaryBytes(self.bytes);
         let known = format!("lag {lag}, {bytes} waiting");
         if self.unreported == 0 {
             return format!("forwarding to {region}: {known}");
@@ -122,9 +121,11 @@ mod tests {
         };
         let members = (1..).zip(["eu", "eu", "us"]).map(member).collect();
         let view = ClusterFile::new(ClusterId([1; 16]), "test", members).view();
-        let (mut view, mut summary) = (view.unwrap(), ClusterSummary::default());
+        let mut view = view.unwrap();
+        let mut summary = ClusterSummary::default();
         for (id, from, to, lag_ms) in [(1, "eu", "us", 12_000), (3, "us", "eu", 0)] {
-            let (mut health, mut backlog) = (NodeHealth::default(), RegionBacklog::default());
+            let mut health = NodeHealth::default();
+            let mut backlog = RegionBacklog::default();
             (backlog.region, backlog.lag_ms, backlog.bytes) = (to.into(), lag_ms, lag_ms);
             (health.forwarding, health.is_controller) = (vec![backlog], id == 1);
             health.unreachable = vec![NodeId(2)];

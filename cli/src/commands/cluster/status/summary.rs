@@ -52,7 +52,8 @@ pub(super) async fn show(client: &Client, json: bool) -> Result<Condition, Failu
         regions::add_json(&mut json, &view, &summary);
         return output::json(&json).map(|()| condition);
     }
-    let (nodes, down) = (view.members.len(), summary.unreachable.len());
+    let nodes = view.members.len();
+    let down = summary.unreachable.len();
     let up = format!("{} of {nodes} nodes up", nodes - down);
     output::line(&heading(&view, &up))?;
     output::table(&rows(&zones(&view, &summary)))?;
@@ -74,7 +75,8 @@ fn zones<'a>(view: &'a View, summary: &'a ClusterSummary) -> Zones<'a> {
     }
     for totals in &summary.zones {
         if let Some(zone) = zones.get_mut(&(&*totals.region, &*totals.zone)) {
-            (zone.stored_bytes, zone.spare_bytes) = (totals.stored_bytes, totals.spare_bytes);
+            zone.stored_bytes = totals.stored_bytes;
+            zone.spare_bytes = totals.spare_bytes;
         }
     }
     zones
@@ -116,10 +118,8 @@ fn row(region: &str, name: &str, zone: &Zone) -> Vec<String> {
 }
 
 fn lines(view: &View, summary: &ClusterSummary, progress: &Progress) -> Vec<String> {
-    let (level, lag) = (
-        view.feature_level(),
-        repair::duration(summary.repair_lag_ms),
-    );
+    let level = view.feature_level();
+    let lag = repair::duration(summary.repair_lag_ms);
     let mut lines = vec![format!("feature level {level}, repair lag at most {lag}")];
     lines.extend(regions::lines(view, summary));
     lines.extend(under_replicated(view).iter().map(Lacking::text));
@@ -220,7 +220,8 @@ mod tests {
         };
         let members = (1..=3_000).map(member).collect();
         let view = ClusterFile::new(ClusterId([1; 16]), "test", members).view();
-        let (view, mut summary) = (view.unwrap(), ClusterSummary::default());
+        let view = view.unwrap();
+        let mut summary = ClusterSummary::default();
         summary.unreachable = (99..3_000).step_by(100).map(NodeId).collect();
         summary.problems = NodeGroup::all((1..=500).map(|id| (NodeId(id), Problem::DiskFull)));
 

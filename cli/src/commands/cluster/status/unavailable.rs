@@ -100,7 +100,8 @@ impl<'a> Unavailable<'a> {
 
     pub(super) fn to_json(&self, view: &View) -> Value {
         let buckets = self.buckets.iter().flat_map(|group| {
-            let (partitions, region) = (group.partitions, group.requirements.region(view));
+            let partitions = group.partitions;
+            let region = group.requirements.region(view);
             let bucket = move |name: &&str| {
                 json!({ "bucket": name, "partitions": partitions, "region": region })
             };
@@ -115,7 +116,8 @@ impl<'a> Unavailable<'a> {
 
 impl BucketGroup<'_> {
     fn line(&self, view: &View) -> String {
-        let (partitions, all) = (self.partitions, view.table.partitions);
+        let partitions = self.partitions;
+        let all = view.table.partitions;
         let clients = match self.requirements.region(view) {
             None => String::new(),
             Some("") => String::from(" for clients without a region"),
@@ -240,7 +242,8 @@ mod tests {
             let mut view = view(regions);
             view.tip.keepers = vec![NodeId(3)];
             let default = &mut view.buckets[0];
-            (default.read_level, default.write_level) = (level, level);
+            default.read_level = level;
+            default.write_level = level;
             said(&view, silent).join("\n")
         };
         let three = ["", "", ""];

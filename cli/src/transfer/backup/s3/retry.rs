@@ -48,7 +48,8 @@ impl Retries {
         attempt: impl AsyncFn() -> Result<T, Error>,
         secrets: &Secrets,
     ) -> Result<T, Error> {
-        let (started, mut attempts) = (clock::now(), 0);
+        let started = clock::now();
+        let mut attempts = 0;
         loop {
             let result = attempt().await;
             attempts += 1;
@@ -60,7 +61,8 @@ impl Retries {
                 return result;
             };
             if !self.is_quiet {
-                let (why, seconds) = (secrets.describe(error), pause.as_secs());
+                let why = secrets.describe(error);
+                let seconds = pause.as_secs();
                 output::note(&format!("note: {why}; retrying in {seconds} s"));
             }
             tokio::time::sleep(pause).await;
@@ -121,7 +123,8 @@ mod tests {
         let retries = Retries::default();
         assert_eq!(retries.pause(&error, 1, Duration::ZERO), None);
         retries.has_responded.set(true);
-        let (mut attempts, mut elapsed) = (1, Duration::ZERO);
+        let mut attempts = 1;
+        let mut elapsed = Duration::ZERO;
         while let Some(pause) = retries.pause(&error, attempts, elapsed) {
             attempts += 1;
             elapsed += pause;

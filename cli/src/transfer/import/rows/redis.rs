@@ -180,7 +180,8 @@ impl RedisRows {
             } else if let Some(cursor) = self.cursor.take() {
                 let losses = self.losses;
                 if let Err(failure) = self.read_page(&cursor) {
-                    (self.cursor, self.losses) = (Some(cursor), losses);
+                    self.cursor = Some(cursor);
+                    self.losses = losses;
                     self.skipped.clear();
                     self.measured.clear();
                     return Err(failure);
@@ -202,7 +203,8 @@ impl RedisRows {
 
     /// The keys of the next page, except those of an invalid length.
     fn scan(&mut self, cursor: &[u8]) -> Result<Vec<Bytes>, Failure> {
-        let (connection, pattern) = (&mut self.connection, self.pattern.as_bytes());
+        let connection = &mut self.connection;
+        let pattern = self.pattern.as_bytes();
         let count = PAGE_KEYS_MAX
             .min(self.budget_bytes / COMMAND_BYTES)
             .to_string();
@@ -252,7 +254,8 @@ impl RedisRows {
                 None => others.push(key),
             }
         }
-        let (mut hashes, mut sets) = (Vec::new(), Vec::new());
+        let mut hashes = Vec::new();
+        let mut sets = Vec::new();
         for (key, name) in self.ask_each(others, |key| vec![b"TYPE", key])? {
             match name {
                 Reply::String(name) if name == b"hash" => hashes.push(key),
@@ -292,7 +295,8 @@ impl RedisRows {
         keys: Vec<Bytes>,
         command: impl Fn(&[u8]) -> Vec<&[u8]>,
     ) -> Result<Vec<(Bytes, Reply)>, Failure> {
-        let (mut replies, mut bytes) = (Vec::with_capacity(keys.len()), 0);
+        let mut replies = Vec::with_capacity(keys.len());
+        let mut bytes = 0;
         for (index, key) in keys.iter().enumerate() {
             self.connection.queue(&command(key));
             bytes += key.len() + COMMAND_BYTES;

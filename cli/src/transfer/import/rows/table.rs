@@ -102,7 +102,8 @@ impl CsvRows {
                         .add(Warning::RepeatedHeader, self.record.position());
                 }
                 Ok(true) => {
-                    let (row, position) = (self.row(), self.record.position());
+                    let row = self.row();
+                    let position = self.record.position();
                     if row.is_ok()
                         && let Some(warning) = self.warning()
                     {
@@ -130,7 +131,8 @@ impl CsvRows {
 
     /// Concatenated files repeat their header. In a single column, the name could also be a key.
     fn repeats_header(&self) -> bool {
-        let (names, row) = (&self.columns.names, &self.record);
+        let names = &self.columns.names;
+        let row = &self.record;
         let is_same = |(at, name): (usize, &String)| bare(row.field(at)) == bare(name.as_bytes());
         self.has_header
             && self.columns.required > 1
@@ -181,7 +183,8 @@ impl CsvRows {
             return Err(STRAY_QUOTE.to_owned());
         }
         self.columns.check(&self.record)?;
-        let (position, field) = (self.record.position(), |at: usize| self.record.field(at));
+        let position = self.record.position();
+        let field = |at: usize| self.record.field(at);
         let (key, value) = match self.columns.roles {
             Roles::Exported(indexes) => {
                 let fields = indexes.map(|index| index.map(field).unwrap_or_default());

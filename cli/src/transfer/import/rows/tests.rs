@@ -36,7 +36,9 @@ pub(super) fn read(mut rows: Rows) -> Vec<String> {
                     Lifetime::Never => " never".to_owned(),
                     Lifetime::Until(at_ms) => format!(" until {at_ms}"),
                 };
-                let (line, key, value) = (line(&row.position), text(&row.key), text(&row.value));
+                let line = line(&row.position);
+                let key = text(&row.key);
+                let value = text(&row.value);
                 format!("{line} {key}={value}{lifetime}")
             }
             Err(broken) => {
@@ -202,12 +204,14 @@ fn invalid_json_lines_are_reported_and_the_rest_is_read() {
 
 #[test]
 fn json_rows_are_the_same_however_they_were_saved() {
-    let (a, b) = (r#"{"id":"a","v":" ]\\\"}, "}"#, r#"{"ID":7,"v":[1.50,{}]}"#);
+    let a = r#"{"id":"a","v":" ]\\\"}, "}"#;
+    let b = r#"{"ID":7,"v":[1.50,{}]}"#;
     let indented = |row: &str| {
         row.replacen('{', "{\n ", 1)
             .replace(",\"v\":", ",\n \"v\": ")
     };
-    let (long_a, long_b) = (indented(a), indented(b));
+    let long_a = indented(a);
+    let long_b = indented(b);
     for (file, [first, second]) in [
         (format!("\u{feff}{a}\r\n{b}"), [1, 2]),
         (format!("{a}\r{b}\r"), [1, 2]),

@@ -102,6 +102,7 @@ impl<S: Read + Write> Client<S> {
 
 /// A `SET` with a value of this length, without its last line break.
 pub(super) fn set(key: &str, length: usize) -> String {
-    let (key_length, value) = (key.len(), "x".repeat(length));
+    let key_length = key.len();
+    let value = "x".repeat(length);
     format!("*3\r\n$3\r\nSET\r\n${key_length}\r\n{key}\r\n${length}\r\n{value}")
 }

@@ -76,7 +76,8 @@ fn long_tier_unfinished_redis_requests_stay_within_the_budget() {
         let redis = start(&dev);
         let connect = |_| (caller::socket(&redis.address), request.as_bytes());
         let mut senders: Vec<_> = (0..50).map(connect).collect();
-        let (mut other, mut rounds_without_progress) = (redis.connect(), 0);
+        let mut other = redis.connect();
+        let mut rounds_without_progress = 0;
         while rounds_without_progress < 20 {
             rounds_without_progress += 1;
             for (socket, rest) in senders.iter_mut().filter(|(_, rest)| !rest.is_empty()) {
@@ -137,7 +138,8 @@ fn long_tier_scripts_that_exceed_their_limits_stay_within_the_memory_cap() {
         &long,
     ];
     let send = |script: &&str| {
-        let (mut client, length) = (redis.connect(), script.len());
+        let mut client = redis.connect();
+        let length = script.len();
         client.send(format!(
             "*3\r\n$4\r\nEVAL\r\n${length}\r\n{script}\r\n$1\r\n0\r\n"
         ));

@@ -21,7 +21,8 @@ fn found(value: impl Into<Bytes>) -> Found {
 
 /// The read of a miss, and its id.
 fn miss(store: &mut Store, key: &str, now_us: u64) -> (SharedRead, u64) {
-    let (key, options) = (Bytes::from(key.to_owned()), ReadOptions::default());
+    let key = Bytes::from(key.to_owned());
+    let options = ReadOptions::default();
     let start = |_, _| future::pending().boxed().shared();
     let (read, _) = store.join_or_start(&key, &options, now_us, start);
     (read, store.reads[&key].id)

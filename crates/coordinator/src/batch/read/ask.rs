@@ -106,7 +106,8 @@ impl BatchRead {
 
     /// Sends the first messages.
     pub(super) fn ask_first(&mut self, core: &mut Core, now: Now, effects: &mut Effects<()>) {
-        let (mut routes, mut unsent) = (HashMap::default(), Unsent::default());
+        let mut routes = HashMap::default();
+        let mut unsent = Unsent::default();
         // The last key that was routed, and the epoch of its replicas.
         let mut last: Option<(usize, u64)> = None;
         for index in 0..self.keys.len() {
@@ -171,7 +172,8 @@ impl BatchRead {
         keys: &[(usize, usize)],
         effects: &mut Effects<()>,
     ) {
-        let (first, mut unsent) = (self.questions.len(), Unsent::default());
+        let first = self.questions.len();
+        let mut unsent = Unsent::default();
         for (index, _) in keys {
             let key = &self.keys[*index];
             if !matches!(key.state, State::Checked(_)) {

@@ -61,7 +61,8 @@ enum MockNode {
 const HEALTHY: MockNode = MockNode::Has(Vec::new());
 
 fn answer(has: &[u8], read: &Read) -> Answer {
-    let (key, place) = (&read.key, read.key[4] - b'0');
+    let key = &read.key;
+    let place = read.key[4] - b'0';
     let value = |text: &'static str| Some(Bytes::from(text));
     let record = match has.get(usize::from(place)).copied().unwrap_or(1) {
         0 => return Answer::Absent(Absent::default()),
@@ -169,7 +170,8 @@ fn replicas_that_agree_get_one_message_for_all_keys() {
 
 #[test]
 fn each_node_is_asked_only_for_keys_that_it_replicates() {
-    let (view, keys) = (wide_view(), keys(10));
+    let view = wide_view();
+    let keys = keys(10);
     let mut rig = gather(ranked(core_of(Arc::clone(&view))), Level::One, keys);
     assert_eq!(rig.sent_since(0), [(1, "values"), (4, "values")]);
     for send in &rig.sent {
@@ -247,10 +249,8 @@ fn node_draining_a_long_queue_is_not_treated_as_unresponsive() {
 
 #[test]
 fn large_value_fails_over_if_the_replica_stalls_after_the_header() {
-    let (mut rig, long) = (
-        gather(ranked(core()), Level::One, keys(1)),
-        MockNode::Has(vec![5]),
-    );
+    let mut rig = gather(ranked(core()), Level::One, keys(1));
+    let long = MockNode::Has(vec![5]);
     let head = long.respond(&rig.sent[0]).expect("a response");
     rig.respond(1, 1, head);
     serve(&mut rig, &[MockNode::Silent, long, HEALTHY]);
@@ -344,7 +344,8 @@ fn keys_that_need_an_epoch_the_node_lacks_are_sent_separately() {
     view.epoch = 2;
     // The first node becomes a replica of the other partition, too.
     let partition = 1 - view.hash(BUCKET, KEY).partition(2);
-    let (region, next) = (String::new(), vec![0, 3, 4]);
+    let region = String::new();
+    let next = vec![0, 3, 4];
     let joint = Joint {
         partition,
         region,
@@ -479,7 +480,8 @@ proptest! {
         (place, answered) in (0..4usize, 0..3usize),
     ) {
         let begin = || gather(ranked(core()), level, keys(4));
-        let (mut whole, mut rig) = (begin(), begin());
+        let mut whole = begin();
+        let mut rig = begin();
         serve(&mut whole, &servers);
         let first = rig.sent.iter().take(answered).cloned().collect::<Vec<_>>();
         for send in &first {
@@ -487,7 +489,8 @@ proptest! {
                 rig.respond_to(send.node.0, send.attempt, 1, response);
             }
         }
-        let (is_open, sent) = (rig.machine.batch.parts.is_open(place), rig.sent.len());
+        let is_open = rig.machine.batch.parts.is_open(place);
+        let sent = rig.sent.len();
         let effects = rig.machine.cancel_part(place);
         rig.take(effects);
         serve_from(&mut rig, &servers, first.len());

@@ -98,7 +98,9 @@ impl MockNode {
 /// Delivers responses in node id order and advances time until the operation finishes.
 /// Returns the operations that the nodes received.
 fn serve<C: Coordinator>(rig: &mut Rig<C>, servers: &[MockNode]) -> Vec<String> {
-    let (mut waiting, mut seen, mut brought) = (Vec::<Outgoing>::new(), 0, Vec::new());
+    let mut waiting = Vec::<Outgoing>::new();
+    let mut seen = 0;
+    let mut brought = Vec::new();
     while !rig.machine.is_finished() {
         waiting.extend_from_slice(&rig.sent[seen..]);
         seen = rig.sent.len();
@@ -182,7 +184,8 @@ fn batch_message_is_limited_in_writes_and_bytes() {
 #[test]
 fn writes_that_need_an_epoch_the_node_lacks_are_sent_separately() {
     let mut view = View::clone(&view(1));
-    (view.epoch, view.table.partitions) = (2, 2);
+    view.epoch = 2;
+    view.table.partitions = 2;
     let lists = [0, 1, 2, 0, 1, 2];
     view.table.regions[0] = annulet_protocol::placement::RegionTable::new("", 3, 4, lists);
     let next = Joint {
@@ -207,7 +210,8 @@ fn writes_that_need_an_epoch_the_node_lacks_are_sent_separately() {
 #[test]
 fn batch_message_is_awaited_until_its_last_write_is_cancelled() {
     let mut rig = scatter(core(), Level::Quorum, &[1; 2]);
-    let (node, attempt) = (rig.sent[0].node, rig.sent[0].attempt);
+    let node = rig.sent[0].node;
+    let attempt = rig.sent[0].attempt;
     assert!(!rig.machine.awaits(NodeId(4), attempt));
     for (place, is_awaited) in [(0, true), (1, false)] {
         rig.machine.cancel_part(place);

@@ -72,7 +72,8 @@ impl Change {
         owners: Vec<NodeId>,
         source: Source,
     ) -> Option<Operation> {
-        let (bucket, key) = (start.bucket().number, start.key.clone());
+        let bucket = start.bucket().number;
+        let key = start.key.clone();
         match self {
             Self::Record(record) => Some(Operation::Hint(Hint {
                 bucket,
@@ -109,7 +110,8 @@ impl Change {
 
     /// The message for this replica.
     pub(super) fn operation(&self, start: &OpContext, node: NodeId) -> Operation {
-        let (bucket, key) = (start.bucket().number, start.key.clone());
+        let bucket = start.bucket().number;
+        let key = start.key.clone();
         let write = |source, record: &Record| {
             Operation::Write(Write {
                 bucket,
@@ -150,7 +152,8 @@ impl Change {
 
     /// Gives a record or a renewal a new timestamp.
     pub(super) fn restamp(&mut self, start: &OpContext, stamp: Stamp) {
-        let (bucket, key) = (start.bucket().number, &start.key);
+        let bucket = start.bucket().number;
+        let key = &start.key;
         let at_ms = self.head().and_then(|head| head.expiry).map(|e| e.at_ms);
         match self {
             Self::Record(record) => {
@@ -197,7 +200,8 @@ impl WriteOperation {
 
     /// Handles the response to a touch's fetch.
     pub(super) fn take_record(&mut self, node: NodeId, response: Response) {
-        let (bucket, key) = (self.start.bucket().number, &self.start.key);
+        let bucket = self.start.bucket().number;
+        let key = &self.start.key;
         let Change::Touch(touch) = &mut self.change else {
             return;
         };

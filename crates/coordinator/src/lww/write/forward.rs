@@ -91,7 +91,8 @@ impl WriteOperation {
 
     /// Replaces a forwarder that has failed or lags, or sends the write directly.
     pub(super) fn ensure_forwarder(&mut self, now: Now, effects: &mut Effects<WriteDone>) {
-        let (owners, timeout_ms) = (&self.owners, self.start.timeout_ms);
+        let owners = &self.owners;
+        let timeout_ms = self.start.timeout_ms;
         let pending = self.forwarding.as_mut();
         let Some(forwarding) = pending.filter(|one| !one.is_stored && !self.completed) else {
             return;
@@ -120,7 +121,8 @@ impl WriteOperation {
         }
         let replicas = self.start.owners();
         let remote: Nodes = replicas.all().filter(|node| !owners.has(*node)).collect();
-        (self.forwarding, self.has_far_owners) = (None, true);
+        self.forwarding = None;
+        self.has_far_owners = true;
         self.owners.add(remote.iter().copied());
         for node in remote {
             self.send(node, now, effects);

@@ -72,7 +72,8 @@ impl WriteOperation {
         let (Change::Record(record), Some(winner)) = (&self.change, self.superseded) else {
             return false;
         };
-        let (start, own) = (&self.start, record.head.version);
+        let start = &self.start;
+        let own = record.head.version;
         let is_future = |stamp| start.is_future(core, now, stamp);
         let is_own_successor = winner.writer == own.writer
             && is_future(own.stamp)
@@ -203,7 +204,8 @@ impl WriteOperation {
     ) {
         self.uncertain |=
             self.is_stored() || self.owners.any_in_flight() || self.fallbacks.any_asked();
-        let (hash, sequence) = (self.start.hash, self.start.op.sequence);
+        let hash = self.start.hash;
+        let sequence = self.start.op.sequence;
         core.clock.observe(hash, above, now);
         // A client's writes of one key must keep the order of its calls.
         if self.restamps.count == RESTAMPS_MAX || core.clock.is_overtaken(hash, sequence) {
@@ -218,7 +220,8 @@ impl WriteOperation {
             Change::Record(_) | Change::Merge(_) => core.clock.mint(hash, sequence, now),
         };
         self.change.restamp(&self.start, stamp);
-        (self.fallbacks, self.superseded) = (Fallbacks::default(), None);
+        self.fallbacks = Fallbacks::default();
+        self.superseded = None;
         self.taken.clear();
         self.owners.restart(self.start.owners().all());
         self.send_all(core, now, effects);

@@ -33,7 +33,8 @@ impl Rig {
     }
 
     fn pass(&mut self, ms: u64, most: usize) -> Vec<Probe> {
-        let (end_ms, mut probes) = (self.now_ms + ms, Vec::new());
+        let end_ms = self.now_ms + ms;
+        let mut probes = Vec::new();
         while self.now_ms < end_ms {
             self.now_ms = end_ms.min(self.now_ms + self.breaker.tick_ms());
             let due = self.breaker.handle_tick(&self.view, most, self.now_ms);
@@ -68,7 +69,8 @@ fn only_levels_that_cannot_be_met_are_rejected() {
             expected
         );
     }
-    let (mut rig, level) = (Rig::without(&[1]), Level::Explicit { read: 1, write: 3 });
+    let mut rig = Rig::without(&[1]);
+    let level = Level::Explicit { read: 1, write: 3 };
     assert!(rig.admits(Access::Read, level) && !rig.admits(Access::Write, level));
 }
 
@@ -170,7 +172,8 @@ fn the_seeds_count_only_until_there_is_a_view() {
 
 #[test]
 fn a_local_call_fails_over_only_from_a_region_without_a_majority_and_then_stays_there() {
-    let (south, north) = (Some(1), Some(0));
+    let south = Some(1);
+    let north = Some(0);
     for (down, homes, level, expected) in [
         (&[1, 2][..], &[][..], Level::LocalQuorum, south),
         (&[1], &[], Level::LocalQuorum, north),

@@ -8,7 +8,8 @@ fn divergent() -> (Rig<ReadOperation>, [u64; 3]) {
     let mut core = core();
     core.note_read_only(&[BUCKET]);
     let mut rig = read_by(core, Level::Quorum, false);
-    let (nodes, third) = (asked(&rig), third(&rig));
+    let nodes = asked(&rig);
+    let third = third(&rig);
     rig.answer(nodes[0].0, found(9));
     rig.answer(nodes[1].0, found(3));
     (rig, [nodes[0].0, nodes[1].0, third])

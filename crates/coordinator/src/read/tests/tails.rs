@@ -55,7 +55,8 @@ fn newer_value_seen_only_in_a_digest_is_fetched() {
 #[test]
 fn substitute_for_the_full_read_is_asked_for_the_value() {
     let mut rig = get(Level::Quorum);
-    let (nodes, third) = (asked(&rig), third(&rig));
+    let nodes = asked(&rig);
+    let third = third(&rig);
     rig.answer(nodes[1].0, head(5));
     rig.respond(nodes[0].0, 1, Err(not_sent()));
     assert_eq!(rig.sent_since(2), [(third, "read")]);
@@ -66,7 +67,8 @@ fn substitute_for_the_full_read_is_asked_for_the_value() {
 #[test]
 fn slow_replica_is_hedged_and_its_request_cancelled() {
     let mut rig = read_by(warmed_up(3_000), Level::Quorum, false);
-    let (nodes, third) = (asked(&rig), third(&rig));
+    let nodes = asked(&rig);
+    let third = third(&rig);
     rig.answer(nodes[0].0, found(5));
     rig.pass(3);
     assert_eq!(rig.sent.len(), 2);
@@ -143,7 +145,8 @@ fn unused_replica_is_probed_without_delaying_the_read() {
     core.tries_others = true;
     let mut rig = read_by(core, Level::One, false);
     assert_eq!(rig.sent.len(), 2);
-    let (first, tried) = (rig.sent[0].clone(), rig.sent[1].clone());
+    let first = rig.sent[0].clone();
+    let tried = rig.sent[1].clone();
     assert_eq!(rig.sent_since(1), [(tried.node.0, "head")]);
     rig.answer(first.node.0, found(3));
     assert_eq!(value(&rig), Some(text(3)));

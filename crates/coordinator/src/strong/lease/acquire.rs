@@ -82,7 +82,8 @@ impl Acquisition {
 
     /// Takes the result of [`Step::Write`].
     pub fn handle_write(&mut self, result: Result<Lease>, now_ms: u64) {
-        (self.must_announce, self.announced_ms) = (false, now_ms);
+        self.must_announce = false;
+        self.announced_ms = now_ms;
         match result {
             Ok(lease) => self.grant(lease, now_ms),
             Err(error) if error.kind() == ErrorKind::Conflict => self.block(busy()),
@@ -151,7 +152,8 @@ impl Acquisition {
     }
 
     fn block(&mut self, error: Error) {
-        (self.state, self.error) = (State::Blocked, error);
+        self.state = State::Blocked;
+        self.error = error;
     }
 
     fn fail(&mut self, error: Error) {

@@ -63,7 +63,8 @@ impl Release {
     pub fn handle_read(&mut self, result: Result<Holder>, now_ms: u64) -> Step {
         match result {
             Ok(Holder::This(lease)) if lease.version != self.lease.version => {
-                (self.lease, self.may_have_deleted) = (lease, false);
+                self.lease = lease;
+                self.may_have_deleted = false;
                 Step::Delete(lease.version)
             }
             // The claim is gone and has not expired, so the earlier delete was applied.

@@ -78,7 +78,8 @@ fn a_contended_release_yields_until_another_client_has_had_the_lock() {
 
 #[test]
 fn unused_yields_double_up_to_a_limit_and_are_forgotten() {
-    let (mut queue, mut now_ms) = (Queue::<()>::default(), 0);
+    let mut queue = Queue::<()>::default();
+    let mut now_ms = 0;
     for (length_ms, quiet_ms) in [(160, 0), (320, 0), (640, 0), (640, 2_000), (160, 0)] {
         queue.handle_release(version(1), true, now_ms);
         now_ms += length_ms;

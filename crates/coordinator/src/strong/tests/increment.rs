@@ -187,7 +187,8 @@ fn a_forgotten_increment_is_unknown_and_is_not_applied_again() {
         };
         register = register.change((BUCKET, KEY), &turn, &touch).register;
     }
-    (shown.head, shown.log) = (register.head, Some(register.log));
+    shown.head = register.head;
+    shown.log = Some(register.log);
     for node in [1, 2] {
         rig.promise(node, &later);
     }
@@ -241,7 +242,8 @@ fn a_write_that_is_always_preempted_reports_contention() {
     let mut rig = start(set("v", Condition::Always));
     let mut answered = 0;
     while rig.done.is_none() {
-        let (asked, number) = (rig.sent_since(answered), rig.ballot().number);
+        let asked = rig.sent_since(answered);
+        let number = rig.ballot().number;
         answered = rig.sent.len();
         for (node, _) in asked {
             rig.answer(node, outbid(number + 1));

@@ -44,7 +44,8 @@ fn last_two(rig: &StrongRig) -> [u64; 2] {
 }
 
 fn grant(rivals: u32) -> Answer {
-    let (granted, ballot) = (true, ballot(HIGH + 100));
+    let granted = true;
+    let ballot = ballot(HIGH + 100);
     Answer::Queued(Queued {
         granted,
         rivals,

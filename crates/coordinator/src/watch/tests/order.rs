@@ -68,7 +68,9 @@ proptest! {
     #[test]
     fn a_watch_never_goes_back(reads in prop::collection::vec(0..5usize, 1..12)) {
         for history in [lww_history(), siblings_history()] {
-            let (mut progress, mut newest, mut shown) = (Progress::default(), 0, None);
+            let mut progress = Progress::default();
+            let mut newest = 0;
+            let mut shown = None;
             // The expired and the evicted state look the same to a consumer.
             let is_lww = history == lww_history();
             let look = |at| if is_lww && at == 3 { 1 } else { at };

@@ -26,7 +26,8 @@ fn opened(partition: u32, region: &str, step: Step) -> ListChange {
 }
 
 fn bytes(lists: &[ListChange]) -> Vec<u8> {
-    let (mut bytes, mut last) = (Vec::new(), Last::default());
+    let mut bytes = Vec::new();
+    let mut last = Last::default();
     let write = |change| write(&mut bytes, change, &mut last);
     lists.iter().for_each(write);
     bytes
@@ -152,7 +153,8 @@ fn is_step(have: &[u32], next: &[u32]) -> bool {
 }
 
 fn steps() -> impl Strategy<Value = Step> {
-    let (position, owner) = (0u8..8, prop_oneof![0u32..12, any::<u32>()]);
+    let position = 0u8..8;
+    let owner = prop_oneof![0u32..12, any::<u32>()];
     prop_oneof![
         (position.clone(), owner.clone())
             .prop_map(|(position, owner)| Step::Replaced { position, owner }),

@@ -240,7 +240,8 @@ impl<S: Store> Packer<'_, S> {
 
     /// Adds a hint's record to a request, or returns why it is not sent now.
     fn pack(&mut self, hint: &mut Hint) -> Result<(usize, usize, usize), Verdict> {
-        let (view, key) = (self.view, &hint.storage_key);
+        let view = self.view;
+        let key = &hint.storage_key;
         let (hash, number, name) = parse_storage_key(key).ok_or(Verdict::Needless)?;
         let bucket = view.bucket(number).ok_or(Verdict::Needless)?;
         let target = self.target(hint, bucket, hash)?;
@@ -307,7 +308,8 @@ impl<S: Store> Packer<'_, S> {
 
     /// Makes room for a record, and returns the index of its request.
     fn request_for(&mut self, hint: &Hint, target: NodeId, is_oversized: bool) -> usize {
-        let (requests, turn) = (&mut self.batch.requests, &mut self.turn);
+        let requests = &mut self.batch.requests;
+        let turn = &mut self.turn;
         let new = ForwardRequest::new(turn.destination, Some(target));
         if is_oversized {
             turn.may_send_oversized = false;
@@ -318,10 +320,8 @@ impl<S: Store> Packer<'_, S> {
             });
             return requests.len() - 1;
         }
-        let (kind, load) = (
-            (target, hint.request_records_max),
-            turn.loads.entry(target).or_default(),
-        );
+        let kind = (target, hint.request_records_max);
+        let load = turn.loads.entry(target).or_default();
         let index = *self.open.entry(kind).or_insert_with(|| {
             load.requests += 1;
             requests.push(new);

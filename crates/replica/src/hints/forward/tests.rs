@@ -155,7 +155,8 @@ fn refused(kind: RefusalKind) -> Answer {
 
 #[test]
 fn latest_value_crosses_once_and_the_other_region_replicates_it() {
-    let (mut north, mut south) = (Node::new(1), Node::new(4));
+    let mut north = Node::new(1);
+    let mut south = Node::new(4);
     north.put("k", 1);
     north.put("k", 2);
     let requests = north.requests();
@@ -199,7 +200,8 @@ fn a_hint_is_durable_even_if_its_write_changes_nothing_and_survives_a_restart() 
 fn another_replica_of_the_region_stands_in_for_one_that_fails() {
     let mut north = Node::new(1);
     north.put("k", 1);
-    let (busy, full) = (refused(RefusalKind::Overloaded), refused(RefusalKind::Full));
+    let busy = refused(RefusalKind::Overloaded);
+    let full = refused(RefusalKind::Full);
     for (node, answer) in [
         (4, None),
         (5, Some(&busy)),
@@ -274,7 +276,8 @@ fn peers_learn_the_oldest_waiting_write_and_whether_delivery_has_stalled() {
         north.finish(requests, None);
         announced.extend(north.announced());
     }
-    let (first, last) = (&announced[0], &announced[29]);
+    let first = &announced[0];
+    let last = &announced[29];
     assert_eq!((&*first.region, first.oldest.millis()), ("south", NOW_MS));
     assert!(!first.stalled && last.stalled);
 }

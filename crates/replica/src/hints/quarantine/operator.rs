@@ -46,7 +46,8 @@ pub fn page(store: &impl Store, after: Bytes) -> Result<QuarantineReply, StoreEr
 /// # Errors
 /// If a hint cannot be read.
 pub fn discard(store: &impl Store, ids: &[HintId]) -> Result<(Vec<Task>, u64), StoreError> {
-    let (mut tasks, mut changed) = (Vec::new(), 0);
+    let mut tasks = Vec::new();
+    let mut changed = 0;
     for HintId { key, version } in ids {
         let hint = store::read(store, std::slice::from_ref(key)).pop();
         match hint.unwrap_or(Ok(None))? {

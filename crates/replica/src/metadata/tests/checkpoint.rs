@@ -76,7 +76,8 @@ fn unusable_checkpoint_is_rebuilt_by_a_full_replay() {
         let sealed = layout::sealed(stored);
         *stored = sealed.to_vec();
     };
-    let (key, early) = (layout::checkpoint_key(), layout::record_key(5));
+    let key = layout::checkpoint_key();
+    let early = layout::record_key(5);
     let spoils: [Option<Corrupt>; 3] = [Some(damaged), Some(newer), None];
     for spoil in spoils {
         let mut server = Server::new(1, &view(3, |_| {}));

@@ -21,7 +21,8 @@ pub(super) fn seal(server: &mut Server, generation: u64) -> ChainAnswer {
 
 pub(super) fn accept(server: &mut Server, number: u64, record: &Bytes) -> ChainAnswer {
     let of = server.chain.newest();
-    let (ballot, record) = (ballot(number), record.clone());
+    let ballot = ballot(number);
+    let record = record.clone();
     let accept = Accept { of, ballot, record };
     server.ask(ChainQuestion::Accept(accept)).answer
 }
@@ -152,7 +153,8 @@ fn fenced_node_refuses_votes_and_epochs_and_reports_its_state() {
     );
     for _ in 0..2 {
         let refused = |answer| matches!(answer, ChainAnswer::Refused(why) if why.contains("2"));
-        let (of, ballot) = (file.point(), ballot(9));
+        let of = file.point();
+        let ballot = ballot(9);
         let prepare = ChainQuestion::Prepare(Prepare { of, ballot });
         assert!(refused(server.ask(prepare).answer));
         assert!(refused(accept(server, 9, &record)));
@@ -299,7 +301,8 @@ fn only_a_node_with_abandoned_epochs_must_exit() {
     // No reachable node knows either epoch.
     recover(&mut servers, 3, &[3, 4], None, true);
     spread(&mut servers, 3, &[3, 4]);
-    let (old, new) = (servers[0].chain.newest(), servers[3].chain.newest());
+    let old = servers[0].chain.newest();
+    let new = servers[3].chain.newest();
     assert!(old.number > new.number && old.generation < new.generation);
     let relation = |servers: &[Server], at: usize, theirs| {
         let own = &servers[at];
@@ -366,7 +369,8 @@ fn recovery_is_refused_with_a_majority_unless_a_node_is_fenced() {
 fn recovery_adopts_the_highest_ballot_and_applies_it_after_commit() {
     let mut servers = servers(5);
     let file = View::clone(servers[0].chain.view());
-    let (low, high) = (create(&file, "low"), create(&file, "high"));
+    let low = create(&file, "low");
+    let high = create(&file, "high");
     accept(&mut servers[2], 3, &low);
     accept(&mut servers[3], 7, &high);
     let report = recover(&mut servers, 4, &[2, 3, 4], None, true);

@@ -40,7 +40,8 @@ fn resync(servers: &mut [Server], at: usize, there: &[usize]) -> bool {
 }
 
 fn prepare(server: &mut Server, number: u64) -> ChainAnswer {
-    let (of, ballot) = (server.chain.newest(), ballot(number));
+    let of = server.chain.newest();
+    let ballot = ballot(number);
     let question = ChainQuestion::Prepare(Prepare { of, ballot });
     server.ask(question).answer
 }

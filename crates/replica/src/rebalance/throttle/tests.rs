@@ -52,7 +52,8 @@ impl Machine {
             self.under_way.push((at_us, at_us + took_us));
             at_us += self.every_us;
         }
-        let (throttle, now_us) = (&mut self.throttle, self.now_us);
+        let throttle = &mut self.throttle;
+        let now_us = self.now_us;
         self.under_way.retain(|(began_us, ends_us)| {
             if *ends_us <= now_us {
                 throttle.observe(Kind::Write, ends_us - began_us, now_us);

@@ -130,7 +130,8 @@ impl Cycles {
         local: &Local<'_, impl Store>,
         shared: Shared<'_>,
     ) -> Option<Action> {
-        let (cycle, timing) = (self.cycle.as_mut()?, shared.timing);
+        let cycle = self.cycle.as_mut()?;
+        let timing = shared.timing;
         if cycle.partitions != local.partitions() {
             self.cycle = None;
         } else if cycle.stage == Stage::PendingWrites {

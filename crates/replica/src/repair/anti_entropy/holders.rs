@@ -62,7 +62,8 @@ impl Holders {
         local: &Local<'_, impl Store>,
         peers: usize,
     ) -> Option<Action> {
-        let (view, own) = (local.moment.view, local.replica.node);
+        let view = local.moment.view;
+        let own = local.replica.node;
         (self.asked, self.clearances) = Default::default();
         let Ok(mut formers) = former::load(local.store) else {
             for (range, delay) in &mut self.waiting {
@@ -150,7 +151,8 @@ impl Holders {
         (closed, grace_ms): (Stamp, u64),
         findings: &mut Findings,
     ) -> Stamp {
-        let (range, own) = (compared.range, compared.standing.marks.closed);
+        let range = compared.range;
+        let own = compared.standing.marks.closed;
         // A majority of the replicas has every acknowledged strong write.
         let bucket = local.moment.view.bucket(range.bucket);
         if closed <= own || bucket.is_none_or(|bucket| bucket.mode == Mode::Strong) {

@@ -48,7 +48,8 @@ impl Peers {
 
     /// Adds the peers that no cycle has tried yet, so that their lag counts from the start.
     pub(super) fn expect<S>(&mut self, scope: Scope, local: &Local<'_, S>) {
-        let (view, node) = (local.moment.view, local.replica.node);
+        let view = local.moment.view;
+        let node = local.replica.node;
         let ranges = local.current_ranges();
         let owners =
             ranges.filter_map(|(range, _)| standing_in((view, local.moment.marks), node, range));

@@ -114,7 +114,9 @@ impl Policy<'_> {
         safe_ms: u64,
         findings: &mut Findings,
     ) -> Marks {
-        let (view, range, own) = (local.moment.view, compared.range, compared.standing.marks);
+        let view = local.moment.view;
+        let range = compared.range;
+        let own = compared.standing.marks;
         let grace_ms = view.grace_ms(range.bucket).min(self.timing.grace_ms_max);
         let latest = Stamp::at(safe_ms.saturating_sub(grace_ms));
         let due = local.totals(range).map(|totals| totals.due);
@@ -256,7 +258,8 @@ fn delay_by_time(
 /// A quorum that counted this replica has majority - 1 other members, so any n - majority + 1 of
 /// the others include one of them. That must hold across all regions and within this node's own.
 fn recovered<S>(local: &Local<'_, S>, compared: &Compared) -> Marks {
-    let (view, node) = (local.moment.view, local.replica.node);
+    let view = local.moment.view;
+    let node = local.replica.node;
     let mut marks = compared.standing.marks;
     let pulled = || compared.peers.iter().filter(|(_, report)| report.pulled);
     let states = || pulled().filter_map(|(_, report)| report.state);
@@ -265,7 +268,8 @@ fn recovered<S>(local: &Local<'_, S>, compared: &Compared) -> Marks {
         if !states().any(|state| state.merged >= floor) {
             return marks;
         }
-        (marks.merged, marks.floor) = (floor, floor);
+        marks.merged = floor;
+        marks.floor = floor;
     }
     let is_enough = |replicas: &[NodeId]| {
         let has = |peer: &&NodeId| pulled().any(|(node, _)| node == *peer);
@@ -281,7 +285,8 @@ fn recovered<S>(local: &Local<'_, S>, compared: &Compared) -> Marks {
     let lists = || compared.owners.regions.iter().map(|list| &list.nodes);
     let all: Vec<_> = lists().flatten().copied().collect();
     if is_enough(&all) && lists().filter(|l| l.contains(&node)).all(|l| is_enough(l)) {
-        (marks.stale, marks.recovered) = (false, true);
+        marks.stale = false;
+        marks.recovered = true;
     }
     marks
 }

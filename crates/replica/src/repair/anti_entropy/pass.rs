@@ -158,7 +158,8 @@ impl Pass {
         patience_ms: u64,
         forwarded: Option<Forwarded>,
     ) -> Self {
-        let (Moment { view, marks, .. }, node) = (local.moment, local.replica.node);
+        let Moment { view, marks, .. } = local.moment;
+        let node = local.replica.node;
         let compared = |range| {
             let (standing, owners) = standing_in((view, marks), node, range)?;
             let peers = scope.peers(node, &owners)?.into_iter();
@@ -278,7 +279,8 @@ impl Pass {
     /// it had merged. It may lack tombstones that are now purged, so it takes all records up to
     /// that floor from the peer.
     fn discard(&mut self, local: &Local<'_, impl Store>) -> Option<Maintenance> {
-        let (mut stops, mut discards) = (Vec::new(), Vec::new());
+        let mut stops = Vec::new();
+        let mut discards = Vec::new();
         for compared in &mut self.ranges {
             let floors = compared.peers.iter().filter_map(|(_, report)| report.state);
             let floor = floors.map(|state| state.floor).max().unwrap_or_default();
@@ -473,7 +475,8 @@ impl Compared {
                         let mut pull =
                             Pull::new(local.partitions(), self.range, own.entries, restores_at_ms);
                         pull.recovering = self.standing.loss.is_some() || self.outrun.is_some();
-                        let (peer, forwarded) = (*peer, forwarded.filter(|_| !pull.recovering));
+                        let peer = *peer;
+                        let forwarded = forwarded.filter(|_| !pull.recovering);
                         pull.skipped = forwarded.and_then(|known| self.skipped(local, peer, known));
                         self.pull = Some(pull);
                         return;

@@ -157,7 +157,8 @@ impl Cluster {
     }
 
     fn decide(&self, id: u64, mutations: &[Mutation]) -> Vec<Answer> {
-        let (node, epoch) = (&self.nodes[&id], self.view.ordinal());
+        let node = &self.nodes[&id];
+        let epoch = self.view.ordinal();
         let moment = node.moment(&self.view, self.now_ms);
         let mutations = mutations.iter().map(|mutation| (epoch, mutation));
         let mut decided = node.replica.decide(&node.store, moment, mutations).unwrap();
@@ -167,8 +168,10 @@ impl Cluster {
     }
 
     fn send(&self, id: u64, operation: Operation) -> Answer {
-        let (node, epoch) = (&self.nodes[&id], self.view.ordinal());
-        let (rules, store) = (&node.replica, &node.store);
+        let node = &self.nodes[&id];
+        let epoch = self.view.ordinal();
+        let rules = &node.replica;
+        let store = &node.store;
         let moment = node.moment(&self.view, self.now_ms);
         let mut answers = match Demand::from(operation) {
             Demand::Change(mutation) => self.decide(id, &[mutation]),
@@ -279,7 +282,8 @@ impl Cluster {
         let (fingerprints, mut batch) = Fingerprints::load(&node.store);
         batch.extend(loss.map(|loss| node.marks.begin_recovery(loss)));
         node.store.write(batch).unwrap();
-        (node.fingerprints, node.logic) = (fingerprints, AntiEntropy::default());
+        node.fingerprints = fingerprints;
+        node.logic = AntiEntropy::default();
     }
 
     /// Lets a future replica try to inherit its marks.
@@ -316,8 +320,10 @@ impl Cluster {
 
     /// Writes an `lww` value, or a tombstone, to some nodes.
     fn put(&mut self, to: &[u64], at: (u32, &str), value: Option<&str>, ttl: Option<u64>) -> Write {
-        let (op, stamp) = (self.op(), self.stamp());
-        let (bucket, key) = (at.0, text(at.1));
+        let op = self.op();
+        let stamp = self.stamp();
+        let bucket = at.0;
+        let key = text(at.1);
         let expires_ms = ttl.map(|ms| self.now_ms + ms);
         let write = Write {
             record: Record::seal(

@@ -26,7 +26,8 @@ impl Leaves {
         if self.0.is_empty() {
             self.0.resize(WORDS, 0);
         }
-        let ((word, bit), index) = (bit_of(leaf), self.index(leaf));
+        let (word, bit) = bit_of(leaf);
+        let index = self.index(leaf);
         if self.0[word] & bit == 0 {
             self.0[word] |= bit;
             return self.0.insert(index, difference);
@@ -75,7 +76,8 @@ mod tests {
             toggles in prop::collection::vec((0..94u16, 0..3u64), 0..200),
             first in 0..LEAVES as u16,
         ) {
-            let (mut leaves, mut dense) = (Leaves::default(), [0; LEAVES]);
+            let mut leaves = Leaves::default();
+            let mut dense = [0; LEAVES];
             for (number, difference) in &toggles {
                 leaves.toggle(number * 11, *difference);
                 dense[usize::from(number * 11)] ^= difference;

@@ -180,7 +180,8 @@ impl Round {
         for (note, left) in &mut self.notes {
             if std::mem::take(&mut left.changed) {
                 self.more |= self.more_old && *note < self.from;
-                let (key, left) = (note.clone(), left.keys.clone());
+                let key = note.clone();
+                let left = left.keys.clone();
                 tasks.push(Task::Spread { key, left });
             }
         }
@@ -213,7 +214,8 @@ impl Round {
     }
 
     fn question(&self, entry: &Entry) -> Operation {
-        let (bucket, key) = (entry.bucket, entry.key.clone());
+        let bucket = entry.bucket;
+        let key = entry.key.clone();
         if self.sends {
             Operation::Merge(Merge {
                 bucket,

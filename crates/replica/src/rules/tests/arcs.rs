@@ -145,7 +145,8 @@ fn invalid_scans_are_refused() {
         ReplicaSet::of(&rig.view, bucket, hash).contains(NodeId(1))
     };
     let foreign = if owned(0) { 1 } else { 0 };
-    let (from, until) = (KeyHash(0), KeyHash(u64::MAX));
+    let from = KeyHash(0);
+    let until = KeyHash(u64::MAX);
     let both = Scan {
         from,
         until,

@@ -176,10 +176,8 @@ fn hint_is_stored_until_its_replica_acknowledges_it() {
 fn newer_of_two_hints_for_a_key_is_kept_in_any_order() {
     let mut rig = Rig::new();
     let key = foreign(&rig);
-    let (old, new) = (
-        hint(&key, NOW_MS, text("old")),
-        hint(&key, NOW_MS + 1, None),
-    );
+    let old = hint(&key, NOW_MS, text("old"));
+    let new = hint(&key, NOW_MS + 1, None);
     for order in [[&old, &new], [&new, &old], [&new, &new]] {
         let mut rig = Rig::new();
         for hint in order {

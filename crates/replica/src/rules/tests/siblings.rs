@@ -765,7 +765,8 @@ fn node_assigns_dots_as_a_new_actor_after_an_aborted_move() {
     rig.view.table.settle(partition, false, EPOCH);
     let second = rig.minted(&mint(2, &first.context()));
     let actor = |record: &Siblings| record.iter().next().map(|one| one.minted[0].dot.actor);
-    let (first, second) = (actor(&first).unwrap(), actor(&second).unwrap());
+    let first = actor(&first).unwrap();
+    let second = actor(&second).unwrap();
     assert_eq!(first.incarnation, second.incarnation);
     assert_ne!(first.tenure, second.tenure);
 }

@@ -313,7 +313,9 @@ fn client_confirmed_writes_do_not_count_towards_the_round_limit() {
     assert_eq!(notes(&rig), 3_000, "each put was a batch of its own");
     let mut spreader = SiblingRepair::default();
     rig.now_ms += 2 * spreader.client_has_ms;
-    let (store, view, now_ms) = (&rig.store, &rig.view, rig.now_ms);
+    let store = &rig.store;
+    let view = &rig.view;
+    let now_ms = rig.now_ms;
     let round = spreader.round(store, view, NodeId(1), now_ms, |note| {
         note.clear();
         true
@@ -382,7 +384,8 @@ fn valid_client_confirmation_skips_background_replication() {
         rig.mint_all(&["a", "k"]);
         let stamp = rig.record().newest();
         let stamp = Stamp(stamp.0 - less);
-        let (bucket, key) = (SIBLINGS, "k".into());
+        let bucket = SIBLINGS;
+        let key = "k".into();
         let spread = Spread {
             bucket,
             key,
@@ -392,7 +395,9 @@ fn valid_client_confirmation_skips_background_replication() {
         let mut confirmed = Confirmed::default();
         confirmed.note(&rig.view, own, epoch, &spread);
         rig.now_ms += spreader.client_has_ms;
-        let (store, view, now_ms) = (&rig.store, &rig.view, rig.now_ms);
+        let store = &rig.store;
+        let view = &rig.view;
+        let now_ms = rig.now_ms;
         let round = spreader.round(store, view, NodeId(1), now_ms, |note| {
             confirmed.take_from(note)
         });

@@ -269,7 +269,8 @@ fn deleted_register_is_small_whatever_the_size_of_its_value() {
     for length in [300, LONG, 10_000] {
         let mut rig = Rig::strong();
         let put = accept_of(5, Some(vec![7; length].into()), Some(6));
-        let (head, log) = (put.head, put.log.clone());
+        let head = put.head;
+        let log = put.log.clone();
         assert_eq!(rig.mutate(Mutation::Accept(Box::new(put))), ACCEPTED);
         assert!(stored(&rig) > length);
         let (Register { head, log }, value) = made_of(&Register { head, log }, 6, None);

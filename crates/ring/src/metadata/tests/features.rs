@@ -79,7 +79,8 @@ fn a_node_of_level_2_holds_up_level_3() {
 
 #[test]
 fn a_leaving_member_holds_the_level_up_and_a_lost_one_does_not() {
-    let (view, third) = (first(3), LeaveMember { id: NodeId(3) });
+    let view = first(3);
+    let third = LeaveMember { id: NodeId(3) };
     let reports = reports(&view, &[(1, PURGE), (2, PURGE), (3, BASE)]);
     let rises_after = |command| {
         let record = propose_member(&view, CHANGE, &command, &[]).unwrap();
@@ -180,7 +181,8 @@ fn a_grace_is_lowered_and_raised_within_its_limits_and_goes_with_its_bucket() {
     }
     let view = step(&view, &delete("default")).unwrap();
     assert_eq!(view.tip.features, raised().tip.features);
-    let (number, grace_ms) = (1, GRACE_MS);
+    let number = 1;
+    let grace_ms = GRACE_MS;
     let record = EpochRecord {
         buckets: vec![BucketChange::Grace(BucketGrace { number, grace_ms })],
         ..join(&view)

@@ -68,7 +68,8 @@ fn the_default_grace_is_short_only_with_eviction() {
         (true, None, Some(GRACE_MS), GRACE_MS),
     ] {
         let view = created(SIZE_LIMIT, |create| {
-            (create.limit.evict, create.grace_ms) = (evict, grace_ms);
+            create.limit.evict = evict;
+            create.grace_ms = grace_ms;
             create.bucket.ttl_ms = ttl_ms;
         });
         assert_eq!(view.unwrap().grace_ms(NEW), expected);
@@ -89,8 +90,10 @@ fn update_keeps_omitted_settings_and_only_enabling_eviction_cuts_grace() {
         assert_eq!(view.size_limit(1), None);
         assert_eq!(codec::decode_view(&codec::encode(&view)), Ok(view.clone()));
     };
-    let (on, off) = (Some(true), Some(false));
-    let (cache, quota) = (Some((2048, true)), Some((2048, false)));
+    let on = Some(true);
+    let off = Some(false);
+    let cache = Some((2048, true));
+    let quota = Some((2048, false));
     check(change(Some(2048), None, None), quota, GRACE_MS);
     check(change(None, on, Some(HOUR_MS)), cache, HOUR_MS);
     check(change(None, on, None), cache, HOUR_MS);
@@ -135,7 +138,8 @@ fn eviction_requires_a_limit_and_mode_lww() {
 #[test]
 fn a_view_with_an_impossible_limit_does_not_decode() {
     for (level, number) in [(PURGE, 1), (SIZE_LIMIT, NEW)] {
-        let (mut view, limit) = (at_level(level), SizeLimit::new(4096, true));
+        let mut view = at_level(level);
+        let limit = SizeLimit::new(4096, true);
         view.tip.features.set_size_limit(number, Some(limit));
         let why = codec::decode_view(&codec::encode(&view)).unwrap_err();
         assert!(why.to_string().contains("size limit"), "{why}");

@@ -33,7 +33,8 @@ pub(super) fn count(quotas: &[u32], tie_order: &[usize], length: usize) -> Vec<u
     for position in 0..length {
         let mut released: Vec<(Urgency, usize)> = Vec::new();
         for (rank, &node) in tie_order.iter().enumerate() {
-            let (done, all) = (given[node], extras(node));
+            let done = given[node];
+            let all = extras(node);
             if done < all && done * length / all <= position {
                 released.push((urgency(done + 1, all, length), rank));
             }

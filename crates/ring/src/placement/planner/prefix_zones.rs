@@ -112,10 +112,8 @@ impl Table<'_> {
     }
 
     fn swap(&mut self, partition: usize, other: usize, position: usize) {
-        let (a, b) = (
-            partition * self.length + position,
-            other * self.length + position,
-        );
+        let a = partition * self.length + position;
+        let b = other * self.length + position;
         self.lists.swap(a, b);
     }
 
@@ -148,10 +146,8 @@ impl Table<'_> {
 
     /// Whether the swap leaves the other list with at least as many zones in its prefix.
     fn gains(&self, partition: usize, other: usize, position: usize) -> bool {
-        let (given, taken) = (
-            self.zone_at(partition, position),
-            self.zone_at(other, position),
-        );
+        let given = self.zone_at(partition, position);
+        let taken = self.zone_at(other, position);
         let prefix = self.zone_counts(other, self.zones);
         prefix[taken] > 1 || prefix[given] == 0
     }
@@ -165,10 +161,8 @@ impl Table<'_> {
         position: usize,
         behind: Option<usize>,
     ) -> bool {
-        let (given, taken) = (
-            self.zone_at(partition, position),
-            self.zone_at(other, position),
-        );
+        let given = self.zone_at(partition, position);
+        let taken = self.zone_at(other, position);
         let zones_fit = match behind {
             None => {
                 self.zone_counts(partition, self.length)[taken] < self.zone_limit

@@ -47,7 +47,8 @@ impl Level {
 
     /// The sum of the shares of some nodes, in the same form.
     fn sum(self, nodes: &[Node], cap: u64) -> (u64, u64) {
-        let (mut whole, mut rest) = (0, 0u128);
+        let mut whole = 0;
+        let mut rest = 0u128;
         for node in nodes {
             let share = self.share(node.capacity, cap);
             whole += share.0;
@@ -246,7 +247,8 @@ fn idle_ppm(capacity: u32, common: Level, full_zone: Option<Level>, cap: u64) ->
     const MILLION: u128 = 1_000_000;
     let capacity = u128::from(capacity);
     let own = full_zone.unwrap_or(common);
-    let (numerator, denominator) = (u128::from(own.numerator), u128::from(own.denominator));
+    let numerator = u128::from(own.numerator);
+    let denominator = u128::from(own.denominator);
     // The node's own level: that of its zone, unless the node reaches its cap below it.
     let (numerator, denominator) = if numerator * capacity > u128::from(cap) * denominator {
         (u128::from(cap), capacity)

@@ -37,7 +37,8 @@ const NONE: u32 = u32::MAX;
 /// counts sum to the number of partitions, each node's to at most that, and each zone's to at most
 /// `zone_limit` times that.
 pub(super) fn spread(region: &Region, counts: &[u32]) -> Vec<u32> {
-    let (partitions, length) = (region.partitions as usize, region.length);
+    let partitions = region.partitions as usize;
+    let length = region.length;
     let mut splitter = Splitter::new(region);
     // One row per position, so that a block is a slice of each row.
     let mut rows: Vec<Vec<u32>> = (0..length)
@@ -105,7 +106,8 @@ impl Splitter {
             let (lower, upper) = row[start..start + size].split_at_mut(size / 2);
             for (i, (lower, upper)) in lower.iter_mut().zip(upper).enumerate() {
                 let first = position * size + 2 * i;
-                let (a, b) = (self.slots[first], self.slots[first + 1]);
+                let a = self.slots[first];
+                let b = self.slots[first + 1];
                 (*lower, *upper) = if self.upper[first] == Some(true) {
                     (b, a)
                 } else {

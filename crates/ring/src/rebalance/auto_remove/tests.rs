@@ -120,7 +120,8 @@ fn a_dead_voter_is_decommissioned_and_replaced_and_the_view_records_it() {
     let voter = cluster.view.tip.keepers[0];
     let decision = cluster.wait(&[voter.0]);
     check(&decision, &[voter.0], &[]);
-    let (change, removed) = (ChangeId::default(), &decision.removed);
+    let change = ChangeId::default();
+    let removed = &decision.removed;
     let record = propose_removals(&cluster.view, change, removed, &[voter], 77).unwrap();
     cluster.view = apply(&cluster.view, &record).unwrap();
     let view = &cluster.view;

@@ -150,7 +150,8 @@ fn first_reachable_voter_is_the_controller() {
 
 #[test]
 fn joining_node_becomes_active_once_it_holds_the_view() {
-    let (before, view) = (first(3), joined());
+    let before = first(3);
+    let view = joined();
     let state = |held: &View| {
         let says = |_, question: &ChainQuestion| Some(answer(held, question));
         let record = look(&mut Controller::default(), &view, 0, says);
@@ -212,7 +213,8 @@ fn decommissioning_node_is_removed_once_it_has_drained() {
         let says = |_, question: &ChainQuestion| {
             let mut answer = answer(&view, question);
             if let ChainAnswer::Copied(said) = &mut answer {
-                (said.epoch, said.hands_over) = (epoch, hands_over);
+                said.epoch = epoch;
+                said.hands_over = hands_over;
             }
             Some(answer)
         };
@@ -247,7 +249,8 @@ fn is_gone(controller: &mut Controller, view: &Arc<View>, now_ms: u64, is_there:
 
 #[test]
 fn unreachable_decommissioning_node_is_removed_after_a_timeout() {
-    let (view, mut controller) = (leaving(), Controller::default());
+    let view = leaving();
+    let mut controller = Controller::default();
     let mut is_gone = |now_ms| is_gone(&mut controller, &view, now_ms, false);
     assert!(!is_gone(0));
     assert!(!is_gone(SILENT_MS - 1));
@@ -256,7 +259,8 @@ fn unreachable_decommissioning_node_is_removed_after_a_timeout() {
 
 #[test]
 fn moves_wait_only_the_normal_timeout_for_a_decommissioning_node() {
-    let (owns, emptied) = (leaving_from(&moving()), leaving());
+    let owns = leaving_from(&moving());
+    let emptied = leaving();
     let mut controller = Controller::default();
     for (now_ms, is_there) in [(0, true), (1, false), (SILENT_MS + 1, false)] {
         let says = |id, question: &ChainQuestion| {
@@ -265,7 +269,8 @@ fn moves_wait_only_the_normal_timeout_for_a_decommissioning_node() {
         look(&mut controller, &owns, now_ms, says);
     }
     let lost = |view: &Arc<View>| {
-        let (mut controller, view) = (controller.clone(), Arc::clone(view));
+        let mut controller = controller.clone();
+        let view = Arc::clone(view);
         let (look, _) = Look::begin(&mut controller, view, ChangeId([1; 16]), SILENT_MS + 1);
         controller.findings(&look).lost
     };
@@ -485,7 +490,8 @@ fn passes_back_off_while_moves_are_unfinished() {
     let view = moving();
     let mut controller = Controller::default();
     assert_eq!(controller.handle_end(&view, true, 0), SOON_MS);
-    let (mut waited_ms, mut pause_ms) = (0, 0);
+    let mut waited_ms = 0;
+    let mut pause_ms = 0;
     for _ in 0..20 {
         pause_ms = controller.handle_end(&view, false, 0);
         assert!(pause_ms <= SOON_MS + waited_ms / 4, "after {waited_ms} ms");

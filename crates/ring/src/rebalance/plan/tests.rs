@@ -150,7 +150,8 @@ fn plan_reports_transfers_and_unusable_capacity_of_joining_nodes() {
 #[test]
 fn moves_in_progress_count_until_they_finish() {
     let view = after(&zoned(4), |view| view.members[0].capacity = 2);
-    let (first, other) = (of(&view, &[]), zoned(4));
+    let first = of(&view, &[]);
+    let other = zoned(4);
     assert!(first.moving > 30, "{}", first.moving);
     let limits = Limits {
         total: 8,
@@ -267,7 +268,8 @@ fn changing_the_list_length_adds_or_drops_replicas() {
 fn invalid_change_is_rejected_with_its_reason() {
     let view = zoned(3);
     let error = |changes: &[RingChange]| RebalancePlan::of(&view, changes, &BTreeMap::new()).err();
-    let (one, none) = (NodeId(1), NodeId(9));
+    let one = NodeId(1);
+    let none = NodeId(9);
     let leave = RingChange::Leave;
     assert_eq!(
         error(&[leave(none)]),

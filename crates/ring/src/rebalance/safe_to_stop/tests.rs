@@ -284,10 +284,8 @@ fn unreplicated_data_and_undecided_state_delay_a_stop() {
 #[test]
 fn starting_or_stale_node_reports_that_a_stop_is_unsafe() {
     let view = one_region(3);
-    let (peers, hints) = (
-        BTreeMap::from([(NodeId(2), 6), (NodeId(3), 5)]),
-        BTreeMap::new(),
-    );
+    let peers = BTreeMap::from([(NodeId(2), 6), (NodeId(3), 5)]);
+    let hints = BTreeMap::new();
     let starts = StopInput {
         has_begun: false,
         ..quiet(&view, &peers, &hints)
@@ -326,7 +324,8 @@ fn upgrade_guide_quotes_the_actual_reasons() {
 
 #[test]
 fn a_peer_that_has_not_pulled_recently_delays_a_stop() {
-    let (view, hints) = (one_region(4), BTreeMap::new());
+    let view = one_region(4);
+    let hints = BTreeMap::new();
     let peers = (2..=4).map(|id| (NodeId(id), view.epoch)).collect();
     let lag = |id, lag_ms, compared| {
         let mut lag = RepairLag::default();

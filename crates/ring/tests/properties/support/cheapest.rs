@@ -63,8 +63,10 @@ pub(crate) fn cheapest(
     quotas: &[u64],
     (zone_of, zones, limit): (&[usize], usize, usize),
 ) -> i64 {
-    let (members, partitions) = (quotas.len(), lists.len());
-    let (source, sink) = (0, 1);
+    let members = quotas.len();
+    let partitions = lists.len();
+    let source = 0;
+    let sink = 1;
     let member = |index: usize| 2 + index;
     let partition = |index: usize| 2 + members + index;
     let place = |index: usize, zone: usize| 2 + members + partitions + index * zones + zone;

@@ -133,7 +133,8 @@ fn water_filled(
             .collect()
     };
     let bisect = |wanted: f64, held: &dyn Fn(f64) -> f64| {
-        let (mut low, mut high) = (0.0, 2.0 * partitions);
+        let mut low = 0.0;
+        let mut high = 2.0 * partitions;
         for _ in 0..200 {
             let middle = (low + high) / 2.0;
             if held(middle) < wanted * (1.0 - 1e-13) {

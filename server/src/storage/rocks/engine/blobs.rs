@@ -82,8 +82,8 @@ impl Pass<'_> {
             let room = self.need(pointers + moved)? - pointers;
             // Every step rewrites all pointers, so a large store takes larger ones.
             let budget = (room / 2).min(STEP_BYTES.max(POINTERS_FACTOR * tables.bytes()));
-            let (fitting, compression) =
-                (last_of_step(&files, budget), self.compression_for(*oldest));
+            let fitting = last_of_step(&files, budget);
+            let compression = self.compression_for(*oldest);
             let step = files.iter().take_while(|file| {
                 file.number <= fitting && self.compression_for(**file) == compression
             });
@@ -154,15 +154,18 @@ impl Pass<'_> {
 /// The newest file of the run of oldest files that is most worth rewriting. A run is worth it if
 /// its garbage is at least `percent` of the run and the pointers together.
 fn last_to_rewrite(files: &[BlobFile], pointer_bytes: u64, percent: u64) -> Option<u64> {
-    let (mut garbage, mut bytes) = (0, pointer_bytes);
-    let (mut best, mut last) = (0, None);
+    let mut garbage = 0;
+    let mut bytes = pointer_bytes;
+    let mut best = 0;
+    let mut last = None;
     for file in files {
         let is_clutter = files.len() > FILES_MANY && file.bytes < FILE_BYTES_SMALL;
         garbage += file.garbage + if is_clutter { FILE_BYTES_SMALL } else { 0 };
         bytes += file.bytes;
         let gain = (garbage * 100).saturating_sub(bytes * percent);
         if gain > best && (garbage >= GARBAGE_BYTES_MIN || percent == 0) {
-            (best, last) = (gain, Some(file.number));
+            best = gain;
+            last = Some(file.number);
         }
     }
     last

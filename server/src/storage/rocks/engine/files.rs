@@ -50,7 +50,8 @@ impl Tables {
     /// RocksDB loads the counts of only 20 files per start or compaction, from level 0 down.
     /// The others are estimated by size, and above the last level they may hold only tombstones.
     pub(super) fn counts(&self) -> Counts {
-        let (mut counts, last) = (Counts::default(), self.last_level());
+        let mut counts = Counts::default();
+        let last = self.last_level();
         let known = self.0.iter().filter(|file| file.num_entries > 0);
         let known_entries: u64 = known.clone().map(|file| file.num_entries).sum();
         let known_bytes: u64 = known.map(|file| file.size as u64).sum();

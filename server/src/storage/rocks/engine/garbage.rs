@@ -126,7 +126,8 @@ impl RocksStore {
         let mut counters = PerfContext::default();
         counters.reset();
         let mut found = self.db.raw_iterator_cf_opt(self.family(family), options);
-        let (mut sample, mut steps) = (Sample::default(), 0);
+        let mut sample = Sample::default();
+        let mut steps = 0;
         let skipped = |steps| {
             // The first counter also counts each step from a live entry.
             let versions = counters.metric(PerfMetric::InternalKeySkippedCount);

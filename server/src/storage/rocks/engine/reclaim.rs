@@ -116,7 +116,8 @@ pub(super) fn run(
     room: &dyn Fn() -> u64,
 ) -> Result<Reclaimed, StoreError> {
     let mut history = store.space.history();
-    let (sequence, health) = (store.db.latest_sequence_number(), store.health());
+    let sequence = store.db.latest_sequence_number();
+    let health = store.health();
     let writes = sequence.saturating_sub(std::mem::replace(&mut history.sequence, sequence));
     let percent = match urgency {
         Urgency::Requested => 0,
@@ -202,7 +203,8 @@ impl Pass<'_> {
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
-        let (store, (from, until)) = (self.store, range.unzip());
+        let store = self.store;
+        let (from, until) = range.unzip();
         store
             .db
             .compact_range_cf_opt(store.family(family), from, until, &options);
@@ -245,7 +247,8 @@ impl Pass<'_> {
     /// arriving, doing so every time would make many small blob files.
     fn should_release_log(&self) -> bool {
         let is_flushed = |family| self.store.number(family, NUM_ENTRIES_ACTIVE_MEM_TABLE) == 0;
-        let (log, usage) = (self.store.file_bytes(".log"), self.store.usage());
+        let log = self.store.file_bytes(".log");
+        let usage = self.store.usage();
         let suits_values =
             is_flushed(Family::Values) || log >= (usage.tables + usage.blobs) / FLUSH_FRACTION;
         let is_worth_it = self.percent <= FULL_PERCENT

@@ -118,9 +118,11 @@ impl Run {
     }
 
     fn begin(&mut self, kind: Kind) {
-        let (now_ms, all) = (self.world.now_ms, (1u64 << self.shape.nodes) - 1);
+        let now_ms = self.world.now_ms;
+        let all = (1u64 << self.shape.nodes) - 1;
         let at = self.world.network.rng.random_range(0..self.shape.nodes);
-        let (part, lasts_ms) = (self.part(at), self.delays(0.3, 3.0));
+        let part = self.part(at);
+        let lasts_ms = self.delays(0.3, 3.0);
         let members = (0..self.shape.nodes).filter(|at| part >> at & 1 == 1);
         let until_ms = now_ms + lasts_ms;
         let cut = |from, to| Cut { from, to, until_ms };
@@ -148,7 +150,8 @@ impl Run {
             }
             Kind::Flapping => drop(self.failures.flaps_ms.entry(at).or_insert(now_ms)),
             Kind::Jump => {
-                let (jump_ms, is_everywhere) = (self.delays(0.6, 1.0), at % 2 == 0);
+                let jump_ms = self.delays(0.6, 1.0);
+                let is_everywhere = at % 2 == 0;
                 let nodes = self.world.nodes.iter_mut().enumerate();
                 let jumping = nodes.filter(|(at, _)| is_everywhere || part >> at & 1 == 1);
                 jumping.for_each(|(_, node)| node.jumped_ms += jump_ms);
@@ -175,8 +178,10 @@ impl Run {
 
     /// A node's zone, its region, or random nodes, with one bit per node.
     fn part(&mut self, at: usize) -> u64 {
-        let (shape, rng) = (self.shape, &mut self.world.network.rng);
-        let (kind, share) = (rng.random_range(0..4), rng.random_range(0.1..0.5));
+        let shape = self.shape;
+        let rng = &mut self.world.network.rng;
+        let kind = rng.random_range(0..4);
+        let share = rng.random_range(0.1..0.5);
         let mut is_in = |other: &usize| match kind {
             0 => other % (shape.regions * shape.zones) == at % (shape.regions * shape.zones),
             1 => other % shape.regions == at % shape.regions,

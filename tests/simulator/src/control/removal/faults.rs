@@ -30,7 +30,8 @@ pub enum Fault {
 impl Run {
     /// The view and the summary on which a controller decides.
     pub(super) fn as_told(&self, at: usize, summary: &ClusterSummary) -> (View, ClusterSummary) {
-        let (mut view, mut told) = (self.world.view.clone(), summary.clone());
+        let mut view = self.world.view.clone();
+        let mut told = summary.clone();
         let mut changes = Vec::new();
         match self.fault {
             None | Some(Fault::JumpsCount) => {}

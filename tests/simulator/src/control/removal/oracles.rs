@@ -25,7 +25,8 @@ impl Run {
     /// Whether a whole zone, or more than the set share, is out of a node's reach, even through
     /// other nodes.
     pub(super) fn is_outage(&self, at: usize) -> bool {
-        let (view, mut reached) = (&self.world.view, vec![at]);
+        let view = &self.world.view;
+        let mut reached = vec![at];
         let mut silent: Vec<_> = view.members.iter().collect();
         while let Some(from) = reached.pop() {
             let reaches = |to: &mut &Member| self.world.network.reaches(from, index(to.id));
@@ -50,7 +51,8 @@ impl Run {
         summary: &ClusterSummary,
         node: NodeId,
     ) -> Result<(), Violation> {
-        let (world, now_ms) = (&self.world, self.world.now_ms);
+        let world = &self.world;
+        let now_ms = self.world.now_ms;
         let mut witnesses = world.overlay.neighbors(node);
         witnesses.retain(|witness| !summary.is_unreachable(*witness));
         // A jump lengthens one round, but only to the longest that a round can be.
@@ -58,7 +60,8 @@ impl Run {
         let jumps = jumps.filter(|ms| now_ms - **ms <= self.after_ms).count() as u64;
         let tolerance_ms = jumps * TIMEOUT_MS;
         let had_contact = |witness: &NodeId| {
-            let (a, b) = (index(node), index(*witness));
+            let a = index(node);
+            let b = index(*witness);
             let contacts = world.contacts.as_ref().expect("contacts are recorded");
             let contact_ms = contacts.get(&(a.min(b), a.max(b)));
             world.nodes[b].clock_percent <= 100
@@ -88,7 +91,8 @@ impl Run {
     pub(super) fn check_end(&self) -> Result<(), Violation> {
         let view = &self.world.view;
         if let Some(lost) = view.members.iter().find(|m| m.state == MemberState::Lost) {
-            let (oracle, detail) = ("loss", format!("{lost:?}"));
+            let oracle = "loss";
+            let detail = format!("{lost:?}");
             return Err(Violation { oracle, detail });
         }
         let controllers = self.controllers.iter();
@@ -98,7 +102,8 @@ impl Run {
             for member in dead.filter(|member| !member.state.is_to_go()) {
                 let hold = controller.held.iter().find(|(node, _)| *node == member.id);
                 if !hold.is_some_and(|(node, hold)| self.is_justified(*at, *node, *hold)) {
-                    let (oracle, detail) = ("liveness", format!("{member:?} is held by {hold:?}"));
+                    let oracle = "liveness";
+                    let detail = format!("{member:?} is held by {hold:?}");
                     return Err(Violation { oracle, detail });
                 }
             }

@@ -18,7 +18,8 @@ const RELIABLE: &str = "a store in memory does not fail";
 impl Stage {
     /// Gives every replica a value, and starts a proof that covers the returned tombstone.
     fn hold_back_delete(&mut self) -> Write {
-        let (value, tombstone) = (self.value(), self.tombstone());
+        let value = self.value();
+        let tombstone = self.tombstone();
         self.send_to_all(&value);
         self.demand_proof();
         tombstone
@@ -109,7 +110,8 @@ pub fn a_delete_arrives_below_the_floor(stage: &mut Stage) -> Step {
 pub fn a_tombstone_is_written_back_before_the_merge(stage: &mut Stage) -> Step {
     let [a, b, c] = stage.replicas;
     stage.pause(&[b, c]);
-    let (value, tombstone) = (stage.value(), stage.tombstone());
+    let value = stage.value();
+    let tombstone = stage.tombstone();
     stage.demand_proof();
     stage.wait_until_closed(a)?;
     stage.pause(&[a, b, c]);

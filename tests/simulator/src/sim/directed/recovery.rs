@@ -101,7 +101,8 @@ pub fn an_old_record_is_corrupt(stage: &mut Stage) -> Step {
 /// from after its purge.
 pub fn a_tombstone_is_purged_during_its_restore(stage: &mut Stage) -> Step {
     let [a, b, c] = stage.replicas;
-    let (value, tombstone) = (stage.value(), stage.tombstone());
+    let value = stage.value();
+    let tombstone = stage.tombstone();
     stage.send_to_all(&value);
     let early = stage.answer_of(b);
     stage.send_to_all(&tombstone);
@@ -110,7 +111,8 @@ pub fn a_tombstone_is_purged_during_its_restore(stage: &mut Stage) -> Step {
     stage.wait_until(|stage| !stage.holds(c))?;
     stage.corrupt(a);
     let answers = vec![early, stage.answer_of(c)];
-    let (number, now_ms) = (stage.world.next_number(), stage.world.server_ms(a));
+    let number = stage.world.next_number();
+    let now_ms = stage.world.server_ms(a);
     let at = &mut stage.world.servers[a];
     let restorer = &mut at.upkeep.restorer;
     *restorer = CorruptionRepair::new(0);

@@ -77,7 +77,8 @@ fn joint_view() -> View {
 
 /// Whether the new replica finishes streaming although a bucket's only replica never answered.
 fn finishes_without_the_only_replica(fault: Option<Copy>) -> bool {
-    let (view, own) = (joint_view(), NodeId(4));
+    let view = joint_view();
+    let own = NodeId(4);
     let mut copier = Streamer::default();
     copier.fault = fault;
     copier.follow(&view, own);

@@ -39,7 +39,8 @@ impl Load {
         let written = Arc::<Mutex<Written>>::default();
         let mut writers = JoinSet::new();
         for writer in 0..16 {
-            let (bucket, written) = (bucket.clone(), Arc::clone(&written));
+            let bucket = bucket.clone();
+            let written = Arc::clone(&written);
             writers.spawn(async move {
                 for number in (writer..PRELOADED).step_by(16) {
                     put(&bucket, format!("before/{number}"), &written).await;
@@ -95,7 +96,8 @@ impl Load {
         let keys = std::mem::take(&mut self.written.lock().unwrap().acknowledged);
         let mut readers = JoinSet::new();
         for share in keys.chunks(keys.len().div_ceil(16)) {
-            let (bucket, share) = (client.bucket("default"), share.to_vec());
+            let bucket = client.bucket("default");
+            let share = share.to_vec();
             readers.spawn(async move {
                 for key in share {
                     let entry = bucket.get_with(&key, &read_at(Level::Quorum)).await;

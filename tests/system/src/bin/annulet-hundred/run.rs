@@ -84,7 +84,8 @@ impl Run {
             ..Options::default()
         });
         let path = cluster.folder().join("cluster.toml");
-        let (file, partitions) = (std::fs::read_to_string(&path), partitions_for(NODES, 3));
+        let file = std::fs::read_to_string(&path);
+        let partitions = partitions_for(NODES, 3);
         std::fs::write(
             path,
             format!("partitions = {partitions}\n{}", file.unwrap()),
@@ -153,13 +154,13 @@ impl Run {
 
     fn end_phase(&mut self, name: &str, load: Option<&Load>) {
         let counts = load.map_or((0, 0), Load::counts);
-        let (acknowledged, failed) = (counts.0 - self.counted.0, counts.1 - self.counted.1);
-        let (seconds, mib) = (
-            self.phase_began.elapsed().as_secs(),
-            self.memory_bytes_peak >> 20,
-        );
+        let acknowledged = counts.0 - self.counted.0;
+        let failed = counts.1 - self.counted.1;
+        let seconds = self.phase_began.elapsed().as_secs();
+        let mib = self.memory_bytes_peak >> 20;
         println!("| {name} | {seconds} | {acknowledged} | {failed} | {mib} |");
-        (self.phase_began, self.counted) = (Instant::now(), counts);
+        self.phase_began = Instant::now();
+        self.counted = counts;
     }
 }
 

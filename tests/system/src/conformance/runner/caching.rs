@@ -19,7 +19,8 @@ impl Runner<'_> {
         let name = self.name(step, "watch");
         match text(step, "do").unwrap_or_default() {
             "watch" => {
-                let (key, level) = (self.key(step, &step["key"]), text(step, "level"));
+                let key = self.key(step, &step["key"]);
+                let level = text(step, "level");
                 let watch = self.bucket(step)?.watch(&key, WatchOptions { level })?;
                 self.watches.insert(name, (watch, 0));
             }

@@ -11,7 +11,8 @@ fn part(name: &'static str, item: Item) -> Done {
 
 impl Runner<'_> {
     pub(super) fn increment(&mut self, step: &Value) -> Done {
-        let (bucket, key) = (self.bucket(step)?, self.key(step, &step["key"]));
+        let bucket = self.bucket(step)?;
+        let key = self.key(step, &step["key"]);
         let by = step["by"].as_i64().expect("an amount");
         let options = IncrementOptions {
             ttl_ms: float(step, "ttl_ms"),
@@ -37,7 +38,8 @@ impl Runner<'_> {
             "is_held" => Ok(self.locks[name].is_held().into()),
             "release" => shown(self.locks[name].release()),
             _ => {
-                let (bucket, key) = (self.bucket(step)?, self.key(step, &step["key"]));
+                let bucket = self.bucket(step)?;
+                let key = self.key(step, &step["key"]);
                 let ttl_ms = float(step, "ttl_ms").expect("a TTL");
                 let timeout_ms = float(step, "timeout_ms");
                 let lock = wait(bucket.lock(key, ttl_ms, LockOptions { timeout_ms }))?;
@@ -49,7 +51,8 @@ impl Runner<'_> {
     }
 
     pub(super) fn delete_many(&mut self, step: &Value) -> Done {
-        let (bucket, options) = (self.bucket(step)?, self.writing(step));
+        let bucket = self.bucket(step)?;
+        let options = self.writing(step);
         let deleted = match step.get("prefix") {
             Some(prefix) => wait(bucket.delete_prefix(self.key(step, prefix), options))?,
             None => wait(bucket.clear(options))?,
@@ -59,7 +62,8 @@ impl Runner<'_> {
 
     /// Each language encodes by its own means, so the facade has no `put_json`.
     pub(super) fn encoded(&mut self, step: &Value) -> Done {
-        let (bucket, key) = (self.bucket(step)?, self.key(step, &step["key"]));
+        let bucket = self.bucket(step)?;
+        let key = self.key(step, &step["key"]);
         if text(step, "do") == Some("put_json") {
             let value = step["json"].to_string().into();
             return shown(bucket.put(key, value, self.writing(step)));

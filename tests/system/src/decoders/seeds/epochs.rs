@@ -46,7 +46,8 @@ pub(super) fn add(seeds: &mut Seeds) {
     let odd = changed(&grown, b"\x06\x05\x01\x07\x05", b"\x06\x05\x07\x07\x05");
     seeds.add("epoch_record", "unknown_list_change", odd);
     seeds.add("epoch_record", "members_and_lists", grown);
-    let (number, grace_ms) = (3, 60_000);
+    let number = 3;
+    let grace_ms = 60_000;
     let raised = EpochRecord {
         buckets: vec![BucketChange::Grace(BucketGrace { number, grace_ms })],
         feature_level: Some(PURGE),
@@ -64,7 +65,9 @@ pub(super) fn add(seeds: &mut Seeds) {
 }
 
 fn add_questions(seeds: &mut Seeds) {
-    let (of, ballot, record) = (epoch_record().point(), ballot(), epoch_record().encode());
+    let of = epoch_record().point();
+    let ballot = ballot();
+    let record = epoch_record().encode();
     let anew = EpochId {
         generation: 2,
         ..of
@@ -135,7 +138,9 @@ pub(super) fn add_crowded(seeds: &mut Seeds) {
 }
 
 fn add_answers(seeds: &mut Seeds) {
-    let (point, ballot, record) = (epoch_record().point(), ballot(), epoch_record().encode());
+    let point = epoch_record().point();
+    let ballot = ballot();
+    let record = epoch_record().encode();
     let promised = |record| Promised { ballot, record };
     let place = ListPlace {
         partition: 5,
@@ -287,7 +292,8 @@ fn add_regions(seeds: &mut Seeds) {
         number: 3,
         regions: regions(),
     });
-    let (cluster, change) = (CLUSTER, ChangeId([0xab; 16]));
+    let cluster = CLUSTER;
+    let change = ChangeId([0xab; 16]);
     for (file, command) in [("create_with_regions", create), ("set_regions", set)] {
         let request = BucketRequest {
             cluster,
@@ -341,7 +347,8 @@ fn add_limits(seeds: &mut Seeds) {
 }
 
 fn add_buckets(seeds: &mut Seeds) {
-    let (name, number) = (String::from("carts"), Some(4));
+    let name = String::from("carts");
+    let number = Some(4);
     let set = SetBucket {
         name: name.clone(),
         number,

@@ -24,7 +24,8 @@ pub(super) fn add(seeds: &mut Seeds) {
             let mut header = Header::new(kind, id);
             header.length = length;
             if kind == Reply {
-                (header.status, header.rest) = (200, length);
+                header.status = 200;
+                header.rest = length;
             }
             header.encode(&mut bytes);
             bytes.extend(b"/healthz".iter().take(length as usize));

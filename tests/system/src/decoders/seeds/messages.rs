@@ -233,7 +233,8 @@ fn add_views(seeds: &mut Seeds) {
     };
     seeds.add("view", "one_member", encode(&one));
     let mut homed = view();
-    let (number, south) = (homed.buckets[0].number, vec!["south".to_owned()]);
+    let number = homed.buckets[0].number;
+    let south = vec!["south".to_owned()];
     homed
         .tip
         .features
@@ -332,7 +333,8 @@ pub(super) fn without_names<M: Serialize>(message: &M) -> Vec<u8> {
 pub(super) fn changed(bytes: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
     let place = bytes.windows(from.len()).position(|part| part == from);
     let place = place.unwrap_or_else(|| {
-        let (from, bytes) = (from.escape_ascii(), bytes.escape_ascii());
+        let from = from.escape_ascii();
+        let bytes = bytes.escape_ascii();
         panic!("{from} is to be changed, and is not in {bytes}")
     });
     [&bytes[..place], to, &bytes[place + from.len()..]].concat()

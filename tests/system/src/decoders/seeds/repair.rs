@@ -17,7 +17,9 @@ use annulet_protocol::repair::{
 };
 
 fn questions() -> [(&'static str, RepairQuestion); 6] {
-    let (bucket, from, until) = (BUCKET, KeyHash(0), KeyHash(u64::MAX));
+    let bucket = BUCKET;
+    let from = KeyHash(0);
+    let until = KeyHash(u64::MAX);
     let ranges = Ranges {
         partitions: 8,
         ranges: vec![RangeId::from((1, 5))],

@@ -78,7 +78,8 @@ pub(super) fn add(seeds: &mut Seeds) {
 }
 
 fn add_top(seeds: &mut Seeds) {
-    let (mut top, mut usage) = (TopKeys::default(), KeyUsage::default());
+    let mut top = TopKeys::default();
+    let mut usage = KeyUsage::default();
     (usage.key, usage.reads, usage.bytes) = ("key".into(), 7, 300);
     (top.hottest, top.largest) = (vec![usage.clone()], vec![usage]);
     let bytes = encode(&top);

@@ -165,7 +165,8 @@ fn add_siblings(seeds: &mut Seeds) {
         };
         siblings::Write::seal(1, KEY, op, "value".into(), Some(sequence))
     };
-    let (mut one, nothing) = (Siblings::default(), Siblings::default());
+    let mut one = Siblings::default();
+    let nothing = Siblings::default();
     let mut put = |context: &Siblings, sequence, node| {
         let minter = (actor(node), Stamp::at(10 + sequence));
         let put = one.put(context, (write(sequence), sequence > 2), minter, 1 << 20);

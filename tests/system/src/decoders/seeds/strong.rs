@@ -101,7 +101,8 @@ fn add_delegated(seeds: &mut Seeds) {
     });
     seeds.add("request", "delegated", encode(&request(vec![pull, settle])));
     let (Register { head, .. }, value) = made(2, 5);
-    let (head, value) = (Some(head), Some(value));
+    let head = Some(head);
+    let value = Some(value);
     let settled = Reply {
         read_only: vec![BUCKET],
         ..reply(vec![Answer::Settled(Box::new(Settled { head, value }))])

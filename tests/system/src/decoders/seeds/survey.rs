@@ -33,7 +33,8 @@ pub(super) fn removed() -> AutoRemoveChange {
 }
 
 fn summary() -> ClusterSummary {
-    let (mut summary, mut zone) = (ClusterSummary::default(), ZoneSummary::default());
+    let mut summary = ClusterSummary::default();
+    let mut zone = ZoneSummary::default();
     (zone.region, zone.zone) = ("eu".into(), "a".into());
     (zone.capacity, zone.stored_bytes, zone.spare_bytes) = (3, 1_000, 9_000);
     summary.zones = vec![zone];
@@ -41,12 +42,14 @@ fn summary() -> ClusterSummary {
     summary.silences = vec![(NodeId(9), NodeId(1), 20_000).into()];
     summary.problems = NodeGroup::all([(NodeId(2), Problem::DiskFull)]);
     summary.holds = NodeGroup::all([(NodeId(9), Hold::Waiting)]);
-    (summary.epoch, summary.repair_lag_ms) = (7, 5_000);
+    summary.epoch = 7;
+    summary.repair_lag_ms = 5_000;
     summary
 }
 
 pub(super) fn add(seeds: &mut Seeds) {
-    let (from, until) = (NodeId(1), NodeId(9));
+    let from = NodeId(1);
+    let until = NodeId(9);
     let nodes = vec![from, until];
     for (name, topic) in [
         ("summary", Topic::Summary(NodeRange { from, until })),
@@ -64,7 +67,8 @@ pub(super) fn add(seeds: &mut Seeds) {
             seeds.add("survey_request", "cut_short", &bytes[..bytes.len() - 1]);
         }
     }
-    let (node, copies) = (from, CopiesOver::default());
+    let node = from;
+    let copies = CopiesOver::default();
     let reply = encode(&SurveyReply {
         summary: summary(),
         copies: vec![NodeCopies { node, copies }],

@@ -211,17 +211,20 @@ async fn a_strong_key_whose_writer_died_in_a_round_is_read_with_a_node_down(fram
 
 async fn reads_of_continuously_written_keys_are_monotonic(frames: bool) {
     let cluster = start(frames).await;
-    let (writer, reader) = (cluster.client().await, reader(&cluster).await);
+    let writer = cluster.client().await;
+    let reader = reader(&cluster).await;
     for name in ["default", "strong"] {
         let is_done = Arc::new(AtomicBool::new(false));
-        let (bucket, stop) = (writer.bucket(name), Arc::clone(&is_done));
+        let bucket = writer.bucket(name);
+        let stop = Arc::clone(&is_done);
         bucket.put("n", 0u64.to_be_bytes().to_vec()).await.unwrap();
         let writing = tokio::spawn(async move {
             for count in (1u64..).take_while(|_| !stop.load(Ordering::Relaxed)) {
                 bucket.put("n", count.to_be_bytes().to_vec()).await.unwrap();
             }
         });
-        let (mut newest, mut changes) = (Bytes::new(), 0);
+        let mut newest = Bytes::new();
+        let mut changes = 0;
         while changes < 50 && !writing.is_finished() {
             let value = reader.bucket(name).get("n").await.unwrap().unwrap().value;
             assert!(value >= newest, "{name}: {value:?} after {newest:?}");

@@ -42,7 +42,8 @@ impl Load {
                 seen: Default::default(),
             }));
         }
-        let (stop, rounds) = (Arc::default(), Arc::default());
+        let stop = Arc::default();
+        let rounds = Arc::default();
         let writing = write_all(keys, Arc::clone(&stop), Arc::clone(&rounds));
         Self {
             stop,
@@ -103,7 +104,8 @@ impl Key {
     /// Writes the key again. Every third write is a delete. In the `siblings` bucket it instead
     /// replaces the values from before the second write, whose value remains as a sibling.
     async fn write(&mut self, context: Context) {
-        let (turn, value) = (self.times % 3, Bytes::from(self.times.to_string()));
+        let turn = self.times % 3;
+        let value = Bytes::from(self.times.to_string());
         self.times += 1;
         let keeps_all = self.bucket.name() == CARTS;
         let mut options = WriteOptions::default();

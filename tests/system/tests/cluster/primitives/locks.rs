@@ -194,7 +194,8 @@ async fn close_waits_for_a_background_release() {
 async fn a_contended_lock_survives_each_silent_node() {
     const SHORT: Duration = Duration::from_millis(1_100);
     let cluster = Cluster::start(3).await;
-    let (mut clients, mut buckets) = (Vec::new(), Vec::new());
+    let mut clients = Vec::new();
+    let mut buckets = Vec::new();
     for _ in 0..4 {
         let (client, bucket) = connect(&cluster, PATIENCE).await;
         clients.push(client);

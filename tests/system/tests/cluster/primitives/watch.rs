@@ -56,8 +56,10 @@ pub(crate) async fn idle(client: &Client) {
 }
 
 async fn check_life_cycle(cluster: &Cluster, name: &str, value_bytes: usize) {
-    let (watcher, bucket) = (patient(cluster).await, patient(cluster).await.bucket(name));
-    let (key, value) = (&format!("k{value_bytes}"), "v".repeat(value_bytes));
+    let watcher = patient(cluster).await;
+    let bucket = patient(cluster).await.bucket(name);
+    let key = &format!("k{value_bytes}");
+    let value = "v".repeat(value_bytes);
     let ttl = |seconds| WriteOptions {
         ttl: Ttl::After(Duration::from_secs(seconds)),
         ..WriteOptions::default()
@@ -93,7 +95,8 @@ async fn check_life_cycle(cluster: &Cluster, name: &str, value_bytes: usize) {
 #[tokio::test]
 async fn a_watch_yields_writes_renewals_deletion_and_expiry_in_every_mode() {
     let cluster = Cluster::start(3).await;
-    let (admin, siblings) = (cluster.admin().await, BucketOptions::new(Mode::Siblings));
+    let admin = cluster.admin().await;
+    let siblings = BucketOptions::new(Mode::Siblings);
     admin.create_bucket("carts", &siblings).await.unwrap();
     let checks = ["default", "carts", "strong"]
         .map(|name| [1, 9_000].map(|bytes| check_life_cycle(&cluster, name, bytes)));
@@ -115,7 +118,8 @@ async fn an_evicted_value_is_absent() {
         "1MiB",
     ]);
     let client = patient(&cluster).await;
-    let (pages, page) = (client.bucket("pages"), vec![0; 50_000]);
+    let pages = client.bucket("pages");
+    let page = vec![0; 50_000];
     pages.put("k", page.clone()).await.unwrap();
     let watch = pages.watch("k");
     assert!(state(&watch).await.unwrap().is_some());
@@ -131,7 +135,8 @@ async fn a_slow_consumer_gets_only_the_latest_state() {
     let cluster = Cluster::start(3).await;
     let client = patient(&cluster).await;
     for bucket in ["default", "strong"].map(|name| client.bucket(name)) {
-        let (slow, fast) = (bucket.watch("n"), bucket.watch("n"));
+        let slow = bucket.watch("n");
+        let fast = bucket.watch("n");
         let writes = async {
             for number in 1..=50 {
                 bucket.put("n", number.to_string()).await.unwrap();
@@ -192,7 +197,8 @@ async fn long_tier_a_watch_follows_its_key_to_another_node() {
         ..BucketOptions::new(Mode::Lww)
     };
     admin.create_bucket("one", &single).await.unwrap();
-    let (watcher, writer) = (patient(&cluster).await, patient(&cluster).await);
+    let watcher = patient(&cluster).await;
+    let writer = patient(&cluster).await;
     let watches: Vec<_> = (0..32u8)
         .map(|key| watcher.bucket("one").watch([key]))
         .collect();
@@ -235,7 +241,8 @@ async fn long_tier_watches_work_beyond_the_poll_limit_of_a_node_and_closing_free
         ..Options::servers(1)
     };
     let cluster = Cluster::start_with(options).await;
-    let (admin, client) = (cluster.admin().await, patient(&cluster).await);
+    let admin = cluster.admin().await;
+    let client = patient(&cluster).await;
     let names: Vec<_> = (0..9).map(|n| format!("b{n}")).collect();
     for name in &names {
         admin

@@ -71,7 +71,8 @@ impl Fixture {
             let client = self.cluster.client().await;
             self.set_others(Passage::Refused, "STOP");
             for (bucket, key) in &written {
-                let (bucket, options) = (client.bucket(bucket.name()), write_at(level));
+                let bucket = client.bucket(bucket.name());
+                let options = write_at(level);
                 bucket.put_with(key, "held", &options).await.unwrap();
             }
         };
@@ -163,7 +164,8 @@ async fn long_tier_writes_at_available_survive_a_fallback_down_past_the_grace() 
 async fn long_tier_writes_at_one_survive_a_former_replica_down_past_the_grace() {
     let mut scene = Fixture::start("hint_bytes = 0").await;
     let written = scene.write_to_holder(Level::One, true).await;
-    let (admin, holder) = (&scene.admin, scene.admin.view().members[HOLDER].id);
+    let admin = &scene.admin;
+    let holder = scene.admin.view().members[HOLDER].id;
     // A partition cannot move while the only replica of one of its buckets is down.
     until("the deletion", async || {
         admin.delete_bucket("single").await.is_ok()

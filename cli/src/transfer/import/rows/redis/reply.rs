@@ -173,7 +173,8 @@ mod tests {
             let error = Reply::read(&mut text.as_bytes(), 100).unwrap_err();
             assert_eq!(error.kind(), expected, "{text:?}");
         };
-        let (deep, long) = ("*1\r\n".repeat(100), "+".repeat(2 * LINE_BYTES_MAX));
+        let deep = "*1\r\n".repeat(100);
+        let long = "+".repeat(2 * LINE_BYTES_MAX);
         for text in [
             "HTTP/1.1 400\r\n",
             "\r\n",

@@ -147,7 +147,8 @@ fn commands_note(info: &Info) -> Option<String> {
 }
 
 fn keyspace_notes(info: &Info, database: u32) -> Vec<String> {
-    let (mut notes, mut others) = (Vec::new(), Vec::new());
+    let mut notes = Vec::new();
+    let mut others = Vec::new();
     let databases = info
         .fields()
         .filter_map(|(name, counts)| Some((name.strip_prefix("db")?.parse::<u32>().ok()?, counts)));

@@ -90,7 +90,9 @@ mod tests {
         let check = |text, password: Option<&str>, expected: &str| {
             let url = Url::parse(text, password.map(Vec::from)).unwrap();
             let credentials = String::from_utf8(url.credentials.join(&b' ')).unwrap();
-            let (address, database, tls) = (url.address(), url.database, url.has_tls);
+            let address = url.address();
+            let database = url.database;
+            let tls = url.has_tls;
             assert_eq!(
                 format!("{address} {database} {tls} [{credentials}]"),
                 expected

@@ -114,7 +114,8 @@ impl Measured {
         } else {
             b"SSCAN"
         };
-        let (mut encoder, mut next) = (Encoder::new(kind), Some(b"0".to_vec()));
+        let mut encoder = Encoder::new(kind);
+        let mut next = Some(b"0".to_vec());
         while let Some(cursor) = next {
             connection.queue(&[
                 name,

@@ -51,7 +51,8 @@ impl Columns {
     pub(super) fn check(&self, row: &Record) -> Result<(), String> {
         let is_too_long = row.len() > self.names.len() && !(self.has_longer_rows && self.pads(row));
         if row.len() < self.required || is_too_long {
-            let (expected, found) = (self.required, row.len());
+            let expected = self.required;
+            let found = row.len();
             return Err(format!("expected {expected} fields, found {found}"));
         }
         // In JSON, one unnamed column can be the field "".
@@ -95,7 +96,8 @@ fn named(names: &[String], key: &str, value: Option<&str>) -> Result<Roles, Stri
             format!("no column is named {name}; the columns are: {names}")
         })
     };
-    let (key, value) = (find(key)?, value.map(find).transpose()?);
+    let key = find(key)?;
+    let value = value.map(find).transpose()?;
     // In JSON, one of two fields with the same name would be lost.
     let mut seen = HashSet::new();
     match all().find(|name| !name.is_empty() && !seen.insert(*name)) {

@@ -61,7 +61,8 @@ pub(super) fn detect(sample: &[u8], fields: &Fields, layout: &Layout) -> Result<
         dialect.padding = best.padding();
         dialect.has_longer_rows = best.columns.has_longer_rows;
     } else if let Some((table, header)) = likeliest_header(&tables, searched) {
-        (dialect.delimiter, dialect.header_line) = (table.delimiter, header.line);
+        dialect.delimiter = table.delimiter;
+        dialect.header_line = header.line;
     }
     Ok(dialect)
 }
@@ -120,9 +121,11 @@ struct Table {
 
 impl Table {
     fn read(sample: &[u8], delimiter: u8, from: u64, layout: &Layout) -> Self {
-        let (before, after) = (true, true);
+        let before = true;
+        let after = true;
         let mut records = Records::new(sample, delimiter, Padding { before, after }, layout);
-        let (mut rows, mut row) = (Vec::new(), Record::default());
+        let mut rows = Vec::new();
+        let mut row = Record::default();
         // Errors are reported when the file itself is read.
         records.skip_to(from).ok();
         while rows.len() < HEADER_ROWS_MAX + DATA_ROWS {
@@ -191,7 +194,8 @@ impl Candidate<'_> {
 
     /// Lower is better. A row with one field may be a title that equals the key's name.
     fn rank(&self) -> (bool, bool, bool, bool, u64) {
-        let (is_lone, line) = (self.header().filled() == 1, self.header().line);
+        let is_lone = self.header().filled() == 1;
+        let line = self.header().line;
         let is_odd = !self.is_standard;
         (self.follows_data(), !self.fits, is_odd, is_lone, line)
     }
@@ -199,7 +203,8 @@ impl Candidate<'_> {
     /// Whether skipping the rows above it could lose data. Titles are shorter than the header,
     /// start with `#`, or are few and set off by a blank line.
     fn follows_data(&self) -> bool {
-        let (header, above) = (self.header(), &self.table.rows[..self.at]);
+        let header = self.header();
+        let above = &self.table.rows[..self.at];
         let is_title =
             |row: &Record| row.filled() < header.filled() || row.field(0).starts_with(b"#");
         let is_set_off = above.last().is_some_and(|last| {

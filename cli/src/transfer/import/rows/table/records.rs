@@ -279,7 +279,8 @@ mod tests {
             *theirs.get_mut().get_mut() = text.clone();
             let start = std::io::SeekFrom::Start(0);
             theirs.seek_raw(start, csv::Position::new()).unwrap();
-            let (mut record, mut expected) = (Record::default(), csv::ByteRecord::new());
+            let mut record = Record::default();
+            let mut expected = csv::ByteRecord::new();
             let mut ours = Records::new(&text[..], b',', Padding::default(), &Layout::default());
             // An unclosed quote is an error only for us.
             while let Ok(found) = ours.read(&mut record) {

@@ -74,7 +74,8 @@ fn a_table_is_the_same_however_it_was_saved() {
 fn byte_order_marks_select_the_encoding() {
     // Long enough for a surrogate pair to cross every buffer's boundary.
     let long = format!("{CLEAN}a3,{},1\n", "x🔩".repeat(60_000));
-    let (marked, expected) = (format!("\u{feff}{long}"), stored(&long, whole()));
+    let marked = format!("\u{feff}{long}");
+    let expected = stored(&long, whole());
     assert_eq!(stored(&marked, whole()), expected);
     for bytes_of in [u16::to_le_bytes, u16::to_be_bytes] {
         let file: Vec<u8> = marked.encode_utf16().flat_map(bytes_of).collect();

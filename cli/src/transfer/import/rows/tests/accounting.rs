@@ -9,10 +9,8 @@ use std::io::Cursor;
 #[test]
 fn every_row_of_a_table_is_read_or_reported() {
     for_each_seed(|random| {
-        let (delimiter, columns) = (
-            pick(random, &[",", ";", "\t", "|", ", "]),
-            random.random_range(2..5),
-        );
+        let delimiter = pick(random, &[",", ";", "\t", "|", ", "]);
+        let columns = random.random_range(2..5);
         let header = ["id", "a", "b", "c"][..columns].join(delimiter);
         let mut file = File::new(&format!("{header}\n"), random);
         for number in 0..random.random_range(1..=ROWS_MAX) {
@@ -41,7 +39,8 @@ fn every_json_object_is_read_or_reported() {
         let gap = pick(random, &["", "\n"]);
         let mut file = File::new(open, random);
         for number in 0..random.random_range(1..=ROWS_MAX) {
-            let (key, value) = (format!("\"id\":\"k{number}\""), pick(random, &JSON_VALUES));
+            let key = format!("\"id\":\"k{number}\"");
+            let value = pick(random, &JSON_VALUES);
             let mut tokens = ["{", gap, &key, ",", "\"v\":", value, gap, "}", comma, "\n"];
             while file.damages(random) {
                 let at = pick(random, &[0, 0, 3, 5, 7, 7, 8, 9]);
@@ -100,7 +99,8 @@ impl File {
     }
 
     fn check(&self, mut rows: Rows) -> Result<(), String> {
-        let (mut keys, mut reported) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut reported = Vec::new();
         let span = |position: &Position| match *position {
             Position::Line(line) => line..=line,
             Position::Lines(first, last) => first..=last,

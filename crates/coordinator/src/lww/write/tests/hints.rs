@@ -70,7 +70,8 @@ fn large_value_is_not_hinted_while_it_may_be_in_transit() {
     view.value_bytes_max = 1 << 20;
     let mut core = core_of(Arc::new(view));
     let mut start = begin(&mut core, Side::Write, Level::Quorum);
-    (start.timeout_ms, start.deadline_ms) = (10_000, NOW.mono_ms + 10_000);
+    start.timeout_ms = 10_000;
+    start.deadline_ms = NOW.mono_ms + 10_000;
     let origin = Origin {
         stamp: core.mint(start.hash, NOW),
         op: start.op,

@@ -28,7 +28,8 @@ fn delete() -> (Head, Answer) {
 
 /// Replicas 1 and 2 have the delete, and replica 1 has reported that it is a tombstone.
 fn after_a_delete() -> Rig<WriteOperation> {
-    let (mut rig, (head, superseded)) = (put(Level::Quorum), delete());
+    let mut rig = put(Level::Quorum);
+    let (head, superseded) = delete();
     (1..=2).for_each(|node| rig.answer(node, superseded.clone()));
     rig.answer(1, Answer::FoundHead(head));
     assert_eq!((&rig.done, records(&rig).len()), (&None, 3));
@@ -48,7 +49,8 @@ fn has_yielded(rig: &Rig<WriteOperation>) -> bool {
 
 #[test]
 fn a_put_that_may_have_been_read_does_not_pass_a_delete() {
-    let (mut rig, (head, superseded)) = (put(Level::Quorum), delete());
+    let mut rig = put(Level::Quorum);
+    let (head, superseded) = delete();
     rig.answer(1, WRITTEN);
     rig.answer(2, superseded);
     rig.answer(1, Answer::FoundHead(records(&rig)[0].head));
@@ -67,7 +69,8 @@ fn a_put_that_may_have_been_read_does_not_pass_a_delete() {
 
 #[test]
 fn a_put_does_not_pass_a_delete_because_its_clock_was_set_back() {
-    let (mut rig, (head, superseded)) = (put(Level::Quorum), delete());
+    let mut rig = put(Level::Quorum);
+    let (head, superseded) = delete();
     rig.answer(1, WRITTEN);
     rig.now.wall_ms -= 10_000;
     rig.answer(2, superseded);

@@ -175,7 +175,9 @@ fn unreadable_records_do_not_block_the_clearing_of_others() {
     let entries = store.entries(Family::Records).into_iter();
     let keys: Vec<_> = entries.map(|(key, _)| key).collect();
     let torn = Torn::new(store, &keys[10..20]);
-    let (mut emptier, mut vacated, mut over) = (RangeClearer::default(), 0, false);
+    let mut emptier = RangeClearer::default();
+    let mut vacated = 0;
+    let mut over = false;
     while !over {
         let unready = [holding(0..=1, 1, 2)];
         let tasks = emptier.step(&torn, &cluster.view, &unready).unwrap();

@@ -413,7 +413,8 @@ fn drain_tries_unreadable_records_twice_and_skips_only_those() {
             &noted,
             NOW_MS + 1_000_000,
         );
-        let (mut round, mut told) = (again.unwrap().expect("no drain round started"), 0);
+        let mut round = again.unwrap().expect("no drain round started");
+        let mut told = 0;
         while told == 0 {
             let ended = carry_out(&cluster, round, None);
             told += usize::from(ended.unreadable().is_some());
@@ -475,7 +476,9 @@ fn unreadable_records_do_not_block_the_sweep_of_others() {
         store.damage(Family::Records, key, Vec::clear);
     }
     let torn = Torn::new(store, &keys[10..20]);
-    let (mut sweep, mut reported, mut over) = (Sweep::default(), 0, false);
+    let mut sweep = Sweep::default();
+    let mut reported = 0;
+    let mut over = false;
     while !over {
         if let Ok(found) = sweep.step(&torn, &cluster.view, NOW_MS) {
             reported += found.damaged.len();

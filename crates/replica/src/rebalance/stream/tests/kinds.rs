@@ -34,7 +34,8 @@ fn new_replica_receives_the_latest_expiry() {
     };
     let written = Record::seal(LWW, &KEY, origin, Some("v".into()), Some(NOW_MS + 1_000));
     let mut renewed = written.clone();
-    let (version, set) = (written.head.version, Stamp::at(NOW_MS - 5));
+    let version = written.head.version;
+    let set = Stamp::at(NOW_MS - 5);
     renewed.head.expiry = Some(Expiry::seal(LWW, &KEY, &version, NOW_MS + 9_000, set));
     for (server, record) in [(1, &renewed), (2, &written), (3, &written)] {
         let write = Write {

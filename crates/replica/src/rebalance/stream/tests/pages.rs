@@ -52,14 +52,17 @@ fn page_of_large_values_scans_few_entries_that_it_does_not_return() {
         target: NodeId(4),
     };
     let mut asked = errand.asked;
-    let (mut told, mut pages) = (0, 0);
+    let mut told = 0;
+    let mut pages = 0;
     loop {
         let store = Counted(&cluster.servers[0].1, Cell::new(0), Cell::new(0));
         let page = between.page(&store, &asked, &mut Vec::new()).unwrap();
-        let (count, looked_at) = (page.entries.len(), store.1.get());
+        let count = page.entries.len();
+        let looked_at = store.1.get();
         assert!(page.bytes() < PAGE_BYTES + 20_000);
         assert!(looked_at <= 2 * count + 16, "{looked_at} for {count}");
-        (told, pages) = (told + count, pages + 1);
+        told = told + count;
+        pages = pages + 1;
         match page.reached {
             Some(reached) => asked.after = reached,
             None => break,

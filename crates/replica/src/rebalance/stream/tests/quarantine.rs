@@ -21,7 +21,8 @@ fn op(ms: u64) -> OpId {
 }
 
 fn record(ms: u64) -> Record {
-    let (stamp, op) = (Stamp::at(ms), op(ms));
+    let stamp = Stamp::at(ms);
+    let op = op(ms);
     Record::seal(LWW, &KEY, Origin { stamp, op }, Some("v".into()), None)
 }
 
@@ -184,7 +185,9 @@ fn a_delete_or_an_expired_hint_is_dropped_unless_it_would_replace_a_live_value()
 
 #[test]
 fn a_hint_that_a_majority_supersedes_is_dropped_while_a_replica_is_down() {
-    let (late, newer, down) = (record(50), record(60), Some(NodeId(3)));
+    let late = record(50);
+    let newer = record(60);
+    let down = Some(NodeId(3));
     assert!(is_dropped(&late, &[&newer, &newer], down));
     assert!(!is_dropped(&late, &[&newer], down));
 }

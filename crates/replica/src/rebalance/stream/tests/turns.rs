@@ -38,7 +38,8 @@ fn drain_round_holds_fewer_siblings_records_than_lww_records() {
         let noted = settle(&mut cluster, &[&[0, 1, 3]]);
         let store = &cluster.servers[2].1;
         store.write(noted.notes()).unwrap();
-        let (mut handover, mut found) = (Drain::default(), 0);
+        let mut handover = Drain::default();
+        let mut found = 0;
         for _ in 0..20 {
             if RangeOwnership::load(store).unwrap() != noted {
                 break;

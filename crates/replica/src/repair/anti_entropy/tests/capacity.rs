@@ -57,7 +57,8 @@ impl Cluster {
 
     /// Like `evict`, with the reads in `elsewhere` served by node 3.
     fn evict_with(&self, recency: &Recency, elsewhere: &Recency) -> u64 {
-        let (mut evictor, mut count) = (Evictor::new(self.share().0, NodeId(1), 0), 0);
+        let mut evictor = Evictor::new(self.share().0, NodeId(1), 0);
+        let mut count = 0;
         while self.share().1.bytes > MAX_BYTES {
             let local = self.nodes[&1].local(&self.view, self.now_ms);
             let mut evictions = evictor.step(&local, recency, self.share().1);
@@ -114,7 +115,8 @@ impl Cluster {
     }
 
     fn renew(&mut self, id: u64, write: &Write) -> Answer {
-        let (key, version) = (write.key.clone(), write.record.head.version);
+        let key = write.key.clone();
+        let version = write.record.head.version;
         let expiry = Expiry::seal(LWW, &key, &version, 0, self.stamp());
         self.send(
             id,
@@ -135,7 +137,8 @@ fn key(number: u32) -> String {
 
 #[test]
 fn eviction_spares_what_was_read_or_written_recently() {
-    let (mut cluster, recency) = (Cluster::limited(true), Recency::new(1 << 16));
+    let mut cluster = Cluster::limited(true);
+    let recency = Recency::new(1 << 16);
     let elsewhere = Recency::new(1 << 16);
     cluster.fill(0..700, None);
     for number in 0..50 {
@@ -154,7 +157,8 @@ fn eviction_spares_what_was_read_or_written_recently() {
 
 #[test]
 fn a_victim_that_is_read_at_another_replica_after_its_sample_is_spared() {
-    let (mut cluster, recency) = (Cluster::limited(true), Recency::new(1));
+    let mut cluster = Cluster::limited(true);
+    let recency = Recency::new(1);
     cluster.fill(0..501, None);
     let mut evictor = Evictor::new(cluster.share().0, NodeId(1), 0);
     let mut round = |cluster: &Cluster, is_read: bool| {
@@ -274,7 +278,8 @@ fn an_eviction_hides_older_versions_and_no_newer_one() {
 #[test]
 fn a_full_quota_refuses_only_growth_by_clients() {
     let mut cluster = Cluster::limited(false);
-    let (long, longer) = ("v".repeat(100), "v".repeat(101));
+    let long = "v".repeat(100);
+    let longer = "v".repeat(101);
     let first = cluster.put(&REPLICAS, (LWW, "k"), Some(&long), Some(1_000));
     cluster.reach_quotas();
     assert_eq!(refusal(&cluster.renew(1, &first)), None);
@@ -308,7 +313,8 @@ fn a_full_quota_admits_the_renewal_of_a_strong_value_that_a_replica_missed() {
     let mut register = Register::unwritten(STRONG, b"k");
     let refused = Some(RefusalKind::Quota);
     for (length, expected) in [(100, refused), (100, None), (100, None), (101, refused)] {
-        let (ballot, value) = (cluster.ballot(), text(&"v".repeat(length)));
+        let ballot = cluster.ballot();
+        let value = text(&"v".repeat(length));
         let turn = Turn {
             ballot,
             op: cluster.op(),
@@ -342,7 +348,8 @@ fn a_full_quota_admits_the_renewal_of_a_strong_value_that_a_replica_missed() {
 
 #[test]
 fn expiry_search_finds_expired_values_and_idles_until_more_expire() {
-    let (mut cluster, mut search) = (Cluster::limited(false), ExpirySearch::default());
+    let mut cluster = Cluster::limited(false);
+    let mut search = ExpirySearch::default();
     cluster.fill(0..1_500, Some(1));
     cluster.fill(1_500..1_501, Some(3 * KEPT_MS));
     cluster.put(&REPLICAS, (ASYNC, "not short of space"), Some("v"), Some(1));

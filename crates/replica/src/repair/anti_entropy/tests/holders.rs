@@ -236,7 +236,8 @@ fn a_large_cluster_waits_for_a_former_replica_after_all_its_peers_were_replaced(
 
 #[test]
 fn large_cluster_cycle_asks_a_bounded_number_of_nodes_and_rotates_ranges() {
-    let (view, node) = (many(200, vec![Bucket::new(LWW, "b")]), Node::new(1));
+    let view = many(200, vec![Bucket::new(LWW, "b")]);
+    let node = Node::new(1);
     let ranges = (0..100).map(|number| RangeId::from((LWW, 10 * number)));
     let mut holders = Holders::default();
     holders.end_cycle(ranges.map(|range| (range, None)).collect(), 1_024);

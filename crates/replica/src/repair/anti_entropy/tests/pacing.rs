@@ -25,7 +25,8 @@ fn pause_ms(cluster: &mut Cluster, logic: &mut AntiEntropy) -> u64 {
 #[test]
 fn a_node_with_many_peers_pauses_longer_but_not_during_a_full_repair() {
     for (nodes, expected_ms, reported_ms) in [(9, INTERVAL_MS, 0), (25, 15_000, 15_000)] {
-        let (mut cluster, mut logic) = (Cluster::new(), AntiEntropy::default());
+        let mut cluster = Cluster::new();
+        let mut logic = AntiEntropy::default();
         cluster.view = many(nodes, vec![Bucket::new(LWW, "default")]);
         assert_eq!(pause_ms(&mut cluster, &mut logic), expected_ms);
         let report = logic.report(NodeId(1), cluster.now_ms);

@@ -11,7 +11,8 @@ const KEY: (u32, &str) = (LWW, "k");
 
 impl Cluster {
     fn touch(&mut self, id: u64, write: &Write, ttl_ms: u64) -> Answer {
-        let (version, stamp) = (write.record.head.version, self.stamp());
+        let version = write.record.head.version;
+        let stamp = self.stamp();
         let touch = Touch {
             bucket: write.bucket,
             key: write.key.clone(),
@@ -267,7 +268,8 @@ fn a_future_replica_inherits_the_marks_and_discards_what_was_purged_elsewhere() 
     cluster.view.epoch += 5;
     cluster.view = opened(&cluster.view, &[0, 1, 3]);
     assert_eq!(refusal(&cluster.read(4, KEY)), Some(RefusalKind::Behind));
-    (cluster.node(1).is_up, cluster.node(2).is_up) = (false, false);
+    cluster.node(1).is_up = false;
+    cluster.node(2).is_up = false;
     cluster.inherit(4);
     assert_eq!(
         refusal(&cluster.read(4, KEY)),

@@ -144,7 +144,8 @@ impl Exchange<'_> {
     /// Empties the last slots of zones that exceed their limit in a list, as happens when a new
     /// zone lowers the limit.
     fn evict(&mut self) {
-        let (length, limit) = (self.region.length, self.region.zone_limit);
+        let length = self.region.length;
+        let limit = self.region.zone_limit;
         if limit >= length {
             return;
         }
@@ -210,7 +211,8 @@ impl Exchange<'_> {
     /// The underfull node that fits a slot and has the largest deficit at its position.
     fn taker(&mut self, partition: usize, position: usize) -> Option<u32> {
         let mut best = None;
-        let (mut at, mut weighed) = (0, 0);
+        let mut at = 0;
+        let mut weighed = 0;
         while weighed < WEIGHED_MAX
             && let Some(node) = self.taker_at(at)
         {

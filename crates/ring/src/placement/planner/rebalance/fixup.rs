@@ -57,9 +57,12 @@ impl Order<'_> {
     /// A node's deviation from its share beyond one, summed over all prefixes and multiplied by the
     /// length.
     fn off(&self, node: u32) -> i64 {
-        let (length, quota) = (self.length as i64, i64::from(self.quotas[node as usize]));
+        let length = self.length as i64;
+        let quota = i64::from(self.quotas[node as usize]);
         let counts = &self.counts[node as usize * self.length..][..self.length];
-        let (mut held, mut due, mut off) = (0, 0, 0);
+        let mut held = 0;
+        let mut due = 0;
+        let mut off = 0;
         for count in counts {
             held += i64::from(*count) * length;
             due += quota;
