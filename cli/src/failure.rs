@@ -261,13 +261,13 @@ mod tests {
         assert_eq!(
             failure.to_string(),
             "Timeout: too late (outcome unknown)",
-            "the text names kind, reason and outcome"
+            "the text has the kind, the reason and the outcome"
         );
         assert_eq!(failure.to_json()["retryable"], true);
     }
 
     #[test]
-    fn a_strong_write_that_may_have_been_applied_is_not_simply_repeated() {
+    fn strong_write_with_unknown_outcome_advises_reading_before_a_retry() {
         let op_id: OpId = "00112233445566778899aabbccddeeff-2-18bcfe56800-1"
             .parse()
             .unwrap();
@@ -275,12 +275,16 @@ mod tests {
             let error = annulet::Error::new(kind, "why").with_outcome(Outcome::Unknown);
             let advice = advice_for(&error, Some(&op_id)).unwrap();
             assert!(advice.contains("read the key before"), "{advice}");
-            assert_ne!(advice_for(&error, None), Some(advice), "it can be repeated");
+            assert_ne!(
+                advice_for(&error, None),
+                Some(advice),
+                "other writes are safe to retry"
+            );
         }
     }
 
     #[test]
-    fn what_can_be_done_about_full_disks_is_not_what_helps_busy_servers() {
+    fn full_disks_and_busy_nodes_get_different_advice() {
         let advice = |message: &str| {
             let error = annulet::Error::new(ErrorKind::Overloaded, message);
             Failure::from(error).advice.unwrap()

@@ -26,9 +26,10 @@ impl StopSignals {
         Ok(Self {
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,
-            hangup: match ignores_hangup(&status) {
-                true => None,
-                false => Some(listen(SignalKind::hangup())?),
+            hangup: if ignores_hangup(&status) {
+                None
+            } else {
+                Some(listen(SignalKind::hangup())?)
             },
             input_ended: None,
         })
@@ -96,10 +97,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_goes_on_without_its_terminal_is_known_by_what_it_ignores() {
+    fn ignored_sighup_is_detected_from_the_process_status() {
         let status = |ignored: &str| format!("SigBlk:\t0000000000000001\nSigIgn:\t{ignored}\n");
         assert!(ignores_hangup(&status("0000000000001001")));
         assert!(!ignores_hangup(&status("0000000000001000")));
-        assert!(!ignores_hangup(""), "another system");
+        assert!(!ignores_hangup(""), "a system without process status");
     }
 }

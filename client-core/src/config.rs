@@ -87,7 +87,8 @@ impl Config {
     /// # Errors
     /// `InvalidInput`.
     pub(crate) fn check(&self) -> Result<()> {
-        let (timeout_ms, idle_ms) = (self.timeout.as_millis(), self.idle_after.as_millis());
+        let timeout_ms = self.timeout.as_millis();
+        let idle_ms = self.idle_after.as_millis();
         let why = if !(1..=u128::from(BUDGET_MS_MAX)).contains(&timeout_ms) {
             // Otherwise every operation with the default timeout would fail.
             format!("invalid timeout of {timeout_ms} ms: it must be 1 to {BUDGET_MS_MAX} ms")
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_out_of_its_range_is_refused() {
+    fn out_of_range_settings_are_rejected() {
         let usual = Config::default;
         assert_eq!(usual().check(), Ok(()));
         let timeout = Config {
@@ -141,7 +142,7 @@ mod tests {
             (connections, "at least 1"),
             (idle, "at least a second"),
         ] {
-            let error = config.check().expect_err("it is out of its range");
+            let error = config.check().expect_err("the setting is out of range");
             assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
             assert!(error.message().contains(expected), "{error}");
         }

@@ -311,10 +311,12 @@ impl Scan {
     pub async fn next_page(&mut self) -> Result<Option<ScanPage>> {
         self.heed();
         while self.page.len() < self.options.page_entries as usize && self.page_bytes < FULL_BYTES {
-            let more = match self.part.is_empty() {
-                true if self.position.is_none() => break,
-                true => self.fetch().await,
-                false => self.fill().await,
+            let more = if !self.part.is_empty() {
+                self.fill().await
+            } else if self.position.is_none() {
+                break;
+            } else {
+                self.fetch().await
             };
             match more {
                 // Return the entries first. If the error persists, the next call reports it.
@@ -415,9 +417,10 @@ impl Scan {
 
     /// Where the next page begins.
     fn cursor(&self) -> Option<Bytes> {
-        match self.part.is_empty() {
-            true => self.position.clone(),
-            false => Some(self.part.given().clone()),
+        if self.part.is_empty() {
+            self.position.clone()
+        } else {
+            Some(self.part.given().clone())
         }
     }
 
@@ -481,7 +484,8 @@ impl Scan {
                 VALUE_BYTES
             },
         };
-        let (bucket, reading) = (self.bucket.clone(), self.reading());
+        let bucket = self.bucket.clone();
+        let reading = self.reading();
         let part = (after.clone(), self.options.prefix.clone());
         let uses = bucket.uses();
         let task = self
@@ -529,7 +533,8 @@ impl Scan {
             Found::Gone(..) => return Ok(None),
             Found::Unread(key) => key,
         };
-        let (reading, keys_only) = (self.reading(), self.options.keys_only);
+        let reading = self.reading();
+        let keys_only = self.options.keys_only;
         self.bucket.read_scanned(key, &reading, keys_only).await
     }
 
@@ -558,9 +563,10 @@ fn parse_cursor(cursor: &str) -> Result<Bytes> {
     };
     let pairs = cursor.as_bytes().chunks(2);
     let bytes: Option<Vec<u8>> =
-        match cursor.len() <= CURSOR_DIGITS_MAX && cursor.len().is_multiple_of(2) {
-            true => pairs.map(byte).collect(),
-            false => None,
+        if cursor.len() <= CURSOR_DIGITS_MAX && cursor.len().is_multiple_of(2) {
+            pairs.map(byte).collect()
+        } else {
+            None
         };
     match bytes {
         Some(bytes) if bytes.len() == 8 || parse_storage_key(&bytes).is_some() => Ok(bytes.into()),
@@ -599,13 +605,13 @@ mod tests {
         Scanned { key, head, value }
     }
 
-    /// A scan that has these left to give out, of which none had expired when they came.
+    /// A scan with these buffered entries, none of which had expired when they were fetched.
     fn scan_with(bucket: &Bucket, entries: Vec<Scanned>) -> Scan {
         let options = ScanOptions {
             timeout: Some(Duration::from_millis(20)),
             ..ScanOptions::default()
         };
-        let mut scan = bucket.scan(options).expect("sound options");
+        let mut scan = bucket.scan(options).expect("valid options");
         let done = ScanDone {
             bucket: BUCKET,
             entries,
@@ -617,7 +623,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_session_has_seen_and_forgotten_since_a_part_came_is_read_again() {
+    async fn buffered_entry_is_reread_if_the_session_has_since_evicted_its_key() {
         let silent = Silent::new().await;
         let session = Arc::<State>::default();
         let bucket = silent.bucket().in_session(Arc::clone(&session));
@@ -632,24 +638,28 @@ mod tests {
             session.lock().observe(hash, Known::Version(newer), true);
         }
         assert_eq!(session.lock().crowded(), None);
-        assert_eq!(session.seen(wrote), None, "it was forgotten");
-        let error = scan.next_page().await.expect_err("nobody answers");
+        assert_eq!(
+            session.seen(wrote),
+            None,
+            "the key should have been evicted"
+        );
+        let error = scan.next_page().await.expect_err("no node responds");
         assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
     }
 
     #[tokio::test]
-    async fn a_value_that_has_expired_since_its_part_came_is_not_given_out() {
+    async fn buffered_entry_that_has_since_expired_is_not_returned() {
         let silent = Silent::new().await;
         let entries = vec![scanned("brief", Some(2)), scanned("lasting", None)];
         let mut scan = scan_with(&silent.bucket(), entries);
-        let page = scan.next_page().await.expect("nobody is asked");
+        let page = scan.next_page().await.expect("no request is needed");
         let entries = page.map(|page| page.entries).unwrap_or_default();
         let keys: Vec<_> = entries.iter().map(|entry| &entry.key[..]).collect();
         assert_eq!(keys, [b"lasting"]);
     }
 
     #[tokio::test]
-    async fn a_cancelled_page_gives_its_entries_and_a_cursor() {
+    async fn cancelled_page_returns_its_entries_and_a_cursor() {
         let silent = Silent::new().await;
         let mut fresh = silent.bucket().scan(ScanOptions::default()).unwrap();
         assert_eq!(fresh.partial_page(), None);
@@ -662,7 +672,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cursor_is_read_back_and_nothing_else_is() {
+    fn valid_cursors_round_trip_and_invalid_ones_are_rejected() {
         for key in [&b"k"[..], &[0xff; KEY_BYTES_MAX]] {
             let bytes = storage_key(KeyHash(7), 3, key);
             assert_eq!(parse_cursor(&hexadecimal(&bytes)), Ok(bytes));

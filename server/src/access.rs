@@ -54,7 +54,8 @@ impl Scope {
     /// The inverse of [`Scope::to_query`]. An unknown parameter is an error, because it could be a
     /// restriction that a later version adds.
     pub(crate) fn from_query(query: &str) -> Result<Self, String> {
-        let (mut read, mut write) = (Vec::new(), Vec::new());
+        let mut read = Vec::new();
+        let mut write = Vec::new();
         for pair in query.split('&') {
             let (list, name) = match pair.split_once('=') {
                 Some(("read", name)) => (&mut read, name),
@@ -78,9 +79,10 @@ impl Scope {
         };
         // It is refused here, because the bucket could exist by the time the operation runs.
         let Some(bucket) = view.bucket(number) else {
-            let kind = match view.had_bucket(number) {
-                true => RefusalKind::UnknownBucket,
-                false => RefusalKind::Behind,
+            let kind = if view.had_bucket(number) {
+                RefusalKind::UnknownBucket
+            } else {
+                RefusalKind::Behind
             };
             let why = format!("bucket number {number} was deleted, or is not known here yet");
             return Some(Refusal::new(kind, why));

@@ -188,10 +188,11 @@ impl Peers {
     /// Addresses are ignored, because they may differ while a node moves.
     pub(crate) fn compare(&self, theirs: &Hello, ours: &Hello) -> bool {
         let same = theirs.epoch == ours.epoch && theirs.generation == ours.generation;
-        let disagrees = match theirs.hash == EpochHash::default() {
+        let disagrees = if theirs.hash == EpochHash::default() {
             // The peer predates the metadata log.
-            true => same && theirs.view_digest != ours.view_digest,
-            false => same && theirs.hash != ours.hash,
+            same && theirs.view_digest != ours.view_digest
+        } else {
+            same && theirs.hash != ours.hash
         };
         if disagrees && self.may_warn() {
             tracing::error!(
@@ -228,11 +229,10 @@ impl Peers {
 
 /// Begins a round of heartbeats, and returns its peers.
 fn next_peers(state: &State) -> Vec<Peer> {
-    let (view, peers) = (state.view(), &state.peers);
-    let (overlay, now_ms) = (
-        peers.overlay(&view),
-        clock::since(peers.began).as_millis() as u64,
-    );
+    let view = state.view();
+    let peers = &state.peers;
+    let overlay = peers.overlay(&view);
+    let now_ms = clock::since(peers.began).as_millis() as u64;
     let voters = &view.tip.keepers;
     let round = peers
         .heartbeats()
@@ -390,7 +390,8 @@ async fn say_hello(state: &Arc<State>, peer: &Peer) -> Result<Greeted, String> {
     }
     if theirs.node == peer.node {
         state.pipeline.clock().update(|clock, now| {
-            let (time_ms, took_ms) = (theirs.time_ms, clock::since(sent).as_millis() as u64 + 1);
+            let time_ms = theirs.time_ms;
+            let took_ms = clock::since(sent).as_millis() as u64 + 1;
             clock.handle_sample(peer.node, Sample { time_ms, took_ms }, theirs.safe_ms, now);
         });
         // Silent peers must not delay the first confirmation.
@@ -425,21 +426,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_keeper_that_reaches_nobody_does_not_keep_others_from_what_it_should_do() {
+    fn voter_that_responds_but_sends_no_heartbeats_is_out_of_touch() {
         let limits = Limits {
             hello_ms: 10_000,
             ..Limits::default()
         };
-        let (mut peers, keeper, at) = (Peers::new(NodeId(2), &limits), NodeId(1), clock::now());
-        assert!(!peers.is_in_touch(keeper), "it does not answer");
+        let mut peers = Peers::new(NodeId(2), &limits);
+        let keeper = NodeId(1);
+        let at = clock::now();
+        assert!(!peers.is_in_touch(keeper), "the voter has never responded");
         let heard = Heard {
             at,
             disagrees: false,
         };
         peers.lock().insert(keeper, heard);
-        assert!(peers.is_in_touch(keeper), "it had no time to greet");
+        assert!(
+            peers.is_in_touch(keeper),
+            "the voter's first heartbeat is not due yet"
+        );
         peers.began -= Duration::from_secs(30);
-        assert!(!peers.is_in_touch(keeper), "it answers, and does not greet");
+        assert!(
+            !peers.is_in_touch(keeper),
+            "the voter responds but sends no heartbeats"
+        );
         peers.note_greeting(keeper);
         assert!(peers.is_in_touch(keeper));
     }

@@ -132,7 +132,8 @@ pub(crate) async fn run(command: NodeCommand, common: &Common) -> Result<Exit, F
 }
 
 async fn join(client: &Client, node: &str, common: &Common) -> Result<Exit, Failure> {
-    let (mut has_announced, mut waits_for) = (false, Vec::new());
+    let mut has_announced = false;
+    let mut waits_for = Vec::new();
     loop {
         newest(client).await?;
         let members = client.members().await;
@@ -166,7 +167,8 @@ fn owns_its_share(member: &Member, members: &[MemberStatus], progress: &Progress
 
 async fn replace(client: &Client, args: &ReplaceArgs, common: &Common) -> Result<Exit, Failure> {
     let view = newest(client).await?;
-    let (old, new) = (find(&view, &args.old)?, find(&view, &args.new)?);
+    let old = find(&view, &args.old)?;
+    let new = find(&view, &args.new)?;
     if old.id == new.id || new.state.is_to_go() {
         let why = format!(
             "node {} cannot replace node {}: the replacement must be a different node that is \
@@ -197,10 +199,11 @@ async fn leave(client: &Client, args: &LeaveArgs, common: &Common) -> Result<Exi
         object["warnings"] = json!(warnings);
         output::json(&object)
     };
-    let member = match member.state.is_to_go() {
+    let member = if member.state.is_to_go() {
         // The node is already leaving, for example because the command was repeated.
-        true => Some(member.clone()),
-        false => client.remove_member(id).await.map_err(refused)?,
+        Some(member.clone())
+    } else {
+        client.remove_member(id).await.map_err(refused)?
     };
     if !args.wait {
         report(member.as_ref(), "leaves", "is leaving")?;
@@ -306,14 +309,14 @@ mod tests {
     use annulet::{Error, ErrorKind};
 
     #[test]
-    fn who_waits_for_a_server_to_leave_learns_who_says_what_holds_it_up() {
+    fn decommission_wait_message_suggests_safe_to_stop() {
         let said = leaving(NodeId(3));
         let command = "`annulet node safe-to-stop 0000000000000003`";
         assert!(said.contains(command), "{said}");
     }
 
     #[test]
-    fn the_advice_for_a_change_of_a_server_is_not_that_for_a_key() {
+    fn failed_node_change_gets_advice_about_metadata_voters() {
         for kind in [ErrorKind::Timeout, ErrorKind::Unavailable] {
             let failure = refused(Error::new(kind, "why")).to_json();
             let advice = failure["advice"].as_str().unwrap();

@@ -358,11 +358,14 @@ pub(super) fn parsed<T: FromStr<Err = String>>(given: Option<&str>) -> Result<Op
 /// Converts an integer of at least `least`. The core may enforce a lower maximum than `T`'s.
 pub(super) fn whole<T: TryFrom<i64>>(what: &str, given: i64, least: i64) -> Result<T> {
     let number = T::try_from(given).ok().filter(|_| given >= least);
-    number.ok_or_else(|| match given < least {
-        true => invalid(format!(
-            "invalid {what} {given}: it must be at least {least}"
-        )),
-        false => invalid(format!("invalid {what} {given}: it is too large")),
+    number.ok_or_else(|| {
+        if given < least {
+            invalid(format!(
+                "invalid {what} {given}: it must be at least {least}"
+            ))
+        } else {
+            invalid(format!("invalid {what} {given}: it is too large"))
+        }
     })
 }
 
@@ -389,9 +392,10 @@ pub(super) fn size(what: &str, bytes: f64) -> Result<u64> {
 }
 
 fn ttl(ms: f64) -> Result<Ttl> {
-    match ms == f64::INFINITY {
-        true => Ok(Ttl::Never),
-        false => Ok(Ttl::After(duration("TTL", ms)?)),
+    if ms == f64::INFINITY {
+        Ok(Ttl::Never)
+    } else {
+        Ok(Ttl::After(duration("TTL", ms)?))
     }
 }
 
@@ -409,11 +413,12 @@ pub(super) fn duration(what: &str, ms: f64) -> Result<Duration> {
 fn moment(at_ms: f64) -> Result<u64> {
     // 2^53, up to which an `f64` represents every integer.
     const LAST: f64 = 9_007_199_254_740_992.0;
-    match (0.0..=LAST).contains(&at_ms) {
-        true => Ok(at_ms as u64),
-        false => Err(invalid(format!(
+    if (0.0..=LAST).contains(&at_ms) {
+        Ok(at_ms as u64)
+    } else {
+        Err(invalid(format!(
             "invalid expiry time of {at_ms} ms since 1970: it must be 0 to 2^53 ms"
-        ))),
+        )))
     }
 }
 
@@ -427,7 +432,7 @@ mod tests {
     use annulet_protocol::level::Level;
 
     #[test]
-    fn what_is_given_is_read_and_what_is_not_is_left_out() {
+    fn options_are_parsed_and_omitted_ones_get_defaults() {
         assert_eq!(
             ReadOptions::default().read(),
             Ok(options::ReadOptions::default())
@@ -469,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused_and_was_not_applied() {
+    fn invalid_options_are_rejected_as_not_applied() {
         let none = WriteOptions::default;
         let wrong = [
             WriteOptions {
@@ -511,7 +516,7 @@ mod tests {
             },
         ];
         for options in wrong {
-            let error = options.clone().read().expect_err("it is wrong");
+            let error = options.clone().read().expect_err("the options are invalid");
             assert_eq!(error.kind(), ErrorKind::InvalidInput, "{options:?}");
             assert_eq!(error.outcome(), Some(Outcome::NotApplied), "{options:?}");
         }
@@ -536,13 +541,13 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_told_to_give_a_moment_in_another_unit_than_their_languages() {
-        // Seconds of Python that were given as milliseconds are thousands of years.
+    fn out_of_range_expiry_error_states_the_value_in_milliseconds() {
+        // Milliseconds passed where Python expects seconds are thousands of years away.
         let late = WriteOptions {
             expires_at_ms: Some(1.7e21),
             ..WriteOptions::default()
         };
-        let error = late.read().expect_err("it is too late");
+        let error = late.read().expect_err("the expiry is out of range");
         let expected = "expiry time of 1700000000000000000000 ms since 1970";
         assert!(error.message().contains(expected), "{error}");
     }

@@ -61,22 +61,25 @@ impl Home {
         let mut names = view.table.regions.iter().map(|table| &table.region);
         // This runs for every operation, usually with no region. Comparing two empty strings takes
         // 140 ns with AVX-512, because their pointers dangle.
-        match self.region.is_empty() {
-            true => names.position(String::is_empty),
-            false => names.position(|name| *name == self.region),
+        if self.region.is_empty() {
+            names.position(String::is_empty)
+        } else {
+            names.position(|name| *name == self.region)
         }
     }
 
     /// The region that local levels use in a bucket, and whether writes can stay within it.
     pub(crate) fn region_for(&self, view: &View, bucket: u32) -> (Option<usize>, bool) {
-        let (own, tables) = (self.region_of(view), &view.table.regions);
+        let own = self.region_of(view);
+        let tables = &view.table.regions;
         if tables.len() == 1 {
             return (own, false);
         }
         let homes = view.bucket_regions(bucket);
-        match own.is_some() && !includes(homes, &self.region) {
-            true => (tables.iter().position(|t| homes.contains(&t.region)), false),
-            false => (own, view.feature_level() >= REGIONS),
+        if own.is_some() && !includes(homes, &self.region) {
+            (tables.iter().position(|t| homes.contains(&t.region)), false)
+        } else {
+            (own, view.feature_level() >= REGIONS)
         }
     }
 
@@ -452,13 +455,14 @@ impl Core {
         let peers = &mut self.peers;
         let busy = owners.filter(|node| peers.is_busy(*node, class, (timeout_ms, draw), now_ms));
         let busy: Nodes = busy.collect();
-        match quorum.is_possible(|node| busy.contains(&node)) {
-            true => Ok(()),
-            false => Err(Error::new(
+        if quorum.is_possible(|node| busy.contains(&node)) {
+            Ok(())
+        } else {
+            Err(Error::new(
                 ErrorKind::Overloaded,
                 "the replicas are overloaded and the request would miss its deadline: reduce the \
                  request rate or increase the timeout",
-            )),
+            ))
         }
     }
 
@@ -478,9 +482,10 @@ impl Core {
 
     /// The time by which expiry is judged, in milliseconds since the Unix epoch.
     pub fn judged_ms(&self, now: Now) -> u64 {
-        match self.heeds_expiry() {
-            true => self.clock.reached_ms(now),
-            false => 0,
+        if !fault!(self, ExpiryIgnored) {
+            self.clock.reached_ms(now)
+        } else {
+            0
         }
     }
 
@@ -577,6 +582,4 @@ impl Core {
 }
 
 #[cfg(feature = "faults")]
-pub use faults::Fault;
-
-mod faults;
+pub use crate::faults::Fault;

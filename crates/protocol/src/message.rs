@@ -256,9 +256,10 @@ named! {
 impl Source {
     /// The source of hint deliveries and drained records under a view.
     pub fn of_handoff(view: &View) -> Self {
-        match view.feature_level() >= features::PURGE {
-            true => Self::Handoff,
-            false => Self::Repair,
+        if view.feature_level() >= features::PURGE {
+            Self::Handoff
+        } else {
+            Self::Repair
         }
     }
 }
@@ -650,11 +651,11 @@ mod tests {
             (ordinal(1, 9), 4, false),
             (ordinal(1, 10), 4, true),
             (ordinal(2, 1), 4, true),
-            // Deleted, the second as the newest.
+            // Deleted buckets, of which the second was the newest.
             (ordinal(1, 9), 2, false),
             (ordinal(1, 9), 5, false),
             (ordinal(1, 9), 6, true),
-            // Given up by a recovery.
+            // An epoch that a forced reconfiguration abandoned.
             (ordinal(0, 10), 6, false),
         ] {
             let read = |bucket| Operation::Read(Read::new(bucket, Bytes::new()));

@@ -23,7 +23,6 @@
 //! - [`resync`]: recovering from the other voters after a torn write-ahead log
 
 mod checkpoint;
-mod faults;
 mod fence;
 pub mod incarnation;
 mod layout;
@@ -33,6 +32,8 @@ pub mod resync;
 mod tests;
 
 use crate::acceptor::{Accepted, Acceptor, Rejection};
+#[cfg(feature = "faults")]
+pub use crate::faults::Fault;
 use crate::rebalance::ownership::{self, RangeOwnership};
 use crate::repair::former;
 use crate::storage::{Batch, Change, Family, Span, Store, StoreError};
@@ -47,8 +48,6 @@ use annulet_protocol::view::View;
 use annulet_ring::metadata::{self, ApplyError, Relation};
 use bytes::Bytes;
 use checkpoint::Checkpoint;
-#[cfg(feature = "faults")]
-pub use faults::Fault;
 use std::sync::Arc;
 
 /// The most bytes of records in one message. A single larger record is still sent.
@@ -227,9 +226,10 @@ impl MetadataLog {
         }
         let held =
             of.number >= self.first.number && self.hash_of(store, of.number)? == Some(of.hash);
-        let next = match held {
-            true => self.record(store, of.number + 1)?,
-            false => None,
+        let next = if held {
+            self.record(store, of.number + 1)?
+        } else {
+            None
         };
         Ok(Some(match next {
             Some(record) => ChainAnswer::Decided(Decided { record }),
@@ -266,7 +266,7 @@ impl MetadataLog {
         if let Err(why) = sound {
             return Step::answer(ChainAnswer::Refused(why));
         }
-        if self.accepts_below_promises() && *ballot < self.votes.promised() {
+        if fault!(self, AcceptsBelowPromises) && *ballot < self.votes.promised() {
             self.votes = Acceptor::default();
         }
         let accepted = self.votes.accept(Accepted {
@@ -284,7 +284,7 @@ impl MetadataLog {
     }
 
     fn note_votes(&self) -> Batch {
-        if self.forgets_votes() {
+        if fault!(self, VotesForgotten) {
             return Batch::new();
         }
         let key = layout::votes_key(self.newest().hash);
@@ -296,9 +296,10 @@ impl MetadataLog {
         let mut step = Step::answer(ChainAnswer::Unknown);
         let mut refused = None;
         if self.is_sealed() && !self.reaches_fence(offer) {
-            step.answer = match offer.records.is_empty() {
-                true => ChainAnswer::Holds(self.newest()),
-                false => self.refused_as_sealed(),
+            step.answer = if offer.records.is_empty() {
+                ChainAnswer::Holds(self.newest())
+            } else {
+                self.refused_as_sealed()
             };
             return step;
         }
@@ -322,7 +323,7 @@ impl MetadataLog {
         let newest = self.newest();
         let settled = offer.settled == newest.number
             && (offer.hash == newest.hash || offer.hash == EpochHash::default());
-        if (refused.is_none() && settled || self.acts_unsettled())
+        if (refused.is_none() && settled || fault!(self, ActsUnsettled))
             && let Err(error) = self.settle(store, &mut step)
         {
             refused = Some(error.to_string());
@@ -348,13 +349,17 @@ impl MetadataLog {
             Ok(record) => record,
             Err(error) => return Ok(Taken::Unsound(error.to_string())),
         };
-        let (number, newest) = (record.number, self.newest());
-        let fork = || match record.generation < newest.generation {
-            true => Taken::Unsound(format!(
-                "epoch {number} of generation {} was abandoned by a forced reconfiguration",
-                record.generation
-            )),
-            false => Taken::Fork(format!("a different record was decided for epoch {number}")),
+        let number = record.number;
+        let newest = self.newest();
+        let fork = || {
+            if record.generation < newest.generation {
+                Taken::Unsound(format!(
+                    "epoch {number} of generation {} was abandoned by a forced reconfiguration",
+                    record.generation
+                ))
+            } else {
+                Taken::Fork(format!("a different record was decided for epoch {number}"))
+            }
         };
         if number < self.first.number {
             // A late record from before this node joined, which it cannot check.
@@ -383,7 +388,8 @@ impl MetadataLog {
         }
         let votes = layout::votes_key(newest.hash);
         step.batch.push(Change::Delete(Family::Notes, votes));
-        let (key, value) = (layout::record_key(number), layout::sealed(bytes));
+        let key = layout::record_key(number);
+        let value = layout::sealed(bytes);
         step.batch.push(Change::Put(Family::Notes, key, value));
         self.votes = Acceptor::default();
         self.held.push((bytes.clone(), view));
@@ -398,9 +404,11 @@ impl MetadataLog {
         if self.held.is_empty() {
             return Ok(());
         }
-        let (noted, damaged) = (RangeOwnership::load(store)?, ownership::damaged(store)?);
+        let noted = RangeOwnership::load(store)?;
+        let damaged = ownership::damaged(store)?;
         for (_, view) in std::mem::take(&mut self.held) {
-            let (key, value) = (layout::settled_key(), layout::encode_number(view.epoch));
+            let key = layout::settled_key();
+            let value = layout::encode_number(view.epoch);
             step.batch.push(Change::Put(Family::Notes, key, value));
             let mut changed = RangeOwnership::between(&self.view, &view, self.node);
             changed.keep(&[&noted, &step.changed], &damaged);
@@ -436,9 +444,10 @@ impl MetadataLog {
     /// If the store cannot be read.
     pub fn relation(&self, store: &impl Store, theirs: EpochId) -> Result<Relation, StoreError> {
         let within = (self.first.number..=self.newest().number).contains(&theirs.number);
-        let hash = match within {
-            true => self.hash_of(store, theirs.number)?,
-            false => None,
+        let hash = if within {
+            self.hash_of(store, theirs.number)?
+        } else {
+            None
         };
         let first = self.first.number;
         Ok(metadata::relation(self.newest(), first, theirs, |_| hash))
@@ -452,14 +461,16 @@ impl MetadataLog {
     pub fn deltas(&self, store: &impl Store, after: EpochId) -> Result<Deltas, StoreError> {
         let newest = self.view.point();
         let within = (self.first.number..=newest.number).contains(&after.number);
-        let holds = match after.hash == EpochHash::default() {
-            true => after.number <= newest.number,
-            false => within && self.hash_of(store, after.number)? == Some(after.hash),
+        let holds = if after.hash == EpochHash::default() {
+            after.number <= newest.number
+        } else {
+            within && self.hash_of(store, after.number)? == Some(after.hash)
         };
         let newer = after.ordinal() > newest.ordinal();
-        let records = match holds {
-            true => self.records(store, after.number, newest.number)?,
-            false => Vec::new(),
+        let records = if holds {
+            self.records(store, after.number, newest.number)?
+        } else {
+            Vec::new()
         };
         Ok(Deltas {
             cluster: self.view.cluster,

@@ -23,7 +23,6 @@
 mod anti_entropy;
 mod draft;
 mod drop_range;
-mod faults;
 mod forward;
 mod hints;
 mod late;
@@ -40,6 +39,8 @@ mod strong;
 #[cfg(test)]
 mod tests;
 
+#[cfg(feature = "faults")]
+pub use crate::faults::Fault;
 use crate::hints::forward::queue::Queued;
 use crate::hints::store::{self, HintRecord};
 use crate::rebalance::ownership::OwnershipChange;
@@ -66,8 +67,6 @@ use annulet_protocol::siblings::message::Compare;
 use annulet_protocol::view::View;
 use bytes::Bytes;
 use draft::Draft;
-#[cfg(feature = "faults")]
-pub use faults::Fault;
 pub use mutation::{Demand, Mutation, Sent, Task};
 use mutation::{family_of, is_of_siblings};
 pub(crate) use pending::Rescued;
@@ -78,21 +77,6 @@ pub use quota::FullQuota;
 pub(crate) use siblings::load as load_siblings;
 use std::cmp::Ordering;
 pub(crate) use strong::can_read_register;
-
-/// Whether a deliberate fault is enabled.
-macro_rules! breaks {
-    ($replica:expr, $fault:ident) => {{
-        #[cfg(feature = "faults")]
-        let broken = $replica.breaks(Fault::$fault);
-        #[cfg(not(feature = "faults"))]
-        let broken = {
-            let _ = $replica;
-            false
-        };
-        broken
-    }};
-}
-use breaks;
 
 /// One node's identity and limits, under which it answers operations.
 #[derive(Clone, Debug)]
@@ -201,9 +185,10 @@ impl Decided {
     /// Registers the batch with the barrier, and returns the sync that its answers wait for. Call
     /// it before the batch is written.
     pub fn enter(&self, barrier: &mut DurabilityBarrier) -> SyncPoint {
-        match self.needs_sync {
-            true => barrier.begin(self.touched.iter().copied()),
-            false => barrier.rests_on(self.touched.iter().copied()),
+        if self.needs_sync {
+            barrier.begin(self.touched.iter().copied())
+        } else {
+            barrier.rests_on(self.touched.iter().copied())
         }
     }
 }
@@ -260,9 +245,12 @@ impl Replica {
             // Local data for a key that this node does not serve may have been deleted since, so a
             // hinted read uses only the hint.
             let placed = self.place(moment, asked, read.bucket, &read.key);
-            let readable = |place| match self.is_cache_in_recovery(moment, place) {
-                true => Ok(place),
-                false => self.readable(place),
+            let readable = |place| {
+                if self.is_cache_in_recovery(moment, place) {
+                    Ok(place)
+                } else {
+                    self.readable(place)
+                }
             };
             let (placed, owned) = match placed.and_then(readable) {
                 Err(_) if read.hinted => {
@@ -271,7 +259,10 @@ impl Replica {
                 placed => (placed, true),
             };
             asked_for.push(placed.map(|place| {
-                if place.bucket.durability == Durability::Group && self.gates_reads() {
+                if place.bucket.durability == Durability::Group
+                    && !fault!(self, AckBeforeSync)
+                    && !fault!(self, ReadsPassTheGate)
+                {
                     touched.push(place.hash);
                 }
                 keys.push(storage_key(place.hash, read.bucket, &read.key));
@@ -287,9 +278,10 @@ impl Replica {
             if is_damage(&answer) {
                 damaged.push(keys[at].clone());
             }
-            match self.is_cache_in_recovery(moment, place) && !self.serves_unrecovered() {
-                true => place::unless_stale(moment, answer),
-                false => answer,
+            if self.is_cache_in_recovery(moment, place) && !fault!(self, UnrecoveredServes) {
+                place::unless_stale(moment, answer)
+            } else {
+                answer
             }
         };
         let asked_for = asked_for.into_iter();
@@ -377,7 +369,8 @@ impl Replica {
                 Ok(admitted) => {
                     let found = reads_record(admitted.mutation).then(|| records.next());
                     let found = found.flatten().unwrap_or(Ok(None));
-                    let (before, changes) = (found.clone(), draft.changes());
+                    let before = found.clone();
+                    let changes = draft.changes();
                     let answer = self.decide_own(store, moment, &admitted, found, &mut draft)?;
                     draft.note_replaced(&admitted.storage_key, before, changes);
                     if matches!(answer, Answer::Written(_)) {
@@ -459,11 +452,10 @@ impl Replica {
         let (place, bucket, key) = match mutation {
             Mutation::Write(write) => {
                 let place = self.place(moment, lww, write.bucket, &write.key)?;
-                match write.gone {
-                    true => self.admit_gone(moment, write)?,
-                    false => {
-                        self.admit_record(moment, write.bucket, &write.key, &write.record)?;
-                    }
+                if write.gone {
+                    self.admit_gone(moment, write)?
+                } else {
+                    self.admit_record(moment, write.bucket, &write.key, &write.record)?;
                 }
                 (place, write.bucket, &write.key)
             }
@@ -472,7 +464,9 @@ impl Replica {
                 let sound = touch
                     .expiry
                     .verify(touch.bucket, &touch.key, &touch.version);
-                sound.or_else(|damage| self.forgive(damage)).map_err(bad)?;
+                if !fault!(self, ChecksumIgnored) {
+                    sound.map_err(bad)?;
+                }
                 (place, touch.bucket, &touch.key)
             }
             Mutation::Hint(hint) => {
@@ -543,7 +537,7 @@ impl Replica {
 
     /// Whether writes of a key are durable before they are acknowledged.
     fn is_durable(&self, place: KeyLocation<'_>) -> bool {
-        place.bucket.durability == Durability::Group && !self.acks_before_sync()
+        place.bucket.durability == Durability::Group && !fault!(self, AckBeforeSync)
     }
 
     /// Validates a record sent without its value. It must have expired by this node's clock, and
@@ -581,8 +575,10 @@ impl Replica {
             );
             return Err(Refusal::new(RefusalKind::TooLarge, why));
         }
-        let sound = record.verify(bucket, key);
-        sound.or_else(|damage| self.forgive(damage)).map_err(bad)
+        if fault!(self, ChecksumIgnored) {
+            return Ok(());
+        }
+        record.verify(bucket, key).map_err(bad)
     }
 }
 
@@ -617,16 +613,15 @@ fn answer_read(
     storage_key: &Bytes,
     entry: Result<Option<Bytes>, StoreError>,
 ) -> Answer {
-    let hint = match read.hinted {
-        true => {
-            let hint = store::read(store, std::slice::from_ref(storage_key)).pop();
-            match hint.unwrap_or(Ok(None)) {
-                // A quarantined hint may have been deleted and purged since.
-                Ok(hint) => hint.filter(|hint| !hint.aside),
-                Err(error) => return Answer::Refused(refusal(error)),
-            }
+    let hint = if read.hinted {
+        let hint = store::read(store, std::slice::from_ref(storage_key)).pop();
+        match hint.unwrap_or(Ok(None)) {
+            // A quarantined hint may have been deleted and purged since.
+            Ok(hint) => hint.filter(|hint| !hint.aside),
+            Err(error) => return Answer::Refused(refusal(error)),
         }
-        false => None,
+    } else {
+        None
     };
     let floor = place.standing.floor();
     if place.bucket.mode == Mode::Siblings {

@@ -52,7 +52,8 @@ fn refuse_pages(operations: &[Operation]) -> Result<(), Refused> {
         return Ok(());
     }
     let why = "streaming or comparing a token range requires role peer";
-    let (status, kind) = (StatusCode::FORBIDDEN, FailureKind::Unauthorized);
+    let status = StatusCode::FORBIDDEN;
+    let kind = FailureKind::Unauthorized;
     Err(refusal(status, kind, why))
 }
 
@@ -108,7 +109,8 @@ fn is_read(answer: &Answer) -> bool {
 /// Replaces the reads that do not fit in the reply by retryable refusals. Returns the reply's
 /// approximate size.
 fn shorten(answers: &mut [Answer]) -> usize {
-    let (mut bytes, mut refused) = (0, 0);
+    let mut bytes = 0;
+    let mut refused = 0;
     for answer in answers {
         let more = answer_bytes(answer);
         if is_read(answer) && bytes > 0 && bytes + more > REPLY_BYTES_MAX {
@@ -131,9 +133,10 @@ fn kind(operations: &[Operation]) -> Kind {
         use Operation::{Read, ReadRegister, Scan};
         matches!(operation, Read(_) | ReadRegister(_) | Scan(_))
     };
-    match operations.iter().all(reads) {
-        true => Kind::Read,
-        false => Kind::Write,
+    if operations.iter().all(reads) {
+        Kind::Read
+    } else {
+        Kind::Write
     }
 }
 
@@ -159,7 +162,8 @@ pub(super) async fn answer(
     request: Request<Arriving>,
     caller: &Caller,
 ) -> Result<Response, Refused> {
-    let (arrived, is_peer) = (clock::now(), super::is_peer(caller));
+    let arrived = clock::now();
+    let is_peer = super::is_peer(caller);
     let view = state.view();
     let value_bytes_max = view.value_bytes_max as usize;
     let most = codec::request_bytes_max(value_bytes_max);
@@ -191,9 +195,10 @@ pub(super) async fn answer(
     }
     let read_only = |scope: &Scope| scope.read_only(&state.view(), &request.operations);
     let read_only = caller.scope().map(read_only).unwrap_or_default();
-    let answered = match is_recovering {
-        true => Ok(refuse_all(&request.operations)),
-        false => run(state, request, (arrived, budget), (caller.scope(), is_peer)).await,
+    let answered = if is_recovering {
+        Ok(refuse_all(&request.operations))
+    } else {
+        run(state, request, (arrived, budget), (caller.scope(), is_peer)).await
     };
     let mut answered = answered.map_err(|Failed| {
         let why = "the store failed, so the write outcome is unknown; this node is shutting down";
@@ -218,12 +223,11 @@ pub(super) async fn answer(
     let pieces = Pieces::encode(&reply, about, reply.results.iter().find_map(value_of));
     drop((reply, answered.shares));
     // After a write the reply must be sent, because a refusal means that nothing was done.
-    let share = match answered.may_have_written {
-        true => memory.take_anyway(pieces.capacity()),
-        false => {
-            let share = memory.take(pieces.capacity());
-            share.ok_or_else(|| overloaded("too many reply bytes are in flight"))?
-        }
+    let share = if answered.may_have_written {
+        memory.take_anyway(pieces.capacity())
+    } else {
+        let share = memory.take(pieces.capacity());
+        share.ok_or_else(|| overloaded("too many reply bytes are in flight"))?
     };
     let Pieces { head, value, tail } = pieces;
     let length = head.len() + value.len() + tail.len();
@@ -318,10 +322,12 @@ async fn work(
     (arrived, budget): (Instant, Duration),
     is_peer: bool,
 ) -> Result<Answered, Failed> {
-    let (throttle, meters) = (&state.background.throttle, &state.background.meters);
-    let metered = match is_peer {
-        true => None,
-        false => meters.begin(&state.view(), &request.operations),
+    let throttle = &state.background.throttle;
+    let meters = &state.background.meters;
+    let metered = if is_peer {
+        None
+    } else {
+        meters.begin(&state.view(), &request.operations)
     };
     if let Some(metered) = &metered {
         Box::pin(meters.throttle(metered, budget)).await;
@@ -337,20 +343,22 @@ async fn work(
         Some(_) => arrived + budget,
         None => arrived,
     };
-    let (pipeline, epoch, asked) = (&state.pipeline, request.epoch, request.operations);
-    let answered = match is_peer {
-        true => {
-            let answered = pipeline.answer_peer(epoch, asked, arrived, deadline);
-            let mut answered = answered.await?;
-            if let [Answer::Repair(_), ..] = answered.answers[..] {
-                let (answers, now_ms) = (&mut answered.answers, clock::mono_ms());
-                pipeline
-                    .forwarder()
-                    .annotate(answers, &state.view(), now_ms);
-            }
-            answered
+    let pipeline = &state.pipeline;
+    let epoch = request.epoch;
+    let asked = request.operations;
+    let answered = if is_peer {
+        let answered = pipeline.answer_peer(epoch, asked, arrived, deadline);
+        let mut answered = answered.await?;
+        if let [Answer::Repair(_), ..] = answered.answers[..] {
+            let answers = &mut answered.answers;
+            let now_ms = clock::mono_ms();
+            pipeline
+                .forwarder()
+                .annotate(answers, &state.view(), now_ms);
         }
-        false => pipeline.answer(epoch, asked, arrived, deadline).await?,
+        answered
+    } else {
+        pipeline.answer(epoch, asked, arrived, deadline).await?
     };
     if let Some(metered) = metered {
         meters.finish(metered, &answered.answers, pipeline.clock().now_ms());
@@ -396,22 +404,28 @@ mod tests {
     }
 
     #[test]
-    fn long_values_of_strong_keys_come_one_after_the_other_and_promises_stay() {
+    fn oversized_reply_refuses_later_large_promises_and_keeps_small_ones() {
         let long = Bytes::from(vec![0; REPLY_BYTES_MAX / 2 + 1]);
         let short = long.slice(..INLINE_VALUE_BYTES_MAX);
         let mut answers = [&long, &long, &short].map(promise);
         assert!(shorten(&mut answers) <= REPLY_BYTES_MAX);
         let [first, second, third] = &answers;
-        assert!(matches!(first, Answer::Promise(_)), "one always comes");
+        assert!(
+            matches!(first, Answer::Promise(_)),
+            "the first value must always be sent"
+        );
         let Answer::Refused(refusal) = second else {
-            panic!("the reply is too long for a client");
+            panic!("the reply would exceed the client's size limit");
         };
         assert_eq!(refusal.kind, RefusalKind::Overloaded);
-        assert!(matches!(third, Answer::Promise(_)), "it was written");
+        assert!(
+            matches!(third, Answer::Promise(_)),
+            "a stored promise with a short value was refused"
+        );
     }
 
     #[test]
-    fn a_long_reply_fits_into_the_memory_that_is_set_aside_for_it() {
+    fn large_reply_fits_into_its_memory_reservation() {
         let value = Bytes::from(vec![0; 100_000]);
         let origin = Origin {
             stamp: Stamp(u64::MAX),

@@ -55,10 +55,12 @@ impl FirstView {
             return of_file(config);
         }
         let cluster = tls::cluster_of(config).map_err(ServerError::Tls)?;
-        Ok(match config.bootstrap {
-            true => Self::Bootstrap(cluster),
-            false if !config.peers.is_empty() => Self::Peers(cluster),
-            false => Self::Join(cluster),
+        Ok(if config.bootstrap {
+            Self::Bootstrap(cluster)
+        } else if config.peers.is_empty() {
+            Self::Join(cluster)
+        } else {
+            Self::Peers(cluster)
         })
     }
 
@@ -303,7 +305,7 @@ mod tests {
     use crate::config::TlsFiles;
 
     #[test]
-    fn who_begins_a_cluster_says_how_long_values_may_be() {
+    fn bootstrapping_node_sets_the_maximum_value_size() {
         let tls = TlsFiles {
             ca: "ca.pem".into(),
             cert: "node.pem".into(),

@@ -89,7 +89,9 @@ pub(crate) fn heard(state: &Arc<State>, theirs: &Hello) {
     if point.hash == Default::default() || point == state.view().point() {
         return;
     }
-    let (state, node, first) = (Arc::clone(state), theirs.node, theirs.first);
+    let state = Arc::clone(state);
+    let node = theirs.node;
+    let first = theirs.first;
     tokio::spawn(async move {
         if let Err(why) = compare(&state, node, point, first).await {
             tracing::debug!(peer = %node, %why, "failed to fetch newer epochs");
@@ -256,9 +258,10 @@ pub(super) async fn fetch(state: &Arc<State>, node: NodeId) -> Result<(), String
             ));
         }
         if records.is_empty() {
-            return match newest == ours {
-                true => settle(state, ours).await,
-                false => Ok(()),
+            return if newest == ours {
+                settle(state, ours).await
+            } else {
+                Ok(())
             };
         }
         let offer = ChainQuestion::Offer(Offer::new(records, newest, newest));

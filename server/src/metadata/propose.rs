@@ -210,7 +210,8 @@ pub(super) async fn make(
     own: impl Fn(&View) -> Result<EpochRecord, Rejection>,
 ) -> Result<(Arc<View>, EpochRecord), NotMade> {
     let deadline = clock::now() + CHANGE_TIMEOUT;
-    let (mut exposed, mut is_newest) = (false, false);
+    let mut exposed = false;
+    let mut is_newest = false;
     let mut why = "other changes are in progress".to_owned();
     let unavailable = |why, exposed| Err(NotMade::Unavailable { why, exposed });
     if state.metadata.is_recovering() {
@@ -477,8 +478,9 @@ pub(super) async fn ask_over(
         .post(&view, node, message, limits, reuse)
         .await?;
     let reply = codec::decode_chain_reply(&body).map_err(|error| error.to_string())?;
-    match reply.node == node {
-        true => Ok(reply.answer),
-        false => Err(format!("a different node replied: {}", reply.node)),
+    if reply.node == node {
+        Ok(reply.answer)
+    } else {
+        Err(format!("a different node replied: {}", reply.node))
     }
 }

@@ -142,7 +142,8 @@ impl Links {
         // Forwarding can reach every member within seconds.
         let extra = view.members.len().min(self.extra_max);
         self.brief.extra.store(extra, Ordering::Relaxed);
-        let (message, address) = (Bytes::from(message), self.address(view, to)?);
+        let message = Bytes::from(message);
+        let address = self.address(view, to)?;
         let call = Call {
             method: Method::POST,
             path,
@@ -186,7 +187,8 @@ impl Links {
 
     /// Sends a request over one connection. `None`: it has stalled.
     async fn exchange(link: &mut Link, call: &mut Call<'_>) -> Result<Option<Answer>, String> {
-        let (meter, (stall, most)) = (link.meter.clone(), call.limits);
+        let meter = link.meter.clone();
+        let (stall, most) = call.limits;
         tokio::select! {
             answer = link.ask(call.method.clone(), call.path, (call.body)(), most) => {
                 answer.map(Some)
@@ -237,7 +239,9 @@ impl Pool {
     }
 
     fn take(&self, address: &str, tls: &Tls) -> Option<Link> {
-        let (mut idle, now, credentials) = (self.idle(), clock::now(), tls.client());
+        let mut idle = self.idle();
+        let now = clock::now();
+        let credentials = tls.client();
         let is_within = |since, most| now.saturating_duration_since(since) < most;
         let expired = idle.partition_point(|l| !is_within(l.idle_since, self.limits.idle_max));
         idle.drain(..expired);
@@ -400,12 +404,12 @@ mod tests {
     use tokio::net::TcpListener;
     use tokio_rustls::TlsAcceptor;
 
-    /// A peer that accepts one connection after the other.
+    /// A peer that serves one connection at a time.
     #[derive(Clone, Copy)]
     struct Peer {
-        /// How it answers.
+        /// The status of its responses.
         status: StatusCode,
-        /// Each connection dies of the question after so many.
+        /// Each connection serves this many requests, and fails on the next.
         most: usize,
     }
 
@@ -419,21 +423,16 @@ mod tests {
                 let dies = asked.fetch_add(1, Ordering::Relaxed) >= peer.most;
                 let mut response = Response::new(Full::new(Bytes::new()));
                 *response.status_mut() = peer.status;
-                async move {
-                    match dies {
-                        true => Err("it dies"),
-                        false => Ok(response),
-                    }
-                }
+                async move { if dies { Err("it dies") } else { Ok(response) } }
             });
             let served = Builder::new().serve_connection(TokioIo::new(stream.unwrap()), service);
-            // It ends with an error where it dies.
+            // Serving returns an error when the connection fails as configured.
             let _ = served.await;
         }
     }
 
-    /// Asks such a peer three times, once more when the connection is old, and once more when it
-    /// was idle for long. Gives how many were opened by then.
+    /// Calls such a peer three times, again when the connection is too old, and again when it has
+    /// been idle too long. Returns the total of opened connections after each of these stages.
     async fn opened(status: StatusCode, most: usize) -> [usize; 3] {
         let (links, address, opened) = start(Peer { status, most }).await;
         let ask = async || {
@@ -475,7 +474,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_lasting_connection_outlives_a_heartbeat_interval_but_not_a_revocation() {
-        let (status, most) = (StatusCode::OK, usize::MAX);
+        let status = StatusCode::OK;
+        let most = usize::MAX;
         let (links, address, opened) = start(Peer { status, most }).await;
         call(&links, &address, Reuse::Lasting).await.unwrap();
         links.lasting.idle()[0].idle_since -= Duration::from_secs(10);
@@ -489,17 +489,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_is_used_again_until_it_is_old_or_was_idle_for_long() {
+    async fn connection_is_reused_until_its_age_or_idle_limit() {
         assert_eq!(opened(StatusCode::OK, usize::MAX).await, [1, 2, 3]);
     }
 
     #[tokio::test]
-    async fn a_connection_that_died_while_it_was_idle_is_no_failure_of_the_peer() {
+    async fn call_on_a_dead_pooled_connection_is_retried_on_a_new_one() {
         assert_eq!(opened(StatusCode::OK, 1).await, [3, 4, 5]);
     }
 
     #[tokio::test]
-    async fn who_refuses_is_not_asked_again_over_another_connection() {
+    async fn refused_call_is_not_retried_on_another_connection() {
         let refuses = StatusCode::SERVICE_UNAVAILABLE;
         assert_eq!(opened(refuses, usize::MAX).await, [1, 2, 3]);
     }

@@ -150,7 +150,8 @@ async fn show_all(client: &Client, json: bool) -> Result<Condition, Failure> {
         regions::add_json(&mut json, &view, &reported);
         return output::json(&json).map(|()| condition);
     }
-    let (level, lag) = (features.level, repair::summary(&repairs));
+    let level = features.level;
+    let lag = repair::summary(&repairs);
     let mut notes = vec![format!("feature level {level}, {lag}")];
     notes.extend(regions::lines(&view, &reported));
     notes.extend(features::holdouts(&features));
@@ -166,7 +167,8 @@ async fn show_all(client: &Client, json: bool) -> Result<Condition, Failure> {
 /// Asks the nodes. A silent node delays questions that are asked together only once.
 async fn ask(client: &Client) -> (Vec<MemberStatus>, RepairStatus, FeatureStatus) {
     let members = client.members();
-    let (repairs, features) = (client.repair_status(), client.feature_status());
+    let repairs = client.repair_status();
+    let features = client.feature_status();
     if client.view().members.len() <= ASKED_TOGETHER_MAX {
         return tokio::join!(members, repairs, features);
     }
@@ -480,13 +482,12 @@ fn damaged(members: &[MemberStatus]) -> BTreeSet<NodeId> {
 /// Advice on a node whose corrupt data blocks a move.
 fn unreadable(member: &Member) -> String {
     let Member { id, address, .. } = member;
-    let to_do = match member.state.is_to_go() {
-        false => format!("decommission it with `annulet node leave {id}`"),
-        true => {
-            "stop it once nothing else is moving; the status then shows what would be lost and how \
+    let to_do = if member.state.is_to_go() {
+        "stop it once nothing else is moving; the status then shows what would be lost and how \
              to continue"
-                .into()
-        }
+            .into()
+    } else {
+        format!("decommission it with `annulet node leave {id}`")
     };
     format!(
         "CORRUPT: node {id} ({address}) has corrupt data that blocks a move. Check its disk. If \
@@ -561,7 +562,7 @@ mod tests {
     use annulet_server::cluster_file::{ClusterFile, MemberEntry};
 
     #[test]
-    fn a_lost_server_is_no_place_for_a_replica() {
+    fn lost_node_does_not_count_toward_the_replication_factor() {
         let member = |id| MemberEntry {
             id: NodeId(id),
             address: format!("kv-{id}:7400"),
@@ -582,7 +583,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_whose_disk_is_full_is_counted_apart() {
+    fn node_with_a_full_disk_is_counted_separately() {
         let check = |states: &[&str], expected: &str| {
             assert_eq!(up_summary(states.iter().copied()), expected);
         };
@@ -595,7 +596,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_said_what_to_do_about_a_damaged_server_until_it_is_gone() {
+    fn advice_for_a_corrupt_node_depends_on_its_membership_state() {
         let said = |state| {
             unreadable(&Member {
                 id: NodeId(3),
@@ -616,7 +617,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_said_how_many_moves_need_whom_and_what_to_do() {
+    fn waiting_moves_are_reported_with_count_node_and_advice() {
         let advice = "node 0000000000000003 (kv-3:7400), which is unreachable from this client: \
                       if the other nodes cannot reach it either, restart it; if it is permanently \
                       lost, run `annulet node leave 0000000000000003`";
@@ -627,7 +628,7 @@ mod tests {
     }
 
     #[test]
-    fn the_guide_shows_a_status_as_it_is() {
+    fn status_output_matches_the_guide() {
         let member = |(id, region): (u64, &str)| MemberEntry {
             id: NodeId(id),
             address: format!("kv-{id}.example.net:7400"),

@@ -193,9 +193,12 @@ impl BatchRead {
         self.detach(core, now, index, effects);
         if let State::Alone = self.keys[index].state {
             let from = self.origin(index, nth);
-            self.parts.call(index, effects, |part| match needs_value {
-                true => part.ask_again_for_value(core, now, from),
-                false => part.handle_response(core, now, from, epoch, response),
+            self.parts.call(index, effects, |part| {
+                if needs_value {
+                    part.ask_again_for_value(core, now, from)
+                } else {
+                    part.handle_response(core, now, from, epoch, response)
+                }
             });
         }
     }
@@ -345,9 +348,9 @@ fn agree<'a>(
     answers.all(|(nth, answer)| match answer {
         _ if nth == 0 => true,
         Answer::Found(Record { head: other, .. }) | Answer::FoundHead(other) => {
-            head == Some(other) || !core.compares_heads()
+            head == Some(other) || fault!(core, HeadsNotCompared)
         }
-        Answer::Absent(_) => head.is_none() || !core.compares_heads(),
+        Answer::Absent(_) => head.is_none() || fault!(core, HeadsNotCompared),
         _ => false,
     })
 }
@@ -381,7 +384,8 @@ impl Coordinator for BatchRead {
             return effects;
         }
         let is_sampled = self.start.level == Level::One && core.samples(&self.start.op);
-        self.is_checked = is_sampled && core.repairs() && self.start.local_owners().is_none();
+        self.is_checked =
+            is_sampled && !fault!(core, RepairOff) && self.start.local_owners().is_none();
         self.ask_first(core, now, &mut effects);
         effects
     }
@@ -400,7 +404,8 @@ impl Coordinator for BatchRead {
         };
         let question = &mut self.questions[number];
         question.is_open = false;
-        let (purpose, keys) = (question.purpose, std::mem::take(&mut question.keys));
+        let purpose = question.purpose;
+        let keys = std::mem::take(&mut question.keys);
         let mut effects = Effects::new();
         if purpose == Purpose::Trial {
             return effects;

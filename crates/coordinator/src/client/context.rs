@@ -73,7 +73,8 @@ impl OpContext {
 
     /// The replicas in the client's region, if there are others to which they can forward writes.
     pub(crate) fn local_owners(&self) -> Option<ReplicaSet> {
-        let (region, owners) = (self.home.filter(|_| self.can_stay_local)?, self.owners());
+        let region = self.home.filter(|_| self.can_stay_local)?;
+        let owners = self.owners();
         owners
             .only(region)
             .filter(|local| local.count() < owners.count())
@@ -81,7 +82,9 @@ impl OpContext {
 
     /// Makes local levels use another region until the operation ends.
     pub(crate) fn fail_over_to(&mut self, region: usize) {
-        (self.home, self.can_stay_local, self.has_failed_over) = (Some(region), false, true);
+        self.home = Some(region);
+        self.can_stay_local = false;
+        self.has_failed_over = true;
     }
 
     /// The quorum of these replicas at the operation's level.
@@ -104,8 +107,11 @@ impl OpContext {
             let why = format!("level `{level}` requires no replica: it must require at least one");
             return Err(Error::new(ErrorKind::InvalidInput, why));
         }
-        let owners = self.counted(level, side, owners);
-        Quorum::of(level, side, &owners, self.home).map_err(|error| {
+        #[cfg(feature = "faults")]
+        let miscounted = crate::faults::miscounted_replicas(self.fault, level, side, owners);
+        #[cfg(feature = "faults")]
+        let owners = miscounted.as_ref().unwrap_or(owners);
+        Quorum::of(level, side, owners, self.home).map_err(|error| {
             let kind = match error {
                 LevelError::NoRegion => return self.no_region(),
                 LevelError::TooFewOwners { .. } => ErrorKind::InvalidInput,
@@ -210,9 +216,10 @@ impl OpContext {
     /// The same operation at the bucket's read level, unless the caller named one.
     #[must_use]
     pub fn reading(&self) -> Self {
-        let level = match self.is_level_named {
-            true => self.level,
-            false => self.bucket().read_level,
+        let level = if self.is_level_named {
+            self.level
+        } else {
+            self.bucket().read_level
         };
         Self {
             level,

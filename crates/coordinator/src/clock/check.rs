@@ -118,7 +118,8 @@ impl Coordinator for TimeCheck {
         } else {
             ASKED_MIN
         };
-        let (start, replicas) = (&self.start, self.start.owners());
+        let start = &self.start;
+        let replicas = self.start.owners();
         let more = asked.saturating_sub(replicas.count());
         let others = replicas.fallbacks(&start.view, start.hash, start.home.unwrap_or(0), more);
         let others = others.into_iter().filter(|node| !replicas.contains(*node));
@@ -191,16 +192,17 @@ mod tests {
     use annulet_protocol::time::Sample;
     use annulet_ring::quorum::Side;
 
-    /// A node answers whose clock is a minute ahead.
+    /// Delivers a response from a node whose clock is a minute ahead.
     fn hear(rig: &mut Rig<TimeCheck>, node: u64) {
-        let (time_ms, took_ms) = (rig.now.wall_ms + 60_000, 0);
+        let time_ms = rig.now.wall_ms + 60_000;
+        let took_ms = 0;
         let time = &mut rig.core.clock.time;
         time.handle_sample(NodeId(node), Sample { time_ms, took_ms }, rig.now);
         rig.answer(node, WRITTEN);
     }
 
     #[test]
-    fn no_level_proceeds_until_some_node_has_told_its_time() {
+    fn available_write_waits_until_a_node_has_reported_its_time() {
         let mut core = core();
         let start = begin(&mut core, Side::Write, Level::Available);
         let mut rig = Rig::new(
@@ -214,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_levels_that_one_node_meets_proceed_without_a_second_clock() {
+    fn only_single_node_levels_proceed_without_a_second_clock() {
         let mut core = core();
         let start = begin(&mut core, Side::Write, Level::Quorum);
         let check = TimeCheck::new(start.clone(), prompt_until_ms(&start, NOW));

@@ -150,13 +150,12 @@ impl WriteOperation {
     ) -> Effects<WriteDone> {
         let mut effects = Effects::new();
         self.uncertain = true;
-        match self.owners.has(minter) {
-            true => {
-                self.owners.set(minter, OwnerState::Done);
-                self.taken.push(minter);
-                self.minted = minted;
-            }
-            false => (self.kept, self.completed) = (true, true),
+        if self.owners.has(minter) {
+            self.owners.set(minter, OwnerState::Done);
+            self.taken.push(minter);
+            self.minted = minted;
+        } else {
+            (self.kept, self.completed) = (true, true)
         }
         self.send_all(core, now, &mut effects);
         self.conclude(core, now, &mut effects);
@@ -228,7 +227,7 @@ impl WriteOperation {
     /// Stores hints for the replicas that are unavailable.
     fn leave_hints(&mut self, core: &mut Core, now: Now, effects: &mut Effects<WriteDone>) {
         let failed = self.completed && !self.is_stored();
-        let early = self.is_available() || core.counts_hints();
+        let early = self.is_available() || fault!(core, HintsCounted);
         let kept = !matches!(self.change, Change::Touch(_));
         if !kept || failed || !self.completed && !early {
             return;
@@ -247,7 +246,8 @@ impl WriteOperation {
                 _ => Offered::Value,
             };
             let wanted = (owner, record);
-            let (at, owners) = ((now, &self.start), &self.owners);
+            let at = (now, &self.start);
+            let owners = &self.owners;
             let holder = self.fallbacks.choose(core, at, owners, wanted);
             if let Some(holder) = holder {
                 core.counts.hints += 1;
@@ -269,9 +269,10 @@ impl WriteOperation {
         let others = others.filter(|other| alone && *other != owner && *other != holder);
         let owners = std::iter::once(owner).chain(others).collect();
         // Once a replica has accepted the timestamp, it needs no further check.
-        let source = match self.taken.is_empty() {
-            true => Source::FirstHand,
-            false => Source::Repair,
+        let source = if self.taken.is_empty() {
+            Source::FirstHand
+        } else {
+            Source::Repair
         };
         let attempt = self.owners.name();
         self.fallbacks.asked(holder, attempt, owner);
@@ -328,15 +329,19 @@ impl WriteOperation {
 
     /// How long to wait before treating a silent replica as down.
     fn patience_ms(&self) -> u64 {
-        let most = match self.is_available() {
-            _ if self.has_far_owners && self.is_stored() && !self.hurried => FAR_HINT_AFTER_MS,
-            true if !(self.has_far_owners && self.is_stored()) => FALL_BACK_AFTER_MS,
-            true | false => HINT_AFTER_MS,
+        let awaits_far_replicas = self.has_far_owners && self.is_stored();
+        let most = if awaits_far_replicas && !self.hurried {
+            FAR_HINT_AFTER_MS
+        } else if self.is_available() && !awaits_far_replicas {
+            FALL_BACK_AFTER_MS
+        } else {
+            HINT_AFTER_MS
         };
         // A closing client does not allow for transfer time.
-        let travel_ms = match self.hurried {
-            true => 0,
-            false => travel_ms(self.change.value_bytes()),
+        let travel_ms = if self.hurried {
+            0
+        } else {
+            travel_ms(self.change.value_bytes())
         };
         let patience_ms = most + travel_ms;
         patience_ms.min(self.start.timeout_ms / 2)
@@ -359,7 +364,7 @@ impl WriteOperation {
     /// skip background replication. This is only an optimisation.
     fn confirm(&mut self, core: &Core, now: Now, effects: &mut Effects<WriteDone>) {
         let done = |owner: &Owner| owner.state == OwnerState::Done;
-        let early = core.confirms_early() && self.completed;
+        let early = fault!(core, SpreadEarly) && self.completed;
         let is_everywhere = self.owners.iter().all(done) && self.is_forwarded();
         if !early && !is_everywhere {
             return;
@@ -386,17 +391,20 @@ impl WriteOperation {
         }
         self.ensure_forwarder(now, effects);
         let taken = &self.taken;
-        let met = match core.counts_duplicates() {
-            true => taken.len() >= self.quorum.missing(|_| false),
-            false => self.quorum.is_met(|node| {
-                taken.contains(&node) || core.counts_hints() && self.fallbacks.holds_for(node)
-            }),
+        let met = if fault!(core, DuplicateCounted) {
+            taken.len() >= self.quorum.missing(|_| false)
+        } else {
+            self.quorum.is_met(|node| {
+                taken.contains(&node)
+                    || fault!(core, HintsCounted) && self.fallbacks.holds_for(node)
+            })
         };
         if met || self.is_available() && self.fallbacks.any_holds() {
             if !self.is_forwarded() || self.overtake_earlier_version(core, now, effects) {
                 return;
             }
-            (self.completed, self.restamps.lookup) = (true, None);
+            self.completed = true;
+            self.restamps.lookup = None;
             let version = self
                 .change
                 .head()
@@ -527,7 +535,7 @@ impl Coordinator for WriteOperation {
             self.confirmation = None;
             return effects;
         }
-        if !self.owners.expects(node, attempt) && !core.counts_duplicates() {
+        if !self.owners.expects(node, attempt) && !fault!(core, DuplicateCounted) {
             return effects;
         }
         match response {
@@ -551,7 +559,7 @@ impl Coordinator for WriteOperation {
                 self.owners.lose(node, Error::new(ErrorKind::Internal, why));
             }
             Err(failure) => {
-                self.uncertain |= may_have_arrived(&failure) && !core.guesses_outcomes();
+                self.uncertain |= may_have_arrived(&failure) && !fault!(core, OutcomeGuessed);
                 let at = (now, &self.start);
                 self.owners.unanswered(core, at, node, &failure);
             }
@@ -580,7 +588,7 @@ impl Coordinator for WriteOperation {
         (self.minted, self.confirmation, self.restamps.lookup) = (None, None, None);
         self.change.restart();
         // All acknowledgements of a quorum must come from one epoch.
-        if !core.mixes_epochs() {
+        if !fault!(core, EpochsMixed) {
             self.taken.clear();
         }
         if !self.start.move_to(view, core.home()) {

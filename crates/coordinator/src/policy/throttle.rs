@@ -82,11 +82,13 @@ impl Throttle {
             if now_ms >= self.refused_ms + CALM_MS {
                 self.in_a_row = 0;
             }
-            (self.in_a_row, self.refused_ms) = (self.in_a_row + 1, now_ms);
+            self.in_a_row = self.in_a_row + 1;
+            self.refused_ms = now_ms;
         }
-        match self.in_a_row > REFUSED_FEW {
-            true => self.refused += refused,
-            false => self.taken += refused,
+        if self.in_a_row > REFUSED_FEW {
+            self.refused += refused
+        } else {
+            self.taken += refused
         }
         self.taken += taken;
         self.judge(now_ms);
@@ -121,7 +123,9 @@ impl Throttle {
                 self.grow();
             }
         }
-        (self.taken, self.refused, self.judged_ms) = (0, 0, now_ms);
+        self.taken = 0;
+        self.refused = 0;
+        self.judged_ms = now_ms;
     }
 
     /// Grows the share slowly while it is near the node's capacity, and then faster.
@@ -137,18 +141,20 @@ impl Throttle {
 mod tests {
     use super::*;
 
-    /// Asks a server that takes `room` each 10 ms for `asked` each 10 ms, for so many seconds, and
-    /// gives how many it was sent and took in the last one.
+    /// Offers `asked` requests per 10 ms to a node that accepts `room` per 10 ms. Returns how many
+    /// were sent and how many were accepted in the last of `seconds`.
     fn ask(
         throttle: &mut Throttle,
         seconds: std::ops::Range<u64>,
         (asked, room): (u64, u64),
     ) -> (u64, u64) {
-        let (mut sent, mut taken) = (0, 0);
+        let mut sent = 0;
+        let mut taken = 0;
         let last_ms = seconds.end * 1_000 - 1_000;
         for now_ms in (seconds.start * 1_000..seconds.end * 1_000).step_by(10) {
             if now_ms == last_ms {
-                (sent, taken) = (0, 0);
+                sent = 0;
+                taken = 0;
             }
             let passes = (0..asked).filter(|n| {
                 let draw = (n * 617 + now_ms * 389) % WHOLE;
@@ -156,13 +162,14 @@ mod tests {
             });
             let passed = passes.count() as u64;
             throttle.note(passed.min(room), passed.saturating_sub(room), now_ms);
-            (sent, taken) = (sent + passed, taken + passed.min(room));
+            sent = sent + passed;
+            taken = taken + passed.min(room);
         }
         (sent, taken)
     }
 
     #[test]
-    fn a_server_is_sent_a_little_more_than_it_takes_and_everything_when_it_can_again() {
+    fn throttle_tracks_node_capacity_and_lifts_on_recovery() {
         let mut throttle = Throttle::default();
         assert_eq!(ask(&mut throttle, 0..2, (10, 20)), (1_000, 1_000));
         let (sent, taken) = ask(&mut throttle, 2..5, (80, 20));
@@ -173,16 +180,16 @@ mod tests {
     }
 
     #[test]
-    fn one_that_takes_nothing_is_still_tried() {
+    fn node_that_refuses_everything_is_still_probed() {
         let mut throttle = Throttle::default();
         let (sent, _) = ask(&mut throttle, 0..5, (100, 0));
         assert!((100..500).contains(&sent), "{sent}");
         let (_, taken) = ask(&mut throttle, 5..10, (100, 100));
-        assert_eq!(taken, 10_000, "and taken for well when it is");
+        assert_eq!(taken, 10_000, "throttling must end once the node recovers");
     }
 
     #[test]
-    fn refusals_of_long_ago_and_few_of_them_hold_nothing_back() {
+    fn old_or_rare_refusals_do_not_throttle() {
         let mut throttle = Throttle::default();
         (0..100).for_each(|_| throttle.note(0, 1, 0));
         assert!(throttle.holds(WHOLE * 4 / 5, STEP_MS));
@@ -192,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_little_holds_back_for_refusals_that_go_on_and_not_for_a_moment_of_them() {
+    fn low_rate_client_is_throttled_only_by_sustained_refusals() {
         let mut throttle = Throttle::default();
         let mut holds_after_one = |now_ms| {
             throttle.note(0, 100, now_ms);
@@ -208,12 +215,10 @@ mod tests {
     }
 
     #[test]
-    fn each_key_counts_that_is_refused_as_too_much_and_no_more_than_were_asked_for() {
+    fn overload_refusals_count_per_key_up_to_the_number_requested() {
         let refusal = |kind| Answer::Refused(Refusal::new(kind, ""));
-        let (busy, other) = (
-            refusal(RefusalKind::Overloaded),
-            refusal(RefusalKind::Damaged),
-        );
+        let busy = refusal(RefusalKind::Overloaded);
+        let other = refusal(RefusalKind::Damaged);
         assert_eq!((refused(&busy, 200), refused(&other, 200)), (200, 0));
         let each = [busy.clone(), other, busy];
         let found = Answer::FoundMany(annulet_protocol::batch::FoundMany::new(&each));

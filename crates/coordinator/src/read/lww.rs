@@ -93,11 +93,12 @@ impl Replies for LwwReplies {
         let ReplyContext {
             core, now, start, ..
         } = context;
-        let (bucket, key) = (start.bucket().number, &start.key);
+        let bucket = start.bucket().number;
+        let key = &start.key;
         let head = match answer {
             Answer::Found(record) => {
                 let sound = record.verify(bucket, key);
-                if let (Err(damage), true) = (sound, core.checks_records()) {
+                if let (Err(damage), true) = (sound, !fault!(core, ChecksumIgnored)) {
                     return Err(format!("node {node} sent a corrupt record: {damage}"));
                 }
                 let head = record.head;
@@ -120,7 +121,8 @@ impl Replies for LwwReplies {
             }
             Answer::Absent(absent) => {
                 if absent.floor > self.floor {
-                    (self.floor, self.confirmed) = (absent.floor, None);
+                    self.floor = absent.floor;
+                    self.confirmed = None;
                 }
                 None
             }
@@ -193,7 +195,7 @@ impl Replies for LwwReplies {
     }
 
     fn is_whole(&self, core: &Core) -> bool {
-        let any = core.trusts_digests() && self.record.is_some();
+        let any = fault!(core, DigestTrusted) && self.record.is_some();
         !self.is_doubtful() && (self.newest().is_none() || self.record().is_some() || any)
     }
 
@@ -234,9 +236,10 @@ impl Replies for LwwReplies {
         // The read has judged it expired, and the clock may have stepped back since.
         let is_dropped = self.is_gone() && self.record().is_none();
         let live = self.is_live(core, now) && !is_dropped;
-        let record = match core.trusts_digests() {
-            true => self.record.as_ref(),
-            false => self.record(),
+        let record = if fault!(core, DigestTrusted) {
+            self.record.as_ref()
+        } else {
+            self.record()
         };
         let value = record.filter(|_| live && with_value);
         let value = value.map(|record| record.value.clone());

@@ -71,7 +71,8 @@ impl Sequence<Putting> {
             let error = Error::new(ErrorKind::InvalidInput, why);
             error.with_outcome(Outcome::NotApplied)
         };
-        let (most, length) = (start.view.value_bytes_max as usize, write.value.len());
+        let most = start.view.value_bytes_max as usize;
+        let length = write.value.len();
         if length > most {
             return Err(refuse(format!(
                 "the value is {length} bytes long: the limit is {most} bytes"
@@ -139,10 +140,15 @@ impl Link for Putting {
         let siblings = record.iter().len();
         let alone = siblings == 1 && put.is_some();
         let context = || record.context().seal(bucket, &self.start.key);
-        let context = (alone || core.hides_siblings()).then(context);
+        let context = (alone || fault!(core, SiblingsHidden)).then(context);
         let minted = put.into_iter().flat_map(|put| &put.minted).map(|m| m.dot);
         let minted = minted.filter(|dot| dot.actor.node == minter).max();
-        let sealed = core.sent_on(&record, &op).seal(bucket, &self.start.key);
+        let replicated = &record;
+        #[cfg(feature = "faults")]
+        let own_value = fault!(core, DotAlone).then(|| record.only(&op));
+        #[cfg(feature = "faults")]
+        let replicated = own_value.as_ref().unwrap_or(replicated);
+        let sealed = replicated.seal(bucket, &self.start.key);
         let done = PutDone {
             context,
             siblings,
@@ -155,13 +161,12 @@ impl Link for Putting {
         };
         let owned = self.start.owners().contains(minter);
         let effects = replication.start_replication(core, now, (minter, minted));
-        match owned {
-            true => {
-                self.done = Some(done);
-                Joined::Second(replication, effects)
-            }
+        if owned {
+            self.done = Some(done);
+            Joined::Second(replication, effects)
+        } else {
             // The fallback delivers it as a hint, which satisfies `available`.
-            false => Joined::Both(Ok(done), replication, effects),
+            Joined::Both(Ok(done), replication, effects)
         }
     }
 
@@ -235,9 +240,10 @@ impl MintOperation {
 
     fn patience_ms(&self) -> u64 {
         // At `available`, leave as much time for the fallbacks as for all replicas in turn.
-        let (least_ms, turns) = match self.is_available() {
-            true => (FALL_BACK_AFTER_MS, 2 * self.start.owners().count()),
-            false => (MINT_MS, 3),
+        let (least_ms, turns) = if self.is_available() {
+            (FALL_BACK_AFTER_MS, 2 * self.start.owners().count())
+        } else {
+            (MINT_MS, 3)
         };
         let patience_ms = least_ms + travel_ms(self.write.value.len());
         patience_ms.min(self.start.timeout_ms / turns as u64).max(1)
@@ -283,7 +289,8 @@ impl MintOperation {
             return;
         }
         self.fallbacks = (self.fallbacks * 4).max(FALLBACKS);
-        let (view, hash) = (&self.start.view, self.start.hash);
+        let view = &self.start.view;
+        let hash = self.start.hash;
         let home = self.start.home.unwrap_or(0);
         let mut more = self
             .start
@@ -300,15 +307,17 @@ impl MintOperation {
         let again = self.is_available() || self.doubtful.iter().any(|other| *other != node);
         let again = again || self.is_in_flight_elsewhere(node);
         let is_owner = self.owned.contains(&node);
-        let owners = match is_owner {
-            true => Vec::new(),
-            false => self.owned.iter().copied().collect(),
+        let owners = if is_owner {
+            Vec::new()
+        } else {
+            self.owned.iter().copied().collect()
         };
         let mut write = self.write.clone();
-        if again && core.forgets_op_ids() {
+        if again && fault!(core, OpIdForgotten) {
             write.op.sequence += 1 << 40;
             let bucket = self.start.bucket().number;
-            let (value, expires_at_ms) = (write.value, write.expires_at_ms);
+            let value = write.value;
+            let expires_at_ms = write.expires_at_ms;
             write = Write::seal(bucket, &self.start.key, write.op, value, expires_at_ms);
         }
         let operation = Operation::Mint(Mint {
@@ -334,7 +343,8 @@ impl MintOperation {
             return self.fail(error, effects);
         }
         op.first_sent_ms = closed.millis() + 1;
-        let (bucket, value) = (self.start.bucket().number, self.write.value.clone());
+        let bucket = self.start.bucket().number;
+        let value = self.write.value.clone();
         self.write = Write::seal(bucket, &self.start.key, op, value, self.write.expires_at_ms);
         self.minters.set(node, OwnerState::Idle);
     }
@@ -346,7 +356,8 @@ impl MintOperation {
     }
 
     fn take(&mut self, node: NodeId, minted: &Minted, effects: &mut Effects<MintDone>) {
-        let (bucket, key) = (self.start.bucket().number, &self.start.key);
+        let bucket = self.start.bucket().number;
+        let key = &self.start.key;
         self.minters.set(node, OwnerState::Done);
         let record = match Siblings::unseal(bucket, key, &minted.record) {
             Ok(record) => record,
@@ -360,7 +371,8 @@ impl MintOperation {
         };
         let record = record.with_value(&self.write.op, self.write.value.clone());
         self.completed = true;
-        let (minter, op) = (node, self.write.op);
+        let minter = node;
+        let op = self.write.op;
         effects.push(Effect::Complete(Ok(MintDone { minter, op, record })));
         // Any other node that was asked stores the same sibling and replicates it itself.
         self.minters.restart([]);
@@ -373,9 +385,10 @@ impl MintOperation {
         self.completed = true;
         let unknown = !self.doubtful.is_empty() || self.minters.any_in_flight();
         self.minters.restart([]);
-        let outcome = match unknown {
-            true => Outcome::Unknown,
-            false => Outcome::NotApplied,
+        let outcome = if unknown {
+            Outcome::Unknown
+        } else {
+            Outcome::NotApplied
         };
         effects.push(Effect::Complete(Err(error.with_outcome(outcome))));
     }
@@ -452,7 +465,7 @@ impl Coordinator for MintOperation {
                     .lose(node, Error::new(ErrorKind::Internal, why));
             }
             Err(failure) => {
-                if may_have_arrived(&failure) && !core.guesses_outcomes() {
+                if may_have_arrived(&failure) && !fault!(core, OutcomeGuessed) {
                     self.doubtful.push(node);
                 }
                 let at = (now, &self.start);

@@ -42,9 +42,10 @@ impl SiblingsDone {
         let bucket = start.bucket();
         let lives = |one: &&Sibling| !one.write.is_expired(judged_ms);
         let live = record.iter().any(|one| lives(&one));
-        let values: Vec<_> = match with_values {
-            true => record.iter().filter(lives).cloned().collect(),
-            false => Vec::new(),
+        let values: Vec<_> = if with_values {
+            record.iter().filter(lives).cloned().collect()
+        } else {
+            Vec::new()
         };
         let merged = bucket.merge.filter(|_| values.len() > 1);
         let merged = merged.and_then(|merge| merge.apply(&values).ok().flatten());
@@ -102,7 +103,8 @@ impl Replies for Records {
         node: NodeId,
         answer: Answer,
     ) -> Result<(), String> {
-        let (bucket, key) = (context.start.bucket().number, &context.start.key);
+        let bucket = context.start.bucket().number;
+        let key = &context.start.key;
         let (record, bare) = match answer {
             Answer::Absent(_) => (Siblings::default(), false),
             Answer::Siblings(Found { record, bare }) => {
@@ -110,7 +112,7 @@ impl Replies for Records {
                 let record = Siblings::unseal(bucket, key, &record);
                 let record = record.map_err(|error| damaged(error.to_string()))?;
                 let unsound = |one: &Sibling| !one.write.is_sound(bucket, key);
-                if !bare && record.iter().any(unsound) && context.core.checks_records() {
+                if !bare && record.iter().any(unsound) && !fault!(context.core, ChecksumIgnored) {
                     return Err(damaged("a value does not match its checksum".into()));
                 }
                 (record, bare)
@@ -185,7 +187,8 @@ impl Replies for Records {
     }
 
     fn origins(&self) -> Nodes {
-        let (holder, nothing) = (self.holders().first().copied(), Siblings::default());
+        let holder = self.holders().first().copied();
+        let nothing = Siblings::default();
         let is_needed = |one: &&NodeRecord| {
             one.record != nothing && holder.is_none_or(|holder| one.node == holder)
         };

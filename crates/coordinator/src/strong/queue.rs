@@ -196,7 +196,8 @@ impl StrongOperation {
     /// The node to ask for a turn, if the operation should wait for one. A write that may have been
     /// accepted does not wait, because the key's log would forget it.
     pub(super) fn queue_node(&self, core: &Core, now: Now) -> Option<NodeId> {
-        let (hot, now_ms) = (&core.hot_keys, now.mono_ms);
+        let hot = &core.hot_keys;
+        let now_ms = now.mono_ms;
         let key = hot.keys.get(&self.start.hash);
         let is_hot = key.is_some_and(|key| now_ms < key.hot_until_ms);
         let has_turn =
@@ -239,11 +240,10 @@ impl StrongOperation {
             ..self.queue_message(self.start.op)
         };
         // A silent node must leave time for a round without a turn.
-        let patience_ms = match has_answered {
-            true => POLL_MS + STOPPED_MS,
-            false => {
-                (POLL_MS + STOPPED_MS).min(self.start.budget_ms(now.mono_ms).div_ceil(2).into())
-            }
+        let patience_ms = if has_answered {
+            POLL_MS + STOPPED_MS
+        } else {
+            (POLL_MS + STOPPED_MS).min(self.start.budget_ms(now.mono_ms).div_ceil(2).into())
         };
         self.queue_state = QueueState::Waiting {
             has_answered,
@@ -327,7 +327,8 @@ impl StrongOperation {
             Effect::Complete(result) => Some(result.as_ref().map(drop).map_err(|e| e.kind())),
             _ => None,
         });
-        let (hash, now_ms) = (self.start.hash, now.mono_ms);
+        let hash = self.start.hash;
+        let now_ms = now.mono_ms;
         let retries = self.is_update && result == Some(Err(ErrorKind::Conflict));
         if retries {
             core.hot_keys.mark_hot(hash, now_ms, self.far_ms);
@@ -340,7 +341,8 @@ impl StrongOperation {
             turn.ballot = proposal.next;
         }
         let key = core.hot_keys.entry(hash, now_ms);
-        (key.ended_ms, key.took_ms) = (now_ms, now_ms.saturating_sub(turn.granted_ms));
+        key.ended_ms = now_ms;
+        key.took_ms = now_ms.saturating_sub(turn.granted_ms);
         let has_slice = key.took_ms < turn.slice_ms && now_ms >= key.hot_since_ms + SLOW_START_MS;
         let park_ms = match result {
             _ if retries => Some(UPDATE_MS),
@@ -365,28 +367,29 @@ impl StrongOperation {
             return;
         }
         self.queue_state = QueueState::Outside;
-        let (key, own) = (
-            core.hot_keys.keys.get_mut(&self.start.hash),
-            self.start.op.sequence,
-        );
+        let key = core.hot_keys.keys.get_mut(&self.start.hash);
+        let own = self.start.op.sequence;
         if let Some((_, turn)) = key.and_then(|key| key.parked.take_if(|(by, _)| *by == own)) {
             self.release(turn, now, effects);
         }
     }
 
     fn hold(&mut self, core: &mut Core, now: Now, node: NodeId, queued: Queued) {
-        let (hash, now_ms, timeout_ms) = (self.start.hash, now.mono_ms, self.start.timeout_ms);
+        let hash = self.start.hash;
+        let now_ms = now.mono_ms;
+        let timeout_ms = self.start.timeout_ms;
         if queued.rivals > 0 {
             core.hot_keys.mark_hot(hash, now_ms, self.far_ms);
         }
         core.proposer.begin_turn(&self.slot(), queued.ballot);
         self.waiting = hot_key::Waiting::default();
         self.highest = self.highest.max(queued.ballot);
-        let slice_ms = match now_ms + timeout_ms / 2 < self.start.deadline_ms {
-            true => CYCLE_MS
+        let slice_ms = if now_ms + timeout_ms / 2 < self.start.deadline_ms {
+            CYCLE_MS
                 .min(timeout_ms * 3 / 8)
-                .div_ceil(u64::from(queued.rivals) + 1),
-            false => 0,
+                .div_ceil(u64::from(queued.rivals) + 1)
+        } else {
+            0
         };
         self.queue_state = QueueState::Holding(Turn {
             node,

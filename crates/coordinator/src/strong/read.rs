@@ -34,7 +34,8 @@ impl StrongOperation {
     pub(super) fn begin_look(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
         self.phase = Phase::Look;
         // Discard the previous round's state, so that it does not affect this phase.
-        (self.outbid, self.proposal) = (false, None);
+        self.outbid = false;
+        self.proposal = None;
         self.votes.clear();
         self.owners.restart(self.order.iter().copied());
         self.look_further(now, effects);
@@ -60,9 +61,10 @@ impl StrongOperation {
 
     /// Whether a clean quorum is still possible with the replicas that have not replied.
     fn may_become_clean(&self, core: &Core) -> bool {
-        self.quorum.is_possible(|node| match self.votes.has(node) {
-            true => !self.votes.is_clean(core, node),
-            false => {
+        self.quorum.is_possible(|node| {
+            if self.votes.has(node) {
+                !self.votes.is_clean(core, node)
+            } else {
                 let hopeless = self.owners.is(node, |state| match state {
                     OwnerState::Lost | OwnerState::Waiting { .. } => true,
                     OwnerState::InFlight { slow, .. } => slow,
@@ -138,17 +140,22 @@ impl StrongOperation {
                 self.phase = Phase::Over;
                 return;
             }
-            let (ballot, register) = (basis.ballot, &basis.register);
+            let ballot = basis.ballot;
+            let register = &basis.register;
             let nothing = |tried: Tried| tried.came_to_nothing(&turn.op, ballot, register);
             if matches!(self.task, Task::Write(_)) && self.tried.is_some_and(nothing) {
-                (self.tried, self.exposed) = (None, false);
+                self.tried = None;
+                self.exposed = false;
             }
         }
-        match self.exposed {
-            false if self.queue_node(core, now).is_some() => self.begin_round(core, now, effects),
-            _ if self.combined.is_some() => self.take_turn(core, now, was_exposed, effects),
-            true => self.begin_again(core, now, effects),
-            false => self.begin_round(core, now, effects),
+        if !self.exposed && self.queue_node(core, now).is_some() {
+            self.begin_round(core, now, effects)
+        } else if self.combined.is_some() {
+            self.take_turn(core, now, was_exposed, effects)
+        } else if self.exposed {
+            self.begin_again(core, now, effects)
+        } else {
+            self.begin_round(core, now, effects)
         }
     }
 
@@ -156,7 +163,7 @@ impl StrongOperation {
     pub(super) fn show(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
         let head = self.votes.highest().map(|shown| shown.head);
         let stale = self.is_stale_read();
-        if stale && core.heeds_sessions() && head.map(|head| head.version) < self.floor {
+        if stale && !fault!(core, SessionIgnored) && head.map(|head| head.version) < self.floor {
             core.counts.widened += 1;
             let head_only = !self.wants_value();
             self.task = Task::Read {
@@ -179,7 +186,8 @@ impl StrongOperation {
         if live && self.wants_value() && value.is_none() {
             return self.begin_fetch(now, effects);
         }
-        let (slot, votes) = (self.slot(), &self.votes);
+        let slot = self.slot();
+        let votes = &self.votes;
         core.proposer
             .observe(&slot, votes.accepted(), votes.promised());
         let done = StrongDone {
@@ -194,7 +202,7 @@ impl StrongOperation {
     /// committed before the key is reported as absent.
     pub(super) fn must_settle(&self, core: &Core, now: Now, head: Option<&Head>) -> bool {
         let now_ms = core.clock.reached_ms(now);
-        core.settles_expiry() && head.is_some_and(|head| head.is_expired(now_ms))
+        !fault!(core, ExpiryUnsettled) && head.is_some_and(|head| head.is_expired(now_ms))
     }
 
     /// The value size limit for the next request. Only one replica sends a large value. None does

@@ -52,7 +52,7 @@ impl MetadataLog {
         }
         let mut stands = self.stands(store, after)?;
         let mut step = Step::answer(ChainAnswer::Unknown);
-        if generation > 0 && !self.seals_nothing() {
+        if generation > 0 && !fault!(self, Unsealed) {
             self.sealed = generation;
             let value = layout::encode_number(generation);
             let key = layout::sealed_for_key();
@@ -72,9 +72,10 @@ impl MetadataLog {
             newest,
             sealed: self.sealed,
             known,
-            records: match known {
-                true => self.records(store, after.number, newest.number)?,
-                false => Vec::new(),
+            records: if known {
+                self.records(store, after.number, newest.number)?
+            } else {
+                Vec::new()
             },
             ballot: accepted.map_or_else(Default::default, |accepted| accepted.ballot),
             accepted: accepted.map(|accepted| accepted.value.clone()),

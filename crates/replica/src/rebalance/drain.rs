@@ -70,9 +70,9 @@ pub struct Drain {
     /// A round is in flight.
     busy: bool,
     due_ms: u64,
-    /// A deliberate fault: drops lost records without comparing them.
+    /// A deliberate bug, for tests.
     #[cfg(feature = "faults")]
-    pub drops_early: bool,
+    pub fault: Option<crate::faults::Fault>,
 }
 
 /// The progress of a scan of one range.
@@ -148,13 +148,6 @@ pub fn is_over(store: &impl Store) -> Result<bool, StoreError> {
 }
 
 impl Drain {
-    fn drops_early(&self) -> bool {
-        #[cfg(feature = "faults")]
-        return self.drops_early;
-        #[cfg(not(feature = "faults"))]
-        false
-    }
-
     /// Starts the next round, if one is due. [`Round::end`] and [`Drain::handle_end`] must follow.
     /// Ranges that are about to be cleared are not drained.
     ///
@@ -260,7 +253,7 @@ impl Drain {
             return;
         }
         let key = key.clone();
-        if self.drops_early() {
+        if fault!(self, DroppedEarly) {
             round.tasks.push(Task::Vacate { key, digest: None });
             return;
         }
@@ -406,7 +399,8 @@ impl Round {
         self.asked.iter().map(|(owner, indexes)| {
             let entries = indexes.iter().map(|index| &self.entries[*index]);
             let operations = entries.map(|entry| {
-                let (bucket, key) = (entry.bucket, entry.name.clone());
+                let bucket = entry.bucket;
+                let key = entry.name.clone();
                 match entry.streamed.as_ref().zip(self.sends) {
                     Some((streamed, source)) => streamed.brings(bucket, key, source),
                     None => entry.record_digest.compares(bucket, key),
@@ -483,12 +477,11 @@ impl Round {
         let mut stuck = self.stuck;
         for entry in self.entries.into_iter().filter(|e| !e.skipped) {
             let is_superseded = entry.review.as_ref().is_some_and(Evidence::is_superseded);
-            match is_superseded || entry.quorum.is_met(|node| entry.has.contains(&node)) {
-                true => tasks.extend(entry.done),
-                false => {
-                    stuck = true;
-                    tasks.extend(entry.quarantine());
-                }
+            if is_superseded || entry.quorum.is_met(|node| entry.has.contains(&node)) {
+                tasks.extend(entry.done)
+            } else {
+                stuck = true;
+                tasks.extend(entry.quarantine());
             }
         }
         tasks.extend(note);

@@ -28,7 +28,7 @@ mod progress;
 mod tests;
 
 #[cfg(feature = "faults")]
-pub use crate::rebalance::faults::Fault;
+pub use crate::faults::Fault;
 use crate::rebalance::ownership::OwnershipChange;
 use crate::rebalance::page::Between;
 use crate::rebalance::rebuild::Rebuilds;
@@ -184,7 +184,7 @@ impl Streamer {
                 // After a partition splits, its halves inherit its progress.
                 let inherited = || {
                     let wholes = before.iter().filter(|(whole, _)| {
-                        let same = whole.since == job.since || self.takes_old_copies();
+                        let same = whole.since == job.since || fault!(self, OldCopy);
                         same && whole.covers(&job)
                     });
                     wholes
@@ -226,7 +226,7 @@ impl Streamer {
         let (from, until) = KeyHash::arc(partition, view.table.partitions);
         let since = view.table.lists_epoch(partition);
         let owners = current_owners(view, partition);
-        if owners.contains(&own) && self.skips_comparing() {
+        if owners.contains(&own) && fault!(self, StayerSkips) {
             return Vec::new();
         }
         let mut others = owners;
@@ -507,16 +507,19 @@ impl Streamer {
         };
         let has = |owner: &NodeId| *owner == own || progress(*owner).is_some_and(|p| p.over);
         let owners = current_owners(view, joint.partition);
-        if self.skips_comparing() && owners.contains(&own) || !is_streaming(view, own, joint) {
+        if fault!(self, StayerSkips) && owners.contains(&own) || !is_streaming(view, own, joint) {
             return true;
         }
-        if self.takes_one_copy() {
+        if fault!(self, OneCopy) {
             return owners.iter().any(has);
         }
         // Retrying a node that is known to be dead would stall every group of moves for a second.
-        let most = |owner| match is_lost(view, owner) || self.rebuilds.is_dead(owner) {
-            true => 1,
-            false => self.failures_max,
+        let most = |owner| {
+            if is_lost(view, owner) || self.rebuilds.is_dead(owner) {
+                1
+            } else {
+                self.failures_max
+            }
         };
         let has_failed = |owner| progress(owner).is_some_and(|p| p.failures >= most(owner));
         let away = |owner: &NodeId| has_failed(*owner) || self.is_gone(*owner);
@@ -537,10 +540,8 @@ impl Streamer {
         joint: &Joint,
         has: impl Fn(NodeId) -> bool,
     ) -> bool {
-        let (lists, is_local) = (
-            named_lists(view, joint.partition),
-            sources::is_local(view, joint),
-        );
+        let lists = named_lists(view, joint.partition);
+        let is_local = sources::is_local(view, joint);
         layouts(view, own, joint)
             .into_iter()
             .all(|(layout, is_new)| {
@@ -549,9 +550,10 @@ impl Streamer {
                     (true, false) => Sources::Region(&joint.region),
                     (true, true) => Sources::RegionAndAll(&joint.region),
                 };
-                let replicas = match self.takes_list_majority() {
-                    true => u8::MAX,
-                    false => layout.replicas,
+                let replicas = if fault!(self, ListMajority) {
+                    u8::MAX
+                } else {
+                    layout.replicas
                 };
                 // A lost replica that has returned does not count in place of a survivor.
                 let is_lost = |node| is_lost(view, node);
@@ -645,9 +647,12 @@ impl PageRequest {
         let within = (&asked.after, &Bytes::new());
         let most = (PAGE_ENTRIES_MAX as usize, asked.bytes_max as usize);
         let held = between.gather(store, (asked.from, asked.until), within, most);
-        let held = held.and_then(|held| match held.entries.is_empty() {
-            true => Ok(None),
-            false => Ok(Some((between.digest(&held.entries)?, held.reached))),
+        let held = held.and_then(|held| {
+            if held.entries.is_empty() {
+                Ok(None)
+            } else {
+                Ok(Some((between.digest(&held.entries)?, held.reached)))
+            }
         });
         match held {
             Ok(Some((digest, reached))) => {
@@ -678,9 +683,10 @@ fn part(job: &Job, whole: &Progress) -> Progress {
     let past = end.is_some_and(|end| whole.after[..] >= end[..]);
     let within = whole.after[..] >= job.from.0.to_be_bytes()[..];
     Progress {
-        after: match within && !past {
-            true => whole.after.clone(),
-            false => Bytes::new(),
+        after: if within && !past {
+            whole.after.clone()
+        } else {
+            Bytes::new()
         },
         over: whole.over || past,
         ..Progress::default()
@@ -725,10 +731,8 @@ fn is_in(view: &View, node: NodeId, region: &str) -> bool {
 
 /// The layouts in which a node is a next replica of a partition, each with whether it is new there.
 fn layouts<'a>(view: &'a View, own: NodeId, joint: &Joint) -> Vec<(Layout<'a>, bool)> {
-    let (current, next) = (
-        current_lists(view, joint.partition),
-        next_lists(view, joint),
-    );
+    let current = current_lists(view, joint.partition);
+    let next = next_lists(view, joint);
     let holds = |layout: &Layout<'_>, lists: &[Nodes]| {
         let mut regions = view.table.regions.iter().zip(lists);
         regions.any(|(table, list)| layout.prefix(&table.region, list).contains(&own))

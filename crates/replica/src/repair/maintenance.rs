@@ -344,7 +344,8 @@ impl<S: Store> Step<'_, S> {
 
     /// Purges a page, and returns the digests of the records that remain.
     fn purge(&mut self, entries: Vec<(Bytes, Bytes)>, floor: Stamp) -> Vec<(Bytes, Digest)> {
-        let (mut kept, mut replaced) = (Vec::with_capacity(entries.len()), Vec::new());
+        let mut kept = Vec::with_capacity(entries.len());
+        let mut replaced = Vec::new();
         for (key, entry) in entries {
             let digest = match Digest::of(&key, &entry) {
                 Ok(digest) if digest.due > floor => {
@@ -426,9 +427,10 @@ impl<S: Store> Step<'_, S> {
             if let Some(until) = change.discard {
                 // Earlier changes, which stop the range from serving, take effect first.
                 let waits = self.left == 0 || stops_serving;
-                let reached = match waits {
-                    true => Some(Some(from)),
-                    false => self.discard(change.range, &from, until)?,
+                let reached = if waits {
+                    Some(Some(from))
+                } else {
+                    self.discard(change.range, &from, until)?
                 };
                 match reached {
                     Some(None) => {}
@@ -443,7 +445,7 @@ impl<S: Store> Step<'_, S> {
             let arc = KeyHash::arc(change.range.partition, partitions);
             let mut stored = Batch::new();
             marks.set(change.range.bucket, arc, change.marks, &mut stored);
-            if !self.replica.forgets_marks() {
+            if !fault!(self.replica, ClosedVolatile) {
                 self.done.batch.append(&mut stored);
             }
             stops_serving |= change.marks.stale && change.discard.is_none();
@@ -469,7 +471,8 @@ impl<S: Store> Step<'_, S> {
         let Some((entries, reached)) = self.page(range, after)? else {
             return Ok(None);
         };
-        let (mut replaced, mut next) = (Vec::new(), Some(reached));
+        let mut replaced = Vec::new();
+        let mut next = Some(reached);
         for (key, entry) in entries {
             let after = match newer_part(&entry, until) {
                 Newer::All => continue,
@@ -492,7 +495,8 @@ impl<S: Store> Step<'_, S> {
                 after,
             });
             if self.done.progress.bytes > DISCARD_BYTES {
-                (self.left, next) = (0, Some(Some(key)));
+                self.left = 0;
+                next = Some(Some(key));
                 break;
             }
         }
@@ -598,8 +602,5 @@ fn newer_part(entry: &Bytes, until: Stamp) -> Newer {
         },
         _ => layout::decode(entry).is_ok_and(|stored| stored.head.version.stamp <= until),
     };
-    match is_old {
-        true => Newer::Nothing,
-        false => Newer::All,
-    }
+    if is_old { Newer::Nothing } else { Newer::All }
 }

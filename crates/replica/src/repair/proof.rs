@@ -40,21 +40,22 @@ impl Replica {
         let counts = |report: &&Report| report.state.is_some_and(|state| !state.recovering);
         let counted: Vec<_> = reports.iter().filter(counts).collect();
         let states = || counted.iter().filter_map(|report| report.state);
-        let needed = match self.proves_by_majority() {
-            true => reports.len().div_ceil(2),
-            false => reports.len(),
+        let needed = if fault!(self, ProvedByMajority) {
+            reports.len().div_ceil(2)
+        } else {
+            reports.len()
         };
         let all_answered = counted.len() >= needed;
         let all_pulled = counted.iter().filter(|report| report.pulled).count() >= needed;
         let mut marks = own;
         if all_pulled {
             let closed = states().map(|state| state.closed);
-            let closed = closed.filter(|_| !self.merges_from_open_replicas());
+            let closed = closed.filter(|_| !fault!(self, SourceOpen));
             marks.merged = own.merged.max(closed.fold(own.closed, Stamp::min));
         }
         if all_answered {
             let merged = states().map(|state| state.merged);
-            let merged = merged.filter(|_| !self.raises_floor_alone());
+            let merged = merged.filter(|_| !fault!(self, FloorAlone));
             marks.floor = own.floor.max(merged.fold(marks.merged, Stamp::min));
         }
         let proved = states().map(|state| state.floor);
@@ -91,7 +92,7 @@ mod tests {
         Report { state, pulled }
     }
 
-    /// The marks after a comparison by a replica that wants to close 9.
+    /// The marks after a comparison by a replica that wants to close up to timestamp 9.
     fn advanced([closed, merged, floor]: Stamps, reports: &[Report]) -> Stamps {
         let own = Marks {
             closed: Stamp(closed),
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_closes_while_a_replica_is_away_but_a_proved_floor_is_adopted() {
+    fn nothing_closes_while_a_replica_is_down_but_a_proved_floor_is_adopted() {
         let away = Report::default();
         assert_eq!(advanced([0; 3], &[report([5, 0, 0], true), away]), [0; 3]);
         assert_eq!(

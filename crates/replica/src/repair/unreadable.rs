@@ -44,7 +44,8 @@ pub(crate) fn read_on(
     let mut buckets = store.buckets()?;
     buckets.retain(|bucket| position.is_none_or(|(_, first)| *bucket >= first));
     let start_of = |bucket: &u32| storage_key(token_range.from, *bucket, &[]);
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     for (index, bucket) in buckets.iter().enumerate() {
         let span = token_range.span(entries_max - entries.len(), bytes_max - bytes);
         let (span, from) = match position {
@@ -60,10 +61,12 @@ pub(crate) fn read_on(
                     .map(|(key, entry)| key.len() + entry.len());
                 bytes += sizes.sum::<usize>();
                 entries.extend(slice.entries);
-                match slice.cut {
-                    true => (entries.last().map(|(key, _)| key.clone()), None),
-                    false if entries.len() < entries_max && bytes < bytes_max => continue,
-                    false => (next_bucket(), None),
+                if slice.cut {
+                    (entries.last().map(|(key, _)| key.clone()), None)
+                } else if entries.len() < entries_max && bytes < bytes_max {
+                    continue;
+                } else {
+                    (next_bucket(), None)
                 }
             }
             Err(error) if !is_unreadable(&error) => return Err(error),
@@ -116,7 +119,8 @@ fn gap_end(store: &impl Store, bucket: u32, (at, end): (u64, u64), why: &StoreEr
     // only if it is shorter than an eighth of the first gap. The first step is not minimal, because
     // each failed read may be slow on a failing disk.
     let mut step = ((end - at) >> 32).max(1);
-    let (mut last, mut next) = (at, at.saturating_add(step).min(end));
+    let mut last = at;
+    let mut next = at.saturating_add(step).min(end);
     while next < end && !is_over(next) {
         step = step.saturating_add(step / 8 + 1);
         last = next;
@@ -124,9 +128,10 @@ fn gap_end(store: &impl Store, bucket: u32, (at, end): (u64, u64), why: &StoreEr
     }
     while next - last > 1 {
         let middle = last.midpoint(next);
-        match is_over(middle) {
-            true => next = middle,
-            false => last = middle,
+        if is_over(middle) {
+            next = middle
+        } else {
+            last = middle
         }
     }
     next
@@ -139,7 +144,7 @@ mod tests {
     use crate::storage::memory::MemoryStore;
     use crate::testing::Torn;
 
-    /// A hundred records that lie evenly in a part of the ring, and their keys.
+    /// A hundred records spaced evenly over a part of the ring, and their keys.
     fn filled() -> (MemoryStore, Vec<Bytes>) {
         let key = |place: u64| storage_key(KeyHash(place << 50), 1, b"k");
         let keys: Vec<_> = (1..=100).map(key).collect();
@@ -149,7 +154,7 @@ mod tests {
         (store, keys)
     }
 
-    /// The keys of all that can be read, and why the rest cannot.
+    /// The keys of all readable records, and the error of each unreadable gap.
     fn read_all(store: &impl Store) -> (Vec<Bytes>, Vec<StoreError>) {
         let ring = OwnershipChange {
             from: KeyHash(0),
@@ -157,7 +162,9 @@ mod tests {
             least: 1,
             most: u8::MAX,
         };
-        let (mut read, mut gaps, mut next) = (Vec::new(), Vec::new(), Some(Bytes::new()));
+        let mut read = Vec::new();
+        let mut gaps = Vec::new();
+        let mut next = Some(Bytes::new());
         while let Some(after) = next {
             let part = read_on(store, ring, &after, (64, 1 << 20)).unwrap();
             read.extend(part.entries.into_iter().map(|(key, _)| key));
@@ -168,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_between_two_damaged_parts_is_read() {
+    fn records_between_two_corrupt_spans_are_read() {
         let (store, keys) = filled();
         for between in 3..20 {
             let damaged = [&keys[20..40], &keys[40 + between..60 + between]].concat();
@@ -192,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_well_is_no_part_of_what_is_damaged_before_it() {
+    fn transient_read_error_is_a_separate_gap_from_adjacent_corruption() {
         let (store, keys) = filled();
         let damaged = Torn::new(&store, &keys[20..40]);
         let torn = Torn::closed(&damaged, Family::Records, &keys[40..]);

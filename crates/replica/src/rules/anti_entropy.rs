@@ -248,7 +248,7 @@ impl Replica {
         }
         let place = self.place_range((moment, moment.view.ordinal()), bucket, (hash, hash))?;
         // The floor can rise during a slow transfer, past a delete that the source had not seen.
-        if merged < place.standing.floor() && !self.ignores_source_mark() {
+        if merged < place.standing.floor() && !fault!(self, SourceMarkIgnored) {
             let why = "the range was purged while the record was in flight";
             return Err(Refusal::new(RefusalKind::Closed, why));
         }
@@ -270,7 +270,8 @@ impl Replica {
         found: Result<Option<Bytes>, StoreError>,
         draft: &mut Draft,
     ) -> Result<Answer, StoreError> {
-        let (key, floor) = (&admitted.storage_key, place.standing.floor());
+        let key = &admitted.storage_key;
+        let floor = place.standing.floor();
         let changed = match StreamedEntry::read(place.bucket.mode, entry) {
             Err(why) => return Ok(Answer::Refused(Refusal::new(RefusalKind::BadChecksum, why))),
             Ok(StreamedEntry::Record(head, value)) => {
@@ -326,12 +327,11 @@ pub(super) fn check_ranges(view: &View, asked: &Ranges) -> Result<(), Refusal> {
 }
 
 fn check_count(count: usize, most: usize) -> Result<(), Refusal> {
-    match count <= most {
-        true => Ok(()),
-        false => {
-            let why = format!("the question has more than {most} entries");
-            Err(Refusal::new(RefusalKind::TooLarge, why))
-        }
+    if count <= most {
+        Ok(())
+    } else {
+        let why = format!("the question has more than {most} entries");
+        Err(Refusal::new(RefusalKind::TooLarge, why))
     }
 }
 

@@ -47,7 +47,7 @@ impl Replica {
             ..page.map_err(refusal)?
         };
         let synced = bucket.durability == Durability::Group || bucket.mode == Mode::Strong;
-        if synced && self.gates_reads() {
+        if synced && !fault!(self, AckBeforeSync) && !fault!(self, ReadsPassTheGate) {
             let keys = page.entries.iter().map(|entry| &entry.key);
             let keys = keys.chain(page.keys.iter().map(|key| &key.key));
             read.touched
@@ -154,12 +154,11 @@ impl<'a> Reading<'a> {
         let wanted = stored.value != StoredValue::Gone
             && stored.value_bytes() <= u64::from(self.scan.value_bytes_max)
             && self.scan.value_bytes_max > 0;
-        let (head, value) = match wanted {
-            true => fetch_value(store, (bucket, &name), &key, stored)?,
-            false => {
-                let Stored { head, .. } = stored;
-                (head, None)
-            }
+        let (head, value) = if wanted {
+            fetch_value(store, (bucket, &name), &key, stored)?
+        } else {
+            let Stored { head, .. } = stored;
+            (head, None)
         };
         self.bytes += name.len() + value.as_ref().map_or(0, Bytes::len);
         let key = name;

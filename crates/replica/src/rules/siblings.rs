@@ -51,11 +51,9 @@ impl Replica {
             );
             return Err(Refusal::new(RefusalKind::TooLarge, why));
         }
-        let sound = match write.is_sound(*bucket, key) {
-            true => Ok(()),
-            false => self.forgive(Damage::Record),
-        };
-        sound.map_err(bad)?;
+        if !write.is_sound(*bucket, key) && !fault!(self, ChecksumIgnored) {
+            return Err(bad(Damage::Record));
+        }
         if mint.context.is_empty() {
             return Ok(Siblings::default());
         }
@@ -86,11 +84,9 @@ impl Replica {
                 );
                 return Err(Refusal::new(RefusalKind::TooLarge, why));
             }
-            let sound = match write.is_sound(merge.bucket, &merge.key) {
-                true => Ok(()),
-                false => self.forgive(Damage::Record),
-            };
-            sound.map_err(bad)?;
+            if !write.is_sound(merge.bucket, &merge.key) && !fault!(self, ChecksumIgnored) {
+                return Err(bad(Damage::Record));
+            }
         }
         Ok(record)
     }
@@ -128,9 +124,10 @@ impl Replica {
         };
         // Count the whole record: its causal history alone can be megabytes, and every change
         // rewrites it.
-        let found = match held.record.is_nothing() {
-            true => 0,
-            false => held.record.wire_bytes(),
+        let found = if held.record.is_nothing() {
+            0
+        } else {
+            held.record.wire_bytes()
         };
         if is_asked && let Err(error) = draft.reserve_memory(found) {
             return Ok(Answer::Refused(refusal(error)));
@@ -151,9 +148,10 @@ impl Replica {
         let standing = admitted.standing(self, moment);
         if let Mutation::Compare(Compare { fingerprint, .. }) = admitted.mutation {
             self.note_touched(admitted, false, draft);
-            return match held.record.fingerprint() == *fingerprint {
-                true => Answer::Written(Written::default()),
-                false => Answer::Lacking(Lacking {}),
+            return if held.record.fingerprint() == *fingerprint {
+                Answer::Written(Written::default())
+            } else {
+                Answer::Lacking(Lacking {})
             };
         }
         let is_purged = standing.complete && held == Held::default();
@@ -226,7 +224,11 @@ impl Replica {
             }
             Lateness::Covered | Lateness::InTime => Answer::Written(Written::default()),
         };
-        held.absorb(&self.record_to_merge(record));
+        #[cfg(feature = "faults")]
+        let without_base = fault!(self, BaseIgnored).then(|| record.without_base());
+        #[cfg(feature = "faults")]
+        let record = without_base.as_ref().unwrap_or(record);
+        held.absorb(record);
         held.forget_past(moment.safe_ms);
         refuse_size(moment, incoming, held).map_or(Ok(answer), Err)
     }
@@ -315,7 +317,10 @@ impl Replica {
         };
         let write = (mint.write.clone(), mint.again);
         let most = moment.view.value_bytes_max as usize;
-        self.forget_done(record, &mint.write.op);
+        #[cfg(feature = "faults")]
+        if fault!(self, LateMinted) {
+            *record = record.forgetting(&mint.write.op);
+        }
         let before = (record.iter().len() > 0).then(|| record.value_bytes() as u64);
         let bytes = record.value_bytes() + mint.write.value.len();
         if record.iter().len() >= self.siblings_tidied || bytes > most {
@@ -331,9 +336,10 @@ impl Replica {
         let put = record.put(context, write, (actor, stamp), most);
         let put = put.map_err(put_refusal).map_err(|refusal| {
             let is_expired = |sibling: &Sibling| sibling.write.is_expired(moment.now_ms);
-            match record.iter().any(is_expired) {
-                true => super::quota::with_expiry_delay(moment, refusal),
-                false => refusal,
+            if record.iter().any(is_expired) {
+                super::quota::with_expiry_delay(moment, refusal)
+            } else {
+                refusal
             }
         })?;
         let grown =
@@ -342,9 +348,10 @@ impl Replica {
             return Err(refusal);
         }
         // The context may add actors, and push the record over the limit.
-        match record.fits() {
-            true => Ok(put),
-            false => Err(put_refusal(PutError::TooManyActors)),
+        if record.fits() {
+            Ok(put)
+        } else {
+            Err(put_refusal(PutError::TooManyActors))
         }
     }
 
@@ -371,7 +378,7 @@ impl Replica {
             }
             None => Stamp::at(moment.now_ms + self.skew_ms_max),
         };
-        if record.base().millis() > latest.millis() && !self.accepts_skew() {
+        if record.base().millis() > latest.millis() && !fault!(self, SkewAccepted) {
             let why = "the context's base is newer than this replica's closed mark: read the key \
                        again, and write with the new context";
             return Some(Refusal::new(RefusalKind::SkewedClock, why));
@@ -452,7 +459,8 @@ impl Replica {
         let changed = current.is_some_and(|before| before.record != hint.record);
         if hint.aside || changed {
             // The replicas take the new values, and reject the hint again for the old ones.
-            (hint.aside, hint.since_ms) = (false, moment.now_ms);
+            hint.aside = false;
+            hint.since_ms = moment.now_ms;
         }
         Ok((hint, answer))
     }

@@ -50,7 +50,7 @@ impl Replica {
             match self.place(moment, (epoch, &[Mode::Strong]), asked.bucket, &asked.key) {
                 Err(refusal) => read.answers.push(Answer::Refused(refusal)),
                 Ok(KeyLocation { hash, standing, .. }) => {
-                    if self.gates_reads() {
+                    if !fault!(self, AckBeforeSync) && !fault!(self, ReadsPassTheGate) {
                         read.touched.push(hash);
                     }
                     keys.push(storage_key(hash, asked.bucket, &asked.key));
@@ -115,11 +115,12 @@ impl Replica {
         };
         let at = (learn.bucket, &learn.key[..]);
         admit_register(moment, at, &register, Some(&learn.value))?;
-        match is_made_by(learn.ballot, &register) {
-            true => Ok(place),
-            false => Err(unsound(
+        if is_made_by(learn.ballot, &register) {
+            Ok(place)
+        } else {
+            Err(unsound(
                 "invalid register: no Paxos round could have produced it",
-            )),
+            ))
         }
     }
 
@@ -177,12 +178,13 @@ impl Replica {
             // Other mutations are not routed here.
             _ => Answer::Unknown,
         };
-        let forgets = matches!(admitted.mutation, Mutation::Prepare(_)) && self.forgets_promises();
-        if !self.acks_before_sync() && !forgets {
+        let forgets =
+            matches!(admitted.mutation, Mutation::Prepare(_)) && fault!(self, PromisesForgotten);
+        if !fault!(self, AckBeforeSync) && !forgets {
             draft.touched.extend(admitted.place.map(|place| place.hash));
         }
         if acceptor != before {
-            draft.needs_sync |= !self.acks_before_sync() && !forgets;
+            draft.needs_sync |= !fault!(self, AckBeforeSync) && !forgets;
             let value = match admitted.mutation {
                 Mutation::Accept(accept) => Some(&accept.value),
                 Mutation::Learn(learn) => Some(&learn.value),
@@ -209,7 +211,7 @@ impl Replica {
                 let accepted = acceptor.accepted();
                 let most = u64::from(prepare.value_bytes_max).min(INLINE_VALUE_BYTES_MAX as u64);
                 let accepted = accepted.map(|accepted| shown(accepted, Some(most), true));
-                let has_floor = floor.0 > 0 && !self.forgets_purges();
+                let has_floor = floor.0 > 0 && !fault!(self, PurgeForgotten);
                 Answer::Promise(Box::new(Promise {
                     promised: acceptor.promised(),
                     accepted: accepted.or_else(|| has_floor.then(|| purged(prepare, floor))),
@@ -236,14 +238,14 @@ impl Replica {
         };
         // A round that only confirms an existing value is a repair, so it passes on a full disk.
         let is_new = accept.head.kind == Kind::Value && accept.head.version == accept.ballot;
-        if moment.disk_full && is_new && !self.fills_the_disk() {
+        if moment.disk_full && is_new && !fault!(self, FullDiskIgnored) {
             let why = "this node's disk is full: it accepts only deletes until space is freed";
             return Answer::Refused(Refusal::new(RefusalKind::Full, why));
         }
         if is_new && let Some(refusal) = super::quota::refuse_accept(moment, accept, acceptor) {
             return Answer::Refused(refusal);
         }
-        if self.accepts_unpromised() {
+        if fault!(self, AcceptUnpromised) {
             *acceptor = Acceptor::new(Ballot::default(), acceptor.accepted().cloned());
         }
         let accepted = acceptor.accept(Accepted {
@@ -261,9 +263,10 @@ impl Replica {
 /// An acceptor that the next scan will purge counts as purged already, so that replicas with the
 /// same floor agree.
 fn unless_dead(acceptor: Stored, floor: Stamp) -> Stored {
-    match register_dead_at(&acceptor) <= floor {
-        true => Stored::default(),
-        false => acceptor,
+    if register_dead_at(&acceptor) <= floor {
+        Stored::default()
+    } else {
+        acceptor
     }
 }
 
@@ -330,7 +333,8 @@ fn admit_register(
     register: &Register,
     value: Option<&Bytes>,
 ) -> Result<(), Refusal> {
-    let (most, length) = (moment.view.value_bytes_max, register.head.length);
+    let most = moment.view.value_bytes_max;
+    let length = register.head.length;
     if u64::from(length) > u64::from(most) {
         let why = format!("the value has {length} bytes; the limit is {most}");
         return Err(Refusal::new(RefusalKind::TooLarge, why));

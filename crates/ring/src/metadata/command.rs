@@ -77,7 +77,8 @@ pub fn propose_removals(
     unreachable: &[NodeId],
     at_ms: u64,
 ) -> Result<EpochRecord, Rejection> {
-    let (mut record, mut nodes) = (after(view, change), Vec::new());
+    let mut record = after(view, change);
+    let mut nodes = Vec::new();
     for &(id, silent_ms) in dead {
         record = member_record(view, record, &MemberCommand::Leave(LeaveMember { id }))?;
         let mut removal = Removal::default();
@@ -109,9 +110,10 @@ fn with_voters(
         let active = |member: &Member| member.id == *keeper && member.state == MemberState::Active;
         members.iter().any(active)
     };
-    let keepers = match view.tip.keepers.iter().all(is_active) {
-        true => view.tip.keepers.clone(),
-        false => voters::follow(&members, &view.tip.keepers, lost),
+    let keepers = if view.tip.keepers.iter().all(is_active) {
+        view.tip.keepers.clone()
+    } else {
+        voters::follow(&members, &view.tip.keepers, lost)
     };
     check(
         view,
@@ -330,9 +332,10 @@ fn check_left(view: &View, id: NodeId) -> Result<(), Rejection> {
     let stays = |other: &&Member| other.id != id && other.state == MemberState::Active;
     let staying = view.members.iter().filter(stays);
     let staying: BTreeSet<_> = staying.map(|other| other.region.as_str()).collect();
-    let checked = match staying.is_empty() {
-        true => Err("no node would be left to hold data".into()),
-        false => regions::check_homes(view, &staying),
+    let checked = if staying.is_empty() {
+        Err("no node would be left to hold data".into())
+    } else {
+        regions::check_homes(view, &staying)
     };
     checked.map_err(|why| Rejection::Invalid(format!("cannot remove node {id}: {why}")))
 }
@@ -364,7 +367,8 @@ fn unknown() -> Rejection {
 }
 
 fn bucket_changes(view: &View, command: &BucketCommand) -> Result<Vec<BucketChange>, Rejection> {
-    let (mut new_limit, mut new_regions) = (None, None);
+    let mut new_limit = None;
+    let mut new_regions = None;
     let ((number, change), grace_ms) = match command {
         BucketCommand::Create(bucket) => {
             let grace_ms = default_grace_ms(bucket).filter(|_| view.feature_level() >= PURGE);

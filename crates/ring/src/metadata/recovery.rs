@@ -169,7 +169,8 @@ impl Recovery {
                 reply: MemberReply::Nothing,
             })
             .collect();
-        let (generation, after) = (self.generation, self.base.point());
+        let generation = self.generation;
+        let after = self.base.point();
         let ask = |asked: &MemberRequest| {
             let MemberRequest { node, name, .. } = *asked;
             let seal = Seal { generation, after };
@@ -210,10 +211,12 @@ impl Recovery {
         };
         asked.reply = reply;
         let waits = |asked: &MemberRequest| matches!(asked.reply, MemberReply::Nothing);
-        match self.asked.iter().any(waits) {
-            true => Vec::new(),
-            false if self.generation == 0 => self.evaluate_heads(),
-            false => self.sealed(),
+        if self.asked.iter().any(waits) {
+            Vec::new()
+        } else if self.generation == 0 {
+            self.evaluate_heads()
+        } else {
+            self.sealed()
         }
     }
 
@@ -248,7 +251,8 @@ impl Recovery {
         let begun = self.stands().map(sealed).max() > Some(found.view.tip.generation);
         let keepers = &found.view.tip.keepers;
         let there = keepers.iter().filter(|keeper| self.answers(**keeper));
-        let (there, all) = (there.count(), keepers.len());
+        let there = there.count();
+        let all = keepers.len();
         // A recovering voter votes again only after it has heard from enough of the others.
         let can_recover = there == all || there > all.div_ceil(2);
         let stuck = self.stands().filter(|(node, stands, _)| {
@@ -405,11 +409,12 @@ impl Recovery {
             found.hashes.insert(record.number, found.view.tip.hash);
             found.records.push(bytes.clone());
         }
-        match found.view.point() == stands.newest {
-            true => Ok(found),
-            false => Err(format!(
+        if found.view.point() == stands.newest {
+            Ok(found)
+        } else {
+            Err(format!(
                 "node {node} is too many epochs ahead of this node: run the recovery on that node"
-            )),
+            ))
         }
     }
 

@@ -58,7 +58,8 @@ impl ReplicaSet {
 
     /// The general case of [`Self::of`].
     fn of_any(view: &View, layout: Layout<'_>, partition: u32) -> Self {
-        let (table, most) = (&view.table, usize::from(layout.replicas));
+        let table = &view.table;
+        let most = usize::from(layout.replicas);
         // Built in place, to avoid copies.
         let mut owners = Self {
             regions: Lists::new(),
@@ -194,13 +195,16 @@ pub fn current_lists(view: &View, partition: u32) -> Vec<Nodes> {
 /// The full next lists of a joint partition, one per region.
 pub fn next_lists(view: &View, joint: &Joint) -> Vec<Nodes> {
     let regions = view.table.regions.iter();
-    let list = regions.map(|table| match table.region == joint.region {
-        true => nodes(
-            view,
-            usize::MAX,
-            joint.next.iter().map(|owner| *owner as usize),
-        ),
-        false => nodes(view, usize::MAX, table.list(joint.partition)),
+    let list = regions.map(|table| {
+        if table.region == joint.region {
+            nodes(
+                view,
+                usize::MAX,
+                joint.next.iter().map(|owner| *owner as usize),
+            )
+        } else {
+            nodes(view, usize::MAX, table.list(joint.partition))
+        }
     });
     list.collect()
 }
@@ -220,15 +224,14 @@ fn three(view: &View, partition: u32) -> Option<[NodeId; 3]> {
 /// The next replicas of a joint partition, or `None` if the layout's prefixes keep the same nodes.
 #[cold]
 fn next(view: &View, layout: Layout<'_>, joint: &Joint, current: &Lists) -> Option<Box<Lists>> {
-    let (tables, most) = (
-        view.table.regions.iter().enumerate(),
-        layout.replicas.into(),
-    );
+    let tables = view.table.regions.iter().enumerate();
+    let most = layout.replicas.into();
     let tables = tables.filter(|(_, table)| layout.covers(&table.region));
     let lists = tables.filter_map(|(region, table)| {
-        let nodes = match table.region == joint.region {
-            true => nodes(view, most, joint.next.iter().map(|index| *index as usize)),
-            false => nodes(view, most, table.list(joint.partition)),
+        let nodes = if table.region == joint.region {
+            nodes(view, most, joint.next.iter().map(|index| *index as usize))
+        } else {
+            nodes(view, most, table.list(joint.partition))
         };
         (!nodes.is_empty()).then_some(RegionReplicas { region, nodes })
     });
@@ -275,7 +278,7 @@ mod tests {
     use annulet_protocol::view::{Member, MemberState};
 
     #[test]
-    fn the_short_way_finds_the_same_owners_as_the_long_one() {
+    fn fast_path_finds_the_same_replicas_as_the_general_lookup() {
         let member = |id| Member {
             id: NodeId(id),
             address: format!("host-{id}:7400"),
@@ -295,10 +298,11 @@ mod tests {
             members: (1..=6).map(member).collect(),
             buckets: vec![Bucket::new(1, "default")],
         };
-        let mut view = plan.view().expect("a sound plan");
+        let mut view = plan.view().expect("the plan is invalid");
         view.table.regions[0].set(1, &[4, 2]);
         for (partition, takes) in [(2, None), (3, Some(true))] {
-            let (region, next) = (String::new(), vec![5, 0, 3]);
+            let region = String::new();
+            let next = vec![5, 0, 3];
             let joint = Joint {
                 partition,
                 region,

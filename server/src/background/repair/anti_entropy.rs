@@ -84,12 +84,11 @@ impl Shared {
         /// More waiting requests than this are combined into one for all buckets.
         const WAITING_MAX: usize = 1_024;
         let mut inner = self.lock();
-        match inner.requests.len() < WAITING_MAX {
-            true => {
-                inner.requests.push(bucket);
-                inner.requested += 1;
-            }
-            false => inner.requests[0] = None,
+        if inner.requests.len() < WAITING_MAX {
+            inner.requests.push(bucket);
+            inner.requested += 1;
+        } else {
+            inner.requests[0] = None
         }
         self.wake.iter().for_each(Notify::notify_one);
         inner.latest_request()
@@ -113,8 +112,10 @@ pub(in crate::background) fn with_local<T>(
     mono_ms: u64,
     work: impl FnOnce(&Local<'_, Plain<'_>>) -> T,
 ) -> T {
-    let (served, ranges) = (state.served(), state.pipeline.ranges());
-    let (time, now) = (state.pipeline.clock().time(), clock::read());
+    let served = state.served();
+    let ranges = state.pipeline.ranges();
+    let time = state.pipeline.clock().time();
+    let now = clock::read();
     let moment = Moment {
         now_ms: time.now_ms(now),
         safe_ms: time.safe_ms(now),
@@ -257,7 +258,9 @@ impl Loop<'_> {
 
     /// Sends the requests, and hands each reply to the logic as it arrives.
     async fn ask(&self, requests: Vec<(NodeId, Vec<Operation>)>) -> Option<()> {
-        let (mut asked, mut requests, scope) = (JoinSet::new(), requests.into_iter(), self.scope);
+        let mut asked = JoinSet::new();
+        let mut requests = requests.into_iter();
+        let scope = self.scope;
         loop {
             for (peer, operations) in requests.by_ref().take(ASKED_MAX - asked.len()) {
                 let state = Arc::clone(self.state);

@@ -69,7 +69,7 @@ pub(super) struct Call {
     /// The time that the receiver takes, in milliseconds.
     pub(super) service_ms: u64,
     pub(super) timeout_ms: u64,
-    /// Whether it uses the pool of lasting connections. Otherwise it opens a new one.
+    /// Whether it uses the pool of persistent connections. Otherwise it opens a new one.
     pub(super) is_lasting: bool,
 }
 
@@ -103,7 +103,7 @@ impl Network {
         are_up && (from == to || !self.cuts.iter().any(separates))
     }
 
-    /// Adds a lasting connection of a random age, as in a cluster that has run for long.
+    /// Adds a persistent connection of a random age, as in a long-running cluster.
     pub(super) fn preconnect(&mut self, from: usize, to: usize) {
         let expires_ms = self.rng.random_range(0..AGE_MS_MAX);
         self.hosts[from].lasting.push(Connection {
@@ -114,7 +114,8 @@ impl Network {
     }
 
     pub(super) fn call(&mut self, call: Call, now_ms: u64) -> Outcome {
-        let (from, to) = (call.from, call.to);
+        let from = call.from;
+        let to = call.to;
         let open = call.is_lasting.then(|| self.take(from, to, now_ms));
         let open = open.flatten();
         let sent = self.send(from, to, call.bytes[0], open.is_some());
@@ -180,7 +181,7 @@ impl Network {
         took.ok_or(service_ms + UNACKNOWLEDGED_MS_MAX)
     }
 
-    /// A lasting connection that is still open.
+    /// A persistent connection that is still open.
     fn take(&mut self, from: usize, to: usize, now_ms: u64) -> Option<Connection> {
         let pool = &mut self.hosts[from].lasting;
         let open = pool.swap_remove(pool.iter().position(|open| open.to == to)?);
@@ -204,14 +205,16 @@ impl Network {
     /// The time until one message arrives. `None`: the connection broke.
     fn message(&mut self, from: usize, to: usize, bytes: u64, retry_ms: u64) -> Option<u64> {
         let delay_ms = DELAY_MS[from % self.regions][to % self.regions];
-        let (mut waited_ms, mut retry_ms) = (0, retry_ms + 2 * delay_ms);
+        let mut waited_ms = 0;
+        let mut retry_ms = retry_ms + 2 * delay_ms;
         while waited_ms < UNACKNOWLEDGED_MS_MAX {
             self.hosts[from].bytes += bytes;
             if !self.is_lost() {
                 self.hosts[to].bytes += bytes;
                 return Some(waited_ms + delay_ms);
             }
-            (waited_ms, retry_ms) = (waited_ms + retry_ms, 2 * retry_ms);
+            waited_ms = waited_ms + retry_ms;
+            retry_ms = 2 * retry_ms;
         }
         None
     }

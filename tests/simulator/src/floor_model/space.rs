@@ -26,7 +26,7 @@ pub(super) struct State {
     /// A bit for each touch that a replica has stored. Only then can a repair carry it.
     renewals: u8,
     corruptions: u8,
-    /// What each replica has told the one that is corrupt.
+    /// Each replica's reply to the replica whose record is corrupt.
     witnessed: [Option<Shown>; REPLICAS],
 }
 
@@ -164,11 +164,14 @@ impl<'a> Lww<'a> {
         let at = usize::from(own);
         let node = state.cluster.nodes[at];
         for (rank, write) in (1..).zip(&self.scenario.writes) {
-            let (is_touch, bit) = (matches!(write, Write::Touch(..)), 1 << (rank - 1));
-            let routes: &[Route] = match is_touch {
-                false => &[Route::Client, Route::Hint, Route::Repair],
-                true if state.renewals & bit != 0 => &[Route::Client, Route::Repair],
-                true => &[Route::Client],
+            let is_touch = matches!(write, Write::Touch(..));
+            let bit = 1 << (rank - 1);
+            let routes: &[Route] = if !is_touch {
+                &[Route::Client, Route::Hint, Route::Repair]
+            } else if state.renewals & bit != 0 {
+                &[Route::Client, Route::Repair]
+            } else {
+                &[Route::Client]
             };
             for route in routes {
                 let step = Step::Send(own, *write, *route);
@@ -194,7 +197,8 @@ impl<'a> Lww<'a> {
 
     /// Whether a touch is in time and finds its value alive, however old the version is.
     fn must_renew(&mut self, node: Node, touch: Rank) -> bool {
-        let (held, closed) = (self.read(node).rank(), self.replicas.marks(node).closed);
+        let held = self.read(node).rank();
+        let closed = self.replicas.marks(node).closed;
         let expiry = self.head(touch).and_then(|head| head.expiry);
         self.is_live(held)
             && self.version(held) == self.version(touch)
@@ -250,7 +254,8 @@ impl<'a> Lww<'a> {
     /// Records what a step has stored and purged.
     fn observe(&mut self, before: &State, mut after: State) -> State {
         for at in 0..REPLICAS {
-            let (old, new) = (before.cluster.nodes[at], after.cluster.nodes[at]);
+            let old = before.cluster.nodes[at];
+            let new = after.cluster.nodes[at];
             if old != new {
                 let shown = self.read(new);
                 after.confirmed[at] = after.confirmed[at].max(shown.rank());
@@ -269,9 +274,12 @@ impl<'a> Lww<'a> {
     fn check_convergence(&mut self, state: &State, newest: Rank) -> Result<(), Violation> {
         let converged = self.converged.entry(state.cluster.nodes);
         let nodes = *converged.or_insert_with(|| state.cluster.converged(&mut self.replicas));
-        let is_right = |node: Node| match self.is_live(newest) {
-            true => self.read(node) == Shown::Record(newest),
-            false => self.replicas.is_empty(node),
+        let is_right = |node: Node| {
+            if self.is_live(newest) {
+                self.read(node) == Shown::Record(newest)
+            } else {
+                self.replicas.is_empty(node)
+            }
         };
         let is_converged = nodes.into_iter().all(is_right);
         is_converged.then_some(()).ok_or(Violation::NotConverged)
@@ -304,12 +312,14 @@ impl Space for Lww<'_> {
 
     fn check(&mut self, state: &State) -> Result<(), Violation> {
         let shown = state.cluster.nodes.map(|node| self.read(node));
-        let (acknowledged, purged) = (state.acknowledged, state.purged);
+        let acknowledged = state.acknowledged;
+        let purged = state.purged;
         let must_be_live = self.is_live(acknowledged) && purged < acknowledged;
         for (at, one) in shown.into_iter().enumerate() {
-            let is_ended = match self.scenario.allows_revival {
-                true => one.rank() < purged,
-                false => self.version(one.rank()) <= self.version(purged),
+            let is_ended = if self.scenario.allows_revival {
+                one.rank() < purged
+            } else {
+                self.version(one.rank()) <= self.version(purged)
             };
             if is_ended && self.is_live(one.rank()) {
                 return Err(Violation::Resurrected);
@@ -332,12 +342,11 @@ impl Space for Lww<'_> {
                 }
             }
         }
-        match shown.contains(&Shown::Corrupt) || self.replicas.is_faulty() {
-            true => Ok(()),
-            false => {
-                let newest = shown.map(Shown::rank).into_iter().max();
-                self.check_convergence(state, newest.unwrap_or(0))
-            }
+        if shown.contains(&Shown::Corrupt) || self.replicas.is_faulty() {
+            Ok(())
+        } else {
+            let newest = shown.map(Shown::rank).into_iter().max();
+            self.check_convergence(state, newest.unwrap_or(0))
         }
     }
 
@@ -359,7 +368,8 @@ impl Space for Lww<'_> {
 /// The record that a write produces. A touch changes the expiry of the one before it.
 fn record(write: Write, before: Option<&Record>) -> Record {
     let (Write::Put(ms, _) | Write::Delete(ms) | Write::Touch(ms, _)) = write;
-    let (stamp, op) = (Stamp::at(ms.into()), OpId::default());
+    let stamp = Stamp::at(ms.into());
+    let op = OpId::default();
     let origin = Origin { stamp, op };
     let at_ms = |expires| match expires {
         Expires::At(ms) => u64::from(ms),

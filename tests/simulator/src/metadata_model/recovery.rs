@@ -1,11 +1,11 @@
-//! Recoveries, and servers that return.
+//! The steps of recoveries (forced reconfigurations) and of returning nodes.
 
 use super::records::{RECOVERED, Standing, Taking};
 use super::state::{Course, Life, Recovery, State};
 use super::steps::{Step, Steps};
 use super::{Broken, Search, has};
 
-/// Highest generation that is tried.
+/// The highest generation that is explored.
 const GENERATION_MAX: u8 = 3;
 
 impl Search<'_> {
@@ -16,7 +16,7 @@ impl Search<'_> {
 
     pub(super) fn recover(&self, state: &State, recovery: usize, out: &mut Steps) {
         let running = &state.recoveries[recovery];
-        // Those that are alike begin one after the other.
+        // Recoveries are interchangeable, so they begin in index order.
         let waits = recovery > 0 && state.recoveries[recovery - 1].generation == 0;
         if running.course != Course::Asking || state.deaths == 0 || waits {
             return;
@@ -32,19 +32,22 @@ impl Search<'_> {
             let mut after = *state;
             let written = &mut after.recoveries[recovery];
             written.course = Course::Written;
-            (written.full, written.keepers) = (full, keepers(running.asked));
+            written.full = full;
+            written.keepers = keepers(running.asked);
             out.push((Step::Write(recovery as u8), after));
         }
     }
 
-    /// A server is sealed and answers.
+    /// A node is fenced and replies.
     fn ask(&self, state: &State, recovery: usize, node: usize) -> Option<State> {
         let mut after = *state;
-        let (here, running) = (&mut after.nodes[node], &mut after.recoveries[recovery]);
+        let here = &mut after.nodes[node];
+        let running = &mut after.recoveries[recovery];
         let of_record = self.generation(state, here.newest);
-        let heard = match self.breaks(Broken::GenerationReused) {
-            true => of_record,
-            false => of_record.max(here.sealed),
+        let heard = if self.breaks(Broken::GenerationReused) {
+            of_record
+        } else {
+            of_record.max(here.sealed)
         };
         if running.asked == 0 {
             running.generation = running.generation.max(1 + heard);
@@ -67,9 +70,10 @@ impl Search<'_> {
         }
         let first = running.asked == 0;
         running.asked |= 1 << node;
-        let standing = match first {
-            true => Standing::GoesOn,
-            false => self.standing(state, running.newest, here.newest),
+        let standing = if first {
+            Standing::GoesOn
+        } else {
+            self.standing(state, running.newest, here.newest)
         };
         match standing {
             Standing::Fork => {
@@ -78,18 +82,20 @@ impl Search<'_> {
             }
             Standing::GoesOn => {
                 running.newest = here.newest;
-                (running.ballot, running.value) = (0, 0);
+                running.ballot = 0;
+                running.value = 0;
             }
             Standing::Known => {}
         }
         if here.newest == running.newest && here.accepted > running.ballot {
-            (running.ballot, running.value) = (here.accepted, here.value);
+            running.ballot = here.accepted;
+            running.value = here.value;
         }
         Some(after)
     }
 
-    /// A server that was dead is back, with its disk. If there was a recovery it asks somebody who
-    /// holds the newest.
+    /// A crashed node returns with its disk. After a recovery, it asks a node that holds the newest
+    /// recovered record.
     pub(super) fn come_back(&self, state: &State, node: usize, out: &mut Steps) {
         if !self.scenario.returns {
             return;
@@ -116,7 +122,7 @@ impl Search<'_> {
     }
 }
 
-/// The keepers of a recovered record: three of those that answered, or one.
+/// The voters of a recovered record: three of the nodes that replied, or one if there are fewer.
 fn keepers(asked: u8) -> u8 {
     let count = if asked.count_ones() < 3 { 1 } else { 3 };
     let nodes = (0..u8::BITS as usize).filter(|node| has(asked, *node));

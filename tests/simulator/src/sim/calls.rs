@@ -1,5 +1,5 @@
-//! What a client's shell does with messages: it gathers them into calls, gives up waiting for
-//! some, hands in what comes back, and fetches views.
+//! The I/O layer of a simulated client. It batches messages into calls, times calls out, passes
+//! replies to the operations, and fetches views.
 
 use super::batch::records;
 use super::client::{Call, TOGETHER_MAX};
@@ -21,7 +21,7 @@ use rand::Rng;
 use std::sync::Arc;
 
 impl World {
-    /// Sends what has gathered.
+    /// Sends the queued messages.
     pub(crate) fn client_sends(&mut self, client: usize, life: u32) {
         if self.clients[client].life != life {
             return;
@@ -46,7 +46,7 @@ impl World {
         }
     }
 
-    /// The answer to a message is of no use any more: it is not sent if it has not been yet.
+    /// Cancels a message whose reply is no longer needed. It is dropped if it is still queued.
     pub(crate) fn cancel_message(&mut self, client: usize, op: u64, node: NodeId, named: Attempt) {
         let at = &mut self.clients[client];
         let message = |(of, send): &(u64, Outgoing)| *of == op && send.attempt == named;
@@ -126,7 +126,8 @@ impl World {
             self.coverage.hit("network", "delay_spike");
         }
         for delay_us in fate.copies {
-            let (from, bytes) = (Return::Client(client, life, call), bytes.clone());
+            let from = Return::Client(client, life, call);
+            let bytes = bytes.clone();
             let event = Event::RequestArrives {
                 server,
                 from,
@@ -158,7 +159,7 @@ impl World {
         }
     }
 
-    /// A call has no answer. `sent`: it may have arrived.
+    /// A call fails without a reply. `sent`: the request may have arrived.
     pub(crate) fn call_fails(&mut self, client: usize, life: u32, call: u64, sent: bool) {
         let at = &mut self.clients[client];
         let Some(open) = at
@@ -170,7 +171,8 @@ impl World {
         };
         open.open = false;
         let messages = open.messages.clone();
-        let (node, is_read) = (messages[0].1, open.is_read);
+        let node = messages[0].1;
+        let is_read = open.is_read;
         if is_read {
             at.core.peers.note_over(node, messages.len() as u64);
         }
@@ -178,9 +180,10 @@ impl World {
         let name = if sent { "unanswered" } else { "not_sent" };
         self.coverage.hit("network", name);
         for (op, node, attempt) in messages {
-            let failure = match sent {
-                true => SendFailure::Unanswered("no answer".into()),
-                false => SendFailure::NotSent("connection refused".into()),
+            let failure = if sent {
+                SendFailure::Unanswered("no answer".into())
+            } else {
+                SendFailure::NotSent("connection refused".into())
             };
             self.respond(client, op, (node, attempt), None, Err(failure));
         }
@@ -199,7 +202,8 @@ impl World {
             return;
         };
         let in_time = std::mem::take(&mut known.open);
-        let (messages, server) = (known.messages.clone(), known.server);
+        let messages = known.messages.clone();
+        let server = known.server;
         let known_read = known.is_read;
         let took_us = self.now_us - known.sent_us;
         if !in_time {
@@ -207,7 +211,7 @@ impl World {
         }
         let reply = match bytes {
             Err(bytes) => return self.call_rejected(client, messages, &bytes),
-            Ok(bytes) => codec::decode_reply(&bytes).expect("a server's reply is well-formed"),
+            Ok(bytes) => codec::decode_reply(&bytes).expect("a node's reply is well-formed"),
         };
         if in_time && !matches!(reply.results[..], [Answer::Queued(_)]) {
             if known_read {
@@ -225,9 +229,10 @@ impl World {
             core.clock.time.stop_waiting(now);
             core.note_reply(reply.node, now, heard);
             core.peers.note_epoch(reply.node, reply.epoch);
-            let class = match known_read {
-                true => Class::Read,
-                false => Class::Write,
+            let class = if known_read {
+                Class::Read
+            } else {
+                Class::Write
             };
             let refused = reply.results.iter().map(|one| throttle::refused(one, 1));
             let refused: u64 = refused.sum();
@@ -292,7 +297,7 @@ impl World {
         messages: Vec<(u64, NodeId, Attempt)>,
         bytes: &Bytes,
     ) {
-        let failure = codec::decode_failure(bytes).expect("a server's failure is well-formed");
+        let failure = codec::decode_failure(bytes).expect("a node's failure is well-formed");
         self.coverage.hit("failure", failure.kind.as_str());
         for (op, node, attempt) in messages {
             let error = Error::new(ErrorKind::Overloaded, failure.message.clone());
@@ -313,7 +318,7 @@ impl World {
         }
     }
 
-    /// Asks any server for its view.
+    /// Asks a random node for its view.
     pub(crate) fn client_fetches(&mut self, client: usize, life: u32) {
         if self.clients[client].life != life {
             return;
@@ -340,7 +345,7 @@ impl World {
         if self.clients[client].life != life {
             return;
         }
-        let view = codec::decode_view(bytes).expect("a server's view is sound");
+        let view = codec::decode_view(bytes).expect("a node's view is valid");
         let view = Arc::new(view);
         let at = &mut self.clients[client];
         if view.ordinal() < at.wanted_epoch {

@@ -27,7 +27,8 @@ impl Scenario {
     /// Spreads the cluster over two or three regions, whose links are thin, or cut now and then.
     pub(crate) fn add_regions(&mut self, rng: &mut ChaCha8Rng) {
         self.regions = if rng.random_bool(0.7) { 3 } else { 2 };
-        (self.nodes, self.list_length) = (if self.moves_lists() { 4 } else { 3 }, 3);
+        self.nodes = if self.moves_lists() { 4 } else { 3 };
+        self.list_length = 3;
         self.clients = self.clients.max(self.regions);
         // An explicit level may ask for more replicas than a homed bucket has.
         let levels = [None, Some(Level::LocalQuorum), Some(Level::Quorum)];
@@ -56,9 +57,10 @@ pub(crate) fn set_homes(view: &mut View, rng: &mut ChaCha8Rng) {
 }
 
 impl World {
-    /// Cuts the nodes and clients of a server's region off from all others, or from the next one.
+    /// Cuts the nodes and clients of a node's region off from all others, or from the next one.
     pub(crate) fn cut_region(&mut self, server: usize, trouble: Trouble) {
-        let (regions, number) = (self.scenario.regions, self.next_number());
+        let regions = self.scenario.regions;
+        let number = self.next_number();
         let is_inside = |index: usize| index % regions == server % regions;
         let is_spared = |index: usize| {
             trouble == Trouble::CutLink && !is_inside(index) && !is_inside(index + 1)
@@ -81,11 +83,11 @@ impl World {
         self.schedule(duration_us, Event::TroubleEnds { trouble, number });
     }
 
-    /// Loads the forwarding hints that a server had before it started.
+    /// Loads the forwarding hints that a node had before it started.
     pub(crate) fn begin_forwarding(&mut self, server: usize) {
         let at = &mut self.servers[server];
         let hints = queue::backlog(&at.store, at.replica.incarnation);
-        let hints = hints.expect("notes are never damaged here");
+        let hints = hints.expect("metadata is never corrupt here");
         at.upkeep.forwarder.handle_backlog(&hints);
     }
 
@@ -110,7 +112,8 @@ impl World {
         let Some(node) = request.target else {
             return self.forward_ends(server, request, &[]);
         };
-        let (number, regions) = (self.next_number(), self.scenario.regions);
+        let number = self.next_number();
+        let regions = self.scenario.regions;
         let is_near = self.server_of(node) % regions == server % regions;
         let name = if is_near { "spread" } else { "forwarded" };
         self.coverage.hit("regions", name);
@@ -135,7 +138,7 @@ impl World {
         forwarder.finish(outcome, self.now_us / 1_000);
     }
 
-    /// No entry of a server mentions a key of a bucket whose home is elsewhere.
+    /// Checks that no node stores a key of a bucket whose home regions are elsewhere.
     pub(crate) fn check_residency(&mut self, server: usize) {
         if !self.options.regions {
             return;
@@ -176,7 +179,7 @@ impl World {
         }
         let left = |at: &Server| -> Vec<Queued> {
             // No incarnation is that of this run, so all hints count as backlog.
-            queue::backlog(&at.store, Default::default()).expect("notes are never damaged here")
+            queue::backlog(&at.store, Default::default()).expect("metadata is never corrupt here")
         };
         let mut left = self.servers.iter().map(left).enumerate();
         if let Some((server, hints)) = left.find(|(_, hints)| !hints.is_empty()) {

@@ -17,7 +17,7 @@ use annulet_protocol::siblings::{Siblings, Write};
 use rand::Rng;
 use std::collections::BTreeSet;
 
-/// A touch that is under way.
+/// A touch in progress.
 #[derive(Debug)]
 pub(crate) struct Renewing {
     renewal: Renewal,
@@ -76,15 +76,17 @@ impl World {
         start: OpContext,
         op: u64,
     ) -> Result<Machine, Error> {
-        let renewing = self.renewals.get_mut(&touch).expect("it has begun");
-        let (causal, seen) = (&mut self.oracle.causal, renewing.seen.clone());
+        let renewing = self.renewals.get_mut(&touch).expect("the touch has begun");
+        let causal = &mut self.oracle.causal;
+        let seen = renewing.seen.clone();
         if renewing.renewal.puts.is_empty() {
             causal.writes(op, seen);
             self.coverage.hit("call", "siblings_touch_closed");
             return renewing.renewal.closing(start).map(Machine::DeleteUnder);
         }
         let (_, context) = renewing.renewal.puts.remove(0);
-        let (bucket, ends_ms) = (start.bucket().number, Some(renewing.ends_ms));
+        let bucket = start.bucket().number;
+        let ends_ms = Some(renewing.ends_ms);
         let write = Write::seal(bucket, &start.key, start.op, value_of(op, 0), ends_ms);
         if renewing.closes {
             // The originals may go from now on, and must be gone after the closing write.

@@ -1,6 +1,6 @@
 //! Eviction and quotas on simulated nodes.
 //!
-//! The oracle takes an eviction for an unacknowledged renewal of one version. Its usual checks then
+//! The oracle treats an eviction as an unacknowledged renewal of one version. Its usual checks then
 //! show that no newer version is hidden and no older one is exposed.
 
 use super::repair_faults::RepairFault;
@@ -79,7 +79,9 @@ impl World {
     }
 
     fn evict(&mut self, server: usize, write: Write) {
-        let (bucket, head, at) = (write.bucket, write.record.head, &self.servers[server]);
+        let bucket = write.bucket;
+        let head = write.record.head;
+        let at = &self.servers[server];
         let hash = at.view.hash(bucket, &write.key);
         let is_moving = at
             .view
@@ -103,9 +105,10 @@ impl World {
         }
         self.oracle.evicting(&head);
         let key = storage_key(hash, bucket, &write.key);
-        let mutation = match self.options.fault.is(RepairFault::EvictedLocally) {
-            true => Mutation::Task(Task::Remove { key }),
-            false => Mutation::Write(write),
+        let mutation = if self.options.fault.is(RepairFault::EvictedLocally) {
+            Mutation::Task(Task::Remove { key })
+        } else {
+            Mutation::Write(write)
         };
         self.note(server, &[mutation]);
     }

@@ -1,5 +1,5 @@
-//! The control plane: automatic removal under failures, and the figures of `make scale` at a size
-//! that a test can afford.
+//! The control plane: automatic removal under failures, and the measurements of `make scale` at a
+//! size that a test can afford.
 
 use annulet_ring::placement::planner::partitions_for;
 use annulet_simulator::control::removal::{self, Fault, Seen};
@@ -28,7 +28,7 @@ fn dead_nodes_are_removed_and_no_others() {
 }
 
 #[test]
-fn deliberate_faults_of_automatic_removal_are_noticed() {
+fn injected_faults_in_automatic_removal_are_detected() {
     for (fault, oracle, pinned) in [
         (Fault::OneWitness, "early", 13),
         (Fault::FlapsAddUp, "early", 1),
@@ -43,7 +43,7 @@ fn deliberate_faults_of_automatic_removal_are_noticed() {
             run.is_err_and(|violation| violation.oracle == oracle)
         };
         let seed = (pinned..pinned + 1_000).find(notices);
-        let seed = seed.unwrap_or_else(|| panic!("{fault:?} was not noticed"));
+        let seed = seed.unwrap_or_else(|| panic!("{fault:?} was not detected"));
         println!("{fault:?}: seed {seed}");
         assert_eq!(removal::run(seed, None).err(), None, "without {fault:?}");
     }
@@ -61,7 +61,8 @@ fn shape(nodes: usize, partitions: u32) -> Shape {
 #[test]
 fn the_traffic_of_a_node_does_not_grow_with_the_cluster() {
     let measure = |nodes, loss| figures::measure(&shape(nodes, 1_024).view(), loss, COSTS);
-    let (small, large) = (measure(300, 0.0), measure(3_000, 0.0));
+    let small = measure(300, 0.0);
+    let large = measure(3_000, 0.0);
     assert!(large.traffic.median < 1.1 * small.traffic.median);
     assert!(large.traffic.most < 1.2 * small.traffic.most);
     assert_eq!(large.missed, 0.0);
@@ -70,7 +71,8 @@ fn the_traffic_of_a_node_does_not_grow_with_the_cluster() {
     assert!(measure(1_000, 0.25).epoch.most < 10.0);
 
     let at_rest = |nodes| anti_entropy::at_rest(&shape(nodes, partitions_for(nodes, 3)).view());
-    let (small, large) = (at_rest(120), at_rest(1_200));
+    let small = at_rest(120);
+    let large = at_rest(1_200);
     assert!(large.peers.median > 3.0 * small.peers.median);
     assert!(large.traffic.median < 1.1 * small.traffic.median);
 }

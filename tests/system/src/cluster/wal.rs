@@ -1,4 +1,4 @@
-//! Damages the write-ahead log of a stopped server, as a power failure can.
+//! Corrupts the write-ahead log of a stopped node, as a power failure can.
 
 use std::path::{Path, PathBuf};
 
@@ -15,8 +15,8 @@ pub fn unpadded(log: &[u8]) -> &[u8] {
     &log[..last.map_or(0, |last| last + 1)]
 }
 
-/// Tears the last record in the data directory of a killed server: its header was written, its body
-/// was not. The record itself is lost, even if it was synced and acknowledged.
+/// Tears the last record in the data directory of a killed node: its header was written, but its
+/// body was not. The record is lost, even if it was synced and acknowledged.
 pub fn tear_last_record(data: &Path) {
     tear_from(data, b"");
 }
@@ -27,7 +27,8 @@ pub fn tear_from(data: &Path, content: &[u8]) {
     let mut bytes = std::fs::read(&path).expect("reads the log");
     let found = (0..bytes.len()).rfind(|at| bytes[*at..].starts_with(content));
     let found = found.expect("the log has the content");
-    let (mut at, mut last) = (0, 0);
+    let mut at = 0;
+    let mut last = 0;
     while let Some(&[.., low, high, kind]) = bytes.get(at..at + HEADER_BYTES) {
         if STARTS.contains(&kind) && at <= found {
             last = at;

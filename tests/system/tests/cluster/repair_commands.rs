@@ -1,4 +1,4 @@
-//! The operator's commands for repair, run against real servers.
+//! The operator's commands for repair, run against real nodes.
 //!
 //! Commands block the test's thread, so the relays need a worker thread.
 
@@ -23,7 +23,7 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(90);
 const KEYS: u64 = 100;
 
-/// Three servers, and a profile `admin.toml` beside the client's `profile.toml`.
+/// Starts three nodes, and saves `admin.toml` next to the client's `profile.toml`.
 async fn start(limits: &str) -> Cluster {
     let options = Options {
         limits: limits.to_owned(),
@@ -79,7 +79,8 @@ async fn until_shown(cluster: &Cluster, line: &str, part: &str) {
 /// Writes [`KEYS`] records of 3 + 5 bytes.
 async fn fill(cluster: &Cluster, bucket: &str, level: Level) {
     let client = cluster.client().await;
-    let (bucket, options) = (client.bucket(bucket), write_at(level));
+    let bucket = client.bucket(bucket);
+    let options = write_at(level);
     for key in (0..KEYS).map(|number| format!("{number:03}")) {
         bucket.put_with(key, "value", &options).await.unwrap();
     }
@@ -165,7 +166,8 @@ fn waiting(cluster: &Cluster) -> Child {
 async fn long_tier_a_node_that_is_down_delays_purging_and_fails_a_repair() {
     let mut cluster = start("").await;
     let admin = cluster.admin().await;
-    let (options, grace) = (BucketOptions::new(Mode::Lww), Duration::from_secs(10));
+    let options = BucketOptions::new(Mode::Lww);
+    let grace = Duration::from_secs(10);
     let created = admin.create_bucket_with_grace("brief", &options, grace);
     created.await.unwrap();
     fill(&cluster, "default", Level::All).await;
@@ -207,7 +209,7 @@ async fn long_tier_a_node_that_is_down_delays_purging_and_fails_a_repair() {
     until_shown(&cluster, "bucket list --json", "\"keys\":100,").await;
 }
 
-/// Stores a quarantined hint for a write that no replica has, on a stopped server.
+/// Stores a quarantined hint for a write that no replica has, on a stopped node.
 fn plant_hint(cluster: &Cluster, key: &Bytes, name: &[u8]) {
     let op = OpId {
         client: Incarnation([5; 16]),
@@ -241,7 +243,7 @@ fn plant_hint(cluster: &Cluster, key: &Bytes, name: &[u8]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn long_tier_a_quarantined_hint_goes_when_its_key_is_deleted() {
+async fn long_tier_quarantined_hint_is_dropped_when_its_key_is_deleted() {
     let mut cluster = start("deliver_ms = 20").await;
     let hash = cluster.client().await.view().hash(1, b"k");
     assert!(cluster.stop(0));

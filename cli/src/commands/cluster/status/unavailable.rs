@@ -100,7 +100,8 @@ impl<'a> Unavailable<'a> {
 
     pub(super) fn to_json(&self, view: &View) -> Value {
         let buckets = self.buckets.iter().flat_map(|group| {
-            let (partitions, region) = (group.partitions, group.requirements.region(view));
+            let partitions = group.partitions;
+            let region = group.requirements.region(view);
             let bucket = move |name: &&str| {
                 json!({ "bucket": name, "partitions": partitions, "region": region })
             };
@@ -115,7 +116,8 @@ impl<'a> Unavailable<'a> {
 
 impl BucketGroup<'_> {
     fn line(&self, view: &View) -> String {
-        let (partitions, all) = (self.partitions, view.table.partitions);
+        let partitions = self.partitions;
+        let all = view.table.partitions;
         let clients = match self.requirements.region(view) {
             None => String::new(),
             Some("") => String::from(" for clients without a region"),
@@ -151,9 +153,10 @@ impl<'a> Requirements<'a> {
         };
         let regions = &view.table.regions;
         let homes = (0..regions.len()).filter(|at| layout.covers(&regions[*at].region));
-        match regions.len() > 1 && [read, write].contains(&Level::LocalQuorum) {
-            true => homes.map(|region| requirements(Some(region))).collect(),
-            false => vec![requirements(None)],
+        if regions.len() > 1 && [read, write].contains(&Level::LocalQuorum) {
+            homes.map(|region| requirements(Some(region))).collect()
+        } else {
+            vec![requirements(None)]
         }
     }
 
@@ -201,7 +204,7 @@ mod tests {
     use annulet_protocol::placement::Joint;
     use annulet_server::cluster_file::{ClusterFile, MemberEntry};
 
-    /// A server in each of these regions, from id 1.
+    /// A view with one node per entry of `regions`. Ids start at 1.
     fn view(regions: &[&str]) -> View {
         let member = |(id, region): (u64, &&str)| MemberEntry {
             id: NodeId(id),
@@ -221,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_majority_it_is_said_what_is_unavailable_and_how_to_go_on() {
+    fn lost_majority_reports_unavailable_buckets_with_advice() {
         let view = view(&["", "", ""]);
         assert!(said(&view, &[]).is_empty());
         assert!(said(&view, &[2]).is_empty());
@@ -234,17 +237,18 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_is_what_the_levels_of_the_bucket_ask() {
+    fn availability_follows_the_buckets_consistency_levels() {
         let said = |regions: &[&str], level: Level, silent: &[u64]| {
             let mut view = view(regions);
             view.tip.keepers = vec![NodeId(3)];
             let default = &mut view.buckets[0];
-            (default.read_level, default.write_level) = (level, level);
+            default.read_level = level;
+            default.write_level = level;
             said(&view, silent).join("\n")
         };
         let three = ["", "", ""];
         let any = Level::Explicit { read: 1, write: 1 };
-        assert_eq!(said(&three, any, &[1, 2]), "", "the third one will do");
+        assert_eq!(said(&three, any, &[1, 2]), "", "one replica is enough");
         let all = Level::Explicit { read: 1, write: 3 };
         assert_ne!(said(&three, all, &[1]), "", "nothing can be written");
 
@@ -260,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_is_of_all_regions_together_and_of_both_lists_of_what_moves() {
+    fn quorum_spans_all_regions_and_both_sets_of_a_joint_partition() {
         let mut two = view(&["eu", "eu", "eu", "us"]);
         two.tip.keepers = vec![NodeId(3)];
         assert!(said(&two, &[4]).is_empty(), "three of four");
@@ -271,7 +275,7 @@ mod tests {
         let table = &mut moves.table;
         (0..table.partitions).for_each(|at| table.regions[0].set(at, &[0, 1, 2]));
         assert!(said(&moves, &[3]).is_empty());
-        assert!(said(&moves, &[4]).is_empty(), "it owns nothing");
+        assert!(said(&moves, &[4]).is_empty(), "node 4 holds no partition");
         let joint = Joint {
             partition: 7,
             region: String::new(),

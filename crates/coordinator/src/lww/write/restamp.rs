@@ -72,21 +72,21 @@ impl WriteOperation {
         let (Change::Record(record), Some(winner)) = (&self.change, self.superseded) else {
             return false;
         };
-        let (start, own) = (&self.start, record.head.version);
+        let start = &self.start;
+        let own = record.head.version;
         let is_future = |stamp| start.is_future(core, now, stamp);
         let is_own_successor = winner.writer == own.writer
             && is_future(own.stamp)
             && core.clock.is_overtaken(start.hash, start.op.sequence);
-        let overtakes = match is_future(winner.stamp) {
-            true => !is_own_successor,
+        let overtakes = if is_future(winner.stamp) {
+            !is_own_successor
+        } else {
             // A delayed write must not undo one that was clearly made during the delay, nor a
             // later write of its own client.
-            false => {
-                let during_call = own.stamp.millis() + CLOSE_MS + 1..=start.steady_ms(core, now);
-                !during_call.contains(&winner.stamp.millis())
-                    && !core.clock.yields_within_skew
-                    && core.clock.is_latest(start.hash, start.op.sequence)
-            }
+            let during_call = own.stamp.millis() + CLOSE_MS + 1..=start.steady_ms(core, now);
+            !during_call.contains(&winner.stamp.millis())
+                && !core.clock.yields_within_skew
+                && core.clock.is_latest(start.hash, start.op.sequence)
         };
         if self.restamps.is_above_quorum || !overtakes {
             return false;
@@ -96,7 +96,7 @@ impl WriteOperation {
         // future version too.
         let may_be_reaction = !is_future(winner.stamp)
             || winner.stamp.millis() <= start.op.first_sent_ms + SKEW_MS_MAX;
-        let may_undo_delete = is_put && may_be_reaction && !core.restamps_blindly();
+        let may_undo_delete = is_put && may_be_reaction && !fault!(core, RestampedBlindly);
         let found = self.restamps.lookup.as_ref().and_then(|one| one.found);
         let is_value = found == Some((winner, Kind::Value));
         let is_unread = self.may_be_unread() && !self.owners.any_in_flight();
@@ -204,7 +204,8 @@ impl WriteOperation {
     ) {
         self.uncertain |=
             self.is_stored() || self.owners.any_in_flight() || self.fallbacks.any_asked();
-        let (hash, sequence) = (self.start.hash, self.start.op.sequence);
+        let hash = self.start.hash;
+        let sequence = self.start.op.sequence;
         core.clock.observe(hash, above, now);
         // A client's writes of one key must keep the order of its calls.
         if self.restamps.count == RESTAMPS_MAX || core.clock.is_overtaken(hash, sequence) {
@@ -219,7 +220,8 @@ impl WriteOperation {
             Change::Record(_) | Change::Merge(_) => core.clock.mint(hash, sequence, now),
         };
         self.change.restamp(&self.start, stamp);
-        (self.fallbacks, self.superseded) = (Fallbacks::default(), None);
+        self.fallbacks = Fallbacks::default();
+        self.superseded = None;
         self.taken.clear();
         self.owners.restart(self.start.owners().all());
         self.send_all(core, now, effects);

@@ -90,9 +90,10 @@ impl Policy<'_> {
                 continue;
             }
             let own = compared.standing.marks;
-            let marks = match compared.standing.loss.is_some() || own.stale {
-                true => recovered(local, compared),
-                false => self.proved(local, compared, safe_ms, findings),
+            let marks = if compared.standing.loss.is_some() || own.stale {
+                recovered(local, compared)
+            } else {
+                self.proved(local, compared, safe_ms, findings)
             };
             findings.hurry |= compared.postponed || marks != own;
             changes.extend((marks != own).then_some(MarkChange {
@@ -113,7 +114,9 @@ impl Policy<'_> {
         safe_ms: u64,
         findings: &mut Findings,
     ) -> Marks {
-        let (view, range, own) = (local.moment.view, compared.range, compared.standing.marks);
+        let view = local.moment.view;
+        let range = compared.range;
+        let own = compared.standing.marks;
         let grace_ms = view.grace_ms(range.bucket).min(self.timing.grace_ms_max);
         let latest = Stamp::at(safe_ms.saturating_sub(grace_ms));
         let due = local.totals(range).map(|totals| totals.due);
@@ -255,7 +258,8 @@ fn delay_by_time(
 /// A quorum that counted this replica has majority - 1 other members, so any n - majority + 1 of
 /// the others include one of them. That must hold across all regions and within this node's own.
 fn recovered<S>(local: &Local<'_, S>, compared: &Compared) -> Marks {
-    let (view, node) = (local.moment.view, local.replica.node);
+    let view = local.moment.view;
+    let node = local.replica.node;
     let mut marks = compared.standing.marks;
     let pulled = || compared.peers.iter().filter(|(_, report)| report.pulled);
     let states = || pulled().filter_map(|(_, report)| report.state);
@@ -264,14 +268,16 @@ fn recovered<S>(local: &Local<'_, S>, compared: &Compared) -> Marks {
         if !states().any(|state| state.merged >= floor) {
             return marks;
         }
-        (marks.merged, marks.floor) = (floor, floor);
+        marks.merged = floor;
+        marks.floor = floor;
     }
     let is_enough = |replicas: &[NodeId]| {
         let has = |peer: &&NodeId| pulled().any(|(node, _)| node == *peer);
         let others = || replicas.iter().filter(|other| **other != node);
-        let needed = match local.replica.recovers_from_one() {
-            true => 1,
-            false => replicas.len() - replicas.len() / 2,
+        let needed = if fault!(local.replica, RecoveredFromOne) {
+            1
+        } else {
+            replicas.len() - replicas.len() / 2
         };
         let mut left = others().filter(|other| !is_lost(view, **other));
         others().filter(has).count() >= needed || left.all(|other| has(&other))
@@ -279,7 +285,8 @@ fn recovered<S>(local: &Local<'_, S>, compared: &Compared) -> Marks {
     let lists = || compared.owners.regions.iter().map(|list| &list.nodes);
     let all: Vec<_> = lists().flatten().copied().collect();
     if is_enough(&all) && lists().filter(|l| l.contains(&node)).all(|l| is_enough(l)) {
-        (marks.stale, marks.recovered) = (false, true);
+        marks.stale = false;
+        marks.recovered = true;
     }
     marks
 }

@@ -1,4 +1,4 @@
-//! Nodes 1, 2 and 3 replicate one partition, and node 4 is spare. They talk to each other directly.
+//! Tests of anti-entropy over direct calls. Nodes 1, 2 and 3 replicate one partition; 4 is spare.
 
 mod capacity;
 mod comparison;
@@ -46,14 +46,14 @@ struct Node {
     fingerprints: Fingerprints,
     logic: AntiEntropy,
     is_up: bool,
-    /// It does not know the questions about pending writes and versions.
+    /// The node does not support the questions about pending writes and versions.
     is_outdated: bool,
     takes_values: bool,
     full_quotas: Vec<FullQuota>,
     started_ms: u64,
-    /// What it says that it has yet to forward.
+    /// The forwarding backlog that the node reports.
     forwarding: Vec<Forwarding>,
-    /// Its loop between regions waits for a transfer.
+    /// The node's cross-region loop is waiting for a transfer.
     is_wan_busy: bool,
 }
 
@@ -157,7 +157,8 @@ impl Cluster {
     }
 
     fn decide(&self, id: u64, mutations: &[Mutation]) -> Vec<Answer> {
-        let (node, epoch) = (&self.nodes[&id], self.view.ordinal());
+        let node = &self.nodes[&id];
+        let epoch = self.view.ordinal();
         let moment = node.moment(&self.view, self.now_ms);
         let mutations = mutations.iter().map(|mutation| (epoch, mutation));
         let mut decided = node.replica.decide(&node.store, moment, mutations).unwrap();
@@ -167,8 +168,10 @@ impl Cluster {
     }
 
     fn send(&self, id: u64, operation: Operation) -> Answer {
-        let (node, epoch) = (&self.nodes[&id], self.view.ordinal());
-        let (rules, store) = (&node.replica, &node.store);
+        let node = &self.nodes[&id];
+        let epoch = self.view.ordinal();
+        let rules = &node.replica;
+        let store = &node.store;
         let moment = node.moment(&self.view, self.now_ms);
         let mut answers = match Demand::from(operation) {
             Demand::Change(mutation) => self.decide(id, &[mutation]),
@@ -279,7 +282,8 @@ impl Cluster {
         let (fingerprints, mut batch) = Fingerprints::load(&node.store);
         batch.extend(loss.map(|loss| node.marks.begin_recovery(loss)));
         node.store.write(batch).unwrap();
-        (node.fingerprints, node.logic) = (fingerprints, AntiEntropy::default());
+        node.fingerprints = fingerprints;
+        node.logic = AntiEntropy::default();
     }
 
     /// Lets a future replica try to inherit its marks.
@@ -316,8 +320,10 @@ impl Cluster {
 
     /// Writes an `lww` value, or a tombstone, to some nodes.
     fn put(&mut self, to: &[u64], at: (u32, &str), value: Option<&str>, ttl: Option<u64>) -> Write {
-        let (op, stamp) = (self.op(), self.stamp());
-        let (bucket, key) = (at.0, text(at.1));
+        let op = self.op();
+        let stamp = self.stamp();
+        let bucket = at.0;
+        let key = text(at.1);
         let expires_ms = ttl.map(|ms| self.now_ms + ms);
         let write = Write {
             record: Record::seal(
@@ -425,7 +431,7 @@ impl Cluster {
         });
         let changed = Register::unwritten(STRONG, b"k").change((STRONG, b"k"), &turn, &change);
         let NewValue::Is(value) = changed.value else {
-            panic!("a write has a value");
+            panic!("the write has no value");
         };
         let accept = Box::new(Accept {
             bucket: STRONG,

@@ -180,7 +180,8 @@ impl Round {
         for (note, left) in &mut self.notes {
             if std::mem::take(&mut left.changed) {
                 self.more |= self.more_old && *note < self.from;
-                let (key, left) = (note.clone(), left.keys.clone());
+                let key = note.clone();
+                let left = left.keys.clone();
                 tasks.push(Task::Spread { key, left });
             }
         }
@@ -213,21 +214,23 @@ impl Round {
     }
 
     fn question(&self, entry: &Entry) -> Operation {
-        let (bucket, key) = (entry.bucket, entry.key.clone());
-        match self.sends {
-            true => Operation::Merge(Merge {
+        let bucket = entry.bucket;
+        let key = entry.key.clone();
+        if self.sends {
+            Operation::Merge(Merge {
                 bucket,
                 key,
                 source: Source::Repair,
                 record: entry.record.seal(bucket, &entry.key),
                 owners: Vec::new(),
                 forward: false,
-            }),
-            false => Operation::Compare(Compare {
+            })
+        } else {
+            Operation::Compare(Compare {
                 bucket,
                 key,
                 fingerprint: entry.record.fingerprint(),
-            }),
+            })
         }
     }
 

@@ -40,9 +40,10 @@ pub(super) fn prepare(
         }
     };
     if is_cluster && (is_replica || !args.redis_shard) {
-        let why = match is_replica {
-            true => "the server is a replica in a Redis Cluster, and redirects reads",
-            false => "the server is one node of a Redis Cluster, and has only its own slots' keys",
+        let why = if is_replica {
+            "the server is a replica in a Redis Cluster, and redirects reads"
+        } else {
+            "the server is one node of a Redis Cluster, and has only its own slots' keys"
         };
         let advice = "import from every primary in turn, with --redis-shard";
         return Err(connection.failure(why).advise(advice));
@@ -146,7 +147,8 @@ fn commands_note(info: &Info) -> Option<String> {
 }
 
 fn keyspace_notes(info: &Info, database: u32) -> Vec<String> {
-    let (mut notes, mut others) = (Vec::new(), Vec::new());
+    let mut notes = Vec::new();
+    let mut others = Vec::new();
     let databases = info
         .fields()
         .filter_map(|(name, counts)| Some((name.strip_prefix("db")?.parse::<u32>().ok()?, counts)));

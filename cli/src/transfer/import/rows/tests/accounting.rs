@@ -1,4 +1,4 @@
-//! Property: each row of a damaged file is read under its own key, or its line is reported.
+//! Property: each row of a malformed file is read under its own key, or its line is reported.
 
 use super::shape;
 use crate::transfer::import::rows::{Position, Rows};
@@ -9,16 +9,14 @@ use std::io::Cursor;
 #[test]
 fn every_row_of_a_table_is_read_or_reported() {
     for_each_seed(|random| {
-        let (delimiter, columns) = (
-            pick(random, &[",", ";", "\t", "|", ", "]),
-            random.random_range(2..5),
-        );
+        let delimiter = pick(random, &[",", ";", "\t", "|", ", "]);
+        let columns = random.random_range(2..5);
         let header = ["id", "a", "b", "c"][..columns].join(delimiter);
         let mut file = File::new(&format!("{header}\n"), random);
         for number in 0..random.random_range(1..=ROWS_MAX) {
             let mut fields = vec![format!("k{number}")];
             for _ in 1..columns {
-                fields.push(pick(random, &SOUND_FIELDS).to_owned());
+                fields.push(pick(random, &VALID_FIELDS).to_owned());
             }
             if file.damages(random) {
                 fields[random.random_range(1..columns)] = pick(random, &STRAY_FIELDS).to_owned();
@@ -41,7 +39,8 @@ fn every_json_object_is_read_or_reported() {
         let gap = pick(random, &["", "\n"]);
         let mut file = File::new(open, random);
         for number in 0..random.random_range(1..=ROWS_MAX) {
-            let (key, value) = (format!("\"id\":\"k{number}\""), pick(random, &JSON_VALUES));
+            let key = format!("\"id\":\"k{number}\"");
+            let value = pick(random, &JSON_VALUES);
             let mut tokens = ["{", gap, &key, ",", "\"v\":", value, gap, "}", comma, "\n"];
             while file.damages(random) {
                 let at = pick(random, &[0, 0, 3, 5, 7, 7, 8, 9]);
@@ -100,7 +99,8 @@ impl File {
     }
 
     fn check(&self, mut rows: Rows) -> Result<(), String> {
-        let (mut keys, mut reported) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut reported = Vec::new();
         let span = |position: &Position| match *position {
             Position::Line(line) => line..=line,
             Position::Lines(first, last) => first..=last,
@@ -137,7 +137,7 @@ impl File {
 
 /// With one digit, no key is a prefix of another.
 const ROWS_MAX: usize = 10;
-const SOUND_FIELDS: [&str; 8] = [
+const VALID_FIELDS: [&str; 8] = [
     "x",
     "",
     "3\"",
