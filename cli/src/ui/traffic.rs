@@ -105,7 +105,7 @@ impl Activity {
                 let width = if upper == UNBOUNDED { 0 } else { upper - lower };
                 return Some(lower + (width as f64 * rank / count).round() as u64);
             }
-            rank = rank - count;
+            rank -= count;
             lower = upper;
         }
         None

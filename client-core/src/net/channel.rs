@@ -305,11 +305,10 @@ impl NodeChannel {
                     core.note_read_only(&reply.read_only);
                     core.peers.note_epoch(self.node, epoch);
                     let channel = (self.node, self.class);
-                    let now_ms = now.mono_ms;
-                    let taken = count as u64 - refused;
-                    core.peers.note_taken(channel, (taken, refused), now_ms);
+                    let counts = (count as u64 - refused, refused);
+                    core.peers.note_taken(channel, counts, now.mono_ms);
                     core.peers
-                        .note_waiting(self.node, self.class, waits_ms, now_ms);
+                        .note_waiting(self.node, self.class, waits_ms, now.mono_ms);
                 });
                 host.hear_of(epoch, std::slice::from_ref(&self.link.address));
             }

@@ -324,7 +324,7 @@ impl<S: Replies> Reading<S> {
         if repairs {
             self.begin_repair(core, holders)
         } else {
-            self.phase = Phase::Over
+            self.phase = Phase::Over;
         }
     }
 

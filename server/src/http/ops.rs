@@ -202,11 +202,8 @@ pub(super) async fn answer(
     };
     let mut answered = answered.map_err(|Failed| {
         let why = "the store failed, so the write outcome is unknown; this node is shutting down";
-        refusal(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            FailureKind::Internal,
-            why,
-        )
+        let status = StatusCode::INTERNAL_SERVER_ERROR;
+        refusal(status, FailureKind::Internal, why)
     })?;
     let about = shorten(&mut answered.answers);
     let reply = Reply {

@@ -163,7 +163,7 @@ impl Summary {
             self.done.counts.add(&status);
             match &position {
                 Position::Line(line) | Position::Lines(line, _) => {
-                    self.done.last_line = Some(*line)
+                    self.done.last_line = Some(*line);
                 }
                 Position::File(path) => self.done.last_path_base64 = Some(BASE64.encode(path)),
                 Position::Key(_) => {}

@@ -82,13 +82,13 @@ impl Throttle {
             if now_ms >= self.refused_ms + CALM_MS {
                 self.in_a_row = 0;
             }
-            self.in_a_row = self.in_a_row + 1;
+            self.in_a_row += 1;
             self.refused_ms = now_ms;
         }
         if self.in_a_row > REFUSED_FEW {
-            self.refused += refused
+            self.refused += refused;
         } else {
-            self.taken += refused
+            self.taken += refused;
         }
         self.taken += taken;
         self.judge(now_ms);
@@ -162,8 +162,8 @@ mod tests {
             });
             let passed = passes.count() as u64;
             throttle.note(passed.min(room), passed.saturating_sub(room), now_ms);
-            sent = sent + passed;
-            taken = taken + passed.min(room);
+            sent += passed;
+            taken += passed.min(room);
         }
         (sent, taken)
     }

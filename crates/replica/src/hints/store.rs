@@ -329,7 +329,7 @@ impl Tally {
     pub fn add(&mut self, storage_key: &[u8], hint: &StoredHint) {
         self.bytes += hint.bytes(storage_key);
         if hint.aside {
-            self.aside += 1
+            self.aside += 1;
         } else {
             for owner in &hint.owners {
                 *self.waiting.entry(*owner).or_default() += 1;

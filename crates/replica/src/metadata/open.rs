@@ -224,7 +224,7 @@ fn read_records(
                 chain.view = before;
             }
             if settled >= Some(record.number) {
-                chain.view = view
+                chain.view = view;
             } else {
                 chain.held.push((bytes, view))
             }

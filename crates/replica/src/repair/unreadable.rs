@@ -129,9 +129,9 @@ fn gap_end(store: &impl Store, bucket: u32, (at, end): (u64, u64), why: &StoreEr
     while next - last > 1 {
         let middle = last.midpoint(next);
         if is_over(middle) {
-            next = middle
+            next = middle;
         } else {
-            last = middle
+            last = middle;
         }
     }
     next

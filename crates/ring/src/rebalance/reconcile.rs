@@ -193,9 +193,9 @@ fn settle(
             let is_here = table.region == joint.region;
             for owner in table.list(joint.partition).filter(|owner| is_lost(*owner)) {
                 if is_here && !joint.next.contains(&(owner as u32)) {
-                    go += 1
+                    go += 1;
                 } else {
-                    stay += 1
+                    stay += 1;
                 }
             }
         }

@@ -368,9 +368,9 @@ fn decommissioning_node_stays_a_member_until_drained_or_lost() {
             "the node was removed before it drained"
         );
         if is_lost {
-            cluster.lost = vec![leaves]
+            cluster.lost = vec![leaves];
         } else {
-            cluster.hands_over = None
+            cluster.hands_over = None;
         }
         cluster.settle(10).unwrap();
         assert_eq!(cluster.view.members.len(), 3);
@@ -782,9 +782,9 @@ fn check_moves_end(steps: &[(OperatorCommand, usize)], hindered: usize, is_away:
     let active = cluster.active().len();
     let hindered = Some(cluster.active()[hindered % active].id);
     if is_away {
-        cluster.away = hindered
+        cluster.away = hindered;
     } else {
-        cluster.filling = hindered
+        cluster.filling = hindered;
     }
     // Every move that can finish is reported as done within three rounds.
     let mut looks = (0..1_000).map(|_| {

@@ -88,7 +88,7 @@ impl Shared {
             inner.requests.push(bucket);
             inner.requested += 1;
         } else {
-            inner.requests[0] = None
+            inner.requests[0] = None;
         }
         self.wake.iter().for_each(Notify::notify_one);
         inner.latest_request()

@@ -185,7 +185,7 @@ impl Meters {
             for (index, read_key) in operations {
                 match (&answers[index], read_key) {
                     (Answer::Refused(no), _) => {
-                        refusals += u64::from(no.kind == RefusalKind::Quota)
+                        refusals += u64::from(no.kind == RefusalKind::Quota);
                     }
                     (Answer::Found(Record { head, .. }) | Answer::FoundHead(head), Some(key))
                         if head.is_live(now_ms) =>

@@ -48,7 +48,7 @@ impl Padder {
                     // An append cannot overwrite a record, even one that is written meanwhile.
                     let mut file = File::options().append(true).open(&self.file)?;
                     file.write_all(&vec![BYTE; STEP_BYTES])?;
-                    self.length = self.length + STEP_BYTES as u64;
+                    self.length += STEP_BYTES as u64;
                     self.is_padded = true;
                 }
             }

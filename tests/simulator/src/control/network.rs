@@ -213,8 +213,8 @@ impl Network {
                 self.hosts[to].bytes += bytes;
                 return Some(waited_ms + delay_ms);
             }
-            waited_ms = waited_ms + retry_ms;
-            retry_ms = 2 * retry_ms;
+            waited_ms += retry_ms;
+            retry_ms *= 2;
         }
         None
     }

@@ -411,7 +411,7 @@ impl Model {
                 let promised = state.owners[owner].promised().number;
                 let at = &mut state.clients[client];
                 if accepted {
-                    at.accepted |= 1 << owner
+                    at.accepted |= 1 << owner;
                 } else {
                     at.outbid = true;
                     at.highest = at.highest.max(promised);

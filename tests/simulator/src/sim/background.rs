@@ -95,7 +95,7 @@ impl Upkeep {
             Fault::Copy(fault) => copier.fault = Some(fault),
             #[cfg(feature = "faults")]
             Fault::Lists(ListsFault::DroppedEarly) => {
-                handover.fault = Some(annulet_replica::rules::Fault::DroppedEarly)
+                handover.fault = Some(annulet_replica::rules::Fault::DroppedEarly);
             }
             _ => {}
         }

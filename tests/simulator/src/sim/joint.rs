@@ -316,7 +316,7 @@ fn next_list(view: &View, partition: u32, rng: &mut ChaCha8Rng) -> Option<Joint>
     if next.contains(&newcomer) {
         next.swap(slot, rng.random_range(0..list.len()))
     } else {
-        next[slot] = newcomer
+        next[slot] = newcomer;
     }
     let changed = next.iter().zip(&list).any(|(a, b)| *a as usize != *b);
     changed.then(|| Joint {

@@ -164,8 +164,8 @@ where
     pacer.join().expect("the pacer does not panic");
     // These operations were due, but this process was too busy to start them.
     let left = due.available_permits() as u64;
-    offered = offered + left;
-    withheld = withheld + left;
+    offered += left;
+    withheld += left;
     let elapsed = begun.elapsed();
     let mut figures = figures.lock().unwrap_or_else(PoisonError::into_inner);
     let (figures, done_ones) = std::mem::take(&mut *figures);

@@ -335,7 +335,7 @@ fn streaming_waits_for_a_majority_at_every_replication_factor() {
         if errand.owner == NodeId(2) {
             copier.handle_failure(&errand)
         } else {
-            _ = cluster.take(&mut copier, 4, &errand)
+            _ = cluster.take(&mut copier, 4, &errand);
         }
         failures += u32::from(errand.owner == NodeId(2));
     }
@@ -370,9 +370,9 @@ fn streaming_needs_a_majority_in_every_region() {
         copier.follow(&view, NodeId(own));
         for (job, progress) in &mut copier.jobs {
             if told.contains(&job.source.0) {
-                progress.over = true
+                progress.over = true;
             } else {
-                progress.failures = 1
+                progress.failures = 1;
             }
         }
         let over = !copier.done(&view, NodeId(own)).is_empty();
@@ -402,7 +402,7 @@ fn accepted_loss_unblocks_streaming_but_survivors_are_still_required() {
             if lost.contains(&errand.owner.0) {
                 copier.handle_failure(&errand)
             } else {
-                _ = cluster.take(&mut copier, 4, &errand)
+                _ = cluster.take(&mut copier, 4, &errand);
             }
             asked.insert(errand.owner.0);
         }

@@ -458,7 +458,7 @@ impl Compared {
                 match local.totals(self.range).zip(state.fingerprint) {
                     None => self.postponed = true,
                     Some((own, theirs)) if own.fingerprint == theirs && !self.restores => {
-                        report.pulled = true
+                        report.pulled = true;
                     }
                     // The peer may lack tombstones that this replica has purged.
                     Some(_) if state.merged < self.outrun.unwrap_or(floor) => {}

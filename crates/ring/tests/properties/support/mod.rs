@@ -138,9 +138,9 @@ fn water_filled(
         for _ in 0..200 {
             let middle = (low + high) / 2.0;
             if held(middle) < wanted * (1.0 - 1e-13) {
-                low = middle
+                low = middle;
             } else {
-                high = middle
+                high = middle;
             }
         }
         high

@@ -61,8 +61,8 @@ fn page_of_large_values_scans_few_entries_that_it_does_not_return() {
         let looked_at = store.1.get();
         assert!(page.bytes() < PAGE_BYTES + 20_000);
         assert!(looked_at <= 2 * count + 16, "{looked_at} for {count}");
-        told = told + count;
-        pages = pages + 1;
+        told += count;
+        pages += 1;
         match page.reached {
             Some(reached) => asked.after = reached,
             None => break,

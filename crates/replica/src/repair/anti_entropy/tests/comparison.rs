@@ -17,7 +17,7 @@ fn a_record_that_arrives_during_a_comparison_is_not_fetched() {
     let mut cluster = filled(1);
     let long = "x".repeat(100_000);
     let write = cluster.put(&[1], (LWW, "k"), Some(&long), None);
-    cluster.now_ms = cluster.now_ms + INTERVAL_MS;
+    cluster.now_ms += INTERVAL_MS;
     cluster.traffic = 0;
     let mut logic = std::mem::take(&mut cluster.node(2).logic);
     let mut lists = 0;
