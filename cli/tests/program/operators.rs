@@ -73,7 +73,8 @@ fn a_terminal_gets_a_newline_after_a_value_and_wrapped_help_but_a_pipe_does_not(
     run(&dev.place, "put k value").expect(0);
     assert_eq!(run(&dev.place, "get k").expect(0).stdout, b"value");
     let shown = on_terminal(&dev, "get k", "").expect(0);
-    assert!(shown.text().contains("value\r\n"), "{shown:?}");
+    let printed = String::from_utf8_lossy(&shown.stdout);
+    assert!(printed.contains("value\r\n"), "{shown:?}");
 
     let widest = |help: &Done| help.text().lines().map(str::len).max().unwrap();
     assert!(widest(&on_terminal(&dev, "get --help", "").expect(0)) <= 80);

@@ -16,6 +16,8 @@ fn the_index_lists_every_page_once() {
         .collect();
     let mut wrong = pages(&docs);
     assert!(wrong.contains(&index), "no pages found in {docs:?}");
+    // The command reference lists its own generated pages.
+    wrong.retain(|page| !page.starts_with(docs.join("reference/cli")));
     wrong.retain(|page| *page != index && listed.iter().filter(|item| *item == page).count() != 1);
     assert!(
         wrong.is_empty(),

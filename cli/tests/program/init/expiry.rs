@@ -47,7 +47,7 @@ fn the_status_and_the_log_warn_in_the_last_tenth_of_a_lifetime() {
     servers.run(&["cluster", "status", "--check"]).expect(0);
     assert!(!servers.log(0).contains("expires soon"));
 
-    reissue(&servers, SystemTime::now() + 9 * DAY);
+    reissue(&servers, SystemTime::now() + 8 * DAY + DAY / 4);
     servers.signal(0, "HUP");
     servers.await_log(0, "expires soon");
     let status = servers.run(&["cluster", "status", "--check"]).expect(1);
