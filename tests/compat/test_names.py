@@ -40,6 +40,8 @@ def test_the_tour_runs_every_command(found):
     assert leaves
     # These print no JSON.
     toured |= {"annulet generate completions", "annulet generate man"}
+    # The parser turns it into `cluster status`.
+    toured.add("annulet status")
     assert not leaves - toured, "add these commands to tour.py"
 
 

@@ -10,7 +10,7 @@ use tower_sessions_core::{Session, SessionStore};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn overlapping_saves_are_stored_in_call_order_and_do_not_undo_a_delete() {
     let cluster = Cluster::start(3).await;
-    let client = cluster.client().await;
+    let client = cluster.admin().await;
     for mode in [Mode::Lww, Mode::Strong] {
         let name = format!("sessions-{mode}");
         let options = BucketOptions::new(mode);
