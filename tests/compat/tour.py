@@ -295,6 +295,9 @@ class Tour:
         self.cli("mput", *(f"hinted-{n}=1" for n in range(64)))
         wait_for("pending hints", lambda: self.hints("waiting"))
         assert self.cli("node safe-to-stop", cluster.addresses[1], code=1)["reasons"]
+        if self.client.is_current and self.server.is_current:
+            assert self.cli("health", cluster.addresses[1])["ready"]
+            assert self.cli("node prepare-stop --max-wait 1s", cluster.addresses[1], code=1)
         self.cli("node leave", cluster.addresses[4])
 
         def blocked() -> bool:
