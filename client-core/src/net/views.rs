@@ -68,12 +68,12 @@ pub(crate) async fn fetch(
     known: Known,
     wanted: impl Fn(&str, &View) -> bool,
 ) -> Result<FetchedView> {
-    let nobody = if servers.is_empty() {
+    let no_source = if servers.is_empty() {
         "no node address is known"
     } else {
         "no node responded"
     };
-    let mut last = Error::new(ErrorKind::Unavailable, nobody);
+    let mut last = Error::new(ErrorKind::Unavailable, no_source);
     let mut left = servers.into_iter().take(ASKED_MAX);
     let mut asked = JoinSet::new();
     let arrives = watch::Sender::new(());

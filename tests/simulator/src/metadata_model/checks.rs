@@ -9,7 +9,7 @@ const TWO_DECIDED: &str = "two records were decided to follow one epoch";
 const UNDECIDED: &str = "a node holds a record that was not decided";
 const TOO_FEW: &str = "a server acts under an epoch that too few of its keepers hold";
 const STUCK: &str = "a majority of the keepers is alive, and nothing can be decided";
-const APART: &str = "two servers go on with different chains";
+const APART: &str = "two nodes continue with diverged metadata logs";
 
 impl Search<'_> {
     /// The invariant that is violated, if any.

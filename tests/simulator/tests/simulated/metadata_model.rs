@@ -8,7 +8,7 @@ const TOO_FEW: &str = "a server acts under an epoch that too few";
 const STUCK: &str = "a majority of the keepers is alive";
 const LEFT_SILENTLY: &str = "a server left an epoch";
 const UNDONE: &str = "a server that was alive holds what";
-const DIVERGED: &str = "two servers go on";
+const DIVERGED: &str = "two nodes continue";
 
 /// Competing proposals either replace the only voter or keep it.
 fn voter_handoff() -> Scenario {

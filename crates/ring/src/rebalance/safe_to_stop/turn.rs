@@ -23,7 +23,7 @@ pub struct Turn {
 }
 
 impl Turn {
-    /// Whether a peer serves, and will go on doing so.
+    /// Whether a peer is serving and is not about to stop.
     fn can_rely_on(self, peer: &Hello) -> bool {
         let goes_first = match peer.stop {
             Some(StopIntent::Claimed) => true,
