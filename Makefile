@@ -10,7 +10,7 @@ STAGE := scripts/stage.sh
 PROFILE := quick
 BUILT := $(abspath $(or $(CARGO_TARGET_DIR),target))/$(PROFILE)
 # Starts servers for the command behind it.
-SCENE := $(BUILT)/annulet-scene
+FIXTURE := $(BUILT)/annulet-fixture
 # The Python module is built as an extension, whichever interpreter is on the PATH.
 export PYO3_BUILD_EXTENSION_MODULE := 1
 export PYO3_NO_PYTHON := 1
@@ -118,7 +118,7 @@ node-module: setup-node built
 
 .PHONY: test-python
 test-python: python-module ## The Python package, against real servers
-	$(STAGE) $@ $(SCENE) scripts/python.sh run pytest bindings/python
+	$(STAGE) $@ $(FIXTURE) scripts/python.sh run pytest bindings/python
 
 .PHONY: test-adapters-python
 test-adapters-python: python-module ## Upstream suites of the Python adapters, Gunicorn and Celery
@@ -127,13 +127,13 @@ test-adapters-python: python-module ## Upstream suites of the Python adapters, G
 .PHONY: test-node
 test-node: node-module ## The Node package, against real servers
 	$(STAGE) $@-types scripts/node.sh run tsc
-	$(STAGE) $@ $(SCENE) scripts/node.sh run sh -c \
+	$(STAGE) $@ $(FIXTURE) scripts/node.sh run sh -c \
 	    'node --test --test-concurrency=1 --test-reporter=spec test/*.test.mjs'
 
 .PHONY: test-adapters-node
 test-adapters-node: node-module ## The Keyv and Express stores, with frameworks installed from npm
 	$(STAGE) $@-types scripts/node.sh adapters tsc
-	$(STAGE) $@ $(SCENE) scripts/node.sh adapters npm test
+	$(STAGE) $@ $(FIXTURE) scripts/node.sh adapters npm test
 
 .PHONY: test-compat
 test-compat: python-module node-module ## Compatibility with released data, names and programs
@@ -195,7 +195,7 @@ test-platforms-build: setup-python setup-node
 # The nodes and their client get a network with nothing but loopback.
 $(addprefix test-platforms-,$(EMULATED)): test-platforms-%: test-platforms-build built
 	tests/platforms/system.sh install $(firstword $(subst -, ,$*))
-	$(STAGE) $@ tests/platforms/system.sh isolate $(SCENE) scripts/python.sh run \
+	$(STAGE) $@ tests/platforms/system.sh isolate $(FIXTURE) scripts/python.sh run \
 	    python tests/platforms/run.py $(BUILT)/cross-packages $(subst -, ,$*)
 
 .PHONY: test-swift
@@ -203,13 +203,13 @@ test-swift: built ## The Swift package, against real servers
 	$(STAGE) $@-generated scripts/swift.sh check $(PROFILE)
 	$(STAGE) $@-build scripts/swift.sh install $(PROFILE)
 	SWIFT_PACKAGE=examples/swift/sessions $(STAGE) $@-example scripts/swift.sh build
-	$(STAGE) $@ $(SCENE) scripts/swift.sh test \
+	$(STAGE) $@ $(FIXTURE) scripts/swift.sh test \
 	    --disable-xctest --no-parallel -Xswiftc -warnings-as-errors
 	@scripts/swift-changed.sh passed
 
 .PHONY: test-doc
 test-doc: built ## Examples in the documentation of the crates, the client's against real servers
-	$(STAGE) $@ $(SCENE) cargo test --profile $(PROFILE) $(EVERYTHING) --doc
+	$(STAGE) $@ $(FIXTURE) cargo test --profile $(PROFILE) $(EVERYTHING) --doc
 
 # What the fuzzer finds stays in target/ until `fuzz-merge` is asked for.
 SECONDS ?= 60

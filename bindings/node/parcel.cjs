@@ -1,5 +1,5 @@
 'use strict'
-// Reads results as the native side writes them (`src/parcel.rs`): as bytes, which cost far less on
+// Reads results as the native side writes them (`src/result_buffer.rs`): as bytes, which cost far less on
 // their way than objects.
 
 const { markAsUntransferable } = require('node:worker_threads')

@@ -32,13 +32,13 @@ pub(crate) async fn client(common: &Common) -> Result<Client, Failure> {
 /// The settings from `--profile` and the environment. A command needs the cluster at once, so it
 /// ignores `lazy` in a URL.
 pub(crate) fn options(common: &Common) -> Result<ConnectOptions, Failure> {
-    let given = ConnectOptions {
+    let options = ConnectOptions {
         profile: common.profile.clone(),
         ..ConnectOptions::default()
     };
     Ok(ConnectOptions {
         lazy: false,
-        ..given.resolve()?
+        ..options.resolve()?
     })
 }
 

@@ -149,7 +149,7 @@ pub(crate) fn refuse_existing(paths: &[&Path]) -> Result<(), Failure> {
 }
 
 /// Creates a directory and its parents, if they are missing.
-pub(crate) fn ensure_folder(path: &Path) -> Result<(), Failure> {
+pub(crate) fn ensure_directory(path: &Path) -> Result<(), Failure> {
     std::fs::create_dir_all(path).map_err(|error| Failure::unwritable(path, &error))
 }
 
@@ -183,9 +183,9 @@ mod tests {
 
     #[test]
     fn failed_overwrite_keeps_the_old_file() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         // The name of the temporary file would be too long.
-        let path = folder.path().join("k".repeat(255));
+        let path = directory.path().join("k".repeat(255));
         write_new(&path, "old", Access::Private, false).unwrap();
         assert!(write_new(&path, "new", Access::Private, true).is_err());
         assert_eq!(read_text(&path).unwrap(), "old");
@@ -193,17 +193,17 @@ mod tests {
 
     #[test]
     fn failed_replace_leaves_no_temporary_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("session");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("session");
         std::fs::create_dir(&path).unwrap();
         assert!(replace(&path, b"new", Access::Public).is_err());
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 
     #[test]
     fn replace_leaves_temporary_files_of_other_commands_alone() {
-        let folder = tempfile::tempdir().unwrap();
-        let beside = |name: String| folder.path().join(name);
+        let directory = tempfile::tempdir().unwrap();
+        let beside = |name: String| directory.path().join(name);
         let path = beside("session".into());
         // A command in another container may have the same process id.
         let others = [0, std::process::id()].map(|number| beside(format!("session.{number}.new")));
@@ -228,8 +228,9 @@ mod tests {
 
     #[test]
     fn replace_follows_symlinks_and_rejects_special_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let [file, link, socket] = ["file", "link", "socket"].map(|name| folder.path().join(name));
+        let directory = tempfile::tempdir().unwrap();
+        let [file, link, socket] =
+            ["file", "link", "socket"].map(|name| directory.path().join(name));
         std::fs::write(&file, "old").unwrap();
         symlink("file", &link).unwrap();
         replace(&link, b"new", Access::Public).unwrap();
@@ -239,6 +240,6 @@ mod tests {
         let _listener = UnixListener::bind(&socket).unwrap();
         assert!(replace(&socket, b"new", Access::Public).is_err());
         assert!(!socket.metadata().unwrap().is_file());
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 3);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 3);
     }
 }

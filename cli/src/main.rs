@@ -8,7 +8,7 @@
 //! - `failure`: exit codes and error messages; `output`: results
 //! - `pki`, `files`: certificates, and writing them safely
 //! - `transfer`: code shared by import and export; `progress`: progress reports
-//! - `units`: parsing durations and sizes; `patience`: retry backoff
+//! - `units`: parsing durations and sizes; `retry`: backoff
 //! - `ui`: the dashboard
 //! - `clock`, `seeds`, `signals`: access to the operating system
 #![forbid(unsafe_code)]
@@ -23,9 +23,9 @@ mod failure;
 mod files;
 mod output;
 mod pages;
-mod patience;
 mod pki;
 mod progress;
+mod retry;
 mod seeds;
 mod signals;
 mod transfer;

@@ -2,7 +2,7 @@
 
 use crate::connect::Session;
 use crate::failure::Failure;
-use crate::patience::{self, PAUSES};
+use crate::retry::{self, PAUSES};
 use annulet::{Bucket, Scan, ScanOptions, ScanPage};
 
 pub(crate) struct Pages {
@@ -74,7 +74,7 @@ impl Pages {
         for pause in PAUSES {
             match self.scan.next_page().await {
                 Err(error) if error.is_retryable() => {
-                    say(&patience::again("this page", &error, pause));
+                    say(&retry::again("this page", &error, pause));
                     tokio::time::sleep(pause).await;
                 }
                 done => return done,

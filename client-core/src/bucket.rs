@@ -48,12 +48,12 @@ use annulet_coordinator::read::{ReadDone, ReadOperation};
 use annulet_coordinator::session::{By, KEYS_MAX, Unsettled};
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::BUDGET_MS_MAX;
 use annulet_protocol::record::Origin;
 use annulet_protocol::register::Condition;
 use annulet_protocol::session::Known;
+use annulet_protocol::timestamp::Stamp;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
 pub use increment::IncrementOptions;
@@ -414,7 +414,7 @@ impl Bucket {
     /// Records a read in the session, and converts its result.
     fn record_read(&self, start: &OpContext, done: ReadDone) -> Read {
         if let Some(head) = &done.head {
-            self.note(start, By::Read, || Known::Version(head.version));
+            self.record(start, By::Read, || Known::Version(head.version));
         }
         found(done)
     }
@@ -431,7 +431,7 @@ impl Bucket {
     }
 
     /// Records a version in the session, and a written one for the client's near caches too.
-    fn note(&self, start: &OpContext, by: By, known: impl Fn() -> Known) {
+    fn record(&self, start: &OpContext, by: By, known: impl Fn() -> Known) {
         if by == By::Write {
             self.remember(start.hash, &known);
         }
@@ -458,14 +458,14 @@ impl Bucket {
 
     /// Returns a timestamp later than any that the session has seen for the key, and the current
     /// time from which the TTL counts.
-    fn mint(&self, start: &OpContext) -> (Stamp, u64) {
+    fn next_stamp(&self, start: &OpContext) -> (Stamp, u64) {
         let session = self.session.as_ref();
         let seen = session.and_then(|session| session.seen(start.hash));
         let shared = self.client.shared();
         self.client.stamp_gathered();
         let now = shared.clock.now();
         let mut core = shared.core();
-        let stamp = core.mint_after(start, seen.as_ref(), now);
+        let stamp = core.next_stamp_after(start, seen.as_ref(), now);
         (stamp, core.clock.corrected_ms(now))
     }
 
@@ -557,7 +557,7 @@ impl Bucket {
     /// The timestamp of a last-write-wins write, and when its value expires.
     fn stamp(&self, start: &OpContext, options: &WriteOptions) -> Result<Stamped> {
         let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
-        let (stamp, now_ms) = self.mint(start);
+        let (stamp, now_ms) = self.next_stamp(start);
         let of_bucket = start.bucket().ttl_ms;
         let expires_at_ms = expires_at_ms_of(options.ttl, of_bucket, now_ms).map_err(refused)?;
         Ok((stamp, expires_at_ms))
@@ -566,7 +566,7 @@ impl Bucket {
     /// Records a write in the session and the near caches, and converts its result.
     fn written(&self, start: &OpContext, done: WriteDone) -> Written {
         let newest = done.superseded.unwrap_or(done.version).max(done.version);
-        self.note(start, By::Write, || Known::Version(newest));
+        self.record(start, By::Write, || Known::Version(newest));
         written(&done)
     }
 }

@@ -477,7 +477,7 @@ impl Client {
         let drained = async {
             loop {
                 let is_late = self.shared().clock.mono_ms() - began_ms >= DRAIN_ONE_NODE_MS;
-                self.shared().hurry();
+                self.shared().on_closing();
                 // Writes to several regions wait longer before they leave hints.
                 if self.is_drained(is_late && self.view().table.regions.len() == 1) {
                     break;

@@ -53,8 +53,8 @@ mod tests {
     #[cfg(unix)]
     fn replace_follows_a_symlink_and_keeps_the_permissions() {
         use std::os::unix::fs::{PermissionsExt, symlink};
-        let folder = tempfile::tempdir().unwrap();
-        let [path, link] = ["profile.toml", "link"].map(|name| folder.path().join(name));
+        let directory = tempfile::tempdir().unwrap();
+        let [path, link] = ["profile.toml", "link"].map(|name| directory.path().join(name));
         fs::write(&path, "old").unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
         symlink("profile.toml", &link).unwrap();
@@ -63,14 +63,14 @@ mod tests {
         let mode = fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o640);
         assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2);
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 2);
     }
 
     #[test]
     fn failed_overwrite_keeps_the_old_file() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         // The name of the temporary file would be too long.
-        let path = folder.path().join("p".repeat(255));
+        let path = directory.path().join("p".repeat(255));
         fs::write(&path, "old").unwrap();
         assert!(replace(&path, b"new", true).is_err());
         assert_eq!(fs::read(&path).unwrap(), b"old");
@@ -78,8 +78,8 @@ mod tests {
 
     #[test]
     fn replace_leaves_another_writers_temporary_file_alone() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("view.cache");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("view.cache");
         let (other, file) = create_temporary(&path).unwrap();
         replace(&path, b"new", false).unwrap();
         write(file, b"newer", None, false).unwrap();
@@ -89,8 +89,8 @@ mod tests {
 
     #[test]
     fn concurrent_replacements_in_one_process_are_atomic() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = &folder.path().join("view.cache");
+        let directory = tempfile::tempdir().unwrap();
+        let path = &directory.path().join("view.cache");
         let views = &[vec![1u8; 1 << 16], vec![2; 1 << 17]];
         std::thread::scope(|scope| {
             for view in views {
@@ -102,6 +102,6 @@ mod tests {
                 });
             }
         });
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 }

@@ -61,11 +61,11 @@ pub(crate) fn send(socket: &TcpStream, buffers: &[IoSlice<'_>]) -> io::Result<us
 pub(crate) fn may_be_planted(profile: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
     let look = |path: Option<&Path>| path?.symlink_metadata().ok();
-    let folder = profile.parent();
-    match (look(folder), look(folder.and_then(Path::parent))) {
-        (Some(folder), Some(place)) => {
+    let directory = profile.parent();
+    match (look(directory), look(directory.and_then(Path::parent))) {
+        (Some(directory), Some(place)) => {
             let user = nix::unistd::geteuid().as_raw();
-            is_untrusted(folder.uid(), place.mode(), user)
+            is_untrusted(directory.uid(), place.mode(), user)
         }
         _ => false,
     }

@@ -111,9 +111,11 @@ impl Profile {
     /// The profile in this directory, a parent, or the user's configuration directory.
     pub(crate) fn search() -> Result<Option<Self>> {
         let here = std::env::current_dir().unwrap_or_default();
-        let local = here.ancestors().map(|folder| folder.join(LOCAL_PROFILE));
+        let local = here
+            .ancestors()
+            .map(|directory| directory.join(LOCAL_PROFILE));
         let user = directories::ProjectDirs::from("", "", "annulet")
-            .map(|folders| folders.config_dir().join("profile.toml"));
+            .map(|directories| directories.config_dir().join("profile.toml"));
         match local.chain(user).find(|path| path.is_file()) {
             Some(path) if may_be_planted(&path) => Err(invalid(format!(
                 "the profile {} {PLANTED}: if you trust it, pass its path explicitly or set \
@@ -155,9 +157,9 @@ impl Profile {
         let mut profile = Self::parse(&text)
             .map_err(|e| invalid(format!("{}: {}", path.display(), e.message())))?;
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        let folder = path.parent().unwrap_or(Path::new("."));
+        let directory = path.parent().unwrap_or(Path::new("."));
         for file in [&mut profile.ca, &mut profile.cert, &mut profile.key] {
-            *file = folder.join(&*file);
+            *file = directory.join(&*file);
         }
         // Neighbouring profiles can name different clusters.
         let default = match path.file_stem() {
@@ -165,7 +167,7 @@ impl Profile {
             _ => "view.cache".into(),
         };
         let cache = profile.view_cache.unwrap_or(default);
-        profile.view_cache = Some(folder.join(cache));
+        profile.view_cache = Some(directory.join(cache));
         Ok(profile)
     }
 
@@ -268,8 +270,8 @@ mod tests {
 
     #[test]
     fn profile_round_trips_and_resolves_paths_against_its_directory() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("profile.toml");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("profile.toml");
         let profile = Profile {
             seeds: vec!["localhost:7400".into()],
             ca: "ca.pem".into(),
@@ -284,16 +286,16 @@ mod tests {
         };
         profile.save(&path).unwrap();
         let read = Profile::find(Some(&path)).unwrap();
-        assert_eq!(read.ca, folder.path().join("ca.pem"));
+        assert_eq!(read.ca, directory.path().join("ca.pem"));
         assert_eq!(read.cert, Path::new("/etc/client.pem"));
-        assert_eq!(read.view_cache, Some(folder.path().join("view.cache")));
+        assert_eq!(read.view_cache, Some(directory.path().join("view.cache")));
         assert_eq!((read.level, read.timeout_ms), (Some(Level::One), Some(500)));
     }
 
     #[test]
     fn a_profile_with_a_misspelt_field_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("profile.toml");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("profile.toml");
         std::fs::write(
             &path,
             "seeds=['a:1']\nca='a'\ncert='b'\nkey='c'\ntimeuot_ms=5\n",

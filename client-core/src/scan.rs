@@ -3,7 +3,7 @@
 use crate::bucket::Bucket;
 use crate::options::{ReadOptions, expires_at_ms, with_expiry};
 use annulet_coordinator::scan::part::{Found, Part};
-use annulet_coordinator::scan::{PageLimits, ScanDone, Scanned, arc_after};
+use annulet_coordinator::scan::{PageLimits, ScanDone, Scanned, token_range_after};
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::level::Level;
@@ -309,7 +309,7 @@ impl Scan {
     /// `strong` bucket is given a level. `Unavailable`, `Timeout` or `Overloaded` if too few
     /// replicas of a token range respond.
     pub async fn next_page(&mut self) -> Result<Option<ScanPage>> {
-        self.heed();
+        self.apply_session();
         while self.page.len() < self.options.page_entries as usize && self.page_bytes < FULL_BYTES {
             let more = if !self.part.is_empty() {
                 self.fill().await
@@ -392,7 +392,7 @@ impl Scan {
     /// Brings the buffered part up to what the session has seen since the last page. If the session
     /// has evicted some of that, the rest of the part is read again. This happens once per page,
     /// so the scan always makes progress.
-    fn heed(&mut self) {
+    fn apply_session(&mut self) {
         if self.part.is_empty() {
             return;
         }
@@ -400,7 +400,7 @@ impl Scan {
             self.position = self.cursor();
             self.part = Part::default();
         } else {
-            self.bucket.heed(&mut self.part);
+            self.bucket.apply_session(&mut self.part);
         }
     }
 
@@ -420,7 +420,7 @@ impl Scan {
         if self.part.is_empty() {
             self.position.clone()
         } else {
-            Some(self.part.given().clone())
+            Some(self.part.returned().clone())
         }
     }
 
@@ -467,7 +467,7 @@ impl Scan {
         let view = self.bucket.view();
         while self.ahead.len() < RANGES_AT_ONCE
             && let Some(last) = self.ahead.back()
-            && let Some(after) = arc_after(&view, &last.after)
+            && let Some(after) = token_range_after(&view, &last.after)
         {
             let fetch = self.begin(after);
             self.ahead.push_back(fetch);
@@ -586,11 +586,11 @@ mod tests {
     use crate::session::State;
     use crate::testing::Silent;
     use annulet_coordinator::testing::BUCKET;
-    use annulet_protocol::clock::Stamp;
     use annulet_protocol::hash::{KeyHash, storage_key};
     use annulet_protocol::ids::OpId;
     use annulet_protocol::record::{Origin, Record, Version};
     use annulet_protocol::session::{Known, SESSION_KEYS_MAX};
+    use annulet_protocol::timestamp::Stamp;
     use std::sync::Arc;
 
     fn scanned(name: &'static str, expires_at_ms: Option<u64>) -> Scanned {

@@ -95,7 +95,9 @@ impl Session {
             state.check_cluster(client.view().cluster)?;
         }
         let now = client.shared().clock.now();
-        state.lock().tell(&mut client.shared().core().clock, now);
+        state
+            .lock()
+            .advance_clock(&mut client.shared().core().clock, now);
         Ok(Self {
             client,
             state: Arc::new(state),
@@ -199,8 +201,8 @@ impl State {
     /// return.
     pub(crate) fn prepare(&self, start: OpContext) -> (OpContext, Option<Known>) {
         let memory = self.lock();
-        let owners = start.owners().count();
-        let level = memory.level(start.hash, start.level, owners);
+        let replicas = start.replicas().count();
+        let level = memory.level(start.hash, start.level, replicas);
         let floor = memory.floor(start.hash).cloned();
         (start.at(level), floor)
     }
@@ -220,7 +222,7 @@ impl State {
         known: Known,
     ) {
         let bucket = start.bucket();
-        let settled = is_settled(by, bucket.mode, start.level, start.owners().count());
+        let settled = is_settled(by, bucket.mode, start.level, start.replicas().count());
         let begins = {
             let mut memory = self.lock();
             memory.observe(start.hash, known, settled);
@@ -322,8 +324,8 @@ mod tests {
     use annulet_coordinator::testing::{BUCKET, KEY, view, view_without_bucket};
     use annulet_protocol::ballot::Ballot;
     use annulet_protocol::bucket::Mode;
-    use annulet_protocol::clock::Stamp;
     use annulet_protocol::record::Version;
+    use annulet_protocol::timestamp::Stamp;
     use annulet_protocol::view::View;
 
     /// A session with one key that it cannot drop until the key is settled.

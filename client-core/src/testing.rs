@@ -122,10 +122,10 @@ pub(crate) async fn listen() -> (TcpListener, String) {
     (server, address)
 }
 
-/// Writes a profile with this seed to `folder`, and returns its path.
-pub(crate) fn write_profile(folder: &Path, seed: &str) -> PathBuf {
-    std::fs::write(folder.join("all.pem"), IDENTITY).expect("a file");
-    let profile = folder.join("profile.toml");
+/// Writes a profile with this seed to `directory`, and returns its path.
+pub(crate) fn write_profile(directory: &Path, seed: &str) -> PathBuf {
+    std::fs::write(directory.join("all.pem"), IDENTITY).expect("a file");
+    let profile = directory.join("profile.toml");
     let files = "ca = 'all.pem'\ncert = 'all.pem'\nkey = 'all.pem'";
     std::fs::write(&profile, format!("seeds = ['{seed}']\n{files}")).expect("a file");
     profile

@@ -15,7 +15,7 @@ pack_tarball "$library"
 
 mkdir "$work/$name"
 cp -R "$package"/{Sources,README.md} "$root/LICENSE" "$work/$name/"
-# The tests need the clusters of `annulet-scene`.
+# The tests need the clusters of `annulet-fixture`.
 sed '/\.testTarget(/d' "$package/Package.swift" >"$work/$name/Package.swift"
 if [[ -d $package/annuletFFI.xcframework ]]; then
     cp -R "$package/annuletFFI.xcframework" "$work/$library/LICENSE-THIRD-PARTY" "$work/$name/"

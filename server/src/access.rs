@@ -131,15 +131,15 @@ fn is_read(operation: &Operation) -> bool {
         | Operation::WriteMany(_)
         | Operation::Hint(_)
         | Operation::Touch(_)
-        | Operation::Mint(_)
+        | Operation::AssignDot(_)
         | Operation::Merge(_)
         | Operation::Compare(_)
-        | Operation::Spread(_)
+        | Operation::Replicated(_)
         | Operation::Prepare(_)
         | Operation::Accept(_)
         | Operation::Learn(_)
         | Operation::Queue(_)
-        | Operation::CopyArc(_)
+        | Operation::StreamRange(_)
         | Operation::Repair(_)
         | Operation::Unknown => false,
     }

@@ -7,7 +7,7 @@
 //! - [`hints`]: hinted handoff; [`rebalance`]: streaming and draining; [`repair`]: anti-entropy,
 //!   siblings and corruption
 //! - [`delegate`]: read repair and Paxos rounds for read-only clients
-//! - `sweep`: removal of expired values; `size_limits`: quotas and eviction
+//! - `sweep`: removal of expired values; `size_limit`: quotas and eviction
 //! - `deleted`: removal of deleted buckets
 //! - `health`: write stalls and background errors of the store; [`space`]: compaction
 //! - `request`: transfers to other nodes; `safe_to_stop`: whether this node can be stopped
@@ -22,7 +22,7 @@ mod rebalance;
 pub(crate) mod repair;
 mod request;
 pub(crate) mod safe_to_stop;
-mod size_limits;
+mod size_limit;
 pub(crate) mod space;
 mod sweep;
 
@@ -33,10 +33,10 @@ use crate::state::State;
 use crate::storage::Stall;
 use crate::storage::wrap::Plain;
 use annulet_protocol::hash::parse_storage_key;
-use annulet_protocol::hints::{ASIDE_LISTED_MAX, HintAside, HintsReport, HintsWaiting};
+use annulet_protocol::hints::{HintsReport, HintsWaiting, ListedHint, QUARANTINED_LISTED_MAX};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::Operation;
-use annulet_protocol::status::{DAMAGED_MAX, NodeHealth, StatusReply, StatusReport};
+use annulet_protocol::status::{CORRUPT_MAX, NodeHealth, StatusReply, StatusReport};
 use annulet_protocol::survey::NAMED_MAX;
 use annulet_protocol::view::MemberState;
 use annulet_replica::hints::replay::Replayer;
@@ -78,7 +78,7 @@ const TASKS: &[(&str, BackgroundTask)] = &[
     ("sweep", |state| Box::pin(sweep::run(state))),
     ("search", |state| Box::pin(sweep::run_search(state))),
     ("expire", |state| Box::pin(sweep::run_under_pressure(state))),
-    ("size_limits", |state| Box::pin(size_limits::run(state))),
+    ("size_limits", |state| Box::pin(size_limit::run(state))),
     ("remove_buckets", |state| Box::pin(deleted::run(state))),
     ("reclaim", |state| Box::pin(space::run(state))),
     ("restore", |state| Box::pin(repair::corruption::run(state))),
@@ -117,7 +117,7 @@ pub(crate) struct Background {
     pub(crate) stop_intent: prepare_stop::Intent,
     pub(crate) repair: repair::anti_entropy::Shared,
     pub(crate) delegate: delegate::Delegate,
-    pub(crate) meters: size_limits::Meters,
+    pub(crate) meters: size_limit::Meters,
 }
 
 /// Limits the pages that are written at a time.
@@ -156,7 +156,7 @@ impl Background {
             listing: Arc::default(),
             compacting: Arc::default(),
             delegate: delegate::Delegate::new(),
-            meters: size_limits::Meters::default(),
+            meters: size_limit::Meters::default(),
             stop: safe_to_stop::Last::default(),
             stop_intent: prepare_stop::Intent::default(),
             repair: repair::anti_entropy::Shared::default(),
@@ -170,7 +170,7 @@ impl Background {
             _ => false,
         };
         match operations {
-            [Operation::CopyArc(asked)] => self.streamer().rebuilds.priority(asked.from),
+            [Operation::StreamRange(asked)] => self.streamer().rebuilds.priority(asked.from),
             [Operation::Repair(_), ..] if operations.iter().any(recovers) => Priority::Rebuild,
             _ => Priority::Normal,
         }
@@ -227,11 +227,11 @@ pub(crate) async fn run(state: Arc<State>) -> &'static str {
 
 /// Applies background writes, retrying while the write stage is full. A store failure is ignored
 /// here, because it stops the node.
-async fn note(state: &State, mutations: Vec<Mutation>) {
+async fn apply_background(state: &State, mutations: Vec<Mutation>) {
     if mutations.is_empty() {
         return;
     }
-    while let Ok(None) = state.pipeline.note(mutations.clone()).await {
+    while let Ok(None) = state.pipeline.apply_background(mutations.clone()).await {
         tokio::time::sleep(FULL_BACKOFF).await;
     }
 }
@@ -260,7 +260,7 @@ pub(crate) async fn status(state: &Arc<State>) -> Result<StatusReply, StoreError
         let health = Some(node_health(state));
         let rate = state.background.rate_meter().rate();
         let streamer = state.background.streamer();
-        let damaged = streamer.damaged(&view, state.node).into_iter();
+        let corrupt = streamer.corrupt(&view, state.node).into_iter();
         let report = StatusReport {
             node: state.node,
             epoch: view.epoch,
@@ -268,7 +268,7 @@ pub(crate) async fn status(state: &Arc<State>) -> Result<StatusReply, StoreError
             copies: streamer.states(&view, state.node),
             copied_bytes_per_second: rate.bytes,
             copied_ppm_per_second: rate.copied_ppm,
-            damaged: damaged.take(DAMAGED_MAX).collect(),
+            damaged: corrupt.take(CORRUPT_MAX).collect(),
         };
         StatusReply { report, health }
     });
@@ -309,7 +309,7 @@ fn node_health(state: &State) -> NodeHealth {
     health.log_lines_dropped = log::DROPPED.get();
     // Hint delivery logs the error if the counts are unreadable.
     let tally = Tally::of(&Plain(state.pipeline.engine()));
-    health.quarantined_hints = tally.map_or(0, |tally| tally.aside);
+    health.quarantined_hints = tally.map_or(0, |tally| tally.quarantined);
     health
 }
 
@@ -324,20 +324,20 @@ pub(crate) async fn report(state: &Arc<State>) -> Result<HintsReport, StoreError
         let _turn = turn;
         let store = Plain(state.pipeline.engine());
         let tally = Tally::of(&store)?;
-        let aside_listed = list_aside(&store)?;
+        let quarantined_listed = list_quarantined(&store)?;
         let waiting = tally.waiting.iter();
         Ok(HintsReport {
             node: state.node,
             bytes: tally.bytes,
             bytes_max: state.limits.hint_bytes,
             waiting: waiting
-                .map(|(owner, count)| HintsWaiting {
-                    owner: *owner,
+                .map(|(replica, count)| HintsWaiting {
+                    owner: *replica,
                     count: *count,
                 })
                 .collect(),
-            aside: tally.aside,
-            aside_listed,
+            aside: tally.quarantined,
+            aside_listed: quarantined_listed,
         })
     });
     let ends = || Err(StoreError::Failed("the node is shutting down".into()));
@@ -345,23 +345,23 @@ pub(crate) async fn report(state: &Arc<State>) -> Result<HintsReport, StoreError
 }
 
 /// The first quarantined hints.
-fn list_aside(store: &impl Store) -> Result<Vec<HintAside>, StoreError> {
-    let keys = store::set_aside(store, ASIDE_LISTED_MAX)?;
+fn list_quarantined(store: &impl Store) -> Result<Vec<ListedHint>, StoreError> {
+    let keys = store::quarantined_keys(store, QUARANTINED_LISTED_MAX)?;
     let listed = keys.iter().filter_map(|key| {
         // One at a time, because each may be as large as a record.
         let kept = store::read(store, std::slice::from_ref(key)).pop()?;
-        aside(key, kept.ok()??)
+        quarantined(key, kept.ok()??)
     });
     Ok(listed.collect())
 }
 
-fn aside(key: &Bytes, kept: StoredHint) -> Option<HintAside> {
+fn quarantined(key: &Bytes, kept: StoredHint) -> Option<ListedHint> {
     let (_, bucket, name) = parse_storage_key(key)?;
-    Some(HintAside {
+    Some(ListedHint {
         bucket,
         key: Bytes::copy_from_slice(name),
         version: kept.record.version(),
-        owners: kept.owners,
+        owners: kept.targets,
         since_ms: kept.since_ms,
     })
 }
@@ -372,11 +372,11 @@ mod tests {
     use crate::Server;
     use crate::cluster_file::{ClusterFile, MemberEntry};
     use crate::support::{Authority, CLUSTER, alone};
-    use annulet_protocol::clock::Stamp;
     use annulet_protocol::hash::{KeyHash, storage_key};
     use annulet_protocol::placement::Joint;
     use annulet_protocol::siblings::Siblings;
     use annulet_protocol::status::CopyState;
+    use annulet_protocol::timestamp::Stamp;
     use annulet_replica::hints::store::HintRecord;
     use annulet_replica::storage::memory::MemoryStore;
     use annulet_replica::storage::{Batch, Change, Family, Slice, Span};
@@ -413,8 +413,8 @@ mod tests {
         let kept = StoredHint {
             since_ms: 5,
             epoch: 1,
-            aside: true,
-            owners: vec![NodeId(2), NodeId(3)],
+            quarantined: true,
+            targets: vec![NodeId(2), NodeId(3)],
             record: HintRecord::Siblings {
                 record: Siblings::default(),
                 tenure: Stamp(1),
@@ -428,15 +428,15 @@ mod tests {
             batch.push(Change::Put(Family::Hints, key.clone(), kept.encode()));
             store.write(batch).unwrap();
         }
-        let listed = list_aside(&store).unwrap();
+        let listed = list_quarantined(&store).unwrap();
         let keys: Vec<_> = listed.into_iter().map(|one| one.key).collect();
         assert_eq!(keys, ["a", "b"]);
     }
 
     #[tokio::test]
     async fn status_reports_the_streaming_rate() {
-        let folder = tempfile::tempdir().unwrap();
-        let config = alone(folder.path(), &Authority::new());
+        let directory = tempfile::tempdir().unwrap();
+        let config = alone(directory.path(), &Authority::new());
         let server = Server::bind(config).await.unwrap();
         let state = &server.state;
         let members = (1..=2).map(MemberEntry::plain).collect();

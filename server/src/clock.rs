@@ -97,7 +97,7 @@ impl ClusterClock {
             for peer in [1, 2].map(NodeId) {
                 clock.handle_sample(peer, Sample { time_ms, took_ms }, None, now);
             }
-            clock.judge(2, now);
+            clock.evaluate(2, now);
         });
     }
 }

@@ -9,7 +9,7 @@ use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::limits::{NAME_BYTES_MAX, VALUE_BYTES_MAX};
 use annulet_replica::rebalance::throttle::{BYTES_PER_SECOND_MIN, REBUILD_BYTES_PER_SECOND_MIN};
 use annulet_replica::repair::anti_entropy;
-use annulet_replica::repair::corruption::DAMAGE_WAIT_MS;
+use annulet_replica::repair::corruption::CORRUPTION_WAIT_MS;
 use annulet_replica::repair::siblings::CLIENT_HAS_MS;
 use annulet_replica::repair::sweep::EXPIRED_KEPT_MS;
 use annulet_replica::rules::HINT_BYTES_MAX;
@@ -242,7 +242,7 @@ impl Default for Limits {
             sweep_ms: annulet_replica::repair::budget::SWEEP_MS,
             reclaim_ms: 10_000,
             expired_kept_ms: EXPIRED_KEPT_MS,
-            damage_wait_ms: DAMAGE_WAIT_MS,
+            damage_wait_ms: CORRUPTION_WAIT_MS,
         }
     }
 }
@@ -390,7 +390,7 @@ impl Config {
         let named = |why: String| format!("configuration file `{}`: {why}", path.display());
         let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
         let mut config = environment.over_text(&text).map_err(named)?;
-        let folder = path.parent().unwrap_or(Path::new(""));
+        let directory = path.parent().unwrap_or(Path::new(""));
         let Self {
             data,
             cluster,
@@ -403,7 +403,7 @@ impl Config {
         let cluster = cluster.as_mut().map(|file| ("cluster", file));
         for (setting, file) in files.into_iter().chain(cluster) {
             if !environment.has(setting) {
-                *file = folder.join(&file);
+                *file = directory.join(&file);
             }
         }
         let is_valid_without_flags = config.validate().is_ok();
@@ -605,10 +605,14 @@ mod tests {
     "#;
 
     fn read(text: &str) -> Result<Config, String> {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("server.toml");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("server.toml");
         std::fs::write(&path, text).unwrap();
-        let strip = |file: &Path| file.strip_prefix(folder.path()).unwrap_or(file).to_owned();
+        let strip = |file: &Path| {
+            file.strip_prefix(directory.path())
+                .unwrap_or(file)
+                .to_owned()
+        };
         Config::read(&path).map(|config| Config {
             data: strip(&config.data),
             cluster: config.cluster.as_deref().map(strip),

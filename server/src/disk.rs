@@ -38,7 +38,7 @@ pub(crate) struct Bounds {
 /// The filesystem of a data directory.
 #[derive(Debug)]
 pub(crate) struct Disk {
-    folder: PathBuf,
+    directory: PathBuf,
     bounds: Bounds,
     /// The monotonic time until which the free space is known to exceed the reserve.
     ample_until_ms: AtomicU64,
@@ -46,14 +46,14 @@ pub(crate) struct Disk {
 
 /// A filesystem's free and total space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Room {
+pub(crate) struct Space {
     /// The bytes available to this process.
     pub(crate) free: u64,
     /// Used plus available bytes, without reserved blocks.
     pub(crate) total: u64,
 }
 
-impl Room {
+impl Space {
     /// Converts block counts. `available` is the part of `free` that this process may use.
     fn of(block_bytes: u64, blocks: u64, free: u64, available: u64) -> Self {
         let written = blocks.saturating_sub(free);
@@ -66,9 +66,9 @@ impl Room {
 }
 
 impl Disk {
-    pub(crate) fn new(folder: &Path, bounds: Bounds) -> Self {
+    pub(crate) fn new(directory: &Path, bounds: Bounds) -> Self {
         Self {
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             bounds,
             ample_until_ms: AtomicU64::new(0),
         }
@@ -79,8 +79,8 @@ impl Disk {
     /// # Errors
     /// If the free space cannot be measured, or the ballast cannot be deleted.
     pub(crate) fn make_room(&self) -> io::Result<()> {
-        let ballast = self.folder.join(BALLAST);
-        if self.room()?.free < self.bounds.ballast_bytes && ballast.exists() {
+        let ballast = self.directory.join(BALLAST);
+        if self.space()?.free < self.bounds.ballast_bytes && ballast.exists() {
             tracing::error!(
                 "the disk is full; deleting the ballast file so that the store can open"
             );
@@ -96,11 +96,11 @@ impl Disk {
             ballast_bytes,
             ..
         } = self.bounds;
-        let ballast = self.folder.join(BALLAST);
-        let room = self.room().map_or(0, |room| room.free);
+        let ballast = self.directory.join(BALLAST);
+        let space = self.space().map_or(0, |space| space.free);
         // A crash during creation leaves a short file, which is recreated.
         let is_there = fs::metadata(&ballast).is_ok_and(|file| file.len() >= ballast_bytes);
-        if ballast_bytes == 0 || is_there || room < reserve_bytes.saturating_add(ballast_bytes) {
+        if ballast_bytes == 0 || is_there || space < reserve_bytes.saturating_add(ballast_bytes) {
             return;
         }
         let laid = File::create(&ballast).and_then(|file| {
@@ -119,9 +119,9 @@ impl Disk {
     ///
     /// # Errors
     /// If `statvfs` fails.
-    pub(crate) fn room(&self) -> io::Result<Room> {
-        let found = statvfs(&self.folder)?;
-        Ok(Room::of(
+    pub(crate) fn space(&self) -> io::Result<Space> {
+        let found = statvfs(&self.directory)?;
+        Ok(Space::of(
             found.f_frsize,
             found.f_blocks,
             found.f_bfree,
@@ -132,18 +132,19 @@ impl Disk {
     /// Classifies the free space. If it cannot be measured, the disk counts as `Ok`, and a full
     /// disk shows as failed writes.
     pub(crate) fn state(&self) -> DiskState {
-        self.room().map_or(DiskState::Ok, |room| self.judge(room))
+        self.space()
+            .map_or(DiskState::Ok, |space| self.evaluate(space))
     }
 
     /// Whether [`Self::state`] is `Full`, usually without a system call.
     pub(crate) fn is_full(&self) -> bool {
-        self.is_below(self.bounds.reserve_bytes, clock::mono_ms(), || self.room())
+        self.is_below(self.bounds.reserve_bytes, clock::mono_ms(), || self.space())
     }
 
     /// Whether there is space for repair writes. True if it cannot be measured.
     pub(crate) fn takes_repairs(&self) -> bool {
         let least = self.bounds.reserve_bytes / 2;
-        !self.is_below(least, clock::mono_ms(), || self.room())
+        !self.is_below(least, clock::mono_ms(), || self.space())
     }
 
     /// Whether there is space to catch up on ranges that this node already holds. Moves that free
@@ -151,13 +152,13 @@ impl Disk {
     pub(crate) fn takes_copies(&self) -> bool {
         // The rest is needed for compaction.
         let least = self.bounds.reserve_bytes / 8 * 3;
-        !self.room().is_ok_and(|room| room.free < least)
+        !self.space().is_ok_and(|space| space.free < least)
     }
 
     /// The bytes that can be written before the disk counts as filling or full. 0 if the space
     /// cannot be measured.
     pub(crate) fn spare_bytes(&self) -> u64 {
-        let Room { free, total } = self.room().unwrap_or_default();
+        let Space { free, total } = self.space().unwrap_or_default();
         let above_soft = total / 100 * u64::from(100u32.saturating_sub(self.bounds.soft_percent));
         free.saturating_sub(above_soft.max(self.bounds.reserve_bytes))
     }
@@ -167,12 +168,12 @@ impl Disk {
         &self,
         least: u64,
         now_ms: u64,
-        measure: impl FnOnce() -> io::Result<Room>,
+        measure: impl FnOnce() -> io::Result<Space>,
     ) -> bool {
         if now_ms < self.ample_until_ms.load(Ordering::Relaxed) {
             return false;
         }
-        let Ok(Room { free, .. }) = measure() else {
+        let Ok(Space { free, .. }) = measure() else {
             return false;
         };
         if free.saturating_sub(self.bounds.reserve_bytes) >= AMPLE_BYTES {
@@ -182,16 +183,16 @@ impl Disk {
         free < least
     }
 
-    fn judge(&self, room: Room) -> DiskState {
+    fn evaluate(&self, space: Space) -> DiskState {
         let Bounds {
             reserve_bytes,
             soft_percent,
             ..
         } = self.bounds;
-        let used = room.total.saturating_sub(room.free);
-        let soft = u128::from(used) * 100 >= u128::from(room.total) * u128::from(soft_percent);
+        let used = space.total.saturating_sub(space.free);
+        let soft = u128::from(used) * 100 >= u128::from(space.total) * u128::from(soft_percent);
         match () {
-            () if room.free < reserve_bytes => DiskState::Full,
+            () if space.free < reserve_bytes => DiskState::Full,
             () if soft => DiskState::Filling,
             () => DiskState::Ok,
         }
@@ -202,13 +203,13 @@ impl Disk {
 mod tests {
     use super::*;
 
-    fn disk(folder: &Path) -> Disk {
+    fn disk(directory: &Path) -> Disk {
         let bounds = Bounds {
             reserve_bytes: 100,
             soft_percent: 80,
             ballast_bytes: 1 << 20,
         };
-        Disk::new(folder, bounds)
+        Disk::new(directory, bounds)
     }
 
     #[test]
@@ -222,15 +223,15 @@ mod tests {
             (99, DiskState::Full),
             (0, DiskState::Full),
         ] {
-            let room = Room { free, total: 1_000 };
-            assert_eq!(disk.judge(room), expected, "{free}");
+            let space = Space { free, total: 1_000 };
+            assert_eq!(disk.evaluate(space), expected, "{free}");
         }
     }
 
     #[test]
     fn a_measurement_is_reused_only_briefly_and_far_from_the_reserve() {
         let disk = disk(Path::new("/"));
-        let is_full = |now_ms, free| disk.is_below(100, now_ms, || Ok(Room { free, total: 0 }));
+        let is_full = |now_ms, free| disk.is_below(100, now_ms, || Ok(Space { free, total: 0 }));
         assert!(!is_full(0, AMPLE_BYTES + 99));
         assert!(is_full(0, 99));
         assert!(!is_full(0, AMPLE_BYTES + 100));
@@ -241,16 +242,16 @@ mod tests {
 
     #[test]
     fn reserved_file_system_blocks_do_not_count_as_used() {
-        let room = Room::of(10, 1_000, 900, 100);
-        assert_eq!((room.free, room.total), (1_000, 2_000));
-        assert_eq!(disk(Path::new("/")).judge(room), DiskState::Ok);
+        let space = Space::of(10, 1_000, 900, 100);
+        assert_eq!((space.free, space.total), (1_000, 2_000));
+        assert_eq!(disk(Path::new("/")).evaluate(space), DiskState::Ok);
     }
 
     #[test]
     fn ballast_is_allocated_and_kept_while_there_is_free_space() {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = disk(folder.path());
-        let ballast = folder.path().join(BALLAST);
+        let directory = tempfile::tempdir().unwrap();
+        let disk = disk(directory.path());
+        let ballast = directory.path().join(BALLAST);
         disk.take_ballast();
         assert_eq!(fs::metadata(&ballast).unwrap().len(), 1 << 20);
         let blocks = std::os::unix::fs::MetadataExt::blocks(&fs::metadata(&ballast).unwrap());
@@ -262,24 +263,24 @@ mod tests {
 
     #[test]
     fn partial_ballast_file_is_completed() {
-        let folder = tempfile::tempdir().unwrap();
-        let ballast = folder.path().join(BALLAST);
+        let directory = tempfile::tempdir().unwrap();
+        let ballast = directory.path().join(BALLAST);
         File::create(&ballast).unwrap();
-        disk(folder.path()).take_ballast();
+        disk(directory.path()).take_ballast();
         assert_eq!(fs::metadata(&ballast).unwrap().len(), 1 << 20);
     }
 
     #[test]
     fn ballast_is_deleted_when_the_disk_is_full() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut disk = disk(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let mut disk = disk(directory.path());
         disk.take_ballast();
         disk.bounds.ballast_bytes = u64::MAX;
         disk.make_room().unwrap();
-        assert!(!folder.path().join(BALLAST).exists());
+        assert!(!directory.path().join(BALLAST).exists());
         disk.take_ballast();
         assert!(
-            !folder.path().join(BALLAST).exists(),
+            !directory.path().join(BALLAST).exists(),
             "the ballast was recreated without enough free space"
         );
     }

@@ -34,7 +34,7 @@ pub enum ServerError {
     },
     /// The data directory cannot be used.
     #[error(transparent)]
-    Folder(#[from] FolderError),
+    Directory(#[from] DirectoryError),
     /// The certificates cannot be used.
     #[error("{0}")]
     Tls(String),
@@ -51,7 +51,7 @@ pub enum ServerError {
     System(#[from] std::io::Error),
     /// The metadata log in the data directory cannot be loaded.
     #[error("cannot load the metadata log: {0}")]
-    Chain(#[from] OpenError),
+    Metadata(#[from] OpenError),
     /// This node's metadata log has diverged from the cluster's.
     #[error(
         "this node's metadata log has diverged from the cluster's: {0}. The node must not serve \
@@ -124,26 +124,26 @@ pub enum ServerError {
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum FolderError {
+pub enum DirectoryError {
     /// Another process uses it.
     #[error(
         "data directory `{}` is in use by another process; stop that process, or give this node \
          its own directory",
-        folder.display()
+        directory.display()
     )]
     Locked {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
     },
     /// It belongs to another cluster.
     #[error(
         "data directory `{}` belongs to cluster {theirs}, but the cluster file is for {ours}; use \
          this cluster's directory or an empty one",
-        folder.display()
+        directory.display()
     )]
     ForeignCluster {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The directory's cluster.
         theirs: ClusterId,
         /// This node's cluster.
@@ -153,11 +153,11 @@ pub enum FolderError {
     #[error(
         "data directory `{}` belongs to node {theirs}, but this node's address belongs to node \
          {ours}; correct the address or the id in the cluster file, or use this node's directory",
-        folder.display()
+        directory.display()
     )]
     ForeignNode {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The directory's node.
         theirs: NodeId,
         /// This node.
@@ -170,11 +170,11 @@ pub enum FolderError {
          ADDRESS --replace {node}`). Only if the directory was moved here while its node was \
          stopped, and no node has run on the original since, delete the line `born_ms` from \
          `identity.toml` and start again",
-        folder.display()
+        directory.display()
     )]
     Copied {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The node that it belongs to.
         node: NodeId,
     },
@@ -182,11 +182,11 @@ pub enum FolderError {
     #[error(
         "data directory `{}` has format {found}, but this version supports formats up to {known}; \
          run the newer version that wrote it",
-        folder.display()
+        directory.display()
     )]
     NewerFormat {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The directory's format.
         found: u32,
         /// The newest format that this version supports.
@@ -196,12 +196,12 @@ pub enum FolderError {
     #[error(
         "data directory `{}` has data but no readable identity ({why}); restore `identity.toml` if \
          you have it. Otherwise some data may be lost too: {replace}",
-        folder.display(),
+        directory.display(),
         replace = REPLACE
     )]
     Identity {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// What is wrong with the file.
         why: String,
     },
@@ -210,12 +210,12 @@ pub enum FolderError {
         "cannot open the store in data directory `{}`: {why}. If the cause is permissions or a \
          full disk, fix that and start again. If the data is corrupt, acknowledged writes may be \
          missing and the node must not serve it: {replace}",
-        folder.display(),
+        directory.display(),
         replace = REPLACE
     )]
     Store {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The store's error.
         why: String,
     },
@@ -224,13 +224,13 @@ pub enum FolderError {
         "data directory `{}` must be migrated to disk format 2, which needs {} MiB of free space, \
          but only {} MiB are free; free some space and start again. The directory is unchanged, so \
          the previous version can still run on it",
-        folder.display(),
+        directory.display(),
         needed.div_ceil(1 << 20),
         free >> 20
     )]
     MigrationSpace {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// Bytes that the migration needs.
         needed: u64,
         /// Bytes that are free.
@@ -241,20 +241,20 @@ pub enum FolderError {
         "cannot migrate data directory `{}` to disk format 2, because part of its store is \
          unreadable: {why}. The directory is unchanged, so the previous version can still run on \
          it. If the data is corrupt, {replace}",
-        folder.display(),
+        directory.display(),
         replace = REPLACE
     )]
     MigrationUnreadable {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The store's error.
         why: String,
     },
     /// It cannot be created, read or written.
-    #[error("data directory `{}`: {source}", folder.display())]
+    #[error("data directory `{}`: {source}", directory.display())]
     Io {
         /// The data directory.
-        folder: PathBuf,
+        directory: PathBuf,
         /// The operating system's error.
         source: std::io::Error,
     },

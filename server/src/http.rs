@@ -29,19 +29,18 @@
 //! | `GET` or `HEAD` of `/healthz` and `/readyz` | anyone | 200, or 503 while it cannot serve |
 //!
 //! # Layout
-//! - `accept`: connections; `handshake`: TLS; `room`: the connection limit and eviction
+//! - `accept`: connections; `handshake`: TLS; `slots`: the connection limit and eviction
 //! - `tasks`: the requests of a connection; `coalesce`: its writes; `unread`: stalled replies
 //! - `frames`: connections that were upgraded from HTTP/1.1
 //! - `repoll`: keeps a connection on its thread; `body`: request bodies
 //! - `ops`: data requests; `metadata`: the metadata log; `status`: this node's status
 //! - `survey`: all nodes' status; `quarantine`: quarantined hints; `reads`: recent reads
-//! - `key_queue`: turns on hot keys; `top`: samples of keys; `changes`: change notices
+//! - `key_queue`: turns on hot keys; `top`: samples of keys; `watch`: change notices
 //! - `screen`: the operations that a scope permits; `respond`: responses
 //! - `starting`: the answers of a node that does not serve yet
 
 pub(crate) mod accept;
 mod body;
-mod changes;
 mod coalesce;
 mod frames;
 mod handshake;
@@ -53,14 +52,15 @@ mod reads;
 mod repair;
 mod repoll;
 mod respond;
-mod room;
 mod screen;
+mod slots;
 pub(crate) mod starting;
 mod status;
 mod survey;
 mod tasks;
 pub(crate) mod top;
 mod unread;
+mod watch;
 
 use crate::background::hints::forward;
 use crate::clock;
@@ -95,7 +95,7 @@ enum Endpoint {
     Stop,
     Repair,
     StartRepair,
-    Chain,
+    Metadata,
     Buckets,
     Members,
     Recover,
@@ -103,7 +103,7 @@ enum Endpoint {
     PrepareStop,
     TrustClocks,
     Top,
-    Hello,
+    Heartbeat,
     Propose,
     Survey,
     Reads,
@@ -127,14 +127,14 @@ impl Endpoint {
             "/v1/prepare-stop" => Self::PrepareStop,
             "/v1/repair" => Self::Repair,
             "/v1/repair/start" => Self::StartRepair,
-            "/v1/chain" => Self::Chain,
+            "/v1/chain" => Self::Metadata,
             "/v1/buckets" => Self::Buckets,
             "/v1/members" => Self::Members,
             "/v1/recover" => Self::Recover,
             "/v1/compact" => Self::Compact,
             "/v1/trust-clocks" => Self::TrustClocks,
             "/v1/top" => Self::Top,
-            "/v1/peer/hello" => Self::Hello,
+            "/v1/peer/hello" => Self::Heartbeat,
             "/v1/peer/chain" => Self::Propose,
             "/v1/peer/survey" => Self::Survey,
             "/v1/peer/reads" => Self::Reads,
@@ -147,11 +147,11 @@ impl Endpoint {
 
     fn method(self) -> Method {
         match self {
-            Self::Ops | Self::Hello | Self::Propose | Self::TrustClocks | Self::Reads => {
+            Self::Ops | Self::Heartbeat | Self::Propose | Self::TrustClocks | Self::Reads => {
                 Method::POST
             }
             Self::Buckets | Self::Members | Self::Recover | Self::Compact => Method::POST,
-            Self::View | Self::Chain | Self::Hints | Self::Status | Self::Stop => Method::GET,
+            Self::View | Self::Metadata | Self::Hints | Self::Status | Self::Stop => Method::GET,
             Self::StartRepair | Self::Survey | Self::Quarantine | Self::Changes => Method::POST,
             Self::Repair | Self::Summary | Self::Top | Self::Frames => Method::GET,
             Self::PrepareStop => Method::POST,
@@ -181,14 +181,14 @@ impl Endpoint {
             Self::PrepareStop => "prepare_stop",
             Self::Repair => "repair",
             Self::StartRepair => "repair_start",
-            Self::Chain => "chain",
+            Self::Metadata => "chain",
             Self::Buckets => "buckets",
             Self::Members => "members",
             Self::Recover => "recover",
             Self::Compact => "compact",
             Self::TrustClocks => "trust_clocks",
             Self::Top => "top",
-            Self::Hello => "hello",
+            Self::Heartbeat => "hello",
             Self::Propose => "peer_chain",
             Self::Metrics => "metrics",
             Self::Health => "healthz",
@@ -199,11 +199,11 @@ impl Endpoint {
     /// Whether its answer depends on this node's metadata log.
     fn uses_metadata_log(self) -> bool {
         match self {
-            Self::Chain | Self::Propose | Self::Buckets | Self::Members | Self::Recover => true,
+            Self::Metadata | Self::Propose | Self::Buckets | Self::Members | Self::Recover => true,
             Self::Ops | Self::View | Self::Hints | Self::Status | Self::Stop => false,
             Self::Repair | Self::StartRepair | Self::Summary | Self::Survey => false,
             Self::Quarantine | Self::Changes | Self::Frames => false,
-            Self::Hello | Self::Metrics | Self::Health | Self::Ready | Self::Compact => false,
+            Self::Heartbeat | Self::Metrics | Self::Health | Self::Ready | Self::Compact => false,
             Self::TrustClocks | Self::Top | Self::Reads | Self::PrepareStop => false,
         }
     }
@@ -212,9 +212,9 @@ impl Endpoint {
     fn roles(self, open_data: bool) -> Option<&'static [Role]> {
         match self {
             Self::Health | Self::Ready => None,
-            Self::Ops | Self::View | Self::Chain if open_data => None,
+            Self::Ops | Self::View | Self::Metadata if open_data => None,
             Self::Hints | Self::Status | Self::Stop if open_data => None,
-            Self::Ops | Self::View | Self::Chain | Self::Metrics => Some(ANY_ROLE),
+            Self::Ops | Self::View | Self::Metadata | Self::Metrics => Some(ANY_ROLE),
             Self::Hints | Self::Status | Self::Stop => Some(UNSCOPED_ROLES),
             Self::Buckets
             | Self::Recover
@@ -226,7 +226,7 @@ impl Endpoint {
             Self::TrustClocks | Self::Top => Some(&[Role::Admin]),
             // A node sends its own request when it joins, and before it stops.
             Self::Members | Self::PrepareStop => Some(&[Role::Admin, Role::Peer]),
-            Self::Hello | Self::Propose | Self::Survey | Self::Reads => Some(&[Role::Peer]),
+            Self::Heartbeat | Self::Propose | Self::Survey | Self::Reads => Some(&[Role::Peer]),
         }
     }
 }
@@ -319,7 +319,7 @@ async fn answer(
     match endpoint {
         Endpoint::Ops => ops::answer(state, request, caller).await,
         Endpoint::Frames => frames::upgrade(state, &request),
-        Endpoint::Changes => changes::answer(state, request, caller).await,
+        Endpoint::Changes => watch::answer(state, request, caller).await,
         Endpoint::View => Ok(view(state, request.headers()).await),
         Endpoint::Hints => status::hints(state).await,
         Endpoint::Quarantine => quarantine::answer(state, request).await,
@@ -331,23 +331,26 @@ async fn answer(
         Endpoint::PrepareStop => status::prepare_stop(state, request).await,
         Endpoint::Repair => repair::status(state).await,
         Endpoint::StartRepair => repair::start(state, request).await,
-        Endpoint::Chain => metadata::deltas(state, request.uri(), &request.body().memory).await,
+        Endpoint::Metadata => metadata::deltas(state, request.uri(), &request.body().memory).await,
         Endpoint::Buckets => metadata::change(state, request).await,
         Endpoint::Members => metadata::change_member(state, request, is_peer(caller)).await,
         Endpoint::Recover => metadata::recover(state, request).await,
         Endpoint::Compact => status::compact(state).await,
         Endpoint::TrustClocks => repair::trust_clocks(state),
         Endpoint::Top => top::answer(state, request.uri()).await,
-        Endpoint::Hello => hello(state, request).await,
+        Endpoint::Heartbeat => heartbeat(state, request).await,
         Endpoint::Propose => metadata::answer(state, request).await,
         Endpoint::Metrics => {
             let under_way = state.pipeline.under_way();
             let usage = state.pipeline.engine().usage();
-            let room = state.pipeline.disk().room().unwrap_or_default();
-            state.metrics.repair.note(&state.background.repair.report());
+            let slots = state.pipeline.disk().space().unwrap_or_default();
+            state
+                .metrics
+                .repair
+                .update(&state.background.repair.report());
             forward::sample_metrics(state);
-            state.metrics.about.note(state.links.tls.expiry());
-            let text = state.metrics.text(under_way, usage, room);
+            state.metrics.about.update(state.links.tls.expiry());
+            let text = state.metrics.text(under_way, usage, slots);
             Ok(respond::of(
                 StatusCode::OK,
                 metrics::CONTENT_TYPE,
@@ -461,9 +464,9 @@ fn accepts_zstd(list: &HeaderValue) -> bool {
     })
 }
 
-async fn hello(state: &Arc<State>, request: Request<Arriving>) -> Result<Response, Refused> {
+async fn heartbeat(state: &Arc<State>, request: Request<Arriving>) -> Result<Response, Refused> {
     let (body, _share) = body::message(state, request, REQUEST_OVERHEAD_BYTES).await?;
-    let theirs = codec::decode_hello(&body).map_err(Refused::from)?;
+    let theirs = codec::decode_heartbeat(&body).map_err(Refused::from)?;
     let cluster = state.view().cluster;
     if theirs.cluster != cluster {
         return Err(respond::wrong_cluster(theirs.cluster, cluster));
@@ -477,7 +480,7 @@ async fn hello(state: &Arc<State>, request: Request<Arriving>) -> Result<Respons
     };
     if theirs.node == state.node {
         // This is a check for duplicates, by this process or by a clone.
-        return Ok(reply(&state.hello(clock::now_ms(), state.node)));
+        return Ok(reply(&state.heartbeat(clock::now_ms(), state.node)));
     }
     incarnation::hear(state, &theirs).await.map_err(|Failed| {
         let status = StatusCode::INTERNAL_SERVER_ERROR;
@@ -491,10 +494,10 @@ async fn hello(state: &Arc<State>, request: Request<Arriving>) -> Result<Respons
         return Err(refusal(status, kind, "this node's disk is not responding"));
     }
     if state.view().member(theirs.node).is_some() {
-        state.peers.note_greeting(theirs.node);
+        state.peers.record_heartbeat(theirs.node);
         state.peers.own_address.set_reached();
     }
-    let ours = state.hello(clock::now_ms(), theirs.node);
+    let ours = state.heartbeat(clock::now_ms(), theirs.node);
     state.peers.compare(&theirs, &ours);
     state.heard_of(theirs.node);
     follow::heard(state, &theirs);

@@ -117,7 +117,7 @@ const QUEUED_BYTES_MAX: usize = 1 << 20;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::PATIENCE;
+    use crate::support::TIMEOUT;
     use std::io::Read;
 
     #[test]
@@ -132,12 +132,12 @@ mod tests {
 
         let mut kept = vec![0; (lines - dropped) * LINE.len()];
         reader.read_exact(&mut kept).unwrap();
-        queue.drain(PATIENCE);
+        queue.drain(TIMEOUT);
         assert_eq!(DROPPED.get() as usize, dropped);
 
         drop(reader);
         queue.push(&LINE);
-        queue.drain(PATIENCE);
+        queue.drain(TIMEOUT);
         assert_eq!(DROPPED.get() as usize, dropped + 1);
     }
 }

@@ -37,7 +37,9 @@ use crate::storage::wrap::Plain;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::ids::Incarnation;
 use annulet_protocol::message::DiskState;
-use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, CopiesOver, Deltas, EpochId, Offer};
+use annulet_protocol::metadata::{
+    CopiesOver, Deltas, EpochId, MetadataAnswer, MetadataQuestion, Offer,
+};
 use annulet_replica::hints::quarantine;
 use annulet_replica::metadata::incarnation::Objection;
 use annulet_replica::metadata::{MetadataLog, Step};
@@ -70,7 +72,7 @@ pub(crate) enum Ended {
 
 /// This node's metadata log and the state of the tasks that maintain it.
 pub(crate) struct Metadata {
-    chain: Arc<Mutex<MetadataLog>>,
+    log: Arc<Mutex<MetadataLog>>,
     /// Whether a write of the log failed, so that memory is ahead of the store.
     torn: AtomicBool,
     /// Whether the durable log is still recovering from a torn write-ahead log.
@@ -97,15 +99,15 @@ pub(crate) struct Metadata {
 impl Metadata {
     /// `level` is the feature level that this node reports.
     pub(crate) fn new(
-        chain: MetadataLog,
+        log: MetadataLog,
         current: Arc<Current>,
         proposer: Incarnation,
         level: u32,
     ) -> Self {
         Self {
-            first: chain.first(),
-            recovering: AtomicBool::new(chain.is_recovering()),
-            chain: Arc::new(Mutex::new(chain)),
+            first: log.first(),
+            recovering: AtomicBool::new(log.is_recovering()),
+            log: Arc::new(Mutex::new(log)),
             torn: AtomicBool::new(false),
             remote_reader: Mutex::default(),
             current,
@@ -140,12 +142,12 @@ impl Metadata {
     ///
     /// # Errors
     /// [`Failed`]: the node is about to stop.
-    async fn chain(&self) -> Result<OwnedMutexGuard<MetadataLog>, Failed> {
-        let chain = Arc::clone(&self.chain).lock_owned().await;
+    async fn log(&self) -> Result<OwnedMutexGuard<MetadataLog>, Failed> {
+        let log = Arc::clone(&self.log).lock_owned().await;
         if self.torn.load(Ordering::Relaxed) {
             Err(Failed)
         } else {
-            Ok(chain)
+            Ok(log)
         }
     }
 
@@ -156,7 +158,7 @@ impl Metadata {
 
     /// Whether this node has voted for a next epoch whose outcome it does not know.
     pub(crate) async fn is_undecided(&self) -> bool {
-        self.chain.lock().await.unfinished().is_some()
+        self.log.lock().await.unfinished().is_some()
     }
 
     /// Whether metadata may have been lost with a torn write-ahead log, and is not recovered yet.
@@ -240,28 +242,29 @@ async fn finish(state: &Arc<State>) {
 /// [`Failed`]: the node is about to stop.
 pub(crate) async fn answer(
     state: &Arc<State>,
-    question: ChainQuestion,
-) -> Result<ChainAnswer, Failed> {
-    if let ChainQuestion::Copies(_) = question {
+    question: MetadataQuestion,
+) -> Result<MetadataAnswer, Failed> {
+    if let MetadataQuestion::Copies(_) = question {
         return copies(state).await;
     }
     let state = Arc::clone(state);
-    let answering = tokio::spawn(async move {
-        apply(&state, move |chain, store| chain.handle(store, &question)).await
-    });
+    let answering =
+        tokio::spawn(
+            async move { apply(&state, move |log, store| log.handle(store, &question)).await },
+        );
     answering.await.unwrap_or(Err(Failed))
 }
 
 /// Reports this node's durable rebalance progress: the partitions that it has streamed, whether it
 /// still has data to hand off, and whether its disk is filling.
-async fn copies(state: &Arc<State>) -> Result<ChainAnswer, Failed> {
+async fn copies(state: &Arc<State>) -> Result<MetadataAnswer, Failed> {
     let state = Arc::clone(state);
     let looked = tokio::task::spawn_blocking(move || {
         // The store may already reflect a later view, so this errs towards reporting pending work.
         let view = state.view();
         let over = state.background.streamer().done(&view, state.node);
         let handed = quarantine::may_leave(&Plain(state.pipeline.engine()));
-        ChainAnswer::Copied(CopiesOver {
+        MetadataAnswer::Copied(CopiesOver {
             over,
             epoch: view.ordinal(),
             partitions: view.table.partitions,
@@ -277,15 +280,15 @@ async fn copies(state: &Arc<State>) -> Result<ChainAnswer, Failed> {
 async fn apply(
     state: &Arc<State>,
     decide: impl FnOnce(&mut MetadataLog, &Plain<'_>) -> Result<Step, StoreError> + Send + 'static,
-) -> Result<ChainAnswer, Failed> {
-    let mut chain = state.metadata.chain().await?;
+) -> Result<MetadataAnswer, Failed> {
+    let mut log = state.metadata.log().await?;
     let within = Arc::clone(state);
     let handled = tokio::task::spawn_blocking(move || {
-        let step = decide(&mut chain, &Plain(within.pipeline.engine()));
+        let step = decide(&mut log, &Plain(within.pipeline.engine()));
         let view = step.as_ref().ok().and_then(|step| step.installed.clone());
-        (chain, step, view.map(ServedView::new).map(Arc::new))
+        (log, step, view.map(ServedView::new).map(Arc::new))
     });
-    let (chain, step, served) = handled.await.map_err(|_| Failed)?;
+    let (log, step, served) = handled.await.map_err(|_| Failed)?;
     let Step {
         answer,
         batch,
@@ -315,18 +318,18 @@ async fn apply(
     if was_member && state.view().member(state.node).is_none() {
         membership::handle_removal(state).await;
     }
-    let recovering = chain.is_recovering();
+    let recovering = log.is_recovering();
     state
         .metadata
         .recovering
         .store(recovering, Ordering::Release);
-    drop(chain);
+    drop(log);
     Ok(answer)
 }
 
-fn unreadable(error: &StoreError) -> ChainAnswer {
+fn unreadable(error: &StoreError) -> MetadataAnswer {
     tracing::error!(%error, "failed to read the metadata log");
-    ChainAnswer::Refused(format!("the node's store returned an error: {error}"))
+    MetadataAnswer::Refused(format!("the node's store returned an error: {error}"))
 }
 
 /// The log records that follow an epoch.
@@ -336,8 +339,8 @@ fn unreadable(error: &StoreError) -> ChainAnswer {
 pub(crate) async fn deltas(state: &Arc<State>, after: EpochId) -> Result<Deltas, StoreError> {
     // Votes and new epochs need the same lock, and wait for one such reader at most.
     let _turn = state.metadata.remote_reader.lock().await;
-    let deltas = in_chain(state, move |chain, state| {
-        chain.deltas(&Plain(state.pipeline.engine()), after)
+    let deltas = read_log(state, move |log, state| {
+        log.deltas(&Plain(state.pipeline.engine()), after)
     });
     Ok(Deltas {
         feature_level: state.metadata.levels.own,
@@ -347,8 +350,8 @@ pub(crate) async fn deltas(state: &Arc<State>, after: EpochId) -> Result<Deltas,
 
 /// An offer of the epochs that follow `after`, for a peer whose log ends there.
 async fn offer_after(state: &Arc<State>, after: EpochId) -> Result<Option<Offer>, StoreError> {
-    in_chain(state, move |chain, state| {
-        chain.offer_after(&Plain(state.pipeline.engine()), after)
+    read_log(state, move |log, state| {
+        log.offer_after(&Plain(state.pipeline.engine()), after)
     })
     .await
 }
@@ -357,25 +360,25 @@ async fn offer_after(state: &Arc<State>, after: EpochId) -> Result<Option<Offer>
 ///
 /// # Errors
 /// [`Failed`]: the node is about to stop.
-pub(crate) async fn note(state: &Arc<State>, note: Change) -> Result<(), Failed> {
+pub(crate) async fn write_change(state: &Arc<State>, note: Change) -> Result<(), Failed> {
     let state = Arc::clone(state);
     let noting = tokio::spawn(async move {
         // Installs are made one at a time.
-        let _turn = state.metadata.chain.lock().await;
+        let _turn = state.metadata.log.lock().await;
         state.pipeline.install(vec![note], None, Vec::new()).await
     });
     noting.await.unwrap_or(Err(Failed))
 }
 
 /// Reads the log on a blocking thread.
-async fn in_chain<T: Send + 'static>(
+async fn read_log<T: Send + 'static>(
     state: &Arc<State>,
     read: impl FnOnce(&MetadataLog, &State) -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
     let ended = || StoreError::Failed("the node is shutting down".into());
-    let chain = state.metadata.chain().await.map_err(|Failed| ended())?;
+    let log = state.metadata.log().await.map_err(|Failed| ended())?;
     let state = Arc::clone(state);
-    let reading = tokio::task::spawn_blocking(move || read(&chain, &state));
+    let reading = tokio::task::spawn_blocking(move || read(&log, &state));
     reading.await.unwrap_or_else(|_| Err(ended()))
 }
 

@@ -6,7 +6,7 @@ pub(crate) mod disk;
 mod forwarding;
 mod repair;
 
-use crate::disk::Room;
+use crate::disk::Space;
 use crate::log;
 use crate::storage::{Health, Stall, Usage};
 use annulet_protocol::message::{Answer, RefusalKind};
@@ -74,13 +74,13 @@ pub(crate) struct Metrics {
     pub(crate) auto_removals: Counter,
     pub(crate) auto_remove_refused: Gauge,
     pub(crate) hints_delivered: Counter,
-    pub(crate) hints_damaged: Counter,
+    pub(crate) hints_corrupt: Counter,
     pub(crate) copied_bytes: Counter,
-    pub(crate) spread: Counter,
-    pub(crate) crowded: Counter,
-    pub(crate) damaged: Counter,
+    pub(crate) background_replications: Counter,
+    pub(crate) sibling_explosions: Counter,
+    pub(crate) corrupt: Counter,
     pub(crate) restored: Counter,
-    pub(crate) damaged_waiting: Gauge,
+    pub(crate) corrupt_waiting: Gauge,
     pub(crate) repair: repair::RepairMetrics,
     pub(crate) about: about::About,
     pub(crate) buckets: buckets::BucketMetrics,
@@ -102,7 +102,7 @@ struct StoreHealth {
 #[derive(Debug, Default)]
 struct Hints {
     waiting: Gauge,
-    aside: Gauge,
+    quarantined: Gauge,
     bytes: Gauge,
 }
 
@@ -165,13 +165,13 @@ impl Metrics {
             auto_remove_refused: Gauge::default(),
             epoch_unfinished: Gauge::default(),
             hints_delivered: Counter::default(),
-            hints_damaged: Counter::default(),
+            hints_corrupt: Counter::default(),
             copied_bytes: Counter::default(),
-            spread: Counter::default(),
-            crowded: Counter::default(),
-            damaged: Counter::default(),
+            background_replications: Counter::default(),
+            sibling_explosions: Counter::default(),
+            corrupt: Counter::default(),
             restored: Counter::default(),
-            damaged_waiting: Gauge::default(),
+            corrupt_waiting: Gauge::default(),
             repair: repair::RepairMetrics::default(),
             about: about::About::default(),
             buckets: buckets::BucketMetrics::default(),
@@ -222,7 +222,7 @@ impl Metrics {
     }
 
     /// Records a sample of the store's health, which stands for one `period`.
-    pub(crate) fn note_health(&self, health: Health, period: Duration) {
+    pub(crate) fn record_health(&self, health: Health, period: Duration) {
         self.store.stall.set(match health.stall {
             Stall::None => 0,
             Stall::Delayed => 1,
@@ -242,34 +242,34 @@ impl Metrics {
         let help = "Hints waiting for delivery, counted once per target node";
         r.register("hints_waiting", help, hints.waiting.clone());
         let help = "Quarantined hints: a replica rejected them as corrupt or below its closed mark";
-        r.register("hints_aside", help, hints.aside.clone());
+        r.register("hints_aside", help, hints.quarantined.clone());
         r.register("hint_bytes", "Bytes of stored hints", hints.bytes.clone());
         let help = "Hints delivered to their target nodes";
         r.register("hints_delivered", help, self.hints_delivered.clone());
         let help = "Failed reads of stored hints";
-        r.register("hints_damaged", help, self.hints_damaged.clone());
+        r.register("hints_damaged", help, self.hints_corrupt.clone());
         let help = "Bytes streamed to this node during rebalancing";
         r.register("copied_bytes", help, self.copied_bytes.clone());
         let help = "Siblings records sent to stale replicas by background replication";
-        r.register("spread", help, self.spread.clone());
+        r.register("spread", help, self.background_replications.clone());
         let help = "Writes that left a key with more than 25 siblings";
-        r.register("crowded", help, self.crowded.clone());
+        r.register("crowded", help, self.sibling_explosions.clone());
         r.register(
             "damaged",
             "Stored records found to be corrupt",
-            self.damaged.clone(),
+            self.corrupt.clone(),
         );
         let help = "Corrupt records repaired from other replicas";
         r.register("restored", help, self.restored.clone());
         let help = "Corrupt records waiting for repair";
-        r.register("damaged_waiting", help, self.damaged_waiting.clone());
+        r.register("damaged_waiting", help, self.corrupt_waiting.clone());
     }
 
-    pub(crate) fn note_hints(&self, tally: &Tally) {
+    pub(crate) fn record_hints(&self, tally: &Tally) {
         let gauge = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
         let waiting = tally.waiting.values().sum();
         self.hints.waiting.set(gauge(waiting));
-        self.hints.aside.set(gauge(tally.aside));
+        self.hints.quarantined.set(gauge(tally.quarantined));
         self.hints.bytes.set(gauge(tally.bytes));
     }
 
@@ -434,7 +434,7 @@ impl Metrics {
     }
 
     /// Samples the gauges, and encodes all metrics.
-    pub(crate) fn text(&self, under_way: UnderWay, usage: Usage, room: Room) -> String {
+    pub(crate) fn text(&self, under_way: UnderWay, usage: Usage, space: Space) -> String {
         let levels = &self.levels;
         for (gauge, value) in [
             (&levels.reads_queued, under_way.reads_queued as u64),
@@ -450,8 +450,8 @@ impl Metrics {
             (&levels.cache, usage.cache),
             (&levels.pending_compaction, usage.pending_compaction),
             (&levels.keys, usage.keys),
-            (&levels.disk_free, room.free),
-            (&levels.disk_total, room.total),
+            (&levels.disk_free, space.free),
+            (&levels.disk_total, space.total),
         ] {
             gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
         }
@@ -470,14 +470,14 @@ mod tests {
 
     #[test]
     fn clock_trusted_metric_starts_at_one() {
-        let text = Metrics::new().text(UnderWay::default(), Usage::default(), Room::default());
+        let text = Metrics::new().text(UnderWay::default(), Usage::default(), Space::default());
         let is_trusted = text.lines().any(|line| line == "annulet_clock_trusted 1");
         assert!(is_trusted, "{text}");
     }
 
     #[test]
     fn every_kind_of_refusal_starts_at_zero() {
-        let text = Metrics::new().text(UnderWay::default(), Usage::default(), Room::default());
+        let text = Metrics::new().text(UnderWay::default(), Usage::default(), Space::default());
         for kind in RefusalKind::ALL {
             let series = format!("annulet_refusals_total{{kind=\"{}\"}} 0", kind.as_str());
             assert!(text.lines().any(|line| line == series), "{series}");

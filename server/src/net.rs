@@ -99,7 +99,7 @@ pub(crate) fn unacknowledged(_: &TcpStream) -> u64 {
 #[allow(clippy::unwrap_used)] // In a test, a panic is the report.
 mod tests {
     use super::*;
-    use crate::support::PATIENCE;
+    use crate::support::TIMEOUT;
     use std::os::fd::AsRawFd;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::time::timeout;
@@ -131,7 +131,7 @@ mod tests {
 
     /// What becomes of a question.
     async fn answer(near: &mut TcpStream) -> io::ErrorKind {
-        let answer = timeout(PATIENCE, near.read_u8()).await;
+        let answer = timeout(TIMEOUT, near.read_u8()).await;
         answer.expect("it is given up").unwrap_err().kind()
     }
 

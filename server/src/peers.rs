@@ -31,7 +31,7 @@ use crate::state::State;
 use annulet_protocol::codec;
 use annulet_protocol::ids::{EpochHash, NodeId};
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
-use annulet_protocol::message::Hello;
+use annulet_protocol::message::Heartbeat;
 use annulet_protocol::time::Sample;
 use annulet_protocol::view::View;
 use annulet_ring::peers::heartbeat::{self, Heartbeats};
@@ -46,9 +46,9 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// The most peers that [`hellos`] asks at a time.
+/// The most peers that [`heartbeats`] asks at a time.
 const ASKED_MAX: usize = 64;
-const HELLO_PATH: &str = "/v1/peer/hello";
+const HEARTBEAT_PATH: &str = "/v1/peer/hello";
 /// The timeout of one heartbeat.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(heartbeat::TIMEOUT_MS);
 /// The number of rounds for which a peer's reply is remembered.
@@ -72,7 +72,7 @@ pub(crate) struct Peers {
     sought_elsewhere: AtomicU64,
     pub(crate) own_address: duplicate::OwnAddress,
     /// When each member last sent a heartbeat to this node.
-    greeted: Mutex<BTreeMap<NodeId, Instant>>,
+    heard_at: Mutex<BTreeMap<NodeId, Instant>>,
     /// The nodes that did not answer this node's last question as the controller.
     unanswered: Mutex<Vec<NodeId>>,
     /// When this node started.
@@ -115,7 +115,7 @@ impl Peers {
             warned: Mutex::default(),
             sought_elsewhere: AtomicU64::new(0),
             own_address: duplicate::OwnAddress::default(),
-            greeted: Mutex::default(),
+            heard_at: Mutex::default(),
             unanswered: Mutex::default(),
             began: clock::now(),
             every: Duration::from_millis(limits.hello_ms),
@@ -147,19 +147,19 @@ impl Peers {
     }
 
     /// Records a heartbeat from any member, because it may become a voter before its next one.
-    pub(crate) fn note_greeting(&self, member: NodeId) {
-        let mut greeted = self.greeted.lock().unwrap_or_else(PoisonError::into_inner);
-        greeted.retain(|_, at| clock::since(*at) < self.every * ROUNDS_ALIVE);
-        greeted.insert(member, clock::now());
+    pub(crate) fn record_heartbeat(&self, member: NodeId) {
+        let mut heard_at = self.heard_at.lock().unwrap_or_else(PoisonError::into_inner);
+        heard_at.retain(|_, at| clock::since(*at) < self.every * ROUNDS_ALIVE);
+        heard_at.insert(member, clock::now());
         self.heartbeats().handle_contact(member);
     }
 
     /// Whether heartbeats with a voter work in both directions, with a grace period after startup.
     /// A voter that is reachable but cannot reach others cannot get anything decided.
-    pub(crate) fn is_in_touch(&self, keeper: NodeId) -> bool {
-        let greeted = self.greeted.lock().unwrap_or_else(PoisonError::into_inner);
-        let last = greeted.get(&keeper).copied().unwrap_or(self.began);
-        clock::since(last) < self.every * ROUNDS_ALIVE && self.is_heard(keeper)
+    pub(crate) fn is_in_touch(&self, voter: NodeId) -> bool {
+        let heard_at = self.heard_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = heard_at.get(&voter).copied().unwrap_or(self.began);
+        clock::since(last) < self.every * ROUNDS_ALIVE && self.is_heard(voter)
     }
 
     /// Records the nodes that do not answer the controller, which this node is or was.
@@ -186,7 +186,7 @@ impl Peers {
 
     /// Returns whether a peer at the same epoch has a different cluster file, and warns if so.
     /// Addresses are ignored, because they may differ while a node moves.
-    pub(crate) fn compare(&self, theirs: &Hello, ours: &Hello) -> bool {
+    pub(crate) fn compare(&self, theirs: &Heartbeat, ours: &Heartbeat) -> bool {
         let same = theirs.epoch == ours.epoch && theirs.generation == ours.generation;
         let disagrees = if theirs.hash == EpochHash::default() {
             // The peer predates the metadata log.
@@ -268,15 +268,15 @@ async fn send_heartbeats(state: &Arc<State>) {
 }
 
 async fn round(state: &Arc<State>, peers: Vec<Peer>) {
-    let mut greetings = JoinSet::new();
+    let mut heartbeats = JoinSet::new();
     for peer in peers {
         let state = state.clone();
-        greetings.spawn(async move {
-            let greeted = match timeout(HEARTBEAT_TIMEOUT, greet(&state, &peer)).await {
-                Ok(greeted) => greeted,
+        heartbeats.spawn(async move {
+            let exchanged = match timeout(HEARTBEAT_TIMEOUT, send_heartbeat(&state, &peer)).await {
+                Ok(exchanged) => exchanged,
                 Err(_) => Err("timed out".into()),
             };
-            match greeted {
+            match exchanged {
                 Ok(heard) => {
                     state.heard_of(peer.node);
                     state.peers.heartbeats().handle_contact(peer.node);
@@ -291,8 +291,8 @@ async fn round(state: &Arc<State>, peers: Vec<Peer>) {
             }
         });
     }
-    while greetings.join_next().await.is_some() {}
-    time::judge(state);
+    while heartbeats.join_next().await.is_some() {}
+    time::evaluate(state);
 }
 
 /// Forgets old heartbeats, and counts the rest.
@@ -305,10 +305,10 @@ fn count_heard(state: &State) {
 }
 
 /// Exchanges a heartbeat with one peer, and compares the two views.
-async fn greet(state: &Arc<State>, peer: &Peer) -> Result<Heard, String> {
-    let Greeted { ours, theirs } = say_hello(state, peer).await?;
+async fn send_heartbeat(state: &Arc<State>, peer: &Peer) -> Result<Heard, String> {
+    let Exchange { ours, theirs } = exchange_heartbeat(state, peer).await?;
     if theirs.node != peer.node {
-        let Hello { node, cluster, .. } = theirs;
+        let Heartbeat { node, cluster, .. } = theirs;
         return Err(format!(
             "the peer is node {node} of cluster {cluster}, not {}",
             peer.node
@@ -323,25 +323,27 @@ async fn greet(state: &Arc<State>, peer: &Peer) -> Result<Heard, String> {
 
 /// Fresh heartbeats from those of these members that answer. The requests carry no store
 /// incarnations, so peers need not write anything.
-pub(crate) async fn hellos(state: &State, nodes: Vec<NodeId>) -> Vec<Hello> {
-    hello_stream(state, &state.view(), nodes).collect().await
+pub(crate) async fn heartbeats(state: &State, nodes: Vec<NodeId>) -> Vec<Heartbeat> {
+    heartbeat_stream(state, &state.view(), nodes)
+        .collect()
+        .await
 }
 
-/// Like [`hellos`], in the order of their arrival.
-pub(crate) fn hello_stream(
+/// Like [`heartbeats`], in the order of their arrival.
+pub(crate) fn heartbeat_stream(
     state: &State,
     view: &View,
     nodes: Vec<NodeId>,
-) -> impl Stream<Item = Hello> {
+) -> impl Stream<Item = Heartbeat> {
     let ask = move |node| async move {
-        let message = (HELLO_PATH, bare_hello(state, node));
+        let message = (HEARTBEAT_PATH, bare_heartbeat(state, node));
         let limits = (HEARTBEAT_TIMEOUT, REQUEST_OVERHEAD_BYTES);
         let body = state
             .links
             .post(view, node, message, limits, Reuse::Brief)
             .await
             .ok()?;
-        let theirs = codec::decode_hello(&body).ok()?;
+        let theirs = codec::decode_heartbeat(&body).ok()?;
         let theirs = (theirs.node == node).then_some(theirs)?;
         features::heard(state, &theirs);
         Some(theirs)
@@ -351,40 +353,40 @@ pub(crate) fn hello_stream(
 }
 
 /// An encoded heartbeat without store incarnations.
-fn bare_hello(state: &State, to: NodeId) -> Vec<u8> {
-    codec::encode(&Hello {
+fn bare_heartbeat(state: &State, to: NodeId) -> Vec<u8> {
+    codec::encode(&Heartbeat {
         store: None,
         known: None,
-        ..state.hello(clock::now_ms(), to)
+        ..state.heartbeat(clock::now_ms(), to)
     })
 }
 
 /// Both sides of a heartbeat exchange.
-struct Greeted {
-    ours: Hello,
-    theirs: Hello,
+struct Exchange {
+    ours: Heartbeat,
+    theirs: Heartbeat,
 }
 
 /// Exchanges a heartbeat with whichever node of this cluster is at a peer's address.
-async fn say_hello(state: &Arc<State>, peer: &Peer) -> Result<Greeted, String> {
+async fn exchange_heartbeat(state: &Arc<State>, peer: &Peer) -> Result<Exchange, String> {
     let address = state.links.moved.address(peer.node, &peer.address);
     // The clocks are read once the connection is open, so that the handshake does not count.
     let mut said = None;
-    let mut hello = || {
-        let (_, ours) = said.insert((clock::now(), state.hello(clock::now_ms(), peer.node)));
+    let mut heartbeat = || {
+        let (_, ours) = said.insert((clock::now(), state.heartbeat(clock::now_ms(), peer.node)));
         codec::encode(ours).into()
     };
     let call = Call {
         method: Method::POST,
-        path: HELLO_PATH,
-        body: &mut hello,
+        path: HEARTBEAT_PATH,
+        body: &mut heartbeat,
         limits: (HEARTBEAT_TIMEOUT, REQUEST_OVERHEAD_BYTES),
         reuse: peer.reuse,
     };
     let cluster = state.view().cluster;
     let body = state.links.call(cluster, &address, call).await?;
     let (sent, ours) = said.ok_or("no heartbeat was sent")?;
-    let theirs = codec::decode_hello(&body).map_err(|error| error.to_string())?;
+    let theirs = codec::decode_heartbeat(&body).map_err(|error| error.to_string())?;
     if theirs.cluster != ours.cluster {
         return Err(format!("the node belongs to cluster {}", theirs.cluster));
     }
@@ -396,11 +398,11 @@ async fn say_hello(state: &Arc<State>, peer: &Peer) -> Result<Greeted, String> {
         });
         // Silent peers must not delay the first confirmation.
         if !state.pipeline.clock().time().was_confirmed() {
-            time::judge(state);
+            time::evaluate(state);
         }
     }
     if theirs.node == peer.node {
-        state.peers.own_address.note_sought(state, &theirs);
+        state.peers.own_address.record_sought(state, &theirs);
     }
     features::heard(state, &theirs);
     let heard = incarnation::hear(state, &theirs).await;
@@ -411,11 +413,11 @@ async fn say_hello(state: &Arc<State>, peer: &Peer) -> Result<Greeted, String> {
         let sought = &state.peers.sought_elsewhere;
         sought.store(view.ordinal(), Ordering::Relaxed);
     }
-    Ok(Greeted { ours, theirs })
+    Ok(Exchange { ours, theirs })
 }
 
 /// Whether a peer at the same epoch has a wrong address for this node.
-fn seeks_elsewhere(view: &View, own: NodeId, theirs: &Hello) -> bool {
+fn seeks_elsewhere(view: &View, own: NodeId, theirs: &Heartbeat) -> bool {
     let is = view.member(own).map(|member| &member.address);
     let sought = theirs.peer_address.as_ref();
     theirs.point() == view.point() && sought.is_some() && sought != is
@@ -432,24 +434,24 @@ mod tests {
             ..Limits::default()
         };
         let mut peers = Peers::new(NodeId(2), &limits);
-        let keeper = NodeId(1);
+        let voter = NodeId(1);
         let at = clock::now();
-        assert!(!peers.is_in_touch(keeper), "the voter has never responded");
+        assert!(!peers.is_in_touch(voter), "the voter has never responded");
         let heard = Heard {
             at,
             disagrees: false,
         };
-        peers.lock().insert(keeper, heard);
+        peers.lock().insert(voter, heard);
         assert!(
-            peers.is_in_touch(keeper),
+            peers.is_in_touch(voter),
             "the voter's first heartbeat is not due yet"
         );
         peers.began -= Duration::from_secs(30);
         assert!(
-            !peers.is_in_touch(keeper),
+            !peers.is_in_touch(voter),
             "the voter responds but sends no heartbeats"
         );
-        peers.note_greeting(keeper);
-        assert!(peers.is_in_touch(keeper));
+        peers.record_heartbeat(voter);
+        assert!(peers.is_in_touch(voter));
     }
 }

@@ -15,14 +15,12 @@
 //! - `queue`: hands jobs to a shard's thread; `reply`: hands its answers back
 //! - `readers`: reads from memory and from disk; `pool`: the threads for the disk
 //! - `prefetch`: the reads that writes need
-//! - `lobby`: answers that wait for a sync; `split`: a request's operations by stage
-//! - `ranges`: purge marks and fingerprints; `changes`: change notices
+//! - `sync_waiters`: answers that wait for a sync; `split`: a request's operations by stage
+//! - `ranges`: purge marks and fingerprints; `watch_log`: change notices
 //! - `delay`: load shedding by latency; `warnings`: rate limit of per-bucket warnings
 
-mod changes;
 mod commit;
 mod delay;
-mod lobby;
 mod pool;
 mod prefetch;
 mod queue;
@@ -31,9 +29,11 @@ mod readers;
 mod reply;
 mod shards;
 mod split;
+mod sync_waiters;
 #[cfg(test)]
 mod tests;
 mod warnings;
+mod watch_log;
 mod writer;
 
 use crate::budget::{Budget, Gate, Share};
@@ -46,21 +46,19 @@ use crate::scheduling::run_soon;
 use crate::storage::Engine;
 use crate::storage::read_ahead::ReadAheads;
 use annulet_protocol::bucket::Durability;
-use annulet_protocol::clock::{HybridClock, Stamp};
 use annulet_protocol::message::{Answer, Load, Operation, Refusal, RefusalKind};
-use annulet_protocol::siblings::message::Spread;
+use annulet_protocol::siblings::message::Replicated;
+use annulet_protocol::timestamp::{HybridClock, Stamp};
 use annulet_replica::hints::forward::Forwarder;
 use annulet_replica::rebalance::ownership::OwnershipChange;
 use annulet_replica::repair::maintenance::{Maintenance, Progress};
 use annulet_replica::repair::marks::RangeMarks;
 use annulet_replica::repair::siblings::confirmed::Confirmed;
-use annulet_replica::rules::{Moment, Mutation, Replica};
+use annulet_replica::rules::{Mutation, Replica, RequestContext};
 use annulet_replica::storage::{Batch, StoreError};
 use bytes::Bytes;
-use changes::Changes;
 use commit::GroupCommit;
 use delay::Delay;
-use lobby::{SyncWait, SyncWaiters};
 use queue::{Jobs, Queue};
 use ranges::Ranges;
 use readers::Readers;
@@ -72,8 +70,10 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+use sync_waiters::{SyncWait, SyncWaiters};
 use tokio::sync::{oneshot, watch};
 use warnings::Warnings;
+use watch_log::Changes;
 use writer::{Alone, Install, Writer};
 
 /// The dependencies of a pipeline.
@@ -111,7 +111,7 @@ struct Shared {
     /// When each shard started its current batch, or `None` if it is idle.
     batch_started: Vec<Mutex<Option<Instant>>>,
     /// Storage keys of corrupt records that await repair.
-    damaged: Mutex<Vec<Bytes>>,
+    corrupt: Mutex<Vec<Bytes>>,
     /// Clients' confirmations that they replicated `siblings` writes coordinated by this node.
     confirmed: Mutex<Confirmed>,
     forwarder: Mutex<Forwarder>,
@@ -184,7 +184,7 @@ impl Pipeline {
             written: AtomicU64::new(0),
             synced: watch::Sender::new(0),
             batch_started: (0..limits.write_shards).map(|_| Mutex::default()).collect(),
-            damaged: Mutex::default(),
+            corrupt: Mutex::default(),
             confirmed: Mutex::default(),
             forwarder: Mutex::default(),
             forwarding_queued: tokio::sync::Notify::new(),
@@ -276,7 +276,7 @@ impl Pipeline {
         let answers = split.join([read, registers, pages, copies, repairs, written]);
         self.shared.parts.metrics.count_answers(&answers);
         if !is_page {
-            self.note_service(clock::since(arrived).as_micros());
+            self.record_service(clock::since(arrived).as_micros());
         }
         let shares = [share, register_share, page_share, copy_share, repair_share];
         Ok(Answered {
@@ -333,15 +333,16 @@ impl Pipeline {
     ///
     /// # Errors
     /// If the store has failed.
-    pub(crate) async fn note(
+    pub(crate) async fn apply_background(
         &self,
         mutations: Vec<Mutation>,
     ) -> Result<Option<Vec<Answer>>, Failed> {
-        self.note_within(mutations, BACKGROUND_WRITE_TIMEOUT).await
+        self.record_within(mutations, BACKGROUND_WRITE_TIMEOUT)
+            .await
     }
 
     /// The timeout starts after the reads, which a retry would only repeat.
-    async fn note_within(
+    async fn record_within(
         &self,
         mutations: Vec<Mutation>,
         timeout: Duration,
@@ -410,13 +411,13 @@ impl Pipeline {
     }
 
     /// Takes the storage keys of the corrupt records found since the last call.
-    pub(crate) fn take_damaged(&self) -> Vec<Bytes> {
-        take(&mut *self.shared.damaged())
+    pub(crate) fn take_corrupt(&self) -> Vec<Bytes> {
+        take(&mut *self.shared.corrupt())
     }
 
-    /// Queues corrupt records for [`Self::take_damaged`].
-    pub(crate) fn note_damaged(&self, keys: &[Bytes]) {
-        self.shared.note_damaged(keys);
+    /// Queues corrupt records for [`Self::take_corrupt`].
+    pub(crate) fn record_corrupt(&self, keys: &[Bytes]) {
+        self.shared.record_corrupt(keys);
     }
 
     /// Clients' confirmations that they replicated `siblings` writes coordinated by this node.
@@ -525,7 +526,7 @@ impl Pipeline {
     }
 
     /// Updates a moving average with weight 1/8. A race may lose a sample, which is harmless.
-    fn note_service(&self, us: u128) {
+    fn record_service(&self, us: u128) {
         let us = i64::try_from(us)
             .unwrap_or(i64::MAX)
             .min(i64::from(u32::MAX));
@@ -540,7 +541,7 @@ const BACKGROUND_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default of [`Pipeline::unresponsive_after`].
 const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(10);
 /// The most corrupt records queued for repair.
-const DAMAGED_MAX: usize = 10_000;
+const CORRUPT_MAX: usize = 10_000;
 /// Threads beyond `limits.reader_threads` read large values only up to this many bytes in all.
 const READING_BYTES_MAX: usize = 8 << 20;
 /// The page pool grows less, because its large reads would crowd out those of single keys.
@@ -564,10 +565,10 @@ impl Shared {
     }
 
     /// The context of a read, which ignores free disk space.
-    fn moment<'a>(&self, at: &'a Snapshot) -> Moment<'a> {
+    fn context<'a>(&self, at: &'a Snapshot) -> RequestContext<'a> {
         let time = self.parts.clock.time();
         let now = clock::read();
-        Moment {
+        RequestContext {
             now_ms: time.now_ms(now),
             safe_ms: time.safe_ms(now),
             started_ms: self.parts.clock.started_ms(&time, now),
@@ -583,11 +584,11 @@ impl Shared {
     }
 
     /// The context of a write batch, whose first timestamp is `stamp`.
-    fn write_moment<'a>(&self, at: &'a Snapshot, stamp: Stamp) -> Moment<'a> {
-        Moment {
+    fn write_context<'a>(&self, at: &'a Snapshot, stamp: Stamp) -> RequestContext<'a> {
+        RequestContext {
             stamp,
             disk_full: self.parts.disk.is_full(),
-            ..self.moment(at)
+            ..self.context(at)
         }
     }
 
@@ -603,8 +604,8 @@ impl Shared {
         lock(&self.warnings)
     }
 
-    fn damaged(&self) -> MutexGuard<'_, Vec<Bytes>> {
-        lock(&self.damaged)
+    fn corrupt(&self) -> MutexGuard<'_, Vec<Bytes>> {
+        lock(&self.corrupt)
     }
 
     fn confirmed(&self) -> MutexGuard<'_, Confirmed> {
@@ -612,26 +613,26 @@ impl Shared {
     }
 
     /// Records the replication that clients confirm in a request of `epoch`.
-    fn confirm(&self, epoch: u64, spreads: &[Spread]) {
+    fn confirm(&self, epoch: u64, spreads: &[Replicated]) {
         if spreads.is_empty() {
             return;
         }
         let served = self.parts.current.load();
         let own = self.parts.replica.incarnation;
         let mut confirmed = self.confirmed();
-        for spread in spreads {
-            confirmed.note(&served.view, own, epoch, spread);
+        for replicated in spreads {
+            confirmed.note(&served.view, own, epoch, replicated);
         }
     }
 
     /// Keys over the limit are dropped. The next read of them finds the corruption again.
-    fn note_damaged(&self, keys: &[Bytes]) {
+    fn record_corrupt(&self, keys: &[Bytes]) {
         if keys.is_empty() {
             return;
         }
-        let mut damaged = self.damaged();
-        let room = DAMAGED_MAX.saturating_sub(damaged.len());
-        damaged.extend(keys.iter().take(room).cloned());
+        let mut corrupt = self.corrupt();
+        let room = CORRUPT_MAX.saturating_sub(corrupt.len());
+        corrupt.extend(keys.iter().take(room).cloned());
     }
 
     /// Stops answering requests, permanently.

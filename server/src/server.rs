@@ -6,7 +6,7 @@ use crate::clock;
 use crate::config::Config;
 use crate::descriptors;
 use crate::disk::Disk;
-use crate::error::{FolderError, ServerError};
+use crate::error::{DirectoryError, ServerError};
 use crate::http::accept;
 use crate::metadata::first_view::FirstView;
 use crate::metadata::founding::Notice;
@@ -22,7 +22,7 @@ use crate::pipeline::{Parts, Pipeline};
 use crate::random;
 use crate::state::State;
 use crate::storage::Engine;
-use crate::storage::identity::{Folder, Identity, Owner, Suspicion};
+use crate::storage::identity::{DataDirectory, Identity, Owner, Suspicion};
 use crate::storage::open::open;
 use crate::storage::wrap::Plain;
 use crate::tls::{Reload, Tls};
@@ -67,7 +67,7 @@ pub struct Server {
     tls: Arc<Tls>,
     connections_max: usize,
     /// Dropped last, so that the directory stays locked while anything may write to it.
-    folder: Folder,
+    directory: DataDirectory,
 }
 
 impl std::fmt::Debug for Server {
@@ -105,7 +105,7 @@ impl Server {
     async fn build(
         config: Config,
         listener: Option<TcpListener>,
-        open: impl FnOnce(&Config, Owner) -> Result<(Folder, Arc<dyn Engine>), FolderError>,
+        open: impl FnOnce(&Config, Owner) -> Result<(DataDirectory, Arc<dyn Engine>), DirectoryError>,
     ) -> Result<Self, ServerError> {
         config.validate().map_err(ServerError::Config)?;
         let first = FirstView::of(&config)?;
@@ -117,16 +117,16 @@ impl Server {
         let tls = Arc::new(Tls::load(&config, cluster).map_err(ServerError::Tls)?);
         let notice = Arc::default();
         let port = Port::open(&config, listener, cluster, &tls, &notice)?;
-        let (mut folder, engine) = open(&config, owner(&first)?)?;
-        let node = folder.identity().node;
-        let marks = marks_of(&config, &first, folder.identity(), &*engine)?;
-        suspect_metadata(folder.suspicion(), &*engine)?;
-        let chain = chain_of(&config, first, &mut folder, &tls, &notice, &*engine).await?;
-        let view = Arc::clone(chain.view());
-        let membership = Membership::of(&config, folder.identity(), &view);
+        let (mut directory, engine) = open(&config, owner(&first)?)?;
+        let node = directory.identity().node;
+        let marks = marks_of(&config, &first, directory.identity(), &*engine)?;
+        suspect_metadata(directory.suspicion(), &*engine)?;
+        let log = load_log(&config, first, &mut directory, &tls, &notice, &*engine).await?;
+        let view = Arc::clone(log.view());
+        let membership = Membership::of(&config, directory.identity(), &view);
         let current = Arc::new(Current::new(first_served(&*engine, Arc::clone(&view))?));
         tls.set_revoked(view.revoked());
-        let ranges = open_ranges(&mut folder, &*engine, &view)?;
+        let ranges = open_ranges(&mut directory, &*engine, &view)?;
         let listener = port.into_listener(&config).await?;
         let metrics = Arc::new(Metrics::new());
         let memory = Budget::new(config.limits.message_bytes);
@@ -135,7 +135,7 @@ impl Server {
             ranges,
             replica: Replica {
                 hint_bytes_max: config.limits.hint_bytes,
-                ..Replica::new(node, folder.start())
+                ..Replica::new(node, directory.start())
             },
             engine,
             disk: Disk::new(&config.data, config.disk_bounds()),
@@ -145,7 +145,7 @@ impl Server {
         };
         let state = State {
             node,
-            start: folder.start(),
+            start: directory.start(),
             open_data: config.open_data,
             frames: config.frames,
             pipeline: Pipeline::start(parts, &config.limits)?,
@@ -159,7 +159,7 @@ impl Server {
             metrics,
             memory,
             stopping: AtomicBool::new(false),
-            metadata: Metadata::new(chain, current, Incarnation(random::bytes()?), level),
+            metadata: Metadata::new(log, current, Incarnation(random::bytes()?), level),
             limits: config.limits,
             seeds: [config.join, config.peers].concat(),
         };
@@ -168,7 +168,7 @@ impl Server {
             connections_max: descriptors::connections(&state.limits),
             state: Arc::new(state),
             tls,
-            folder,
+            directory,
         })
     }
 
@@ -213,7 +213,7 @@ impl Server {
             state,
             tls,
             connections_max,
-            folder,
+            directory,
         } = self;
         tracing::info!(
             node = %state.node,
@@ -235,7 +235,7 @@ impl Server {
         let ended = state.metadata.ended();
         let node = state.node;
         let finished = close(state).await;
-        folder.close(finished.is_none());
+        directory.close(finished.is_none());
         match ended {
             Some(Ended::Forked(why)) => return Err(ServerError::Forked(why)),
             Some(Ended::Refused(why)) => return Err(ServerError::Refused(why)),
@@ -350,7 +350,7 @@ fn finish(state: &State) -> Option<String> {
     if let Some(why) = state.pipeline.failed() {
         return Some(why);
     }
-    if let Err(error) = state.pipeline.engine().settle() {
+    if let Err(error) = state.pipeline.engine().flush_memtables() {
         tracing::warn!(%error, "failed to flush the store; the next start will replay the \
                                 write-ahead log");
     }
@@ -377,8 +377,8 @@ fn marks_of(
     engine: &dyn Engine,
 ) -> Result<StoreIncarnations, ServerError> {
     let store = Plain(engine);
-    let failed = |error: StoreError| FolderError::Store {
-        folder: config.data.clone(),
+    let failed = |error: StoreError| DirectoryError::Store {
+        directory: config.data.clone(),
         why: error.to_string(),
     };
     let mut marks = StoreIncarnations::load(&store).map_err(failed)?;
@@ -423,30 +423,30 @@ fn suspect_metadata(suspicion: Suspicion, engine: &dyn Engine) -> Result<(), Ser
 /// Marks the ranges that may have lost writes for recovery. The store then holds all that must be
 /// recovered, so the data directory forgets why.
 fn open_ranges(
-    folder: &mut Folder,
+    directory: &mut DataDirectory,
     engine: &dyn Engine,
     view: &View,
 ) -> Result<Ranges, ServerError> {
     let Suspicion {
         torn_tail,
         unclean_stop,
-    } = folder.suspicion();
+    } = directory.suspicion();
     let ranges = Ranges::open(engine, Loss::after(torn_tail, unclean_stop, view));
     let ranges = ranges.map_err(|error| ServerError::StoreFailed(error.to_string()))?;
-    folder.clear_suspicion()?;
+    directory.clear_suspicion()?;
     Ok(ranges)
 }
 
 /// Loads the stored metadata log, or starts one from the first view.
-async fn chain_of(
+async fn load_log(
     config: &Config,
     first: FirstView,
-    folder: &mut Folder,
+    directory: &mut DataDirectory,
     tls: &Tls,
     notice: &Notice,
     engine: &dyn Engine,
 ) -> Result<MetadataLog, ServerError> {
-    let node = folder.identity().node;
+    let node = directory.identity().node;
     let (file, earlier) = if is_begun(&Plain(engine)).map_err(OpenError::Store)? {
         (first.of_file(), Batch::new())
     } else {
@@ -454,17 +454,17 @@ async fn chain_of(
         // Check before storing the view, so that a failed start leaves the store empty.
         check_memory(config, &view)?;
         if !config.peers.is_empty() {
-            folder.set_predecessor(membership::predecessor(&view, node, config.advertised()))?;
+            directory.set_predecessor(membership::predecessor(&view, node, config.advertised()))?;
         }
         (Some(view), earlier)
     };
-    let chain = begin_chain(engine, node, file, earlier)?;
-    check_memory(config, chain.view())?;
-    Ok(chain)
+    let log = open_log(engine, node, file, earlier)?;
+    check_memory(config, log.view())?;
+    Ok(log)
 }
 
 /// Opens the metadata log. A new one starts with the view in `file` and the `earlier` records.
-fn begin_chain(
+fn open_log(
     engine: &dyn Engine,
     node: NodeId,
     file: Option<View>,
@@ -472,7 +472,7 @@ fn begin_chain(
 ) -> Result<MetadataLog, ServerError> {
     let store = Plain(engine);
     let Opened {
-        chain,
+        log,
         mut batch,
         ignored,
         left,
@@ -494,7 +494,7 @@ fn begin_chain(
              changed since; change buckets with `annulet bucket`"
         );
     }
-    Ok(chain)
+    Ok(log)
 }
 
 /// Checks that `limits.message_bytes` holds two requests with the largest value.

@@ -14,7 +14,7 @@ use crate::peers::incarnation::KnownIncarnations;
 use crate::peers::link::Links;
 use crate::pipeline::Pipeline;
 use annulet_protocol::ids::{Incarnation, NodeId};
-use annulet_protocol::message::{Hello, KnownStore};
+use annulet_protocol::message::{Heartbeat, KnownStore};
 use annulet_protocol::view::{MemberState, View};
 use annulet_replica::repair::marks::Loss;
 use annulet_ring::rebalance::replacement;
@@ -53,17 +53,17 @@ impl State {
     }
 
     /// This node's heartbeat for a peer.
-    pub(crate) fn hello(&self, time_ms: u64, to: NodeId) -> Hello {
+    pub(crate) fn heartbeat(&self, time_ms: u64, to: NodeId) -> Heartbeat {
         let disk = self.pipeline.disk().state();
         let first = self.metadata.first();
         let known = self.known.of(to);
         let served = self.served();
         let peer = served.view.member(to);
-        let (repair_lag, recovering) = self.background.repair.standing_with(to);
+        let (repair_lag, recovering) = self.background.repair.lag_behind(to);
         let own = self.known.of(self.node);
         let mut replaces = self.membership.replaced();
         replaces.retain(|node| served.view.member(*node).is_some());
-        Hello {
+        Heartbeat {
             start: Some(self.start).filter(|_| to == self.node),
             replaces,
             stop: self.background.stop_intent.current(),
@@ -77,7 +77,7 @@ impl State {
             known: known.map(|mark| KnownStore { node: to, mark }),
             peer_address: peer.map(|peer| peer.address.clone()),
             feature_level: self.metadata.levels.own,
-            ..served.hello(self.node, time_ms, disk, first)
+            ..served.heartbeat(self.node, time_ms, disk, first)
         }
     }
 

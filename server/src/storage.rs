@@ -89,7 +89,7 @@ pub trait Engine: Store + Send + Sync {
     ///
     /// # Errors
     /// If a flush fails.
-    fn settle(&self) -> Result<(), StoreError> {
+    fn flush_memtables(&self) -> Result<(), StoreError> {
         Ok(())
     }
 }

@@ -8,14 +8,14 @@
 use annulet_coordinator::lww::write::WriteOperation;
 use annulet_coordinator::testing::{self, BUCKET, Rig, WALL_MS, WRITTEN};
 use annulet_protocol::batch::{self, Records, WriteMany};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec;
 use annulet_protocol::ids::{Incarnation, NodeId, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Operation, Request};
 use annulet_protocol::record::{Origin, Record};
+use annulet_protocol::timestamp::Stamp;
 use annulet_replica::repair::fingerprints::Fingerprints;
-use annulet_replica::rules::{Moment, Mutation, Replica};
+use annulet_replica::rules::{Mutation, Replica, RequestContext};
 use annulet_replica::storage::Store;
 use annulet_ring::quorum::Side;
 use annulet_server::storage::rocks::{RocksStore, Sizes};
@@ -154,7 +154,7 @@ fn coordinate() {
         measured(&mut || {
             let mut own = core.take().unwrap();
             let start = testing::begin(&mut own, Side::Write, Level::Quorum);
-            let stamp = own.mint_after(&start, None, testing::NOW);
+            let stamp = own.next_stamp_after(&start, None, testing::NOW);
             let op = start.op;
             let put = WriteOperation::new(start, Origin { stamp, op }, Some(value.clone()), None);
             let mut rig = Rig::new(own, put.unwrap());
@@ -177,7 +177,7 @@ fn write() {
     let store = RocksStore::open(directory.path(), sizes, true).unwrap();
     let replica = Replica::new(NodeId(1), Incarnation::default());
     let fingerprints = Fingerprints::default();
-    let moment = Moment {
+    let context = RequestContext {
         now_ms: WALL_MS,
         safe_ms: WALL_MS,
         started_ms: 0,
@@ -192,9 +192,9 @@ fn write() {
     };
     let write = |mutations: &[Mutation]| {
         let mutations = mutations.iter().map(|mutation| (1, mutation));
-        let mut decided = replica.decide(&store, moment, mutations).unwrap();
+        let mut decided = replica.decide(&store, context, mutations).unwrap();
         assert_eq!(decided.batch.len() as u64, PUTS / REQUESTS);
-        decided.index(&fingerprints, moment.view);
+        decided.index(&fingerprints, context.view);
         store.write(decided.batch).unwrap();
     };
     let mutations = |puts: Vec<_>| Vec::from_iter(bundle(&puts).writes().map(Mutation::Write));

@@ -1,6 +1,6 @@
 """Installs a platform's package into an empty project, and runs the conformance cases with it.
 
-Usage: annulet-scene python run.py PACKAGES arm64|musl|windows python|node
+Usage: annulet-fixture python run.py PACKAGES arm64|musl|windows python|node
 """
 
 import json

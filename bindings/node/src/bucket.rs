@@ -1,7 +1,7 @@
 //! The bucket handle and its multi-step operations.
 
-use crate::parcel::Parcel;
 use crate::port::Port;
+use crate::result_buffer::ResultBuffer;
 use crate::values::{Encode, encoded};
 use annulet::facade::{
     self, Get, IncrementOptions, LockOptions, Put, RawEntry, ReadOptions, ScanOptions, WriteOptions,
@@ -470,26 +470,26 @@ impl Bucket {
 }
 
 impl Encode for Bucket {
-    fn encode_into(self, parcel: &mut Parcel) {
-        parcel.handle(self);
+    fn encode_into(self, buffer: &mut ResultBuffer) {
+        buffer.handle(self);
     }
 }
 
 impl Encode for facade::Scan {
-    fn encode_into(self, parcel: &mut Parcel) {
-        parcel.handle(Scan { scan: self });
+    fn encode_into(self, buffer: &mut ResultBuffer) {
+        buffer.handle(Scan { scan: self });
     }
 }
 
 impl Encode for facade::Update {
-    fn encode_into(self, parcel: &mut Parcel) {
-        parcel.handle(Update { update: self });
+    fn encode_into(self, buffer: &mut ResultBuffer) {
+        buffer.handle(Update { update: self });
     }
 }
 
 impl Encode for facade::Merging {
-    fn encode_into(self, parcel: &mut Parcel) {
-        parcel.handle(Merging { merging: self });
+    fn encode_into(self, buffer: &mut ResultBuffer) {
+        buffer.handle(Merging { merging: self });
     }
 }
 

@@ -1,8 +1,8 @@
 //! A client and its sessions.
 
 use crate::bucket::Bucket;
-use crate::parcel::Parcel;
 use crate::port::Port;
+use crate::result_buffer::ResultBuffer;
 use crate::values::{Encode, encoded};
 use annulet::facade::{self, BucketChanges, BucketOptions, ConnectOptions};
 use napi::bindgen_prelude::*;
@@ -70,14 +70,14 @@ pub(crate) fn connect(port: &Port, id: u32, settings: Settings, variables: Vec<(
 }
 
 impl Encode for facade::Client {
-    fn encode_into(self, parcel: &mut Parcel) {
-        parcel.handle(Client { client: self });
+    fn encode_into(self, buffer: &mut ResultBuffer) {
+        buffer.handle(Client { client: self });
     }
 }
 
 impl Encode for facade::Session {
-    fn encode_into(self, parcel: &mut Parcel) {
-        parcel.handle(Session { session: self });
+    fn encode_into(self, buffer: &mut ResultBuffer) {
+        buffer.handle(Session { session: self });
     }
 }
 

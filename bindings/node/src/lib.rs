@@ -18,7 +18,7 @@ mod bucket;
 mod client;
 mod lock;
 mod merges;
-mod parcel;
 mod port;
+mod result_buffer;
 mod values;
 mod watch;

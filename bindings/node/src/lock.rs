@@ -1,7 +1,7 @@
 //! A held lock.
 
-use crate::parcel::Parcel;
 use crate::port::Port;
+use crate::result_buffer::ResultBuffer;
 use crate::values::Encode;
 use annulet::facade;
 use napi_derive::napi;
@@ -13,8 +13,8 @@ pub struct Lock {
 }
 
 impl Encode for facade::Lock {
-    fn encode_into(self, parcel: &mut Parcel) {
-        parcel.handle(Lock { lock: self });
+    fn encode_into(self, buffer: &mut ResultBuffer) {
+        buffer.handle(Lock { lock: self });
     }
 }
 

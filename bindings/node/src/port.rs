@@ -1,7 +1,7 @@
 //! Tracks running operations and delivers their results to one thread's event loop. Client threads
 //! append results to a parcel and wake the loop, which takes them in one batch.
 
-use crate::parcel::Parcel;
+use crate::result_buffer::ResultBuffer;
 use crate::values::Encode;
 use annulet::facade::{self, Call, Completions};
 use napi::bindgen_prelude::*;
@@ -16,7 +16,7 @@ pub struct Port {
     /// Operations by id, for cancellation. JavaScript assigns the ids and reuses those of finished
     /// operations, so the table grows only to the peak concurrency.
     running: Arc<Running>,
-    completions: Arc<Completions<Parcel>>,
+    completions: Arc<Completions<ResultBuffer>>,
     listener: Arc<Listener>,
 }
 
@@ -117,7 +117,7 @@ impl Port {
     /// Takes all ready results. Each is an operation's id, a success flag, and the value or error.
     #[napi]
     pub fn take<'env>(&self, env: &'env Env) -> Result<Vec<Unknown<'env>>> {
-        self.completions.take(Parcel::default()).into_js(env)
+        self.completions.take(ResultBuffer::default()).into_js(env)
     }
 }
 
@@ -146,15 +146,15 @@ impl Port {
 
 /// The destination of one operation's result.
 pub(crate) struct Caller {
-    completions: Arc<Completions<Parcel>>,
+    completions: Arc<Completions<ResultBuffer>>,
     id: u32,
 }
 
 impl Caller {
     pub(crate) fn complete<T: Encode>(self, result: annulet::Result<T>) {
-        self.completions.add(|parcel| {
-            parcel.count(self.id as usize);
-            result.encode_into(parcel);
+        self.completions.add(|buffer| {
+            buffer.count(self.id as usize);
+            result.encode_into(buffer);
         });
     }
 }

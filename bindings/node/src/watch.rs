@@ -1,7 +1,7 @@
 //! A watch of one key.
 
-use crate::parcel::Parcel;
 use crate::port::Port;
+use crate::result_buffer::ResultBuffer;
 use crate::values::Encode;
 use annulet::facade::{self, WatchEvent};
 use napi_derive::napi;
@@ -26,21 +26,21 @@ impl Watch {
 }
 
 impl Encode for facade::Watch {
-    fn encode_into(self, parcel: &mut Parcel) {
-        parcel.handle(Watch { watch: self });
+    fn encode_into(self, buffer: &mut ResultBuffer) {
+        buffer.handle(Watch { watch: self });
     }
 }
 
 impl Encode for facade::NumberedEvent {
     /// `watch.cjs` makes one call at a time and counts the events, so it needs no number.
-    fn encode_into(self, parcel: &mut Parcel) {
+    fn encode_into(self, buffer: &mut ResultBuffer) {
         let (state, entry, error) = match self.event {
             WatchEvent::Value(entry) => ("value", Some(entry), None),
             WatchEvent::Absent => ("absent", None, None),
             WatchEvent::Unavailable(error) => ("unavailable", None, Some(error)),
         };
-        parcel.text(state);
-        entry.encode_into(parcel);
-        error.encode_into(parcel);
+        buffer.text(state);
+        entry.encode_into(buffer);
+        error.encode_into(buffer);
     }
 }

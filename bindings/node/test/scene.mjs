@@ -1,4 +1,4 @@
-// The clusters that `annulet-scene` has started: `make test-node`.
+// The clusters that `annulet-fixture` has started: `make test-node`.
 
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'

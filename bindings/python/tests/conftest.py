@@ -1,4 +1,4 @@
-"""Tests run against the clusters that `annulet-scene` starts: `make test-python`."""
+"""Tests run against the clusters that `annulet-fixture` starts: `make test-python`."""
 
 from __future__ import annotations
 

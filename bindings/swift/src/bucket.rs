@@ -1,7 +1,7 @@
 //! A bucket.
 
-use crate::given::{IncrementOptions, Pair, ReadOptions, ScanOptions, WriteOptions};
 use crate::lock::Lock;
+use crate::options::{IncrementOptions, Pair, ReadOptions, ScanOptions, WriteOptions};
 use crate::steps::{Merging, Scan, Update};
 use crate::token::Token;
 use crate::values::{Entry, Failure, Read, Resolved, Write, Written};

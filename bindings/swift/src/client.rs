@@ -1,7 +1,7 @@
 //! A client and its sessions.
 
 use crate::bucket::Bucket;
-use crate::given::{BucketChanges, BucketOptions, ConnectOptions};
+use crate::options::{BucketChanges, BucketOptions, ConnectOptions};
 use crate::token::Token;
 use crate::values::{BucketPolicy, Failure};
 use annulet::facade;

@@ -20,9 +20,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 mod bucket;
 mod client;
-mod given;
 mod lock;
 mod merges;
+mod options;
 mod steps;
 mod token;
 mod values;

@@ -280,7 +280,7 @@ pub(crate) fn write_pair(
         key: dir.join(format!("{name}.key")),
         valid_until: issued.valid_until,
     };
-    files::ensure_folder(dir)?;
+    files::ensure_directory(dir)?;
     if !force {
         files::refuse_existing(&[&pair.certificate, &pair.key])?;
     }

@@ -122,7 +122,7 @@ pub(crate) struct TouchArgs {
 }
 
 pub(crate) async fn put(args: PutArgs, common: &Common) -> Result<Exit, Failure> {
-    let value = value_given(args.file.as_deref(), args.value)?;
+    let value = read_value(args.file.as_deref(), args.value)?;
     let session = connect::session_in(common, &args.target).await?;
     let options = WriteOptions {
         context: args.context,
@@ -153,7 +153,7 @@ pub(crate) async fn get(args: GetArgs, common: &Common) -> Result<Exit, Failure>
         match &found {
             Some(entry) if entry.is_merged => output::ignore_closed(output::value(&entry.value))?,
             Some(entry) => output::note(&unmerged(entry)),
-            None => note_not_found(&key),
+            None => record_not_found(&key),
         }
     }
     kept.map(|()| found_or_not(found.is_some_and(|entry| entry.is_merged)))
@@ -175,7 +175,7 @@ pub(crate) async fn delete(args: DeleteArgs, common: &Common) -> Result<Exit, Fa
 }
 
 pub(crate) async fn cas(args: CasArgs, common: &Common) -> Result<Exit, Failure> {
-    let value = value_given(args.file.as_deref(), args.value)?;
+    let value = read_value(args.file.as_deref(), args.value)?;
     let session = connect::session_in(common, &args.target).await?;
     let bucket = &session.bucket;
     let key = bytes_of(args.key);
@@ -260,7 +260,7 @@ pub(crate) async fn touch(args: TouchArgs, common: &Common) -> Result<Exit, Fail
                 output::note("note: a newer value exists; its expiry was not changed");
             }
             Some(_) => {}
-            None => note_not_found(&key),
+            None => record_not_found(&key),
         }
     }
     kept.map(|()| found_or_not(touched.is_some()))
@@ -313,7 +313,7 @@ fn report_written(written: &Written, common: &Common) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-fn note_not_found(key: &[u8]) {
+fn record_not_found(key: &[u8]) {
     output::note(&format!("not found: {}", output::readable(key)));
 }
 
@@ -323,7 +323,7 @@ fn found_or_not(found: bool) -> Exit {
 
 /// The value from the argument, a file or standard input. It is read before connecting, so that a
 /// wrong path fails at once.
-fn value_given(file: Option<&Path>, value: Option<OsString>) -> Result<Bytes, Failure> {
+fn read_value(file: Option<&Path>, value: Option<OsString>) -> Result<Bytes, Failure> {
     match (file, value) {
         (Some(path), _) => value_of_file(path),
         (None, Some(value)) if value == "-" => value_of(std::io::stdin().lock(), "standard input"),

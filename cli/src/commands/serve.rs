@@ -10,7 +10,7 @@ use crate::failure::{Exit, Failure};
 use crate::{output, units};
 use annulet::admin::NodeId;
 use annulet_server::config::environment::{Environment, PREFIX};
-use annulet_server::error::FolderError;
+use annulet_server::error::DirectoryError;
 use annulet_server::{Config, Server, ServerError};
 use clap::{Args, ValueEnum};
 use serde_json::json;
@@ -275,13 +275,13 @@ fn refused(error: &ServerError, is_distinct: bool) -> Failure {
 /// Whether the node would fail again, or must not run until its disk has been checked.
 fn needs_operator(error: &ServerError) -> bool {
     match error {
-        ServerError::Folder(FolderError::Locked { .. }) => false,
-        ServerError::Folder(FolderError::Io { source, .. }) => matches!(
+        ServerError::Directory(DirectoryError::Locked { .. }) => false,
+        ServerError::Directory(DirectoryError::Io { source, .. }) => matches!(
             source.kind(),
             std::io::ErrorKind::PermissionDenied | std::io::ErrorKind::ReadOnlyFilesystem
         ),
-        ServerError::Folder(_)
-        | ServerError::Chain(_)
+        ServerError::Directory(_)
+        | ServerError::Metadata(_)
         | ServerError::Forked(_)
         | ServerError::Left { .. }
         | ServerError::Lost { .. }

@@ -164,10 +164,10 @@ pub(crate) fn refuse_overlap(state: &Path, path: &Path) -> Result<(), Failure> {
         ));
     }
     // A directory that does not exist cannot contain the state file.
-    let Ok(folder) = path.canonicalize() else {
+    let Ok(directory) = path.canonicalize() else {
         return Ok(());
     };
-    if folder.is_dir() && resolved.starts_with(&folder) {
+    if directory.is_dir() && resolved.starts_with(&directory) {
         let state = state.display();
         let path = path.display();
         return refused(format!(
@@ -180,13 +180,13 @@ pub(crate) fn refuse_overlap(state: &Path, path: &Path) -> Result<(), Failure> {
 /// The path with its parent directory canonicalised. The file need not exist. `None` if the parent
 /// is missing or the path has no file name.
 fn resolve(path: &Path) -> Option<PathBuf> {
-    let folder = path.parent()?;
-    let folder = if folder.as_os_str().is_empty() {
+    let directory = path.parent()?;
+    let directory = if directory.as_os_str().is_empty() {
         Path::new(".")
     } else {
-        folder
+        directory
     };
-    Some(folder.canonicalize().ok()?.join(path.file_name()?))
+    Some(directory.canonicalize().ok()?.join(path.file_name()?))
 }
 
 /// Locks a state file until the returned file is closed.
@@ -295,8 +295,8 @@ mod tests {
 
     #[test]
     fn state_file_is_locked_exclusively() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("state.json");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("state.json");
         let open = || StateFile::open_alone::<Vec<u64>>(&path, of("b"));
         let (state, _) = open().unwrap();
         state.begin(&[0]).unwrap();
@@ -308,13 +308,13 @@ mod tests {
         let (state, done) = open().unwrap();
         assert_eq!(done, Some(vec![0]), "the saved progress should be resumed");
         state.remove().unwrap();
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
     }
 
     #[test]
     fn state_file_keeps_progress_until_it_is_removed() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("state.json");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("state.json");
         let (mut state, done) = open(&path, "b").unwrap();
         assert_eq!(done, None);
         state.begin(&[0]).unwrap();
@@ -327,14 +327,14 @@ mod tests {
         let (state, done) = open(&path, "b").unwrap();
         assert_eq!(done, Some(vec![3]));
         state.remove().unwrap();
-        let left = std::fs::read_dir(folder.path()).unwrap().count();
+        let left = std::fs::read_dir(directory.path()).unwrap().count();
         assert_eq!(left, 0, "a file was left behind");
     }
 
     #[test]
     fn mismatched_state_file_error_names_the_differing_field() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("state.json");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("state.json");
         let (mut state, _) = open(&path, "carts").unwrap();
         save(&mut state, &[1]).unwrap();
         let refused = open(&path, "users").err().unwrap();
@@ -351,8 +351,8 @@ mod tests {
 
     #[test]
     fn invalid_state_file_is_rejected_and_not_overwritten() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("data.jsonl");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("data.jsonl");
         for text in [
             "",
             "{\"key\":\"k\",\"value\":\"v\"}\n",
@@ -369,20 +369,20 @@ mod tests {
 
     #[test]
     fn failed_save_keeps_the_previous_state() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("state.json");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("state.json");
         let (mut state, _) = open(&path, "b").unwrap();
         save(&mut state, &[1]).unwrap();
         // A directory blocks the path of the temporary file.
-        std::fs::create_dir(folder.path().join("state.json.new")).unwrap();
+        std::fs::create_dir(directory.path().join("state.json.new")).unwrap();
         assert_eq!(save(&mut state, &[2]).unwrap_err().exit(), Exit::Failed);
         assert_eq!(open(&path, "b").unwrap().1, Some(vec![1]));
     }
 
     #[test]
     fn state_path_that_overlaps_the_data_path_is_rejected() {
-        let folder = tempfile::tempdir().unwrap();
-        let at = |name: &str| folder.path().join(name);
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name: &str| directory.path().join(name);
         std::fs::create_dir_all(at("data/deep")).unwrap();
         std::os::unix::fs::symlink(at("data"), at("link")).unwrap();
         let check = |state: &str, path: &str, fine: bool| {

@@ -4,7 +4,7 @@
 mod regions;
 mod s3;
 mod selection;
-mod size_limits;
+mod size_limit;
 
 use crate::support::{Dev, Done, Place, signal};
 use annulet::admin::Incarnation;
@@ -130,11 +130,11 @@ fn corrupt_backup_is_rejected_before_anything_is_written() {
     let copied = |file: &Path| copy.join(file.strip_prefix(fixture()).unwrap());
     fs::create_dir_all(copy.join("data")).unwrap();
     let originals = files(&fixture());
-    for (file, damage) in originals.iter().zip(damages.iter().cycle()) {
+    for (file, corruption) in originals.iter().zip(damages.iter().cycle()) {
         for original in &originals {
             fs::copy(original, copied(original)).unwrap();
         }
-        damage(&copied(file), fs::read(file).unwrap());
+        corruption(&copied(file), fs::read(file).unwrap());
         let name = file.file_name().unwrap().to_str().unwrap();
         refused(run(&target, "--json backup verify copy"), 3, name);
         refused(restore(&target, &copy, ""), 3, name);

@@ -1,7 +1,7 @@
 //! Every command against a real local cluster: results, JSON fields, exit codes, and how the
 //! cluster starts and stops.
 
-use crate::support::{Dev, Done, PATIENCE, Place, Running, listens, signal, wait_until};
+use crate::support::{Dev, Done, Place, Running, TIMEOUT, listens, signal, wait_until};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::process::Stdio;
@@ -584,7 +584,7 @@ fn killed_benchmark_leaves_no_worker_running() {
     let mut stderr = bench.stderr.take().unwrap();
     let (sender, ended) = mpsc::channel();
     std::thread::spawn(move || sender.send(stderr.read_to_end(&mut Vec::new())));
-    ended.recv_timeout(PATIENCE).unwrap().unwrap();
+    ended.recv_timeout(TIMEOUT).unwrap().unwrap();
 }
 
 #[test]
@@ -735,18 +735,18 @@ fn killing_dev_stops_its_nodes_and_killing_the_nodes_stops_dev() {
     dev.running.as_ref().unwrap().signal("KILL");
     dev.wait_until_none_listens();
     // Only SIGKILL leaves the directory behind. The nodes may still be writing their last files.
-    let folder = dev.profile.parent().unwrap();
-    wait_until(|| std::fs::remove_dir_all(folder).is_ok());
+    let directory = dev.profile.parent().unwrap();
+    wait_until(|| std::fs::remove_dir_all(directory).is_ok());
 
     let dev = Dev::start_with(&["--ephemeral", "--nodes", "2"], Place::new());
-    let folder = dev.profile.parent().unwrap().to_owned();
+    let directory = dev.profile.parent().unwrap().to_owned();
     for (pid, _) in &dev.servers {
         signal(*pid, "KILL");
     }
     let mut dev = dev;
     let code = dev.running.take().unwrap().ended();
     assert_eq!(code, 3, "`dev` should fail once all of its nodes have died");
-    assert!(!folder.exists(), "the ephemeral directory remains");
+    assert!(!directory.exists(), "the ephemeral directory remains");
 }
 
 #[test]

@@ -105,15 +105,16 @@ fn apply_makes_changes_in_order_and_is_idempotent() {
     wait_until(|| {
         let status = dev.run(&["cluster", "status", "--json"]).expect(0).object();
         // Nodes report progress once they have adopted the view that contains the move.
-        let owners = status["moves"][0]["owners"].as_array();
-        let told = owners.is_some_and(|all| all.iter().all(|owner| owner["over"].is_boolean()));
+        let replicas = status["moves"][0]["owners"].as_array();
+        let reported =
+            replicas.is_some_and(|all| all.iter().all(|replica| replica["over"].is_boolean()));
         seen.replace(status);
-        told
+        reported
     });
     let seen = seen.into_inner();
-    let owners = seen["moves"][0]["owners"].as_array().unwrap();
+    let replicas = seen["moves"][0]["owners"].as_array().unwrap();
     assert!(
-        owners.len() >= 3 && owners.iter().any(|owner| owner["is_new"] == true),
+        replicas.len() >= 3 && replicas.iter().any(|replica| replica["is_new"] == true),
         "{seen}"
     );
     assert!(
@@ -152,7 +153,7 @@ fn status_names_the_down_node_that_blocks_moves() {
     let dev = four();
     let status = || dev.run(&["cluster", "status", "--json"]).expect(0).object();
     assert_eq!(status()["waits_for"], json!([]));
-    let (pid, away) = &dev.servers[3];
+    let (pid, unreachable) = &dev.servers[3];
     signal(*pid, "KILL");
     // The killed node is a replica of every partition that the first node now gains.
     let larger = ["node", "capacity", &dev.servers[0].1, "9"];
@@ -165,14 +166,14 @@ fn status_names_the_down_node_that_blocks_moves() {
         down.len() == 1 && status["waits_for"] == json!(down)
     });
     let text = dev.run(&["cluster", "status"]).expect(0);
-    let told = format!("({away}), which is unreachable from this client: ");
-    assert!(text.text().contains(&told), "{text:?}");
+    let reported = format!("({unreachable}), which is unreachable from this client: ");
+    assert!(text.text().contains(&reported), "{text:?}");
     // A command that waits for the moves prints the same message.
     let notes = dev.place.write("notes", "");
     let mut join = dev.place.command(&["node", "join", &dev.servers[0].1]);
     join.stderr(File::create(&notes).unwrap());
     let _waits = Running::start(join);
-    wait_until(|| std::fs::read_to_string(&notes).unwrap().contains(&told));
+    wait_until(|| std::fs::read_to_string(&notes).unwrap().contains(&reported));
 }
 
 #[test]
@@ -270,7 +271,7 @@ fn node_is_safe_to_stop_only_while_its_peers_are_up() {
         (&json!(true), &json!([]))
     );
 
-    let (pid, away) = &dev.servers[1];
+    let (pid, down) = &dev.servers[1];
     signal(*pid, "KILL");
     // A peer that has only just started can add a reason until it has compared.
     wait_until(|| {
@@ -282,10 +283,10 @@ fn node_is_safe_to_stop_only_while_its_peers_are_up() {
     });
     let text = ask(&[]).expect(1);
     assert!(
-        text.text().contains(&format!("wait for {away} to be up")),
+        text.text().contains(&format!("wait for {down} to be up")),
         "{text:?}"
     );
-    dev.run(&["node", "safe-to-stop", away]).expect(3);
+    dev.run(&["node", "safe-to-stop", down]).expect(3);
     dev.run(&["node", "safe-to-stop", "nowhere"]).expect(2);
     let zone = |name| dev.run(&["node", "safe-to-stop", "--zone", name]);
     zone("nowhere").expect(2);

@@ -126,8 +126,8 @@ fn siblings_are_exported_individually_and_imported_as_siblings() {
     );
 
     // A file holds one value.
-    let folder = ["export", "--bucket", "carts", "carts/"];
-    let left_out = dev.run(&folder).expect(3);
+    let directory = ["export", "--bucket", "carts", "carts/"];
+    let left_out = dev.run(&directory).expect(3);
     assert!(left_out.stderr.contains("2 concurrent"), "{left_out:?}");
 }
 
@@ -152,7 +152,7 @@ fn long_tier_transfers_retry_while_nodes_are_down_and_can_be_resumed() {
     let part = dev.run(&["scan", "--limit", "10"]).expect(0);
     let cursor = part.stderr.trim_end().rsplit(' ').next().unwrap();
 
-    let away = |name: &str| {
+    let down = |name: &str| {
         dev.servers[1..]
             .iter()
             .for_each(|(pid, _)| signal(*pid, name))
@@ -166,10 +166,10 @@ fn long_tier_transfers_retry_while_nodes_are_down_and_can_be_resumed() {
     let scan = ["scan", "--keys", "--cursor", cursor];
     let export = ["export", "out.jsonl", "--resume", "export-state"];
     let import = ["import", "in.jsonl", "--resume", "import-state"];
-    away("STOP");
-    let given_up = [&scan[..], &export, &import].map(|args| start(args, "200ms"));
-    let [scanned, exported, imported] = given_up.map(|child| Done::of(child).expect(3));
-    away("CONT");
+    down("STOP");
+    let cancelled = [&scan[..], &export, &import].map(|args| start(args, "200ms"));
+    let [scanned, exported, imported] = cancelled.map(|child| Done::of(child).expect(3));
+    down("CONT");
     let how = format!("--cursor {cursor}");
     assert!(scanned.stderr.contains(&how), "{scanned:?}");
     for (done, state) in [(&exported, "export-state"), (&imported, "import-state")] {
@@ -182,12 +182,12 @@ fn long_tier_transfers_retry_while_nodes_are_down_and_can_be_resumed() {
     dev.run(&import).expect(0);
     assert_eq!(read_lines(&dev.place.path("out.jsonl")).len(), 3_000);
 
-    away("STOP");
+    down("STOP");
     let mut patient = start(&["scan", "--keys"], "1s");
     let mut remarks = BufReader::new(patient.stderr.take().unwrap()).lines();
     let remark = remarks.next().unwrap().unwrap();
     assert!(remark.contains("retrying this page"), "{remark}");
-    away("CONT");
+    down("CONT");
     assert_eq!(Done::of(patient).expect(0).text().lines().count(), 3_000);
 }
 
@@ -460,8 +460,8 @@ fn files() -> Files {
     files
 }
 
-fn names(folder: &Path) -> Vec<String> {
-    let entries = std::fs::read_dir(folder).unwrap();
+fn names(directory: &Path) -> Vec<String> {
+    let entries = std::fs::read_dir(directory).unwrap();
     let name = |entry: std::io::Result<std::fs::DirEntry>| entry.unwrap().file_name();
     let mut names: Vec<String> = entries
         .map(|entry| name(entry).into_string().unwrap())
@@ -470,9 +470,9 @@ fn names(folder: &Path) -> Vec<String> {
     names
 }
 
-fn read_files(folder: &Path, prefix: &str, into: &mut Files) {
-    for name in names(folder) {
-        let path = folder.join(&name);
+fn read_files(directory: &Path, prefix: &str, into: &mut Files) {
+    for name in names(directory) {
+        let path = directory.join(&name);
         if path.is_dir() {
             read_files(&path, &format!("{prefix}{name}/"), into)
         } else {
@@ -503,14 +503,14 @@ fn hostile_keys(dev: &Dev) {
     );
     assert_eq!(summary["left_out"], keys.len());
     let problems = summary["problems"].as_array().unwrap();
-    let mut told: Vec<&str> = problems
+    let mut reported: Vec<&str> = problems
         .iter()
         .map(|p| p["key"].as_str().unwrap())
         .collect();
-    told.sort_unstable();
+    reported.sort_unstable();
     let mut expected = keys.to_vec();
     expected.sort_unstable();
-    assert_eq!(told, expected);
+    assert_eq!(reported, expected);
     assert!(!outside.exists());
     assert_eq!(names(&dev.place.path("hostile")), ["files"]);
     let text = dev.run(&["export", "hostile/", "--force"]).expect(3);

@@ -209,9 +209,9 @@ fn refused(error: &RebalancePlanError) -> Error {
 
 /// The stored bytes that each node reports.
 fn stored(members: &[MemberStatus]) -> BTreeMap<NodeId, u64> {
-    let told = members.iter().filter_map(|member| {
+    let reported = members.iter().filter_map(|member| {
         let report = member.report.as_ref()?;
         Some((member.id, report.stored_bytes))
     });
-    told.collect()
+    reported.collect()
 }

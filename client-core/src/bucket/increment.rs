@@ -151,7 +151,7 @@ impl Bucket {
         let result = result.await.map_err(lost)?;
         paced.finish(&result, 0);
         let (count, version) = result?;
-        self.note(&start, By::Write, || Known::Register(version));
+        self.record(&start, By::Write, || Known::Register(version));
         Ok(count)
     }
 }

@@ -98,7 +98,7 @@ impl Bucket {
         paced.finish(&done, 0);
         let done = done?;
         if let Some(head) = done.head {
-            self.note(&start, By::Write, || Known::Register(head.version));
+            self.record(&start, By::Write, || Known::Register(head.version));
         }
         Ok(Some(done.written.is_some() || done.superseded))
     }

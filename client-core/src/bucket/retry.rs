@@ -99,8 +99,8 @@ impl Bucket {
                 was_not_applied && shared.dialer.renewals() != attempt.renewals
             }
             ErrorKind::Timeout | ErrorKind::Overloaded => {
-                let is_crowded = |before| self.reads().was_crowded(before);
-                attempt.bulk_bytes.is_some_and(is_crowded)
+                let is_congested = |before| self.reads().was_congested(before);
+                attempt.bulk_bytes.is_some_and(is_congested)
             }
             _ => false,
         };

@@ -15,7 +15,7 @@ pub(crate) mod kinds;
 use super::Bucket;
 use super::pacing::Paced;
 use crate::net::host::Host;
-use annulet_coordinator::batch::Tell;
+use annulet_coordinator::batch::Callback;
 use annulet_coordinator::batch::read::KEYS_MAX;
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::bucket::Mode;
@@ -78,7 +78,7 @@ pub(crate) trait Kind: PartialEq + Sized + Send + Sync + 'static {
         &self,
         bucket: &Bucket,
         requests: Vec<Self::Request>,
-        tell: Tell<Self::Output>,
+        callback: Callback<Self::Output>,
         cancelled: impl Stream<Item = usize> + Send,
     ) -> impl Future<Output = Paced> + Send;
 }
@@ -159,9 +159,10 @@ impl Bucket {
             let offset = range.start;
             let chunk = requests.by_ref().take(range.len()).collect();
             let sink = Arc::clone(&sink);
-            let tell = Box::new(move |index, result| lock(&sink).accept(offset + index, result));
+            let callback =
+                Box::new(move |index, result| lock(&sink).accept(offset + index, result));
             let cancelled = stream::iter(cancelled.take()).flatten();
-            self.run_chunk(kind, chunk, end_ms, tell, cancelled)
+            self.run_chunk(kind, chunk, end_ms, callback, cancelled)
         });
         chunks.buffered(BATCHES_AT_ONCE).collect::<()>().await;
         std::mem::take(&mut *lock(&sink))
@@ -172,21 +173,23 @@ impl Bucket {
         kind: &K,
         requests: Vec<K::Request>,
         end_ms: Option<u64>,
-        mut tell: Tell<K::Output>,
+        mut callback: Callback<K::Output>,
         cancelled: impl Stream<Item = usize> + Send,
     ) {
         // Checked for each chunk: the bucket may have become known, or been replaced, meanwhile.
         let is_batch = (2..=KEYS_MAX).contains(&requests.len()) && self.can_batch(kind);
         if !is_batch || self.diverts_any(kind, &requests) || !self.knows_time(kind.timeout()).await
         {
-            return Box::pin(self.run_unbatched(kind, requests, end_ms, tell, cancelled)).await;
+            return Box::pin(self.run_unbatched(kind, requests, end_ms, callback, cancelled)).await;
         }
         match self.with_time_left(kind, end_ms) {
             Ok(kind) => {
-                self.run_batch(&kind, requests, end_ms, tell, cancelled)
+                self.run_batch(&kind, requests, end_ms, callback, cancelled)
                     .await
             }
-            Err(late) => (0..requests.len()).for_each(|i| tell(i, K::refuse(self, late.clone()))),
+            Err(late) => {
+                (0..requests.len()).for_each(|i| callback(i, K::refuse(self, late.clone())))
+            }
         }
     }
 
@@ -213,7 +216,7 @@ impl Bucket {
         kind: &K,
         requests: Vec<K::Request>,
         end_ms: Option<u64>,
-        tell: Tell<K::Output>,
+        callback: Callback<K::Output>,
         cancelled: impl Stream<Item = usize> + Send,
     ) {
         let mut sequences = Vec::new();
@@ -230,7 +233,7 @@ impl Bucket {
             aborts.push(abort);
             sequences[at].push((index, request, registration));
         }
-        let tell = &Mutex::new(tell);
+        let callback = &Mutex::new(callback);
         let run = |sequence: Vec<_>| async move {
             for (index, request, registration) in sequence {
                 let one = async {
@@ -240,7 +243,7 @@ impl Bucket {
                     }
                 };
                 let result = Abortable::new(one, registration).await;
-                lock(tell)(index, result.unwrap_or_else(|_| Err(Error::given_up())));
+                lock(callback)(index, result.unwrap_or_else(|_| Err(Error::given_up())));
             }
         };
         let cancel = cancelled.for_each(|index| {

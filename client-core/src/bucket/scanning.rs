@@ -106,7 +106,7 @@ impl Bucket {
             if self.session.is_some() {
                 // Read at a majority, as pages do, so that a long scan does not fill the session
                 // with keys that it cannot evict.
-                start.level = of_majority(start.level, start.owners().count());
+                start.level = of_majority(start.level, start.replicas().count());
             }
             match start.bucket().mode {
                 Mode::Siblings => {
@@ -143,16 +143,16 @@ impl Bucket {
         );
         let mut part = part.with_prefix(options.prefix.clone());
         match self.session {
-            Some(_) => self.heed(&mut part),
+            Some(_) => self.apply_session(&mut part),
             None => part.forget_gone(),
         }
         part
     }
 
     /// Keeps the part from returning anything older than the session has seen.
-    pub(crate) fn heed(&self, part: &mut Part) {
+    pub(crate) fn apply_session(&self, part: &mut Part) {
         if let Some(session) = &self.session {
-            part.heed(&session.lock());
+            part.apply_session(&session.lock());
         }
     }
 

@@ -112,10 +112,10 @@ impl Bucket {
     }
 
     /// Records in the session the values that a delete has removed.
-    fn note_context(&self, start: &OpContext, context: &Bytes) {
+    fn record_context(&self, start: &OpContext, context: &Bytes) {
         let seen = Siblings::unseal(start.bucket().number, &start.key, context);
         if let Ok(seen) = seen {
-            self.note(start, By::Write, || Known::Siblings(seen.clone()));
+            self.record(start, By::Write, || Known::Siblings(seen.clone()));
         }
     }
 
@@ -135,7 +135,7 @@ impl Bucket {
             operation = operation.at_least(floor);
         }
         let done = run(span, self.client.shared(), operation, deadline_ms).await?;
-        self.note(&start, By::Read, || Known::Siblings(done.record.bare()));
+        self.record(&start, By::Read, || Known::Siblings(done.record.bare()));
         Ok(done)
     }
 
@@ -162,7 +162,7 @@ impl Bucket {
         let context = context.unwrap_or_default();
         let operation = SiblingsPut::put(start.clone(), write, context)?;
         let done = run(span, shared, operation, deadline_ms).await?;
-        self.note(&start, By::Write, || Known::Siblings(done.record.bare()));
+        self.record(&start, By::Write, || Known::Siblings(done.record.bare()));
         Ok(Written {
             version: version(&done.record),
             superseded: false,
@@ -201,14 +201,14 @@ impl Bucket {
             let put = SiblingsPut::put(next, write, context).map_err(failed)?;
             let done = run(span.clone(), shared, put, start.deadline_ms).await;
             let record = done.map_err(failed)?.record;
-            self.note(&start, By::Write, || Known::Siblings(record.bare()));
+            self.record(&start, By::Write, || Known::Siblings(record.bare()));
             renewal.handle_put(&record);
         }
         if count > 1 {
             let closing = renewal.closing(start.clone()).map_err(partly)?;
             let closed = run(span, shared, closing, start.deadline_ms).await;
             closed.map_err(partly)?;
-            self.note(&start, By::Write, || {
+            self.record(&start, By::Write, || {
                 Known::Siblings(renewal.record().bare())
             });
         }
@@ -229,14 +229,14 @@ impl Bucket {
             Some(context) => {
                 let operation = delete::under(start.clone(), context.clone())?;
                 run(span, shared, operation, deadline_ms).await?;
-                self.note_context(&start, &context);
+                self.record_context(&start, &context);
             }
             None => {
                 // The delete keeps its level, because its read has a separate one.
                 let (_, floor) = self.with_floor(start.clone());
                 let operation = SiblingsDelete::delete(start.clone(), floor)?;
                 let done = run(span, shared, operation, deadline_ms).await?;
-                self.note_context(&start, &done.context);
+                self.record_context(&start, &done.context);
             }
         }
         Ok(Written::default())
@@ -380,7 +380,7 @@ mod tests {
         let ends = [Some(7), None, Some(9)];
         let sibling = |expires_at_ms| Sibling {
             write: Write::seal(1, b"k", OpId::default(), Bytes::new(), expires_at_ms),
-            minted: Vec::new(),
+            dots: Vec::new(),
         };
         let done = SiblingsDone {
             record: Siblings::default(),
@@ -390,8 +390,8 @@ mod tests {
             live: true,
         };
         let entry = scanned("k".into(), done, false).expect("it has values");
-        let told: Vec<_> = entry.siblings_with_expiry().map(|(_, end)| end).collect();
-        assert_eq!(told, ends);
+        let reported: Vec<_> = entry.siblings_with_expiry().map(|(_, end)| end).collect();
+        assert_eq!(reported, ends);
         assert_eq!(entry.expires_at_ms, None, "one sibling never expires");
     }
 }

@@ -269,7 +269,7 @@ impl Bucket {
         let done = self.drive(operation, start.deadline_ms).await?;
         let by = if done.stale { By::StaleRead } else { By::Read };
         if let Some(head) = &done.head {
-            self.note(&start, by, || Known::Register(head.version));
+            self.record(&start, by, || Known::Register(head.version));
         }
         let live = done.head.filter(|_| done.live).map(|head| Live {
             version: head.version.to_string(),
@@ -309,7 +309,7 @@ impl Bucket {
         let _turn = self.turn(&start).await.map_err(refused)?;
         let done = self.run_strong(start.clone(), Task::Write(change)).await?;
         let version = done.written.unwrap_or_default();
-        self.note(&start, By::Write, || Known::Register(version));
+        self.record(&start, By::Write, || Known::Register(version));
         Ok(written(version))
     }
 
@@ -328,7 +328,7 @@ impl Bucket {
         // A Paxos round finds the newest version, so the session's floor is not needed.
         let done = self.run_strong(start.clone(), touch).await?;
         if let Some(seen) = done.written.or(done.head.map(|head| head.version)) {
-            self.note(&start, By::Write, || Known::Register(seen));
+            self.record(&start, By::Write, || Known::Register(seen));
         }
         Ok(done.written.map(|version| Written {
             superseded: done.superseded,

@@ -5,11 +5,11 @@ use crate::testing::Silent;
 use annulet_coordinator::lww::touch::{TouchDone, TouchOperation};
 use annulet_coordinator::testing::{BUCKET, KEY, Rig, core};
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::message::{Absent, Answer};
 use annulet_protocol::record::Version;
 use annulet_protocol::session::{SESSION_KEYS_MAX, Seen, Token};
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 
 const SHORT: Duration = Duration::from_millis(50);
@@ -54,7 +54,7 @@ async fn write_in_a_resumed_session_is_timestamped_after_its_versions() {
     let put = session.bucket("b").put_with(KEY, "new", &options).await;
     assert!(put.is_err(), "no node responds");
     let now = shared.clock.now();
-    let next = shared.core().mint(silent.hash(), now);
+    let next = shared.core().next_stamp(silent.hash(), now);
     assert!(
         next > ahead.next(),
         "the put was not timestamped after the session's version: {next:?}"
@@ -68,7 +68,7 @@ async fn resuming_a_session_advances_the_clock() {
     let ahead = Stamp::at(shared.clock.now().wall_ms + 400);
     resumed_session(&silent, vec![seen(silent.hash(), version(ahead))]);
     let now = shared.clock.now();
-    assert!(shared.core().mint(KeyHash(1), now) > ahead);
+    assert!(shared.core().next_stamp(KeyHash(1), now) > ahead);
 }
 
 /// A touch at level `one` that has not started yet.
@@ -113,7 +113,7 @@ async fn session_records_the_version_that_a_touch_found() {
             superseded: superseded.map(found),
             seen: seen.map(found),
         };
-        bucket.note_touched((&reading, &start), &done);
+        bucket.record_touched((&reading, &start), &done);
         let noted = noted.map(|stamp| version(Stamp(stamp)));
         let state = bucket.session.as_ref().expect("its session");
         assert_eq!(state.seen(silent.hash()), noted);
@@ -223,7 +223,7 @@ async fn session_over_its_key_limit_settles_keys_in_the_background() {
     let mut start = bucket.begin_call(Side::Write, call).await.expect("sound");
     for key in 0..=SESSION_KEYS_MAX as u64 {
         start.hash = KeyHash(key);
-        bucket.note(&start, By::Write, || version(Stamp(1)));
+        bucket.record(&start, By::Write, || version(Stamp(1)));
     }
     let state = bucket.session.as_ref().expect("its session");
     let again = state.lock().begins_to_settle(u64::MAX);

@@ -34,45 +34,45 @@ impl Environment for Process<'_> {
 
 /// See [`ConnectOptions::resolve`].
 pub(super) fn resolve(
-    mut given: ConnectOptions,
+    mut options: ConnectOptions,
     environment: &impl Environment,
 ) -> Result<ConnectOptions> {
     let is_url = |path: &mut PathBuf| url::is_url(&path.to_string_lossy());
-    let as_profile = given.profile.take_if(is_url);
+    let as_profile = options.profile.take_if(is_url);
     let as_profile = as_profile.map(|url| url.to_string_lossy().into_owned());
-    given.seeds.as_deref().map_or(Ok(()), url::check_seeds)?;
-    given
+    options.seeds.as_deref().map_or(Ok(()), url::check_seeds)?;
+    options
         .address_map
         .as_deref()
         .map_or(Ok(()), url::check_map)?;
-    let mut named = given.profile.take();
-    for text in [given.url.take(), as_profile].into_iter().flatten() {
-        given = given.or(url::parse(&text)?);
+    let mut named = options.profile.take();
+    for text in [options.url.take(), as_profile].into_iter().flatten() {
+        options = options.or(url::parse(&text)?);
     }
-    if given.address_map.is_none() {
-        given.address_map = parsed(environment, ADDRESS_MAP, url::parse_map)?;
+    if options.address_map.is_none() {
+        options.address_map = parsed(environment, ADDRESS_MAP, url::parse_map)?;
     }
-    if named.is_none() && !given.is_complete() {
+    if named.is_none() && !options.is_complete() {
         named = environment.variable(PROFILE_VARIABLE).map(PathBuf::from);
     }
     if let Some(path) = named {
-        return Ok(given.or_profile(Profile::load(&path)?));
+        return Ok(options.or_profile(Profile::load(&path)?));
     }
-    if given.seeds.is_none() {
-        given.seeds = parsed(environment, SEEDS, url::parse_seeds)?;
-        given = given.or_variables(environment, true)?;
-    } else if !given.is_complete() {
-        given = given.or_variables(environment, false)?;
+    if options.seeds.is_none() {
+        options.seeds = parsed(environment, SEEDS, url::parse_seeds)?;
+        options = options.or_variables(environment, true)?;
+    } else if !options.is_complete() {
+        options = options.or_variables(environment, false)?;
     }
-    if given.is_complete() {
-        return Ok(given);
+    if options.is_complete() {
+        return Ok(options);
     }
     match environment.search()? {
-        Some(profile) => Ok(given.or_profile(profile)),
-        None if given.seeds.is_none() => Err(Profile::not_found(&format!(
+        Some(profile) => Ok(options.or_profile(profile)),
+        None if options.seeds.is_none() => Err(Profile::not_found(&format!(
             "set {PROFILE_VARIABLE} to it, set {URL} to an annulet:// URL"
         ))),
-        None => Err(given.incomplete()),
+        None => Err(options.incomplete()),
     }
 }
 

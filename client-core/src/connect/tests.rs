@@ -29,8 +29,8 @@ fn with_url(url: &str) -> ConnectOptions {
 
 /// Checks the first seed, the name of the key's file, and the bucket.
 #[track_caller]
-fn check(given: &ConnectOptions, environment: &Fake<'_>, expected: [&str; 3]) {
-    let resolved = resolve(given.clone(), environment).unwrap();
+fn check(options: &ConnectOptions, environment: &Fake<'_>, expected: [&str; 3]) {
+    let resolved = resolve(options.clone(), environment).unwrap();
     let Some(Pem::File(key)) = &resolved.key else {
         panic!("{resolved:?}");
     };
@@ -44,8 +44,8 @@ fn check(given: &ConnectOptions, environment: &Fake<'_>, expected: [&str; 3]) {
 
 #[test]
 fn each_setting_comes_from_the_first_source_that_has_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = write_profile(folder.path(), "named:1");
+    let directory = tempfile::tempdir().unwrap();
+    let path = write_profile(directory.path(), "named:1");
     let profile = ("ANNULET_PROFILE", path.to_str().unwrap());
     let url = ("ANNULET_URL", "annulet://env:1/env?ca=env&cert=env&key=env");
     let seeds = ("ANNULET_SEEDS", "var:1, b:2");
@@ -93,8 +93,8 @@ fn each_setting_comes_from_the_first_source_that_has_it() {
 
 #[test]
 fn variables_do_not_change_a_program_that_has_its_profile() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = write_profile(folder.path(), "named:1");
+    let directory = tempfile::tempdir().unwrap();
+    let path = write_profile(directory.path(), "named:1");
     let profile = ("ANNULET_PROFILE", path.to_str().unwrap());
     let (url, key) = (("ANNULET_URL", "annulet://env:1/env"), ("ANNULET_KEY", "x"));
     let none = ConnectOptions::default();

@@ -112,10 +112,10 @@ impl Shared {
             views::NEXT_AFTER
         };
         let limits = (next_after, CONNECT_MAX);
-        let told = views::fetch(servers, &self.dialer, limits, known, |_, _| true).await;
-        let error = match told {
-            Ok(told) => {
-                self.install_first(told);
+        let fetched = views::fetch(servers, &self.dialer, limits, known, |_, _| true).await;
+        let error = match fetched {
+            Ok(fetched) => {
+                self.install_first(fetched);
                 return Ok(());
             }
             Err(error) if error.kind() == ErrorKind::Unavailable => unreachable(error.message()),

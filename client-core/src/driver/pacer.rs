@@ -84,15 +84,16 @@ impl Pacer {
         self.window().bulk_bytes()
     }
 
-    /// See [`Window::note_long_reply`].
-    pub(crate) fn note_long_reply(&self, bytes: usize) {
+    /// See [`Window::record_long_reply`].
+    pub(crate) fn record_long_reply(&self, bytes: usize) {
         self.window()
-            .note_long_reply(bytes as u64, self.clock.mono_ms());
+            .record_long_reply(bytes as u64, self.clock.mono_ms());
     }
 
-    /// See [`Window::was_crowded`].
-    pub(crate) fn was_crowded(&self, bulk_bytes: u64) -> bool {
-        self.window().was_crowded(bulk_bytes, self.clock.mono_ms())
+    /// See [`Window::was_congested`].
+    pub(crate) fn was_congested(&self, bulk_bytes: u64) -> bool {
+        self.window()
+            .was_congested(bulk_bytes, self.clock.mono_ms())
     }
 
     fn start_waiting(
@@ -134,7 +135,7 @@ impl Drop for Permit {
     fn drop(&mut self) {
         let mut window = self.pacer.window();
         if let Some(read_bytes) = self.answered {
-            window.note_answer(&self.grant, read_bytes, self.pacer.clock.mono_ms());
+            window.record_answer(&self.grant, read_bytes, self.pacer.clock.mono_ms());
         }
         window.release(&self.grant);
         self.pacer.start_waiting(window);

@@ -149,9 +149,9 @@ where
         self.apply_effects(&mut state, effects, out);
     }
 
-    fn hurry(self: Arc<Self>, core: &mut Core, now: Now, out: &mut Vec<Out>) {
+    fn on_closing(self: Arc<Self>, core: &mut Core, now: Now, out: &mut Vec<Out>) {
         let mut state = self.lock();
-        let effects = state.machine.hurry(core, now);
+        let effects = state.machine.on_closing(core, now);
         self.apply_effects(&mut state, effects, out);
     }
 
@@ -179,14 +179,14 @@ where
     wait(guard, result).instrument(span)
 }
 
-/// Like [`run`], for a batch whose parts deliver their own results. `given_up` yields the indexes
+/// Like [`run`], for a batch whose parts deliver their own results. `cancelled` yields the indexes
 /// of the parts to cancel.
 pub(crate) fn run_parts<C>(
     span: Span,
     shared: &Arc<Shared>,
     machine: C,
     deadline_ms: u64,
-    given_up: impl Stream<Item = usize>,
+    cancelled: impl Stream<Item = usize>,
 ) -> impl Future<Output = ()>
 where
     C: Parts + Send + 'static,
@@ -195,7 +195,7 @@ where
     let (guard, result) = span.in_scope(|| begin(shared, machine, deadline_ms));
     let cell = Arc::clone(&guard.cell);
     let parted = shared.register_batch(Arc::downgrade(&cell) as Weak<dyn Target>);
-    let cancel = given_up.for_each(move |number| {
+    let cancel = cancelled.for_each(move |number| {
         let mut state = cell.lock();
         let mut out = Vec::new();
         let effects = state.machine.cancel_part(number);
@@ -407,7 +407,7 @@ mod tests {
             !self.is_over
         }
 
-        fn hurry(&mut self, _: &mut Core, _: Now) -> Effects<()> {
+        fn on_closing(&mut self, _: &mut Core, _: Now) -> Effects<()> {
             self.is_over = true;
             vec![Effect::Complete(Ok(()))]
         }
@@ -495,13 +495,13 @@ mod tests {
         let mut channels = silent.client.shared().pool.channels();
         channels.retain(|channel| channel.is_busy());
         assert_eq!(channels.len(), 3, "one for each replica");
-        let given_up = async {
+        let cancelled = async {
             while channels.iter().any(|channel| channel.is_busy()) {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        let given_up = tokio::time::timeout(Duration::from_secs(10), given_up).await;
-        given_up.expect("a request did not finish");
+        let cancelled = tokio::time::timeout(Duration::from_secs(10), cancelled).await;
+        cancelled.expect("a request did not finish");
         assert_eq!(got.await.map_err(|e| e.kind()), Err(ErrorKind::Timeout));
     }
 
@@ -516,18 +516,18 @@ mod tests {
         let got = bucket.get_with("k", &patient);
         let got = tokio::time::timeout(Duration::from_millis(20), got).await;
         assert!(got.is_err(), "the read should still be pending");
-        let given_up = async {
+        let cancelled = async {
             while silent.client.statistics().cancelled == 0 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        let given_up = tokio::time::timeout(Duration::from_secs(10), given_up).await;
-        given_up.expect("the requests were not cancelled");
+        let cancelled = tokio::time::timeout(Duration::from_secs(10), cancelled).await;
+        cancelled.expect("the requests were not cancelled");
         // A client whose callers always cancel this early still detects unreachable nodes.
         let view = silent.client.view();
-        let is_away = |member: &Member| silent.client.shared().core().peers.is_away(member.id);
+        let is_down = |member: &Member| silent.client.shared().core().peers.is_down(member.id);
         let learned = async {
-            while !view.members.iter().any(is_away) {
+            while !view.members.iter().any(is_down) {
                 let got = bucket.get_with("k", &patient);
                 _ = tokio::time::timeout(Duration::from_millis(20), got).await;
             }

@@ -99,7 +99,7 @@ struct Wakeups {
     entries: Vec<(u64, Sleeper)>,
     is_watched: bool,
     /// Running batches, by address. Some of their parts may already be in the background. Their
-    /// waiting callers wake them, so they are listed only for [`Shared::hurry`].
+    /// waiting callers wake them, so they are listed only for [`Shared::on_closing`].
     parted: HashMap<usize, Sleeper>,
 }
 
@@ -196,7 +196,7 @@ impl Shared {
 
     /// Replaces the empty view by the first one of the cluster.
     pub(super) fn install_first(self: &Arc<Self>, FetchedView { from, view, time }: FetchedView) {
-        self.dialer.note_first_view(&from, &view);
+        self.dialer.record_first_view(&from, &view);
         let view = Arc::new(view);
         {
             // Under the lock, so that no operation begins before all of these are set.
@@ -305,7 +305,7 @@ impl Shared {
     }
 
     /// Tells background operations that the client is about to close.
-    pub(crate) fn hurry(self: &Arc<Self>) {
+    pub(crate) fn on_closing(self: &Arc<Self>) {
         let sleepers: Vec<_> = {
             let later = self.later();
             let sleepers = later.entries.iter().map(|(_, sleeper)| sleeper);
@@ -314,12 +314,12 @@ impl Shared {
         let mut out = Vec::new();
         let now = self.clock.now();
         for target in sleepers.into_iter().filter_map(Sleeper::target) {
-            target.hurry(&mut self.core(), now, &mut out);
+            target.on_closing(&mut self.core(), now, &mut out);
         }
         self.carry_out(out);
     }
 
-    /// Includes a batch in [`hurry`](Self::hurry) until the returned guard is dropped, because some
+    /// Includes a batch in [`on_closing`](Self::on_closing) until the returned guard is dropped, because some
     /// of its parts may continue in the background.
     pub(crate) fn register_batch(&self, target: Weak<dyn Target>) -> BatchGuard<'_> {
         let address = target.as_ptr().addr();
@@ -444,17 +444,17 @@ impl Host for Shared {
         }
     }
 
-    fn note_request(self: &Arc<Self>, node: NodeId) {
+    fn record_request(self: &Arc<Self>, node: NodeId) {
         self.pool.reset_if_thawed(self.clock.now());
         self.expect_response(Endpoint::Node(node));
     }
 
-    fn note_response(&self, node: NodeId) {
+    fn record_response(&self, node: NodeId) {
         self.record_response(Endpoint::Node(node));
     }
 
     fn hear_long_reply(&self, class: Class, bytes: usize) {
-        self.pacers[class as usize].note_long_reply(bytes);
+        self.pacers[class as usize].record_long_reply(bytes);
     }
 
     fn hear_nothing(self: &Arc<Self>, asked_ms: u64) {
@@ -596,7 +596,7 @@ mod tests {
         let shared = client.shared();
         let now_ms = shared.clock.mono_ms();
         let mut missed = shared.missed.lock().await;
-        missed.note("wrong".into(), Ok(()), now_ms);
+        missed.record("wrong".into(), Ok(()), now_ms);
         drop(missed);
         for (name, kind) in [
             ("wrong", ErrorKind::InvalidInput),

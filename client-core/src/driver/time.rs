@@ -6,7 +6,7 @@ use super::shared::Shared;
 use crate::net::host::Host;
 use annulet_coordinator::Result;
 use annulet_coordinator::client::{Core, Now, OpContext};
-use annulet_coordinator::clock::check::{self, TimeCheck};
+use annulet_coordinator::time::check::{self, TimeCheck};
 use annulet_protocol::time::client::Confidence;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -73,7 +73,7 @@ impl Get {
     pub fn begin(self, done: impl FnOnce(Result<Option<Entry>>) + Send + 'static) -> Result<Call> {
         match self.options {
             Ok(options) if self.bucket.can_batch(&options) => begin_together(
-                |batch, tell| batch.add_get(self.bucket, options, (self.key, tell)),
+                |batch, callback| batch.add_get(self.bucket, options, (self.key, callback)),
                 |entry: Result<Option<RawEntry>>| done(entry.map(|entry| entry.map(Entry::from))),
             ),
             _ => begin(self.alone(), done),
@@ -129,7 +129,7 @@ impl Put {
                 let bucket = self.bucket;
                 let request = (self.key, Some(self.value));
                 begin_together(
-                    |batch, tell| batch.add_put(bucket, options, (request, tell)),
+                    |batch, callback| batch.add_put(bucket, options, (request, callback)),
                     done,
                 )
             }
@@ -192,23 +192,23 @@ impl AutoBatch {
 }
 
 /// The callback of a call.
-pub(super) type Tell<T> = Box<dyn FnOnce(Result<T>) + Send>;
+pub(super) type Callback<T> = Box<dyn FnOnce(Result<T>) + Send>;
 /// A request and its callback.
-type Member<K> = (<K as Kind>::Request, Tell<<K as Kind>::Output>);
+type Member<K> = (<K as Kind>::Request, Callback<<K as Kind>::Output>);
 type Gets = options::ReadOptions;
 type Puts = options::WriteOptions;
 
 /// The callback runs when this is dropped, with or without a result.
-impl<T: Send + 'static> Caller<T> for Done<T, Tell<T>> {
+impl<T: Send + 'static> Caller<T> for Done<T, Callback<T>> {
     fn answer(mut self, result: Result<T>) {
-        self.note(result);
+        self.record(result);
     }
 }
 
 /// Calls that run as one operation.
 struct Group<K: Kind> {
     bucket: Bucket,
-    calls: group::Group<K, Done<K::Output, Tell<K::Output>>>,
+    calls: group::Group<K, Done<K::Output, Callback<K::Output>>>,
 }
 
 impl<K: Kind> Group<K> {
@@ -221,8 +221,8 @@ impl<K: Kind> Group<K> {
         self.bucket.is(bucket) && self.calls.takes(kind)
     }
 
-    fn add(&mut self, (request, tell): Member<K>) -> GroupPosition {
-        self.calls.add(request, Done::new(tell))
+    fn add(&mut self, (request, callback): Member<K>) -> GroupPosition {
+        self.calls.add(request, Done::new(callback))
     }
 
     /// A panic is reported to the group's callers as an error, and never unwinds into a binding.

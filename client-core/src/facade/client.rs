@@ -303,17 +303,17 @@ mod tests {
     fn cancelled_connect_closes_its_connection_promptly() {
         let listening = wait(async { Ok(listen().await) }, || true);
         let (server, address) = listening.expect("not interrupted").expect("a listener");
-        let folder = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().expect("a directory");
         let options = ConnectOptions {
-            profile: Some(write_profile(folder.path(), &address)),
+            profile: Some(write_profile(directory.path(), &address)),
             ..ConnectOptions::default()
         };
-        let (sender, told) = mpsc::channel();
-        let tell = move |connected: Result<Client>| {
+        let (sender, results) = mpsc::channel();
+        let callback = move |connected: Result<Client>| {
             let connected = connected.map(|_| ()).map_err(|error| error.kind());
             sender.send(connected).expect("an open channel");
         };
-        let call = begin(Client::connect(options), tell).expect("failed to start");
+        let call = begin(Client::connect(options), callback).expect("failed to start");
         go();
         let left = async {
             let accepted = timeout(SOON, server.accept()).await;
@@ -325,14 +325,14 @@ mod tests {
             Ok(ended.is_ok())
         };
         assert_eq!(wait(left, || true), Some(Ok(true)));
-        assert_eq!(told.recv_timeout(SOON), Ok(Err(ErrorKind::Closed)));
+        assert_eq!(results.recv_timeout(SOON), Ok(Err(ErrorKind::Closed)));
     }
 
     #[test]
     #[cfg(unix)]
     fn blocked_profile_read_times_out() {
-        let folder = tempfile::tempdir().expect("a directory");
-        let pipe = folder.path().join("profile.toml");
+        let directory = tempfile::tempdir().expect("a directory");
+        let pipe = directory.path().join("profile.toml");
         let made = std::process::Command::new("mkfifo").arg(&pipe).status();
         assert!(made.expect("failed to run mkfifo").success());
         let options = ConnectOptions {

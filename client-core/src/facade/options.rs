@@ -223,7 +223,7 @@ impl WriteOptions<'_> {
         let ttl = match (self.ttl_ms, self.expires_at_ms) {
             (None, None) => Ttl::Bucket,
             (Some(ms), None) => ttl(ms)?,
-            (None, Some(at_ms)) => Ttl::Until(moment(at_ms)?),
+            (None, Some(at_ms)) => Ttl::Until(system_time(at_ms)?),
             (Some(_), Some(_)) => {
                 let why = "both a TTL and an expiry time were given: pass only one";
                 return Err(invalid(why.into()));
@@ -410,7 +410,7 @@ pub(super) fn duration(what: &str, ms: f64) -> Result<Duration> {
     }
 }
 
-fn moment(at_ms: f64) -> Result<u64> {
+fn system_time(at_ms: f64) -> Result<u64> {
     // 2^53, up to which an `f64` represents every integer.
     const LAST: f64 = 9_007_199_254_740_992.0;
     if (0.0..=LAST).contains(&at_ms) {

@@ -3,7 +3,7 @@
 //! A forked process lacks its parent's threads, so it gets a new runtime. The parent's state is
 //! leaked, because a missing thread may hold any of its locks.
 
-use super::auto_batch::{AutoBatch, GroupPosition, Tell};
+use super::auto_batch::{AutoBatch, Callback, GroupPosition};
 use super::completions::Completions;
 use super::process::{not_ours, process};
 use annulet_coordinator::{Error, ErrorKind, Result};
@@ -48,7 +48,7 @@ struct ProcessRuntime {
     /// The background thread is driving the runtime, or waiting to.
     is_background: AtomicBool,
     /// Asks the background thread to stop driving.
-    aside: Notify,
+    yield_request: Notify,
     /// A caller is driving the runtime, or recently was.
     is_driven: AtomicBool,
     /// Asks the background thread to resume driving.
@@ -124,7 +124,7 @@ impl ProcessRuntime {
             begun,
             under_way: AtomicUsize::new(0),
             is_background: AtomicBool::new(false),
-            aside: Notify::new(),
+            yield_request: Notify::new(),
             is_driven: AtomicBool::new(false),
             ask,
             is_inline: AtomicBool::new(false),
@@ -138,10 +138,10 @@ impl ProcessRuntime {
         loop {
             self.is_background.store(true, SeqCst);
             self.runtime.block_on(async {
-                self.aside.notified().await;
+                self.yield_request.notified().await;
                 // Other operations must not depend on a blocking caller for progress.
                 while self.under_way.load(SeqCst) > 0 {
-                    self.aside.notified().await;
+                    self.yield_request.notified().await;
                 }
             });
             self.is_background.store(false, SeqCst);
@@ -155,7 +155,7 @@ impl ProcessRuntime {
         self.is_driven.store(true, SeqCst);
         let is_free = self.under_way.load(SeqCst) == 0;
         if is_free && self.is_background.load(SeqCst) {
-            self.aside.notify_one();
+            self.yield_request.notify_one();
         }
         let limited = async {
             let done = tokio::time::timeout(limit, work).await.ok();
@@ -279,7 +279,7 @@ pub fn begin<T: Send + 'static>(
     let operation: Begun = Box::pin(async move {
         let _under_way = under_way;
         if let Ok(result) = operation.await {
-            done.note(result);
+            done.record(result);
         }
     });
     owned.begun.put(|turn| turn.add(operation));
@@ -291,18 +291,18 @@ pub fn begin<T: Send + 'static>(
 
 /// Like [`begin`], for a call that `join` adds to a group.
 pub(super) fn begin_together<T>(
-    join: impl FnOnce(&mut AutoBatch, Tell<T>) -> GroupPosition,
+    join: impl FnOnce(&mut AutoBatch, Callback<T>) -> GroupPosition,
     done: impl FnOnce(Result<T>) + Send + 'static,
 ) -> Result<Call> {
     let owned = current()?;
     let under_way = RunningGuard::new(&owned);
-    let tell = Box::new(move |result| {
+    let callback = Box::new(move |result| {
         drop(under_way);
         done(result);
     });
     Ok(Call {
         process: owned.process,
-        runs: Runs::Together(owned.begun.put(|turn| join(turn, tell))),
+        runs: Runs::Together(owned.begun.put(|turn| join(turn, callback))),
     })
 }
 
@@ -460,19 +460,19 @@ impl<T> std::fmt::Debug for Task<T> {
 
 /// Calls a callback with the result when dropped, so that a cancelled operation reports too.
 pub(super) struct Done<T, F: FnOnce(Result<T>)> {
-    tell: Option<F>,
+    callback: Option<F>,
     result: Option<Result<T>>,
 }
 
 impl<T, F: FnOnce(Result<T>)> Done<T, F> {
-    pub(super) fn new(tell: F) -> Self {
+    pub(super) fn new(callback: F) -> Self {
         Self {
-            tell: Some(tell),
+            callback: Some(callback),
             result: None,
         }
     }
 
-    pub(super) fn note(&mut self, result: Result<T>) {
+    pub(super) fn record(&mut self, result: Result<T>) {
         self.result = Some(result);
     }
 }
@@ -487,8 +487,8 @@ impl<T, F: FnOnce(Result<T>)> Drop for Done<T, F> {
                 Err(Error::given_up())
             }
         });
-        if let Some(tell) = self.tell.take() {
-            tell(result);
+        if let Some(callback) = self.callback.take() {
+            callback(result);
         }
     }
 }
@@ -505,7 +505,7 @@ mod tests {
     use futures_util::stream::FuturesUnordered;
     use std::sync::mpsc;
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     /// Starts `operation`, applies `then` to its call, and returns the callback's only result.
     fn callback_result(
@@ -513,15 +513,15 @@ mod tests {
         then: impl FnOnce(&Call),
     ) -> Result<u32> {
         let (sender, receiver) = mpsc::channel();
-        let tell = move |result| sender.send(result).expect("an open channel");
-        let call = begin(operation, tell).expect("failed to start");
+        let callback = move |result| sender.send(result).expect("an open channel");
+        let call = begin(operation, callback).expect("failed to start");
         go();
         then(&call);
         drop(call);
         let result = receiver
-            .recv_timeout(PATIENCE)
+            .recv_timeout(TIMEOUT)
             .expect("the callback did not run");
-        let again = receiver.recv_timeout(PATIENCE);
+        let again = receiver.recv_timeout(TIMEOUT);
         assert_eq!(again, Err(mpsc::RecvTimeoutError::Disconnected));
         result
     }
@@ -558,11 +558,11 @@ mod tests {
     #[test]
     fn queued_operation_can_be_cancelled_before_it_runs() {
         let (sender, receiver) = mpsc::channel();
-        let tell = |sender: mpsc::Sender<_>| move |result| sender.send(result).expect("heard");
-        begin(async { Ok(1) }, tell(sender.clone())).expect("failed to start");
-        let given = begin(async { Ok(2) }, tell(sender)).expect("failed to start");
+        let callback = |sender: mpsc::Sender<_>| move |result| sender.send(result).expect("heard");
+        begin(async { Ok(1) }, callback(sender.clone())).expect("failed to start");
+        let given = begin(async { Ok(2) }, callback(sender)).expect("failed to start");
         given.cancel();
-        let both = [(); 2].map(|()| receiver.recv_timeout(PATIENCE).expect("a callback"));
+        let both = [(); 2].map(|()| receiver.recv_timeout(TIMEOUT).expect("a callback"));
         assert_eq!(both, [Ok(1), Err(Error::given_up())]);
     }
 
@@ -613,12 +613,12 @@ mod tests {
 
     #[test]
     fn blocking_caller_does_not_stall_other_operations() {
-        let in_a_moment = || tokio::time::sleep(Duration::from_millis(1));
+        let short_sleep = || tokio::time::sleep(Duration::from_millis(1));
         for _ in 0..20 {
             // A blocking caller drives the runtime, but later operations must not rely on that.
             assert_eq!(wait(async { Ok(1) }, || true), Some(Ok(1)));
             let slow = async move {
-                in_a_moment().await;
+                short_sleep().await;
                 Ok(2)
             };
             assert_eq!(callback_result(slow, |_| ()), Ok(2));
@@ -631,8 +631,8 @@ mod tests {
                 Ok(3)
             };
             let (sender, receiver) = mpsc::channel();
-            let tell = move |result| sender.send(result).expect("an open channel");
-            begin(other, tell).expect("failed to start");
+            let callback = move |result| sender.send(result).expect("an open channel");
+            begin(other, callback).expect("failed to start");
             go();
             let blocked = async move {
                 here.await.ok();
@@ -640,7 +640,7 @@ mod tests {
                 Ok(4)
             };
             assert_eq!(wait(blocked, || true), Some(Ok(4)));
-            assert_eq!(receiver.recv_timeout(PATIENCE), Ok(Ok(3)));
+            assert_eq!(receiver.recv_timeout(TIMEOUT), Ok(Ok(3)));
         }
     }
 
@@ -680,9 +680,7 @@ mod tests {
         loop {
             match task.as_mut().poll(&mut Context::from_waker(&waker)) {
                 Poll::Ready(result) => return result,
-                Poll::Pending => woken
-                    .recv_timeout(PATIENCE)
-                    .expect("the task was not woken"),
+                Poll::Pending => woken.recv_timeout(TIMEOUT).expect("the task was not woken"),
             }
         }
     }
@@ -717,7 +715,7 @@ mod tests {
             std::future::pending::<Result<()>>().await
         };
         drop(spawn(held).expect("failed to start"));
-        let ended = receiver.recv_timeout(PATIENCE);
+        let ended = receiver.recv_timeout(TIMEOUT);
         assert_eq!(ended, Err(mpsc::RecvTimeoutError::Disconnected));
         let never = spawn(std::future::pending::<Result<()>>()).expect("failed to start");
         never.call().cancel();

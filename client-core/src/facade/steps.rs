@@ -207,7 +207,7 @@ mod tests {
     use crate::testing::Silent;
     use std::time::Duration;
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     /// Waits until other threads make the condition true.
     fn until(is_so: impl Fn() -> bool) {
@@ -216,7 +216,7 @@ mod tests {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        let in_time = async { Ok(tokio::time::timeout(PATIENCE, looked).await.is_ok()) };
+        let in_time = async { Ok(tokio::time::timeout(TIMEOUT, looked).await.is_ok()) };
         assert_eq!(wait(in_time, || true), Some(Ok(true)));
     }
 
@@ -233,7 +233,7 @@ mod tests {
             let mut first = std::pin::pin!(scan.next_page(0));
             assert!(first.as_mut().now_or_never().is_none());
             // The first call is not polled in the meantime.
-            let second = tokio::time::timeout(PATIENCE, scan.next_page(0)).await;
+            let second = tokio::time::timeout(TIMEOUT, scan.next_page(0)).await;
             Ok(second.is_ok())
         };
         assert_eq!(wait(both, || true), Some(Ok(true)));

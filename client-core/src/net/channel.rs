@@ -21,10 +21,10 @@ use annulet_coordinator::policy::admission::Class;
 use annulet_coordinator::policy::throttle;
 use annulet_coordinator::{Attempt, Response, SendFailure};
 use annulet_coordinator::{Error, ErrorKind};
-use annulet_protocol::changes::{ChangePoll, Notices};
 use annulet_protocol::codec::{self, Pieces};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, Reply, RequestOf, Source};
+use annulet_protocol::watch::{ChangePoll, Notices};
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -163,7 +163,7 @@ impl NodeChannel {
             let why = format!("node {} responded instead", notices.node);
             return Err(SendFailure::Unanswered(why));
         }
-        self.link.note_used(host);
+        self.link.record_used(host);
         host.hear_of(notices.epoch, std::slice::from_ref(&self.link.address));
         Ok(notices)
     }
@@ -221,12 +221,12 @@ impl NodeChannel {
     }
 
     /// Records how many messages a request completed, and how long it took.
-    fn note_pace(&self, done: u64, round_trip_us: u64) {
+    fn record_pace(&self, done: u64, round_trip_us: u64) {
         let is_quick = round_trip_us < done * QUICK_US;
         self.is_quick.store(is_quick, Ordering::Relaxed);
     }
 
-    fn note_distance(&self, host: &Arc<impl Host>, round_trip_us: u64) {
+    fn record_distance(&self, host: &Arc<impl Host>, round_trip_us: u64) {
         let is_shortest = match self.distance_us.load(Ordering::Relaxed) {
             0 => round_trip_us > REQUEST_EVERY_US && host.core().is_far(self.node),
             shortest_us => round_trip_us < shortest_us,
@@ -259,7 +259,7 @@ impl NodeChannel {
             Class::Write | Class::Large | Class::Queue => 0,
         };
         if reads > 0 {
-            host.core().peers.note_sent(self.node, reads);
+            host.core().peers.record_sent(self.node, reads);
         }
         let sent_us = host.clock().mono_us();
         let exchanged = self.exchange_or_give_up(host, &sent, body, limit).await;
@@ -271,10 +271,10 @@ impl NodeChannel {
         let checked = exchanged.map(|e| e.and_then(|body| self.check(host, body, &sent)));
         let replied = checked.iter().flatten().next();
         let done = replied.map_or(0, |(reply, _)| done_of(&sent, &reply.results));
-        self.note_pace(done, waited_us);
+        self.record_pace(done, waited_us);
         match checked {
             Some(Ok((reply, bytes))) => {
-                self.note_distance(host, waited_us);
+                self.record_distance(host, waited_us);
                 let worked = has_worked(notifications, &reply.results);
                 let mut heard = Heard {
                     round_trip_us: waited_us,
@@ -294,21 +294,21 @@ impl NodeChannel {
                 // Do this before taking the core's lock, which is contended.
                 let waits_ms = {
                     let mut queue = self.lock();
-                    queue.note_known(epoch, bucket);
+                    queue.record_known(epoch, bucket);
                     queue.waits_ms(host.clock().mono_ms())
                 };
                 host.deliver(answers, |core, now| {
-                    core.peers.note_over(self.node, reads);
+                    core.peers.record_over(self.node, reads);
                     // A delay since the reply must not look like a node's clock that is behind.
                     heard.round_trip_us = (now.mono_ms * 1_000).max(sent_us + waited_us) - sent_us;
-                    core.note_reply(self.node, now, heard);
-                    core.note_read_only(&reply.read_only);
-                    core.peers.note_epoch(self.node, epoch);
+                    core.record_reply(self.node, now, heard);
+                    core.record_read_only(&reply.read_only);
+                    core.peers.record_epoch(self.node, epoch);
                     let channel = (self.node, self.class);
                     let counts = (count as u64 - refused, refused);
-                    core.peers.note_taken(channel, counts, now.mono_ms);
+                    core.peers.record_taken(channel, counts, now.mono_ms);
                     core.peers
-                        .note_waiting(self.node, self.class, waits_ms, now.mono_ms);
+                        .record_waiting(self.node, self.class, waits_ms, now.mono_ms);
                 });
                 host.hear_of(epoch, std::slice::from_ref(&self.link.address));
             }
@@ -317,8 +317,8 @@ impl NodeChannel {
             None => {
                 add(&host.counters().cancelled, count);
                 let mut core = host.core();
-                core.peers.note_over(self.node, reads);
-                core.peers.note_given_up(self.node, waited_us);
+                core.peers.record_over(self.node, reads);
+                core.peers.record_cancelled(self.node, waited_us);
             }
         }
     }
@@ -360,7 +360,7 @@ impl NodeChannel {
         };
         // A node that is starting or stopping rejects requests as `Unavailable`.
         if matches!(failure, SendFailure::Rejected(e, _) if e.kind() != ErrorKind::Unavailable) {
-            host.note_response(self.node);
+            host.record_response(self.node);
         }
         if silent {
             add(&host.counters().unanswered, count_of(&sent));
@@ -383,11 +383,11 @@ impl NodeChannel {
         let each = |sent| (sent, None, Response::Err(failure.clone()));
         let answers = sent.into_iter().map(each).collect();
         host.deliver(answers, |core, now| {
-            core.peers.note_over(self.node, reads);
+            core.peers.record_over(self.node, reads);
             core.peers
-                .note_taken((self.node, self.class), (0, refused), now.mono_ms);
+                .record_taken((self.node, self.class), (0, refused), now.mono_ms);
             if silent {
-                core.note_failure(self.node);
+                core.record_failure(self.node);
             }
         });
         if silent || is_unauthorized {
@@ -408,13 +408,13 @@ impl NodeChannel {
         if matches!(self.class, Class::Write | Class::Large) {
             return Some(exchange.await.unwrap_or_else(late));
         }
-        let given_up = self.under_way.note(sent);
+        let cancelled = self.under_way.record(sent);
         let exchanged = tokio::select! {
             biased;
             exchanged = exchange => Some(exchanged.unwrap_or_else(late)),
-            () = given_up.notified() => None,
+            () = cancelled.notified() => None,
         };
-        self.under_way.over(&given_up);
+        self.under_way.over(&cancelled);
         exchanged
     }
 
@@ -424,11 +424,11 @@ impl NodeChannel {
         sent: &[Sent],
         body: Body,
     ) -> Result<Bytes, SendFailure> {
-        host.note_request(self.node);
+        host.record_request(self.node);
         // A node that is sending a large reply is alive, however long the reply takes.
         let arrives = |bytes: usize| {
             if bytes > AT_ONCE_BYTES_MAX {
-                host.note_response(self.node);
+                host.record_response(self.node);
                 host.hear_long_reply(self.class, bytes);
                 let now = host.clock().now();
                 for message in sent {
@@ -457,8 +457,8 @@ impl NodeChannel {
             );
             return Err(SendFailure::Unanswered(why));
         }
-        self.link.note_used(host);
-        host.note_response(self.node);
+        self.link.record_used(host);
+        host.record_response(self.node);
         if reply.results.len() != count {
             let why = format!(
                 "received {} results for {count} operations",
@@ -546,11 +546,11 @@ fn known_bucket(sent: &[Sent], results: &[Answer]) -> u32 {
 
 /// Whether a reply is a useful latency sample. Notifications and refusals never wait for the disk,
 /// so they say nothing about its speed.
-fn has_worked(told: usize, results: &[Answer]) -> bool {
+fn has_worked(reported: usize, results: &[Answer]) -> bool {
     let done = results
         .iter()
         .filter(|answer| !matches!(answer, Answer::Refused(_)));
-    done.count() > told
+    done.count() > reported
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// The size limit of a response's headers.
 const HEAD_BYTES_MAX: u32 = 16 << 10;
 /// The number of cancelled streams whose late frames are not taken for protocol errors.
-const GIVEN_UP_MAX: usize = 1_024;
+const CANCELLED_MAX: usize = 1_024;
 /// How long a node may be silent after a request, and then again after a ping.
 pub(super) const SILENT_MAX: Duration = Duration::from_secs(5);
 /// The delay before the next address of a host name is tried in parallel.
@@ -175,7 +175,7 @@ impl Connection {
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_frame_size(frames.bytes_max())
             .max_header_list_size(HEAD_BYTES_MAX)
-            .max_concurrent_reset_streams(GIVEN_UP_MAX)
+            .max_concurrent_reset_streams(CANCELLED_MAX)
             // Each late answer to a cancelled read counts, for the whole life of the connection.
             .max_local_error_reset_streams(None)
             .handshake(stream)
@@ -220,12 +220,12 @@ impl Connection {
     /// Sends a POST and returns the response's body.
     pub(crate) async fn post(&mut self, path: &str, body: Bytes) -> Result<Bytes, SendFailure> {
         let body = [body, Bytes::new(), Bytes::new()];
-        self.post_and_tell(path, body, |_| {}).await
+        self.post_with_callback(path, body, |_| {}).await
     }
 
     /// Like [`Connection::post`], and calls `arrives` with the response's total length whenever a
     /// part arrives.
-    pub(crate) async fn post_and_tell(
+    pub(crate) async fn post_with_callback(
         &mut self,
         path: &str,
         body: Body,
@@ -310,7 +310,7 @@ impl Connection {
         let (head, body) = self.send_body(upload, body, response).await?.into_parts();
         let length = announced(&head);
         let mut hear = || {
-            self.activity.note_heard();
+            self.activity.record_heard();
             arrives(length);
         };
         hear();
@@ -619,11 +619,11 @@ mod tests {
             }
         });
         let mut connection = connection.expect("a connection");
-        let mut told = 0;
-        let got = connection.exchange(Method::GET, "/", Body::default(), |_| told += 1);
+        let mut reported = 0;
+        let got = connection.exchange(Method::GET, "/", Body::default(), |_| reported += 1);
         assert_eq!(got.await.expect("an answer").1.len(), 64 << 10);
         // One notification was for the response header.
-        told - 1
+        reported - 1
     }
 
     #[tokio::test]

@@ -148,7 +148,7 @@ impl Dialer {
     }
 
     /// Records which address gave the client its first view.
-    pub(crate) fn note_first_view(&self, seed: &str, view: &View) {
+    pub(crate) fn record_first_view(&self, seed: &str, view: &View) {
         let advertised: Vec<_> = view.members.iter().map(|m| m.address.clone()).collect();
         let Some(first) = advertised.first() else {
             return;
@@ -228,8 +228,8 @@ mod tests {
 
     #[tokio::test]
     async fn files_are_used_once_they_have_changed_and_are_complete() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("all.pem");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("all.pem");
         std::fs::write(&path, IDENTITY).unwrap();
         let pem = path.as_path().into();
         let credentials = Credentials::read(&pem, &pem, &pem).unwrap();

@@ -47,10 +47,10 @@ pub(crate) trait Host: Send + Sync + 'static {
     fn hear_of(self: &Arc<Self>, epoch: u64, from: &[String]);
 
     /// Reports that a request to this node is about to choose its connection.
-    fn note_request(self: &Arc<Self>, node: NodeId);
+    fn record_request(self: &Arc<Self>, node: NodeId);
 
     /// Reports a response which shows that this node is in service.
-    fn note_response(&self, node: NodeId);
+    fn record_response(&self, node: NodeId);
 
     /// Reports that a long reply has begun to arrive.
     fn hear_long_reply(&self, class: Class, bytes: usize);

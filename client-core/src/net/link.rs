@@ -5,7 +5,7 @@ use super::host::{ConnectionSlot, Host};
 use super::transport::Transport;
 use crate::statistics::add;
 use annulet_coordinator::SendFailure;
-use annulet_coordinator::policy::retry::AWAY_MS_MAX;
+use annulet_coordinator::policy::retry::RECONNECT_MS_MAX;
 use annulet_protocol::ids::NodeId;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -73,7 +73,7 @@ impl Link {
         self.used_ms.load(Ordering::Relaxed)
     }
 
-    pub(super) fn note_used(&self, host: &Arc<impl Host>) {
+    pub(super) fn record_used(&self, host: &Arc<impl Host>) {
         let now_ms = host.clock().mono_ms();
         self.used_ms.store(now_ms, Ordering::Relaxed);
         self.asked_ms.store(u64::MAX, Ordering::Relaxed);
@@ -104,7 +104,7 @@ impl Link {
         if let Ok(mut state) = self.state.try_lock()
             && state.known(host).is_none()
         {
-            self.back_off(host, &mut state, AWAY_MS_MAX, why);
+            self.back_off(host, &mut state, RECONNECT_MS_MAX, why);
         }
     }
 
@@ -189,7 +189,7 @@ impl Link {
                     renewals: state.renewals,
                     ..State::default()
                 };
-                self.note_used(host);
+                self.record_used(host);
                 self.open.store(true, Ordering::Relaxed);
                 Ok(opened.transport)
             }
@@ -198,10 +198,10 @@ impl Link {
                 state.failures = state.failures.saturating_add(1);
                 let whole_ms = match why {
                     // The node refused the certificate, and will do so again.
-                    SendFailure::Rejected(..) => AWAY_MS_MAX,
+                    SendFailure::Rejected(..) => RECONNECT_MS_MAX,
                     // From 20 ms, doubling.
                     SendFailure::NotSent(_) | SendFailure::Unanswered(_) => {
-                        (10u64 << state.failures.min(7)).min(AWAY_MS_MAX)
+                        (10u64 << state.failures.min(7)).min(RECONNECT_MS_MAX)
                     }
                 };
                 self.back_off(host, &mut state, whole_ms, &why);

@@ -126,7 +126,7 @@ impl Queue {
 
     /// Records a response's epoch and the highest bucket number that it served (0 for none), and
     /// reclassifies the queued messages.
-    pub(super) fn note_known(&mut self, epoch: u64, bucket: u32) {
+    pub(super) fn record_known(&mut self, epoch: u64, bucket: u32) {
         let before = self.known;
         self.known = Known {
             epoch: before.epoch.max(epoch),
@@ -227,7 +227,7 @@ fn gather(waiting: &mut Line, now_ms: u64, most: usize) -> Vec<Pending> {
 
 /// Whether a message is a notification, whose response no operation waits for.
 pub(super) fn is_notification(operation: &Operation) -> bool {
-    matches!(operation, Operation::Spread(_))
+    matches!(operation, Operation::Replicated(_))
 }
 
 /// Bytes of keys and values in a message.
@@ -241,11 +241,13 @@ pub(super) fn size(operation: &Operation) -> usize {
         Operation::Touch(touch) => touch.key.len(),
         Operation::Scan(scan) => scan.after.len() + scan.prefix.len(),
         // Only nodes send this.
-        Operation::CopyArc(asked) => asked.after.len() + asked.last.len(),
-        Operation::Mint(mint) => mint.key.len() + mint.context.len() + mint.write.value.len(),
+        Operation::StreamRange(asked) => asked.after.len() + asked.last.len(),
+        Operation::AssignDot(assign) => {
+            assign.key.len() + assign.context.len() + assign.write.value.len()
+        }
         Operation::Merge(merge) => merge.key.len() + merge.record.len(),
         Operation::Compare(compare) => compare.key.len(),
-        Operation::Spread(spread) => spread.key.len(),
+        Operation::Replicated(replicated) => replicated.key.len(),
         Operation::ReadRegister(read) => read.key.len(),
         Operation::Prepare(prepare) => prepare.key.len(),
         Operation::Accept(accept) => accept.key.len() + accept.value.len(),

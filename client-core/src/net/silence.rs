@@ -18,7 +18,7 @@ pub(super) struct Activity {
 
 impl Activity {
     /// Records that data arrived.
-    pub(super) fn note_heard(&self) {
+    pub(super) fn record_heard(&self) {
         self.heard.store(true, Relaxed);
     }
 }
@@ -75,7 +75,7 @@ mod tests {
 
     /// The silence limit in these tests. A live peer answers within one turn of the runtime.
     const SILENCE_LIMIT: Duration = Duration::from_millis(50);
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     /// Opens an in-memory connection. Returns a task that finishes when silence is detected,
     /// and the peer, which answers only while it is polled.
@@ -100,7 +100,7 @@ mod tests {
         // The request finishes long before the first check.
         drop(RequestGuard::new(&activity));
         let (silent, _stopped) = connected(Arc::clone(&activity)).await;
-        let noticed = tokio::time::timeout(PATIENCE, silent).await;
+        let noticed = tokio::time::timeout(TIMEOUT, silent).await;
         noticed
             .expect("silence was not detected")
             .expect("no panic");

@@ -72,7 +72,7 @@ impl Transport {
             }
             // The box keeps the future small for frames.
             Self::Http(connection) => {
-                Box::pin(connection.post_and_tell("/v1/ops", body, begins)).await
+                Box::pin(connection.post_with_callback("/v1/ops", body, begins)).await
             }
         }
     }

@@ -14,21 +14,21 @@ pub(super) struct InFlightRequests(Mutex<Vec<Entry>>);
 struct Entry {
     /// The messages still awaited, each as its operation's address and its attempt.
     awaited: Vec<(usize, Attempt)>,
-    given_up: Arc<Notify>,
+    cancelled: Arc<Notify>,
 }
 
 impl InFlightRequests {
     /// Registers a request. The result is notified when the request should be cancelled.
-    pub(super) fn note(&self, sent: &[Sent]) -> Arc<Notify> {
-        let given_up = Arc::new(Notify::new());
+    pub(super) fn record(&self, sent: &[Sent]) -> Arc<Notify> {
+        let cancelled = Arc::new(Notify::new());
         let awaited = sent
             .iter()
             .map(|sent| (address(&sent.target), sent.attempt));
         self.lock().push(Entry {
             awaited: awaited.collect(),
-            given_up: Arc::clone(&given_up),
+            cancelled: Arc::clone(&cancelled),
         });
-        given_up
+        cancelled
     }
 
     /// Marks the response to a message as no longer needed.
@@ -41,14 +41,14 @@ impl InFlightRequests {
         };
         entry.awaited.retain(|awaited| *awaited != message);
         if entry.awaited.is_empty() {
-            entry.given_up.notify_one();
+            entry.cancelled.notify_one();
         }
     }
 
     /// Removes a finished request.
-    pub(super) fn over(&self, given_up: &Arc<Notify>) {
+    pub(super) fn over(&self, cancelled: &Arc<Notify>) {
         self.lock()
-            .retain(|entry| !Arc::ptr_eq(&entry.given_up, given_up));
+            .retain(|entry| !Arc::ptr_eq(&entry.cancelled, cancelled));
     }
 
     /// No method leaves the list inconsistent, so a poisoned lock is still usable.

@@ -91,36 +91,36 @@ mod tests {
     use super::*;
     use annulet_coordinator::testing::view;
 
-    fn cache(folder: &tempfile::TempDir, seeds: &[&str]) -> ViewCache {
+    fn cache(directory: &tempfile::TempDir, seeds: &[&str]) -> ViewCache {
         let seeds: Vec<_> = seeds.iter().map(ToString::to_string).collect();
-        ViewCache::new(folder.path().join("view.cache"), &seeds)
+        ViewCache::new(directory.path().join("view.cache"), &seeds)
     }
 
     #[test]
     fn a_view_is_used_only_with_the_seeds_that_led_to_it_or_with_its_own_nodes() {
-        let folder = tempfile::tempdir().unwrap();
-        let loads = |seeds: &[&str]| cache(&folder, seeds).load() == Some(View::clone(&view(1)));
-        cache(&folder, &["a:1", "b:1"]).save(&view(1));
+        let directory = tempfile::tempdir().unwrap();
+        let loads = |seeds: &[&str]| cache(&directory, seeds).load() == Some(View::clone(&view(1)));
+        cache(&directory, &["a:1", "b:1"]).save(&view(1));
         assert!(loads(&["b:1", "a:1"]) && loads(&["server-2:1"]));
         assert!(!loads(&["c:1"]) && !loads(&["a:1", "b:1", "c:1"]));
         // Earlier releases record no seeds.
-        std::fs::write(cache(&folder, &[]).path, codec::encode(&*view(1))).unwrap();
+        std::fs::write(cache(&directory, &[]).path, codec::encode(&*view(1))).unwrap();
         assert!(loads(&["server-2:1"]) && !loads(&["a:1", "b:1"]));
     }
 
     #[test]
     fn a_failed_write_leaves_no_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let cache = cache(&folder, &["a:1"]);
+        let directory = tempfile::tempdir().unwrap();
+        let cache = cache(&directory, &["a:1"]);
         std::fs::create_dir(&cache.path).unwrap();
         cache.save(&view(1));
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 
     #[tokio::test]
     async fn only_a_changed_view_is_written_again() {
-        let folder = tempfile::tempdir().unwrap();
-        let cache = cache(&folder, &["a:1"]);
+        let directory = tempfile::tempdir().unwrap();
+        let cache = cache(&directory, &["a:1"]);
         let mut views = [3, 3].into_iter().map(view);
         let mut written = Vec::new();
         let newest = || {

@@ -12,9 +12,9 @@ use annulet_coordinator::watch::{
     Observed, PollId, Reread, WATCHES_MAX, Watches, Yield, feeds_max,
 };
 use annulet_coordinator::{Error, ErrorKind, Result, SendFailure};
-use annulet_protocol::changes::{ChangePoll, Notices};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
+use annulet_protocol::watch::{ChangePoll, Notices};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::abortable;

@@ -16,7 +16,7 @@ const BYTES_PER_MS: usize = 2_000;
 
 /// The state of an operation's request to one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OwnerState {
+pub enum ReplicaState {
     /// Not asked yet.
     Idle,
     /// Awaiting a reply.
@@ -43,11 +43,11 @@ pub enum OwnerState {
 
 /// One replica of the key, with its request state and retry count.
 #[derive(Clone, Debug)]
-pub struct Owner {
+pub struct Replica {
     /// The replica's node.
     pub node: NodeId,
     /// The state of its request.
-    pub state: OwnerState,
+    pub state: ReplicaState,
     /// Messages sent to it.
     pub tries: u32,
     /// Its last attempt failed because it was unreachable or temporarily unable to serve.
@@ -60,8 +60,8 @@ pub struct Owner {
 
 /// The replicas of one operation under one view.
 #[derive(Clone, Debug, Default)]
-pub struct Owners {
-    list: SmallVec<[Owner; 3]>,
+pub struct Replicas {
+    list: SmallVec<[Replica; 3]>,
     round: u16,
     messages: u32,
     /// The most recent replica error.
@@ -70,16 +70,16 @@ pub struct Owners {
     quota: Option<Box<Error>>,
     /// The highest epoch for which a view was requested.
     wanted_epoch: u64,
-    /// The read patience, if distant replicas need more than the default.
-    patience_ms: u64,
+    /// Overrides the default if distant replicas need longer.
+    suspect_after_ms: u64,
 }
 
-impl Owners {
+impl Replicas {
     /// Starts with all replicas idle, in the given order.
     pub fn new(nodes: impl IntoIterator<Item = NodeId>) -> Self {
-        let idle = |node| Owner {
+        let idle = |node| Replica {
             node,
-            state: OwnerState::Idle,
+            state: ReplicaState::Idle,
             tries: 0,
             absent: false,
             is_recovering: false,
@@ -104,7 +104,7 @@ impl Owners {
 
     /// Drops replicas that have not been asked.
     pub fn retain(&mut self, keeps: impl Fn(NodeId) -> bool) {
-        self.list.retain(|owner| keeps(owner.node));
+        self.list.retain(|replica| keeps(replica.node));
     }
 
     /// Starts over with these replicas. Replies to earlier messages are ignored.
@@ -126,9 +126,9 @@ impl Owners {
     /// Marks a replica as in flight, and returns the attempt id.
     pub fn sent(&mut self, node: NodeId, now_ms: u64) -> Attempt {
         let attempt = self.name();
-        if let Some(owner) = self.get_mut(node) {
-            owner.tries += 1;
-            owner.state = OwnerState::InFlight {
+        if let Some(replica) = self.get_mut(node) {
+            replica.tries += 1;
+            replica.state = ReplicaState::InFlight {
                 attempt,
                 since_ms: now_ms,
                 slow: false,
@@ -139,9 +139,9 @@ impl Owners {
     }
 
     /// Sets a replica's state.
-    pub fn set(&mut self, node: NodeId, state: OwnerState) {
-        if let Some(owner) = self.get_mut(node) {
-            owner.state = state;
+    pub fn set(&mut self, node: NodeId, state: ReplicaState) {
+        if let Some(replica) = self.get_mut(node) {
+            replica.state = state;
         }
     }
 
@@ -154,17 +154,17 @@ impl Owners {
         node: NodeId,
         (refusal, epoch): (&Refusal, u64),
     ) -> Option<u64> {
-        self.note_refusal(node, refusal);
-        if let Some(owner) = self.get_mut(node) {
-            owner.absent = is_transient(refusal.kind);
-            owner.is_recovering = refusal.recovering;
-            owner.is_unreachable = false;
+        self.record_refusal(node, refusal);
+        if let Some(replica) = self.get_mut(node) {
+            replica.absent = is_transient(refusal.kind);
+            replica.is_recovering = refusal.recovering;
+            replica.is_unreachable = false;
         }
         if refusal.kind == RefusalKind::Overloaded {
-            core.hedging.note_overload(now.mono_ms);
+            core.hedging.record_overload(now.mono_ms);
         }
         let newer = epoch > start.view.ordinal();
-        let verdict = match judge_refusal(refusal) {
+        let verdict = match evaluate_refusal(refusal) {
             // Refreshing cannot help unless the node has a newer view.
             Verdict::Refresh if !newer => Verdict::Lost,
             verdict => verdict,
@@ -186,23 +186,23 @@ impl Owners {
         failure: &SendFailure,
     ) {
         self.error = Some(failure_error(node, failure));
-        if let Some(owner) = self.get_mut(node) {
-            owner.absent = is_unavailable(failure);
-            owner.is_recovering = false;
-            owner.is_unreachable = !matches!(failure, SendFailure::Rejected(..));
+        if let Some(replica) = self.get_mut(node) {
+            replica.absent = is_unavailable(failure);
+            replica.is_recovering = false;
+            replica.is_unreachable = !matches!(failure, SendFailure::Rejected(..));
         }
         if matches!(failure, SendFailure::Rejected(e, _) if e.kind() == ErrorKind::Overloaded) {
-            core.hedging.note_overload(at.0.mono_ms);
+            core.hedging.record_overload(at.0.mono_ms);
         }
         // An unsent message loads no node, and reconnects have their own limits.
         let was_sent = !matches!(failure, SendFailure::NotSent(_));
-        self.failed(core, at, node, (judge_failure(failure), was_sent));
+        self.failed(core, at, node, (evaluate_failure(failure), was_sent));
     }
 
     /// Gives up on a replica.
     pub fn lose(&mut self, node: NodeId, error: Error) {
         self.error = Some(error);
-        self.set(node, OwnerState::Lost);
+        self.set(node, ReplicaState::Lost);
     }
 
     /// The error of a failed operation. `what` describes the unmet requirement, such as a quorum.
@@ -250,8 +250,9 @@ impl Owners {
 
     /// The replicas that have refused because they are recovering from a crash.
     pub fn recovering(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let refuses = |owner: &&Owner| owner.is_recovering && owner.state != OwnerState::Done;
-        self.list.iter().filter(refuses).map(|owner| owner.node)
+        let refuses =
+            |replica: &&Replica| replica.is_recovering && replica.state != ReplicaState::Done;
+        self.list.iter().filter(refuses).map(|replica| replica.node)
     }
 
     /// The end of an error message, if a replica is recovering.
@@ -267,17 +268,20 @@ impl Owners {
 
     /// Stops retrying a recovering replica and the unreachable ones that its recovery waits for.
     fn abandon_blocked_recovery(&mut self) {
-        let is_down = |owner: &Owner| {
-            let has_failed = matches!(owner.state, OwnerState::Waiting { .. } | OwnerState::Lost);
-            has_failed && owner.is_unreachable && owner.tries > 1
+        let is_down = |replica: &Replica| {
+            let has_failed = matches!(
+                replica.state,
+                ReplicaState::Waiting { .. } | ReplicaState::Lost
+            );
+            has_failed && replica.is_unreachable && replica.tries > 1
         };
         if self.recovering().next().is_none() || !self.list.iter().any(is_down) {
             return;
         }
-        for owner in &mut self.list {
-            let is_waiting = matches!(owner.state, OwnerState::Waiting { .. });
-            if is_waiting && owner.is_recovering || is_down(owner) {
-                owner.state = OwnerState::Lost;
+        for replica in &mut self.list {
+            let is_waiting = matches!(replica.state, ReplicaState::Waiting { .. });
+            if is_waiting && replica.is_recovering || is_down(replica) {
+                replica.state = ReplicaState::Lost;
             }
         }
     }
@@ -291,7 +295,7 @@ impl Owners {
         node: NodeId,
         (verdict, was_sent): (Verdict, bool),
     ) {
-        let Some(owner) = self.get_mut(node) else {
+        let Some(replica) = self.get_mut(node) else {
             return;
         };
         // A ring change makes healthy replicas refuse every request in flight, so resending under
@@ -301,19 +305,19 @@ impl Owners {
             Verdict::Again(after) => (Some(after), was_sent),
             Verdict::Refresh => (Some(None), false),
         };
-        owner.state = match after {
-            Some(after) if owner.tries < TRIES_MAX && (!is_retry || core.retries.spend()) => {
-                OwnerState::Waiting {
-                    until_ms: now.mono_ms + backoff_ms(&start.op, owner.tries, after),
+        replica.state = match after {
+            Some(after) if replica.tries < TRIES_MAX && (!is_retry || core.retries.spend()) => {
+                ReplicaState::Waiting {
+                    until_ms: now.mono_ms + backoff_ms(&start.op, replica.tries, after),
                 }
             }
-            Some(_) | None => OwnerState::Lost,
+            Some(_) | None => ReplicaState::Lost,
         };
         self.abandon_blocked_recovery();
     }
 
     /// Notes the refusal of a replica, or of a fallback in its place.
-    pub fn note_refusal(&mut self, node: NodeId, refusal: &Refusal) {
+    pub fn record_refusal(&mut self, node: NodeId, refusal: &Refusal) {
         if refusal.kind == RefusalKind::Quota {
             let error = Error::new(ErrorKind::Overloaded, refusal.message.clone());
             self.quota = Some(Box::new(error));
@@ -323,20 +327,20 @@ impl Owners {
     }
 
     /// Records the error of a replica or fallback.
-    pub fn note_error(&mut self, error: Error) {
+    pub fn record_error(&mut self, error: Error) {
         self.error = Some(error);
     }
 
     /// The replicas that are unavailable or slow. One that awaits a retry is included after two
     /// failures, or after one if `impatient`.
     pub fn missing(&self, impatient: bool) -> impl Iterator<Item = NodeId> + '_ {
-        let missing = move |owner: &&Owner| match owner.state {
-            OwnerState::Lost => owner.absent,
-            OwnerState::Waiting { .. } => owner.absent && (impatient || owner.tries > 1),
-            OwnerState::InFlight { slow, .. } => slow,
-            OwnerState::Idle | OwnerState::Done => false,
+        let missing = move |replica: &&Replica| match replica.state {
+            ReplicaState::Lost => replica.absent,
+            ReplicaState::Waiting { .. } => replica.absent && (impatient || replica.tries > 1),
+            ReplicaState::InFlight { slow, .. } => slow,
+            ReplicaState::Idle | ReplicaState::Done => false,
         };
-        self.list.iter().filter(missing).map(|owner| owner.node)
+        self.list.iter().filter(missing).map(|replica| replica.node)
     }
 
     /// Whether a refusal called for a view newer than `epoch`.
@@ -351,30 +355,30 @@ impl Owners {
 
     /// Whether this replica's request succeeded.
     pub fn is_done(&self, node: NodeId) -> bool {
-        self.is(node, |state| state == OwnerState::Done)
+        self.is(node, |state| state == ReplicaState::Done)
     }
 
     /// All replicas, in order.
-    pub fn iter(&self) -> impl Iterator<Item = &Owner> {
+    pub fn iter(&self) -> impl Iterator<Item = &Replica> {
         self.list.iter()
     }
 
-    fn get_mut(&mut self, node: NodeId) -> Option<&mut Owner> {
-        self.list.iter_mut().find(|owner| owner.node == node)
+    fn get_mut(&mut self, node: NodeId) -> Option<&mut Replica> {
+        self.list.iter_mut().find(|replica| replica.node == node)
     }
 
     /// Whether this replica's state satisfies `is`.
-    pub fn is(&self, node: NodeId, is: impl Fn(OwnerState) -> bool) -> bool {
+    pub fn is(&self, node: NodeId, is: impl Fn(ReplicaState) -> bool) -> bool {
         self.list
             .iter()
-            .any(|owner| owner.node == node && is(owner.state))
+            .any(|replica| replica.node == node && is(replica.state))
     }
 
     /// Whether this attempt is the one in flight to this replica.
     pub fn expects(&self, node: NodeId, attempt: Attempt) -> bool {
         self.is(
             node,
-            |state| matches!(state, OwnerState::InFlight { attempt: a, .. } if a == attempt),
+            |state| matches!(state, ReplicaState::InFlight { attempt: a, .. } if a == attempt),
         )
     }
 
@@ -382,24 +386,24 @@ impl Owners {
     pub fn any_in_flight(&self) -> bool {
         self.list
             .iter()
-            .any(|owner| matches!(owner.state, OwnerState::InFlight { .. }))
+            .any(|replica| matches!(replica.state, ReplicaState::InFlight { .. }))
     }
 
     /// Whether any retry is scheduled.
     pub fn any_waiting(&self) -> bool {
         self.list
             .iter()
-            .any(|owner| matches!(owner.state, OwnerState::Waiting { .. }))
+            .any(|replica| matches!(replica.state, ReplicaState::Waiting { .. }))
     }
 
     /// The time of the earliest retry.
     pub fn next_wake_ms(&self) -> Option<u64> {
-        let until = |owner: &Owner| match owner.state {
-            OwnerState::Waiting { until_ms } => Some(until_ms),
-            OwnerState::Idle
-            | OwnerState::InFlight { .. }
-            | OwnerState::Done
-            | OwnerState::Lost => None,
+        let until = |replica: &Replica| match replica.state {
+            ReplicaState::Waiting { until_ms } => Some(until_ms),
+            ReplicaState::Idle
+            | ReplicaState::InFlight { .. }
+            | ReplicaState::Done
+            | ReplicaState::Lost => None,
         };
         self.list.iter().filter_map(until).min()
     }
@@ -413,22 +417,22 @@ impl Owners {
         bytes: usize,
     ) {
         if self.expects(node, attempt)
-            && let Some(owner) = self.get_mut(node)
-            && let OwnerState::InFlight { since_ms, .. } = &mut owner.state
+            && let Some(replica) = self.get_mut(node)
+            && let ReplicaState::InFlight { since_ms, .. } = &mut replica.state
         {
             *since_ms = now.mono_ms + travel_ms(bytes).min(start.timeout_ms / 2);
         }
     }
 
     /// How long a read waits before it suspects that a replica is down.
-    pub fn patience_ms(&self) -> u64 {
-        self.patience_ms.max(SLOW_MS)
+    pub fn suspect_after_ms(&self) -> u64 {
+        self.suspect_after_ms.max(SLOW_MS)
     }
 
-    /// Sets the read patience for the farthest replica in flight, and returns it.
-    pub fn learn_patience(&mut self, core: &Core, start: &OpContext) -> u64 {
-        self.patience_ms = patience_ms(core, start, self.farthest(core));
-        self.patience_ms
+    /// Sets the time until suspicion for the farthest replica in flight, and returns it.
+    pub fn set_suspect_after(&mut self, core: &Core, start: &OpContext) -> u64 {
+        self.suspect_after_ms = suspect_after_ms(core, start, self.farthest(core));
+        self.suspect_after_ms
     }
 
     /// The greatest [`Core::distance`] of any replica in flight.
@@ -441,28 +445,28 @@ impl Owners {
     /// overdue.
     pub fn mark_slow(&mut self, now_ms: u64, after_ms: u64) -> SmallVec<[NodeId; 3]> {
         let mut newly = SmallVec::new();
-        for owner in &mut self.list {
-            if let OwnerState::InFlight {
+        for replica in &mut self.list {
+            if let ReplicaState::InFlight {
                 since_ms,
                 slow,
                 overdue,
                 ..
-            } = &mut owner.state
+            } = &mut replica.state
                 && !*overdue
                 && *since_ms + after_ms <= now_ms
             {
                 *slow = true;
                 *overdue = true;
-                newly.push(owner.node);
+                newly.push(replica.node);
             }
         }
         newly
     }
 
     /// Marks replicas as slow if their send time satisfies `is_late`.
-    pub fn set_aside(&mut self, is_late: impl Fn(u64) -> bool) {
-        for owner in &mut self.list {
-            if let OwnerState::InFlight { since_ms, slow, .. } = &mut owner.state {
+    pub fn mark_slow_if(&mut self, is_late: impl Fn(u64) -> bool) {
+        for replica in &mut self.list {
+            if let ReplicaState::InFlight { since_ms, slow, .. } = &mut replica.state {
                 *slow |= is_late(*since_ms);
             }
         }
@@ -470,69 +474,70 @@ impl Owners {
 
     /// The earliest time at which a replica becomes overdue.
     pub fn next_slow_ms(&self, after_ms: u64) -> Option<u64> {
-        let at = |owner: &Owner| match owner.state {
-            OwnerState::InFlight {
+        let at = |replica: &Replica| match replica.state {
+            ReplicaState::InFlight {
                 since_ms,
                 overdue: false,
                 ..
             } => Some(since_ms + after_ms),
-            OwnerState::InFlight { overdue: true, .. }
-            | OwnerState::Idle
-            | OwnerState::Waiting { .. }
-            | OwnerState::Done
-            | OwnerState::Lost => None,
+            ReplicaState::InFlight { overdue: true, .. }
+            | ReplicaState::Idle
+            | ReplicaState::Waiting { .. }
+            | ReplicaState::Done
+            | ReplicaState::Lost => None,
         };
         self.list.iter().filter_map(at).min()
     }
 
     /// The send time of the oldest request in flight that is not marked slow.
     pub fn first_sent_ms(&self) -> Option<u64> {
-        let at = |owner: &Owner| match owner.state {
-            OwnerState::InFlight {
+        let at = |replica: &Replica| match replica.state {
+            ReplicaState::InFlight {
                 since_ms,
                 slow: false,
                 ..
             } => Some(since_ms),
-            OwnerState::InFlight { slow: true, .. }
-            | OwnerState::Idle
-            | OwnerState::Waiting { .. }
-            | OwnerState::Done
-            | OwnerState::Lost => None,
+            ReplicaState::InFlight { slow: true, .. }
+            | ReplicaState::Idle
+            | ReplicaState::Waiting { .. }
+            | ReplicaState::Done
+            | ReplicaState::Lost => None,
         };
         self.list.iter().filter_map(at).min()
     }
 
     /// The messages in flight.
     pub fn outstanding(&self) -> impl Iterator<Item = (NodeId, Attempt)> + '_ {
-        self.list.iter().filter_map(|owner| match owner.state {
-            OwnerState::InFlight { attempt, .. } => Some((owner.node, attempt)),
-            OwnerState::Idle | OwnerState::Waiting { .. } | OwnerState::Done | OwnerState::Lost => {
-                None
-            }
+        self.list.iter().filter_map(|replica| match replica.state {
+            ReplicaState::InFlight { attempt, .. } => Some((replica.node, attempt)),
+            ReplicaState::Idle
+            | ReplicaState::Waiting { .. }
+            | ReplicaState::Done
+            | ReplicaState::Lost => None,
         })
     }
 
     /// The replicas whose retry is due.
     pub fn due(&self, now_ms: u64) -> SmallVec<[NodeId; 3]> {
-        let due = |owner: &&Owner| match owner.state {
-            OwnerState::Waiting { until_ms } => until_ms <= now_ms,
-            OwnerState::Idle
-            | OwnerState::InFlight { .. }
-            | OwnerState::Done
-            | OwnerState::Lost => false,
+        let due = |replica: &&Replica| match replica.state {
+            ReplicaState::Waiting { until_ms } => until_ms <= now_ms,
+            ReplicaState::Idle
+            | ReplicaState::InFlight { .. }
+            | ReplicaState::Done
+            | ReplicaState::Lost => false,
         };
         self.list
             .iter()
             .filter(due)
-            .map(|owner| owner.node)
+            .map(|replica| replica.node)
             .collect()
     }
 }
 
-/// The read patience for a replica at this [`Core::distance`], capped to leave time to ask others.
-pub(super) fn patience_ms(core: &Core, start: &OpContext, distance: u8) -> u64 {
-    let patience_ms = core.hedging.patience_ms(distance, SLOW_MS);
-    patience_ms.min(SLOW_MS.max(start.timeout_ms / 2))
+/// How long to wait for a replica at this [`Core::distance`], capped to leave time to ask others.
+pub(super) fn suspect_after_ms(core: &Core, start: &OpContext, distance: u8) -> u64 {
+    let suspect_after_ms = core.hedging.suspect_after_ms(distance, SLOW_MS);
+    suspect_after_ms.min(SLOW_MS.max(start.timeout_ms / 2))
 }
 
 /// The transfer time to allow for this many bytes.
@@ -552,9 +557,9 @@ enum Verdict {
 }
 
 #[deny(clippy::wildcard_enum_match_arm)]
-fn judge_refusal(refusal: &Refusal) -> Verdict {
+fn evaluate_refusal(refusal: &Refusal) -> Verdict {
     match refusal.kind {
-        RefusalKind::StaleEpoch | RefusalKind::NotOwner | RefusalKind::UnknownBucket => {
+        RefusalKind::StaleEpoch | RefusalKind::NotReplica | RefusalKind::UnknownBucket => {
             Verdict::Refresh
         }
         // The server will catch up, drain or restart.
@@ -569,7 +574,7 @@ fn judge_refusal(refusal: &Refusal) -> Verdict {
         | RefusalKind::WrongMode
         | RefusalKind::TooLarge
         | RefusalKind::BadChecksum
-        | RefusalKind::Damaged
+        | RefusalKind::Corrupt
         | RefusalKind::Contradiction
         | RefusalKind::Closed
         | RefusalKind::Full
@@ -586,14 +591,14 @@ fn judge_refusal(refusal: &Refusal) -> Verdict {
 fn is_transient(kind: RefusalKind) -> bool {
     match kind {
         RefusalKind::Behind
-        | RefusalKind::Damaged
+        | RefusalKind::Corrupt
         | RefusalKind::Overloaded
         | RefusalKind::Full
         | RefusalKind::TooLate
         | RefusalKind::Unreachable
         | RefusalKind::Stopping => true,
         RefusalKind::StaleEpoch
-        | RefusalKind::NotOwner
+        | RefusalKind::NotReplica
         | RefusalKind::UnknownBucket
         | RefusalKind::WrongMode
         | RefusalKind::SkewedClock
@@ -620,7 +625,7 @@ fn is_unavailable(failure: &SendFailure) -> bool {
     }
 }
 
-fn judge_failure(failure: &SendFailure) -> Verdict {
+fn evaluate_failure(failure: &SendFailure) -> Verdict {
     match failure {
         SendFailure::NotSent(_) | SendFailure::Unanswered(_) => Verdict::Again(None),
         SendFailure::Rejected(error, after) if error.is_retryable() => Verdict::Again(*after),
@@ -639,9 +644,9 @@ fn refusal_error(node: NodeId, refusal: &Refusal) -> Error {
         RefusalKind::TooLate => ErrorKind::Timeout,
         RefusalKind::StaleEpoch
         | RefusalKind::Behind
-        | RefusalKind::NotOwner
+        | RefusalKind::NotReplica
         | RefusalKind::SkewedClock
-        | RefusalKind::Damaged
+        | RefusalKind::Corrupt
         | RefusalKind::Unreachable
         | RefusalKind::Stopping => ErrorKind::Unavailable,
         RefusalKind::Forbidden => ErrorKind::Unauthorized,

@@ -5,7 +5,7 @@
 //! the events that concern it. Totals such as the next wake-up are maintained incrementally, so no
 //! event has to visit every part.
 //!
-//! Each result goes to the batch's [`Tell`] as soon as it is known. The batch completes with the
+//! Each result goes to the batch's [`Callback`] as soon as it is known. The batch completes with the
 //! last.
 //!
 //! # Layout
@@ -79,16 +79,16 @@ impl<C: Coordinator> Part<C> {
 
 /// Receives the result of each part, with the part's number. It is `Sync` because the client's
 /// public futures hold one.
-pub type Tell<T> = Box<dyn FnMut(usize, Result<T>) + Send + Sync>;
+pub type Callback<T> = Box<dyn FnMut(usize, Result<T>) + Send + Sync>;
 
 /// The receiver of the results. It is dropped as soon as no more results can come, which is how
 /// its owner learns of a cancellation.
-struct Results<T>(Option<Tell<T>>);
+struct Results<T>(Option<Callback<T>>);
 
 impl<T> Results<T> {
-    fn note(&mut self, number: usize, result: Result<T>) {
-        if let Some(tell) = &mut self.0 {
-            tell(number, result);
+    fn record(&mut self, number: usize, result: Result<T>) {
+        if let Some(callback) = &mut self.0 {
+            callback(number, result);
         }
     }
 }
@@ -104,10 +104,10 @@ impl<C: Coordinator> Batch<C> {
     /// the coordinators because they are large and are moved several times.
     pub fn new(
         machines: impl ExactSizeIterator<Item = Result<Box<C>>>,
-        tell: Tell<C::Done>,
+        callback: Callback<C::Done>,
     ) -> Self {
         debug_assert!((1..=PARTS_MAX).contains(&machines.len()));
-        let mut batch = Self::vacant(machines.len(), tell);
+        let mut batch = Self::vacant(machines.len(), callback);
         for (number, machine) in machines.enumerate() {
             match machine {
                 Ok(machine) => {
@@ -124,7 +124,7 @@ impl<C: Coordinator> Batch<C> {
 
     /// A batch of empty parts. Each later gets a [coordinator](Self::put) or a
     /// [result](Self::give).
-    pub(super) fn vacant(count: usize, tell: Tell<C::Done>) -> Self {
+    pub(super) fn vacant(count: usize, callback: Callback<C::Done>) -> Self {
         let part = |_| Part {
             machine: None,
             is_busy: false,
@@ -135,7 +135,7 @@ impl<C: Coordinator> Batch<C> {
         Self {
             parts: (0..count).map(part).collect(),
             refused: Vec::new(),
-            results: Results(Some(tell)),
+            results: Results(Some(callback)),
             open: count,
             busy: 0,
             unfinished: 0,
@@ -159,7 +159,7 @@ impl<C: Coordinator> Batch<C> {
         effects: &mut Effects<()>,
     ) {
         self.parts[number].has_result = true;
-        self.results.note(number, result);
+        self.results.record(number, result);
         self.open -= 1;
         self.complete(effects);
     }
@@ -223,7 +223,7 @@ impl<C: Coordinator> Batch<C> {
                 }
                 Effect::Complete(result) => {
                     part.has_result = true;
-                    self.results.note(number, result);
+                    self.results.record(number, result);
                     self.open -= 1;
                 }
             }
@@ -361,9 +361,9 @@ impl<C: Coordinator> Coordinator for Batch<C> {
     }
 
     /// Only parts that already have their result are hurried.
-    fn hurry(&mut self, core: &mut Core, now: Now) -> Effects<Self::Done> {
+    fn on_closing(&mut self, core: &mut Core, now: Now) -> Effects<Self::Done> {
         let is_behind = |part: &Part<C>| part.has_result && !part.is_finished;
-        self.call_each(is_behind, |part| part.hurry(core, now))
+        self.call_each(is_behind, |part| part.on_closing(core, now))
     }
 
     fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {

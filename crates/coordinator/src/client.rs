@@ -3,7 +3,6 @@
 mod context;
 
 use super::ByNode;
-use super::clock::ClientClock;
 use super::policy::admission::Class;
 use super::policy::batch_backoff::BatchBackoff;
 use super::policy::hedge::Hedging;
@@ -12,8 +11,8 @@ use super::policy::retry::{RetryBudget, mix};
 use super::policy::throttle::WHOLE;
 use super::strong::proposer::Proposer;
 use super::strong::queue::HotKeys;
+use super::time::ClientClock;
 use crate::error::{Error, ErrorKind, Result};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::features::REGIONS;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{Incarnation, NodeId, OpId};
@@ -23,6 +22,7 @@ use annulet_protocol::message::Load;
 use annulet_protocol::regions::includes;
 use annulet_protocol::session::Known;
 use annulet_protocol::time::Sample;
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::Nodes;
 use annulet_ring::quorum::{Quorum, Side};
@@ -257,14 +257,14 @@ impl Core {
     }
 
     /// Notes a server's reply.
-    pub fn note_reply(&mut self, node: NodeId, now: Now, heard: Heard) {
-        self.peers.note_answer(node, now.mono_ms, heard.load);
+    pub fn record_reply(&mut self, node: NodeId, now: Now, heard: Heard) {
+        self.peers.record_answer(node, now.mono_ms, heard.load);
         let took_us = heard.round_trip_us;
         if let Some(side) = heard.compared {
-            self.peers.note_time(side, node, now.mono_ms, took_us);
+            self.peers.record_time(side, node, now.mono_ms, took_us);
         }
         if heard.compared == Some(Side::Read) {
-            self.hedging.note_answer(self.distance(node), took_us);
+            self.hedging.record_answer(self.distance(node), took_us);
         }
         let sample = Sample {
             time_ms: heard.time_ms,
@@ -275,7 +275,7 @@ impl Core {
 
     /// Notes the buckets that a reply reports as read-only. Reads there delegate their writes from
     /// now on, which also works if a renewed certificate permits writing.
-    pub fn note_read_only(&mut self, buckets: &[u32]) {
+    pub fn record_read_only(&mut self, buckets: &[u32]) {
         self.read_only.extend(buckets);
     }
 
@@ -285,8 +285,8 @@ impl Core {
     }
 
     /// Notes that a server could not be reached or did not answer.
-    pub fn note_failure(&mut self, node: NodeId) {
-        self.peers.note_failure(node);
+    pub fn record_failure(&mut self, node: NodeId) {
+        self.peers.record_failure(node);
     }
 
     /// Validates an operation, assigns its id and hashes its key.
@@ -409,12 +409,12 @@ impl Core {
         now: Now,
         start: &OpContext,
         class: Class,
-        (quorum, owners): (&Quorum, impl Iterator<Item = NodeId>),
+        (quorum, replicas): (&Quorum, impl Iterator<Item = NodeId>),
     ) -> Result<()> {
         if start.is_admitted {
             return Ok(());
         }
-        self.admit_by_draw(now.mono_ms, (start, 0), class, (quorum, owners))
+        self.admit_by_draw(now.mono_ms, (start, 0), class, (quorum, replicas))
     }
 
     /// [Admits](Core::admit) a paced operation before it starts. Such an operation waits and asks
@@ -433,10 +433,10 @@ impl Core {
                 Class::Read => Side::Read,
                 Class::Write | Class::Large | Class::Queue => Side::Write,
             };
-            let owners = start.owners();
+            let replicas = start.replicas();
             // The operation itself reports a level that cannot be met.
-            if let Ok(quorum) = start.quorum(side, &owners) {
-                self.admit_by_draw(now_ms, (start, attempt), class, (&quorum, owners.all()))?;
+            if let Ok(quorum) = start.quorum(side, &replicas) {
+                self.admit_by_draw(now_ms, (start, attempt), class, (&quorum, replicas.all()))?;
             }
         }
         start.is_admitted = true;
@@ -448,12 +448,12 @@ impl Core {
         now_ms: u64,
         (start, attempt): (&OpContext, u32),
         class: Class,
-        (quorum, owners): (&Quorum, impl Iterator<Item = NodeId>),
+        (quorum, replicas): (&Quorum, impl Iterator<Item = NodeId>),
     ) -> Result<()> {
         let draw = mix(&start.op, 3 + attempt) % WHOLE;
         let timeout_ms = start.timeout_ms;
         let peers = &mut self.peers;
-        let busy = owners.filter(|node| peers.is_busy(*node, class, (timeout_ms, draw), now_ms));
+        let busy = replicas.filter(|node| peers.is_busy(*node, class, (timeout_ms, draw), now_ms));
         let busy: Nodes = busy.collect();
         if quorum.is_possible(|node| busy.contains(&node)) {
             Ok(())
@@ -467,17 +467,17 @@ impl Core {
     }
 
     /// A timestamp for a write of this key by the latest operation.
-    pub fn mint(&mut self, hash: KeyHash, now: Now) -> Stamp {
-        self.clock.mint(hash, self.sequence, now)
+    pub fn next_stamp(&mut self, hash: KeyHash, now: Now) -> Stamp {
+        self.clock.next_stamp(hash, self.sequence, now)
     }
 
     /// A timestamp above `seen`, the session's version of the key. That version may come from a
     /// process whose clock was ahead.
-    pub fn mint_after(&mut self, start: &OpContext, seen: Option<&Known>, now: Now) -> Stamp {
+    pub fn next_stamp_after(&mut self, start: &OpContext, seen: Option<&Known>, now: Now) -> Stamp {
         if let Some(Known::Version(version)) = seen {
             self.clock.observe(start.hash, version.stamp, now);
         }
-        self.clock.mint(start.hash, start.op.sequence, now)
+        self.clock.next_stamp(start.hash, start.op.sequence, now)
     }
 
     /// The time by which expiry is judged, in milliseconds since the Unix epoch.
@@ -505,7 +505,7 @@ impl Core {
             return 0;
         }
         let time_ms = |node| self.peers.round_trip_ms(node, now.mono_ms);
-        let replicas = quorum.shares().iter().flat_map(|share| &share.owners);
+        let replicas = quorum.shares().iter().flat_map(|share| &share.replicas);
         let times = replicas
             .filter(|node| self.is_far(**node))
             .filter_map(|node| time_ms(*node));
@@ -524,35 +524,35 @@ impl Core {
     /// reachable and equally local. They count in both quorums and have the data, whereas an
     /// incoming replica may need read repair. A much slower replica loses this preference, because
     /// the repair costs only one more round trip.
-    pub fn rank(&self, op: &OpId, quorum: &Quorum, owners: &mut Nodes, now: Now) {
-        self.rank_for(Side::Read, (op, quorum), owners, now);
+    pub fn rank(&self, op: &OpId, quorum: &Quorum, replicas: &mut Nodes, now: Now) {
+        self.rank_for(Side::Read, (op, quorum), replicas, now);
     }
 
     /// As [`Core::rank`], for a write.
-    pub fn rank_writers(&self, op: &OpId, quorum: &Quorum, owners: &mut Nodes, now: Now) {
-        self.rank_for(Side::Write, (op, quorum), owners, now);
+    pub fn rank_writers(&self, op: &OpId, quorum: &Quorum, replicas: &mut Nodes, now: Now) {
+        self.rank_for(Side::Write, (op, quorum), replicas, now);
     }
 
-    fn rank_for(&self, side: Side, (op, quorum): (&OpId, &Quorum), owners: &mut Nodes, now: Now) {
+    fn rank_for(&self, side: Side, (op, quorum): (&OpId, &Quorum), replicas: &mut Nodes, now: Now) {
         let distance = |node| self.distance(node);
         let turn = OpId {
             sequence: op.sequence / self.in_a_row,
             ..*op
         };
         self.peers
-            .rank(side, owners, now.mono_ms, mix(&turn, 0), distance);
+            .rank(side, replicas, now.mono_ms, mix(&turn, 0), distance);
         let shares = quorum.shares();
         if shares.len() > 1 {
-            let all = owners.clone();
+            let all = replicas.clone();
             let is_far = |node| self.is_far(node);
             let is_slow = |node| {
                 let mut others = all.iter().filter(|&&other| is_far(other) == is_far(node));
                 others.any(|&other| self.peers.is_much_slower(side, (node, other), now.mono_ms))
             };
-            owners.sort_by_key(|&node| {
-                let lists = shares.iter().filter(|share| share.owners.contains(&node));
+            replicas.sort_by_key(|&node| {
+                let lists = shares.iter().filter(|share| share.replicas.contains(&node));
                 let is_first = lists.count() > 1 && !is_slow(node);
-                (self.peers.is_away(node), is_far(node), !is_first)
+                (self.peers.is_down(node), is_far(node), !is_first)
             });
         }
     }
@@ -561,11 +561,11 @@ impl Core {
     /// those asked are skipped, because their latency cannot change the ranking.
     pub fn take_try(
         &mut self,
-        owners: impl Iterator<Item = NodeId>,
+        replicas: impl Iterator<Item = NodeId>,
         is_asked: impl Fn(NodeId) -> bool,
         now: Now,
     ) -> Option<NodeId> {
-        let (asked, mut others): (Nodes, Nodes) = owners.partition(|node| is_asked(*node));
+        let (asked, mut others): (Nodes, Nodes) = replicas.partition(|node| is_asked(*node));
         let farthest = asked.iter().map(|node| self.distance(*node)).max();
         others.retain(|node| self.distance(*node) <= farthest.unwrap_or(0));
         let mut others = others.into_iter();

@@ -47,7 +47,7 @@ pub enum Fault {
     /// Only a put's own value is replicated, not the record that its coordinator returned.
     DotAlone,
     /// Background replication is called off once a quorum has the record.
-    SpreadEarly,
+    ReplicatedEarly,
     /// A put returns a context although it has concurrent siblings.
     SiblingsHidden,
     /// A strong read ignores later promises.

@@ -9,7 +9,7 @@
 //! which re-exports the stable types, such as [`Error`] and [`OpId`].
 //!
 //! # Layout
-//! - [`client`]: state shared by all operations of a client; [`clock`]: its timestamps
+//! - [`client`]: state shared by all operations of a client; [`time`]: its timestamps
 //! - [`read`](mod@read): get and exists, with read repair, for `lww` and `siblings` buckets
 //! - [`lww`]: put, delete and touch in last-write-wins buckets, with hinted handoff
 //! - [`siblings`]: operations in buckets that keep concurrent values
@@ -44,7 +44,6 @@ macro_rules! fault {
 pub mod attempts;
 pub mod batch;
 pub mod client;
-pub mod clock;
 mod error;
 #[cfg(feature = "faults")]
 mod faults;
@@ -60,6 +59,7 @@ pub mod strong;
 #[cfg(any(test, feature = "testing"))]
 #[expect(missing_docs, reason = "test fixtures")]
 pub mod testing;
+pub mod time;
 pub mod watch;
 
 pub use error::{Error, ErrorKind, Outcome, Result};
@@ -179,7 +179,7 @@ pub trait Coordinator {
     fn awaits(&self, node: NodeId, attempt: Attempt) -> bool;
 
     /// The client is closing: background work must be done now or dropped.
-    fn hurry(&mut self, _core: &mut Core, _now: Now) -> Effects<Self::Done> {
+    fn on_closing(&mut self, _core: &mut Core, _now: Now) -> Effects<Self::Done> {
         Effects::new()
     }
 

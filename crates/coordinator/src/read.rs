@@ -27,7 +27,7 @@ pub mod pull;
 mod recovery;
 pub mod replies;
 
-use super::attempts::{OwnerState, Owners};
+use super::attempts::{ReplicaState, Replicas};
 use super::client::{Core, Now, OpContext};
 use super::policy::admission::Class;
 use super::{Attempt, Coordinator, Effect, Effects, Response};
@@ -86,7 +86,7 @@ pub struct Reading<S> {
     fallbacks_wanted: usize,
     quorum: Quorum,
     /// The state of each node in the current phase.
-    owners: Owners,
+    replicas: Replicas,
     seen: S,
     /// Nodes that were asked for the whole record.
     asked_whole: Nodes,
@@ -131,13 +131,13 @@ impl<S: Replies> Reading<S> {
     /// `InvalidInput` if the level needs more replicas than exist, or the bucket has another mode.
     pub fn new(start: OpContext, head_only: bool) -> Result<Self> {
         start.expect(S::MODE, "this read")?;
-        let owners = start.owners();
-        let quorum = start.quorum(Side::Read, &owners)?;
-        let owned: Nodes = owners.all().collect();
+        let replicas = start.replicas();
+        let quorum = start.quorum(Side::Read, &replicas)?;
+        let owned: Nodes = replicas.all().collect();
         Ok(Self {
             order: owned.clone(),
             fallbacks_wanted: 0,
-            owners: Owners::new(owners.all()),
+            replicas: Replicas::new(replicas.all()),
             owned,
             quorum,
             start,
@@ -180,7 +180,7 @@ impl<S: Replies> Reading<S> {
                 if let Some(repair) = &mut self.repair {
                     repair.holders.push(node);
                 }
-                self.owners.set(node, OwnerState::Done);
+                self.replicas.set(node, ReplicaState::Done);
             }
             (Phase::Ask | Phase::Fetch, answer) => {
                 let context = ReplyContext {
@@ -193,7 +193,7 @@ impl<S: Replies> Reading<S> {
                 if let Err(why) = self.seen.take(context, node, answer) {
                     return self.lose(node, why);
                 }
-                self.owners.set(node, OwnerState::Done);
+                self.replicas.set(node, ReplicaState::Done);
                 if self.phase == Phase::Fetch {
                     self.ask_again();
                 }
@@ -205,7 +205,7 @@ impl<S: Replies> Reading<S> {
                     other.name()
                 );
                 let error = Error::new(ErrorKind::Unavailable, why);
-                self.owners.lose(node, error);
+                self.replicas.lose(node, error);
             }
         }
     }
@@ -213,13 +213,14 @@ impl<S: Replies> Reading<S> {
     /// Excludes a replica after a corrupt or unexpected reply.
     fn lose(&mut self, node: NodeId, why: String) {
         let error = Error::new(ErrorKind::Unavailable, why);
-        self.owners.lose(node, error);
+        self.replicas.lose(node, error);
         self.bar(node);
     }
 
     /// Handles a failed request. A replica whose fetch has finally failed is excluded.
     fn failed(&mut self, node: NodeId) {
-        if self.phase == Phase::Fetch && self.owners.is(node, |state| state == OwnerState::Lost) {
+        if self.phase == Phase::Fetch && self.replicas.is(node, |state| state == ReplicaState::Lost)
+        {
             self.bar(node);
         }
     }
@@ -237,16 +238,16 @@ impl<S: Replies> Reading<S> {
     /// another record or none, so more replicas may be needed.
     fn ask_again(&mut self) {
         self.phase = Phase::Ask;
-        self.owners.restart(self.order.iter().copied());
+        self.replicas.restart(self.order.iter().copied());
         for node in &self.order {
             let state = match (self.seen.has(*node), self.barred.contains(node)) {
-                (true, _) => OwnerState::Done,
-                (false, true) => OwnerState::Lost,
+                (true, _) => ReplicaState::Done,
+                (false, true) => ReplicaState::Lost,
                 // A background check asks each replica only once.
-                (false, false) if self.completed => OwnerState::Lost,
-                (false, false) => OwnerState::Idle,
+                (false, false) if self.completed => ReplicaState::Lost,
+                (false, false) => ReplicaState::Idle,
             };
-            self.owners.set(*node, state);
+            self.replicas.set(*node, state);
         }
     }
 
@@ -261,7 +262,7 @@ impl<S: Replies> Reading<S> {
                     core.counts.widened += 1;
                 }
                 Phase::Ask if self.is_answered() && self.is_enough() => {
-                    self.judge(core, now, effects);
+                    self.evaluate(core, now, effects);
                 }
                 Phase::Repair
                     if !self.completed && (self.is_held() || fault!(core, RepairNotAwaited)) =>
@@ -277,14 +278,14 @@ impl<S: Replies> Reading<S> {
                     if !(checked && self.is_stuck()) {
                         break;
                     }
-                    self.judge(core, now, effects);
+                    self.evaluate(core, now, effects);
                 }
                 Phase::Over => return,
             }
         }
         self.stop_waiting_for_recovery(core, now, effects);
         if self.is_stuck() && !self.retry_without_source(core, now, effects) {
-            let error = self.owners.failure(match self.phase {
+            let error = self.replicas.failure(match self.phase {
                 Phase::Ask if self.widened => NOT_AS_MUCH,
                 Phase::Ask => TOO_FEW,
                 Phase::Fetch => "no replica returned the newest value",
@@ -295,7 +296,7 @@ impl<S: Replies> Reading<S> {
     }
 
     /// Decides, once enough replicas have replied, whether to fetch, repair or complete.
-    fn judge(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
+    fn evaluate(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
         let holders = self.seen.holders();
         let agree = holders.len() == self.seen.nodes().len();
         let repairs = !agree && !fault!(core, RepairOff);
@@ -307,7 +308,7 @@ impl<S: Replies> Reading<S> {
             self.cancel_questions(effects);
             self.phase = Phase::Fetch;
             self.sources = self.seen.sources().into_vec();
-            self.owners.restart(self.sources.iter().copied());
+            self.replicas.restart(self.sources.iter().copied());
             return;
         }
         self.cancel_questions(effects);
@@ -331,7 +332,7 @@ impl<S: Replies> Reading<S> {
     /// The read requests in flight.
     fn questions(&self) -> impl Iterator<Item = (NodeId, Attempt)> + '_ {
         let asks = matches!(self.phase, Phase::Ask | Phase::Fetch);
-        self.owners.outstanding().filter(move |_| asks)
+        self.replicas.outstanding().filter(move |_| asks)
     }
 
     fn cancel_questions(&mut self, effects: &mut Effects<S::Done>) {
@@ -342,18 +343,18 @@ impl<S: Replies> Reading<S> {
     /// A read at level `one` has returned; now check that the other replicas agree. Regions that
     /// writes are forwarded to are left out, because they always lag.
     fn begin_check(&mut self) {
-        let local = self.start.local_owners();
-        let owners = local.unwrap_or_else(|| self.start.owners());
-        let all = Quorum::of(Level::All, Side::Read, &owners, None);
-        let (Ok(all), true) = (all, owners.count() > 1) else {
+        let local = self.start.local_replicas();
+        let replicas = local.unwrap_or_else(|| self.start.replicas());
+        let all = Quorum::of(Level::All, Side::Read, &replicas, None);
+        let (Ok(all), true) = (all, replicas.count() > 1) else {
             self.phase = Phase::Over;
             return;
         };
         self.quorum = all;
         self.head_only = true;
-        self.owners.restart(owners.all());
+        self.replicas.restart(replicas.all());
         for node in self.seen.nodes() {
-            self.owners.set(node, OwnerState::Done);
+            self.replicas.set(node, ReplicaState::Done);
         }
         self.phase = Phase::Ask;
     }
@@ -364,7 +365,7 @@ impl<S: Replies> Reading<S> {
         self.phase = Phase::Repair;
         let mut hold = hold(&self.start, &self.quorum);
         if fault!(core, RepairOfWrites)
-            && let Ok(written) = self.start.quorum(Side::Write, &self.start.owners())
+            && let Ok(written) = self.start.quorum(Side::Write, &self.start.replicas())
         {
             hold = written;
         }
@@ -375,7 +376,7 @@ impl<S: Replies> Reading<S> {
         let unseen = unseen
             .filter(|node| owned(node) && !self.seen.has(*node) && !self.barred.contains(node));
         self.order = stale.iter().copied().chain(unseen).collect();
-        self.owners.restart(self.order.iter().copied());
+        self.replicas.restart(self.order.iter().copied());
         self.repair = Some(Box::new(Repair {
             holders,
             stale,
@@ -392,9 +393,9 @@ impl<S: Replies> Reading<S> {
 
     /// Whether the repair of a stale replica is still pending.
     fn is_repairing(&self) -> bool {
-        let open = |state| !matches!(state, OwnerState::Done | OwnerState::Lost);
+        let open = |state| !matches!(state, ReplicaState::Done | ReplicaState::Lost);
         let mut stale = self.repair.iter().flat_map(|repair| &repair.stale);
-        stale.any(|node| self.owners.is(*node, open))
+        stale.any(|node| self.replicas.is(*node, open))
     }
 
     /// Discards all replies, and asks the replicas that are not excluded again.
@@ -409,11 +410,11 @@ impl<S: Replies> Reading<S> {
         self.sources.clear();
         self.repair = None;
         self.fallbacks_wanted = 0;
-        self.owned = self.start.owners().all().collect();
+        self.owned = self.start.replicas().all().collect();
         self.order = self.owned.clone();
-        self.owners.restart(self.owned.iter().copied());
+        self.replicas.restart(self.owned.iter().copied());
         for node in &self.barred {
-            self.owners.set(*node, OwnerState::Lost);
+            self.replicas.set(*node, ReplicaState::Lost);
         }
         self.ask_first(core, now, effects);
     }
@@ -431,7 +432,7 @@ impl<S: Replies> Reading<S> {
     /// Sends as many messages as the phase still needs, each to a node not asked before.
     fn send_more(&mut self, now: Now, effects: &mut Effects<S::Done>) {
         for node in self.order.clone() {
-            let idle = self.owners.is(node, |state| state == OwnerState::Idle);
+            let idle = self.replicas.is(node, |state| state == ReplicaState::Idle);
             if idle && self.wants(node) {
                 self.send(node, now, effects);
             }
@@ -443,7 +444,7 @@ impl<S: Replies> Reading<S> {
             Phase::Repair => self.repair_of(node),
             Phase::Ask | Phase::Fetch | Phase::Over => Operation::Read(self.question(node)),
         };
-        let attempt = self.owners.sent(node, now.mono_ms);
+        let attempt = self.replicas.sent(node, now.mono_ms);
         self.push(node, attempt, operation, now, effects);
     }
 
@@ -461,11 +462,11 @@ impl<S: Replies> Reading<S> {
 
     /// Probes a replica that reads do not otherwise ask. The read does not wait for the reply.
     fn send_probe(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
-        let is_asked = |node| !self.owners.is(node, |state| state == OwnerState::Idle);
+        let is_asked = |node| !self.replicas.is(node, |state| state == ReplicaState::Idle);
         let Some(node) = core.take_try(self.owned.iter().copied(), is_asked, now) else {
             return;
         };
-        let attempt = self.owners.name();
+        let attempt = self.replicas.name();
         self.probe = Some((node, attempt));
         let read = Read::new(self.start.bucket().number, self.start.key.clone());
         let operation = Operation::Read(Read {
@@ -490,7 +491,7 @@ impl<S: Replies> Reading<S> {
         } else {
             TOO_FEW
         };
-        let error = self.owners.timeout(what);
+        let error = self.replicas.timeout(what);
         self.fail(self.start.advise(error), effects);
     }
 
@@ -505,7 +506,7 @@ impl<S: Replies> Reading<S> {
 
     /// Whether the phase cannot finish, because no request is in flight or awaiting a retry.
     fn is_stuck(&self) -> bool {
-        self.phase != Phase::Over && !self.owners.any_in_flight() && !self.owners.any_waiting()
+        self.phase != Phase::Over && !self.replicas.any_in_flight() && !self.replicas.any_waiting()
     }
 }
 
@@ -518,18 +519,18 @@ impl<S: Replies> Coordinator for Reading<S> {
         }
         // Slowness matters only while there is another node to ask.
         let idle = self
-            .owners
+            .replicas
             .iter()
-            .any(|owner| owner.state == OwnerState::Idle);
-        let idle = idle || self.is_available() || self.owners.recovering().next().is_some();
-        let slow = self.owners.next_slow_ms(self.owners.patience_ms());
+            .any(|replica| replica.state == ReplicaState::Idle);
+        let idle = idle || self.is_available() || self.replicas.recovering().next().is_some();
+        let slow = self.replicas.next_slow_ms(self.replicas.suspect_after_ms());
         let slow = slow.filter(|_| idle);
         let hedge = self.next_hedge_ms().filter(|_| idle);
         let soonest = [
             slow,
             hedge,
             self.next_silent_ms(),
-            self.owners.next_wake_ms(),
+            self.replicas.next_wake_ms(),
         ]
         .into_iter()
         .flatten()
@@ -565,24 +566,26 @@ impl<S: Replies> Coordinator for Reading<S> {
             self.probe = None;
             return effects;
         }
-        if !self.owners.expects(node, attempt) {
+        if !self.replicas.expects(node, attempt) {
             return effects;
         }
         match response {
             Ok(Answer::Refused(refusal)) => {
                 let refused = (&refusal, epoch.unwrap_or(0));
-                let newer = self.owners.refused(core, (now, &self.start), node, refused);
+                let newer = self
+                    .replicas
+                    .refused(core, (now, &self.start), node, refused);
                 effects.extend(newer.map(Effect::NeedView));
                 self.failed(node);
             }
             Ok(answer) if self.is_over_limit(core, now, node, &answer) => {
-                self.owners.set(node, OwnerState::Done);
+                self.replicas.set(node, ReplicaState::Done);
                 self.fail(Error::over_read_limit(), &mut effects);
             }
             Ok(answer) => self.take(core, now, node, answer),
             Err(failure) => {
                 let at = (now, &self.start);
-                self.owners.unanswered(core, at, node, &failure);
+                self.replicas.unanswered(core, at, node, &failure);
                 self.failed(node);
             }
         }
@@ -591,7 +594,7 @@ impl<S: Replies> Coordinator for Reading<S> {
     }
 
     fn handle_arrival(&mut self, now: Now, from: (NodeId, Attempt), bytes: usize) {
-        self.owners.arrives((now, &self.start), from, bytes);
+        self.replicas.arrives((now, &self.start), from, bytes);
     }
 
     fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<S::Done> {
@@ -600,7 +603,7 @@ impl<S: Replies> Coordinator for Reading<S> {
         if view.ordinal() <= epoch || self.is_finished() {
             return effects;
         }
-        if !self.owners.want_view(epoch) && self.start.goes_on_under(view, core.home()) {
+        if !self.replicas.want_view(epoch) && self.start.goes_on_under(view, core.home()) {
             return effects;
         }
         if self.completed {
@@ -613,8 +616,8 @@ impl<S: Replies> Coordinator for Reading<S> {
             self.fail(self.start.bucket_deleted(), &mut effects);
             return effects;
         }
-        let owners = self.start.owners();
-        match self.start.quorum(Side::Read, &owners) {
+        let replicas = self.start.replicas();
+        match self.start.quorum(Side::Read, &replicas) {
             Ok(quorum) => self.quorum = quorum,
             Err(error) => {
                 self.fail(error, &mut effects);
@@ -634,24 +637,24 @@ impl<S: Replies> Coordinator for Reading<S> {
             return effects;
         }
         self.hedge(core, now);
-        let patience_ms = self.owners.learn_patience(core, &self.start);
-        for node in self.owners.mark_slow(now.mono_ms, patience_ms) {
-            core.note_failure(node);
+        let suspect_after_ms = self.replicas.set_suspect_after(core, &self.start);
+        for node in self.replicas.mark_slow(now.mono_ms, suspect_after_ms) {
+            core.record_failure(node);
         }
-        for node in self.owners.due(now.mono_ms) {
+        for node in self.replicas.due(now.mono_ms) {
             // Idle again: it is asked if it is still wanted.
-            self.owners.set(node, OwnerState::Idle);
+            self.replicas.set(node, ReplicaState::Idle);
         }
         self.advance(core, now, &mut effects);
         effects
     }
 
     fn is_idle(&self) -> bool {
-        !self.owners.any_in_flight()
+        !self.replicas.any_in_flight()
     }
 
     fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
-        let expects = self.phase != Phase::Over && self.owners.expects(node, attempt);
+        let expects = self.phase != Phase::Over && self.replicas.expects(node, attempt);
         expects || self.probe == Some((node, attempt))
     }
 

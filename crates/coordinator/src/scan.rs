@@ -19,19 +19,19 @@
 
 pub mod part;
 
-use super::attempts::{OwnerState, Owners};
+use super::attempts::{ReplicaState, Replicas};
 use super::client::{Core, Now, OpContext};
 use super::session::{Session, of_majority};
 use super::{Attempt, Coordinator, Effect, Effects, Response, strong};
 use crate::error::{Error, ErrorKind, Result};
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{KeyHash, parse_storage_key, storage_key};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::record::{Head, Kind, Record};
 use annulet_protocol::scan::{Page, PageEntry, PageKey, Scan};
 use annulet_protocol::session::Known;
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::Nodes;
 use annulet_ring::quorum::{Quorum, Side};
@@ -91,10 +91,10 @@ pub struct ScanOperation {
     /// The replicas may leave out keys that do not start with this.
     prefix: Bytes,
     /// The first and last hash of the token range.
-    arc: (KeyHash, KeyHash),
+    token_range: (KeyHash, KeyHash),
     order: Nodes,
     quorum: Quorum,
-    owners: Owners,
+    replicas: Replicas,
     pages: Vec<(NodeId, Page)>,
     /// The replicas that were asked for values.
     asked_whole: Nodes,
@@ -120,10 +120,10 @@ impl ScanOperation {
             return Err(Error::new(ErrorKind::InvalidInput, why));
         }
         let mut scan = Self {
-            arc: (KeyHash(0), KeyHash(0)),
+            token_range: (KeyHash(0), KeyHash(0)),
             order: Nodes::new(),
             quorum: Quorum::none(),
-            owners: Owners::default(),
+            replicas: Replicas::default(),
             pages: Vec::new(),
             asked_whole: Nodes::new(),
             must_show: Vec::new(),
@@ -152,10 +152,10 @@ impl ScanOperation {
     /// # Errors
     /// As [`ScanOperation::new`].
     pub fn in_session(mut self, session: &Session) -> Result<Self> {
-        let owners = self.start.owners().count();
-        self.start.level = of_majority(self.start.level, owners);
+        let replicas = self.start.replicas().count();
+        self.start.level = of_majority(self.start.level, replicas);
         self.locate_range()?;
-        let seen = session.seen(self.start.bucket().number, self.arc);
+        let seen = session.seen(self.start.bucket().number, self.token_range);
         let unnamed = seen.filter(|(_, key, _)| key.is_none());
         let must_show = unnamed.filter_map(|(hash, _, known)| match known {
             Known::Version(version) => Some((hash, version.stamp)),
@@ -171,16 +171,16 @@ impl ScanOperation {
     fn locate_range(&mut self) -> Result<()> {
         let partitions = self.start.view.table.partitions;
         let from = position(&self.after);
-        let (_, until) = KeyHash::arc(from.partition(partitions), partitions);
-        self.arc = (from, until);
+        let (_, until) = KeyHash::token_range(from.partition(partitions), partitions);
+        self.token_range = (from, until);
         self.start.hash = from;
-        let owners = self.start.owners();
+        let replicas = self.start.replicas();
         self.quorum = match self.start.bucket().mode {
-            Mode::Lww | Mode::Siblings => self.start.quorum(Side::Read, &owners)?,
+            Mode::Lww | Mode::Siblings => self.start.quorum(Side::Read, &replicas)?,
             Mode::Strong => strong::quorum(&self.start)?,
         };
-        self.order = owners.all().collect();
-        self.owners.restart(owners.all());
+        self.order = replicas.all().collect();
+        self.replicas.restart(replicas.all());
         self.pages.clear();
         self.asked_whole.clear();
         self.widened = false;
@@ -189,7 +189,7 @@ impl ScanOperation {
 
     fn send_more(&mut self, now: Now, effects: &mut Effects<ScanDone>) {
         for node in self.order.clone() {
-            let idle = self.owners.is(node, |state| state == OwnerState::Idle);
+            let idle = self.replicas.is(node, |state| state == ReplicaState::Idle);
             let wanted = self.widened || self.quorum.wants(node, |node| self.counts(node));
             if !idle || !wanted {
                 continue;
@@ -199,11 +199,11 @@ impl ScanOperation {
             if whole {
                 self.asked_whole.push(node);
             }
-            let attempt = self.owners.sent(node, now.mono_ms);
+            let attempt = self.replicas.sent(node, now.mono_ms);
             let page = Operation::Scan(Scan {
                 bucket: self.start.bucket().number,
-                from: self.arc.0,
-                until: self.arc.1,
+                from: self.token_range.0,
+                until: self.token_range.1,
                 after: self.after.clone(),
                 entries_max: self.limits.entries,
                 bytes_max: self.limits.bytes,
@@ -222,10 +222,10 @@ impl ScanOperation {
 
     /// Whether a node has responded, or has a request in flight that is not yet slow.
     fn counts(&self, node: NodeId) -> bool {
-        self.owners.is(node, |state| match state {
-            OwnerState::Done => true,
-            OwnerState::InFlight { slow, .. } => !slow,
-            OwnerState::Idle | OwnerState::Waiting { .. } | OwnerState::Lost => false,
+        self.replicas.is(node, |state| match state {
+            ReplicaState::Done => true,
+            ReplicaState::InFlight { slow, .. } => !slow,
+            ReplicaState::Idle | ReplicaState::Waiting { .. } | ReplicaState::Lost => false,
         })
     }
 
@@ -238,7 +238,7 @@ impl ScanOperation {
         let end = ends.min();
         let is_covered = |hash: &&KeyHash| {
             let at = hash.0.to_be_bytes();
-            let begun = at[..] >= self.after[..] && **hash <= self.arc.1;
+            let begun = at[..] >= self.after[..] && **hash <= self.token_range.1;
             begun && end.is_none_or(|end| at[..] <= *end)
         };
         let floor = self.pages.iter().map(|(_, page)| page.floor).max();
@@ -264,7 +264,7 @@ impl ScanOperation {
         let is_answered = self.quorum.is_met(has);
         if is_answered && self.shows_enough() {
             self.completed = true;
-            let outstanding = self.owners.outstanding();
+            let outstanding = self.replicas.outstanding();
             effects.extend(outstanding.map(|(node, attempt)| Effect::Cancel(node, attempt)));
             effects.push(Effect::Complete(Ok(self.merge(core))));
             return;
@@ -274,8 +274,8 @@ impl ScanOperation {
             core.counts.widened += 1;
         }
         self.send_more(now, effects);
-        if !self.owners.any_in_flight() && !self.owners.any_waiting() {
-            let error = self.owners.failure(self.failure_reason());
+        if !self.replicas.any_in_flight() && !self.replicas.any_waiting() {
+            let error = self.replicas.failure(self.failure_reason());
             self.fail(error, effects);
         }
     }
@@ -323,7 +323,7 @@ impl ScanOperation {
             is_whole: cut.is_none(),
             cursor: match cut {
                 Some(cut) => cursor_at(bucket, cut),
-                None => beginning_after(self.arc.1),
+                None => beginning_after(self.token_range.1),
             },
             ..ScanDone::default()
         };
@@ -357,7 +357,7 @@ impl ScanOperation {
         for key in page_keys(page) {
             let hash = self.start.view.hash(bucket, key);
             let at = storage_key(hash, bucket, key);
-            if hash < self.arc.0 || hash > self.arc.1 || at <= last {
+            if hash < self.token_range.0 || hash > self.token_range.1 || at <= last {
                 return Err("keys out of order or outside the token range");
             }
             last = at;
@@ -366,7 +366,9 @@ impl ScanOperation {
             Some(reached) if *reached < last || *reached <= self.after => {
                 Err("a page that ends before it starts")
             }
-            Some(reached) if position(reached) > self.arc.1 => Err("a page of another token range"),
+            Some(reached) if position(reached) > self.token_range.1 => {
+                Err("a page of another token range")
+            }
             Some(_) | None => Ok(()),
         }
     }
@@ -419,9 +421,9 @@ pub fn position(cursor: &[u8]) -> KeyHash {
 }
 
 /// The start of the token range after the cursor's, or `None` at the end of the ring.
-pub fn arc_after(view: &View, cursor: &[u8]) -> Option<Bytes> {
+pub fn token_range_after(view: &View, cursor: &[u8]) -> Option<Bytes> {
     let partitions = view.table.partitions;
-    let (_, until) = KeyHash::arc(position(cursor).partition(partitions), partitions);
+    let (_, until) = KeyHash::token_range(position(cursor).partition(partitions), partitions);
     beginning_after(until)
 }
 
@@ -461,7 +463,7 @@ impl Coordinator for ScanOperation {
         response: Response,
     ) -> Effects<ScanDone> {
         let mut effects = Effects::new();
-        if !self.owners.expects(node, attempt) {
+        if !self.replicas.expects(node, attempt) {
             return effects;
         }
         let unsound = |why: &str| {
@@ -471,20 +473,22 @@ impl Coordinator for ScanOperation {
         match response {
             Ok(Answer::Page(page)) => match self.check(&page) {
                 Ok(()) => {
-                    self.owners.set(node, OwnerState::Done);
+                    self.replicas.set(node, ReplicaState::Done);
                     self.pages.push((node, page));
                 }
-                Err(why) => self.owners.lose(node, unsound(why)),
+                Err(why) => self.replicas.lose(node, unsound(why)),
             },
             Ok(Answer::Refused(refusal)) => {
                 let refused = (&refusal, epoch.unwrap_or(0));
-                let newer = self.owners.refused(core, (now, &self.start), node, refused);
+                let newer = self
+                    .replicas
+                    .refused(core, (now, &self.start), node, refused);
                 effects.extend(newer.map(Effect::NeedView));
             }
-            Ok(other) => self.owners.lose(node, unsound(other.name())),
+            Ok(other) => self.replicas.lose(node, unsound(other.name())),
             Err(failure) => {
                 let at = (now, &self.start);
-                self.owners.unanswered(core, at, node, &failure);
+                self.replicas.unanswered(core, at, node, &failure);
             }
         }
         self.advance(core, now, &mut effects);
@@ -492,7 +496,7 @@ impl Coordinator for ScanOperation {
     }
 
     fn handle_arrival(&mut self, now: Now, from: (NodeId, Attempt), bytes: usize) {
-        self.owners.arrives((now, &self.start), from, bytes);
+        self.replicas.arrives((now, &self.start), from, bytes);
     }
 
     fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<ScanDone> {
@@ -501,8 +505,8 @@ impl Coordinator for ScanOperation {
         if view.ordinal() <= epoch || self.completed {
             return effects;
         }
-        let same_arc = view.table.partitions == self.start.view.table.partitions;
-        let stays = same_arc && !self.owners.want_view(epoch);
+        let same_range = view.table.partitions == self.start.view.table.partitions;
+        let stays = same_range && !self.replicas.want_view(epoch);
         if stays && self.start.goes_on_under(view, core.home()) {
             return effects;
         }
@@ -510,7 +514,7 @@ impl Coordinator for ScanOperation {
             self.fail(self.start.bucket_deleted(), &mut effects);
             return effects;
         }
-        let outstanding = self.owners.outstanding();
+        let outstanding = self.replicas.outstanding();
         effects.extend(outstanding.map(|(node, attempt)| Effect::Cancel(node, attempt)));
         match self.locate_range() {
             Ok(()) => effects.extend(self.start(core, now)),
@@ -522,17 +526,17 @@ impl Coordinator for ScanOperation {
     fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<ScanDone> {
         let mut effects = Effects::new();
         if now.mono_ms >= self.start.deadline_ms {
-            let error = self.owners.timeout(self.failure_reason());
+            let error = self.replicas.timeout(self.failure_reason());
             self.fail(error, &mut effects);
             return effects;
         }
-        let patience_ms = self.owners.learn_patience(core, &self.start);
-        for node in self.owners.mark_slow(now.mono_ms, patience_ms) {
-            core.note_failure(node);
+        let suspect_after_ms = self.replicas.set_suspect_after(core, &self.start);
+        for node in self.replicas.mark_slow(now.mono_ms, suspect_after_ms) {
+            core.record_failure(node);
         }
-        for node in self.owners.due(now.mono_ms) {
+        for node in self.replicas.due(now.mono_ms) {
             // Idle replicas are asked again if they are still needed.
-            self.owners.set(node, OwnerState::Idle);
+            self.replicas.set(node, ReplicaState::Idle);
         }
         self.advance(core, now, &mut effects);
         effects
@@ -543,11 +547,11 @@ impl Coordinator for ScanOperation {
             return None;
         }
         // A slow replica matters only while there is another one to ask.
-        let mut owners = self.owners.iter();
-        let idle = owners.any(|owner| owner.state == OwnerState::Idle);
-        let slow = self.owners.next_slow_ms(self.owners.patience_ms());
+        let mut replicas = self.replicas.iter();
+        let idle = replicas.any(|replica| replica.state == ReplicaState::Idle);
+        let slow = self.replicas.next_slow_ms(self.replicas.suspect_after_ms());
         let slow = slow.filter(|_| idle);
-        let soonest = [slow, self.owners.next_wake_ms()];
+        let soonest = [slow, self.replicas.next_wake_ms()];
         let soonest = soonest.into_iter().flatten().min();
         Some(soonest.unwrap_or(u64::MAX).min(self.start.deadline_ms))
     }
@@ -557,16 +561,16 @@ impl Coordinator for ScanOperation {
     }
 
     fn is_idle(&self) -> bool {
-        !self.owners.any_in_flight()
+        !self.replicas.any_in_flight()
     }
 
     fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
-        !self.completed && self.owners.expects(node, attempt)
+        !self.completed && self.replicas.expects(node, attempt)
     }
 
     fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
         self.completed = true;
-        self.owners.outstanding().collect()
+        self.replicas.outstanding().collect()
     }
 }
 

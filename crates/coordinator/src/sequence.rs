@@ -211,11 +211,11 @@ impl<L: Link> Coordinator for Sequence<L> {
         }
     }
 
-    fn hurry(&mut self, core: &mut Core, now: Now) -> Effects<L::Done> {
-        let effects = self.first.hurry(core, now);
+    fn on_closing(&mut self, core: &mut Core, now: Now) -> Effects<L::Done> {
+        let effects = self.first.on_closing(core, now);
         let mut out = self.after_first(core, now, effects);
         if let Some(second) = &mut self.second {
-            let effects = second.hurry(core, now);
+            let effects = second.on_closing(core, now);
             out.extend(self.after_second(effects));
         }
         out

@@ -8,9 +8,8 @@
 //! One caller at a time reads the excess keys at a majority, so that they can be evicted. Other
 //! callers wait for that only when the session is full.
 
-use super::clock::ClientClock;
+use super::time::ClientClock;
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::ClusterId;
 use annulet_protocol::level::Level;
@@ -18,6 +17,7 @@ use annulet_protocol::record::Version;
 use annulet_protocol::session::{Known, SESSION_KEYS_MAX, Seen, TOKEN_BYTES_MAX, Token};
 use annulet_protocol::siblings::PAST_MAX;
 use annulet_protocol::time::Now;
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use bytes::Bytes;
 use std::cmp::Reverse;
@@ -103,23 +103,23 @@ pub struct Unsettled {
 /// Whether an operation leaves its version on a majority of the replicas. A read above `quorum` may
 /// not: it repairs only enough replicas to overlap later reads at its level. Strong buckets ignore
 /// the level, and use a majority for all but stale reads.
-pub fn is_settled(by: By, mode: Mode, level: Level, owners: usize) -> bool {
+pub fn is_settled(by: By, mode: Mode, level: Level, replicas: usize) -> bool {
     match (by, mode, level) {
         (By::StaleRead, ..) => false,
         (By::Read | By::Write, Mode::Strong, _) => true,
         (By::Read | By::Write, _, Level::Quorum) => true,
         (By::Write, _, Level::All | Level::EachQuorum) => true,
-        (By::Write, _, Level::Explicit { write, .. }) => usize::from(write) > owners / 2,
+        (By::Write, _, Level::Explicit { write, .. }) => usize::from(write) > replicas / 2,
         (By::Read, _, Level::All | Level::EachQuorum | Level::Explicit { .. }) => false,
         (_, _, Level::One | Level::LocalQuorum | Level::Available) => false,
     }
 }
 
 /// Raises a read level to `quorum` if it needs less than a majority of the replicas.
-pub fn of_majority(level: Level, owners: usize) -> Level {
+pub fn of_majority(level: Level, replicas: usize) -> Level {
     match level {
         Level::Quorum | Level::All | Level::EachQuorum => level,
-        Level::Explicit { read, .. } if usize::from(read) > owners / 2 => level,
+        Level::Explicit { read, .. } if usize::from(read) > replicas / 2 => level,
         Level::Explicit { .. } | Level::One | Level::LocalQuorum | Level::Available => {
             Level::Quorum
         }
@@ -166,7 +166,7 @@ impl Session {
 
     /// Advances a client's clock to the session's timestamps, within the limit on how far one key
     /// may move it. Values that the session saw expire then stay expired.
-    pub fn tell(&self, clock: &mut ClientClock, now: Now) {
+    pub fn advance_clock(&self, clock: &mut ClientClock, now: Now) {
         clock.reach(self.reached, now);
         // Pass each timestamp: the clock ignores one that is far ahead, but must see the others.
         for entry in self.entries.values() {
@@ -188,11 +188,11 @@ impl Session {
     }
 
     /// The effective read level for a key with this many replicas.
-    pub fn level(&self, hash: KeyHash, level: Level, owners: usize) -> Level {
+    pub fn level(&self, hash: KeyHash, level: Level, replicas: usize) -> Level {
         if self.may_ask_few(hash) {
             level
         } else {
-            of_majority(level, owners)
+            of_majority(level, replicas)
         }
     }
 

@@ -46,7 +46,7 @@ pub mod votes;
 
 pub use outcome::{Resolved, StrongDone};
 
-use super::attempts::{OwnerState, Owners};
+use super::attempts::{ReplicaState, Replicas};
 use super::client::{Core, Now, OpContext};
 use super::{Attempt, Effect, Effects};
 use crate::error::{Error, ErrorKind, Outcome, Result};
@@ -68,8 +68,8 @@ use round::{Basis, Proposal, SHIPPED_BYTES_MAX, Tried};
 use votes::Votes;
 
 /// How long to wait for a replica once the round has been preempted.
-const OUTBID_MS: u64 = 20;
-/// As `OUTBID_MS`, for a reply that may decide a write's outcome. Queued clients fill the key's log
+const PREEMPTED_MS: u64 = 20;
+/// As `PREEMPTED_MS`, for a reply that may decide a write's outcome. Queued clients fill the key's log
 /// so fast that a later read might be too late.
 const DECIDING_MS: u64 = 200;
 /// After this long without progress in a round, a replica or a competing client may be down.
@@ -95,7 +95,7 @@ impl Task {
     fn quorum(&self, start: &OpContext) -> Result<Quorum> {
         match self {
             Self::Read { stale: true, .. } => {
-                start.quorum_at(Level::One, Side::Read, &start.owners())
+                start.quorum_at(Level::One, Side::Read, &start.replicas())
             }
             Self::Read { stale: false, .. } | Self::Write(_) | Self::Resolve(_) => quorum(start),
         }
@@ -143,7 +143,7 @@ pub struct StrongOperation {
     quorum: Quorum,
     /// In the order to ask them.
     order: Nodes,
-    owners: Owners,
+    replicas: Replicas,
     votes: Votes,
     /// The current round's ballot.
     ballot: Ballot,
@@ -157,7 +157,7 @@ pub struct StrongOperation {
     /// Whether a replica may have accepted the change, in this round or an earlier one.
     exposed: bool,
     /// Whether the current round was preempted.
-    outbid: bool,
+    preempted: bool,
     /// The number of preempted rounds.
     lost_rounds: u32,
     /// When the round began, by the monotonic clock.
@@ -198,7 +198,7 @@ impl StrongOperation {
             );
             return Err(refuse(Error::new(ErrorKind::InvalidInput, why)));
         }
-        let owners = start.owners();
+        let replicas = start.replicas();
         let quorum = task.quorum(&start).map_err(refuse)?;
         let change = match &task {
             Task::Read { .. } => Change::Identity,
@@ -206,8 +206,8 @@ impl StrongOperation {
             Task::Resolve(_) => Change::Resolve,
         };
         Ok(Self {
-            order: owners.all().collect(),
-            owners: Owners::new(owners.all()),
+            order: replicas.all().collect(),
+            replicas: Replicas::new(replicas.all()),
             tried: match &task {
                 Task::Resolve(op) => {
                     let first = op.since();
@@ -237,7 +237,7 @@ impl StrongOperation {
             accepted: Nodes::new(),
             highest: Ballot::default(),
             exposed: false,
-            outbid: false,
+            preempted: false,
             lost_rounds: 0,
             began_ms: 0,
             far_ms: 0,
@@ -321,7 +321,7 @@ impl StrongOperation {
         self.cancel_looks(effects);
         self.proposal = None;
         self.accepted.clear();
-        self.outbid = false;
+        self.preempted = false;
         self.began_ms = now.mono_ms;
         if self.is_read() && core.is_read_only(self.start.bucket().number) {
             return self.begin_delegation(now, effects);
@@ -352,11 +352,11 @@ impl StrongOperation {
         }
         self.highest = self.highest.max(self.votes.promised());
         let above = self.highest.max(self.lead(now_ms));
-        self.ballot = core.proposer.mint(&self.slot(), above, now_ms);
+        self.ballot = core.proposer.next_ballot(&self.slot(), above, now_ms);
         self.phase = Phase::Prepare;
         self.votes.clear();
         self.over_quota.clear();
-        self.owners.restart(self.order.iter().copied());
+        self.replicas.restart(self.order.iter().copied());
         self.ask_promises(core, now, effects);
     }
 
@@ -378,10 +378,10 @@ impl StrongOperation {
         let Some(operation) = self.operation(node) else {
             let why = format!("contention on the key: node {node} holds another version");
             return self
-                .owners
+                .replicas
                 .lose(node, Error::new(ErrorKind::Unavailable, why));
         };
-        let attempt = self.owners.sent(node, now.mono_ms);
+        let attempt = self.replicas.sent(node, now.mono_ms);
         let send = self.start.send(node, attempt, now, operation);
         effects.push(Effect::Send(send));
     }
@@ -440,10 +440,10 @@ impl StrongOperation {
         if !sound || is_promise && promise.promised != self.ballot {
             let why = format!("node {node} sent a corrupt register");
             let error = Error::new(ErrorKind::Unavailable, why);
-            return self.owners.lose(node, error);
+            return self.replicas.lose(node, error);
         }
-        self.owners.set(node, OwnerState::Done);
-        self.votes.note(node, promise);
+        self.replicas.set(node, ReplicaState::Done);
+        self.votes.record(node, promise);
     }
 
     /// Backs off or fails if the phase can no longer finish.
@@ -452,26 +452,26 @@ impl StrongOperation {
             return;
         }
         let prompt = |node| {
-            let answers = |state| matches!(state, OwnerState::InFlight { slow: false, .. });
-            self.owners.is(node, answers) && !core.peers.is_away(node)
+            let answers = |state| matches!(state, ReplicaState::InFlight { slow: false, .. });
+            self.replicas.is(node, answers) && !core.peers.is_down(node)
         };
         let silent = |node| {
-            self.owners.is(node, |state| match state {
-                OwnerState::InFlight { .. } | OwnerState::Waiting { .. } => !prompt(node),
-                OwnerState::Done | OwnerState::Idle | OwnerState::Lost => false,
+            self.replicas.is(node, |state| match state {
+                ReplicaState::InFlight { .. } | ReplicaState::Waiting { .. } => !prompt(node),
+                ReplicaState::Done | ReplicaState::Idle | ReplicaState::Lost => false,
             })
         };
         // A preempted round does not wait for replicas that may be down. Nor does a round whose
         // retry could use other replicas. Otherwise a retry would wait for the same replicas, and
         // only add to their disk load.
-        let hurries = self.outbid || self.needs_holders() && self.quorum.is_possible(silent);
+        let hurries = self.preempted || self.needs_holders() && self.quorum.is_possible(silent);
         let lost = |node| {
-            let is_lost = self.owners.is(node, |state| state == OwnerState::Lost);
+            let is_lost = self.replicas.is(node, |state| state == ReplicaState::Lost);
             is_lost || hurries && silent(node)
         };
         let possible = match self.phase {
             Phase::Look | Phase::Prepare | Phase::Accept => self.quorum.is_possible(lost),
-            Phase::Fetch => self.owners.iter().any(|o| o.state != OwnerState::Lost),
+            Phase::Fetch => self.replicas.iter().any(|o| o.state != ReplicaState::Lost),
             Phase::Delegate | Phase::Queue | Phase::Pause { .. } | Phase::Over => true,
         };
         if possible {
@@ -487,15 +487,15 @@ impl StrongOperation {
             return self.back_off(core, now, effects);
         }
         // An outstanding reply may still turn `unknown` into `not_applied`.
-        if !self.owners.any_in_flight() || self.is_key_refused(core) {
-            let error = self.owners.failure(TOO_FEW);
+        if !self.replicas.any_in_flight() || self.is_key_refused(core) {
+            let error = self.replicas.failure(TOO_FEW);
             self.fail(error, effects);
         }
     }
 
     /// Abandons the phase. Accepts that are still in flight may take effect unobserved.
     fn leave(&mut self) {
-        let open = self.carries() && self.owners.any_in_flight();
+        let open = self.carries() && self.replicas.any_in_flight();
         self.exposed |= open && !self.completed;
         if !self.exposed && matches!(self.task, Task::Write(_)) {
             // Every message that carried the change was refused.
@@ -506,7 +506,7 @@ impl StrongOperation {
     /// The read requests in flight.
     fn looks(&self) -> impl Iterator<Item = (NodeId, Attempt)> + '_ {
         let looks = matches!(self.phase, Phase::Look | Phase::Fetch);
-        self.owners.outstanding().filter(move |_| looks)
+        self.replicas.outstanding().filter(move |_| looks)
     }
 
     fn cancel_looks(&self, effects: &mut Effects<StrongDone>) {
@@ -532,8 +532,8 @@ impl StrongOperation {
     /// Advances the current phase as far as the replies allow.
     fn advance(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
         match self.phase {
-            Phase::Look => self.judge_look(core, now, effects),
-            Phase::Prepare => self.judge_promises(core, now, effects),
+            Phase::Look => self.evaluate_look(core, now, effects),
+            Phase::Prepare => self.evaluate_promises(core, now, effects),
             Phase::Fetch => self.fetch_further(core, now, effects),
             Phase::Accept => self.give_up_if_stuck(core, now, effects),
             Phase::Delegate => self.delegate_further(now, effects),
@@ -560,18 +560,18 @@ impl StrongOperation {
             (Answer::Settled(settled), Phase::Delegate) => {
                 self.take_settled(core, now, (node, *settled), effects);
             }
-            (Answer::Outbid(outbid), Phase::Prepare | Phase::Accept) => {
-                self.outbid = true;
-                self.highest = self.highest.max(outbid.promised);
-                self.owners.set(node, OwnerState::Lost);
+            (Answer::Preempted(preempted), Phase::Prepare | Phase::Accept) => {
+                self.preempted = true;
+                self.highest = self.highest.max(preempted.promised);
+                self.replicas.set(node, ReplicaState::Lost);
             }
             (Answer::Lacking(_), Phase::Accept) => {
-                let owners = self.order.iter().copied();
+                let replicas = self.order.iter().copied();
                 if let Some(proposal) = &mut self.proposal {
-                    proposal.note_lacking(node, owners);
+                    proposal.record_lacking(node, replicas);
                 }
                 // It has accepted another state meanwhile, so a competing round exists.
-                self.outbid = true;
+                self.preempted = true;
                 self.send(node, now, effects);
             }
             (other, _) => {
@@ -580,7 +580,8 @@ impl StrongOperation {
                     "node {node} sent an unexpected Paxos response: {}",
                     other.name()
                 );
-                self.owners.lose(node, Error::new(ErrorKind::Internal, why));
+                self.replicas
+                    .lose(node, Error::new(ErrorKind::Internal, why));
             }
         }
     }
@@ -588,7 +589,7 @@ impl StrongOperation {
 
 /// A majority of all replicas.
 pub(super) fn quorum(start: &OpContext) -> Result<Quorum> {
-    start.quorum_at(Level::Quorum, Side::Write, &start.owners())
+    start.quorum_at(Level::Quorum, Side::Write, &start.replicas())
 }
 
 const TOO_FEW: &str = "too few replicas took part in the Paxos round";

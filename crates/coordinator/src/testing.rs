@@ -15,12 +15,12 @@ use super::read::DIGEST_BYTES;
 use super::{Attempt, Coordinator, Effect, Effects, Outgoing, Response, SendFailure};
 use crate::error::{Error, ErrorKind};
 use annulet_protocol::bucket::{Bucket, Mode};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Operation, Refusal, RefusalKind, Source, Written};
 use annulet_protocol::placement::{Joint, RegionTable, Table};
 use annulet_protocol::record::{Origin, Record};
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::{Member, MemberState, Tip, View};
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
@@ -167,7 +167,7 @@ pub fn joint_core(mode: Mode) -> Core {
     let mut core = core_of(Arc::new(view));
     for node in [3, 4] {
         core.peers
-            .note_time(Side::Read, NodeId(node), NOW.mono_ms, 1);
+            .record_time(Side::Read, NodeId(node), NOW.mono_ms, 1);
     }
     core
 }
@@ -338,14 +338,14 @@ impl<C: Coordinator> Rig<C> {
             Operation::Hint(_) => "hint",
             Operation::Touch(_) => "touch",
             Operation::Scan(_) => "scan",
-            Operation::CopyArc(_) => "copy_arc",
-            Operation::Mint(mint) if mint.owners.is_empty() => "mint",
-            Operation::Mint(_) => "mint hint",
-            Operation::Merge(merge) if !merge.owners.is_empty() => "merge hint",
+            Operation::StreamRange(_) => "copy_arc",
+            Operation::AssignDot(assign) if assign.replicas.is_empty() => "mint",
+            Operation::AssignDot(_) => "mint hint",
+            Operation::Merge(merge) if !merge.replicas.is_empty() => "merge hint",
             Operation::Merge(merge) if merge.source == Source::Repair => "merge repair",
             Operation::Merge(_) => "merge",
             Operation::Compare(_) => "compare",
-            Operation::Spread(_) => "spread",
+            Operation::Replicated(_) => "spread",
             Operation::ReadRegister(_) => "look",
             Operation::Prepare(_) => "prepare",
             Operation::Accept(_) => "accept",

@@ -42,11 +42,11 @@ pub(crate) fn at(version: &str) -> Condition {
 
 impl Operation {
     /// Sets the version in the answer.
-    pub(crate) fn told(mut self, told: &str) -> Self {
+    pub(crate) fn with_version(mut self, reported: &str) -> Self {
         if let Outcome::Ok(Answer::Found { version, .. } | Answer::Written { version }) =
             &mut self.outcome
         {
-            *version = Some(told.to_owned());
+            *version = Some(reported.to_owned());
         }
         self
     }

@@ -126,57 +126,92 @@ mod tests {
 
     #[test]
     fn a_later_write_makes_a_higher_version() {
-        good(&[put("x", 0..1).told("1"), put("y", 2..3).told("2")]);
-        bad(&[put("x", 0..1).told("2"), put("y", 2..3).told("1")]);
-        bad(&[put("x", 0..1).told("1"), put("y", 2..3).told("1")]);
-        let between = put("z", 2..3).told("9");
-        bad(&[put("x", 0..1).told("1"), between, put("y", 4..5).told("2")]);
+        good(&[
+            put("x", 0..1).with_version("1"),
+            put("y", 2..3).with_version("2"),
+        ]);
+        bad(&[
+            put("x", 0..1).with_version("2"),
+            put("y", 2..3).with_version("1"),
+        ]);
+        bad(&[
+            put("x", 0..1).with_version("1"),
+            put("y", 2..3).with_version("1"),
+        ]);
+        let between = put("z", 2..3).with_version("9");
+        bad(&[
+            put("x", 0..1).with_version("1"),
+            between,
+            put("y", 4..5).with_version("2"),
+        ]);
     }
 
     #[test]
     fn concurrent_writes_make_versions_in_any_order() {
-        good(&[put("x", 0..5).told("2"), put("y", 5..6).told("1")]);
-        bad(&[put("x", 0..5).told("1"), put("y", 0..5).told("1")]);
+        good(&[
+            put("x", 0..5).with_version("2"),
+            put("y", 5..6).with_version("1"),
+        ]);
+        bad(&[
+            put("x", 0..5).with_version("1"),
+            put("y", 0..5).with_version("1"),
+        ]);
     }
 
     #[test]
     fn a_later_read_sees_no_lower_version() {
-        let writes = [put("x", 0..9).told("1"), put("y", 0..9).told("2")];
+        let writes = [
+            put("x", 0..9).with_version("1"),
+            put("y", 0..9).with_version("2"),
+        ];
         let see = |one, other| [&writes[..], &[one, other]].concat();
-        good(&see(get("x", 1..2).told("1"), get("x", 3..4).told("1")));
-        good(&see(get("x", 1..2).told("1"), get("y", 3..4).told("2")));
-        bad(&see(get("y", 1..2).told("2"), get("x", 3..4).told("1")));
-        good(&see(get("y", 1..2).told("2"), get_nothing(3..4)));
+        good(&see(
+            get("x", 1..2).with_version("1"),
+            get("x", 3..4).with_version("1"),
+        ));
+        good(&see(
+            get("x", 1..2).with_version("1"),
+            get("y", 3..4).with_version("2"),
+        ));
+        bad(&see(
+            get("y", 1..2).with_version("2"),
+            get("x", 3..4).with_version("1"),
+        ));
+        good(&see(get("y", 1..2).with_version("2"), get_nothing(3..4)));
     }
 
     #[test]
     fn version_reported_by_a_read_is_ordered_by_its_write() {
         let lost = put("x", 4..5).unknown();
         good(&[
-            put("y", 2..3).told("2"),
+            put("y", 2..3).with_version("2"),
             lost.clone(),
-            get("x", 9..10).told("3"),
+            get("x", 9..10).with_version("3"),
         ]);
-        bad(&[put("y", 2..3).told("2"), lost, get("x", 3..10).told("1")]);
+        bad(&[
+            put("y", 2..3).with_version("2"),
+            lost,
+            get("x", 3..10).with_version("1"),
+        ]);
     }
 
     #[test]
     fn conditional_write_makes_a_version_above_its_condition() {
         good(&[
-            put("x", 0..9).told("1"),
-            put_if(at("1"), "y", 0..9).told("2"),
+            put("x", 0..9).with_version("1"),
+            put_if(at("1"), "y", 0..9).with_version("2"),
         ]);
         bad(&[
-            put("x", 0..9).told("2"),
-            put_if(at("2"), "y", 0..9).told("1"),
+            put("x", 0..9).with_version("2"),
+            put_if(at("2"), "y", 0..9).with_version("1"),
         ]);
-        bad(&[put_if(at("5"), "y", 0..1), put("x", 2..3).told("4")]);
+        bad(&[put_if(at("5"), "y", 0..1), put("x", 2..3).with_version("4")]);
     }
 
     #[test]
     fn versions_are_ordered_per_key() {
-        let mut other = put("y", 2..3).told("1");
+        let mut other = put("y", 2..3).with_version("1");
         other.key = "other".into();
-        good(&[put("x", 0..1).told("2"), other]);
+        good(&[put("x", 0..1).with_version("2"), other]);
     }
 }

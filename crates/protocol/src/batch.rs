@@ -22,11 +22,11 @@
 mod writes;
 
 use crate::bounded;
-use crate::clock::Stamp;
 use crate::ids::{Incarnation, OpId};
 use crate::limits::OPERATIONS_MAX;
 use crate::message::{Absent, Answer, Operation, Read, Refusal, RefusalKind, is_false};
 use crate::record::{Expiry, Head, Kind, Record, Version};
+use crate::timestamp::Stamp;
 use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 pub use writes::{Records, WriteMany, WrittenMany};
@@ -382,8 +382,8 @@ mod tests {
             records().prop_map(Answer::Found),
             records().prop_map(|record| Answer::FoundHead(record.head)),
             any::<u64>().prop_map(Stamp).prop_map(absent),
-            Just(refused(RefusalKind::NotOwner)),
-            Just(refused(RefusalKind::Damaged)),
+            Just(refused(RefusalKind::NotReplica)),
+            Just(refused(RefusalKind::Corrupt)),
         ];
         prop::collection::vec(answer, 1..8)
     }

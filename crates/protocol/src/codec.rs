@@ -4,15 +4,15 @@ pub(crate) mod large;
 
 use crate::hints::HintsReport;
 use crate::limits::{
-    DEPTH_MAX, EPOCHS_MAX, JOINT_MAX, KEEPERS_MAX, KEY_BYTES_MAX, MEMBERS_MAX, OPERATIONS_MAX,
-    REQUEST_OVERHEAD_BYTES, SIBLINGS_LONGEST_MAX, VIEW_BYTES_MAX,
+    DEPTH_MAX, EPOCHS_MAX, JOINT_MAX, KEY_BYTES_MAX, MEMBERS_MAX, OPERATIONS_MAX,
+    REQUEST_OVERHEAD_BYTES, SIBLINGS_LONGEST_MAX, VIEW_BYTES_MAX, VOTERS_MAX,
 };
 use crate::members::{MemberReply, MemberRequest};
-use crate::message::{Failure, Hello, Operation, Reply, Request};
+use crate::message::{Failure, Heartbeat, Operation, Reply, Request};
 use crate::metadata::recovery::{RecoverOutcome, RecoverReply, RecoverRequest};
-use crate::metadata::{BucketReply, BucketRequest, ChainReply, ChainRequest, Deltas};
-use crate::metadata::{ChainAnswer, ChainQuestion, Offer};
-use crate::status::{DAMAGED_MAX, STOP_REASONS_MAX, StatusReport, StopReply};
+use crate::metadata::{BucketReply, BucketRequest, Deltas, MetadataReply, MetadataRequest};
+use crate::metadata::{MetadataAnswer, MetadataQuestion, Offer};
+use crate::status::{CORRUPT_MAX, STOP_REASONS_MAX, StatusReport, StopReply};
 use crate::view::View;
 use bytes::Bytes;
 pub use large::{Pieces, sharing};
@@ -117,7 +117,7 @@ pub fn decode_status(bytes: &[u8]) -> Result<StatusReport, DecodeError> {
     limit("bytes", bytes.len(), REQUEST_OVERHEAD_BYTES)?;
     let report: StatusReport = decode(bytes)?;
     no_more("copies", report.copies.len(), JOINT_MAX)?;
-    no_more("damaged", report.damaged.len(), DAMAGED_MAX)?;
+    no_more("damaged", report.damaged.len(), CORRUPT_MAX)?;
     Ok(report)
 }
 
@@ -153,7 +153,7 @@ pub fn decode_bytes(bytes: &[u8]) -> Result<Bytes, DecodeError> {
 ///
 /// # Errors
 /// If it is malformed.
-pub fn decode_hello(bytes: &[u8]) -> Result<Hello, DecodeError> {
+pub fn decode_heartbeat(bytes: &[u8]) -> Result<Heartbeat, DecodeError> {
     limit("bytes", bytes.len(), REQUEST_OVERHEAD_BYTES)?;
     decode(bytes)
 }
@@ -162,10 +162,10 @@ pub fn decode_hello(bytes: &[u8]) -> Result<Hello, DecodeError> {
 ///
 /// # Errors
 /// If it is malformed, too long, or has too many records.
-pub fn decode_chain_request(bytes: &[u8]) -> Result<ChainRequest, DecodeError> {
-    limit("bytes", bytes.len(), CHAIN_BYTES_MAX)?;
-    let request: ChainRequest = decode(bytes)?;
-    if let ChainQuestion::Offer(Offer { records, .. }) = &request.question {
+pub fn decode_metadata_request(bytes: &[u8]) -> Result<MetadataRequest, DecodeError> {
+    limit("bytes", bytes.len(), METADATA_BYTES_MAX)?;
+    let request: MetadataRequest = decode(bytes)?;
+    if let MetadataQuestion::Offer(Offer { records, .. }) = &request.question {
         no_more("records", records.len(), EPOCHS_MAX)?;
     }
     Ok(request)
@@ -175,10 +175,10 @@ pub fn decode_chain_request(bytes: &[u8]) -> Result<ChainRequest, DecodeError> {
 ///
 /// # Errors
 /// If it is malformed, too long, or has too many records.
-pub fn decode_chain_reply(bytes: &[u8]) -> Result<ChainReply, DecodeError> {
-    limit("bytes", bytes.len(), CHAIN_BYTES_MAX)?;
-    let reply: ChainReply = decode(bytes)?;
-    if let ChainAnswer::Stands(stands) = &reply.answer {
+pub fn decode_metadata_reply(bytes: &[u8]) -> Result<MetadataReply, DecodeError> {
+    limit("bytes", bytes.len(), METADATA_BYTES_MAX)?;
+    let reply: MetadataReply = decode(bytes)?;
+    if let MetadataAnswer::Stands(stands) = &reply.answer {
         no_more("records", stands.records.len(), EPOCHS_MAX)?;
     }
     Ok(reply)
@@ -189,14 +189,14 @@ pub fn decode_chain_reply(bytes: &[u8]) -> Result<ChainReply, DecodeError> {
 /// # Errors
 /// If they are malformed, too long or too many.
 pub fn decode_deltas(bytes: &[u8]) -> Result<Deltas, DecodeError> {
-    limit("bytes", bytes.len(), CHAIN_BYTES_MAX)?;
+    limit("bytes", bytes.len(), METADATA_BYTES_MAX)?;
     let deltas: Deltas = decode(bytes)?;
     no_more("records", deltas.records.len(), EPOCHS_MAX)?;
     Ok(deltas)
 }
 
 /// Longest message about the metadata log in bytes. It fits at least one record of any size.
-pub const CHAIN_BYTES_MAX: usize = 2 << 20;
+pub const METADATA_BYTES_MAX: usize = 2 << 20;
 
 /// Decodes a request for a forced reconfiguration.
 ///
@@ -221,7 +221,7 @@ pub fn decode_recover_reply(bytes: &[u8]) -> Result<RecoverReply, DecodeError> {
         | RecoverOutcome::Unsettled(forced) => forced.keepers.len(),
         RecoverOutcome::Refused(_) | RecoverOutcome::Interrupted(_) | RecoverOutcome::Unknown => 0,
     };
-    no_more("keepers", reply.keepers.len().max(forced), KEEPERS_MAX)?;
+    no_more("keepers", reply.keepers.len().max(forced), VOTERS_MAX)?;
     Ok(reply)
 }
 

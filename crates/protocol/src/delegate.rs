@@ -6,7 +6,7 @@
 
 use crate::bounded;
 use crate::ids::NodeId;
-use crate::limits::OWNERS_MAX;
+use crate::limits::KEY_REPLICAS_MAX;
 use crate::message::is_false;
 use crate::register::Head;
 use bytes::Bytes;
@@ -21,7 +21,7 @@ pub struct Pull {
     /// The key.
     pub key: Bytes,
     /// The nodes to read from. The replica refuses unless each of them returns a record.
-    #[serde(deserialize_with = "bounded::list::<OWNERS_MAX, _, _>")]
+    #[serde(deserialize_with = "bounded::list::<KEY_REPLICAS_MAX, _, _>")]
     pub from: Vec<NodeId>,
 }
 

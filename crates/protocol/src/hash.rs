@@ -39,7 +39,7 @@ impl KeyHash {
     }
 
     /// The first and last position of a partition. `partitions` must be a power of two.
-    pub fn arc(partition: u32, partitions: u32) -> (Self, Self) {
+    pub fn token_range(partition: u32, partitions: u32) -> (Self, Self) {
         debug_assert!(partitions.is_power_of_two() && partition < partitions);
         let bits = partitions.trailing_zeros();
         if bits == 0 {
@@ -97,7 +97,7 @@ mod tests {
             let partition = KeyHash(hash).partition(1 << bits);
             prop_assert!(partition < 1 << bits);
             prop_assert_eq!(u128::from(partition), (u128::from(hash) << bits) >> 64);
-            let (first, last) = KeyHash::arc(partition, 1 << bits);
+            let (first, last) = KeyHash::token_range(partition, 1 << bits);
             prop_assert!((first..=last).contains(&KeyHash(hash)));
             prop_assert_eq!(first.partition(1 << bits), last.partition(1 << bits));
             prop_assert_eq!(u128::from(last.0 - first.0) + 1, 1u128 << (64 - bits));

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// Most quarantined hints that a report lists.
-pub const ASIDE_LISTED_MAX: usize = 1_000;
+pub const QUARANTINED_LISTED_MAX: usize = 1_000;
 
 /// The hints stored on one node: the reply to `GET /v1/hints`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -24,8 +24,8 @@ pub struct HintsReport {
     /// The number of quarantined hints. A replica rejected them as corrupt, or as older than its
     /// `closed` mark, below which it may have purged tombstones.
     pub aside: u64,
-    /// The first quarantined hints, at most [`ASIDE_LISTED_MAX`].
-    pub aside_listed: Vec<HintAside>,
+    /// The first quarantined hints, at most [`QUARANTINED_LISTED_MAX`].
+    pub aside_listed: Vec<ListedHint>,
 }
 
 /// The undelivered hints for one target.
@@ -39,7 +39,7 @@ pub struct HintsWaiting {
 
 /// A quarantined hint.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct HintAside {
+pub struct ListedHint {
     /// Number of the bucket.
     pub bucket: u32,
     /// The key.

@@ -8,7 +8,7 @@
 //! - [`limits`]: every limit on wire input
 //! - [`ids`]: ids of clusters, nodes, clients and operations
 //! - [`hash`]: a key's position on the ring
-//! - [`clock`]: hybrid logical timestamps; [`time`]: cluster time and safe time
+//! - [`timestamp`]: hybrid logical timestamps; [`time`]: cluster time and safe time
 //! - [`record`]: `lww` records, with their version, expiry and checksums
 //! - [`siblings`]: `siblings` records, which keep concurrent writes
 //! - [`register`]: `strong` records, whose writes have a total order; [`ballot`]: Paxos ballots
@@ -22,7 +22,7 @@
 //! - [`message`]: requests and replies; [`batch`]: multi-key operations; [`scan`]: range scans
 //! - [`delegate`]: writes that a replica makes for a read-only client
 //! - [`key_queue`]: turns on a hot strong key; [`top`]: a node's hottest and largest keys
-//! - [`changes`]: change notices for watches and near caches
+//! - [`watch`]: change notices for watches and near caches
 //! - [`revocation`]: revoked certificates; [`auto_remove`]: automatic removal of dead nodes
 //! - [`survey`]: questions that reach many nodes through a tree of requests
 //! - [`rebalance`]: streaming of token ranges
@@ -36,8 +36,6 @@ pub mod ballot;
 pub mod batch;
 mod bounded;
 pub mod bucket;
-pub mod changes;
-pub mod clock;
 pub mod codec;
 pub mod delegate;
 pub mod features;
@@ -67,5 +65,7 @@ pub mod size_limit;
 pub mod status;
 pub mod survey;
 pub mod time;
+pub mod timestamp;
 pub mod top;
 pub mod view;
+pub mod watch;

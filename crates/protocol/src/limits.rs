@@ -23,7 +23,7 @@ pub const BUCKETS_MAX: usize = 10_000;
 /// Most regions of a cluster.
 pub const REGIONS_MAX: usize = 64;
 /// Most replicas of a key, across all regions.
-pub const OWNERS_MAX: usize = REPLICAS_MAX * REGIONS_MAX;
+pub const KEY_REPLICAS_MAX: usize = REPLICAS_MAX * REGIONS_MAX;
 /// Most revoked certificates in a view.
 pub const REVOKED_MAX: usize = 1_024;
 /// Longest serial number of a revoked certificate, in bytes. RFC 5280 allows 20.
@@ -51,7 +51,7 @@ pub const GRACE_FROM_TTL_MS_MIN: u64 = 3_600_000;
 pub const SIBLINGS_MAX: usize = 100;
 /// Most siblings in a merged record. Each replica may accept [`SIBLINGS_MAX`] independently, and a
 /// merge drops none. A merge that would exceed this is refused.
-pub const SIBLINGS_MERGED_MAX: usize = SIBLINGS_MAX * OWNERS_MAX;
+pub const SIBLINGS_MERGED_MAX: usize = SIBLINGS_MAX * KEY_REPLICAS_MAX;
 /// The size limit of a merged record, in maximum-size values. Each replica may have accepted a
 /// value that no other has.
 pub const SIBLINGS_LONGEST_MAX: usize = 4;
@@ -62,7 +62,7 @@ pub const PAGE_ENTRIES_MAX: u32 = 1_024;
 /// Most bytes of keys and values in one page of a scan. The first entry may exceed it.
 pub const PAGE_BYTES_MAX: u32 = 1 << 20;
 /// Most metadata voters of an epoch.
-pub const KEEPERS_MAX: usize = 5;
+pub const VOTERS_MAX: usize = 5;
 /// Highest number of an epoch.
 pub const EPOCH_NUMBER_MAX: u64 = (1 << 48) - 1;
 /// Highest generation of an epoch, and so the most forced reconfigurations.

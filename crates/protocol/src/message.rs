@@ -9,16 +9,20 @@ use crate::delegate::{Pull, Settle, Settled};
 use crate::features;
 use crate::ids::{ClusterId, EpochHash, Incarnation, NodeId};
 use crate::key_queue::{Queue, Queued};
-use crate::limits::{OPERATIONS_MAX, OWNERS_MAX};
+use crate::limits::{KEY_REPLICAS_MAX, OPERATIONS_MAX};
 use crate::metadata::{EpochId, generation_of};
 use crate::names::{named, tagged};
-use crate::rebalance::{Copied, CopyArc};
+use crate::rebalance::{Copied, StreamRange};
 use crate::record::{Expiry, Head, Record, Version};
-use crate::register::message::{Accept, Accepted, Learn, Outbid, Prepare, Promise, ReadRegister};
+use crate::register::message::{
+    Accept, Accepted, Learn, Preempted, Prepare, Promise, ReadRegister,
+};
 use crate::repair::status::RepairLag;
 use crate::repair::{RepairAnswer, RepairQuestion};
 use crate::scan::{Page, Scan};
-use crate::siblings::message::{Compare, Found as SiblingsFound, Merge, Mint, Minted, Spread};
+use crate::siblings::message::{
+    AssignDot, Compare, DotAssigned, Found as SiblingsFound, Merge, Replicated,
+};
 use crate::view::View;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -79,13 +83,13 @@ tagged! {
         /// Reads a page of a token range.
         Scan(Scan) = "scan",
         /// Stores a sibling under a new dot.
-        Mint(Mint) = "mint",
+        AssignDot(AssignDot) = "mint",
         /// Merges siblings or a context.
         Merge(Merge) = "merge",
         /// Compares the fingerprint of a siblings record.
         Compare(Compare) = "compare",
         /// Confirms that every replica has a sibling.
-        Spread(Spread) = "spread",
+        Replicated(Replicated) = "spread",
         /// Reads the Paxos state of a strong key.
         ReadRegister(ReadRegister) = "read_register",
         /// Phase 1 of a Paxos round.
@@ -95,7 +99,7 @@ tagged! {
         /// Delivers a register that another replica accepted.
         Learn(Box<Learn>) = "learn",
         /// Streams a token range to a future replica. Only nodes may send it.
-        CopyArc(CopyArc) = "copy_arc",
+        StreamRange(StreamRange) = "copy_arc",
         /// An anti-entropy question. Only nodes may send it.
         Repair(RepairQuestion) = "repair",
         /// Read repair for a read-only client.
@@ -138,10 +142,10 @@ impl Operation {
             | Self::Hint(Hint { bucket, .. })
             | Self::Touch(Touch { bucket, .. })
             | Self::Scan(Scan { bucket, .. })
-            | Self::Mint(Mint { bucket, .. })
+            | Self::AssignDot(AssignDot { bucket, .. })
             | Self::Merge(Merge { bucket, .. })
             | Self::Compare(Compare { bucket, .. })
-            | Self::Spread(Spread { bucket, .. })
+            | Self::Replicated(Replicated { bucket, .. })
             | Self::ReadRegister(ReadRegister { bucket, .. })
             | Self::Pull(Pull { bucket, .. })
             | Self::Queue(Queue { bucket, .. })
@@ -149,7 +153,7 @@ impl Operation {
             | Self::Prepare(Prepare { bucket, .. }) => Some(*bucket),
             Self::Accept(accept) => Some(accept.bucket),
             Self::Learn(learn) => Some(learn.bucket),
-            Self::CopyArc(_) | Self::Repair(_) | Self::Unknown => None,
+            Self::StreamRange(_) | Self::Repair(_) | Self::Unknown => None,
         }
     }
 }
@@ -216,8 +220,9 @@ pub struct Hint {
     /// The key.
     pub key: Bytes,
     /// The target replicas: at least one, without duplicates.
-    #[serde(deserialize_with = "bounded::list::<OWNERS_MAX, _, _>")]
-    pub owners: Vec<NodeId>,
+    #[serde(deserialize_with = "bounded::list::<KEY_REPLICAS_MAX, _, _>")]
+    #[serde(rename = "owners")]
+    pub targets: Vec<NodeId>,
     /// [`Source::FirstHand`] while no replica has accepted the record.
     pub source: Source,
     /// The record.
@@ -316,7 +321,7 @@ tagged! {
         /// `Written` or a refusal for each record of a batch.
         WrittenMany(WrittenMany) = "written_many",
         /// The sibling is stored.
-        Minted(Minted) = "minted",
+        DotAssigned(DotAssigned) = "minted",
         /// The replica lacks the version to touch, the compared record, or an accept's `held`
         /// value.
         Lacking(Lacking) = "lacking",
@@ -327,7 +332,7 @@ tagged! {
         /// The register is accepted.
         Accepted(Accepted) = "accepted",
         /// The round was preempted by a higher ballot.
-        Outbid(Outbid) = "outbid",
+        Preempted(Preempted) = "outbid",
         /// A page of a streamed token range.
         Copied(Copied) = "copied",
         /// The answer to an anti-entropy question.
@@ -346,7 +351,7 @@ tagged! {
 pub struct Absent {
     /// Tombstones at or below this timestamp may have been purged.
     #[serde(default)]
-    pub floor: crate::clock::Stamp,
+    pub floor: crate::timestamp::Stamp,
 }
 
 /// The replica does not have the record that the operation refers to, and must be sent it.
@@ -373,7 +378,7 @@ pub struct Refusal {
     pub retry_after_ms: Option<u32>,
     /// The range's `closed` mark, if that is in the future. A write stamped above it is accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub closed: Option<crate::clock::Stamp>,
+    pub closed: Option<crate::timestamp::Stamp>,
     /// The node is recovering from a crash, for which it needs the other replicas.
     #[serde(default, skip_serializing_if = "is_false")]
     pub recovering: bool,
@@ -411,7 +416,7 @@ named! {
         /// range: try another replica, or retry.
         Behind = "behind",
         /// The node is not a replica of the key: fetch the view.
-        NotOwner = "not_owner",
+        NotReplica = "not_owner",
         /// The bucket was deleted.
         UnknownBucket = "unknown_bucket",
         /// The bucket's mode does not support the operation.
@@ -425,7 +430,7 @@ named! {
         /// The key's state does not allow the write: read it, then write with the returned context.
         Conflict = "conflict",
         /// The stored record is corrupt: try another replica.
-        Damaged = "damaged",
+        Corrupt = "damaged",
         /// A different register was accepted under the same ballot, which is a bug in the proposer.
         Contradiction = "contradiction",
         /// A hint or a drained record is older than the replica's `closed` mark: quarantine it.
@@ -489,7 +494,7 @@ pub struct Failure {
 
 /// A heartbeat between two nodes. The request and the reply have the same form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hello {
+pub struct Heartbeat {
     /// The cluster.
     pub cluster: ClusterId,
     /// The sender.
@@ -584,7 +589,7 @@ pub struct KnownStore {
     pub mark: StoreMark,
 }
 
-impl Hello {
+impl Heartbeat {
     /// The id of the epoch in effect on the sender.
     pub fn point(&self) -> EpochId {
         EpochId {

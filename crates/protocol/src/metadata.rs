@@ -18,7 +18,7 @@ use crate::ids::{ChangeId, ClusterId, EpochHash, NodeId};
 use crate::level::Level;
 use crate::limits::{
     BUCKET_CHANGES_MAX, EPOCH_BYTES_MAX, EPOCH_NUMBER_MAX, EPOCHS_MAX, GENERATION_MAX, JOINT_MAX,
-    KEEPERS_MAX, LIST_CHANGES_MAX, MEMBER_CHANGES_MAX,
+    LIST_CHANGES_MAX, MEMBER_CHANGES_MAX, VOTERS_MAX,
 };
 use crate::metadata::recovery::{Seal, Stands};
 use crate::names::tagged;
@@ -86,9 +86,10 @@ pub struct EpochRecord {
     #[serde(
         default,
         skip_serializing_if = "Vec::is_empty",
-        deserialize_with = "bounded::list::<KEEPERS_MAX, _, _>"
+        deserialize_with = "bounded::list::<VOTERS_MAX, _, _>"
     )]
-    pub keepers: Vec<NodeId>,
+    #[serde(rename = "keepers")]
+    pub voters: Vec<NodeId>,
     /// Lets the requester recognize that its change was applied.
     pub change: ChangeId,
     /// Changes of buckets, in order.
@@ -234,7 +235,7 @@ impl EpochRecord {
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         codec::limit("bytes", bytes.len(), EPOCH_BYTES_MAX)?;
         let record: Self = codec::decode(bytes)?;
-        codec::no_more("keepers", record.keepers.len(), KEEPERS_MAX)?;
+        codec::no_more("keepers", record.voters.len(), VOTERS_MAX)?;
         codec::no_more("changes", record.buckets.len(), BUCKET_CHANGES_MAX)?;
         codec::no_more("members", record.members.len(), MEMBER_CHANGES_MAX)?;
         codec::no_more("lists", record.lists.len(), LIST_CHANGES_MAX)?;
@@ -264,16 +265,16 @@ pub fn hash(bytes: &[u8]) -> EpochHash {
 
 /// A request from one node to another about the metadata log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct ChainRequest {
+pub struct MetadataRequest {
     /// The cluster.
     pub cluster: ClusterId,
     /// The question.
-    pub question: ChainQuestion,
+    pub question: MetadataQuestion,
 }
 
 tagged! {
-    /// The question in a [`ChainRequest`].
-    pub enum ChainQuestion {
+    /// The question in a [`MetadataRequest`].
+    pub enum MetadataQuestion {
         /// Delivers decided records, which the node appends if they continue its log.
         Offer(Offer) = "offer",
         /// Asks for a promise to reject lower ballots.
@@ -344,20 +345,20 @@ pub struct Accept {
     pub record: Bytes,
 }
 
-/// The reply to a [`ChainRequest`].
+/// The reply to a [`MetadataRequest`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct ChainReply {
+pub struct MetadataReply {
     /// The cluster.
     pub cluster: ClusterId,
     /// The replying node.
     pub node: NodeId,
     /// The answer.
-    pub answer: ChainAnswer,
+    pub answer: MetadataAnswer,
 }
 
 tagged! {
     /// A node's answer, which is based only on durable state.
-    pub enum ChainAnswer {
+    pub enum MetadataAnswer {
         /// The node's log head.
         Holds(EpochId) = "holds",
         /// The node promises the ballot.
@@ -577,7 +578,7 @@ mod tests {
             generation: 0,
             number: 7,
             before: EpochHash([1; 16]),
-            keepers: vec![NodeId(1), NodeId(2), NodeId(3)],
+            voters: vec![NodeId(1), NodeId(2), NodeId(3)],
             change: ChangeId([2; 16]),
             buckets: vec![BucketChange::Created(Bucket::new(4, "carts"))],
             ..EpochRecord::default()
@@ -621,14 +622,15 @@ mod tests {
         struct Newer {
             number: u64,
             before: EpochHash,
-            keepers: Vec<NodeId>,
+            #[serde(rename = "keepers")]
+            voters: Vec<NodeId>,
             change: ChangeId,
             later: u8,
         }
         let newer = codec::encode(&Newer {
             number: 7,
             before: EpochHash::default(),
-            keepers: vec![NodeId(1)],
+            voters: vec![NodeId(1)],
             change: ChangeId::default(),
             later: 1,
         });
@@ -693,7 +695,7 @@ mod tests {
                 region: long[at % 2..].into(),
                 step: Step::Inserted {
                     position: REPLICAS_MAX as u8,
-                    owner: u32::MAX - at as u32,
+                    replica: u32::MAX - at as u32,
                 },
             })
         };
@@ -705,7 +707,7 @@ mod tests {
         let longest = EpochRecord {
             generation: u64::MAX,
             number: u64::MAX,
-            keepers: (0..KEEPERS_MAX as u64).map(far).collect(),
+            voters: (0..VOTERS_MAX as u64).map(far).collect(),
             buckets: vec![BucketChange::Created(bucket); BUCKET_CHANGES_MAX],
             members: vec![MemberChange::Joined(member); MEMBER_CHANGES_MAX],
             lists: (0..LIST_CHANGES_MAX).map(list).collect(),
@@ -721,11 +723,8 @@ mod tests {
 
     #[test]
     fn lists_over_their_limits_are_refused() {
-        let keepers = (0..=KEEPERS_MAX as u64).map(NodeId).collect();
-        let record = EpochRecord {
-            keepers,
-            ..record()
-        };
+        let voters = (0..=VOTERS_MAX as u64).map(NodeId).collect();
+        let record = EpochRecord { voters, ..record() };
         let gone = MemberChange::Left(MemberGone { id: NodeId(1) });
         let closed = ListChange::Closed(ListPlace {
             partition: 1,

@@ -148,7 +148,7 @@ impl Table {
         let tables = self.regions.iter_mut();
         tables.for_each(|table| table.renumber(members, &index));
         let next = self.joint.iter_mut().flat_map(|joint| &mut joint.next);
-        next.for_each(|owner| *owner = index(*owner));
+        next.for_each(|replica| *replica = index(*replica));
     }
 
     fn record_change(&mut self, partition: u32, epoch: u64) {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 /// Asks a replica for all its data in a token range that lies within one joint partition.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct CopyArc {
+pub struct StreamRange {
     /// The requester. It gets the keys that the source replicates now and it will replicate.
     pub node: NodeId,
     /// The epoch that set the joint configuration. A source with other lists refuses.

@@ -1,9 +1,9 @@
 //! The records of `lww` buckets: a value or a tombstone, with its version and expiry. The writing
 //! client computes the checksums, and every node and reader verifies them.
 
-use crate::clock::Stamp;
 use crate::ids::{Incarnation, OpId};
 use crate::names::named;
+use crate::timestamp::Stamp;
 use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
@@ -110,7 +110,7 @@ pub struct Record {
 /// The part of a record that is corrupt. A corrupt record is never merged, compared or treated as
 /// absent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Damage {
+pub enum Corruption {
     /// The record's checksum does not match its bucket, key, operation or value.
     #[error("the record's checksum does not match its content")]
     Record,
@@ -151,8 +151,8 @@ impl Head {
     /// Checks the expiry's checksum, all that can be checked without the value.
     ///
     /// # Errors
-    /// [`Damage::Expiry`].
-    pub fn verify_expiry(&self, bucket: u32, key: &[u8]) -> Result<(), Damage> {
+    /// [`Corruption::Expiry`].
+    pub fn verify_expiry(&self, bucket: u32, key: &[u8]) -> Result<(), Corruption> {
         match self.expiry {
             Some(expiry) => expiry.verify(bucket, key, &self.version),
             None => Ok(()),
@@ -175,12 +175,12 @@ impl Expiry {
     /// Checks the checksum against the content.
     ///
     /// # Errors
-    /// [`Damage::Expiry`].
-    pub fn verify(&self, bucket: u32, key: &[u8], version: &Version) -> Result<(), Damage> {
+    /// [`Corruption::Expiry`].
+    pub fn verify(&self, bucket: u32, key: &[u8], version: &Version) -> Result<(), Corruption> {
         if self.checksum == expiry_checksum(bucket, key, version, self) {
             Ok(())
         } else {
-            Err(Damage::Expiry)
+            Err(Corruption::Expiry)
         }
     }
 }
@@ -234,12 +234,12 @@ impl Record {
     ///
     /// # Errors
     /// If the record is corrupt.
-    pub fn verify(&self, bucket: u32, key: &[u8]) -> Result<(), Damage> {
+    pub fn verify(&self, bucket: u32, key: &[u8]) -> Result<(), Corruption> {
         if self.head.kind == Kind::Tombstone && !self.value.is_empty() {
-            return Err(Damage::Tombstone);
+            return Err(Corruption::Tombstone);
         }
         if self.head.version.checksum != self.checksum(bucket, key) {
-            return Err(Damage::Record);
+            return Err(Corruption::Record);
         }
         self.head.verify_expiry(bucket, key)
     }
@@ -297,8 +297,8 @@ mod tests {
         fn version_is_displayed_in_hexadecimal(stamp: u64, writer: [u8; 16], checksum: u64) {
             let version = Version { stamp: Stamp(stamp), writer: Incarnation(writer), checksum };
             let writer = u128::from_be_bytes(writer);
-            let told = format!("{stamp:016x}-{writer:032x}-{checksum:016x}");
-            prop_assert_eq!(version.to_string(), told);
+            let reported = format!("{stamp:016x}-{writer:032x}-{checksum:016x}");
+            prop_assert_eq!(version.to_string(), reported);
         }
 
         #[test]
@@ -340,8 +340,8 @@ mod tests {
     fn checksums_detect_any_changed_field() {
         let good = sealed(9, Some(500));
         assert_eq!(good.verify(1, b"k"), Ok(()));
-        assert_eq!(good.verify(2, b"k"), Err(Damage::Record));
-        assert_eq!(good.verify(1, b"K"), Err(Damage::Record));
+        assert_eq!(good.verify(2, b"k"), Err(Corruption::Record));
+        assert_eq!(good.verify(1, b"K"), Err(Corruption::Record));
         let changed = |change: fn(&mut Record)| {
             let mut record = good.clone();
             change(&mut record);
@@ -349,32 +349,35 @@ mod tests {
         };
         assert_eq!(
             changed(|r| r.value = Bytes::from_static(b"w")),
-            Err(Damage::Record)
+            Err(Corruption::Record)
         );
-        assert_eq!(changed(|r| r.head.op.sequence += 1), Err(Damage::Record));
+        assert_eq!(
+            changed(|r| r.head.op.sequence += 1),
+            Err(Corruption::Record)
+        );
         assert_eq!(
             changed(|r| r.head.op.first_sent_ms += 1),
-            Err(Damage::Record)
+            Err(Corruption::Record)
         );
         assert_eq!(
             changed(|r| r.head.version.stamp = Stamp(10)),
-            Err(Damage::Record)
+            Err(Corruption::Record)
         );
         assert_eq!(
             changed(|r| r.head.version.writer.0[0] = 0),
-            Err(Damage::Record)
+            Err(Corruption::Record)
         );
         assert_eq!(
             changed(|r| r.head.kind = Kind::Tombstone),
-            Err(Damage::Tombstone)
+            Err(Corruption::Tombstone)
         );
         let expiry = |change: fn(&mut Expiry)| {
             let mut record = good.clone();
             change(record.head.expiry.as_mut().expect("an expiry"));
             record.verify(1, b"k")
         };
-        assert_eq!(expiry(|e| e.at_ms += 1), Err(Damage::Expiry));
-        assert_eq!(expiry(|e| e.stamp = Stamp(1)), Err(Damage::Expiry));
+        assert_eq!(expiry(|e| e.at_ms += 1), Err(Corruption::Expiry));
+        assert_eq!(expiry(|e| e.stamp = Stamp(1)), Err(Corruption::Expiry));
     }
 
     #[test]

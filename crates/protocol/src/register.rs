@@ -59,7 +59,7 @@ pub struct Register {
 
 /// The part of a register that is corrupt or invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Damage {
+pub enum Corruption {
     /// The seal does not match the content, or the key.
     #[error("the register's checksum does not match its content")]
     Seal,
@@ -90,28 +90,28 @@ impl Head {
     ///
     /// # Errors
     /// If it is corrupt or invalid.
-    pub fn verify(&self, bucket: u32, key: &[u8]) -> Result<(), Damage> {
+    pub fn verify(&self, bucket: u32, key: &[u8]) -> Result<(), Corruption> {
         if self.seal != self.seal_over(bucket, key) {
-            return Err(Damage::Seal);
+            return Err(Corruption::Seal);
         }
         let bare = self.length == 0 && self.expires_at_ms.is_none();
         if self.kind == Kind::Value || bare {
             Ok(())
         } else {
-            Err(Damage::Tombstone)
+            Err(Corruption::Tombstone)
         }
     }
 
     /// Checks a value against its checksum and length.
     ///
     /// # Errors
-    /// [`Damage::Value`].
-    pub fn verify_value(&self, bucket: u32, key: &[u8], value: &[u8]) -> Result<(), Damage> {
+    /// [`Corruption::Value`].
+    pub fn verify_value(&self, bucket: u32, key: &[u8], value: &[u8]) -> Result<(), Corruption> {
         let same = value.len() == self.length as usize;
         if same && self.checksum == self.checksum_over(bucket, key, value) {
             Ok(())
         } else {
-            Err(Damage::Value)
+            Err(Corruption::Value)
         }
     }
 
@@ -202,12 +202,12 @@ impl Register {
     ///
     /// # Errors
     /// If either is corrupt or invalid.
-    pub fn verify(&self, bucket: u32, key: &[u8]) -> Result<(), Damage> {
+    pub fn verify(&self, bucket: u32, key: &[u8]) -> Result<(), Corruption> {
         self.head.verify(bucket, key)?;
         if self.head.log_checksum == xxh3_64(self.log.bytes()) {
             Ok(())
         } else {
-            Err(Damage::Log)
+            Err(Corruption::Log)
         }
     }
 }

@@ -8,13 +8,13 @@
 pub mod status;
 
 use crate::bounded;
-use crate::clock::Stamp;
 use crate::hash::KeyHash;
 use crate::ids::NodeId;
 use crate::limits::{BUCKETS_MAX, PAGE_ENTRIES_MAX, REGIONS_MAX};
 use crate::message::{is_default, is_false};
 use crate::names::tagged;
 use crate::rebalance::CopiedEntry;
+use crate::timestamp::Stamp;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,8 @@
 //! Paged scans of a token range, in storage key order.
 
-use crate::clock::Stamp;
 use crate::hash::KeyHash;
 use crate::record::Head;
+use crate::timestamp::Stamp;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 

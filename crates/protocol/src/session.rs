@@ -3,12 +3,12 @@
 
 use crate::ballot::Ballot;
 use crate::bounded;
-use crate::clock::Stamp;
 use crate::codec::{self, DecodeError};
 use crate::hash::KeyHash;
 use crate::ids::ClusterId;
 use crate::record::Version;
 use crate::siblings::Siblings;
+use crate::timestamp::Stamp;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 

@@ -25,9 +25,9 @@ pub mod message;
 mod partial;
 pub mod wire;
 
-use crate::clock::Stamp;
 use crate::ids::{Incarnation, NodeId, OpId};
 use crate::limits::{SIBLINGS_MAX, SKEW_MS_MAX};
+use crate::timestamp::Stamp;
 use bytes::Bytes;
 use litemap::LiteMap;
 use serde::{Deserialize, Serialize};
@@ -59,7 +59,7 @@ pub struct Dot {
 
 /// One of a sibling's dots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Minting {
+pub struct SiblingDot {
     /// The dot.
     pub dot: Dot,
     /// The operation may have been sent to another replica before, so it may have other dots.
@@ -87,7 +87,7 @@ pub struct Sibling {
     /// The write.
     pub write: Write,
     /// Its dots, sorted.
-    pub minted: Vec<Minting>,
+    pub dots: Vec<SiblingDot>,
 }
 
 /// An operation whose value was overwritten.
@@ -111,7 +111,7 @@ pub struct Siblings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Put {
     /// The value is a sibling under a new dot.
-    Minted(Dot),
+    Assigned(Dot),
     /// The operation was already applied, and may have been overwritten. No dot was assigned.
     Known,
 }
@@ -143,8 +143,8 @@ pub enum PutError {
 }
 
 /// An operation gets no dot later than this many milliseconds after it was first sent.
-pub const MINT_AGE_MS_MAX: u64 = 600_000;
-/// How long an overwritten operation is remembered, in milliseconds. Exceeds [`MINT_AGE_MS_MAX`].
+pub const DOT_AGE_MS_MAX: u64 = 600_000;
+/// How long an overwritten operation is remembered, in milliseconds. Exceeds [`DOT_AGE_MS_MAX`].
 pub const PAST_AGE_MS: u64 = 900_000;
 /// Most overwritten operations that are remembered.
 pub const PAST_MAX: usize = 32;
@@ -197,7 +197,7 @@ impl Write {
 impl Sibling {
     /// The earliest sign of the write: its oldest dot, or the time when it was first sent.
     pub fn earliest(&self) -> Stamp {
-        let dots = self.minted.iter().map(|minting| minting.dot.stamp);
+        let dots = self.dots.iter().map(|sibling_dot| sibling_dot.dot.stamp);
         dots.fold(Stamp::at(self.write.op.first_sent_ms), Stamp::min)
     }
 
@@ -308,7 +308,7 @@ impl Siblings {
     /// replicas prune it at different times.
     pub fn agrees(&self, other: &Self) -> bool {
         let dots = |record: &Self| -> Vec<_> {
-            let dot = |sibling: &Sibling| (sibling.write.op, sibling.minted.clone());
+            let dot = |sibling: &Sibling| (sibling.write.op, sibling.dots.clone());
             record.iter().map(dot).collect()
         };
         self.base == other.base && self.vector == other.vector && dots(self) == dots(other)
@@ -328,7 +328,7 @@ impl Siblings {
     #[must_use]
     pub fn context(&self) -> Self {
         let seen = |sibling: &Sibling| {
-            let again = sibling.minted.iter().any(|minting| minting.again);
+            let again = sibling.dots.iter().any(|sibling_dot| sibling_dot.again);
             (sibling.write.op, Past { again })
         };
         let mut past = self.past.clone();
@@ -379,21 +379,25 @@ impl Siblings {
         let op = &sibling.write.op;
         let sides = [self, other].map(|side| (side, side.siblings.get(op)));
         let listed = sides.iter().filter_map(|(_, one)| *one);
-        let mut minted: Vec<_> = listed.flat_map(|one| &one.minted).copied().collect();
-        minted.sort_unstable();
-        minted.dedup();
-        let stays = |minting: &Minting, side: &Self, one: Option<&Sibling>| {
-            one.is_some_and(|one| one.minted.contains(minting)) || !side.knows(&minting.dot)
+        let mut dots: Vec<_> = listed.flat_map(|one| &one.dots).copied().collect();
+        dots.sort_unstable();
+        dots.dedup();
+        let stays = |sibling_dot: &SiblingDot, side: &Self, one: Option<&Sibling>| {
+            one.is_some_and(|one| one.dots.contains(sibling_dot)) || !side.knows(&sibling_dot.dot)
         };
-        minted.retain(|minting| sides.iter().all(|(side, one)| stays(minting, side, *one)));
-        (!minted.is_empty()).then(|| Sibling {
+        dots.retain(|sibling_dot| {
+            sides
+                .iter()
+                .all(|(side, one)| stays(sibling_dot, side, *one))
+        });
+        (!dots.is_empty()).then(|| Sibling {
             write: sibling.write.clone(),
-            minted,
+            dots,
         })
     }
 
     /// Adds a value under a new dot of `actor`, and replaces the siblings that `context` covers.
-    /// `stamp` is from the actor's clock, `again` is [`Minting::again`], and `bytes_max` limits the
+    /// `stamp` is from the actor's clock, `again` is [`SiblingDot::again`], and `bytes_max` limits the
     /// total size of the values.
     ///
     /// # Errors
@@ -405,7 +409,7 @@ impl Siblings {
         (actor, stamp): (Actor, Stamp),
         bytes_max: usize,
     ) -> Result<Put, PutError> {
-        if stamp.millis() > write.op.first_sent_ms.saturating_add(MINT_AGE_MS_MAX) {
+        if stamp.millis() > write.op.first_sent_ms.saturating_add(DOT_AGE_MS_MAX) {
             return Err(PutError::TooOld);
         }
         self.absorb(context);
@@ -423,7 +427,7 @@ impl Siblings {
         }
         let entry = self.vector.get(&actor).copied().unwrap_or_default();
         // The merge `lww` must not prefer a value that was written while the clocks were ahead.
-        let dots = self.iter().flat_map(|one| &one.minted).map(|m| m.dot.stamp);
+        let dots = self.iter().flat_map(|one| &one.dots).map(|m| m.dot.stamp);
         let future = dots.filter(|dot| dot.millis() > stamp.millis() + SKEW_MS_MAX);
         let stamp = future.max().map_or(stamp, Stamp::next);
         let stamp = stamp.max(entry.next()).max(self.base.next());
@@ -431,10 +435,10 @@ impl Siblings {
         self.vector.insert(actor, stamp);
         let sibling = Sibling {
             write,
-            minted: vec![Minting { dot, again }],
+            dots: vec![SiblingDot { dot, again }],
         };
         self.siblings.insert(sibling.write.op, sibling);
-        Ok(Put::Minted(dot))
+        Ok(Put::Assigned(dot))
     }
 
     /// Raises the base. Every replica must provably have all writes at or below it.

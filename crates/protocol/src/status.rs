@@ -10,7 +10,7 @@ use crate::survey::NAMED_MAX;
 use serde::{Deserialize, Serialize};
 
 /// Most nodes with corrupt data in one report.
-pub const DAMAGED_MAX: usize = 64;
+pub const CORRUPT_MAX: usize = 64;
 /// Most reasons in one answer.
 pub const STOP_REASONS_MAX: usize = 64;
 
@@ -38,11 +38,11 @@ pub struct StatusReport {
     pub copied_ppm_per_second: u64,
     /// Nodes whose unreadable data blocks streaming to this node: sources that cannot read part of
     /// a range when too few other replicas have it, and this node if it cannot read its own part of
-    /// the range. At most [`DAMAGED_MAX`].
+    /// the range. At most [`CORRUPT_MAX`].
     #[serde(
         default,
         skip_serializing_if = "Vec::is_empty",
-        deserialize_with = "bounded::list::<DAMAGED_MAX, _, _>"
+        deserialize_with = "bounded::list::<CORRUPT_MAX, _, _>"
     )]
     pub damaged: Vec<NodeId>,
 }

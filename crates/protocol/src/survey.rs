@@ -7,7 +7,7 @@ use crate::auto_remove::Hold;
 use crate::bounded;
 use crate::codec::{self, DecodeError};
 use crate::ids::{ClusterId, NodeId};
-use crate::limits::{JOINT_MAX, KEEPERS_MAX, MEMBERS_MAX, NAME_BYTES_MAX};
+use crate::limits::{JOINT_MAX, MEMBERS_MAX, NAME_BYTES_MAX, VOTERS_MAX};
 use crate::limits::{REGIONS_MAX, REQUEST_OVERHEAD_BYTES};
 use crate::metadata::CopiesOver;
 use crate::names::{named, tagged};
@@ -143,7 +143,7 @@ pub struct ClusterSummary {
     /// be several.
     #[serde(
         skip_serializing_if = "Vec::is_empty",
-        deserialize_with = "bounded::list::<KEEPERS_MAX, _, _>"
+        deserialize_with = "bounded::list::<VOTERS_MAX, _, _>"
     )]
     pub controllers: Vec<ControllerSummary>,
 }
@@ -364,7 +364,7 @@ impl ClusterSummary {
         merge_sorted(&mut self.silences, other.silences, SILENCES_MAX);
         merge_groups(&mut self.problems, other.problems);
         merge_groups(&mut self.holds, other.holds);
-        merge_sorted(&mut self.controllers, other.controllers, KEEPERS_MAX);
+        merge_sorted(&mut self.controllers, other.controllers, VOTERS_MAX);
         self.merge_forwarding(other.forwarding);
         self.epoch = self.epoch.max(other.epoch);
         self.repair_lag_ms = self.repair_lag_ms.max(other.repair_lag_ms);
@@ -394,7 +394,7 @@ impl ClusterSummary {
         let regions = self.forwarding.iter();
         let names = names.chain(regions.flat_map(|one| [&one.from, &one.to.region]));
         codec::no_more("pairs of regions", self.forwarding.len(), PAIRS_MAX)?;
-        codec::no_more("controllers", self.controllers.len(), KEEPERS_MAX)?;
+        codec::no_more("controllers", self.controllers.len(), VOTERS_MAX)?;
         let longest = names.map(String::len).max().unwrap_or(0);
         codec::limit("bytes in a name", longest, NAME_BYTES_MAX)?;
         check_groups(&self.problems)?;

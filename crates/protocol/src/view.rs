@@ -10,7 +10,7 @@ use crate::features::Features;
 use crate::hash::KeyHash;
 use crate::ids::{ClusterId, EpochHash, NodeId};
 use crate::limits::{
-    BUCKETS_MAX, EPOCH_NUMBER_MAX, GENERATION_MAX, KEEPERS_MAX, MEMBERS_MAX, NAME_BYTES_MAX,
+    BUCKETS_MAX, EPOCH_NUMBER_MAX, GENERATION_MAX, MEMBERS_MAX, NAME_BYTES_MAX, VOTERS_MAX,
 };
 use crate::metadata::EpochId;
 use crate::names::named;
@@ -74,7 +74,7 @@ pub struct Tip {
     /// The epoch's hash.
     pub hash: EpochHash,
     /// The metadata voters that decide the next epoch.
-    #[serde(deserialize_with = "bounded::list::<KEEPERS_MAX, _, _>")]
+    #[serde(deserialize_with = "bounded::list::<VOTERS_MAX, _, _>")]
     pub keepers: Vec<NodeId>,
     /// The next bucket number, which is higher than any used so far.
     pub next_bucket: u32,
@@ -231,15 +231,15 @@ impl View {
 
     fn validate_tip(&self) -> Result<(), String> {
         let Tip {
-            keepers,
+            keepers: voters,
             next_bucket,
             ..
         } = &self.tip;
-        if keepers.len() > KEEPERS_MAX {
-            return Err(format!("more than {KEEPERS_MAX} metadata voters"));
+        if voters.len() > VOTERS_MAX {
+            return Err(format!("more than {VOTERS_MAX} metadata voters"));
         }
         let last = self.buckets.last().map_or(0, |bucket| bucket.number);
-        let is_in_log = !keepers.is_empty() || *next_bucket > 0;
+        let is_in_log = !voters.is_empty() || *next_bucket > 0;
         if is_in_log && *next_bucket <= last {
             return Err(format!(
                 "the next bucket number is {next_bucket}, but number {last} is already in use"

@@ -25,7 +25,7 @@ pub enum Fault {
     /// Client writes are accepted on a full disk.
     FullDiskIgnored,
     /// A late retry of an overwritten put is assigned a new dot.
-    LateMinted,
+    LateDotAssigned,
     /// A `siblings` merge ignores the incoming record's base.
     BaseIgnored,
     /// A proposal below the promised ballot is accepted.

@@ -12,10 +12,10 @@
 //! - [`rebalance`]: streaming the token ranges that a node gains, and draining those that it loses
 //! - [`repair`]: background replication of siblings, corruption repair, and the sweep
 //! - [`transfer`]: flow control between nodes
-//! - [`capacity`]: usage against size limits, eviction, and early removal of expired values
+//! - [`size_limit`]: usage against size limits, eviction, and early removal of expired values
 //! - [`metadata`]: a node's copy of the metadata log, and store incarnations
 //! - [`acceptor`]: the state of a Paxos acceptor; [`key_queue`]: turns on a hot strong key
-//! - [`changes`]: the logs of changed keys that clients poll
+//! - [`watch`]: the logs of changed keys that clients poll
 //! - [`top`]: a sample of the hottest and largest keys
 //! - `faults`: deliberate bugs for tests
 #![forbid(unsafe_code)]
@@ -37,8 +37,6 @@ macro_rules! fault {
 }
 
 pub mod acceptor;
-pub mod capacity;
-pub mod changes;
 #[cfg(feature = "faults")]
 mod faults;
 pub mod hints;
@@ -47,8 +45,10 @@ pub mod metadata;
 pub mod rebalance;
 pub mod repair;
 pub mod rules;
+pub mod size_limit;
 pub mod storage;
 #[cfg(test)]
 mod testing;
 pub mod top;
 pub mod transfer;
+pub mod watch;

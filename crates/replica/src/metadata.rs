@@ -41,8 +41,8 @@ use annulet_protocol::features;
 use annulet_protocol::ids::{ChangeId, EpochHash, NodeId};
 use annulet_protocol::limits::EPOCHS_MAX;
 use annulet_protocol::metadata::{
-    Accept, ChainAnswer, ChainQuestion, Decided, Deltas, EpochId, EpochRecord, Granted, Offer,
-    Prepare, Promised,
+    Accept, Decided, Deltas, EpochId, EpochRecord, Granted, MetadataAnswer, MetadataQuestion,
+    Offer, Prepare, Promised,
 };
 use annulet_protocol::view::View;
 use annulet_ring::metadata::{self, ApplyError, Relation};
@@ -85,7 +85,7 @@ pub struct MetadataLog {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
     /// The reply.
-    pub answer: ChainAnswer,
+    pub answer: MetadataAnswer,
     /// The changes to make durable first.
     pub batch: Batch,
     /// The new view to install, if any.
@@ -106,7 +106,7 @@ pub enum Unfinished {
 }
 
 impl Step {
-    fn answer(answer: ChainAnswer) -> Self {
+    fn answer(answer: MetadataAnswer) -> Self {
         Self {
             answer,
             batch: Batch::new(),
@@ -176,7 +176,7 @@ impl MetadataLog {
     pub fn handle(
         &mut self,
         store: &impl Store,
-        question: &ChainQuestion,
+        question: &MetadataQuestion,
     ) -> Result<Step, StoreError> {
         if self.is_recovering
             && let Some(step) = self.abstain(store, question)
@@ -184,23 +184,23 @@ impl MetadataLog {
             return Ok(step);
         }
         match question {
-            ChainQuestion::Offer(offer) => Ok(self.offer(store, offer)),
-            ChainQuestion::Prepare(prepare) => match self.decline_vote(store, prepare.of)? {
+            MetadataQuestion::Offer(offer) => Ok(self.offer(store, offer)),
+            MetadataQuestion::Prepare(prepare) => match self.decline_vote(store, prepare.of)? {
                 Some(answer) => Ok(Step::answer(answer)),
                 None => Ok(self.prepare(prepare)),
             },
-            ChainQuestion::Accept(accept) => match self.decline_vote(store, accept.of)? {
+            MetadataQuestion::Accept(accept) => match self.decline_vote(store, accept.of)? {
                 Some(answer) => Ok(Step::answer(answer)),
                 None => Ok(self.accept(accept)),
             },
-            ChainQuestion::Seal(seal) => self.seal(store, *seal),
-            ChainQuestion::Copies(_) => {
+            MetadataQuestion::Seal(seal) => self.seal(store, *seal),
+            MetadataQuestion::Copies(_) => {
                 let why = "the metadata log cannot report streaming progress".into();
-                Ok(Step::answer(ChainAnswer::Refused(why)))
+                Ok(Step::answer(MetadataAnswer::Refused(why)))
             }
-            ChainQuestion::Unknown => {
+            MetadataQuestion::Unknown => {
                 let why = "this node's version does not support the request".into();
-                Ok(Step::answer(ChainAnswer::Refused(why)))
+                Ok(Step::answer(MetadataAnswer::Refused(why)))
             }
         }
     }
@@ -210,19 +210,20 @@ impl MetadataLog {
         &self,
         store: &impl Store,
         of: EpochId,
-    ) -> Result<Option<ChainAnswer>, StoreError> {
+    ) -> Result<Option<MetadataAnswer>, StoreError> {
         let newest = self.newest();
         if of.number >= newest.number && self.is_sealed() {
             return Ok(Some(self.refused_as_sealed()));
         }
         if of == newest {
-            let keeper = self.end().tip.keepers.contains(&self.node);
-            let why =
-                || ChainAnswer::Refused("the node is not a metadata voter for that epoch".into());
-            return Ok((!keeper).then(why));
+            let voter = self.end().tip.keepers.contains(&self.node);
+            let why = || {
+                MetadataAnswer::Refused("the node is not a metadata voter for that epoch".into())
+            };
+            return Ok((!voter).then(why));
         }
         if of.number > newest.number {
-            return Ok(Some(ChainAnswer::Lacks(newest)));
+            return Ok(Some(MetadataAnswer::Lacks(newest)));
         }
         let held =
             of.number >= self.first.number && self.hash_of(store, of.number)? == Some(of.hash);
@@ -232,8 +233,10 @@ impl MetadataLog {
             None
         };
         Ok(Some(match next {
-            Some(record) => ChainAnswer::Decided(Decided { record }),
-            None => ChainAnswer::Refused("the node has a different epoch with that number".into()),
+            Some(record) => MetadataAnswer::Decided(Decided { record }),
+            None => {
+                MetadataAnswer::Refused("the node has a different epoch with that number".into())
+            }
         }))
     }
 
@@ -242,12 +245,12 @@ impl MetadataLog {
             return Step::answer(rejected(rejection));
         }
         let accepted = self.votes.accepted();
-        let answer = ChainAnswer::Promised(Promised {
+        let answer = MetadataAnswer::Promised(Promised {
             ballot: accepted.map_or_else(Default::default, |accepted| accepted.ballot),
             record: accepted.map(|accepted| accepted.value.clone()),
         });
         Step {
-            batch: self.note_votes(),
+            batch: self.record_votes(),
             ..Step::answer(answer)
         }
     }
@@ -264,7 +267,7 @@ impl MetadataLog {
                 applied.map(drop).map_err(|error| error.to_string())
             });
         if let Err(why) = sound {
-            return Step::answer(ChainAnswer::Refused(why));
+            return Step::answer(MetadataAnswer::Refused(why));
         }
         if fault!(self, AcceptsBelowPromises) && *ballot < self.votes.promised() {
             self.votes = Acceptor::default();
@@ -278,12 +281,12 @@ impl MetadataLog {
             return Step::answer(rejected(rejection));
         }
         Step {
-            batch: self.note_votes(),
-            ..Step::answer(ChainAnswer::Accepted(Granted {}))
+            batch: self.record_votes(),
+            ..Step::answer(MetadataAnswer::Accepted(Granted {}))
         }
     }
 
-    fn note_votes(&self) -> Batch {
+    fn record_votes(&self) -> Batch {
         if fault!(self, VotesForgotten) {
             return Batch::new();
         }
@@ -293,11 +296,11 @@ impl MetadataLog {
     }
 
     fn offer(&mut self, store: &impl Store, offer: &Offer) -> Step {
-        let mut step = Step::answer(ChainAnswer::Unknown);
+        let mut step = Step::answer(MetadataAnswer::Unknown);
         let mut refused = None;
         if self.is_sealed() && !self.reaches_fence(offer) {
             step.answer = if offer.records.is_empty() {
-                ChainAnswer::Holds(self.newest())
+                MetadataAnswer::Holds(self.newest())
             } else {
                 self.refused_as_sealed()
             };
@@ -324,7 +327,7 @@ impl MetadataLog {
         let settled = offer.settled == newest.number
             && (offer.hash == newest.hash || offer.hash == EpochHash::default());
         if (refused.is_none() && settled || fault!(self, ActsUnsettled))
-            && let Err(error) = self.settle(store, &mut step)
+            && let Err(error) = self.apply_stored(store, &mut step)
         {
             refused = Some(error.to_string());
         }
@@ -332,8 +335,8 @@ impl MetadataLog {
         self.checkpoint
             .renew(&self.view, self.node, every, &mut step.batch);
         step.answer = match refused {
-            Some(why) => ChainAnswer::Refused(why),
-            None => ChainAnswer::Holds(self.newest()),
+            Some(why) => MetadataAnswer::Refused(why),
+            None => MetadataAnswer::Holds(self.newest()),
         };
         step
     }
@@ -384,7 +387,7 @@ impl MetadataLog {
         // The record's proposer had settled the previous epoch. That is not true of a forced
         // reconfiguration, which may follow an epoch that only one node held.
         if record.generation == newest.generation {
-            self.settle(store, step)?;
+            self.apply_stored(store, step)?;
         }
         let votes = layout::votes_key(newest.hash);
         step.batch.push(Change::Delete(Family::Notes, votes));
@@ -400,18 +403,18 @@ impl MetadataLog {
     ///
     /// # Errors
     /// If the store cannot be read. The log is then unchanged.
-    fn settle(&mut self, store: &impl Store, step: &mut Step) -> Result<(), StoreError> {
+    fn apply_stored(&mut self, store: &impl Store, step: &mut Step) -> Result<(), StoreError> {
         if self.held.is_empty() {
             return Ok(());
         }
         let noted = RangeOwnership::load(store)?;
-        let damaged = ownership::damaged(store)?;
+        let corrupt = ownership::corrupt(store)?;
         for (_, view) in std::mem::take(&mut self.held) {
             let key = layout::settled_key();
             let value = layout::encode_number(view.epoch);
             step.batch.push(Change::Put(Family::Notes, key, value));
             let mut changed = RangeOwnership::between(&self.view, &view, self.node);
-            changed.keep(&[&noted, &step.changed], &damaged);
+            changed.keep(&[&noted, &step.changed], &corrupt);
             step.batch.extend(changed.notes());
             step.batch
                 .extend(former::notes(&self.view, &view, self.node));
@@ -534,7 +537,7 @@ impl MetadataLog {
                 break;
             };
             let record = EpochRecord::decode(&bytes);
-            let record = record.map_err(|error| StoreError::Damaged(error.to_string()))?;
+            let record = record.map_err(|error| StoreError::Corrupt(error.to_string()))?;
             if record.change == change {
                 return Ok(Some(record));
             }
@@ -543,14 +546,14 @@ impl MetadataLog {
     }
 }
 
-fn rejected(rejection: Rejection) -> ChainAnswer {
+fn rejected(rejection: Rejection) -> MetadataAnswer {
     match rejection {
-        Rejection::Promised(ballot) => ChainAnswer::Rejected(ballot),
+        Rejection::Promised(ballot) => MetadataAnswer::Rejected(ballot),
         Rejection::Contradiction(ballot) => {
             let why = format!(
                 "a different record was already accepted at ballot {ballot}: this is a bug"
             );
-            ChainAnswer::Refused(why)
+            MetadataAnswer::Refused(why)
         }
     }
 }

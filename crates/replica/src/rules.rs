@@ -46,24 +46,24 @@ use crate::hints::store::{self, HintRecord};
 use crate::rebalance::ownership::OwnershipChange;
 use crate::repair;
 use crate::repair::fingerprints::{Fingerprints, Replaced};
-use crate::repair::marks::{RangeMarks, Standing};
+use crate::repair::marks::{RangeMarks, RangeState};
 use crate::storage::durability::{DurabilityBarrier, SyncPoint};
 use crate::storage::layout::{self, Stored, StoredValue};
 use crate::storage::{Batch, Change, Family, Store, StoreError};
 use annulet_protocol::bucket::{Durability, Mode};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{KeyHash, storage_key};
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::limits::SIBLINGS_WARNED;
 use annulet_protocol::message::{
     Absent, Answer, Read, Refusal, RefusalKind, Source, Write, Written,
 };
-use annulet_protocol::rebalance::CopyArc;
-use annulet_protocol::record::{Damage, Head, Kind, Record};
+use annulet_protocol::rebalance::StreamRange;
+use annulet_protocol::record::{Corruption, Head, Kind, Record};
 use annulet_protocol::register::message::Prepare;
 use annulet_protocol::scan::Scan;
 use annulet_protocol::siblings::Siblings;
 use annulet_protocol::siblings::message::Compare;
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use bytes::Bytes;
 use draft::Draft;
@@ -108,7 +108,7 @@ pub const HINT_BYTES_MAX: u64 = 1 << 30;
 
 /// The context of a request: everything that an answer depends on besides the store.
 #[derive(Clone, Copy, Debug)]
-pub struct Moment<'a> {
+pub struct RequestContext<'a> {
     /// Cluster time, in milliseconds since the Unix epoch.
     pub now_ms: u64,
     /// Safe time, which decides everything irreversible. 0 if there is none yet.
@@ -141,7 +141,7 @@ pub struct ReadAnswers {
     /// The keys read in buckets whose writes are durable before they are acknowledged.
     pub touched: Vec<KeyHash>,
     /// Storage keys of the corrupt records that were found.
-    pub damaged: Vec<Bytes>,
+    pub corrupt: Vec<Bytes>,
 }
 
 /// The changes for a batch of mutations, and the answers to send once they are durable.
@@ -156,9 +156,9 @@ pub struct Decided {
     /// Whether the batch makes a change that must be synced before the answers are sent.
     pub needs_sync: bool,
     /// Storage keys of the corrupt records that were found.
-    pub damaged: Vec<Bytes>,
+    pub corrupt: Vec<Bytes>,
     /// The bucket of each write that left a key with more than [`SIBLINGS_WARNED`] siblings.
-    pub crowded: Vec<u32>,
+    pub sibling_explosions: Vec<u32>,
     /// The ranges that the batch clears. They are served once it is durable.
     pub ready: Vec<OwnershipChange>,
     /// The records that the batch changes one by one.
@@ -205,9 +205,9 @@ struct Admitted<'a> {
 
 impl Admitted<'_> {
     /// This node's standing at the key.
-    fn standing(&self, replica: &Replica, moment: Moment<'_>) -> Standing {
-        let of_task = || replica.standing_at(moment, &self.storage_key);
-        self.place.map_or_else(of_task, |place| place.standing)
+    fn range_state(&self, replica: &Replica, context: RequestContext<'_>) -> RangeState {
+        let of_task = || replica.range_state_at(context, &self.storage_key);
+        self.place.map_or_else(of_task, |place| place.range_state)
     }
 }
 
@@ -232,7 +232,7 @@ impl Replica {
     pub fn read<'a>(
         &self,
         store: &impl Store,
-        moment: Moment<'a>,
+        context: RequestContext<'a>,
         reads: impl IntoIterator<Item = (u64, &'a Read)>,
     ) -> ReadAnswers {
         let reads = reads.into_iter();
@@ -244,9 +244,9 @@ impl Replica {
             let asked = (epoch, MERGED);
             // Local data for a key that this node does not serve may have been deleted since, so a
             // hinted read uses only the hint.
-            let placed = self.place(moment, asked, read.bucket, &read.key);
+            let placed = self.place(context, asked, read.bucket, &read.key);
             let readable = |place| {
-                if self.is_cache_in_recovery(moment, place) {
+                if self.is_cache_in_recovery(context, place) {
                     Ok(place)
                 } else {
                     self.readable(place)
@@ -254,7 +254,7 @@ impl Replica {
             };
             let (placed, owned) = match placed.and_then(readable) {
                 Err(_) if read.hinted => {
-                    (self.locate(moment, asked, read.bucket, &read.key), false)
+                    (self.locate(context, asked, read.bucket, &read.key), false)
                 }
                 placed => (placed, true),
             };
@@ -270,16 +270,16 @@ impl Replica {
             }));
         }
         let mut entries = store.read(Family::Records, &keys);
-        let mut damaged = Vec::new();
+        let mut corrupt = Vec::new();
         let mut answer = |(read, place, owned, at): (&Read, KeyLocation<'_>, bool, usize)| {
             let entry = std::mem::replace(&mut entries[at], Ok(None));
             let entry = if owned { entry } else { Ok(None) };
             let answer = answer_read(store, (read, place), &keys[at], entry);
-            if is_damage(&answer) {
-                damaged.push(keys[at].clone());
+            if is_corruption(&answer) {
+                corrupt.push(keys[at].clone());
             }
-            if self.is_cache_in_recovery(moment, place) && !fault!(self, UnrecoveredServes) {
-                place::unless_stale(moment, answer)
+            if self.is_cache_in_recovery(context, place) && !fault!(self, UnrecoveredServes) {
+                place::unless_stale(context, answer)
             } else {
                 answer
             }
@@ -290,7 +290,7 @@ impl Replica {
         ReadAnswers {
             answers,
             touched,
-            damaged,
+            corrupt,
         }
     }
 
@@ -298,16 +298,16 @@ impl Replica {
     pub fn scan<'a>(
         &self,
         store: &impl Store,
-        moment: Moment<'a>,
+        context: RequestContext<'a>,
         scans: impl IntoIterator<Item = (u64, &'a Scan)>,
     ) -> ReadAnswers {
         let mut read = ReadAnswers {
             answers: Vec::new(),
             touched: Vec::new(),
-            damaged: Vec::new(),
+            corrupt: Vec::new(),
         };
         for (epoch, scan) in scans {
-            let page = self.page(store, moment, epoch, scan, &mut read);
+            let page = self.page(store, context, epoch, scan, &mut read);
             let answer = page.map_or_else(Answer::Refused, Answer::Page);
             read.answers.push(answer);
         }
@@ -318,20 +318,20 @@ impl Replica {
     pub fn copy<'a>(
         &self,
         store: &impl Store,
-        moment: Moment<'a>,
+        context: RequestContext<'a>,
         fingerprints: &Fingerprints,
-        asked: impl IntoIterator<Item = (u64, &'a CopyArc)>,
+        asked: impl IntoIterator<Item = (u64, &'a StreamRange)>,
     ) -> ReadAnswers {
-        let mut damaged = Vec::new();
+        let mut corrupt = Vec::new();
         let page = |asked| {
-            let page = self.copy_page(store, moment, fingerprints, asked, &mut damaged);
+            let page = self.copy_page(store, context, fingerprints, asked, &mut corrupt);
             page.unwrap_or_else(Answer::Refused)
         };
         let answers = asked.into_iter().map(page).collect();
         ReadAnswers {
             answers,
             touched: Vec::new(),
-            damaged,
+            corrupt,
         }
     }
 
@@ -342,12 +342,12 @@ impl Replica {
     pub fn decide<'a>(
         &self,
         store: &impl Store,
-        moment: Moment<'a>,
+        context: RequestContext<'a>,
         mutations: impl IntoIterator<Item = (u64, &'a Mutation)>,
     ) -> Result<Decided, StoreError> {
         let admitted: Vec<_> = mutations
             .into_iter()
-            .map(|(epoch, mutation)| self.admit(moment, epoch, mutation))
+            .map(|(epoch, mutation)| self.admit(context, epoch, mutation))
             .collect();
         let keys = admitted.iter().flatten();
         let keys = keys.filter(|a| reads_record(a.mutation));
@@ -357,47 +357,47 @@ impl Replica {
         let mut records = groups.flat_map(|keys| store.read(Family::Records, keys));
         let mut draft = Draft::new(admitted.len());
         for (number, admitted) in (0u64..).zip(admitted) {
-            let moment = Moment {
-                stamp: Stamp(moment.stamp.0.saturating_add(number)),
-                ..moment
+            let context = RequestContext {
+                stamp: Stamp(context.stamp.0.saturating_add(number)),
+                ..context
             };
             let answer = match admitted {
                 Err(refusal) => Answer::Refused(refusal),
                 Ok(admitted) if family_of(admitted.mutation) == Family::Hints => {
-                    self.decide_hint(store, moment, &admitted, &mut draft)?
+                    self.decide_hint(store, context, &admitted, &mut draft)?
                 }
                 Ok(admitted) => {
                     let found = reads_record(admitted.mutation).then(|| records.next());
                     let found = found.flatten().unwrap_or(Ok(None));
                     let before = found.clone();
                     let changes = draft.changes();
-                    let answer = self.decide_own(store, moment, &admitted, found, &mut draft)?;
-                    draft.note_replaced(&admitted.storage_key, before, changes);
+                    let answer = self.decide_own(store, context, &admitted, found, &mut draft)?;
+                    draft.record_replaced(&admitted.storage_key, before, changes);
                     if matches!(answer, Answer::Written(_)) {
-                        self.forward(moment, &admitted, &mut draft);
-                    } else if is_damage(&answer) {
-                        draft.damaged.push(admitted.storage_key);
+                        self.forward(context, &admitted, &mut draft);
+                    } else if is_corruption(&answer) {
+                        draft.corrupt.push(admitted.storage_key);
                     }
                     answer
                 }
             };
             draft.answers.push(answer);
         }
-        Ok(draft.finish(repair::siblings::note(moment.stamp, self.incarnation)))
+        Ok(draft.finish(repair::siblings::note(context.stamp, self.incarnation)))
     }
 
     /// Decides a mutation other than of a hint. `found` is the stored entry.
     fn decide_own(
         &self,
         store: &impl Store,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         admitted: &Admitted<'_>,
         found: Result<Option<Bytes>, StoreError>,
         draft: &mut Draft,
     ) -> Result<Answer, StoreError> {
         match (admitted.mutation, admitted.place) {
             (Mutation::Task(Task::Copied { entry, .. }), Some(place)) => {
-                self.decide_copied(store, moment, (admitted, place), entry, found, draft)
+                self.decide_copied(store, context, (admitted, place), entry, found, draft)
             }
             (Mutation::Task(Task::Repaired { entry, .. }), Some(place)) => {
                 self.decide_repaired(store, (admitted, place), entry, found, draft)
@@ -409,12 +409,12 @@ impl Replica {
                 Ok(Answer::Written(Written::default()))
             }
             (Mutation::Task(Task::Quarantine { key, digest }), _) => {
-                self.quarantine(store, moment, (key, *digest), found, draft)
+                self.quarantine(store, context, (key, *digest), found, draft)
             }
             // The bucket was deleted, or this node is not a next replica of the key.
             (Mutation::Task(Task::Copied { .. }), None) => Ok(Answer::Written(Written::default())),
             (Mutation::Task(task), _) if drop_range::is_about(task) => {
-                Ok(self.vacate(moment, task, found, draft))
+                Ok(self.vacate(context, task, found, draft))
             }
             // The task dates from when this node served the key. A record that is being drained or
             // cleared must not change or reappear.
@@ -426,14 +426,14 @@ impl Replica {
                     | Task::RestoreSiblings { key, .. },
                 ),
                 _,
-            ) if self.may_go(moment, key) => Ok(Answer::Written(Written::default())),
+            ) if self.may_go(context, key) => Ok(Answer::Written(Written::default())),
             (Mutation::Prepare(_) | Mutation::Accept(_) | Mutation::Learn(_), _) => {
-                self.decide_register(moment, admitted, found, draft)
+                self.decide_register(context, admitted, found, draft)
             }
             (mutation, _) if is_of_siblings(mutation) => {
-                self.decide_siblings(store, moment, admitted, found, draft)
+                self.decide_siblings(store, context, admitted, found, draft)
             }
-            _ => self.decide_record(moment, admitted, found, draft),
+            _ => self.decide_record(context, admitted, found, draft),
         }
     }
 
@@ -441,7 +441,7 @@ impl Replica {
     /// that of a client write's timestamp, come later.
     fn admit<'a>(
         &self,
-        moment: Moment<'a>,
+        context: RequestContext<'a>,
         epoch: u64,
         mutation: &'a Mutation,
     ) -> Result<Admitted<'a>, Refusal> {
@@ -451,16 +451,16 @@ impl Replica {
         let mut incoming = None;
         let (place, bucket, key) = match mutation {
             Mutation::Write(write) => {
-                let place = self.place(moment, lww, write.bucket, &write.key)?;
+                let place = self.place(context, lww, write.bucket, &write.key)?;
                 if write.gone {
-                    self.admit_gone(moment, write)?
+                    self.admit_gone(context, write)?
                 } else {
-                    self.admit_record(moment, write.bucket, &write.key, &write.record)?;
+                    self.admit_record(context, write.bucket, &write.key, &write.record)?;
                 }
                 (place, write.bucket, &write.key)
             }
             Mutation::Touch(touch) => {
-                let place = self.place(moment, lww, touch.bucket, &touch.key)?;
+                let place = self.place(context, lww, touch.bucket, &touch.key)?;
                 let sound = touch
                     .expiry
                     .verify(touch.bucket, &touch.key, &touch.version);
@@ -470,38 +470,38 @@ impl Replica {
                 (place, touch.bucket, &touch.key)
             }
             Mutation::Hint(hint) => {
-                let place = self.locate(moment, lww, hint.bucket, &hint.key)?;
-                self.admit_owners(moment, place, &hint.owners)?;
-                self.admit_record(moment, hint.bucket, &hint.key, &hint.record)?;
+                let place = self.locate(context, lww, hint.bucket, &hint.key)?;
+                self.admit_targets(context, place, &hint.targets)?;
+                self.admit_record(context, hint.bucket, &hint.key, &hint.record)?;
                 (place, hint.bucket, &hint.key)
             }
-            Mutation::Mint(mint) => {
-                let place =
-                    self.place_for(moment, siblings, (mint.bucket, &mint.key), &mint.owners)?;
-                incoming = Some(self.admit_mint(moment, mint)?);
-                (place, mint.bucket, &mint.key)
+            Mutation::AssignDot(assign) => {
+                let key = (assign.bucket, &assign.key[..]);
+                let place = self.place_for(context, siblings, key, &assign.replicas)?;
+                incoming = Some(self.admit_assign_dot(context, assign)?);
+                (place, assign.bucket, &assign.key)
             }
             Mutation::Merge(merge) => {
-                let place =
-                    self.place_for(moment, siblings, (merge.bucket, &merge.key), &merge.owners)?;
-                incoming = Some(self.admit_merge(moment, merge)?);
+                let key = (merge.bucket, &merge.key[..]);
+                let place = self.place_for(context, siblings, key, &merge.replicas)?;
+                incoming = Some(self.admit_merge(context, merge)?);
                 (place, merge.bucket, &merge.key)
             }
             Mutation::Compare(Compare { bucket, key, .. }) => {
-                (self.place(moment, siblings, *bucket, key)?, *bucket, key)
+                (self.place(context, siblings, *bucket, key)?, *bucket, key)
             }
             Mutation::Prepare(Prepare { bucket, key, .. }) => {
-                (self.place(moment, strong, *bucket, key)?, *bucket, key)
+                (self.place(context, strong, *bucket, key)?, *bucket, key)
             }
             Mutation::Accept(accept) => {
-                let place = self.admit_accept(moment, strong, accept)?;
+                let place = self.admit_accept(context, strong, accept)?;
                 (place, accept.bucket, &accept.key)
             }
             Mutation::Learn(learn) => {
-                let place = self.admit_learn(moment, strong, learn)?;
+                let place = self.admit_learn(context, strong, learn)?;
                 (place, learn.bucket, &learn.key)
             }
-            Mutation::Task(task) => return self.admit_task(moment, mutation, task),
+            Mutation::Task(task) => return self.admit_task(context, mutation, task),
         };
         Ok(Admitted {
             storage_key: storage_key(place.hash, bucket, key),
@@ -514,17 +514,17 @@ impl Replica {
     /// Validates a task.
     fn admit_task<'a>(
         &self,
-        moment: Moment<'a>,
+        context: RequestContext<'a>,
         mutation: &'a Mutation,
         task: &Task,
     ) -> Result<Admitted<'a>, Refusal> {
         let place = match task {
-            Task::Copied { since, entry } => self.admit_copied(moment, *since, entry)?,
+            Task::Copied { since, entry } => self.admit_copied(context, *since, entry)?,
             Task::Repaired {
                 since,
                 merged,
                 entry,
-            } => Some(self.admit_repaired(moment, *since, *merged, entry)?),
+            } => Some(self.admit_repaired(context, *since, *merged, entry)?),
             _ => None,
         };
         Ok(Admitted {
@@ -542,7 +542,7 @@ impl Replica {
 
     /// Validates a record sent without its value. It must have expired by this node's clock, and
     /// must not be a client write.
-    fn admit_gone(&self, moment: Moment<'_>, write: &Write) -> Result<(), Refusal> {
+    fn admit_gone(&self, context: RequestContext<'_>, write: &Write) -> Result<(), Refusal> {
         let Write {
             bucket,
             key,
@@ -551,7 +551,7 @@ impl Replica {
             ..
         } = write;
         head.verify_expiry(*bucket, key).map_err(bad)?;
-        let over = head.kind == Kind::Value && head.is_expired(moment.now_ms);
+        let over = head.kind == Kind::Value && head.is_expired(context.now_ms);
         if over && value.is_empty() && *source != Source::FirstHand {
             return Ok(());
         }
@@ -562,12 +562,12 @@ impl Replica {
     /// Checks a record's size and checksum.
     fn admit_record(
         &self,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         bucket: u32,
         key: &[u8],
         record: &Record,
     ) -> Result<(), Refusal> {
-        let most = moment.view.value_bytes_max as usize;
+        let most = context.view.value_bytes_max as usize;
         if record.value.len() > most {
             let why = format!(
                 "the value has {} bytes; the limit is {most}",
@@ -582,13 +582,13 @@ impl Replica {
     }
 }
 
-fn bad(damage: Damage) -> Refusal {
-    Refusal::new(RefusalKind::BadChecksum, damage.to_string())
+fn bad(corruption: Corruption) -> Refusal {
+    Refusal::new(RefusalKind::BadChecksum, corruption.to_string())
 }
 
 /// Whether an answer is a refusal because the stored data is corrupt or unreadable.
-pub(crate) fn is_damage(answer: &Answer) -> bool {
-    matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Damaged)
+pub(crate) fn is_corruption(answer: &Answer) -> bool {
+    matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Corrupt)
 }
 
 /// Decodes an `lww` entry. An undecodable entry is corrupt, not absent.
@@ -598,11 +598,11 @@ fn decode_stored(
     key: &[u8],
 ) -> Result<Option<Stored>, StoreError> {
     let Some(bytes) = entry? else { return Ok(None) };
-    let stored = layout::decode(bytes).map_err(StoreError::Damaged)?;
+    let stored = layout::decode(bytes).map_err(StoreError::Corrupt)?;
     stored
         .head
         .verify_expiry(bucket, key)
-        .map_err(|e| StoreError::Damaged(e.to_string()))?;
+        .map_err(|e| StoreError::Corrupt(e.to_string()))?;
     Ok(Some(stored))
 }
 
@@ -617,13 +617,13 @@ fn answer_read(
         let hint = store::read(store, std::slice::from_ref(storage_key)).pop();
         match hint.unwrap_or(Ok(None)) {
             // A quarantined hint may have been deleted and purged since.
-            Ok(hint) => hint.filter(|hint| !hint.aside),
+            Ok(hint) => hint.filter(|hint| !hint.quarantined),
             Err(error) => return Answer::Refused(refusal(error)),
         }
     } else {
         None
     };
-    let floor = place.standing.floor();
+    let floor = place.range_state.floor();
     if place.bucket.mode == Mode::Siblings {
         return siblings::answer_read(store, (read, floor), storage_key, (entry, hint));
     }
@@ -637,7 +637,7 @@ fn answer_read(
     };
     let fresher = |hint: &Record| {
         let head = stored.as_ref().map(|stored| &stored.head);
-        !place.standing.is_closed(hint.head.version.stamp)
+        !place.range_state.is_closed(hint.head.version.stamp)
             && head.is_none_or(|head| hint.head.freshness(head) == Ordering::Greater)
     };
     let heads_only = |bytes: u64| {
@@ -673,14 +673,14 @@ fn found((head, value): (Head, Option<Bytes>)) -> Answer {
 /// The refusal for a store error.
 fn refusal(error: StoreError) -> Refusal {
     match error {
-        StoreError::Damaged(why) | StoreError::Unreadable(why) => {
-            Refusal::new(RefusalKind::Damaged, why)
+        StoreError::Corrupt(why) | StoreError::Unreadable(why) => {
+            Refusal::new(RefusalKind::Corrupt, why)
         }
         StoreError::Busy(why) => Refusal {
             retry_after_ms: Some(BUSY_RETRY_MS),
             ..Refusal::new(RefusalKind::Overloaded, why)
         },
-        failed @ StoreError::Failed(_) => Refusal::new(RefusalKind::Damaged, failed.to_string()),
+        failed @ StoreError::Failed(_) => Refusal::new(RefusalKind::Corrupt, failed.to_string()),
     }
 }
 
@@ -703,7 +703,7 @@ fn fetch_value(
         let length = match stored.value {
             StoredValue::Inline(value) => return Ok((stored.head, Some(value))),
             StoredValue::Gone => return Ok((stored.head, None)),
-            StoredValue::Apart(length) => length,
+            StoredValue::Separate(length) => length,
         };
         let value = store.read_value(storage_key, length)?;
         why = match value.map(|v| layout::decode_value(v, &stored.head.version, length)) {
@@ -717,5 +717,5 @@ fn fetch_value(
             None => break,
         }
     }
-    Err(StoreError::Damaged(why))
+    Err(StoreError::Corrupt(why))
 }

@@ -54,7 +54,7 @@ pub type Batch = Vec<Change>;
 pub enum StoreError {
     /// The data under this key is corrupt. Other keys may be intact.
     #[error("stored data is corrupt: {0}")]
-    Damaged(String),
+    Corrupt(String),
     /// The data cannot be read now but may be intact, as after a transient disk error or with too
     /// many open files.
     #[error("cannot read stored data: {0}")]
@@ -98,7 +98,12 @@ impl Span {
     }
 
     /// The span of all storage keys in a token range.
-    pub fn arc(from: KeyHash, until: KeyHash, entries_max: usize, bytes_max: usize) -> Self {
+    pub fn token_range(
+        from: KeyHash,
+        until: KeyHash,
+        entries_max: usize,
+        bytes_max: usize,
+    ) -> Self {
         let end = until.0.checked_add(1).map(u64::to_be_bytes);
         Self {
             bucket: None,
@@ -170,7 +175,7 @@ pub trait Store {
     /// each record at a different time. Entries beyond the limits need not be readable.
     ///
     /// # Errors
-    /// [`StoreError::Damaged`] or [`StoreError::Unreadable`] for an entry within the limits.
+    /// [`StoreError::Corrupt`] or [`StoreError::Unreadable`] for an entry within the limits.
     fn range(&self, family: Family, span: &Span) -> Result<Slice, StoreError>;
 
     /// Whether a span is certainly empty. The check is cheap, and may return `false` for an empty

@@ -93,7 +93,7 @@ pub(crate) struct Torn<'a, S> {
 impl<'a, S: Store> Torn<'a, S> {
     /// These records are damaged.
     pub(crate) fn new(store: &'a S, keys: &'a [Bytes]) -> Self {
-        let why = StoreError::Damaged("a block".into());
+        let why = StoreError::Corrupt("a block".into());
         Self {
             store,
             family: Family::Records,

@@ -9,7 +9,7 @@ use annulet_protocol::bucket::Mode;
 use annulet_protocol::hash::{KeyHash, parse_storage_key, storage_key};
 use annulet_protocol::message::{Hint, Operation, Read, Touch, Write};
 use annulet_protocol::register::message::ReadRegister;
-use annulet_protocol::siblings::message::{Merge, Mint};
+use annulet_protocol::siblings::message::{AssignDot, Merge};
 use annulet_protocol::top::{KEYS_MAX, KeyUsage, TopKeys};
 use annulet_protocol::view::View;
 use bytes::Bytes;
@@ -41,7 +41,7 @@ impl Sample {
             Operation::Write(Write { bucket, key, .. })
             | Operation::Hint(Hint { bucket, key, .. })
             | Operation::Touch(Touch { bucket, key, .. })
-            | Operation::Mint(Mint { bucket, key, .. })
+            | Operation::AssignDot(AssignDot { bucket, key, .. })
             | Operation::Merge(Merge { bucket, key, .. }) => (*bucket, key, true),
             Operation::Accept(accept) => (accept.bucket, &accept.key, true),
             _ => return,
@@ -105,7 +105,8 @@ impl Sample {
             let mut records = RECORDS_MAX / buckets.len();
             let mut bytes = BYTES_MAX / buckets.len();
             for (from, until) in [(from, u64::MAX), (0, from - 1)] {
-                let span = Span::arc(KeyHash(from), KeyHash(until), records.max(1), bytes.max(1));
+                let span =
+                    Span::token_range(KeyHash(from), KeyHash(until), records.max(1), bytes.max(1));
                 let slice = store.range(Family::Records, &span.in_bucket(bucket.number))?;
                 top.is_complete &= !slice.cut;
                 records = records.saturating_sub(slice.entries.len());
@@ -150,8 +151,8 @@ fn size(mode: Mode, entry: Bytes, now_ms: u64) -> Option<u64> {
             let stored = layout::siblings::decode(entry).ok()?;
             let live = stored.record.without_expired(now_ms);
             // Values that are stored apart have only a total size, which includes expired ones.
-            let apart = stored.apart.map(|apart| apart.value_bytes);
-            (live.iter().len() > 0).then(|| apart.unwrap_or(live.value_bytes() as u64))
+            let separate = stored.separate.map(|separate| separate.value_bytes);
+            (live.iter().len() > 0).then(|| separate.unwrap_or(live.value_bytes() as u64))
         }
         Mode::Strong => {
             let stored = layout::register::decode(entry).ok()?;

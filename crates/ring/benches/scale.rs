@@ -31,7 +31,7 @@ use annulet_ring::metadata::apply;
 use annulet_ring::placement::planner::{NodeStatus, build, moves, rebalance};
 use annulet_ring::placement::replicas::ReplicaSet;
 use annulet_ring::rebalance::sources::CopyRules;
-use large::{Join, LIMITS, fullest, mixed, moved, present, server, view, wish};
+use large::{Join, LIMITS, fullest, mixed, moved, present, server, spec, view};
 
 /// Cluster sizes in nodes. The targets apply to the last one.
 const SIZES: [u32; 3] = [1_000, 10_000, 50_000];
@@ -93,21 +93,21 @@ fn plan_tables() -> Vec<Target> {
     let mut worst = (0.0, 0.0);
     for count in SIZES {
         let servers: Vec<_> = (0..count).map(server).collect();
-        let wish = wish(count);
-        let (plans, first) = timed(|| build(&servers, &wish).unwrap());
+        let spec = spec(count);
+        let (plans, first) = timed(|| build(&servers, &spec).unwrap());
         let lists = [present(&plans[0])];
-        let replicas = CopyRules::everywhere([wish.list_length as u8]);
-        let standing = |_| NodeStatus::Stays;
+        let replicas = CopyRules::everywhere([spec.list_length as u8]);
+        let status = |_| NodeStatus::Stays;
         worst = (0.0, 0.0);
         for joins in [1, 100] {
             let all = (0..count + joins).map(server);
             let members: Vec<_> = all.map(Some).collect();
-            let (next, planned) = timed(|| rebalance(&lists, &members, &wish).unwrap());
+            let (next, planned) = timed(|| rebalance(&lists, &members, &spec).unwrap());
             let zone = |member: u32| members[member as usize].as_ref().map(|m| &m.zone);
-            let choose = || moves(&lists, &next, &[], LIMITS, &replicas, standing, zone);
+            let choose = || moves(&lists, &next, &[], LIMITS, &replicas, status, zone);
             let (begun, chosen) = timed(choose);
             let (moved, must) = moved(&plans[0], &next[0], members.len());
-            let partitions = wish.partitions;
+            let partitions = spec.partitions;
             let begun = begun.len();
             let fullest = fullest(&next[0], &members);
             print!("| {count} | {partitions} | {first:.1?} | {joins} | {planned:.1?} ");

@@ -55,7 +55,7 @@ impl Plan {
         let members = self.members.len();
         let regions = regions.into_iter().map(|plan| {
             let length = plan.length as u8;
-            RegionTable::new(&plan.region, length, members, plan.owners)
+            RegionTable::new(&plan.region, length, members, plan.replicas)
         });
         let view = View {
             cluster: self.cluster,

@@ -117,8 +117,8 @@ pub fn apply(view: &View, record: &EpochRecord) -> Result<View, ApplyError> {
     next.epoch = number;
     next.tip.generation = record.generation;
     next.tip.hash = record.point().hash;
-    if !record.keepers.is_empty() {
-        next.tip.keepers.clone_from(&record.keepers);
+    if !record.voters.is_empty() {
+        next.tip.keepers.clone_from(&record.voters);
     }
     let changed = if record.generation > view.tip.generation && !changes_only_voters(record) {
         Err("a forced reconfiguration must not contain other changes".into())
@@ -137,7 +137,7 @@ fn changes_only_voters(record: &EpochRecord) -> bool {
         generation,
         number,
         before,
-        keepers,
+        voters,
         change,
         ..
     } = record;
@@ -145,11 +145,11 @@ fn changes_only_voters(record: &EpochRecord) -> bool {
         generation: *generation,
         number: *number,
         before: *before,
-        keepers: keepers.clone(),
+        voters: voters.clone(),
         change: *change,
         ..EpochRecord::default()
     };
-    *record == only && !keepers.is_empty()
+    *record == only && !voters.is_empty()
 }
 
 fn change(view: &mut View, record: &EpochRecord, before: &View) -> Result<(), String> {
@@ -198,19 +198,19 @@ fn check(next: &View, record: &EpochRecord) -> Result<(), String> {
 }
 
 fn check_voters(view: &View) -> Result<(), String> {
-    let keepers = &view.tip.keepers;
-    if !matches!(keepers.len(), 1 | 3 | 5) {
+    let voters = &view.tip.keepers;
+    if !matches!(voters.len(), 1 | 3 | 5) {
         return Err(format!(
             "{} metadata voters; expected one, three or five",
-            keepers.len()
+            voters.len()
         ));
     }
-    for (at, keeper) in keepers.iter().enumerate() {
-        let member = view.member(*keeper);
+    for (at, voter) in voters.iter().enumerate() {
+        let member = view.member(*voter);
         let active = member.is_some_and(|member| member.state == MemberState::Active);
-        if !active || keepers[..at].contains(keeper) {
+        if !active || voters[..at].contains(voter) {
             return Err(format!(
-                "metadata voter {keeper} is not an active node, or is listed twice"
+                "metadata voter {voter} is not an active node, or is listed twice"
             ));
         }
     }

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Share {
     /// The replicas, without duplicates.
-    pub owners: Nodes,
+    pub replicas: Nodes,
     /// The number required, at most all of them.
     pub need: usize,
 }
@@ -41,7 +41,7 @@ pub enum Side {
 pub enum LevelError {
     /// The level needs more replicas than the key has.
     #[error("level `{level}` needs {need} replicas, but the key has {have}; use a lower level")]
-    TooFewOwners {
+    TooFewReplicas {
         /// The requested level.
         level: Level,
         /// The number of replicas that it needs.
@@ -60,7 +60,7 @@ pub enum LevelError {
         "level `local_quorum` needs replicas in the client's region, which has none for this key \
          yet; use `quorum`, or wait for the rebalance to finish"
     )]
-    NoLocalOwners,
+    NoLocalReplicas,
 }
 
 impl Quorum {
@@ -76,11 +76,11 @@ impl Quorum {
     pub fn of(
         level: Level,
         side: Side,
-        owners: &ReplicaSet,
+        replicas: &ReplicaSet,
         home: Option<usize>,
     ) -> Result<Self, LevelError> {
-        let current = Self::of_lists(level, side, &owners.regions, home)?;
-        let Some(next) = &owners.next else {
+        let current = Self::of_lists(level, side, &replicas.regions, home)?;
+        let Some(next) = &replicas.next else {
             return Ok(current);
         };
         match (level, side) {
@@ -119,7 +119,7 @@ impl Quorum {
                     (Some(home), lists) => lists
                         .iter()
                         .find(|l| l.region == home)
-                        .ok_or(LevelError::NoLocalOwners)?,
+                        .ok_or(LevelError::NoLocalReplicas)?,
                     (None, _) => return Err(LevelError::NoRegion),
                 };
                 single(home.nodes.clone(), majority(home.nodes.len()))
@@ -128,15 +128,15 @@ impl Quorum {
                 .iter()
                 .map(|list| Share {
                     need: majority(list.nodes.len()),
-                    owners: list.nodes.clone(),
+                    replicas: list.nodes.clone(),
                 })
                 .collect(),
         };
-        for Share { owners, need } in &shares {
-            if *need > owners.len() || owners.is_empty() {
+        for Share { replicas, need } in &shares {
+            if *need > replicas.len() || replicas.is_empty() {
                 let need = *need;
-                let have = owners.len();
-                return Err(LevelError::TooFewOwners { level, need, have });
+                let have = replicas.len();
+                return Err(LevelError::TooFewReplicas { level, need, have });
             }
         }
         Ok(Self { shares })
@@ -159,21 +159,21 @@ impl Quorum {
     /// each region's current and next list, not counting `lost`. They include a holder of every
     /// write that a majority there acknowledged. `None` if `lost` is the only current replica,
     /// because the incoming ones may not have streamed the data yet.
-    pub fn witnesses(owners: &ReplicaSet, lost: NodeId) -> Option<Self> {
-        let lists = owners
+    pub fn witnesses(replicas: &ReplicaSet, lost: NodeId) -> Option<Self> {
+        let lists = replicas
             .regions
             .iter()
-            .chain(owners.next.as_deref().into_iter().flatten());
+            .chain(replicas.next.as_deref().into_iter().flatten());
         let shares = lists.map(|list| {
             let others = list.nodes.iter().copied().filter(|node| *node != lost);
             let others: Nodes = others.collect();
             Share {
                 need: majority(list.nodes.len()).min(others.len()),
-                owners: others,
+                replicas: others,
             }
         });
         let shares = shares.collect();
-        let mut current = owners.regions.iter().flat_map(|list| &list.nodes);
+        let mut current = replicas.regions.iter().flat_map(|list| &list.nodes);
         let alone = current.all(|node| *node == lost);
         (!alone).then_some(Self { shares })
     }
@@ -181,8 +181,8 @@ impl Quorum {
     /// The quorum that intersects every set that meets this one: all but `need - 1` of each share.
     pub fn blocking(&self) -> Self {
         let shares = self.shares.iter().map(|share| Share {
-            owners: share.owners.clone(),
-            need: share.owners.len() + 1 - share.need,
+            replicas: share.replicas.clone(),
+            need: share.replicas.len() + 1 - share.need,
         });
         Self {
             shares: shares.collect(),
@@ -213,7 +213,8 @@ impl Quorum {
 
     /// Whether this node belongs to a share that is not met yet.
     pub fn wants(&self, node: NodeId, has: impl Fn(NodeId) -> bool) -> bool {
-        let open = |share: &&Share| share.owners.contains(&node) && count(share, &has) < share.need;
+        let open =
+            |share: &&Share| share.replicas.contains(&node) && count(share, &has) < share.need;
         self.shares.iter().any(|share| open(&share))
     }
 
@@ -235,20 +236,25 @@ pub fn is_enough_to_copy<T: Copy>(
     list: &[T],
     replicas: usize,
     has: impl Fn(T) -> bool,
-    is_given_up: impl Fn(T) -> bool,
+    is_loss_accepted: impl Fn(T) -> bool,
 ) -> bool {
-    let owners = &list[..list.len().min(replicas)];
-    let there = owners.iter().filter(|owner| has(**owner)).count();
-    let mut left = owners.iter().filter(|owner| !is_given_up(**owner));
-    there >= majority(owners.len()) || left.all(|owner| has(*owner))
+    let replica_nodes = &list[..list.len().min(replicas)];
+    let there = replica_nodes
+        .iter()
+        .filter(|replica| has(**replica))
+        .count();
+    let mut left = replica_nodes
+        .iter()
+        .filter(|replica| !is_loss_accepted(**replica));
+    there >= majority(replica_nodes.len()) || left.all(|replica| has(*replica))
 }
 
-fn single(owners: Nodes, need: usize) -> Shares {
-    SmallVec::from_buf([Share { owners, need }])
+fn single(replicas: Nodes, need: usize) -> Shares {
+    SmallVec::from_buf([Share { replicas, need }])
 }
 
 fn count(share: &Share, has: impl Fn(NodeId) -> bool) -> usize {
-    share.owners.iter().filter(|node| has(**node)).count()
+    share.replicas.iter().filter(|node| has(**node)).count()
 }
 
 #[cfg(test)]
@@ -257,7 +263,7 @@ mod tests {
     use crate::placement::replicas::RegionReplicas;
     use proptest::prelude::*;
 
-    fn owners(regions: &[&[u64]]) -> ReplicaSet {
+    fn replicas(regions: &[&[u64]]) -> ReplicaSet {
         let region = |(region, ids): (usize, &&[u64])| RegionReplicas {
             region,
             nodes: ids.iter().copied().map(NodeId).collect(),
@@ -267,13 +273,13 @@ mod tests {
 
     fn joint(current: &[&[u64]], next: &[&[u64]]) -> ReplicaSet {
         ReplicaSet {
-            next: Some(Box::new(owners(next).regions)),
-            ..owners(current)
+            next: Some(Box::new(replicas(next).regions)),
+            ..replicas(current)
         }
     }
 
     fn met(level: Level, side: Side, regions: &[&[u64]], answered: &[u64]) -> bool {
-        let quorum = Quorum::of(level, side, &owners(regions), Some(0)).expect("reachable");
+        let quorum = Quorum::of(level, side, &replicas(regions), Some(0)).expect("reachable");
         quorum.is_met(|node| answered.contains(&node.0))
     }
 
@@ -303,42 +309,42 @@ mod tests {
     #[test]
     fn level_that_needs_more_replicas_than_exist_is_refused() {
         let explicit = Level::Explicit { read: 3, write: 3 };
-        let error = Quorum::of(explicit, Side::Read, &owners(&[&[1, 2]]), None);
+        let error = Quorum::of(explicit, Side::Read, &replicas(&[&[1, 2]]), None);
         assert_eq!(
             error,
-            Err(LevelError::TooFewOwners {
+            Err(LevelError::TooFewReplicas {
                 level: explicit,
                 need: 3,
                 have: 2
             })
         );
-        let two = owners(&[&[1], &[2]]);
+        let two = replicas(&[&[1], &[2]]);
         assert_eq!(
             Quorum::of(Level::LocalQuorum, Side::Read, &two, None),
             Err(LevelError::NoRegion)
         );
         assert_eq!(
             Quorum::of(Level::LocalQuorum, Side::Read, &two, Some(2)),
-            Err(LevelError::NoLocalOwners)
+            Err(LevelError::NoLocalReplicas)
         );
     }
 
     #[test]
     fn local_quorum_needs_a_client_region_once_a_second_region_is_joining() {
-        let owners = joint(&[&[1, 2, 3]], &[&[1, 2, 3], &[4]]);
-        let local = |home| Quorum::of(Level::LocalQuorum, Side::Read, &owners, home);
+        let replicas = joint(&[&[1, 2, 3]], &[&[1, 2, 3], &[4]]);
+        let local = |home| Quorum::of(Level::LocalQuorum, Side::Read, &replicas, home);
         assert_eq!(local(None), Err(LevelError::NoRegion));
         assert!(local(Some(0)).is_ok());
     }
 
     #[test]
     fn a_joint_quorum_needs_both_lists() {
-        let owners = joint(&[&[1, 2, 3]], &[&[2, 3, 4]]);
+        let replicas = joint(&[&[1, 2, 3]], &[&[2, 3, 4]]);
         assert_eq!(
-            owners.all().map(|node| node.0).collect::<Vec<_>>(),
+            replicas.all().map(|node| node.0).collect::<Vec<_>>(),
             [1, 2, 3, 4]
         );
-        let of = |level, side| Quorum::of(level, side, &owners, None).unwrap();
+        let of = |level, side| Quorum::of(level, side, &replicas, None).unwrap();
         let met = |level, side, ids: &[u64]| of(level, side).is_met(|node| ids.contains(&node.0));
         for (level, side, met_by, not_by) in [
             (Level::Quorum, Side::Write, &[2, 3][..], &[1, 2][..]),
@@ -372,16 +378,16 @@ mod tests {
         );
         assert!(matches!(
             refused,
-            Err(LevelError::TooFewOwners { have: 2, .. })
+            Err(LevelError::TooFewReplicas { have: 2, .. })
         ));
     }
 
     #[test]
     fn a_joint_quorum_of_two_regions_needs_both_lists_of_each() {
         // Node 7 replaces node 6 in the second region.
-        let owners = joint(&[&[1, 2, 3], &[4, 5, 6]], &[&[1, 2, 3], &[4, 5, 7]]);
+        let replicas = joint(&[&[1, 2, 3], &[4, 5, 6]], &[&[1, 2, 3], &[4, 5, 7]]);
         let met = |level, side, home, ids: &[u64]| {
-            let quorum = Quorum::of(level, side, &owners, Some(home)).unwrap();
+            let quorum = Quorum::of(level, side, &replicas, Some(home)).unwrap();
             quorum.is_met(|node| ids.contains(&node.0))
         };
         for (level, side, home, met_by, not_by) in [
@@ -448,15 +454,15 @@ mod tests {
 
     #[test]
     fn restoring_a_replica_needs_a_majority_made_up_of_the_others() {
-        for (regions, told, silent) in [
+        for (regions, reported, silent) in [
             (&[&[1, 2, 3][..]][..], &[2, 3][..], &[2][..]),
             (&[&[1, 2]], &[2], &[]),
             (&[&[1, 2, 3, 4]], &[2, 3, 4], &[2, 3]),
             (&[&[1, 2, 3], &[4, 5, 6]], &[2, 3, 4, 5], &[2, 4, 5, 6]),
         ] {
-            let witnesses = Quorum::witnesses(&owners(regions), NodeId(1)).unwrap();
+            let witnesses = Quorum::witnesses(&replicas(regions), NodeId(1)).unwrap();
             assert!(
-                witnesses.is_met(|node| told.contains(&node.0)),
+                witnesses.is_met(|node| reported.contains(&node.0)),
                 "{regions:?}"
             );
             assert!(
@@ -464,7 +470,7 @@ mod tests {
                 "{regions:?}"
             );
         }
-        assert_eq!(Quorum::witnesses(&owners(&[&[1]]), NodeId(1)), None);
+        assert_eq!(Quorum::witnesses(&replicas(&[&[1]]), NodeId(1)), None);
         let moves = joint(&[&[1]], &[&[2]]);
         assert_eq!(Quorum::witnesses(&moves, NodeId(1)), None);
         assert!(Quorum::witnesses(&moves, NodeId(2)).is_some());
@@ -478,9 +484,10 @@ mod tests {
 
     #[test]
     fn streaming_needs_a_majority_or_all_replicas_not_marked_lost() {
-        let is_enough = |replicas, has: &[u64], given_up: &[u64]| {
-            let [has, given_up] = [has, given_up].map(|ids| move |id: u64| ids.contains(&id));
-            is_enough_to_copy(&[1, 2, 3], replicas, has, given_up)
+        let is_enough = |replicas, has: &[u64], accepted_lost: &[u64]| {
+            let [has, accepted_lost] =
+                [has, accepted_lost].map(|ids| move |id: u64| ids.contains(&id));
+            is_enough_to_copy(&[1, 2, 3], replicas, has, accepted_lost)
         };
         for (replicas, enough, too_few) in [
             (1, &[1][..], &[2, 3][..]),
@@ -511,7 +518,7 @@ mod tests {
             prop_assume!(need <= n);
             let ids: Vec<u64> = (0..n as u64).collect();
             let level = Level::Explicit { read: need as u8, write: 1 };
-            let quorum = Quorum::of(level, Side::Read, &owners(&[&ids]), None).unwrap();
+            let quorum = Quorum::of(level, Side::Read, &replicas(&[&ids]), None).unwrap();
             let has = |mask: u8| move |node: NodeId| mask >> node.0 & 1 == 1;
             if quorum.is_met(has(reads)) && quorum.blocking().is_met(has(holds)) {
                 prop_assert!(ids.iter().any(|id| (reads & holds) >> id & 1 == 1));
@@ -520,7 +527,7 @@ mod tests {
 
         #[test]
         fn quorum_met_by_surviving_nodes_is_possible(mask: u8, lost: u8) {
-            let five = owners(&[&[0, 1, 2, 3, 4]]);
+            let five = replicas(&[&[0, 1, 2, 3, 4]]);
             let quorum = Quorum::of(Level::Quorum, Side::Read, &five, None).unwrap();
             let has = |mask: u8| move |node: NodeId| mask >> node.0 & 1 == 1;
             if quorum.is_met(has(mask & !lost)) {

@@ -1,6 +1,6 @@
 //! Removes the records of deleted buckets.
 
-use super::{in_store, note};
+use super::{apply_background, in_store};
 use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_replica::repair::deleted::BucketRemover;
@@ -26,7 +26,7 @@ pub(super) async fn run(state: &Arc<State>) {
         match tasks {
             Ok(Some(tasks)) if state.pipeline.failed().is_none() => {
                 let last = tasks.last().cloned();
-                note(state, tasks.into_iter().map(Mutation::Task).collect()).await;
+                apply_background(state, tasks.into_iter().map(Mutation::Task).collect()).await;
                 if let Some(Task::RemoveBucket { bucket }) = last {
                     tracing::info!(bucket, "removed a deleted bucket's records");
                 }

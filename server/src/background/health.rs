@@ -12,7 +12,7 @@ pub(super) async fn run(state: &Arc<State>) {
     let mut last = Health::default();
     let mut waited = VecDeque::from([0.0; BOUND_SAMPLES]);
     while let Some(health) = in_store(state, |state| state.pipeline.engine().health()).await {
-        state.metrics.note_health(health, EVERY);
+        state.metrics.record_health(health, EVERY);
         log_changes(last, health);
         last = health;
         report_slow_disk(state);

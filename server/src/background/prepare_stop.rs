@@ -68,7 +68,7 @@ async fn check(state: &Arc<State>, turn: Turn) -> Vec<Reason> {
         return Vec::new();
     }
     let asked = in_store(state, move |state| to_ask(&state.view(), turn.own)).await;
-    let hellos = peers::hellos(state, asked.into_iter().flatten().collect()).await;
-    let decide = move |state: &State| reasons_to_wait(&state.view(), turn, &hellos);
+    let heartbeats = peers::heartbeats(state, asked.into_iter().flatten().collect()).await;
+    let decide = move |state: &State| reasons_to_wait(&state.view(), turn, &heartbeats);
     in_store(state, decide).await.unwrap_or_default()
 }

@@ -5,7 +5,7 @@ pub(crate) mod throttle;
 
 use super::repair::inheritance;
 use super::request::ask;
-use super::{in_store, note};
+use super::{apply_background, in_store};
 use crate::clock;
 use crate::metadata::reconcile::held_by;
 use crate::state::State;
@@ -64,7 +64,7 @@ pub(super) async fn run(state: &Arc<State>) {
         let view = state.view();
         if followed != Some(view.ordinal()) {
             let stale = state.background.streamer().follow(&view, state.node);
-            note(state, stale.into_iter().map(Mutation::Task).collect()).await;
+            apply_background(state, stale.into_iter().map(Mutation::Task).collect()).await;
             state.background.rate_meter().follow(&view, state.node);
             followed = Some(view.ordinal());
         }
@@ -124,7 +124,9 @@ async fn clear_ranges(state: &Arc<State>, mut clearer: RangeClearer) -> Option<R
         let tasks;
         (clearer, tasks) = stepped.await?;
         match tasks {
-            Ok(tasks) => note(state, tasks.into_iter().map(Mutation::Task).collect()).await,
+            Ok(tasks) => {
+                apply_background(state, tasks.into_iter().map(Mutation::Task).collect()).await
+            }
             Err(error) => {
                 tracing::error!(%error, "failed to clear a newly assigned token range");
                 return Some(clearer);
@@ -177,7 +179,7 @@ impl Drop for PendingPage<'_> {
 
 /// Fetches a page and merges it.
 async fn fetch(state: &Arc<State>, mut request: PageRequest) {
-    let owner = request.owner;
+    let source = request.source;
     let page_bytes = request.asked.bytes_max as usize;
     let asked = PendingPage {
         state,
@@ -186,7 +188,7 @@ async fn fetch(state: &Arc<State>, mut request: PageRequest) {
     let (bytes, priority) = {
         let rebuilds = &state.background.streamer().rebuilds;
         // Retries of a dead source must not make a blocked rebuild slow down other pages.
-        let bytes = if rebuilds.is_dead(owner) {
+        let bytes = if rebuilds.is_dead(source) {
             0
         } else {
             page_bytes
@@ -217,9 +219,9 @@ async fn fetch(state: &Arc<State>, mut request: PageRequest) {
     };
     let longest = request_bytes_max(state.view().value_bytes_max as usize);
     let limits = (PAGE_TIMEOUT, longest + page_bytes);
-    let question = vec![Operation::CopyArc(request.asked.clone())];
+    let question = vec![Operation::StreamRange(request.asked.clone())];
     let sent = clock::now();
-    let answers = ask(state, owner, question, limits).await;
+    let answers = ask(state, source, question, limits).await;
     match answers.map(|mut answers| answers.pop()) {
         Ok(Some(Answer::Copied(page))) => {
             let bytes = page.bytes();
@@ -232,12 +234,12 @@ async fn fetch(state: &Arc<State>, mut request: PageRequest) {
             take(state, asked, &request, page).await;
         }
         Ok(Some(Answer::Refused(refusal))) if is_busy(refusal.kind) => {}
-        Ok(Some(Answer::Refused(refusal))) if refusal.kind == RefusalKind::Damaged => {
+        Ok(Some(Answer::Refused(refusal))) if refusal.kind == RefusalKind::Corrupt => {
             asked.end();
-            handle_damage(state, &request, &refusal);
+            handle_corruption(state, &request, &refusal);
         }
         other => {
-            tracing::debug!(%owner, ?other, "a replica did not return a page of a token range");
+            tracing::debug!(owner = %source, ?other, "a replica did not return a page of a token range");
             asked.end();
             state.background.streamer().handle_failure(&request);
         }
@@ -245,10 +247,10 @@ async fn fetch(state: &Arc<State>, mut request: PageRequest) {
 }
 
 /// Handles a source replica that cannot read the page because of corruption.
-fn handle_damage(state: &State, request: &PageRequest, refusal: &Refusal) {
-    if state.background.streamer().handle_damage(request) {
+fn handle_corruption(state: &State, request: &PageRequest, refusal: &Refusal) {
+    if state.background.streamer().handle_corruption(request) {
         tracing::error!(
-            owner = %request.owner,
+            owner = %request.source,
             why = refusal.message,
             "a source replica cannot read part of a token range; check its disk. If too few other \
              replicas have the range, the rebalance of this partition is blocked, and `annulet \
@@ -279,7 +281,7 @@ async fn take(state: &State, asked: PendingPage<'_>, request: &PageRequest, page
     let mutations = tasks.iter().cloned().map(Mutation::Task).collect();
     let has_clients = state.background.throttle.has_clients();
     let turn = state.background.written.turn(has_clients).await;
-    let noted = state.pipeline.note(mutations).await;
+    let noted = state.pipeline.apply_background(mutations).await;
     drop(turn);
     match noted {
         Ok(Some(answers)) if answers.iter().any(is_full) => {
@@ -327,7 +329,7 @@ pub(super) async fn hand_over(state: &Arc<State>) {
                 };
                 log_corruption(state, &mut logged, &ended);
                 let tasks = drain_state.handle_end(ended, clock::now_ms());
-                note(state, tasks.into_iter().map(Mutation::Task).collect()).await;
+                apply_background(state, tasks.into_iter().map(Mutation::Task).collect()).await;
             }
             Ok(None) => tokio::time::sleep(POLL_INTERVAL).await,
             Err(error) => {
@@ -347,11 +349,11 @@ fn log_corruption(state: &State, logged: &mut HashSet<String>, ended: &Ended) {
         }
         logged.insert(what)
     };
-    for key in ended.damaged() {
+    for key in ended.corrupt() {
         if !is_new(format!("{key:?}")) {
             continue;
         }
-        state.metrics.damaged.inc();
+        state.metrics.corrupt.inc();
         tracing::error!(
             ?key,
             "cannot drain a corrupt record: it stays on this node, and the new replicas keep the \
@@ -361,7 +363,7 @@ fn log_corruption(state: &State, logged: &mut HashSet<String>, ended: &Ended) {
     if let Some(((from, until), error)) = ended.unreadable()
         && is_new(format!("{from:?} {error}"))
     {
-        state.metrics.damaged.inc();
+        state.metrics.corrupt.inc();
         tracing::error!(
             ?from,
             ?until,
@@ -378,18 +380,20 @@ fn log_corruption(state: &State, logged: &mut HashSet<String>, ended: &Ended) {
 pub(super) async fn compare(state: &Arc<State>, mut round: Round) -> Option<Ended> {
     loop {
         let mut asked = JoinSet::new();
-        for (owner, operations) in round.questions() {
+        for (source, operations) in round.questions() {
             let state = state.clone();
             asked.spawn(async move {
                 let limits = (COMPARE_TIMEOUT, ANSWER_BYTES_MAX);
-                let answers = ask(&state, owner, operations, limits).await;
-                (owner, answers)
+                let answers = ask(&state, source, operations, limits).await;
+                (source, answers)
             });
         }
-        for (owner, answers) in asked.join_all().await {
+        for (source, answers) in asked.join_all().await {
             match answers {
-                Ok(answers) => round.take(owner, &answers),
-                Err(why) => tracing::debug!(%owner, %why, "failed to drain records to a replica"),
+                Ok(answers) => round.take(source, &answers),
+                Err(why) => {
+                    tracing::debug!(owner = %source, %why, "failed to drain records to a replica")
+                }
             }
         }
         let ended = in_store(state, move |state| {
@@ -409,7 +413,7 @@ mod tests {
     use crate::support::{Authority, NODE, alone};
     use annulet_protocol::hash::{KeyHash, storage_key};
     use annulet_protocol::ids::NodeId;
-    use annulet_protocol::rebalance::{CopiedEntry, CopyArc};
+    use annulet_protocol::rebalance::{CopiedEntry, StreamRange};
     use annulet_replica::rebalance::ownership::OwnershipChange;
     use annulet_replica::rebalance::stream::PAGE_BYTES;
     use annulet_replica::rebalance::throttle::Priority;
@@ -421,8 +425,8 @@ mod tests {
     /// A page request to a replica that does not exist.
     fn page_request() -> PageRequest {
         PageRequest {
-            owner: NodeId(NODE.0 + 1),
-            asked: CopyArc {
+            source: NodeId(NODE.0 + 1),
+            asked: StreamRange {
                 node: NODE,
                 since: 1,
                 from: KeyHash(0),
@@ -469,8 +473,8 @@ mod tests {
 
     #[tokio::test]
     async fn persistently_unreadable_range_is_counted_as_corrupt_once() {
-        let folder = tempfile::tempdir().unwrap();
-        let config = alone(folder.path(), &Authority::new());
+        let directory = tempfile::tempdir().unwrap();
+        let config = alone(directory.path(), &Authority::new());
         let server = Server::bind(config).await.unwrap();
         let state = &server.state;
         let lost = OwnershipChange {
@@ -484,22 +488,22 @@ mod tests {
             ..RangeOwnership::default()
         };
         let mut handover = Drain::default();
-        let mut told = HashSet::new();
+        let mut reported = HashSet::new();
         for now_ms in [0, 10_000, 20_000] {
             let round = handover.round(&UnreadableStore, &state.view(), NODE, &noted, now_ms);
             let round = round.unwrap().expect("the drain was not retried");
             let ended = round.end(&UnreadableStore, &state.view()).unwrap_err();
             assert!(ended.unreadable().is_some());
-            log_corruption(state, &mut told, &ended);
+            log_corruption(state, &mut reported, &ended);
             handover.handle_end(ended, now_ms);
         }
-        assert_eq!(state.metrics.damaged.get(), 1);
+        assert_eq!(state.metrics.corrupt.get(), 1);
     }
 
     #[tokio::test]
     async fn range_drained_key_by_key_is_cleared_when_it_is_regained() {
-        let folder = tempfile::tempdir().unwrap();
-        let config = alone(folder.path(), &Authority::new());
+        let directory = tempfile::tempdir().unwrap();
+        let config = alone(directory.path(), &Authority::new());
         let server = Server::bind(config).await.unwrap();
         let state = &server.state;
         let store = Plain(state.pipeline.engine());
@@ -532,8 +536,8 @@ mod tests {
 
     #[tokio::test]
     async fn page_fetches_go_through_the_throttle() {
-        let folder = tempfile::tempdir().unwrap();
-        let config = alone(folder.path(), &Authority::new());
+        let directory = tempfile::tempdir().unwrap();
+        let config = alone(directory.path(), &Authority::new());
         let server = Server::bind(config).await.unwrap();
         fetch(&server.state, page_request()).await;
         // The very first page waits until the baseline client latency is known. So this page passes
@@ -545,8 +549,8 @@ mod tests {
 
     #[tokio::test]
     async fn throttle_honors_the_configured_minimum_rate() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut config = alone(folder.path(), &Authority::new());
+        let directory = tempfile::tempdir().unwrap();
+        let mut config = alone(directory.path(), &Authority::new());
         config.limits.copy_bytes_per_second_min = 1 << 34;
         let server = Server::bind(config).await.unwrap();
         let gate = &server.state.background.throttle;
@@ -564,8 +568,8 @@ mod tests {
 
     #[tokio::test]
     async fn missing_entries_are_not_written_while_the_disk_is_nearly_full() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut config = alone(folder.path(), &Authority::new());
+        let directory = tempfile::tempdir().unwrap();
+        let mut config = alone(directory.path(), &Authority::new());
         config.limits.disk_reserve_bytes = u64::MAX;
         let server = Server::bind(config).await.unwrap();
         let state: &State = &server.state;

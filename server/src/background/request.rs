@@ -29,18 +29,18 @@ pub(super) struct WanLimit(Option<Mutex<RateLimit>>);
 /// If the request fails, or the reply does not match it.
 pub(super) async fn ask(
     state: &State,
-    owner: NodeId,
+    replica: NodeId,
     operations: Vec<Operation>,
     (stall, answer_bytes_max): (Duration, usize),
 ) -> Result<Vec<Answer>, String> {
     let view = &state.view();
-    if operations.is_empty() || owner == state.node {
+    if operations.is_empty() || replica == state.node {
         return answer(state, view.ordinal(), operations, stall).await;
     }
     let request = request(view, view.ordinal(), operations, stall);
     let message = codec::encode(&request);
     let sent_bytes = message.len();
-    let is_far = is_far(view, state.node, owner);
+    let is_far = is_far(view, state.node, replica);
     let count = request.operations.len();
     let is_repair = matches!(request.operations[0], Operation::Repair(_));
     drop(request);
@@ -50,7 +50,7 @@ pub(super) async fn ask(
     }
     let in_proxy = Duration::from_secs_f64(sent_bytes.min(PROXY_BYTES_MAX) as f64 / PROXY_RATE);
     let limits = (stall + in_proxy, answer_bytes_max);
-    let body = state.links.transfer(view, owner, (PATH, message), limits);
+    let body = state.links.transfer(view, replica, (PATH, message), limits);
     let body = body.await?;
     let bytes = (sent_bytes + body.len()) as u64;
     if let Some(limit) = limit {
@@ -60,17 +60,17 @@ pub(super) async fn ask(
     if is_repair {
         state.metrics.repair.bytes.inc_by(bytes);
     }
-    answers(&body, owner, count)
+    answers(&body, replica, count)
 }
 
 /// Sends one operation, whose replicas were chosen in this epoch.
 pub(super) async fn ask_one(
     state: &State,
-    owner: NodeId,
+    replica: NodeId,
     (epoch, operation): (u64, Operation),
     limits: (Duration, usize),
 ) -> Result<Answer, String> {
-    let mut answers = ask_under(state, owner, (epoch, vec![operation]), limits).await?;
+    let mut answers = ask_under(state, replica, (epoch, vec![operation]), limits).await?;
     answers.pop().ok_or_else(|| "no answer".into())
 }
 
@@ -78,19 +78,19 @@ pub(super) async fn ask_one(
 /// the time in `limits`.
 pub(super) async fn ask_under(
     state: &State,
-    owner: NodeId,
+    replica: NodeId,
     (epoch, operations): (u64, Vec<Operation>),
     limits: (Duration, usize),
 ) -> Result<Vec<Answer>, String> {
-    if operations.is_empty() || owner == state.node {
+    if operations.is_empty() || replica == state.node {
         return answer(state, epoch, operations, limits.0).await;
     }
     let view = &state.view();
     let count = operations.len();
     let message = codec::encode(&request(view, epoch, operations, limits.0));
     let links = &state.links;
-    let body = links.post(view, owner, (PATH, message), limits, Reuse::Brief);
-    answers(&body.await?, owner, count)
+    let body = links.post(view, replica, (PATH, message), limits, Reuse::Brief);
+    answers(&body.await?, replica, count)
 }
 
 fn request(view: &View, epoch: u64, operations: Vec<Operation>, budget: Duration) -> Request {
@@ -102,9 +102,9 @@ fn request(view: &View, epoch: u64, operations: Vec<Operation>, budget: Duration
     }
 }
 
-fn answers(body: &bytes::Bytes, owner: NodeId, count: usize) -> Result<Vec<Answer>, String> {
+fn answers(body: &bytes::Bytes, replica: NodeId, count: usize) -> Result<Vec<Answer>, String> {
     let reply = codec::decode_reply(body).map_err(|error| error.to_string())?;
-    if reply.node != owner || reply.results.len() != count {
+    if reply.node != replica || reply.results.len() != count {
         return Err(format!("unexpected reply from node {}", reply.node));
     }
     Ok(reply.results)

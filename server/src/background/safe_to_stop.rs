@@ -9,7 +9,7 @@ use crate::peers;
 use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::message::Hello;
+use annulet_protocol::message::Heartbeat;
 use annulet_protocol::status::{STOP_REASONS_MAX, StopReason, StopReasonKind, StopReply};
 use annulet_protocol::view::View;
 use annulet_replica::hints::store::Tally;
@@ -56,12 +56,12 @@ async fn look(state: &Arc<State>) -> Result<StopReply, StoreError> {
     let asked = asked.await.ok_or_else(stops)?;
     let asked: Vec<_> = asked.into_iter().collect();
     let held = reconcile::held_by(state, asked.clone());
-    let (mut peers, hellos) = tokio::join!(held, peers::hellos(state, asked));
+    let (mut peers, heartbeats) = tokio::join!(held, peers::heartbeats(state, asked));
     // A peer that sent no heartbeat is not known to accept writes.
-    peers.retain(|node, _| hellos.iter().any(|hello| hello.node == *node));
-    let hindered = hindered(state, &hellos);
-    let lags = hellos.iter();
-    let lags = lags.filter_map(|hello| Some((hello.node, hello.repair_lag?)));
+    peers.retain(|node, _| heartbeats.iter().any(|heartbeat| heartbeat.node == *node));
+    let hindered = hindered(state, &heartbeats);
+    let lags = heartbeats.iter();
+    let lags = lags.filter_map(|heartbeat| Some((heartbeat.node, heartbeat.repair_lag?)));
     let lags = lags.collect();
     let undecided = state.metadata.is_undecided().await;
     let looked = in_store(state, move |state| {
@@ -80,7 +80,7 @@ async fn look(state: &Arc<State>) -> Result<StopReply, StoreError> {
             hindered: &hindered,
             has_begun: state.metadata.has_begun(),
             hints: &Tally::of(&store)?.waiting,
-            unspread: siblings::unspread(&store, before_ms, covered)?,
+            unreplicated: siblings::unreplicated(&store, before_ms, covered)?,
             handing_over: RangeOwnership::load(&store)?.lost.len(),
             undecided,
             lags: &lags,
@@ -106,10 +106,14 @@ pub(super) fn reply(node: NodeId, view: &View, reasons: Vec<Reason>) -> StopRepl
 }
 
 /// The nodes that refuse writes, among these peers and this node.
-fn hindered(state: &State, hellos: &[Hello]) -> BTreeMap<NodeId, WriteBlock> {
-    let own = state.hello(clock::now_ms(), state.node);
-    let hindered = |hello: &Hello| Some((hello.node, WriteBlock::of(hello)?));
-    hellos.iter().chain([&own]).filter_map(hindered).collect()
+fn hindered(state: &State, heartbeats: &[Heartbeat]) -> BTreeMap<NodeId, WriteBlock> {
+    let own = state.heartbeat(clock::now_ms(), state.node);
+    let hindered = |heartbeat: &Heartbeat| Some((heartbeat.node, WriteBlock::of(heartbeat)?));
+    heartbeats
+        .iter()
+        .chain([&own])
+        .filter_map(hindered)
+        .collect()
 }
 
 fn kind(reason: &Reason) -> StopReasonKind {
@@ -117,9 +121,9 @@ fn kind(reason: &Reason) -> StopReasonKind {
         Reason::Starting => StopReasonKind::Starting,
         Reason::Behind(_) => StopReasonKind::Behind,
         Reason::Quorum { .. } | Reason::Hindered(..) => StopReasonKind::Quorum,
-        Reason::Keepers { .. } => StopReasonKind::Keepers,
+        Reason::Voters { .. } => StopReasonKind::Keepers,
         Reason::Hints { .. } => StopReasonKind::Hints,
-        Reason::Unspread(_) | Reason::RepairLag(..) => StopReasonKind::Unspread,
+        Reason::Unreplicated(_) | Reason::RepairLag(..) => StopReasonKind::Unspread,
         Reason::HandingOver(_) => StopReasonKind::HandingOver,
         Reason::Undecided => StopReasonKind::Undecided,
     }
@@ -133,8 +137,8 @@ mod tests {
 
     #[tokio::test]
     async fn node_with_a_skewed_clock_reports_blocked_writes() {
-        let folder = tempfile::tempdir().unwrap();
-        let config = alone(folder.path(), &Authority::new());
+        let directory = tempfile::tempdir().unwrap();
+        let config = alone(directory.path(), &Authority::new());
         let server = Server::bind(config).await.unwrap();
         let state = &server.state;
         assert_eq!(hindered(state, &[]), [].into());

@@ -86,14 +86,14 @@ pub(crate) async fn compact(state: &Arc<State>) -> Result<CompactReply, String> 
 
 fn pass(state: &State, urgency: Urgency) -> Result<Reclaimed, StoreError> {
     // As for writes, a filesystem that cannot report its space does not count as full.
-    let room = || {
+    let space = || {
         state
             .pipeline
             .disk()
-            .room()
-            .map_or(u64::MAX, |room| room.free)
+            .space()
+            .map_or(u64::MAX, |space| space.free)
     };
-    state.pipeline.engine().reclaim(urgency, &room)
+    state.pipeline.engine().reclaim(urgency, &space)
 }
 
 fn needs_room(bytes: u64) -> String {

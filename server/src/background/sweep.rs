@@ -2,16 +2,16 @@
 
 use super::delegate::settle;
 use super::repair::anti_entropy::with_local;
-use super::{in_store, note};
+use super::{apply_background, in_store};
 use crate::config::Limits;
 use crate::state::State;
 use crate::storage::wrap::Plain;
 use crate::{clock, random};
 use annulet_protocol::message::DiskState;
-use annulet_replica::capacity::expiry::ExpirySearch;
 use annulet_replica::repair::budget::{ReadBudget, cost};
 use annulet_replica::repair::sweep::{Found, Sweep};
 use annulet_replica::rules::Mutation;
+use annulet_replica::size_limit::expiry::ExpirySearch;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -56,7 +56,7 @@ pub(super) async fn run(state: &Arc<State>) {
                 rest + Duration::from_millis(step_ms).saturating_sub(clock::since(began))
             }
             Err(error) => {
-                state.metrics.damaged.inc();
+                state.metrics.corrupt.inc();
                 tracing::error!(
                     %error,
                     "the sweep cannot read part of the store; check this node's disk"
@@ -138,14 +138,14 @@ fn update_budget(state: &State) {
 }
 
 async fn handle_findings(state: &Arc<State>, found: Found) {
-    state.pipeline.note_damaged(&found.damaged);
+    state.pipeline.record_corrupt(&found.corrupt);
     for key in &found.dropped_early {
-        state.pipeline.ranges().fingerprints.note_corrupt(key);
+        state.pipeline.ranges().fingerprints.record_corrupt(key);
     }
     remove_expired(state, found).await;
 }
 
 async fn remove_expired(state: &Arc<State>, found: Found) {
-    note(state, found.tasks.into_iter().map(Mutation::Task).collect()).await;
+    apply_background(state, found.tasks.into_iter().map(Mutation::Task).collect()).await;
     settle::expire(state, &found.expired_strong).await;
 }

@@ -269,14 +269,17 @@ mod tests {
 
     #[test]
     fn variables_complete_and_override_a_file_and_keep_their_own_paths() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("server.toml");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("server.toml");
         let text = "data = 'a'\nca = 'c'\ncert = 'c'\nkey = 'k'\nbootstrap = true\n\
                     [limits]\nstreams = 5\nstop_ms = 1";
         std::fs::write(&path, text).unwrap();
         let variables = [("DATA", "b"), ("LISTEN", "h:1"), ("LIMITS_STOP_MS", "7")];
         let read = Config::read_with(&path, &of(&variables).unwrap()).unwrap();
-        assert_eq!((read.data, read.key), ("b".into(), folder.path().join("k")));
+        assert_eq!(
+            (read.data, read.key),
+            ("b".into(), directory.path().join("k"))
+        );
         assert_eq!((read.limits.streams, read.limits.stop_ms), (5, 7));
     }
 }

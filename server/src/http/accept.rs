@@ -3,7 +3,7 @@
 
 use super::body::{Arriving, Source};
 use super::coalesce::Coalescing;
-use super::room::{Closing, Requests, Room, Slot, UnderWay};
+use super::slots::{Closing, Requests, Slot, Slots, UnderWay};
 use super::tasks::{Begun, Tasks};
 use super::unread::{Unread, Waiting};
 use super::{frames, handle, handshake};
@@ -59,7 +59,7 @@ pub(crate) async fn serve(
     most: usize,
     mut stop: watch::Receiver<bool>,
 ) {
-    let room = Room::new(most, state.metrics.clone());
+    let slots = Slots::new(most, state.metrics.clone());
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -78,7 +78,7 @@ pub(crate) async fn serve(
         // Meanwhile, further connections wait in the listen backlog.
         let slot = tokio::select! {
             () = await_stop(&mut stop) => break,
-            slot = room.slot() => slot,
+            slot = slots.slot() => slot,
         };
         let state = state.clone();
         let tls = tls.clone();
@@ -159,7 +159,7 @@ fn serve_requests(
     );
     let is_known = matches!(*caller, Caller::Known { .. });
     if is_known {
-        slot.note_known();
+        slot.record_known();
     }
     let h2 = session.alpn_protocol() == Some(ALPN_H2);
     let service = Service {
@@ -196,7 +196,7 @@ fn serve_requests(
                 within(grace, tasks.drive(connection)).await
             }
         };
-        note(ended);
+        log_close(ended);
     })
 }
 
@@ -229,12 +229,12 @@ fn serve_http1(
             }
         };
         if ended.is_err() || !is_upgraded.load(Ordering::Relaxed) {
-            return note(ended);
+            return log_close(ended);
         }
         let mut frames = {
             let parts = http.into_parts();
             if !parts.read_buf.is_empty() {
-                return note(Err("the client sent frames before the upgrade"));
+                return log_close(Err("the client sent frames before the upgrade"));
             }
             let session = frames::Session::new(service.clone());
             Box::new(frames::Connection::new(parts.io.into_inner(), session))
@@ -243,15 +243,15 @@ fn serve_http1(
             Some(grace) => grace,
             // The order is random, so that a busy connection cannot postpone its end.
             None => tokio::select! {
-                ended = frames.serve() => return note(ended),
+                ended = frames.serve() => return log_close(ended),
                 grace = end => grace,
             },
         };
-        note(within(grace, frames.close()).await);
+        log_close(within(grace, frames.close()).await);
     })
 }
 
-fn note(ended: Result<(), impl std::fmt::Display>) {
+fn log_close(ended: Result<(), impl std::fmt::Display>) {
     if let Err(error) = ended {
         tracing::debug!(%error, "connection closed with an error");
     }
@@ -278,7 +278,7 @@ async fn end(slot: &Slot, service: &Service, mut stop: watch::Receiver<bool>) ->
     match why {
         Closing::Idle | Closing::Revoked => Some(IDLE_GRACE),
         // Its slot or memory is needed, so the close is announced only if that does not block.
-        Closing::Room | Closing::Stalled => Some(Duration::ZERO),
+        Closing::Slots | Closing::Stalled => Some(Duration::ZERO),
     }
 }
 

@@ -8,11 +8,11 @@ use crate::metadata::propose::{self, NotMade};
 use crate::metadata::{self, recover};
 use crate::pipeline::Failed;
 use crate::state::State;
-use annulet_protocol::codec::{self, CHAIN_BYTES_MAX};
+use annulet_protocol::codec::{self, METADATA_BYTES_MAX};
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
 use annulet_protocol::members::MemberCommand;
 use annulet_protocol::message::FailureKind;
-use annulet_protocol::metadata::{ChainReply, EpochId};
+use annulet_protocol::metadata::{EpochId, MetadataReply};
 use annulet_ring::metadata::Rejection;
 use http::{Request, StatusCode, Uri};
 use serde::Serialize;
@@ -61,8 +61,8 @@ pub(super) async fn answer(
     state: &Arc<State>,
     request: Request<Arriving>,
 ) -> Result<Response, Refused> {
-    let (body, _share) = body::message(state, request, CHAIN_BYTES_MAX).await?;
-    let request = codec::decode_chain_request(&body)?;
+    let (body, _share) = body::message(state, request, METADATA_BYTES_MAX).await?;
+    let request = codec::decode_metadata_request(&body)?;
     let cluster = state.view().cluster;
     if request.cluster != cluster {
         return Err(respond::wrong_cluster(request.cluster, cluster));
@@ -70,7 +70,7 @@ pub(super) async fn answer(
     let answer = metadata::answer(state, request.question).await;
     let answer = answer.map_err(|Failed| internal("this node is shutting down"))?;
     let node = state.node;
-    Ok(message(&ChainReply {
+    Ok(message(&MetadataReply {
         cluster,
         node,
         answer,

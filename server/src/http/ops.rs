@@ -39,7 +39,8 @@ const PAGE_WAIT_DIVISOR: u32 = 3;
 /// Whether a request streams or compares token ranges.
 fn is_between_nodes(operations: &[Operation]) -> bool {
     let mut operations = operations.iter();
-    operations.any(|operation| matches!(operation, Operation::CopyArc(_) | Operation::Repair(_)))
+    operations
+        .any(|operation| matches!(operation, Operation::StreamRange(_) | Operation::Repair(_)))
 }
 
 fn is_held_back(operations: &[Operation]) -> bool {
@@ -60,7 +61,7 @@ fn refuse_pages(operations: &[Operation]) -> Result<(), Refused> {
 /// The most bytes that the requested pages can have.
 fn page_bytes(operations: &[Operation]) -> usize {
     let pages = operations.iter().map(|operation| match operation {
-        Operation::CopyArc(asked) => asked.bytes_max.min(PAGE_BYTES_MAX) as usize,
+        Operation::StreamRange(asked) => asked.bytes_max.min(PAGE_BYTES_MAX) as usize,
         Operation::Repair(question) => question.cost_bytes(),
         _ => 0,
     });
@@ -81,7 +82,7 @@ fn answer_bytes(answer: &Answer) -> usize {
     match answer {
         Answer::Found(record) => HEAD_BYTES + record.value.len(),
         Answer::Siblings(found) => NAMES_BYTES + found.record.len(),
-        Answer::Minted(minted) => NAMES_BYTES + minted.record.len(),
+        Answer::DotAssigned(assigned) => NAMES_BYTES + assigned.record.len(),
         Answer::Promise(promise) => HEAD_BYTES + shown_bytes(promise),
         Answer::Page(page) => {
             let bytes = |value: &Bytes| NAMES_BYTES + value.len();
@@ -379,13 +380,13 @@ async fn work(
 mod tests {
     use super::*;
     use annulet_protocol::ballot::Ballot;
-    use annulet_protocol::clock::Stamp;
     use annulet_protocol::ids::{ClusterId, NodeId, OpId};
     use annulet_protocol::message::Load;
     use annulet_protocol::record::{Origin, Record};
     use annulet_protocol::register::Register;
     use annulet_protocol::register::message::Shown;
-    use annulet_protocol::siblings::message::Minted;
+    use annulet_protocol::siblings::message::DotAssigned;
+    use annulet_protocol::timestamp::Stamp;
 
     fn promise(value: &Bytes) -> Answer {
         Answer::Promise(Box::new(Promise {
@@ -433,11 +434,15 @@ mod tests {
             },
         };
         let found = Record::seal(1, b"key", origin, Some(value.clone()), Some(u64::MAX));
-        let minted = Minted {
+        let assigned = DotAssigned {
             record: value.clone(),
         };
         let promised = promise(&value);
-        for answer in [Answer::Found(found), Answer::Minted(minted), promised] {
+        for answer in [
+            Answer::Found(found),
+            Answer::DotAssigned(assigned),
+            promised,
+        ] {
             let mut results = vec![answer];
             let about = shorten(&mut results);
             let reply = Reply {

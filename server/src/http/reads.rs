@@ -5,7 +5,7 @@ use super::respond::{self, Refused, Response, refusal};
 use crate::state::State;
 use annulet_protocol::codec;
 use annulet_protocol::message::FailureKind;
-use annulet_replica::capacity::recency::MESSAGE_BYTES_MAX;
+use annulet_replica::size_limit::recency::MESSAGE_BYTES_MAX;
 use http::{Request, StatusCode};
 
 pub(super) async fn answer(state: &State, request: Request<Arriving>) -> Result<Response, Refused> {

@@ -145,14 +145,14 @@ fn answer(
     let path = request.uri().path();
     if path == founding::PATH && request.method() == Method::GET {
         admit(caller, &[Role::Peer])?;
-        let text = toml::to_string(&notice.standing());
+        let text = toml::to_string(&notice.report());
         let text = text.map_err(|error| unavailable(error.to_string()))?;
         return Ok(respond::of(StatusCode::OK, "application/toml", text.into()));
     }
     match Endpoint::at(path) {
         Some(Endpoint::Health) => return Ok(plain(StatusCode::OK, "ok\n")),
         Some(Endpoint::Ready) => return Ok(plain(StatusCode::SERVICE_UNAVAILABLE, "starting\n")),
-        Some(Endpoint::Hello) if super::is_peer(caller) => notice.note_heartbeat(),
+        Some(Endpoint::Heartbeat) if super::is_peer(caller) => notice.record_heartbeat(),
         _ => {}
     }
     let why = "this node is starting; its log shows what it is waiting for";

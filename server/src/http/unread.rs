@@ -8,7 +8,7 @@
 //! since the previous one. So a short reply needs no lock, timer or clock reading.
 
 use super::respond::Rest;
-use super::room::UnderWay;
+use super::slots::UnderWay;
 use bytes::buf::Chain;
 use bytes::{Buf, Bytes};
 use std::sync::Arc;
@@ -113,13 +113,13 @@ impl Drop for Waiting {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::room::{Closing, Room, Slot};
+    use crate::http::slots::{Closing, Slot, Slots};
     use crate::metrics::Metrics;
     use tokio::time::timeout;
 
     async fn connection() -> (Slot, Arc<Unread>) {
-        let room = Room::new(1, Arc::new(Metrics::new()));
-        (room.slot().await, Arc::default())
+        let slots = Slots::new(1, Arc::new(Metrics::new()));
+        (slots.slot().await, Arc::default())
     }
 
     fn answer((slot, unread): &(Slot, Arc<Unread>), length: usize) -> Waiting {

@@ -6,7 +6,7 @@ use crate::state::State;
 use crate::{peers, random};
 use annulet_protocol::features::{PURGE, REGIONS, SIZE_LIMIT};
 use annulet_protocol::ids::{ChangeId, NodeId};
-use annulet_protocol::message::Hello;
+use annulet_protocol::message::Heartbeat;
 use annulet_protocol::metadata::BucketCommand;
 use annulet_protocol::view::View;
 use annulet_ring::metadata::features::Reports;
@@ -39,7 +39,7 @@ impl Levels {
 }
 
 /// Records the level in a peer's heartbeat.
-pub(crate) fn heard(state: &State, theirs: &Hello) {
+pub(crate) fn heard(state: &State, theirs: &Heartbeat) {
     let view = state.view();
     // While cluster files differ, an epoch would end the nodes that have the other file.
     let is_same_log = view.epoch > state.metadata.first() || theirs.point() == view.point();
@@ -120,7 +120,7 @@ async fn ask(state: &State) {
     };
     let mut asked = holdouts();
     while !asked.is_empty() {
-        peers::hellos(state, asked.clone()).await;
+        peers::heartbeats(state, asked.clone()).await;
         let left = holdouts();
         if left.iter().any(|node| asked.contains(node)) {
             return;

@@ -9,7 +9,7 @@ use crate::peers::link::Link;
 use crate::random;
 use crate::storage::identity::Claim;
 use crate::tls::{self, Tls};
-use annulet_protocol::codec::{self, CHAIN_BYTES_MAX};
+use annulet_protocol::codec::{self, METADATA_BYTES_MAX};
 use annulet_protocol::features::SUPPORTED;
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::limits::VIEW_BYTES_MAX;
@@ -204,7 +204,7 @@ async fn join(
             sleep(RETRY_DELAY).await;
         }
         match fetch_from_any(cluster, seeds, tls).await {
-            Ok(given) => return Ok(given),
+            Ok(first) => return Ok(first),
             Err(errors) => why = errors,
         }
         tracing::info!(
@@ -232,8 +232,8 @@ pub(super) async fn fetch_from_any(
         }
         asked.extend(next.map(|seed| ask(cluster, seed, tls)));
         tokio::select! {
-            Some(given) = asked.next() => match given {
-                Ok(given) => return Ok(given),
+            Some(first) = asked.next() => match first {
+                Ok(first) => return Ok(first),
                 Err(error) => why.push(error),
             },
             () = sleep(NEXT_AFTER), if next.is_some() => {}
@@ -242,9 +242,9 @@ pub(super) async fn fetch_from_any(
 }
 
 async fn ask(cluster: ClusterId, seed: &str, tls: &Tls) -> Result<(View, Batch), String> {
-    let given = timeout(FETCH_TIMEOUT, fetch_view(cluster, seed, tls)).await;
-    let given = given.unwrap_or_else(|_| Err("timed out".into()));
-    given.map_err(|error| format!("`{seed}`: {error}"))
+    let first = timeout(FETCH_TIMEOUT, fetch_view(cluster, seed, tls)).await;
+    let first = first.unwrap_or_else(|_| Err("timed out".into()));
+    first.map_err(|error| format!("`{seed}`: {error}"))
 }
 
 /// Fetches a seed's view, and the records of the epochs that led to it.
@@ -284,7 +284,7 @@ async fn records_before(
     let mut after = view.epoch.saturating_sub(LOOKED_BACK);
     while after < view.epoch {
         let path = format!("/v1/chain?after={after}");
-        let body = link.get(&path, CHAIN_BYTES_MAX).await?;
+        let body = link.get(&path, METADATA_BYTES_MAX).await?;
         let found = codec::decode_deltas(&body).map_err(|error| error.to_string())?;
         let Some(last) = found.records.last() else {
             break;

@@ -7,10 +7,12 @@ use crate::peers::link::{Call, Reuse};
 use crate::random;
 use crate::state::State;
 use crate::storage::wrap::Plain;
-use annulet_protocol::codec::{self, CHAIN_BYTES_MAX};
+use annulet_protocol::codec::{self, METADATA_BYTES_MAX};
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::message::{Hello, Request};
-use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, Deltas, EpochId, Offer, number_of};
+use annulet_protocol::message::{Heartbeat, Request};
+use annulet_protocol::metadata::{
+    Deltas, EpochId, MetadataAnswer, MetadataQuestion, Offer, number_of,
+};
 use annulet_protocol::view::View;
 use annulet_ring::metadata::Relation;
 use annulet_ring::peers::gossip;
@@ -54,13 +56,13 @@ pub(super) async fn at_start(state: &Arc<State>) {
 /// Asks the voters for newer epochs, until a majority has answered or the time is up. Runs at
 /// startup, and before a change is rejected.
 pub(super) async fn ask_majority(state: &Arc<State>) {
-    let keepers = state.view().tip.keepers.clone();
-    let others: Vec<_> = keepers
+    let voters = state.view().tip.keepers.clone();
+    let others: Vec<_> = voters
         .iter()
         .copied()
         .filter(|k| *k != state.node)
         .collect();
-    let enough = keepers.len() / 2 + 1 - (keepers.len() - others.len()).min(1);
+    let enough = voters.len() / 2 + 1 - (voters.len() - others.len()).min(1);
     let asking = async {
         let mut asked = ask_all(state, others);
         let mut answered = 0;
@@ -82,7 +84,7 @@ pub(super) async fn ask_majority(state: &Arc<State>) {
 }
 
 /// Compares the log position in a peer's heartbeat with this node's, and catches up if needed.
-pub(crate) fn heard(state: &Arc<State>, theirs: &Hello) {
+pub(crate) fn heard(state: &Arc<State>, theirs: &Heartbeat) {
     super::features::heard(state, theirs);
     let point = theirs.point();
     // A peer that sends no hash predates the metadata log.
@@ -105,9 +107,9 @@ async fn compare(
     theirs: EpochId,
     first: u64,
 ) -> Result<(), String> {
-    let compared = super::in_chain(state, move |chain, state| {
+    let compared = super::read_log(state, move |log, state| {
         let store = Plain(state.pipeline.engine());
-        Ok((chain.relation(&store, theirs)?, chain.newest()))
+        Ok((log.relation(&store, theirs)?, log.newest()))
     });
     let (relation, newest) = compared.await.map_err(|error| error.to_string())?;
     match relation {
@@ -120,7 +122,7 @@ async fn compare(
                 .map_err(|_| "timed out")?
         }
         // The peer has applied an epoch that is only stored here, so a majority of voters has it.
-        Relation::Same => settle(state, newest).await,
+        Relation::Same => apply_stored(state, newest).await,
         Relation::Behind => Ok(()),
         Relation::Abandoned => {
             tracing::warn!(
@@ -142,8 +144,8 @@ async fn compare(
     }
 }
 
-async fn settle(state: &Arc<State>, settled: EpochId) -> Result<(), String> {
-    let offer = ChainQuestion::Offer(Offer::new(Vec::new(), settled, settled));
+async fn apply_stored(state: &Arc<State>, settled: EpochId) -> Result<(), String> {
+    let offer = MetadataQuestion::Offer(Offer::new(Vec::new(), settled, settled));
     let answered = answer(state, offer).await;
     answered
         .map(drop)
@@ -259,14 +261,14 @@ pub(super) async fn fetch(state: &Arc<State>, node: NodeId) -> Result<(), String
         }
         if records.is_empty() {
             return if newest == ours {
-                settle(state, ours).await
+                apply_stored(state, ours).await
             } else {
                 Ok(())
             };
         }
-        let offer = ChainQuestion::Offer(Offer::new(records, newest, newest));
+        let offer = MetadataQuestion::Offer(Offer::new(records, newest, newest));
         match answer(state, offer).await {
-            Ok(ChainAnswer::Holds(point)) if point.number > ours.number => {}
+            Ok(MetadataAnswer::Holds(point)) if point.number > ours.number => {}
             // A recovering node stores the records, but gives no receipt.
             Ok(_) if self::newest(state).await?.number > ours.number => {}
             Ok(other) => return Err(format!("cannot apply the peer's epochs: {other:?}")),
@@ -277,7 +279,7 @@ pub(super) async fn fetch(state: &Arc<State>, node: NodeId) -> Result<(), String
 
 /// The head of this node's log.
 async fn newest(state: &Arc<State>) -> Result<EpochId, String> {
-    let newest = super::in_chain(state, |chain, _| Ok(chain.newest())).await;
+    let newest = super::read_log(state, |log, _| Ok(log.newest())).await;
     newest.map_err(|error| error.to_string())
 }
 
@@ -288,7 +290,7 @@ async fn get(state: &State, node: NodeId, path: &str) -> Result<Bytes, String> {
         method: Method::GET,
         path,
         body: &mut Bytes::new,
-        limits: (FETCH_TIMEOUT, CHAIN_BYTES_MAX),
+        limits: (FETCH_TIMEOUT, METADATA_BYTES_MAX),
         reuse: Reuse::Lasting,
     };
     let address = state.links.address(&view, node)?;

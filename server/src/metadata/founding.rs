@@ -15,38 +15,38 @@ use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::view::View;
 use annulet_replica::storage::Batch;
 use futures_util::future::join_all;
-use rules::{Answer, Candidate, Decision, Founding, Standing};
+use rules::{Answer, Candidate, Decision, Founding, StartupReport};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
-/// The route at which a starting node reports its [`Standing`]. A running node does not have it.
+/// The route at which a starting node reports its [`StartupReport`]. A running node does not have it.
 pub(crate) const PATH: &str = "/v1/peer/founding";
 
 /// What a starting node tells its peers.
 #[derive(Debug, Default)]
 pub(crate) struct Notice {
-    standing: Mutex<Standing>,
+    report: Mutex<StartupReport>,
     /// When a member of a cluster last sent a heartbeat to this address.
-    greeted: Mutex<Option<Instant>>,
+    heard_at: Mutex<Option<Instant>>,
 }
 
 impl Notice {
-    pub(crate) fn standing(&self) -> Standing {
-        let mut standing = lock(&self.standing).clone();
-        if let Standing::Empty(candidate) = &mut standing {
-            let greeted = *lock(&self.greeted);
-            candidate.is_sought = greeted.is_some_and(|at| clock::since(at) < HEARTBEAT_KEPT);
+    pub(crate) fn report(&self) -> StartupReport {
+        let mut report = lock(&self.report).clone();
+        if let StartupReport::Empty(candidate) = &mut report {
+            let heard_at = *lock(&self.heard_at);
+            candidate.is_sought = heard_at.is_some_and(|at| clock::since(at) < HEARTBEAT_KEPT);
         }
-        standing
+        report
     }
 
-    pub(crate) fn note_heartbeat(&self) {
-        *lock(&self.greeted) = Some(clock::now());
+    pub(crate) fn record_heartbeat(&self) {
+        *lock(&self.heard_at) = Some(clock::now());
     }
 
-    fn set(&self, standing: Standing) {
-        *lock(&self.standing) = standing;
+    fn set(&self, report: StartupReport) {
+        *lock(&self.report) = report;
     }
 }
 
@@ -67,14 +67,14 @@ pub(super) async fn first_view(
     let started = clock::now();
     let mut logged = None;
     loop {
-        notice.set(Standing::Empty(own.clone()));
+        notice.set(StartupReport::Empty(own.clone()));
         let addresses = founding.addresses();
         let asked = addresses.iter().map(|address| ask(cluster, address, tls));
         let answers = join_all(asked).await;
         let why = match founding.handle_answers(addresses.into_iter().zip(answers).collect()) {
             Decision::Confirm => continue,
             Decision::Found { members, level } => {
-                notice.set(Standing::Starting);
+                notice.set(StartupReport::Starting);
                 tracing::info!(
                     nodes = members.len(),
                     "no peer has data; founding the cluster"
@@ -84,15 +84,15 @@ pub(super) async fn first_view(
             }
             Decision::Join(running) => {
                 // A node must not count as empty while a view may be on its way to it.
-                notice.set(Standing::Starting);
+                notice.set(StartupReport::Starting);
                 match fetch_from_any(cluster, &running, tls).await {
-                    Ok(given) => return Ok(given),
+                    Ok(first) => return Ok(first),
                     Err(errors) => format!("cannot get the view from {}", errors.join("; ")),
                 }
             }
             Decision::Wait(why) => why,
         };
-        notice.set(Standing::Empty(own.clone()));
+        notice.set(StartupReport::Empty(own.clone()));
         let is_logged = |(last, at): &(String, Instant)| *last == why && clock::since(*at) < REMIND;
         if !logged.as_ref().is_some_and(is_logged) {
             tracing::info!(
@@ -118,11 +118,11 @@ fn candidate(config: &Config, node: NodeId) -> Candidate {
 async fn ask(cluster: ClusterId, address: &str, tls: &Tls) -> Answer {
     let asked = async {
         let mut link = Link::open(cluster, tls, address).await?;
-        let Some(body) = link.get_unless_refused(PATH, STANDING_BYTES_MAX).await? else {
+        let Some(body) = link.get_unless_refused(PATH, REPORT_BYTES_MAX).await? else {
             return Ok(Answer::Running);
         };
-        let standing = toml::from_slice(&body).map_err(|error| error.message().to_owned());
-        standing.map(Answer::Stands)
+        let report = toml::from_slice(&body).map_err(|error| error.message().to_owned());
+        report.map(Answer::Stands)
     };
     let answer = timeout(ASK, asked).await;
     let answer = answer.unwrap_or_else(|_| Err("timed out".into()));
@@ -143,4 +143,4 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 const REMIND: Duration = Duration::from_secs(30);
 /// How long a heartbeat prevents founding: three intervals at the default `limits.hello_ms`.
 const HEARTBEAT_KEPT: Duration = Duration::from_secs(15);
-const STANDING_BYTES_MAX: usize = 64 << 10;
+const REPORT_BYTES_MAX: usize = 64 << 10;

@@ -4,7 +4,7 @@ use super::propose;
 use crate::peers::link::Reuse;
 use crate::state::State;
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, EpochId, Offer};
+use annulet_protocol::metadata::{EpochId, MetadataAnswer, MetadataQuestion, Offer};
 use annulet_ring::peers::gossip::{self, FANOUT, Forwarding, PAUSE_MS};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -66,8 +66,8 @@ async fn send_after(state: &Arc<State>, node: NodeId, number: u64) -> Option<u64
 }
 
 async fn send(state: &Arc<State>, node: NodeId, offer: Offer, reuse: Reuse) -> Option<u64> {
-    match propose::ask_over(state, node, ChainQuestion::Offer(offer), reuse).await {
-        Ok(ChainAnswer::Holds(newest)) => Some(newest.number),
+    match propose::ask_over(state, node, MetadataQuestion::Offer(offer), reuse).await {
+        Ok(MetadataAnswer::Holds(newest)) => Some(newest.number),
         answer => {
             tracing::debug!(peer = %node, ?answer, "failed to send a new epoch to a peer");
             None

@@ -310,7 +310,7 @@ async fn join(
         let leaving = view.members.iter().filter(|one| one.state.is_to_go());
         silent.extend(leaving.map(|one| one.id));
         // No node sends new epochs to one that is not a member.
-        for theirs in peers::hellos(state, [&silent[..], &view.tip.keepers].concat()).await {
+        for theirs in peers::heartbeats(state, [&silent[..], &view.tip.keepers].concat()).await {
             silent.retain(|node| *node != theirs.node);
             follow::heard(state, &theirs);
         }
@@ -436,7 +436,7 @@ mod tests {
         file.view().unwrap()
     }
 
-    fn wish(view: &View, id: u64) -> JoinRequest {
+    fn join_request(view: &View, id: u64) -> JoinRequest {
         JoinRequest {
             member: Member {
                 id: NodeId(id),
@@ -455,79 +455,84 @@ mod tests {
     #[test]
     fn node_joins_replaces_and_relocates_until_the_view_matches_its_request() {
         let mut view = view();
-        assert_eq!(next(&view, &wish(&view, 9)), Next::Join);
-        let mut wish = wish(&view, 1);
-        assert_eq!(next(&view, &wish), Next::Nothing);
-        wish.replaces = Some(NodeId(2));
+        assert_eq!(next(&view, &join_request(&view, 9)), Next::Join);
+        let mut join_request = join_request(&view, 1);
+        assert_eq!(next(&view, &join_request), Next::Nothing);
+        join_request.replaces = Some(NodeId(2));
         let leave = LeaveMember { id: NodeId(2) };
-        assert_eq!(next(&view, &wish), Next::Replace(leave));
+        assert_eq!(next(&view, &join_request), Next::Replace(leave));
         view.members[0].state = MemberState::Joining;
         assert_eq!(
-            next(&view, &wish),
+            next(&view, &join_request),
             Next::Wait,
             "a joining node cannot replace another yet"
         );
         view.members[0].state = MemberState::Active;
         view.members[1].state = MemberState::Leaving;
-        assert_eq!(next(&view, &wish), Next::Nothing);
-        wish.member.address = "elsewhere:7400".into();
+        assert_eq!(next(&view, &join_request), Next::Nothing);
+        join_request.member.address = "elsewhere:7400".into();
         let address = Some("elsewhere:7400".into());
         let moved = SetMember {
             id: NodeId(1),
             address,
             ..SetMember::default()
         };
-        assert_eq!(next(&view, &wish), Next::Move(moved));
+        assert_eq!(next(&view, &join_request), Next::Move(moved));
     }
 
     #[test]
     fn a_node_with_peers_replaces_the_members_that_had_its_address() {
         let mut view = view();
-        let mut wish = wish(&view, 9);
-        wish.takes_address = true;
-        wish.predecessor = predecessor(&view, NodeId(9), &wish.member.address);
+        let mut join_request = join_request(&view, 9);
+        join_request.takes_address = true;
+        join_request.predecessor = predecessor(&view, NodeId(9), &join_request.member.address);
         let leave = |id| Next::Replace(LeaveMember { id: NodeId(id) });
-        assert_eq!(next(&view, &wish), Next::Join);
-        assert_eq!(wish.replaced(&view), Some(NodeId(1)));
-        view.members[1].address = wish.member.address.clone();
-        assert_eq!(next(&view, &wish), leave(2));
+        assert_eq!(next(&view, &join_request), Next::Join);
+        assert_eq!(join_request.replaced(&view), Some(NodeId(1)));
+        view.members[1].address = join_request.member.address.clone();
+        assert_eq!(next(&view, &join_request), leave(2));
         view.members[1].state = MemberState::Leaving;
-        assert_eq!(next(&view, &wish), Next::Join);
-        assert!(metadata::taken_by(&view, &wish.member, wish.replaced(&view)).is_none());
-        view.members[2].address = wish.member.address.clone();
-        wish.member.id = NodeId(3);
-        assert_eq!(next(&view, &wish), leave(1));
+        assert_eq!(next(&view, &join_request), Next::Join);
+        assert!(
+            metadata::taken_by(&view, &join_request.member, join_request.replaced(&view)).is_none()
+        );
+        view.members[2].address = join_request.member.address.clone();
+        join_request.member.id = NodeId(3);
+        assert_eq!(next(&view, &join_request), leave(1));
     }
 
     #[test]
     fn a_member_that_moves_to_the_address_of_another_does_not_replace_it() {
         let mut view = view();
-        let mut wish = wish(&view, 2);
-        wish.takes_address = true;
-        view.members[1].address = wish.member.address.clone();
-        assert_eq!(predecessor(&view, NodeId(2), &wish.member.address), None);
-        assert_eq!(next(&view, &wish), Next::Nothing);
+        let mut join_request = join_request(&view, 2);
+        join_request.takes_address = true;
+        view.members[1].address = join_request.member.address.clone();
+        assert_eq!(
+            predecessor(&view, NodeId(2), &join_request.member.address),
+            None
+        );
+        assert_eq!(next(&view, &join_request), Next::Nothing);
     }
 
     #[test]
     fn advice_on_an_address_conflict_resolves_it() {
         let mut view = view();
-        let mut wish = wish(&view, 9);
-        let advised = advice(&view, &wish);
+        let mut join_request = join_request(&view, 9);
+        let advised = advice(&view, &join_request);
         assert!(
             advised.ends_with("`--replace 0000000000000001`"),
             "{advised}"
         );
         // The second node replaced the first, and has been lost as well.
-        view.members[1].address = wish.member.address.clone();
+        view.members[1].address = join_request.member.address.clone();
         for (replaces, other) in [(0, 1), (1, 0)] {
             let mut view = view.clone();
-            wish.replaces = Some(view.members[replaces].id);
-            let advised = advice(&view, &wish);
+            join_request.replaces = Some(view.members[replaces].id);
+            let advised = advice(&view, &join_request);
             let leave = format!("`annulet node leave {}`", view.members[other].id);
             assert!(advised.contains(&leave), "{advised}");
             view.members[other].state = MemberState::Leaving;
-            assert_eq!(advice(&view, &wish), "", "no conflict remains");
+            assert_eq!(advice(&view, &join_request), "", "no conflict remains");
         }
     }
 }

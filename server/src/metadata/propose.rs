@@ -1,7 +1,7 @@
 //! Proposes the next epoch. A requested change is retried until it is decided or no longer applies.
 //! An epoch that a crashed or partitioned proposer left unfinished is completed.
 
-use super::{answer, features, follow, gossip, in_chain, offer_after};
+use super::{answer, features, follow, gossip, offer_after, read_log};
 use crate::clock;
 use crate::peers::{self, link::Reuse};
 use crate::pipeline::Failed;
@@ -10,13 +10,13 @@ use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Bucket;
-use annulet_protocol::codec::{self, CHAIN_BYTES_MAX};
+use annulet_protocol::codec::{self, METADATA_BYTES_MAX};
 use annulet_protocol::features::{AUTO_REMOVE, REGIONS, REVOCATION};
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::members::{LeaveMember, MemberCommand, MemberReply, MemberRequest};
 use annulet_protocol::metadata::{
-    BucketChange, BucketCommand, BucketReply, BucketRequest, ChainAnswer, ChainQuestion,
-    ChainRequest, Copies, EpochId, EpochRecord, Offer,
+    BucketChange, BucketCommand, BucketReply, BucketRequest, Copies, EpochId, EpochRecord,
+    MetadataAnswer, MetadataQuestion, MetadataRequest, Offer,
 };
 use annulet_protocol::view::{Member, MemberState, View};
 use annulet_replica::metadata::Unfinished;
@@ -87,18 +87,18 @@ pub(crate) async fn change(
 /// Tells the voters that an epoch is settled, until a majority has applied it. Voters do not reveal
 /// an epoch before that, and they are the nodes that are asked whether a bucket exists.
 async fn notify_voters(state: &Arc<State>, view: &View, epoch: EpochId) {
-    let keepers = &view.tip.keepers;
+    let voters = &view.tip.keepers;
     let mut asked = JoinSet::new();
-    for &node in keepers {
+    for &node in voters {
         let state = Arc::clone(state);
-        let offer = ChainQuestion::Offer(Offer::new(Vec::new(), epoch, epoch));
+        let offer = MetadataQuestion::Offer(Offer::new(Vec::new(), epoch, epoch));
         asked.spawn(async move { ask(&state, node, offer).await });
     }
     let mut acting = 0;
-    while acting <= keepers.len() / 2
+    while acting <= voters.len() / 2
         && let Some(answer) = asked.join_next().await
     {
-        if let Ok(Ok(ChainAnswer::Holds(newest))) = answer {
+        if let Ok(Ok(MetadataAnswer::Holds(newest))) = answer {
             acting += usize::from(newest.ordinal() >= epoch.ordinal());
         }
     }
@@ -161,10 +161,10 @@ pub(crate) async fn change_member(
 /// Only an unreachable node can be marked as lost. One that is already marked stays lost, even if
 /// it is back.
 async fn check_silent(state: &Arc<State>, node: NodeId) -> Result<(), NotMade> {
-    let question = ChainQuestion::Copies(Copies {});
+    let question = MetadataQuestion::Copies(Copies {});
     let view = state.view();
-    let given_up = |member: &Member| member.state == MemberState::Lost;
-    if view.member(node).is_none_or(given_up) || ask(state, node, question).await.is_err() {
+    let accepted_lost = |member: &Member| member.state == MemberState::Lost;
+    if view.member(node).is_none_or(accepted_lost) || ask(state, node, question).await.is_err() {
         return Ok(());
     }
     let why = format!(
@@ -179,9 +179,9 @@ async fn check_silent(state: &Arc<State>, node: NodeId) -> Result<(), NotMade> {
 async fn check_not_replaced(state: &Arc<State>, node: NodeId) -> Result<(), NotMade> {
     let view = state.view();
     let staying = view.members.iter().filter(|one| !one.state.is_to_go());
-    let hellos = peers::hello_stream(state, &view, staying.map(|one| one.id).collect());
+    let heartbeats = peers::heartbeat_stream(state, &view, staying.map(|one| one.id).collect());
     let mut replacements =
-        pin!(hellos.filter(|theirs| future::ready(theirs.replaces.contains(&node))));
+        pin!(heartbeats.filter(|theirs| future::ready(theirs.replaces.contains(&node))));
     let Ok(Some(theirs)) = timeout(CHANGE_TIMEOUT, replacements.next()).await else {
         return Ok(());
     };
@@ -229,7 +229,7 @@ pub(super) async fn make(
         if clock::now() >= deadline {
             return unavailable(why, exposed);
         }
-        if state.metadata.chain.lock().await.is_sealed() {
+        if state.metadata.log.lock().await.is_sealed() {
             let why = "a forced reconfiguration is unfinished: run `annulet cluster recover` to \
                        finish it";
             return unavailable(why.into(), exposed);
@@ -260,9 +260,9 @@ pub(super) async fn make(
             }
             Outcome::Unreachable { why: said } => {
                 let said = said.map(|said| format!(": {said}")).unwrap_or_default();
-                let keepers = before.tip.keepers.len();
+                let voters = before.tip.keepers.len();
                 why = format!(
-                    "fewer than a majority of the {keepers} metadata voters are reachable{said}"
+                    "fewer than a majority of the {voters} metadata voters are reachable{said}"
                 );
                 pause(UNREACHABLE_BACKOFF).await;
             }
@@ -277,7 +277,7 @@ async fn next(
     view: &View,
     own: Bytes,
 ) -> Proposer {
-    let unfinished = state.metadata.chain.lock().await.unfinished();
+    let unfinished = state.metadata.log.lock().await.unfinished();
     if let Some(Unfinished::Held(record)) = unfinished {
         return Proposer::spreading(view, record);
     }
@@ -287,8 +287,8 @@ async fn next(
 
 /// The record of the epoch that applied the change, if any.
 async fn made(state: &Arc<State>, change: ChangeId) -> Result<Option<EpochRecord>, NotMade> {
-    let made = in_chain(state, move |chain, state| {
-        chain.made(&Plain(state.pipeline.engine()), change)
+    let made = read_log(state, move |log, state| {
+        log.made(&Plain(state.pipeline.engine()), change)
     });
     made.await.map_err(|error| NotMade::Unavailable {
         why: error.to_string(),
@@ -340,7 +340,7 @@ pub(super) async fn conclude(state: &Arc<State>, record: Bytes) -> Result<(), Fa
     };
     let point = decoded.point();
     let offer = Offer::new(vec![record.clone()], point, point);
-    answer(state, ChainQuestion::Offer(offer)).await?;
+    answer(state, MetadataQuestion::Offer(offer)).await?;
     gossip::announce(state, record, point);
     Ok(())
 }
@@ -354,7 +354,7 @@ async fn pause(least: Duration) {
 /// Completes an unfinished epoch if no other node does so in time. `since` is the time at which to
 /// step in, and the result is its value for the next call.
 pub(super) async fn finish(state: &Arc<State>, since: Option<Instant>) -> Option<Instant> {
-    let unfinished = state.metadata.chain.lock().await.unfinished();
+    let unfinished = state.metadata.log.lock().await.unfinished();
     let unfinished = unfinished?;
     let Some(due) = since else {
         let more = random::spread() % FINISH_AFTER.as_millis() as u64;
@@ -398,16 +398,16 @@ pub(super) async fn attempt(
                 Effect::Ask(to, question) => spawn(&mut asked, state, to, question),
                 Effect::Bring(to, after) => match offer_after(state, after).await {
                     Ok(Some(offer)) => {
-                        spawn(&mut asked, state, to, ChainQuestion::Offer(offer));
+                        spawn(&mut asked, state, to, MetadataQuestion::Offer(offer));
                     }
                     Ok(None) | Err(_) => effects.extend(proposer.handle_failure(to)),
                 },
                 Effect::Take(record) => {
                     let settled = state.view().point();
                     let offer = Offer::new(vec![record.clone()], settled, settled);
-                    let offer = ChainQuestion::Offer(offer);
+                    let offer = MetadataQuestion::Offer(offer);
                     match answer(state, offer).await? {
-                        ChainAnswer::Holds(_) => effects.extend(proposer.handle_taken()),
+                        MetadataAnswer::Holds(_) => effects.extend(proposer.handle_taken()),
                         other => {
                             tracing::error!(?other, "failed to apply a decided epoch");
                             return Ok(Outcome::Unsettled(record));
@@ -434,13 +434,13 @@ pub(super) async fn attempt(
     }
 }
 
-type VoterReply = (Question, Result<ChainAnswer, String>);
+type VoterReply = (Question, Result<MetadataAnswer, String>);
 
 fn spawn(
     asked: &mut JoinSet<VoterReply>,
     state: &Arc<State>,
     to: Question,
-    question: ChainQuestion,
+    question: MetadataQuestion,
 ) {
     let state = Arc::clone(state);
     asked.spawn(async move { (to, ask(&state, to.node, question).await) });
@@ -450,8 +450,8 @@ fn spawn(
 pub(super) async fn ask(
     state: &Arc<State>,
     node: NodeId,
-    question: ChainQuestion,
-) -> Result<ChainAnswer, String> {
+    question: MetadataQuestion,
+) -> Result<MetadataAnswer, String> {
     ask_over(state, node, question, Reuse::Brief).await
 }
 
@@ -459,25 +459,25 @@ pub(super) async fn ask(
 pub(super) async fn ask_over(
     state: &Arc<State>,
     node: NodeId,
-    question: ChainQuestion,
+    question: MetadataQuestion,
     reuse: Reuse,
-) -> Result<ChainAnswer, String> {
+) -> Result<MetadataAnswer, String> {
     if node == state.node {
         let answered = answer(state, question).await;
         return answered.map_err(|_| "this node is shutting down".into());
     }
     let view = state.view();
-    let request = ChainRequest {
+    let request = MetadataRequest {
         cluster: view.cluster,
         question,
     };
     let message = ("/v1/peer/chain", codec::encode(&request));
-    let limits = (QUESTION_TIMEOUT, CHAIN_BYTES_MAX);
+    let limits = (QUESTION_TIMEOUT, METADATA_BYTES_MAX);
     let body = state
         .links
         .post(&view, node, message, limits, reuse)
         .await?;
-    let reply = codec::decode_chain_reply(&body).map_err(|error| error.to_string())?;
+    let reply = codec::decode_metadata_reply(&body).map_err(|error| error.to_string())?;
     if reply.node == node {
         Ok(reply.answer)
     } else {

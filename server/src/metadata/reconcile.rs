@@ -7,7 +7,7 @@ use crate::peers::survey;
 use crate::random;
 use crate::state::State;
 use annulet_protocol::ids::{ChangeId, NodeId};
-use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, EpochRecord, Offer};
+use annulet_protocol::metadata::{EpochRecord, MetadataAnswer, MetadataQuestion, Offer};
 use annulet_protocol::view::View;
 use annulet_ring::metadata::Rejection;
 use annulet_ring::peers::survey::{RegionShare, by_region};
@@ -123,14 +123,16 @@ async fn ask_regions(
     state: &Arc<State>,
     view: &View,
     members: &[NodeId],
-    question: &ChainQuestion,
-) -> Vec<(NodeId, ChainAnswer)> {
+    question: &MetadataQuestion,
+) -> Vec<(NodeId, MetadataAnswer)> {
     let shares = by_region(view, state.node, members, |node| state.peers.is_heard(node));
     let ask = |RegionShare { nodes, detours }| async move {
         let through = |delegate| survey::copies_through(state, delegate, nodes.clone()).boxed();
         let routes: FuturesUnordered<_> = detours.into_iter().map(through).collect();
         routes.push(match question {
-            ChainQuestion::Copies(_) if is_surveyed(view) => survey::copies(state, nodes).boxed(),
+            MetadataQuestion::Copies(_) if is_surveyed(view) => {
+                survey::copies(state, nodes).boxed()
+            }
             _ => ask_all(state, nodes, question).boxed(),
         });
         // One route is enough, and the cut one would take a whole timeout.
@@ -176,10 +178,10 @@ async fn plan(
 
 /// The ordinal of the log head of each node that answers.
 pub(crate) async fn held_by(state: &Arc<State>, nodes: Vec<NodeId>) -> BTreeMap<NodeId, u64> {
-    let offer = ChainQuestion::Offer(Offer::question());
+    let offer = MetadataQuestion::Offer(Offer::question());
     let answers = ask_all(state, nodes, &offer).await.into_iter();
     let held = answers.filter_map(|(node, answer)| match answer {
-        ChainAnswer::Holds(point) => Some((node, point.ordinal())),
+        MetadataAnswer::Holds(point) => Some((node, point.ordinal())),
         _ => None,
     });
     held.collect()
@@ -189,8 +191,8 @@ pub(crate) async fn held_by(state: &Arc<State>, nodes: Vec<NodeId>) -> BTreeMap<
 async fn ask_all(
     state: &Arc<State>,
     nodes: Vec<NodeId>,
-    question: &ChainQuestion,
-) -> Vec<(NodeId, ChainAnswer)> {
+    question: &MetadataQuestion,
+) -> Vec<(NodeId, MetadataAnswer)> {
     let mut answers = Vec::new();
     let mut asked = JoinSet::new();
     for node in nodes {

@@ -3,7 +3,7 @@
 //! timers and connections.
 
 use super::propose::{self, QUESTION_TIMEOUT, attempt};
-use super::{answer, follow, in_chain};
+use super::{answer, follow, read_log};
 use crate::descriptors::{self, QUESTIONS_MAX};
 use crate::pipeline::Failed;
 use crate::state::State;
@@ -12,7 +12,7 @@ use annulet_protocol::ids::ChangeId;
 use annulet_protocol::metadata::recovery::{
     ForcedReconfiguration, RECOVERY_SECONDS_MAX, RecoverOutcome, RecoverReply, RecoverRequest,
 };
-use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, EpochId, EpochRecord, Offer};
+use annulet_protocol::metadata::{EpochId, EpochRecord, MetadataAnswer, MetadataQuestion, Offer};
 use annulet_protocol::view::View;
 use annulet_replica::metadata::Unfinished;
 use annulet_ring::metadata::Relation;
@@ -33,7 +33,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The attempts to replicate the record to the new voters, before the background task takes over.
 const SPREADS_MAX: usize = 5;
 /// The pause between those attempts.
-const SPREAD_BACKOFF: Duration = Duration::from_millis(200);
+const REPLICATION_BACKOFF: Duration = Duration::from_millis(200);
 
 // Clients must still be waiting if half of 20,000 members are unreachable. Members are asked up to
 // three times: before and after fetching newer epochs, and to fence them.
@@ -61,7 +61,7 @@ pub(crate) async fn recover(
     if let Some(begun) = begun(state, recovery).await {
         // This is a retry after a lost reply.
         let report = drive(state, recovery, false).await?;
-        let outcome = settle(state, begun).await?;
+        let outcome = replicate(state, begun).await?;
         return Ok(reply(state, report, outcome));
     }
     let mut report = drive(state, recovery, proceed).await?;
@@ -78,7 +78,7 @@ pub(crate) async fn recover(
         }
         Outcome::Begun(record, reconfiguration) => {
             warn(&report, &reconfiguration);
-            settle(state, (record, reconfiguration)).await?
+            replicate(state, (record, reconfiguration)).await?
         }
     };
     Ok(reply(state, report, outcome))
@@ -104,7 +104,7 @@ fn reply(state: &State, report: Report, outcome: RecoverOutcome) -> RecoverReply
     let Report {
         members,
         newest,
-        keepers,
+        voters,
         ..
     } = report;
     RecoverReply {
@@ -112,7 +112,7 @@ fn reply(state: &State, report: Report, outcome: RecoverOutcome) -> RecoverReply
         node: state.node,
         members,
         newest,
-        keepers,
+        keepers: voters,
         outcome,
     }
 }
@@ -122,29 +122,29 @@ fn empty(state: &State) -> Report {
     Report {
         members: Vec::new(),
         newest: view.point(),
-        keepers: view.tip.keepers.clone(),
+        voters: view.tip.keepers.clone(),
         outcome: Outcome::Refused(String::new()),
     }
 }
 
 /// The record of this recovery, if it is already stored here.
 async fn begun(state: &Arc<State>, recovery: ChangeId) -> Option<(Bytes, ForcedReconfiguration)> {
-    let made = in_chain(state, move |chain, state| {
-        if let Some(Unfinished::Held(record)) = chain.unfinished() {
+    let made = read_log(state, move |log, state| {
+        if let Some(Unfinished::Held(record)) = log.unfinished() {
             return Ok(EpochRecord::decode(&record).ok());
         }
-        chain.made(&Plain(state.pipeline.engine()), recovery)
+        log.made(&Plain(state.pipeline.engine()), recovery)
     });
     let record = made.await.ok().flatten()?;
     let reconfiguration = ForcedReconfiguration {
         epoch: record.point(),
-        keepers: record.keepers.clone(),
+        keepers: record.voters.clone(),
     };
     (record.change == recovery).then(|| (record.encode(), reconfiguration))
 }
 
 /// Replicates the record to a majority of the new voters.
-async fn settle(
+async fn replicate(
     state: &Arc<State>,
     (record, reconfiguration): (Bytes, ForcedReconfiguration),
 ) -> Result<RecoverOutcome, Failed> {
@@ -157,7 +157,7 @@ async fn settle(
             propose::conclude(state, record).await?;
             return Ok(RecoverOutcome::Done(reconfiguration));
         }
-        tokio::time::sleep(SPREAD_BACKOFF).await;
+        tokio::time::sleep(REPLICATION_BACKOFF).await;
     }
     Ok(RecoverOutcome::Unsettled(reconfiguration))
 }
@@ -167,8 +167,8 @@ async fn settle(
 async fn drive(state: &Arc<State>, recovery: ChangeId, proceed: bool) -> Result<Report, Failed> {
     let mut fetched = false;
     loop {
-        let base = in_chain(state, |chain, _| {
-            Ok((View::clone(chain.newest_view()), chain.first()))
+        let base = read_log(state, |log, _| {
+            Ok((View::clone(log.newest_view()), log.first()))
         });
         let Ok(base) = base.await else {
             return Err(Failed);
@@ -188,7 +188,7 @@ async fn drive(state: &Arc<State>, recovery: ChangeId, proceed: bool) -> Result<
     }
 }
 
-type MemberReply = (Question, Result<(ChainAnswer, Relation), String>);
+type MemberReply = (Question, Result<(MetadataAnswer, Relation), String>);
 
 async fn run(state: &Arc<State>, mut machine: Recovery) -> Result<Report, Failed> {
     let room = Arc::new(Semaphore::new(descriptors::questions()));
@@ -208,9 +208,9 @@ async fn run(state: &Arc<State>, mut machine: Recovery) -> Result<Report, Failed
                 }
                 Effect::Take(records) => {
                     let point = state.view().point();
-                    let offer = ChainQuestion::Offer(Offer::new(records, point, point));
+                    let offer = MetadataQuestion::Offer(Offer::new(records, point, point));
                     effects.extend(match answer(state, offer).await? {
-                        ChainAnswer::Holds(_) => machine.handle_taken(),
+                        MetadataAnswer::Holds(_) => machine.handle_taken(),
                         other => {
                             let why = format!("cannot store the new epoch on this node: {other:?}");
                             machine.handle_not_taken(why)
@@ -235,15 +235,15 @@ async fn run(state: &Arc<State>, mut machine: Recovery) -> Result<Report, Failed
 async fn ask(
     state: &Arc<State>,
     to: Question,
-    question: ChainQuestion,
-) -> Result<(ChainAnswer, Relation), String> {
+    question: MetadataQuestion,
+) -> Result<(MetadataAnswer, Relation), String> {
     let answer = propose::ask(state, to.node, question).await?;
-    let ChainAnswer::Stands(stands) = &answer else {
+    let MetadataAnswer::Stands(stands) = &answer else {
         return Ok((answer, Relation::Same));
     };
     let theirs = stands.newest;
-    let relation = in_chain(state, move |chain, state| {
-        chain.relation(&Plain(state.pipeline.engine()), theirs)
+    let relation = read_log(state, move |log, state| {
+        log.relation(&Plain(state.pipeline.engine()), theirs)
     });
     let relation = relation.await.map_err(|error| error.to_string())?;
     Ok((answer, relation))

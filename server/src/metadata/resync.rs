@@ -2,12 +2,12 @@
 //! makes the decisions.
 
 use super::propose::{QUESTION_TIMEOUT, ask};
-use super::{apply, in_chain};
+use super::{apply, read_log};
 use crate::clock;
 use crate::pipeline::Failed;
 use crate::state::State;
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::metadata::{ChainAnswer, ChainQuestion};
+use annulet_protocol::metadata::{MetadataAnswer, MetadataQuestion};
 use annulet_replica::metadata::resync::{Probe, Report};
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,7 +62,7 @@ pub(super) async fn run(state: &Arc<State>) -> Result<(), Failed> {
 }
 
 async fn next_probe(state: &Arc<State>) -> Result<Option<Probe>, Failed> {
-    let probe = in_chain(state, |chain, _| Ok(chain.probe())).await;
+    let probe = read_log(state, |log, _| Ok(log.probe())).await;
     probe.map_err(|_| Failed)
 }
 
@@ -89,10 +89,10 @@ async fn round(state: &Arc<State>, probe: Probe) -> Result<Option<Vec<String>>, 
             continue;
         }
         let reports = reports.clone();
-        let merged = apply(state, move |chain, store| {
-            chain.handle_reports(store, of, &reports)
+        let merged = apply(state, move |log, store| {
+            log.handle_reports(store, of, &reports)
         });
-        let has_advanced = matches!(merged.await?, ChainAnswer::Holds(newest) if newest != of);
+        let has_advanced = matches!(merged.await?, MetadataAnswer::Holds(newest) if newest != of);
         if has_advanced || !state.metadata.is_recovering() {
             return Ok(None);
         }
@@ -102,7 +102,11 @@ async fn round(state: &Arc<State>, probe: Probe) -> Result<Option<Vec<String>>, 
     }
 }
 
-async fn report(state: Arc<State>, node: NodeId, questions: Vec<ChainQuestion>) -> Option<Report> {
+async fn report(
+    state: Arc<State>,
+    node: NodeId,
+    questions: Vec<MetadataQuestion>,
+) -> Option<Report> {
     let mut answers = Vec::new();
     for question in questions {
         answers.push(ask(&state, node, question).await.ok()?);

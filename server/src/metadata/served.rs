@@ -3,7 +3,7 @@
 use annulet_protocol::codec;
 use annulet_protocol::features;
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::message::{DiskState, Hello};
+use annulet_protocol::message::{DiskState, Heartbeat};
 use annulet_protocol::view::View;
 use annulet_replica::rebalance::ownership::OwnershipChange;
 use arc_swap::ArcSwap;
@@ -68,8 +68,14 @@ impl ServedView {
 
     /// This node's heartbeat, without store incarnations, clock status and repair status. `first`
     /// is the number of its log's first epoch.
-    pub(crate) fn hello(&self, node: NodeId, time_ms: u64, disk: DiskState, first: u64) -> Hello {
-        Hello {
+    pub(crate) fn heartbeat(
+        &self,
+        node: NodeId,
+        time_ms: u64,
+        disk: DiskState,
+        first: u64,
+    ) -> Heartbeat {
+        Heartbeat {
             cluster: self.view.cluster,
             node,
             epoch: self.view.epoch,

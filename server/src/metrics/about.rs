@@ -26,7 +26,7 @@ impl About {
         );
     }
 
-    pub(crate) fn note(&self, expiry: Expiry) {
+    pub(crate) fn update(&self, expiry: Expiry) {
         for (certificate, ms) in [("node", expiry.node_ms), ("ca", expiry.ca_ms)] {
             let gauge = self.expiry.get_or_create(&[("certificate", certificate)]);
             gauge.set(i64::try_from(ms / 1_000).unwrap_or(i64::MAX));

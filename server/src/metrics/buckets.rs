@@ -1,6 +1,6 @@
 //! The metrics of buckets that have a size limit.
 
-use annulet_replica::capacity::Usage;
+use annulet_replica::size_limit::Usage;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;

@@ -45,7 +45,7 @@ impl Forwarding {
     }
 
     /// Takes the size of all hints, and each region's backlog. Other regions get no series.
-    pub(crate) fn note(&self, hint_bytes: u64, backlogs: &[RegionBacklog]) {
+    pub(crate) fn update(&self, hint_bytes: u64, backlogs: &[RegionBacklog]) {
         let gauge = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
         let lag_ms = backlogs.iter().map(|backlog| backlog.lag_ms).max();
         self.bytes.set(gauge(hint_bytes));
@@ -82,7 +82,7 @@ mod tests {
         let mut registry = Registry::default();
         metrics.add_to(&mut registry);
         let scrape = |backlogs: &[RegionBacklog]| {
-            metrics.note(0, backlogs);
+            metrics.update(0, backlogs);
             let mut text = String::new();
             prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
             text

@@ -45,7 +45,7 @@ impl RepairMetrics {
     }
 
     /// Sets the gauges.
-    pub(crate) fn note(&self, report: &RepairReport) {
+    pub(crate) fn update(&self, report: &RepairReport) {
         let gauge = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
         let lag_ms = report.lags.iter().map(|lag| lag.lag_ms).max();
         self.lag_seconds.set(gauge(lag_ms.unwrap_or(0) / 1_000));

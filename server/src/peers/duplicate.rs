@@ -5,14 +5,14 @@
 //! store nor reports the age.
 
 use super::link::{Call, Reuse};
-use super::{HEARTBEAT_TIMEOUT, HELLO_PATH, bare_hello};
+use super::{HEARTBEAT_PATH, HEARTBEAT_TIMEOUT, bare_heartbeat};
 use crate::metadata::Ended;
 use crate::metadata::membership::end;
 use crate::pipeline::Failed;
 use crate::state::State;
 use annulet_protocol::codec;
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
-use annulet_protocol::message::Hello;
+use annulet_protocol::message::Heartbeat;
 use http::Method;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -37,7 +37,7 @@ impl OwnAddress {
 
     /// Notes where a peer looks for this node. A cluster file overrides the address in the view, so
     /// only peers know the former one.
-    pub(super) fn note_sought(&self, state: &State, theirs: &Hello) {
+    pub(super) fn record_sought(&self, state: &State, theirs: &Heartbeat) {
         let sought = theirs.peer_address.as_ref();
         if let Some(sought) = sought.filter(|sought| *sought != state.membership.address()) {
             *self.lock() = Some(sought.clone());
@@ -78,13 +78,15 @@ pub(super) async fn check_sought(state: &State) -> Result<(), Failed> {
 async fn check_at(state: &State, address: &str) -> Result<(), Failed> {
     let call = Call {
         method: Method::POST,
-        path: HELLO_PATH,
-        body: &mut || bare_hello(state, state.node).into(),
+        path: HEARTBEAT_PATH,
+        body: &mut || bare_heartbeat(state, state.node).into(),
         limits: (HEARTBEAT_TIMEOUT, REQUEST_OVERHEAD_BYTES),
         reuse: Reuse::Brief,
     };
     let body = state.links.call(state.view().cluster, address, call).await;
-    let theirs = body.ok().and_then(|body| codec::decode_hello(&body).ok());
+    let theirs = body
+        .ok()
+        .and_then(|body| codec::decode_heartbeat(&body).ok());
     let Some(theirs) = theirs.filter(|theirs| theirs.node == state.node) else {
         return Ok(());
     };

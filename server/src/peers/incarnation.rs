@@ -7,7 +7,7 @@ use crate::metadata::{self, Ended};
 use crate::pipeline::Failed;
 use crate::state::State;
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::message::{Hello, StoreMark};
+use annulet_protocol::message::{Heartbeat, StoreMark};
 use annulet_protocol::view::View;
 use annulet_replica::metadata::incarnation::{self, StoreIncarnations};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -54,9 +54,9 @@ impl KnownIncarnations {
 ///
 /// # Errors
 /// [`Failed`]: this node is stopping.
-pub(crate) async fn hear(state: &Arc<State>, theirs: &Hello) -> Result<(), Failed> {
+pub(crate) async fn hear(state: &Arc<State>, theirs: &Heartbeat) -> Result<(), Failed> {
     // First, because the write below may outlast this node's wait before it starts serving.
-    judge(state, theirs)?;
+    evaluate(state, theirs)?;
     let is_member = state.view().member(theirs.node).is_some() && theirs.node != state.node;
     // Only members are recorded, because arbitrary senders could fill the disk.
     let Some(mark) = theirs.store.filter(|_| is_member) else {
@@ -66,12 +66,12 @@ pub(crate) async fn hear(state: &Arc<State>, theirs: &Hello) -> Result<(), Faile
         return Ok(());
     }
     if state.known.of(theirs.node).is_none() {
-        return note(state, theirs.node, mark).await;
+        return record(state, theirs.node, mark).await;
     }
     // A mere increase in age need not delay the heartbeat for a sync.
     let state = Arc::clone(state);
     let node = theirs.node;
-    tokio::spawn(async move { note(&state, node, mark).await });
+    tokio::spawn(async move { record(&state, node, mark).await });
     Ok(())
 }
 
@@ -79,7 +79,7 @@ pub(crate) async fn hear(state: &Arc<State>, theirs: &Hello) -> Result<(), Faile
 /// of its own. A node with `bootstrap` does that again after losing its disk. A deliberate new
 /// cluster with a surviving old node looks the same, because the cluster id comes from the
 /// certificates, so the error covers both cases.
-fn sought_instead(view: &View, own: NodeId, theirs: &Hello) -> Option<NodeId> {
+fn sought_instead(view: &View, own: NodeId, theirs: &Heartbeat) -> Option<NodeId> {
     let is_alone = view.members.ids() == [own];
     let has_gone_on = theirs.point().ordinal() > view.ordinal();
     let sought = theirs.known.map(|known| known.node);
@@ -89,7 +89,7 @@ fn sought_instead(view: &View, own: NodeId, theirs: &Hello) -> Option<NodeId> {
 /// The member that a node of an older cluster expects at this address, if this node has just
 /// founded a cluster. All of its `peers` had lost their data, but that
 /// node, which is not on the list, had not.
-fn sought_by_stranger(view: &View, theirs: &Hello) -> Option<NodeId> {
+fn sought_by_stranger(view: &View, theirs: &Heartbeat) -> Option<NodeId> {
     let is_stranger = |node: &NodeId| view.member(*node).is_none();
     let is_older = view.ordinal() == 1 && theirs.point().ordinal() > 1;
     let sought = theirs.known.map(|known| known.node);
@@ -98,7 +98,7 @@ fn sought_by_stranger(view: &View, theirs: &Hello) -> Option<NodeId> {
 
 /// Stops this node if the peer knows a different or newer store for it, or expects another member
 /// at its address.
-fn judge(state: &Arc<State>, theirs: &Hello) -> Result<(), Failed> {
+fn evaluate(state: &Arc<State>, theirs: &Heartbeat) -> Result<(), Failed> {
     if state.membership.has_peers()
         && let Some(sought) = sought_by_stranger(&state.view(), theirs)
     {
@@ -143,10 +143,10 @@ fn refuse(state: &State, why: String) -> Result<(), Failed> {
 }
 
 /// Records a member's store incarnation, unless a concurrent update has superseded it.
-async fn note(state: &Arc<State>, node: NodeId, mark: StoreMark) -> Result<(), Failed> {
+async fn record(state: &Arc<State>, node: NodeId, mark: StoreMark) -> Result<(), Failed> {
     let _turn = state.known.turn.lock().await;
     if state.known.lock().is_news(node, mark) {
-        metadata::note(state, incarnation::note(node, mark)).await?;
+        metadata::write_change(state, incarnation::note(node, mark)).await?;
         state.known.lock().set(node, mark);
     }
     Ok(())
@@ -166,7 +166,7 @@ pub(crate) async fn age(state: &Arc<State>) -> Result<(), Failed> {
     let Some(mark) = state.known.of(state.node).map(incarnation::aged) else {
         return Ok(());
     };
-    metadata::note(state, incarnation::note(state.node, mark)).await?;
+    metadata::write_change(state, incarnation::note(state.node, mark)).await?;
     state.known.lock().set(state.node, mark);
     Ok(())
 }

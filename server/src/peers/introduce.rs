@@ -1,11 +1,11 @@
 //! The first heartbeats after startup, in which a peer may report that this node's store was lost
 //! or rolled back. [`may_answer`] decides how many peers must reply before this node serves.
 
-use super::{HEARTBEAT_TIMEOUT, Peer, duplicate, incarnation, peers_at_start, say_hello};
+use super::{HEARTBEAT_TIMEOUT, Peer, duplicate, exchange_heartbeat, incarnation, peers_at_start};
 use crate::clock;
 use crate::pipeline::Failed;
 use crate::state::State;
-use annulet_replica::metadata::incarnation::{Greetings, ages_at_start, may_answer};
+use annulet_replica::metadata::incarnation::{HeartbeatRound, ages_at_start, may_answer};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -29,10 +29,10 @@ async fn introduce(state: &Arc<State>) -> Result<(), Failed> {
         true
     } else {
         // Heartbeats continue, so a peer that detects a rollback later still stops this node.
-        let (checked, greetings) = tokio::join!(duplicate::check(state), round(state));
+        let (checked, heartbeats) = tokio::join!(duplicate::check(state), round(state));
         checked?;
         duplicate::check_sought(state).await?;
-        greetings.is_some_and(ages_at_start) && state.peers.own_address.is_reached()
+        heartbeats.is_some_and(ages_at_start) && state.peers.own_address.is_reached()
     };
     if ages {
         // Age the store before serving, because older snapshots lack all later writes.
@@ -45,25 +45,25 @@ async fn introduce(state: &Arc<State>) -> Result<(), Failed> {
 
 /// Waits until enough peers confirm that this node had no earlier store.
 async fn wait(state: &Arc<State>) {
-    let mut told = false;
+    let mut notified = false;
     while round(state).await.is_none() {
-        if !told {
+        if !notified {
             tracing::info!(
                 "this node has no data yet, and will serve once half of the other nodes have \
                  answered it; start them too"
             );
-            told = true;
+            notified = true;
         }
         sleep(RETRY_DELAY).await;
     }
 }
 
 /// Sends one round of heartbeats. Returns its counts if this node may now serve.
-async fn round(state: &Arc<State>) -> Option<Greetings> {
+async fn round(state: &Arc<State>) -> Option<HeartbeatRound> {
     let peers = peers_at_start(state);
     let is_new = state.known.is_new();
     let began = clock::now();
-    let mut greetings = Greetings {
+    let mut heartbeats = HeartbeatRound {
         others: peers.len(),
         answered: 0,
         awaited: peers.len(),
@@ -75,13 +75,13 @@ async fn round(state: &Arc<State>) -> Option<Greetings> {
     }
     loop {
         let waited_ms = clock::since(began).as_millis() as u64;
-        let may = may_answer(is_new, greetings, waited_ms);
-        if may || greetings.awaited == 0 {
-            return (may && state.metadata.ended().is_none()).then_some(greetings);
+        let may = may_answer(is_new, heartbeats, waited_ms);
+        if may || heartbeats.awaited == 0 {
+            return (may && state.metadata.ended().is_none()).then_some(heartbeats);
         }
         if let Ok(answer) = timeout(RETRY_DELAY, under_way.join_next()).await {
-            greetings.awaited -= 1;
-            greetings.answered += usize::from(matches!(answer, Some(Ok(true))));
+            heartbeats.awaited -= 1;
+            heartbeats.answered += usize::from(matches!(answer, Some(Ok(true))));
         }
     }
 }
@@ -90,8 +90,8 @@ async fn round(state: &Arc<State>) -> Option<Greetings> {
 /// does, because its peers may start later. A node without data starts another round instead.
 async fn answers(state: &Arc<State>, peer: &Peer, is_new: bool) -> bool {
     loop {
-        let greeted = timeout(HEARTBEAT_TIMEOUT, say_hello(state, peer)).await;
-        let answered = greeted.is_ok_and(|greeted| greeted.is_ok());
+        let exchanged = timeout(HEARTBEAT_TIMEOUT, exchange_heartbeat(state, peer)).await;
+        let answered = exchanged.is_ok_and(|exchanged| exchanged.is_ok());
         if answered || is_new || state.metadata.ended().is_some() {
             return answered;
         }

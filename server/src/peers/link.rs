@@ -451,8 +451,8 @@ mod tests {
 
     /// Returns links, the peer's address, and the number of connections that it has accepted.
     async fn start(peer: Peer) -> (Links, String, Arc<AtomicUsize>) {
-        let folder = tempfile::tempdir().unwrap();
-        let config = alone(folder.path(), &Authority::new());
+        let directory = tempfile::tempdir().unwrap();
+        let config = alone(directory.path(), &Authority::new());
         let tls = Arc::new(Tls::load(&config, CLUSTER).unwrap());
         let listener = listener();
         let address = format!("localhost:{}", listener.local_addr().unwrap().port());
@@ -466,7 +466,7 @@ mod tests {
             method: Method::POST,
             path: "/",
             body: &mut Bytes::new,
-            limits: (crate::support::PATIENCE, 1),
+            limits: (crate::support::TIMEOUT, 1),
             reuse,
         };
         links.call(CLUSTER, address, call).await

@@ -109,7 +109,7 @@ fn lock(counted: &Mutex<Counted>) -> MutexGuard<'_, Counted> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::PATIENCE;
+    use crate::support::TIMEOUT;
     use futures_util::FutureExt;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -127,6 +127,6 @@ mod tests {
             assert!(stalled.as_mut().now_or_never().is_none());
             tokio::time::sleep(timeout / SAMPLES).await;
         }
-        tokio::time::timeout(PATIENCE, stalled).await.unwrap();
+        tokio::time::timeout(TIMEOUT, stalled).await.unwrap();
     }
 }

@@ -5,7 +5,7 @@
 //! probes its seeds, and uses the addresses that it discovers until the metadata log has new ones.
 
 use super::link::{Link, Reuse};
-use super::{HEARTBEAT_TIMEOUT, Peer, greet};
+use super::{HEARTBEAT_TIMEOUT, Peer, send_heartbeat};
 use crate::state::State;
 use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
@@ -39,7 +39,7 @@ impl Moved {
         found.map_or(listed, |found| &found.address).to_owned()
     }
 
-    fn note(&self, node: NodeId, found: Found) {
+    fn record(&self, node: NodeId, found: Found) {
         self.lock().insert(node, found);
     }
 
@@ -57,14 +57,14 @@ impl Moved {
 /// Whether a node reaches too few peers to decide or learn epochs. A voter needs a majority of the
 /// voters. Any other node rarely contacts voters, and can learn epochs from any peer.
 fn is_cut_off(view: &View, own: NodeId, is_heard: impl Fn(NodeId) -> bool) -> bool {
-    let keepers = &view.tip.keepers;
-    if !keepers.contains(&own) {
+    let voters = &view.tip.keepers;
+    if !voters.contains(&own) {
         return !view.members.iter().any(|member| is_heard(member.id));
     }
-    let there = keepers
+    let there = voters
         .iter()
         .filter(|node| **node == own || is_heard(**node));
-    2 * there.count() <= keepers.len()
+    2 * there.count() <= voters.len()
 }
 
 /// Probes the seeds for members, if this node is cut off.
@@ -104,14 +104,14 @@ async fn look(state: &Arc<State>, address: &str) -> Result<(), String> {
         reuse: Reuse::Brief,
     };
     // The heartbeat comes first, so that a node with a lost store stops before it is used.
-    let heard = greet(state, &peer).await?;
+    let heard = send_heartbeat(state, &peer).await?;
     state.peers.lock().insert(node, heard);
     let found = Found {
         address: peer.address,
         listed: member.address.clone(),
     };
     tracing::info!(%node, ?found, "found a cluster member through a `join` address");
-    state.links.moved.note(node, found);
+    state.links.moved.record(node, found);
     Ok(())
 }
 
@@ -135,7 +135,7 @@ mod tests {
     fn discovered_address_is_used_until_the_view_changes_the_address() {
         let moved = Moved::default();
         let node = NodeId(1);
-        moved.note(node, found("new:1", "old:1"));
+        moved.record(node, found("new:1", "old:1"));
         assert_eq!(moved.address(node, "old:1"), "new:1");
         assert_eq!(moved.address(NodeId(2), "old:1"), "old:1");
         assert_eq!(moved.address(node, "newer:1"), "newer:1");
@@ -148,10 +148,10 @@ mod tests {
 
     #[tokio::test]
     async fn unreachable_discovered_address_falls_back_to_the_view() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let other = NodeId(2);
         let members = vec![member(NODE, "localhost:1"), member(other, "localhost:2")];
-        let files = write_files(folder.path(), &Authority::new(), members);
+        let files = write_files(directory.path(), &Authority::new(), members);
         let config = Config {
             advertise: Some("localhost:1".into()),
             ..files
@@ -164,7 +164,7 @@ mod tests {
             disagrees: false,
         };
         state.peers.lock().insert(other, heard);
-        moved.note(other, found("localhost:3", "localhost:2"));
+        moved.record(other, found("localhost:3", "localhost:2"));
         round(state, next_peers(state)).await;
         assert_eq!(moved.address(other, "localhost:2"), "localhost:2");
     }
@@ -174,15 +174,15 @@ mod tests {
         let members = (1..=7).map(MemberEntry::plain).collect();
         let file = ClusterFile::new(ClusterId([1; 16]), "test", members);
         let view = file.view().unwrap();
-        let keepers = &view.tip.keepers;
-        assert_eq!(keepers.len(), 5);
-        let other = view.members.iter().find(|m| !keepers.contains(&m.id));
+        let voters = &view.tip.keepers;
+        assert_eq!(voters.len(), 5);
+        let other = view.members.iter().find(|m| !voters.contains(&m.id));
         let other = other.unwrap().id;
         for (own, heard, expected) in [
-            (keepers[0], &keepers[1..2], true),
-            (keepers[0], &keepers[1..3], false),
-            (other, &keepers[..0], true),
-            (other, &keepers[..1], false),
+            (voters[0], &voters[1..2], true),
+            (voters[0], &voters[1..3], false),
+            (other, &voters[..0], true),
+            (other, &voters[..1], false),
         ] {
             let is = is_cut_off(&view, own, |node| heard.contains(&node));
             assert_eq!(is, expected, "{own} hears {heard:?}");

@@ -6,7 +6,7 @@ use crate::{background, clock, metadata};
 use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::DiskState;
-use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, Copies};
+use annulet_protocol::metadata::{Copies, MetadataAnswer, MetadataQuestion};
 use annulet_protocol::repair::status::RepairLag;
 use annulet_protocol::survey::{
     ClusterSummary, NodeCopies, NodeGroup, NodeList, Problem, REPLY_BYTES_MAX, SurveyReply,
@@ -50,7 +50,10 @@ pub(crate) async fn summary(state: &Arc<State>) -> ClusterSummary {
 }
 
 /// The streaming progress of these nodes, as far as they answer.
-pub(crate) async fn copies(state: &Arc<State>, nodes: Vec<NodeId>) -> Vec<(NodeId, ChainAnswer)> {
+pub(crate) async fn copies(
+    state: &Arc<State>,
+    nodes: Vec<NodeId>,
+) -> Vec<(NodeId, MetadataAnswer)> {
     answers(run(state, Topic::Copies(NodeList { nodes }), BUDGET_MS).await)
 }
 
@@ -59,13 +62,13 @@ pub(crate) async fn copies_through(
     state: &State,
     delegate: NodeId,
     nodes: Vec<NodeId>,
-) -> Vec<(NodeId, ChainAnswer)> {
+) -> Vec<(NodeId, MetadataAnswer)> {
     let (_, reply) = send(state, Request::detour(delegate, nodes)).await;
     answers(reply.unwrap_or_default())
 }
 
-fn answers(reply: SurveyReply) -> Vec<(NodeId, ChainAnswer)> {
-    let answer = |one: NodeCopies| (one.node, ChainAnswer::Copied(one.copies));
+fn answers(reply: SurveyReply) -> Vec<(NodeId, MetadataAnswer)> {
+    let answer = |one: NodeCopies| (one.node, MetadataAnswer::Copied(one.copies));
     reply.copies.into_iter().map(answer).collect()
 }
 
@@ -122,7 +125,7 @@ async fn own_reply(state: &Arc<State>, topic: &Topic) -> SurveyReply {
     let answering = async {
         if let Topic::Summary(_) = topic {
             reply.summary = own_summary(state).await?;
-        } else if let ChainAnswer::Copied(copies) = own_copies(state).await? {
+        } else if let MetadataAnswer::Copied(copies) = own_copies(state).await? {
             reply.copies.push(NodeCopies { node, copies });
         }
         Some(())
@@ -134,14 +137,14 @@ async fn own_reply(state: &Arc<State>, topic: &Topic) -> SurveyReply {
     reply
 }
 
-async fn own_copies(state: &Arc<State>) -> Option<ChainAnswer> {
+async fn own_copies(state: &Arc<State>) -> Option<MetadataAnswer> {
     // Until the startup heartbeats are done, the store may be a lost or rolled-back one.
     state
         .metadata
         .introduced(clock::now() + OWN_ANSWER)
         .await
         .then_some(())?;
-    let question = ChainQuestion::Copies(Copies {});
+    let question = MetadataQuestion::Copies(Copies {});
     metadata::answer(state, question).await.ok()
 }
 

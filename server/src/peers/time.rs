@@ -37,13 +37,13 @@ pub(super) async fn run(state: &Arc<State>) {
         if let Some(safe_ms) = safe_ms.filter(|ms| ms.abs_diff(saved_ms) >= SAVE_MS) {
             saved_ms = safe_ms;
             // The node stops by itself if the write fails.
-            let _ = metadata::note(state, safe_time::save(safe_ms)).await;
+            let _ = metadata::write_change(state, safe_time::save(safe_ms)).await;
         }
     }
 }
 
 /// Compares the clocks after a round of heartbeats.
-pub(super) fn judge(state: &State) {
+pub(super) fn evaluate(state: &State) {
     let view = state.view();
     let peers = if view.members.ids() == [state.node] {
         0
@@ -53,7 +53,7 @@ pub(super) fn judge(state: &State) {
     };
     state.pipeline.clock().update(|clock, now| {
         let before = clock.time();
-        clock.judge(peers, now);
+        clock.evaluate(peers, now);
         report(state, before, clock.time());
     });
 }

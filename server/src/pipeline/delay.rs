@@ -17,7 +17,7 @@ pub(super) struct Delay {
 
 impl Delay {
     /// Records the completion of a job that was queued at `queued`.
-    pub(super) fn note(&self, queued: Instant) {
+    pub(super) fn record(&self, queued: Instant) {
         let us = u64::try_from(clock::since(queued).as_micros()).unwrap_or(u64::MAX);
         self.last_us.store(us, Ordering::Relaxed);
     }
@@ -40,10 +40,10 @@ mod tests {
     fn half_of_the_time_may_be_spent_in_the_lane() {
         let delay = Delay::default();
         assert!(delay.fits(Duration::ZERO), "nothing was done yet");
-        delay.note(clock::now() - Duration::from_millis(400));
+        delay.record(clock::now() - Duration::from_millis(400));
         assert!(delay.fits(Duration::from_millis(1_000)));
         assert!(!delay.fits(Duration::from_millis(700)));
-        delay.note(clock::now());
+        delay.record(clock::now());
         assert!(delay.fits(Duration::from_millis(700)));
     }
 }

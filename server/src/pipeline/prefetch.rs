@@ -92,7 +92,12 @@ impl Pipeline {
             let at = shared.snapshot();
             let fingerprints = &shared.parts.ranges.fingerprints;
             let replica = &shared.parts.replica;
-            replica.prefetch_maintenance(store, shared.moment(&at), fingerprints, steps[0].clone());
+            replica.prefetch_maintenance(
+                store,
+                shared.context(&at),
+                fingerprints,
+                steps[0].clone(),
+            );
         })
         .await
     }

@@ -11,11 +11,11 @@ use crate::clock;
 use crate::config::Limits;
 use crate::storage::wrap::{Counted, Tier};
 use annulet_protocol::message::{Answer, Read, Refusal, RefusalKind};
-use annulet_protocol::rebalance::CopyArc;
+use annulet_protocol::rebalance::StreamRange;
 use annulet_protocol::register::message::ReadRegister;
 use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::scan::Scan;
-use annulet_replica::rules::{Moment, ReadAnswers};
+use annulet_replica::rules::{ReadAnswers, RequestContext};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -38,7 +38,7 @@ pub(super) trait Query: Send + Sync + Sized + 'static {
 pub(super) struct Context<'a> {
     shared: &'a Shared,
     store: &'a Counted<'a>,
-    moment: Moment<'a>,
+    context: RequestContext<'a>,
     epoch: u64,
 }
 
@@ -181,7 +181,7 @@ impl Shared {
             let context = Context {
                 shared: self,
                 store: &self.store(tier, memory),
-                moment: self.moment(at),
+                context: self.context(at),
                 epoch,
             };
             Q::answer(queries, context)
@@ -194,7 +194,7 @@ impl Shared {
         if !before.is(&now) {
             read = answer(&now);
         }
-        self.note_damaged(&read.damaged);
+        self.record_corrupt(&read.corrupt);
         read
     }
 }
@@ -238,7 +238,7 @@ impl Admission {
 
 impl Drop for Admission {
     fn drop(&mut self) {
-        self.delay.note(self.queued);
+        self.delay.record(self.queued);
     }
 }
 
@@ -247,7 +247,7 @@ impl Query for Read {
 
     fn answer(all: &[Self], at: Context<'_>) -> ReadAnswers {
         let all = all.iter().map(|read| (at.epoch, read));
-        at.shared.parts.replica.read(at.store, at.moment, all)
+        at.shared.parts.replica.read(at.store, at.context, all)
     }
 
     fn reads_hint(&self) -> bool {
@@ -261,24 +261,24 @@ impl Query for ReadRegister {
     fn answer(all: &[Self], at: Context<'_>) -> ReadAnswers {
         let all = all.iter().map(|read| (at.epoch, read));
         let replica = &at.shared.parts.replica;
-        replica.read_registers(at.store, at.moment, all)
+        replica.read_registers(at.store, at.context, all)
     }
 }
 
 impl Query for Scan {
     fn answer(all: &[Self], at: Context<'_>) -> ReadAnswers {
         let all = all.iter().map(|scan| (at.epoch, scan));
-        at.shared.parts.replica.scan(at.store, at.moment, all)
+        at.shared.parts.replica.scan(at.store, at.context, all)
     }
 }
 
-impl Query for CopyArc {
+impl Query for StreamRange {
     fn answer(all: &[Self], at: Context<'_>) -> ReadAnswers {
         let all = all.iter().map(|copy| (at.epoch, copy));
         let parts = &at.shared.parts;
         parts
             .replica
-            .copy(at.store, at.moment, &parts.ranges.fingerprints, all)
+            .copy(at.store, at.context, &parts.ranges.fingerprints, all)
     }
 }
 
@@ -288,7 +288,7 @@ impl Query for RepairQuestion {
         let parts = &at.shared.parts;
         parts
             .replica
-            .answer_repairs(at.store, at.moment, &parts.ranges.fingerprints, all)
+            .answer_repairs(at.store, at.context, &parts.ranges.fingerprints, all)
     }
 }
 
@@ -301,6 +301,6 @@ fn refused(count: usize, refusal: &Refusal) -> ReadAnswers {
     ReadAnswers {
         answers: refuse_all(count, refusal),
         touched: Vec::new(),
-        damaged: Vec::new(),
+        corrupt: Vec::new(),
     }
 }

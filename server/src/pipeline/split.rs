@@ -1,12 +1,12 @@
 //! Divides a request's operations among the stages, and restores the order of their answers.
 
 use annulet_protocol::message::{Answer, Operation, Read, Refusal, RefusalKind, Source, Written};
-use annulet_protocol::rebalance::CopyArc;
+use annulet_protocol::rebalance::StreamRange;
 use annulet_protocol::register::Log;
 use annulet_protocol::register::message::ReadRegister;
 use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::scan::Scan;
-use annulet_protocol::siblings::message::Spread;
+use annulet_protocol::siblings::message::Replicated;
 use annulet_replica::rules::{Demand, Mutation, Task};
 use bytes::Bytes;
 
@@ -21,11 +21,11 @@ pub(super) struct Split {
     register_at: Vec<usize>,
     pub(super) scans: Vec<Scan>,
     scan_at: Vec<usize>,
-    pub(super) copies: Vec<CopyArc>,
+    pub(super) copies: Vec<StreamRange>,
     copy_at: Vec<usize>,
     pub(super) repairs: Vec<RepairQuestion>,
     repair_at: Vec<usize>,
-    pub(super) spreads: Vec<Spread>,
+    pub(super) spreads: Vec<Replicated>,
     pub(super) mutations: Vec<Mutation>,
     pub(super) mutation_at: Vec<usize>,
 }
@@ -60,7 +60,7 @@ impl Split {
                     split.scans.push(scan);
                     split.scan_at.push(at);
                 }
-                Demand::CopyArc(asked) => {
+                Demand::StreamRange(asked) => {
                     split.copies.push(asked);
                     split.copy_at.push(at);
                 }
@@ -68,8 +68,8 @@ impl Split {
                     split.repairs.push(question);
                     split.repair_at.push(at);
                 }
-                Demand::Spread(spread) => {
-                    split.spreads.push(spread);
+                Demand::Replicated(replicated) => {
+                    split.spreads.push(replicated);
                     split.answers[at] = Answer::Written(Written::default());
                 }
                 Demand::Unknown => {
@@ -145,7 +145,7 @@ pub(super) fn is_repair_write(mutation: &Mutation) -> bool {
         // Recognising a tombstone would take decoding, so tombstones are refused too.
         Mutation::Merge(merge) => merge.source != Source::FirstHand,
         Mutation::Touch(_)
-        | Mutation::Mint(_)
+        | Mutation::AssignDot(_)
         | Mutation::Compare(_)
         | Mutation::Prepare(_)
         | Mutation::Accept(_)
@@ -160,7 +160,9 @@ pub(super) fn size(mutation: &Mutation) -> usize {
         Mutation::Write(write) => write.key.len() + write.record.value.len(),
         Mutation::Hint(hint) => hint.key.len() + hint.record.value.len(),
         Mutation::Touch(touch) => touch.key.len(),
-        Mutation::Mint(mint) => mint.key.len() + mint.context.len() + mint.write.value.len(),
+        Mutation::AssignDot(assign) => {
+            assign.key.len() + assign.context.len() + assign.write.value.len()
+        }
         Mutation::Merge(merge) => merge.key.len() + merge.record.len(),
         Mutation::Compare(compare) => compare.key.len(),
         Mutation::Prepare(prepare) => prepare.key.len(),

@@ -9,7 +9,6 @@ use crate::metrics::RefusalLabels;
 use crate::storage::Entry;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::{Durability, Mode};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
 use annulet_protocol::level::Level;
@@ -18,6 +17,7 @@ use annulet_protocol::record::{Origin, Record};
 use annulet_protocol::register::message::Accept;
 use annulet_protocol::register::{Change as Turned, Condition, Register, Turn};
 use annulet_protocol::scan::Scan;
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use annulet_replica::rules::Task;
 use annulet_replica::storage::memory::MemoryStore;
@@ -31,7 +31,7 @@ const GROUP: u32 = 1;
 const ASYNC: u32 = 2;
 const STRONG: u32 = 3;
 /// Longer than any of these tests should take.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 const NO_BOUNDS: Bounds = Bounds {
     reserve_bytes: 0,
@@ -218,7 +218,7 @@ impl Bench {
     }
 
     async fn ask(&self, operations: Vec<Operation>) -> Result<Vec<Answer>, Failed> {
-        self.ask_within(operations, PATIENCE).await
+        self.ask_within(operations, TIMEOUT).await
     }
 
     async fn ask_within(
@@ -239,7 +239,7 @@ impl Bench {
         tokio::spawn(async move {
             let arrived = clock::now();
             let answered = pipeline
-                .answer(1, operations, arrived, arrived + PATIENCE)
+                .answer(1, operations, arrived, arrived + TIMEOUT)
                 .await;
             (answered.unwrap().answers, probe.syncs())
         })
@@ -260,7 +260,7 @@ async fn eventually(mut condition: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, waiting)
+    tokio::time::timeout(TIMEOUT, waiting)
         .await
         .expect("timed out waiting for the condition");
 }
@@ -397,7 +397,7 @@ async fn failed_sync_is_reported_and_fails_all_later_requests() {
     let arrived = clock::now();
     let write = vec![put(GROUP, "a", 1, "1".into())];
     let write = tokio::spawn(async move {
-        let answered = pipeline.answer(1, write, arrived, arrived + PATIENCE).await;
+        let answered = pipeline.answer(1, write, arrived, arrived + TIMEOUT).await;
         answered.map(|answered| answered.answers)
     });
     bench.probe.sync_begun(1).await;
@@ -456,10 +456,10 @@ async fn peer_reads_wait_for_durability_in_async_buckets_too() {
     bench.probe.hold();
     let write = vec![put(ASYNC, "a", 1, "1".into())];
     assert_eq!(kinds(&bench.ask(write).await.unwrap()), ["written"]);
-    let told = async || {
+    let reported = async || {
         let read = vec![get(ASYNC, "a")];
         let arrived = clock::now();
-        let deadline = arrived + PATIENCE;
+        let deadline = arrived + TIMEOUT;
         let answered = bench.pipeline.answer_peer(1, read, arrived, deadline).await;
         (kinds(&answered.unwrap().answers), bench.probe.syncs())
     };
@@ -467,14 +467,14 @@ async fn peer_reads_wait_for_durability_in_async_buckets_too() {
         bench.probe.sync_begun(1).await;
         bench.probe.release();
     };
-    let (first, ()) = tokio::join!(told(), release);
+    let (first, ()) = tokio::join!(reported(), release);
     assert_eq!(
         first,
         (vec!["found"], 1),
         "the read must wait for the next sync"
     );
     assert_eq!(
-        told().await,
+        reported().await,
         (vec!["found"], 1),
         "a durable record needs no further sync"
     );
@@ -519,9 +519,9 @@ async fn a_refusal_for_a_short_timeout_names_the_timeout() {
     let first = bench.spawn(vec![put(GROUP, "a", 1, "1".into())]);
     bench.probe.sync_begun(1).await;
     let delay = &bench.pipeline.shared.write_delay;
-    delay.note(clock::now() - PATIENCE);
+    delay.record(clock::now() - TIMEOUT);
     let second = vec![put(GROUP, "b", 1, "1".into())];
-    let answers = bench.ask_within(second, PATIENCE).await.unwrap();
+    let answers = bench.ask_within(second, TIMEOUT).await.unwrap();
     bench.probe.release();
     assert_eq!(kinds(&answers), ["overloaded"]);
     let refusal = format!("{answers:?}");
@@ -584,11 +584,11 @@ async fn note_past_its_deadline_is_not_written() {
             rests_on: 0,
         };
         let pipeline = &bench.pipeline;
-        pipeline.note_within(vec![Mutation::Task(note)], timeout)
+        pipeline.record_within(vec![Mutation::Task(note)], timeout)
     };
     assert_eq!(note(Duration::ZERO).await, Ok(None));
     assert!(bench.probe.inner.entries(Family::Notes).is_empty());
-    let noted = note(PATIENCE).await.unwrap();
+    let noted = note(TIMEOUT).await.unwrap();
     assert_eq!(kinds(&noted.unwrap()), ["written"]);
     assert_eq!(bench.probe.inner.entries(Family::Notes).len(), 1);
 }
@@ -668,7 +668,7 @@ async fn cold_reads_use_the_pool_and_count_against_the_memory_budget() {
     let reads = vec![get(GROUP, "a"), get(GROUP, "b"), get(GROUP, "c")];
     let answered = bench
         .pipeline
-        .answer(1, reads, arrived, arrived + PATIENCE)
+        .answer(1, reads, arrived, arrived + TIMEOUT)
         .await
         .unwrap();
     assert_eq!(kinds(&answered.answers), ["found", "overloaded", "absent"]);
@@ -688,7 +688,7 @@ async fn cold_reads_use_the_pool_and_count_against_the_memory_budget() {
 /// A scan of the first page of the first token range.
 fn first_page(bench: &Bench) -> Operation {
     let served = bench.pipeline.shared.parts.current.load();
-    let (from, until) = KeyHash::arc(0, served.view.table.partitions);
+    let (from, until) = KeyHash::token_range(0, served.view.table.partitions);
     Operation::Scan(Scan {
         bucket: GROUP,
         from,
@@ -736,7 +736,7 @@ async fn full_disk_refuses_repair_writes_but_accepts_tombstones() {
         ..NO_BOUNDS
     };
     let bench = Bench::on_disk(bounds, one_shard(), 1 << 30);
-    let brought = |key: &'static str, value: Option<Bytes>| {
+    let incoming = |key: &'static str, value: Option<Bytes>| {
         let origin = Origin {
             stamp: Stamp::at(1),
             op: OpId::default(),
@@ -751,8 +751,8 @@ async fn full_disk_refuses_repair_writes_but_accepts_tombstones() {
         })
     };
     let operations = vec![
-        brought("a", Some("1".into())),
-        brought("b", None),
+        incoming("a", Some("1".into())),
+        incoming("b", None),
         get(GROUP, "a"),
     ];
     let answers = bench.ask(operations).await.unwrap();

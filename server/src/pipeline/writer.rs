@@ -140,7 +140,7 @@ impl Writer {
             None => {}
         }
         if let Some(oldest) = oldest {
-            self.shared.write_delay.note(oldest);
+            self.shared.write_delay.record(oldest);
         }
         let is_due = |since| self.stop || clock::since(since) >= ASYNC_SYNC;
         if self.shared.commits.unsynced().is_some_and(is_due) {
@@ -216,7 +216,7 @@ impl Writer {
         let fingerprints = &parts.ranges.fingerprints;
         let done = parts
             .replica
-            .maintain(&store, shared.moment(&at), fingerprints, work)?;
+            .maintain(&store, shared.context(&at), fingerprints, work)?;
         if !done.batch.is_empty() {
             // It is synced soon: a long unsynced tail could tear in the middle, which looks like
             // corruption.
@@ -250,17 +250,17 @@ impl Writer {
         let at = shared.snapshot();
         let full_quotas = parts.ranges.full_quotas.load_full();
         let served = &at.served;
-        let mut moment = shared.write_moment(&at, stamp);
-        moment.full_quotas = &full_quotas;
+        let mut context = shared.write_context(&at, stamp);
+        context.full_quotas = &full_quotas;
         let aheads = writes().filter_map(|writes| writes.read_ahead.as_deref());
         let mut store = Prefetched::new(&*parts.engine, aheads);
         store.uses_cached_values = !writes().any(|writes| writes.is_exclusive);
-        let mut decided = parts.replica.decide(&store, moment, mutations)?;
+        let mut decided = parts.replica.decide(&store, context, mutations)?;
         decided.index(&parts.ranges.fingerprints, &served.view);
-        shared.note_damaged(&decided.damaged);
-        self.note_crowded(&decided.crowded, &served.view);
+        shared.record_corrupt(&decided.corrupt);
+        self.record_sibling_explosions(&decided.sibling_explosions, &served.view);
         let mutations = writes().flat_map(|writes| &writes.mutations);
-        self.note_contradicted(&contradicted(mutations, &decided.answers), &served.view);
+        self.record_contradicted(&contradicted(mutations, &decided.answers), &served.view);
         parts.metrics.write_batch.observe(count as f64);
         // Streamed and repaired records must not displace those that clients use.
         let has_clients = writes().any(|writes| !writes.is_exclusive);
@@ -290,9 +290,9 @@ impl Writer {
     }
 
     /// Counts sibling explosions, and logs a rate-limited warning.
-    fn note_crowded(&self, buckets: &[u32], view: &View) {
+    fn record_sibling_explosions(&self, buckets: &[u32], view: &View) {
         let metrics = &self.shared.parts.metrics;
-        metrics.crowded.inc_by(buckets.len() as u64);
+        metrics.sibling_explosions.inc_by(buckets.len() as u64);
         for bucket in self.due(buckets, view) {
             tracing::warn!(
                 bucket,
@@ -304,7 +304,7 @@ impl Writer {
 
     /// Logs a rate-limited warning about two proposals at one ballot. The metrics already count
     /// these as refusals.
-    fn note_contradicted(&self, buckets: &[u32], view: &View) {
+    fn record_contradicted(&self, buckets: &[u32], view: &View) {
         for bucket in self.due(buckets, view) {
             tracing::warn!(
                 bucket,

@@ -4,13 +4,13 @@ use super::*;
 use crate::pipeline::Failed;
 use crate::storage::{Entry, Health, Stall};
 use crate::support::{
-    Authority, CLUSTER, PATIENCE, Running, alone, eventually, get, hello, put, request,
+    Authority, CLUSTER, Running, TIMEOUT, alone, eventually, get, heartbeat, put, request,
 };
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::codec;
 use annulet_protocol::ids::ChangeId;
 use annulet_protocol::message::FailureKind;
-use annulet_protocol::metadata::{BucketCommand, ChainQuestion, Offer};
+use annulet_protocol::metadata::{BucketCommand, MetadataQuestion, Offer};
 use annulet_protocol::status::StatusReply;
 use annulet_replica::storage::memory::MemoryStore;
 use annulet_replica::storage::{Batch, Family, Slice, Span, Store, StoreError};
@@ -99,17 +99,18 @@ impl Engine for FaultyStore {
 /// Builds a node on this store.
 async fn server_with_store(store: &Arc<FaultyStore>, config: Config) -> Server {
     let engine: Arc<dyn Engine> = store.clone();
-    let open = |config: &Config, owner: Owner| Ok((Folder::open(&config.data, owner)?, engine));
+    let open =
+        |config: &Config, owner: Owner| Ok((DataDirectory::open(&config.data, owner)?, engine));
     Server::build(config, None, open).await.unwrap()
 }
 
 #[tokio::test]
 async fn node_whose_store_fails_acknowledges_nothing_and_exits() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
-    let mut config = alone(folder.path(), &authority);
+    let mut config = alone(directory.path(), &authority);
     // The node must not drain its connections as it does in a graceful shutdown.
-    config.limits.stop_ms = 2 * PATIENCE.as_millis() as u64;
+    config.limits.stop_ms = 2 * TIMEOUT.as_millis() as u64;
     let store = Arc::new(FaultyStore::default());
     let server = Running::serve(server_with_store(&store, config).await);
     let identity = authority.issue(CLUSTER, "client");
@@ -133,9 +134,9 @@ async fn node_whose_store_fails_acknowledges_nothing_and_exits() {
 
 #[tokio::test]
 async fn failure_to_store_an_epoch_is_not_reported_as_a_fork() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let store = Arc::new(FaultyStore::default());
-    let server = server_with_store(&store, alone(folder.path(), &Authority::new())).await;
+    let server = server_with_store(&store, alone(directory.path(), &Authority::new())).await;
     let state = &server.state;
     let create = BucketCommand::Create(Bucket::new(0, "carts"));
     let record = metadata::propose(&state.view(), ChangeId::default(), &create).unwrap();
@@ -144,7 +145,7 @@ async fn failure_to_store_an_epoch_is_not_reported_as_a_fork() {
     store.break_down();
     // Two peers offer the epoch while the disk is failing.
     for _ in 0..2 {
-        let answer = crate::metadata::answer(state, ChainQuestion::Offer(offer.clone())).await;
+        let answer = crate::metadata::answer(state, MetadataQuestion::Offer(offer.clone())).await;
         assert_eq!(answer, Err(Failed));
     }
     state.pipeline.failure().await;
@@ -154,8 +155,8 @@ async fn failure_to_store_an_epoch_is_not_reported_as_a_fork() {
 
 #[tokio::test]
 async fn node_whose_background_task_panics_exits_with_an_error() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut config = alone(folder.path(), &Authority::new());
+    let directory = tempfile::tempdir().unwrap();
+    let mut config = alone(directory.path(), &Authority::new());
     config.limits.sweep_ms = 1;
     let store = Arc::new(FaultyStore::default());
     let server = server_with_store(&store, config).await;
@@ -166,9 +167,9 @@ async fn node_whose_background_task_panics_exits_with_an_error() {
 
 #[tokio::test]
 async fn write_stall_is_reported_and_does_not_block_shutdown() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
-    let mut config = alone(folder.path(), &authority);
+    let mut config = alone(directory.path(), &authority);
     config.limits.stop_ms = 0;
     let store = Arc::new(FaultyStore::default());
     let server = Running::serve(server_with_store(&store, config).await);
@@ -202,10 +203,10 @@ async fn write_stall_is_reported_and_does_not_block_shutdown() {
 
 #[tokio::test]
 async fn node_with_a_hung_disk_fails_readiness_checks_and_heartbeats() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let store = Arc::new(FaultyStore::default());
-    let mut server = server_with_store(&store, alone(folder.path(), &authority)).await;
+    let mut server = server_with_store(&store, alone(directory.path(), &authority)).await;
     let state = Arc::get_mut(&mut server.state).unwrap();
     state.pipeline.unresponsive_after = Duration::from_millis(100);
     let server = Running::serve(server);
@@ -213,25 +214,25 @@ async fn node_with_a_hung_disk_fails_readiness_checks_and_heartbeats() {
     let client = || authority.client(Some(&identity), b"http/1.1");
     let peer = Mutex::new(server.caller(client()).await);
     let ready = async || peer.lock().await.get("/readyz").await.status;
-    let greeting = codec::encode(&hello(NodeId(2)));
-    let greeted = async || {
+    let request = codec::encode(&heartbeat(NodeId(2)));
+    let status = async || {
         let mut peer = peer.lock().await;
-        peer.post("/v1/peer/hello", greeting.clone()).await.status
+        peer.post("/v1/peer/hello", request.clone()).await.status
     };
     // On a stalled machine any batch may be slow, so poll.
     eventually(async || ready().await == 200).await;
-    eventually(async || greeted().await == 200).await;
+    eventually(async || status().await == 200).await;
 
     let (ends, hangs) = channel();
     *store.hangs.lock().unwrap() = Some(hangs);
     let mut writer = server.caller(client()).await;
     let write = tokio::spawn(async move { writer.operations(vec![put("a", "1")]).await });
     eventually(async || ready().await == 503).await;
-    eventually(async || greeted().await == 503).await;
+    eventually(async || status().await == 503).await;
 
     drop(ends);
     assert_eq!(write.await.unwrap().len(), 1);
     eventually(async || ready().await == 200).await;
-    eventually(async || greeted().await == 200).await;
+    eventually(async || status().await == 200).await;
     server.stop().await.unwrap();
 }

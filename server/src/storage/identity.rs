@@ -6,7 +6,7 @@
 //!
 //! The file also records why the store may lack writes: see [`Suspicion`].
 
-use crate::error::FolderError;
+use crate::error::DirectoryError;
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, Metadata, TryLockError};
@@ -57,7 +57,7 @@ pub struct Identity {
 }
 
 /// Why a store may lack writes that its node acknowledged. Each fact survives restarts until
-/// [`Folder::clear_suspicion`].
+/// [`DataDirectory::clear_suspicion`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Suspicion {
@@ -94,7 +94,7 @@ pub struct Owner {
 
 /// A data directory, locked exclusively until this value is dropped.
 #[derive(Debug)]
-pub struct Folder {
+pub struct DataDirectory {
     path: PathBuf,
     identity: Identity,
     start: Incarnation,
@@ -102,15 +102,15 @@ pub struct Folder {
     _lock: File,
 }
 
-impl Folder {
+impl DataDirectory {
     /// Opens and locks a data directory, creating it if necessary.
     ///
     /// # Errors
     /// If it is in use, belongs to another node or cluster, has a newer format, is a copy, or has
     /// an unreadable identity.
-    pub fn open(path: &Path, owner: Owner) -> Result<Self, FolderError> {
-        let io = |source| FolderError::Io {
-            folder: path.to_owned(),
+    pub fn open(path: &Path, owner: Owner) -> Result<Self, DirectoryError> {
+        let io = |source| DirectoryError::Io {
+            directory: path.to_owned(),
             source,
         };
         fs::create_dir_all(path).map_err(io)?;
@@ -122,8 +122,8 @@ impl Folder {
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
-                let folder = path.to_owned();
-                return Err(FolderError::Locked { folder });
+                let directory = path.to_owned();
+                return Err(DirectoryError::Locked { directory });
             }
             Err(TryLockError::Error(error)) => return Err(io(error)),
         }
@@ -184,7 +184,7 @@ impl Folder {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn complete(&mut self) -> Result<(), FolderError> {
+    pub fn complete(&mut self) -> Result<(), DirectoryError> {
         (self.identity.complete, self.identity.start) = (true, self.start);
         self.identity.running = true;
         self.save()
@@ -195,7 +195,7 @@ impl Folder {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn prepare(&mut self, torn_tail: bool) -> Result<(), FolderError> {
+    pub fn prepare(&mut self, torn_tail: bool) -> Result<(), DirectoryError> {
         if self.identity.format == FORMAT && !torn_tail {
             return Ok(());
         }
@@ -208,7 +208,7 @@ impl Folder {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn set_predecessor(&mut self, predecessor: Option<NodeId>) -> Result<(), FolderError> {
+    pub fn set_predecessor(&mut self, predecessor: Option<NodeId>) -> Result<(), DirectoryError> {
         self.identity.predecessor = predecessor;
         self.save()
     }
@@ -222,7 +222,7 @@ impl Folder {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn clear_suspicion(&mut self) -> Result<(), FolderError> {
+    pub fn clear_suspicion(&mut self) -> Result<(), DirectoryError> {
         if std::mem::take(&mut self.identity.suspicion) == Suspicion::default() {
             Ok(())
         } else {
@@ -231,7 +231,7 @@ impl Folder {
     }
 
     /// Unlocks the directory. `is_synced`: every write is durable and none will follow, so the stop
-    /// is clean. Merely dropping a `Folder` counts as an unclean stop.
+    /// is clean. Merely dropping a `DataDirectory` counts as an unclean stop.
     pub fn close(mut self, is_synced: bool) {
         self.identity.running = false;
         if is_synced && let Err(error) = self.save() {
@@ -240,56 +240,58 @@ impl Folder {
         }
     }
 
-    fn save(&self) -> Result<(), FolderError> {
-        write(&self.path, &self.identity).map_err(|source| FolderError::Io {
-            folder: self.path.clone(),
+    fn save(&self) -> Result<(), DirectoryError> {
+        write(&self.path, &self.identity).map_err(|source| DirectoryError::Io {
+            directory: self.path.clone(),
             source,
         })
     }
 }
 
 /// Parses an identity, and checks that `owner` may use the directory.
-fn check(folder: &Path, text: &str, owner: Owner) -> Result<Identity, FolderError> {
+fn check(directory: &Path, text: &str, owner: Owner) -> Result<Identity, DirectoryError> {
     /// The only field that a newer format is sure to have.
     #[derive(Deserialize)]
     struct Format {
         format: u32,
     }
-    let format = toml::from_str::<Format>(text).map_err(|e| unreadable(folder, e.message()))?;
-    let folder_path = || folder.to_owned();
+    let format = toml::from_str::<Format>(text).map_err(|e| unreadable(directory, e.message()))?;
+    let directory_path = || directory.to_owned();
     if format.format > FORMAT {
-        return Err(FolderError::NewerFormat {
-            folder: folder_path(),
+        return Err(DirectoryError::NewerFormat {
+            directory: directory_path(),
             found: format.format,
             known: FORMAT,
         });
     }
     let identity: Identity =
-        toml::from_str(text).map_err(|error| unreadable(folder, error.message()))?;
+        toml::from_str(text).map_err(|error| unreadable(directory, error.message()))?;
     if identity.cluster != owner.cluster {
-        return Err(FolderError::ForeignCluster {
-            folder: folder_path(),
+        return Err(DirectoryError::ForeignCluster {
+            directory: directory_path(),
             theirs: identity.cluster,
             ours: owner.cluster,
         });
     }
     match owner.claim {
-        Claim::Is(ours) if ours != identity.node => Err(FolderError::ForeignNode {
-            folder: folder_path(),
+        Claim::Is(ours) if ours != identity.node => Err(DirectoryError::ForeignNode {
+            directory: directory_path(),
             theirs: identity.node,
             ours,
         }),
-        Claim::Is(_) | Claim::New(_) if is_copy(folder, &identity) => Err(FolderError::Copied {
-            folder: folder_path(),
-            node: identity.node,
-        }),
+        Claim::Is(_) | Claim::New(_) if is_copy(directory, &identity) => {
+            Err(DirectoryError::Copied {
+                directory: directory_path(),
+                node: identity.node,
+            })
+        }
         Claim::Is(_) | Claim::New(_) => Ok(identity),
     }
 }
 
 /// Whether the identity file is a copy of the one that the node wrote.
-fn is_copy(folder: &Path, identity: &Identity) -> bool {
-    let file = fs::metadata(folder.join(FILE)).ok();
+fn is_copy(directory: &Path, identity: &Identity) -> bool {
+    let file = fs::metadata(directory.join(FILE)).ok();
     let is = file.and_then(|file| born_ms(&file));
     is.zip(identity.born_ms).is_some_and(|(is, was)| is != was)
 }
@@ -302,16 +304,16 @@ fn born_ms(file: &Metadata) -> Option<u64> {
     Some(since.as_millis() as u64)
 }
 
-fn unreadable(folder: &Path, why: &str) -> FolderError {
-    FolderError::Identity {
-        folder: folder.to_owned(),
+fn unreadable(directory: &Path, why: &str) -> DirectoryError {
+    DirectoryError::Identity {
+        directory: directory.to_owned(),
         why: why.to_owned(),
     }
 }
 
 /// Replaces the identity file atomically and durably.
-fn write(folder: &Path, identity: &Identity) -> io::Result<()> {
-    let new = folder.join(NEW_FILE);
+fn write(directory: &Path, identity: &Identity) -> io::Result<()> {
+    let new = directory.join(NEW_FILE);
     let mut file = File::create(&new)?;
     let identity = Identity {
         born_ms: born_ms(&file.metadata()?),
@@ -320,9 +322,9 @@ fn write(folder: &Path, identity: &Identity) -> io::Result<()> {
     let text = toml::to_string(&identity).map_err(io::Error::other)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    fs::rename(&new, folder.join(FILE))?;
+    fs::rename(&new, directory.join(FILE))?;
     // Syncing the directory makes the rename durable. Other systems do not need it.
     #[cfg(unix)]
-    File::open(folder)?.sync_all()?;
+    File::open(directory)?.sync_all()?;
     Ok(())
 }

@@ -341,11 +341,11 @@ fn bytes_of(batch: &Batch) -> usize {
 
 /// Creates the directory with access for its owner only, because values are stored unencrypted.
 fn make_private(path: &Path) -> std::io::Result<()> {
-    let mut folder = std::fs::DirBuilder::new();
-    folder.recursive(true);
+    let mut directory = std::fs::DirBuilder::new();
+    directory.recursive(true);
     #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut folder, 0o700);
-    folder.create(path)
+    std::os::unix::fs::DirBuilderExt::mode(&mut directory, 0o700);
+    directory.create(path)
 }
 
 /// Trims and syncs the existing write-ahead log. A killed node may have left its tail in the page
@@ -374,7 +374,7 @@ fn name_of(family: Family) -> &'static str {
 /// Only an error that RocksDB reports as corruption is certain to be corruption.
 fn unreadable(error: Error) -> StoreError {
     match error.kind() {
-        ErrorKind::Corruption => StoreError::Damaged(error.into_string()),
+        ErrorKind::Corruption => StoreError::Corrupt(error.into_string()),
         _ => StoreError::Unreadable(error.into_string()),
     }
 }

@@ -68,11 +68,12 @@ impl Inspection {
         for (index, scan) in scans.iter().enumerate() {
             let is_torn = scan.is_torn();
             let later_files = scans[index + 1..].iter().find_map(|later| later.first);
-            let following = scan.after_damage.or(later_files);
+            let following = scan.after_corruption.or(later_files);
             if !is_torn && (following.is_none() || following == scan.next) {
                 continue;
             }
-            if scan.after_damage.is_none() && later_files.is_some() && later_files == scan.next {
+            if scan.after_corruption.is_none() && later_files.is_some() && later_files == scan.next
+            {
                 let complete = (files[index].clone(), scan.complete);
                 inspection.padded.push(complete);
                 continue;
@@ -85,7 +86,7 @@ impl Inspection {
                 inspection.is_torn = true;
                 break;
             }
-            if scan.after_damage.is_some() {
+            if scan.after_corruption.is_some() {
                 return Err(format!(
                     "the write-ahead log `{}` is corrupt after byte {}, before its last record",
                     files[index].display(),
@@ -172,7 +173,7 @@ struct Scan {
     next: Option<u64>,
     /// The sequence numbers of the first record, and of the first after an invalid fragment.
     first: Option<u64>,
-    after_damage: Option<u64>,
+    after_corruption: Option<u64>,
     /// The highest sequence number that any record shows to be synced.
     synced: Option<u64>,
     is_broken: bool,
@@ -204,7 +205,7 @@ impl Scan {
         self.synced = self.synced.max(Some(synced));
         self.first.get_or_insert(sequence);
         if self.is_broken {
-            self.after_damage.get_or_insert(sequence);
+            self.after_corruption.get_or_insert(sequence);
         }
         sequence.checked_add(u32::from_le_bytes(*count).into())
     }

@@ -2,13 +2,13 @@
 
 use crate::support::many::Many;
 use crate::support::{BUCKET, Caller, eventually, get, now_ms, value};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec;
 use annulet_protocol::hash::storage_key;
 use annulet_protocol::hints::{HintsReport, HintsWaiting};
 use annulet_protocol::ids::{Incarnation, NodeId, OpId};
 use annulet_protocol::message::{Answer, Hint, Operation, RefusalKind, Source, Write};
 use annulet_protocol::record::{Origin, Record};
+use annulet_protocol::timestamp::Stamp;
 use annulet_replica::hints::store::{HintRecord, StoredHint, Tally};
 use annulet_replica::storage::{Change, Family, Store};
 use annulet_server::storage::Engine;
@@ -69,38 +69,38 @@ async fn hint_is_delivered_to_each_replica_when_it_returns() {
         config
     });
     cluster.start_all().await;
-    for away in [1, 2] {
-        cluster.stop(away).await;
+    for down in [1, 2] {
+        cluster.stop(down).await;
     }
-    let mut keeper = cluster.caller(0, "client").await;
+    let mut voter = cluster.caller(0, "client").await;
     let hint = Operation::Hint(Hint {
         bucket: BUCKET,
         key: KEY,
-        owners: vec![NodeId(1), NodeId(2)],
+        targets: vec![NodeId(1), NodeId(2)],
         source: Source::FirstHand,
         record: record("v", None),
     });
-    let answers = keeper.operations(vec![hint]).await;
+    let answers = voter.operations(vec![hint]).await;
     assert!(matches!(answers[0], Answer::Written(_)), "{answers:?}");
-    let waits = |owner| HintsWaiting {
-        owner: NodeId(owner),
+    let waits = |replica| HintsWaiting {
+        owner: NodeId(replica),
         count: 1,
     };
-    assert_eq!(hints(&mut keeper).await.waiting, [waits(1), waits(2)]);
-    assert_eq!(value(&keeper.operations(vec![get("k")]).await[0]), None);
+    assert_eq!(hints(&mut voter).await.waiting, [waits(1), waits(2)]);
+    assert_eq!(value(&voter.operations(vec![get("k")]).await[0]), None);
 
     cluster.start(2).await;
     let late = Mutex::new(cluster.caller(2, "client").await);
     eventually(async || found(&late).await.is_some_and(|value| value == "v")).await;
-    let keeper = Mutex::new(keeper);
-    let waiting = async || hints(&mut *keeper.lock().await).await.waiting;
+    let voter = Mutex::new(voter);
+    let waiting = async || hints(&mut *voter.lock().await).await.waiting;
     eventually(async || waiting().await == [waits(1)]).await;
 
     cluster.start(1).await;
     let last = Mutex::new(cluster.caller(1, "client").await);
     eventually(async || found(&last).await.is_some_and(|value| value == "v")).await;
-    eventually(async || hints(&mut *keeper.lock().await).await.bytes == 0).await;
-    let metrics = keeper.lock().await.get("/metrics").await.body;
+    eventually(async || hints(&mut *voter.lock().await).await.bytes == 0).await;
+    let metrics = voter.lock().await.get("/metrics").await.body;
     let metrics = String::from_utf8(metrics.to_vec()).unwrap();
     assert!(
         metrics.contains("annulet_hints_delivered_total 2"),
@@ -120,8 +120,8 @@ async fn hint_quarantined_by_an_old_release_is_listed_until_replicas_have_it() {
     let kept = StoredHint {
         since_ms: now_ms() - annulet_protocol::limits::GRACE_MS,
         epoch: 1,
-        aside: true,
-        owners: vec![NodeId(1)],
+        quarantined: true,
+        targets: vec![NodeId(1)],
         record: HintRecord::Lww(old.clone()),
     };
     let key = storage_key(cluster.view().hash(BUCKET, &KEY), BUCKET, &KEY);
@@ -137,12 +137,12 @@ async fn hint_quarantined_by_an_old_release_is_listed_until_replicas_have_it() {
     drop(store);
 
     cluster.start(0).await;
-    let keeper = Mutex::new(cluster.caller(0, "client").await);
-    let report = async || hints(&mut *keeper.lock().await).await;
+    let voter = Mutex::new(cluster.caller(0, "client").await);
+    let report = async || hints(&mut *voter.lock().await).await;
     eventually(async || report().await.aside == 1).await;
-    let told = report().await;
-    assert_eq!((told.waiting, told.aside_listed.len()), (vec![], 1));
-    let listed = &told.aside_listed[0];
+    let reported = report().await;
+    assert_eq!((reported.waiting, reported.aside_listed.len()), (vec![], 1));
+    let listed = &reported.aside_listed[0];
     assert_eq!((&listed.key, listed.bucket), (&KEY, BUCKET));
     assert_eq!(listed.owners, [NodeId(1)]);
     assert_eq!(listed.version, kept.record.version());
@@ -150,10 +150,10 @@ async fn hint_quarantined_by_an_old_release_is_listed_until_replicas_have_it() {
 
     // The hint's holder is also a replica. Its copy of the record proves that no delete followed.
     cluster.start(1).await;
-    for owner in 0..2 {
-        cluster.until_ready(owner).await;
+    for replica in 0..2 {
+        cluster.until_ready(replica).await;
     }
-    let answers = keeper.lock().await.operations(vec![write(&old)]).await;
+    let answers = voter.lock().await.operations(vec![write(&old)]).await;
     assert!(matches!(answers[0], Answer::Written(_)), "{answers:?}");
     let late = Mutex::new(cluster.caller(1, "client").await);
     eventually(async || found(&late).await.is_some_and(|value| value == "old")).await;
@@ -196,7 +196,7 @@ async fn corrupt_record_is_repaired_from_the_other_replicas() {
         caller.operations(vec![write(&record)]).await;
     }
     cluster.stop(2).await;
-    open(&cluster.store(2)).settle().unwrap();
+    open(&cluster.store(2)).flush_memtables().unwrap();
     for file in std::fs::read_dir(cluster.store(2)).unwrap() {
         let path = file.unwrap().path();
         if path.extension().is_some_and(|kind| kind == "sst") {
@@ -217,7 +217,7 @@ async fn corrupt_record_is_repaired_from_the_other_replicas() {
     let [Answer::Refused(refusal)] = &answers[..] else {
         panic!("the read of a corrupt record was not refused: {answers:?}");
     };
-    assert_eq!(refusal.kind, RefusalKind::Damaged);
+    assert_eq!(refusal.kind, RefusalKind::Corrupt);
     let caller = Mutex::new(caller);
     eventually(async || {
         let answers = caller.lock().await.operations(vec![get("k")]).await;

@@ -25,10 +25,10 @@ fn der(identity: &Identity) -> CertificateDer<'static> {
 
 #[tokio::test]
 async fn client_certificate_from_another_ca_is_rejected() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let other = Authority::new();
-    let server = Running::start(alone(folder.path(), &authority)).await;
+    let server = Running::start(alone(directory.path(), &authority)).await;
     let forged = other.issue(CLUSTER, "admin");
     let client = Arc::new(authority.client(Some(&forged), HTTP1));
     // With TLS 1.3, the client's handshake finishes before the node has verified its certificate.
@@ -54,9 +54,9 @@ async fn client_certificate_from_another_ca_is_rejected() {
 
 #[tokio::test]
 async fn resumed_tls_session_keeps_the_callers_role() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
-    let server = Running::start(alone(folder.path(), &authority)).await;
+    let server = Running::start(alone(directory.path(), &authority)).await;
     let peer = authority.issue(CLUSTER, "peer");
     let client = Arc::new(authority.client(Some(&peer), HTTP1));
     for expected in [
@@ -77,10 +77,10 @@ async fn resumed_tls_session_keeps_the_callers_role() {
 
 #[tokio::test]
 async fn certificates_are_replaced_while_serving() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let next = Authority::new();
-    let server = Running::start(watchful(alone(folder.path(), &authority))).await;
+    let server = Running::start(watchful(alone(directory.path(), &authority))).await;
     let identity = authority.issue(CLUSTER, "client");
     let client = Arc::new(authority.client(Some(&identity), HTTP1));
     let mut old = server
@@ -90,7 +90,7 @@ async fn certificates_are_replaced_while_serving() {
 
     // Renew the certificate under the same CA.
     let renewed = authority.issue(CLUSTER, "peer");
-    write_certificates(folder.path(), &authority, &renewed);
+    write_certificates(directory.path(), &authority, &renewed);
     let presented = async || {
         let fresh = Arc::new(authority.client(Some(&identity), HTTP1));
         let stream = server.tls(&fresh).await.unwrap();
@@ -104,7 +104,7 @@ async fn certificates_are_replaced_while_serving() {
     );
 
     // Rotate the CA: certificates from the old one are no longer valid.
-    write_certificates(folder.path(), &next, &next.issue(CLUSTER, "peer"));
+    write_certificates(directory.path(), &next, &next.issue(CLUSTER, "peer"));
     eventually(async || server.tls(&client).await.is_err()).await;
     let identity = next.issue(CLUSTER, "client");
     let mut caller = server.caller(next.client(Some(&identity), HTTP1)).await;
@@ -114,15 +114,16 @@ async fn certificates_are_replaced_while_serving() {
 /// This allows a CA rotation without downtime.
 #[tokio::test]
 async fn both_cas_in_one_file_are_trusted() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let elsewhere = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let next = Authority::new();
-    let config = alone(folder.path(), &authority);
+    let config = alone(directory.path(), &authority);
     write_certificates(elsewhere.path(), &next, &next.issue(CLUSTER, "peer"));
-    let read = |folder: &tempfile::TempDir| std::fs::read(folder.path().join("ca.pem")).unwrap();
-    let both = [read(&folder), read(&elsewhere)].concat();
-    std::fs::write(folder.path().join("ca.pem"), both).unwrap();
+    let read =
+        |directory: &tempfile::TempDir| std::fs::read(directory.path().join("ca.pem")).unwrap();
+    let both = [read(&directory), read(&elsewhere)].concat();
+    std::fs::write(directory.path().join("ca.pem"), both).unwrap();
 
     let server = Running::start(config).await;
     for issuer in [&authority, &next] {
@@ -137,9 +138,9 @@ async fn both_cas_in_one_file_are_trusted() {
 
 #[tokio::test]
 async fn unusable_new_certificates_leave_the_old_ones_in_use() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
-    let server = Running::start(watchful(alone(folder.path(), &authority))).await;
+    let server = Running::start(watchful(alone(directory.path(), &authority))).await;
     let identity = authority.issue(CLUSTER, "client");
     let mut caller = server
         .caller(authority.client(Some(&identity), HTTP1))
@@ -152,7 +153,7 @@ async fn unusable_new_certificates_leave_the_old_ones_in_use() {
     };
     let elsewhere = authority.issue_at(&["kv-1"], &format!("annulet://{CLUSTER}/peer/test"));
     for unusable in [&foreign, &half, &elsewhere] {
-        write_certificates(folder.path(), &authority, unusable);
+        write_certificates(directory.path(), &authority, unusable);
         loop {
             let text = caller.get("/metrics").await.body;
             let text = String::from_utf8(text.to_vec()).unwrap();
@@ -169,9 +170,9 @@ async fn unusable_new_certificates_leave_the_old_ones_in_use() {
         let client = Arc::new(authority.client(Some(&identity), HTTP1));
         assert!(server.tls(&client).await.is_ok());
     }
-    std::fs::remove_file(folder.path().join("node.pem")).unwrap();
+    std::fs::remove_file(directory.path().join("node.pem")).unwrap();
     let good = authority.issue(CLUSTER, "peer");
-    write_certificates(folder.path(), &authority, &good);
+    write_certificates(directory.path(), &authority, &good);
     let presented = async || {
         let client = Arc::new(authority.client(Some(&identity), HTTP1));
         let stream = server.tls(&client).await.unwrap();
@@ -182,22 +183,22 @@ async fn unusable_new_certificates_leave_the_old_ones_in_use() {
 
 #[tokio::test]
 async fn node_certificate_from_another_ca_fails_startup() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
-    let config = alone(folder.path(), &authority);
+    let config = alone(directory.path(), &authority);
     let stranger = Authority::new().issue(CLUSTER, "peer");
-    write_certificates(folder.path(), &authority, &stranger);
+    write_certificates(directory.path(), &authority, &stranger);
     let refused = annulet_server::Server::bind(config).await;
     assert!(matches!(refused, Err(annulet_server::ServerError::Tls(_))));
 }
 
 #[tokio::test]
 async fn node_certificate_for_another_host_fails_startup() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
-    let config = alone(folder.path(), &authority);
+    let config = alone(directory.path(), &authority);
     let elsewhere = authority.issue_at(&["kv-1"], &format!("annulet://{CLUSTER}/peer/test"));
-    write_certificates(folder.path(), &authority, &elsewhere);
+    write_certificates(directory.path(), &authority, &elsewhere);
     let refused = annulet_server::Server::bind(config).await;
     let why = refused.err().unwrap().to_string();
     assert!(why.contains("--host localhost"), "{why}");

@@ -1,7 +1,7 @@
 //! Which connections a node closes, and which it keeps open.
 
 use crate::support::{
-    Authority, CLUSTER, Caller, PATIENCE, Running, VALUE_BYTES_MAX, alone, eventually, get, put,
+    Authority, CLUSTER, Caller, Running, TIMEOUT, VALUE_BYTES_MAX, alone, eventually, get, put,
     request,
 };
 use annulet_protocol::codec;
@@ -22,7 +22,7 @@ const IDLE: Duration = Duration::from_millis(400);
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 struct Cluster {
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
     authority: Authority,
     server: Running,
 }
@@ -33,13 +33,13 @@ impl Cluster {
     }
 
     async fn start_with(change: impl FnOnce(&mut Config)) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let authority = Authority::new();
-        let mut config = alone(folder.path(), &authority);
+        let mut config = alone(directory.path(), &authority);
         change(&mut config);
         let server = Running::start(config).await;
         Self {
-            _folder: folder,
+            _directory: directory,
             authority,
             server,
         }
@@ -85,7 +85,7 @@ async fn begin_put(stream: &mut TlsStream<TcpStream>) -> Vec<u8> {
 async fn read_until_closed(mut stream: TlsStream<TcpStream>) -> Vec<u8> {
     let mut said = Vec::new();
     // The connection may close without a TLS `close_notify`.
-    let _ = timeout(PATIENCE, stream.read_to_end(&mut said))
+    let _ = timeout(TIMEOUT, stream.read_to_end(&mut said))
         .await
         .expect("the connection was not closed in time");
     said
@@ -176,7 +176,7 @@ async fn client_that_does_not_read_a_large_response_is_disconnected() {
     let asked = caller.request("POST", "/v1/ops", body);
     let response = sender.send_request(asked).await.unwrap();
     assert_eq!(response.status(), 200);
-    let ended = timeout(PATIENCE, driven)
+    let ended = timeout(TIMEOUT, driven)
         .await
         .expect("the connection was not closed in time");
     drop(ended);
@@ -213,7 +213,7 @@ async fn client_that_keeps_requesting_without_reading_is_disconnected() {
             left.push(response);
         }
     };
-    timeout(PATIENCE, asking)
+    timeout(TIMEOUT, asking)
         .await
         .expect("the connection was not closed in time");
     assert!(!left.is_empty());
@@ -286,7 +286,7 @@ async fn stalled_handshakes_do_not_block_new_connections() {
 async fn silent_connection_does_not_delay_shutdown() {
     let cluster = Cluster::start(|limits| {
         limits.handshake_ms = 3_600_000;
-        limits.stop_ms = 2 * PATIENCE.as_millis() as u64;
+        limits.stop_ms = 2 * TIMEOUT.as_millis() as u64;
     })
     .await;
     let _silent = crate::support::connect(cluster.server.address).await;

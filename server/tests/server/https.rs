@@ -2,8 +2,8 @@
 
 use crate::support::many::Many;
 use crate::support::{
-    Authority, CLUSTER, Caller, NODE, PATIENCE, Running, VALUE_BYTES_MAX, alone, connect,
-    eventually, get, hello, now_ms, put, request, value,
+    Authority, CLUSTER, Caller, NODE, Running, TIMEOUT, VALUE_BYTES_MAX, alone, connect,
+    eventually, get, heartbeat, now_ms, put, request, value,
 };
 use annulet_protocol::batch::{Keys, ReadMany, Records, WriteMany};
 use annulet_protocol::codec;
@@ -25,7 +25,7 @@ const HTTP1: &[u8] = b"http/1.1";
 const H2: &[u8] = b"h2";
 
 struct Cluster {
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
     authority: Authority,
     server: Running,
 }
@@ -36,16 +36,16 @@ impl Cluster {
     }
 
     async fn start_with(change: impl FnOnce(Config) -> Config) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let authority = Authority::new();
-        let config = alone(folder.path(), &authority);
+        let config = alone(directory.path(), &authority);
         // No epoch follows the first, so the view stays the same during a test.
-        let file = folder.path().join("cluster.toml");
+        let file = directory.path().join("cluster.toml");
         let text = std::fs::read_to_string(&file).unwrap();
         std::fs::write(file, format!("feature_level_max = 1\n{text}")).unwrap();
         let server = Running::start(change(config)).await;
         Self {
-            _folder: folder,
+            _directory: directory,
             authority,
             server,
         }
@@ -123,9 +123,9 @@ async fn values_round_trip_over_http1_and_http2() {
 async fn endpoints_require_their_roles() {
     let cluster = Cluster::start().await;
     eventually(async || cluster.caller("").await.get("/readyz").await.status == 200).await;
-    let hello = hello(NODE);
+    let hello = heartbeat(NODE);
     let operations = codec::encode(&request(vec![get("a")]));
-    for (role, data, hellos, metrics) in [
+    for (role, data, heartbeats, metrics) in [
         ("", 401, 401, 401),
         ("client", 200, 403, 200),
         ("admin", 200, 403, 200),
@@ -140,7 +140,7 @@ async fn endpoints_require_their_roles() {
             (caller.get("/v1/status").await, data),
             (
                 caller.post("/v1/peer/hello", codec::encode(&hello)).await,
-                hellos,
+                heartbeats,
             ),
             (caller.get("/metrics").await, metrics),
             (caller.get("/healthz").await, 200),
@@ -391,7 +391,7 @@ async fn a_body_over_the_limit_is_refused_before_it_is_read() {
     });
     let response = sender.send_request(streaming_request(queue)).await.unwrap();
     assert_eq!(response.status(), 413);
-    tokio::time::timeout(PATIENCE, endless)
+    tokio::time::timeout(TIMEOUT, endless)
         .await
         .unwrap()
         .unwrap();
@@ -509,7 +509,7 @@ async fn stalled_handshake_times_out_and_frees_its_slot() {
     };
     let cluster = Cluster::start_with(hasty).await;
     let mut silent = connect(cluster.server.address).await;
-    let read = tokio::time::timeout(PATIENCE, silent.read(&mut [0]))
+    let read = tokio::time::timeout(TIMEOUT, silent.read(&mut [0]))
         .await
         .unwrap();
     assert!(read.is_err() || read.is_ok_and(|read| read == 0));
@@ -568,9 +568,9 @@ async fn view_response_includes_the_time_once_the_clock_is_trusted() {
 async fn heartbeat_reply_includes_the_view_digest() {
     let cluster = Cluster::start().await;
     let mut peer = cluster.caller("peer").await;
-    let mut hello = hello(NODE);
+    let mut hello = heartbeat(NODE);
     let got = peer.post("/v1/peer/hello", codec::encode(&hello)).await;
-    let theirs = codec::decode_hello(&got.body).unwrap();
+    let theirs = codec::decode_heartbeat(&got.body).unwrap();
     let view = peer.get("/v1/view").await;
     assert_eq!(theirs.view_digest, xxhash_rust::xxh3::xxh3_64(&view.body));
     assert!(theirs.time_ms.abs_diff(now_ms()) < 60_000);
@@ -685,11 +685,11 @@ async fn graceful_shutdown_finishes_requests_in_flight() {
 
 #[tokio::test]
 async fn acknowledged_writes_survive_a_restart() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
-    let mut config = alone(folder.path(), &authority);
+    let mut config = alone(directory.path(), &authority);
     // Shutdown must close idle connections at once. Waiting for one would time out the test.
-    config.limits.stop_ms = 2 * PATIENCE.as_millis() as u64;
+    config.limits.stop_ms = 2 * TIMEOUT.as_millis() as u64;
     let identity = authority.issue(CLUSTER, "client");
     for round in 0..3 {
         let server = Running::start(config.clone()).await;

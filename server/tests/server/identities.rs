@@ -45,23 +45,23 @@ fn subject(authority: &Authority, common_name: &str, unit: &str) -> Identity {
 }
 
 /// A node that starts a cluster with a SPIFFE certificate.
-fn config(folder: &std::path::Path, authority: &Authority) -> Config {
+fn config(directory: &std::path::Path, authority: &Authority) -> Config {
     let config = Config {
         cluster: None,
         bootstrap: true,
         cluster_id: Some(CLUSTER),
         identity: Config::parse(SETTINGS).unwrap().identity,
-        ..alone(folder, authority)
+        ..alone(directory, authority)
     };
-    write_certificates(folder, authority, &authority.issue_for(NODE_ID));
+    write_certificates(directory, authority, &authority.issue_for(NODE_ID));
     config
 }
 
 #[tokio::test]
 async fn the_first_matching_entry_gives_a_certificate_its_role() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
-    let server = Running::start(config(folder.path(), &authority)).await;
+    let server = Running::start(config(directory.path(), &authority)).await;
     let caller = async |identity| {
         server
             .caller(authority.client(Some(&identity), HTTP1))
@@ -86,8 +86,8 @@ async fn the_first_matching_entry_gives_a_certificate_its_role() {
         let view = caller.get("/v1/view").await.status;
         let status = caller.get("/v1/status").await.status;
         let buckets = caller.post("/v1/buckets", "").await.status;
-        let hello = caller.post("/v1/peer/hello", "").await.status;
-        assert_eq!([view, status, buckets, hello], expected);
+        let heartbeat = caller.post("/v1/peer/hello", "").await.status;
+        assert_eq!([view, status, buckets, heartbeat], expected);
     }
     let mut reports = caller(spiffe("ns/reports/sa/daily")).await;
     let answers = reports.operations(vec![put("k", "v"), get("k")]).await;
@@ -112,9 +112,9 @@ async fn refusal(config: Config) -> String {
 
 #[tokio::test]
 async fn a_node_with_a_foreign_certificate_needs_the_cluster_id_and_role_peer() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
-    let good = config(folder.path(), &authority);
+    let good = config(directory.path(), &authority);
     let mut without_id = good.clone();
     without_id.cluster_id = None;
     assert!(refusal(without_id).await.contains("set `cluster_id`"));
@@ -133,13 +133,13 @@ fn node_params() -> CertificateParams {
 #[tokio::test]
 async fn a_node_certificate_must_be_valid_for_both_ends_of_a_connection() {
     use ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     for (usage, missing) in [(ClientAuth, "server auth"), (ServerAuth, "client auth")] {
-        let config = config(folder.path(), &authority);
+        let config = config(directory.path(), &authority);
         let mut params = node_params();
         params.extended_key_usages = vec![usage];
-        write_certificates(folder.path(), &authority, &authority.sign(&params));
+        write_certificates(directory.path(), &authority, &authority.sign(&params));
         let why = refusal(config).await;
         assert!(why.contains(missing), "{why}");
     }
@@ -147,15 +147,15 @@ async fn a_node_certificate_must_be_valid_for_both_ends_of_a_connection() {
 
 #[tokio::test]
 async fn the_metrics_show_the_version_and_when_the_certificate_in_use_expires() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
-    let mut config = config(folder.path(), &authority);
+    let mut config = config(directory.path(), &authority);
     config.limits.certificates_ms = 10;
     let server = Running::start(config).await;
     let expires_s = now_ms() / 1_000 + 86_400;
     let mut params = node_params();
     params.not_after = date_time_ymd(1970, 1, 1) + std::time::Duration::from_secs(expires_s);
-    write_certificates(folder.path(), &authority, &authority.sign(&params));
+    write_certificates(directory.path(), &authority, &authority.sign(&params));
     let identity = authority.issue(CLUSTER, "client");
     let mut caller = server
         .caller(authority.client(Some(&identity), HTTP1))

@@ -48,8 +48,8 @@ impl Choices {
 
 #[test]
 fn the_store_on_disk_agrees_with_the_store_in_memory() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut disk = open(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut disk = open(directory.path());
     let memory = MemoryStore::default();
     let mut choices = Choices(0);
     for round in 0..2_000 {
@@ -58,7 +58,7 @@ fn the_store_on_disk_agrees_with_the_store_in_memory() {
         memory.write(batch).unwrap();
         if round % 500 == 499 {
             drop(disk);
-            disk = open(folder.path());
+            disk = open(directory.path());
         }
         let span = Span {
             bucket: choices.of(&[None, None, Some(1), Some(u32::MAX)]),
@@ -81,7 +81,7 @@ fn the_store_on_disk_agrees_with_the_store_in_memory() {
     disk.write(BUCKETS.map(Change::DeleteBucket).to_vec())
         .unwrap();
     drop(disk);
-    assert_eq!(open(folder.path()).buckets(), Ok(Vec::new()));
+    assert_eq!(open(directory.path()).buckets(), Ok(Vec::new()));
 }
 
 fn record(bucket: u32, number: u64) -> (Bytes, Bytes) {
@@ -100,21 +100,21 @@ fn everything() -> Span {
 
 #[test]
 fn reading_a_bucket_touches_no_block_in_the_middle_of_another() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = open(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let store = open(directory.path());
     let records = |bucket, count| (0..count).map(move |number| put(record(bucket, number)));
     let batch = records(1, 20)
         .chain(records(2, 1_000))
         .chain(records(3, 20));
     store.write(batch.collect()).unwrap();
-    store.settle().unwrap();
+    store.flush_memtables().unwrap();
     drop(store);
-    let file = files(folder.path(), ".sst").pop_first().unwrap();
-    let file = folder.path().join("store").join(file);
+    let file = files(directory.path(), ".sst").pop_first().unwrap();
+    let file = directory.path().join("store").join(file);
     let mut bytes = std::fs::read(&file).unwrap();
     bytes[100_000..700_000].fill(0);
     std::fs::write(file, bytes).unwrap();
-    let store = open(folder.path());
+    let store = open(directory.path());
     let count = |bucket| {
         let slice = store.range(Family::Records, &everything().in_bucket(bucket));
         slice.ok().map(|slice| slice.entries.len())
@@ -126,8 +126,8 @@ fn reading_a_bucket_touches_no_block_in_the_middle_of_another() {
 
 #[test]
 fn a_format_1_store_is_migrated_with_its_overwrites_and_deletes() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("store");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("store");
     let mut options = rocksdb::Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);

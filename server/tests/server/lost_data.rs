@@ -2,10 +2,10 @@
 //! node id.
 
 use crate::support::many::Many;
-use crate::support::{Caller, PATIENCE, eventually, get, hello, put, request, value};
+use crate::support::{Caller, TIMEOUT, eventually, get, heartbeat, put, request, value};
 use annulet_protocol::codec;
 use annulet_protocol::ids::{Incarnation, NodeId};
-use annulet_protocol::message::{Hello, KnownStore, StoreMark};
+use annulet_protocol::message::{Heartbeat, KnownStore, StoreMark};
 use annulet_replica::metadata::incarnation::Objection;
 use annulet_server::{Config, ServerError};
 use std::path::Path;
@@ -53,11 +53,11 @@ fn mark_as_newest(data: &Path) {
 }
 
 /// Returns the reply of node `at` to a heartbeat from node `to`.
-async fn heartbeat_reply(cluster: &Many, at: usize, to: usize) -> Hello {
+async fn heartbeat_reply(cluster: &Many, at: usize, to: usize) -> Heartbeat {
     let mut peer = cluster.caller(at, "peer").await;
-    let greeting = codec::encode(&hello(NodeId(to as u64)));
-    let got = peer.post("/v1/peer/hello", greeting).await;
-    codec::decode_hello(&got.body).unwrap()
+    let encoded = codec::encode(&heartbeat(NodeId(to as u64)));
+    let got = peer.post("/v1/peer/hello", encoded).await;
+    codec::decode_heartbeat(&got.body).unwrap()
 }
 
 /// The age of another node's store, as the first node knows it.
@@ -97,8 +97,8 @@ async fn node_with_an_empty_disk_does_not_serve_under_its_old_id() {
     assert!(!serves(&mut alone).await);
     assert_eq!(alone.get("/readyz").await.status, 503);
     let mut peer = cluster.caller(2, "peer").await;
-    let chain = peer.get("/v1/chain?after=1").await;
-    assert_eq!(chain.status, 503, "its votes may be lost");
+    let log = peer.get("/v1/chain?after=1").await;
+    assert_eq!(log.status, 503, "its votes may be lost");
     cluster.start(1).await;
     refused(&mut cluster, 2, Objection::OtherStore).await;
     cluster.until_ready(1).await;
@@ -113,27 +113,27 @@ async fn node_bootstrapped_at_the_address_of_a_member_exits() {
     });
     cluster.start_all().await;
     let own = heartbeat_reply(&cluster, 0, 5).await.node;
-    let greeting = |epoch, node| {
+    let encoded = |epoch, node| {
         let mark = StoreMark {
             store: Incarnation([7; 16]),
             age: 0,
         };
         let known = KnownStore { node, mark };
-        codec::encode(&Hello {
+        codec::encode(&Heartbeat {
             epoch,
             known: Some(known),
-            ..hello(NodeId(5))
+            ..heartbeat(NodeId(5))
         })
     };
     let mut peer = cluster.caller(0, "peer").await;
     // Harmless: the sender expects this very node, or a node that left before this one was alone.
-    for harmless in [greeting(9, own), greeting(1, NodeId(77))] {
+    for harmless in [encoded(9, own), encoded(1, NodeId(77))] {
         assert_eq!(peer.post("/v1/peer/hello", harmless).await.status, 200);
     }
-    let greeting = greeting(9, NodeId(77)).into();
-    let greeting = peer.request("POST", "/v1/peer/hello", greeting);
+    let encoded = encoded(9, NodeId(77)).into();
+    let encoded = peer.request("POST", "/v1/peer/hello", encoded);
     // The node may exit before it replies.
-    drop(peer.send(greeting).await);
+    drop(peer.send(encoded).await);
     let error = cluster.ended(0).await.unwrap_err();
     assert!(matches!(error, ServerError::Refused(_)), "{error}");
     // Either the node lost its disk, or the other cluster was abandoned.
@@ -159,7 +159,7 @@ async fn rolled_back_data_directory_is_refused_on_every_restart() {
             cluster.stop(2).await;
         }
     };
-    let went_on = tokio::time::timeout(PATIENCE, goes_on).await;
+    let went_on = tokio::time::timeout(TIMEOUT, goes_on).await;
     went_on.expect("the peers did not see the store's age advance");
     lose(&cluster, 2);
     std::fs::rename(copied, cluster.data(2)).unwrap();

@@ -4,8 +4,8 @@
 mod background;
 mod certificates;
 mod connections;
-mod folder;
-mod greetings;
+mod data_directory;
+mod heartbeats;
 mod https;
 mod identities;
 mod layout;

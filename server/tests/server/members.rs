@@ -1,7 +1,7 @@
 //! Membership over HTTPS: which roles may change members, and which may stream a node's data.
 
 use crate::support::many::Many;
-use crate::support::{CLUSTER, Caller, PATIENCE, eventually, listener, request};
+use crate::support::{CLUSTER, Caller, TIMEOUT, eventually, listener, request};
 use annulet_protocol::codec;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{ChangeId, ClusterId, NodeId};
@@ -10,7 +10,7 @@ use annulet_protocol::members::{
 };
 use annulet_protocol::message::{Answer, FailureKind, Operation, RefusalKind, Request};
 use annulet_protocol::metadata::recovery::{RecoverOutcome, RecoverRequest};
-use annulet_protocol::rebalance::CopyArc;
+use annulet_protocol::rebalance::StreamRange;
 use annulet_protocol::view::{Member, MemberState, View};
 use tokio::sync::Mutex;
 
@@ -111,7 +111,7 @@ async fn node_joins_although_most_seeds_are_unresponsive() {
     let silent: Vec<_> = (0..4).map(|_| listener()).collect();
     let ports = silent.iter().map(|one| one.local_addr().unwrap().port());
     let seeds = ports.map(|port| format!("localhost:{port}")).collect();
-    let joining = tokio::time::timeout(PATIENCE, cluster.join_by(seeds));
+    let joining = tokio::time::timeout(TIMEOUT, cluster.join_by(seeds));
     let joined = joining
         .await
         .expect("the join timed out although one seed responds");
@@ -196,7 +196,7 @@ async fn nodes_relocated_all_at_once_find_each_other_through_seeds() {
 
 /// A request for a page of a token range that is not being rebalanced.
 fn page() -> Operation {
-    Operation::CopyArc(CopyArc {
+    Operation::StreamRange(StreamRange {
         node: NodeId(1),
         since: 1,
         from: KeyHash(0),
@@ -228,8 +228,8 @@ async fn range_streaming_requires_the_peer_role_and_an_active_move() {
     for role in ["client", "admin"] {
         let mut caller = cluster.caller(0, role).await;
         let got = caller.post("/v1/ops", asked.clone()).await;
-        let told = (got.status, got.failure().kind);
-        assert_eq!(told, (403, FailureKind::Unauthorized), "{role}");
+        let reported = (got.status, got.failure().kind);
+        assert_eq!(reported, (403, FailureKind::Unauthorized), "{role}");
     }
     let mut peer = cluster.caller(0, "peer").await;
     let refused = refusal_of_page(&mut peer, 10_000).await;
@@ -308,11 +308,11 @@ async fn forced_reconfiguration_requires_an_admin_and_a_lost_majority() {
         "a dry run changed the generation"
     );
     let first = asked(&mut admin, true).await.outcome;
-    let RecoverOutcome::Done(anew) = &first else {
+    let RecoverOutcome::Done(forced) = &first else {
         panic!("{first:?}");
     };
     let after = view(&mut admin).await;
-    assert_eq!(after.point(), anew.epoch);
+    assert_eq!(after.point(), forced.epoch);
     assert_eq!(after.tip.keepers, [after.members[0].id]);
     assert_eq!(after.members.len(), 3, "lost nodes must remain members");
     // Retrying the same recovery is idempotent.
@@ -321,7 +321,7 @@ async fn forced_reconfiguration_requires_an_admin_and_a_lost_majority() {
     cluster.start(1).await;
     let mut back = cluster.caller(1, "admin").await;
     let joins = async {
-        while view(&mut back).await.point() != anew.epoch {
+        while view(&mut back).await.point() != forced.epoch {
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
     };

@@ -2,17 +2,17 @@
 
 use crate::support::many::Many;
 use crate::support::{
-    Authority, CLUSTER, Caller, Identity, eventually, get, hello, listener, request,
+    Authority, CLUSTER, Caller, Identity, eventually, get, heartbeat, listener, request,
 };
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::codec;
 use annulet_protocol::ids::{ChangeId, ClusterId, EpochHash, NodeId};
 use annulet_protocol::message::{
-    Answer, FailureKind, Hello, Operation, Read, RefusalKind, Request,
+    Answer, FailureKind, Heartbeat, Operation, Read, RefusalKind, Request,
 };
 use annulet_protocol::metadata::{
-    BucketCommand, BucketReply, BucketRequest, ChainQuestion, ChainRequest, DeleteBucket, Deltas,
-    EpochId, EpochRecord, Offer, SetBucket,
+    BucketCommand, BucketReply, BucketRequest, DeleteBucket, Deltas, EpochId, EpochRecord,
+    MetadataQuestion, MetadataRequest, Offer, SetBucket,
 };
 use annulet_protocol::view::View;
 use annulet_server::ServerError;
@@ -147,12 +147,12 @@ async fn non_voter_can_commit_a_change() {
     let mut cluster = Many::prepare(4, |config| config);
     cluster.start_all().await;
     let mut admin = cluster.caller(3, "admin").await;
-    let keepers = view(&mut admin).await.tip.keepers;
-    assert_eq!(keepers, [0, 1, 2].map(NodeId));
+    let voters = view(&mut admin).await.tip.keepers;
+    assert_eq!(voters, [0, 1, 2].map(NodeId));
     commit_change(&mut admin, create(1, "carts")).await;
-    let mut keeper = cluster.caller(0, "admin").await;
+    let mut voter = cluster.caller(0, "admin").await;
     let conflict = (409, FailureKind::Conflict);
-    assert_eq!(refused(&mut keeper, create(2, "carts")).await, conflict);
+    assert_eq!(refused(&mut voter, create(2, "carts")).await, conflict);
 }
 
 #[tokio::test]
@@ -166,9 +166,9 @@ async fn metadata_endpoints_reject_wrong_roles_clusters_and_bad_input() {
             settled: 1,
             ..Offer::question()
         };
-        codec::encode(&ChainRequest {
+        codec::encode(&MetadataRequest {
             cluster,
-            question: ChainQuestion::Offer(offer),
+            question: MetadataQuestion::Offer(offer),
         })
     };
     let mut admin = cluster.caller(0, "admin").await;
@@ -271,14 +271,14 @@ async fn two_of_three() -> (Many, TcpListener) {
 /// Waits until a node requests epochs on this port, and leaves the request unanswered.
 async fn accept_epoch_request(port: &TcpListener, authority: &Authority) -> TlsStream<TcpStream> {
     let Identity { cert, key } = authority.issue(CLUSTER, "peer");
-    let chain = vec![CertificateDer::from_pem_slice(cert.as_bytes()).unwrap()];
+    let log = vec![CertificateDer::from_pem_slice(cert.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])
         .unwrap()
         .with_no_client_auth()
-        .with_single_cert(chain, key)
+        .with_single_cert(log, key)
         .unwrap();
     let tls = TlsAcceptor::from(Arc::new(config));
     loop {
@@ -368,14 +368,14 @@ async fn epoch_lookup_continues_after_its_first_request_is_cancelled() {
 #[tokio::test]
 async fn peer_that_withholds_newer_epochs_does_not_block_a_lookup() {
     let (cluster, third) = two_of_three().await;
-    let hello = Hello {
+    let heartbeat = Heartbeat {
         epoch: 2,
         hash: EpochHash([1; 16]),
         first: 1,
-        ..hello(NodeId(2))
+        ..heartbeat(NodeId(2))
     };
     let mut peer = cluster.caller(0, "peer").await;
-    let got = peer.post("/v1/peer/hello", codec::encode(&hello)).await;
+    let got = peer.post("/v1/peer/hello", codec::encode(&heartbeat)).await;
     assert_eq!(got.status, 200);
     let _unanswered = accept_epoch_request(&third, &cluster.authority).await;
     let mut caller = cluster.caller(0, "client").await;
@@ -451,7 +451,7 @@ async fn restart_ignores_the_cluster_files_epoch_but_rejects_changed_members() {
     cluster.stop(1).await;
     cluster.change_file(1, |file| file.members[0].capacity = 7);
     let error = cluster.try_start(1).await.unwrap_err();
-    assert!(matches!(error, ServerError::Chain(_)), "{error}");
+    assert!(matches!(error, ServerError::Metadata(_)), "{error}");
     assert!(error.to_string().contains("different members"), "{error}");
 }
 

@@ -26,14 +26,14 @@ const SIZES: Sizes = Sizes {
 
 struct Bench {
     store: RocksStore,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Bench {
     fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let store = RocksStore::open(folder.path(), SIZES, true).unwrap();
-        Self { store, folder }
+        let directory = tempfile::tempdir().unwrap();
+        let store = RocksStore::open(directory.path(), SIZES, true).unwrap();
+        Self { store, directory }
     }
 
     fn reopened(self) -> Self {
@@ -41,10 +41,10 @@ impl Bench {
     }
 
     fn reopened_with(self, sizes: Sizes, compression: Compression) -> Self {
-        let Self { store, folder } = self;
+        let Self { store, directory } = self;
         drop(store);
-        let store = RocksStore::open_with(folder.path(), sizes, compression, false).unwrap();
-        Self { store, folder }
+        let store = RocksStore::open_with(directory.path(), sizes, compression, false).unwrap();
+        Self { store, directory }
     }
 
     fn write(&self, changes: impl Iterator<Item = Change>) {
@@ -90,7 +90,7 @@ impl Bench {
 
     fn has_only_live_files(&self) -> bool {
         let names = self.files(".sst").into_iter().chain(self.files(".blob"));
-        let files = names.filter_map(|name| self.folder.path().join(name).metadata().ok());
+        let files = names.filter_map(|name| self.directory.path().join(name).metadata().ok());
         let bytes: u64 = files.map(|file| file.len()).sum();
         let usage = self.store.usage();
         bytes == usage.tables + usage.blobs
@@ -104,7 +104,7 @@ impl Bench {
     }
 
     fn files(&self, suffix: &str) -> BTreeSet<String> {
-        let files = std::fs::read_dir(self.folder.path()).unwrap();
+        let files = std::fs::read_dir(self.directory.path()).unwrap();
         let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
         names.filter(|name| name.ends_with(suffix)).collect()
     }
@@ -181,7 +181,7 @@ fn files_that_were_being_read_when_their_compaction_ended_are_deleted() {
     let keys: Vec<_> = (0..2_000).cycle().take(20_000).map(key).collect();
     for _ in 0..10 {
         bench.put(Family::Notes, 0..2_000, 1_000);
-        bench.store.settle().unwrap();
+        bench.store.flush_memtables().unwrap();
         let done = AtomicBool::new(false);
         std::thread::scope(|scope| {
             for _ in 0..3 {
@@ -206,7 +206,7 @@ fn a_few_large_records_among_many_small_ones_are_found_even_after_a_restart() {
         let bench = Bench::new();
         bench.put(Family::Records, 0..50_000, 20);
         bench.put(Family::Records, 50_000..52_000, 4_000);
-        bench.store.settle().unwrap();
+        bench.store.flush_memtables().unwrap();
         let before = bench.reclaim();
         bench.put(Family::Records, 50_000..52_000, 20);
         let bench = if restarts { bench.reopened() } else { bench };
@@ -263,7 +263,7 @@ fn a_range_that_was_deleted_before_a_restart_gives_its_space_back() {
             let range = Change::DeleteRange(family, vec![0x80].into(), None);
             bench.store.write(vec![range]).unwrap();
             if is_flushed {
-                bench.store.settle().unwrap();
+                bench.store.flush_memtables().unwrap();
             }
             let left = bench.reopened().reclaim();
             assert!(left < 4 * MIB, "{family:?}, {is_flushed}: {left}");
@@ -277,7 +277,7 @@ fn a_store_without_garbage_is_not_compacted() {
     for round in 0..3 {
         bench.put(Family::Records, round * 2_000..(round + 1) * 2_000, 200);
         bench.put(Family::Values, round * 10..(round + 1) * 10, 50_000);
-        bench.store.settle().unwrap();
+        bench.store.flush_memtables().unwrap();
     }
     let files = || (bench.files(".sst"), bench.files(".blob"));
     let before = files();
@@ -350,9 +350,9 @@ fn reclaim_writes_nothing_without_free_space_or_after_cancelling() {
 fn a_compaction_that_meets_corrupt_data_is_reported_and_not_repeated_after_a_restart() {
     let bench = Bench::new();
     bench.put(Family::Values, 0..15, 50_000);
-    bench.store.settle().unwrap();
+    bench.store.flush_memtables().unwrap();
     let file = bench
-        .folder
+        .directory
         .path()
         .join(bench.files(".blob").first().unwrap());
     let intact = std::fs::read(&file).unwrap();

@@ -43,9 +43,9 @@ async fn check_health(authority: &Authority, at: SocketAddr, ready: u16) {
 
 #[tokio::test]
 async fn the_health_checks_answer_head() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
-    let server = Running::start(alone(folder.path(), &authority)).await;
+    let server = Running::start(alone(directory.path(), &authority)).await;
     let mut caller = caller(&authority, server.address, None, "h2").await;
     eventually(async || caller.get("/readyz").await.status == 200).await;
     check_health(&authority, server.address, 200).await;
@@ -58,7 +58,7 @@ async fn the_health_checks_answer_head() {
 
 #[tokio::test]
 async fn a_node_that_waits_for_its_peers_is_alive_and_answers_only_them() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let own = listener();
     let silent = listener();
@@ -69,7 +69,7 @@ async fn a_node_that_waits_for_its_peers_is_alive_and_answers_only_them() {
         cluster: None,
         advertise: Some(peers[0].clone()),
         peers: peers.into(),
-        ..alone(folder.path(), &authority)
+        ..alone(directory.path(), &authority)
     };
     let waiting = tokio::spawn(Server::with_listener(config, own));
     check_health(&authority, at, 503).await;

@@ -21,8 +21,8 @@ pub(crate) const SIZES: Sizes = Sizes {
     background_jobs: 2,
 };
 
-pub(crate) fn open(folder: &Path) -> RocksStore {
-    RocksStore::open(&folder.join("store"), SIZES, true).unwrap()
+pub(crate) fn open(directory: &Path) -> RocksStore {
+    RocksStore::open(&directory.join("store"), SIZES, true).unwrap()
 }
 
 fn put(family: Family, key: &'static str, value: impl Into<Bytes>) -> Change {
@@ -160,26 +160,26 @@ fn memory_store_meets_the_store_contract() {
 
 #[test]
 fn disk_store_meets_the_store_contract() {
-    let folder = tempfile::tempdir().unwrap();
-    check_store_contract(&open(folder.path()));
+    let directory = tempfile::tempdir().unwrap();
+    check_store_contract(&open(directory.path()));
 }
 
 #[test]
 fn synced_writes_survive_reopening() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let long = vec![7; 100_000];
     for written_out in [false, true] {
-        let store = open(folder.path());
+        let store = open(directory.path());
         store.write(vec![put(Family::Records, "a", "1")]).unwrap();
         store
             .write(vec![put(Family::Values, "a", long.clone())])
             .unwrap();
         store.sync().unwrap();
         if written_out {
-            store.settle().unwrap();
+            store.flush_memtables().unwrap();
         }
         drop(store);
-        let store = open(folder.path());
+        let store = open(directory.path());
         assert_eq!(read(&store, Family::Records, &["a"]), [some("1")]);
         assert_eq!(
             read(&store, Family::Values, &["a"]),
@@ -190,18 +190,18 @@ fn synced_writes_survive_reopening() {
 
 #[test]
 fn large_values_are_stored_in_blob_files() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = open(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let store = open(directory.path());
     store
         .write(vec![put(Family::Values, "a", noise().slice(..100_000))])
         .unwrap();
     store.write(vec![put(Family::Records, "a", "1")]).unwrap();
     assert!(store.usage().memtables > 100_000);
-    store.settle().unwrap();
+    store.flush_memtables().unwrap();
     let usage = store.usage();
     assert!(usage.blobs >= 100_000, "{usage:?}");
     assert!(usage.tables > 0 && usage.tables < 10_000, "{usage:?}");
-    let blobs = std::fs::read_dir(folder.path().join("store")).unwrap();
+    let blobs = std::fs::read_dir(directory.path().join("store")).unwrap();
     let blobs = blobs.filter(|file| {
         let name = file.as_ref().unwrap().file_name();
         name.to_string_lossy().ends_with(".blob")
@@ -210,8 +210,8 @@ fn large_values_are_stored_in_blob_files() {
 }
 
 /// The names of the files in the store's directory that have this suffix.
-pub(crate) fn files(folder: &Path, end: &str) -> BTreeSet<String> {
-    let files = std::fs::read_dir(folder.join("store")).unwrap();
+pub(crate) fn files(directory: &Path, end: &str) -> BTreeSet<String> {
+    let files = std::fs::read_dir(directory.join("store")).unwrap();
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
     names.filter(|name| name.ends_with(end)).collect()
 }
@@ -234,29 +234,29 @@ fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
 #[test]
 fn compaction_does_not_rewrite_live_blob_files() {
     const ROUNDS: usize = 20;
-    let folder = tempfile::tempdir().unwrap();
-    let store = open(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let store = open(directory.path());
     let value = noise().slice(..10_000);
     let mut written = BTreeSet::new();
     for round in 0..ROUNDS {
         let key = |at: usize| Bytes::from(format!("{at}/{round}"));
         let puts = (0..100).map(|at| Change::Put(Family::Values, key(at), value.clone()));
         store.write(puts.collect()).unwrap();
-        store.settle().unwrap();
+        store.flush_memtables().unwrap();
         store.reclaim(Urgency::Routine, &|| u64::MAX).unwrap();
-        written.extend(files(folder.path(), ".blob"));
+        written.extend(files(directory.path(), ".blob"));
     }
     wait_until("compaction", || {
-        files(folder.path(), ".sst").len() < ROUNDS / 2
+        files(directory.path(), ".sst").len() < ROUNDS / 2
     });
-    assert_eq!(files(folder.path(), ".blob"), written);
+    assert_eq!(files(directory.path(), ".blob"), written);
 }
 
 #[test]
 fn cached_read_returns_data_in_memory_and_reports_a_cache_miss() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let keys = [Bytes::from("a"), Bytes::from("none")];
-    let store = open(folder.path());
+    let store = open(directory.path());
     store.write(vec![put(Family::Records, "a", "1")]).unwrap();
     let expected = [Ok(some("1")), Ok(None)];
     assert_eq!(
@@ -264,9 +264,9 @@ fn cached_read_returns_data_in_memory_and_reports_a_cache_miss() {
         expected,
         "from the memtable"
     );
-    store.settle().unwrap();
+    store.flush_memtables().unwrap();
     drop(store);
-    let store = open(folder.path());
+    let store = open(directory.path());
     assert_eq!(
         store.read_cached(Family::Records, &keys[..1]),
         [NOT_CACHED],
@@ -287,8 +287,8 @@ fn cached_read_returns_data_in_memory_and_reports_a_cache_miss() {
 
 #[test]
 fn first_version_store_gains_the_missing_column_families() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("store");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("store");
     let mut options = rocksdb::Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
@@ -306,23 +306,23 @@ fn first_version_store_gains_the_missing_column_families() {
 
 #[test]
 fn missing_store_is_not_created_unless_requested() {
-    let folder = tempfile::tempdir().unwrap();
-    let missing = RocksStore::open(&folder.path().join("store"), SIZES, false);
+    let directory = tempfile::tempdir().unwrap();
+    let missing = RocksStore::open(&directory.path().join("store"), SIZES, false);
     assert!(missing.unwrap_err().contains("does not exist"));
 }
 
 #[test]
 fn keys_in_a_corrupt_block_read_as_errors_not_as_absent() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("store");
-    let store = open(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("store");
+    let store = open(directory.path());
     store
         .write(vec![put(Family::Records, "a", vec![1; 3000])])
         .unwrap();
     store
         .write(vec![put(Family::Values, "b", noise().slice(..30_000))])
         .unwrap();
-    store.settle().unwrap();
+    store.flush_memtables().unwrap();
     drop(store);
     for file in std::fs::read_dir(&path).unwrap() {
         let file = file.unwrap().path();
@@ -341,10 +341,10 @@ fn keys_in_a_corrupt_block_read_as_errors_not_as_absent() {
         }
         std::fs::write(&file, bytes).unwrap();
     }
-    let store = open(folder.path());
-    let damaged = |family, key: &'static str| store.read(family, &[key.into()]).remove(0).is_err();
-    assert!(damaged(Family::Records, "a"));
-    assert!(damaged(Family::Values, "b"));
+    let store = open(directory.path());
+    let corrupt = |family, key: &'static str| store.read(family, &[key.into()]).remove(0).is_err();
+    assert!(corrupt(Family::Records, "a"));
+    assert!(corrupt(Family::Values, "b"));
     assert_eq!(store.read(Family::Records, &["x".into()]), [Ok(None)]);
 }
 
@@ -376,19 +376,19 @@ impl Subscriber for Lines {
 #[test]
 fn repeated_reads_of_a_corrupt_key_do_not_flood_the_log() {
     const READS: usize = 1_000;
-    let folder = tempfile::tempdir().unwrap();
-    let store = open(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let store = open(directory.path());
     let long = put(Family::Records, "a", vec![1; 3000]);
     store.write(vec![long]).unwrap();
-    store.settle().unwrap();
+    store.flush_memtables().unwrap();
     drop(store);
-    for name in files(folder.path(), ".sst") {
-        let file = folder.path().join("store").join(name);
+    for name in files(directory.path(), ".sst") {
+        let file = directory.path().join("store").join(name);
         let mut bytes = std::fs::read(&file).unwrap();
         bytes[10] ^= 1;
         std::fs::write(&file, bytes).unwrap();
     }
-    let store = open(folder.path());
+    let store = open(directory.path());
     let lines = Arc::new(AtomicUsize::new(0));
     tracing::subscriber::with_default(Lines(lines.clone()), || {
         for _ in 0..READS {
@@ -402,16 +402,16 @@ fn repeated_reads_of_a_corrupt_key_do_not_flood_the_log() {
 
 #[test]
 fn corrupt_block_does_not_affect_neighboring_blocks() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = open(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let store = open(directory.path());
     let keys = (0..60u8).map(|number| storage_key(KeyHash(number.into()), 1, b"k"));
     let keys: Vec<_> = keys.collect();
     let value = Bytes::from(vec![1; 3000]);
     let put = |key: &Bytes| Change::Put(Family::Records, key.clone(), value.clone());
     store.write(keys.iter().map(put).collect()).unwrap();
-    store.settle().unwrap();
+    store.flush_memtables().unwrap();
     drop(store);
-    let files = std::fs::read_dir(folder.path().join("store")).unwrap();
+    let files = std::fs::read_dir(directory.path().join("store")).unwrap();
     let files = files.map(|file| file.unwrap().path());
     let sorted = files.filter(|file| file.extension().is_some_and(|kind| kind == "sst"));
     let longest = sorted.max_by_key(|file| std::fs::metadata(file).unwrap().len());
@@ -420,8 +420,8 @@ fn corrupt_block_does_not_affect_neighboring_blocks() {
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(&longest, bytes).unwrap();
-    let store = open(folder.path());
-    let mut damaged = 0;
+    let store = open(directory.path());
+    let mut corrupt = 0;
     for key in keys {
         let span = Span {
             bucket: None,
@@ -435,17 +435,17 @@ fn corrupt_block_does_not_affect_neighboring_blocks() {
         let found = store.read(Family::Records, std::slice::from_ref(&key));
         let is_well = found[0].is_ok();
         assert_eq!(first.ok(), is_well.then_some(key));
-        damaged += usize::from(!is_well);
+        corrupt += usize::from(!is_well);
     }
-    assert!((1..10).contains(&damaged), "{damaged} records are corrupt");
+    assert!((1..10).contains(&corrupt), "{corrupt} records are corrupt");
 }
 
 /// A store with three synced records in its write-ahead log. Returns the directory, the log's path
 /// and the log's bytes.
 fn store_with_wal() -> (tempfile::TempDir, PathBuf, Vec<u8>) {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("store");
-    let store = open(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("store");
+    let store = open(directory.path());
     for key in ["a", "b", "c"] {
         store
             .write(vec![put(Family::Records, key, vec![1; 50_000])])
@@ -463,13 +463,13 @@ fn store_with_wal() -> (tempfile::TempDir, PathBuf, Vec<u8>) {
     let log = logs.pop().unwrap();
     let whole = std::fs::read(&log).unwrap();
     assert!(whole.len() > 150_000);
-    (folder, log, whole)
+    (directory, log, whole)
 }
 
 #[test]
 fn truncated_wal_is_replayed_up_to_the_torn_tail() {
-    let (folder, log, whole) = store_with_wal();
-    let path = folder.path().join("store");
+    let (directory, log, whole) = store_with_wal();
+    let path = directory.path().join("store");
     std::fs::write(&log, &whole[..whole.len() - 1000]).unwrap();
     let store = RocksStore::open(&path, SIZES, false).unwrap();
     let lengths = read(&store, Family::Records, &["a", "b", "c"]);
@@ -487,11 +487,11 @@ fn truncated_wal_is_replayed_up_to_the_torn_tail() {
 
 #[test]
 fn corruption_before_the_wal_tail_fails_the_open() {
-    let (folder, log, whole) = store_with_wal();
-    let path = folder.path().join("store");
-    let mut damaged = whole;
-    damaged[1000] ^= 1;
-    std::fs::write(&log, damaged).unwrap();
+    let (directory, log, whole) = store_with_wal();
+    let path = directory.path().join("store");
+    let mut corrupt = whole;
+    corrupt[1000] ^= 1;
+    std::fs::write(&log, corrupt).unwrap();
     let opened = RocksStore::open(&path, SIZES, false);
     assert!(
         opened.unwrap_err().contains("Corruption"),
@@ -501,11 +501,11 @@ fn corruption_before_the_wal_tail_fails_the_open() {
 
 #[test]
 fn wal_that_cannot_be_synced_fails_the_open() {
-    let (folder, log, _) = store_with_wal();
+    let (directory, log, _) = store_with_wal();
     // An fsync of this file fails.
     let other = log.with_file_name("999999.log");
     std::os::unix::fs::symlink("/dev/null", other).unwrap();
-    let opened = RocksStore::open(&folder.path().join("store"), SIZES, false);
+    let opened = RocksStore::open(&directory.path().join("store"), SIZES, false);
     let why = opened.unwrap_err();
     assert!(why.contains("cannot sync"), "{why}");
 }
@@ -515,9 +515,9 @@ fn long_tier_checksums_are_hardware_accelerated() {
     if !cfg!(target_arch = "x86_64") {
         return;
     }
-    let folder = tempfile::tempdir().unwrap();
-    drop(open(folder.path()));
-    let log = std::fs::read_to_string(folder.path().join("store/LOG")).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    drop(open(directory.path()));
+    let log = std::fs::read_to_string(directory.path().join("store/LOG")).unwrap();
     let line = log
         .lines()
         .find(|line| line.contains("Fast CRC32 supported"));

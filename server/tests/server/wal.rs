@@ -1,12 +1,12 @@
 //! A torn tail of the write-ahead log is dropped and recorded. Corrupt synced records are refused.
 
 use crate::background::open;
-use crate::folder::{refusal, used};
+use crate::data_directory::{refusal, used};
 use crate::support::{CLUSTER, NODE, Running};
 use annulet_protocol::ids::Incarnation;
 use annulet_replica::metadata;
 use annulet_replica::storage::{Change, Family, Store};
-use annulet_server::storage::identity::{Claim, Folder, Owner, Suspicion};
+use annulet_server::storage::identity::{Claim, DataDirectory, Owner, Suspicion};
 use annulet_server::storage::{Engine, Urgency};
 use annulet_server::{Config, Server};
 use bytes::Bytes;
@@ -19,7 +19,7 @@ struct Log {
     bytes: Vec<u8>,
     /// Where the second and the last record start.
     starts: [usize; 2],
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 const KEYS: [&str; 3] = ["test 1", "test 2", "test 3"];
@@ -33,7 +33,7 @@ fn records(path: &Path) -> Vec<u8> {
 }
 
 async fn log(last: impl FnOnce(Vec<u8>) -> Vec<u8>) -> Log {
-    let (folder, config) = used().await;
+    let (directory, config) = used().await;
     let store = open(&config.data.join("store"));
     let path = logs(&config).pop().unwrap();
     let write = |key: &'static str, value: Vec<u8>| {
@@ -50,7 +50,7 @@ async fn log(last: impl FnOnce(Vec<u8>) -> Vec<u8>) -> Log {
         path,
         bytes,
         starts,
-        _folder: folder,
+        _directory: directory,
     }
 }
 
@@ -66,7 +66,7 @@ fn logs(config: &Config) -> Vec<PathBuf> {
 
 /// A log whose second record is followed by the last one without a sync. Each is several pages.
 async fn unsynced_log() -> Log {
-    let (folder, config) = used().await;
+    let (directory, config) = used().await;
     let store = open(&config.data.join("store"));
     let path = logs(&config).pop().unwrap();
     let write = |key: &'static str| {
@@ -82,11 +82,11 @@ async fn unsynced_log() -> Log {
         config,
         path,
         starts,
-        _folder: folder,
+        _directory: directory,
     }
 }
 
-fn folder(config: &Config) -> Folder {
+fn directory(config: &Config) -> DataDirectory {
     let owner = Owner {
         cluster: CLUSTER,
         claim: Claim::Is(NODE),
@@ -94,7 +94,7 @@ fn folder(config: &Config) -> Folder {
         start: Incarnation::default(),
         now_ms: 0,
     };
-    Folder::open(&config.data, owner).unwrap()
+    DataDirectory::open(&config.data, owner).unwrap()
 }
 
 /// Starts a node on a modified log, and returns how many of the three records remain.
@@ -103,14 +103,14 @@ async fn records_after_start(log: Log) -> usize {
     drop(Server::bind(log.config.clone()).await.unwrap());
     let store = open(&log.config.data.join("store"));
     let opened = metadata::open::open(&store, NODE, None).unwrap();
-    assert!(opened.chain.is_recovering());
+    assert!(opened.log.is_recovering());
     let found = store.read(Family::Notes, &KEYS.map(Bytes::from));
     found.into_iter().filter_map(Result::unwrap).count()
 }
 
 #[tokio::test]
 async fn small_syncs_overwrite_padding_in_each_new_file_and_large_ones_append() {
-    let (_folder, config) = used().await;
+    let (_directory, config) = used().await;
     let store = open(&config.data.join("store"));
     let write = |bytes: usize| {
         let put = Change::Put(Family::Notes, "test".into(), vec![1; bytes].into());
@@ -128,7 +128,7 @@ async fn small_syncs_overwrite_padding_in_each_new_file_and_large_ones_append() 
         );
         assert_eq!(write(last_bytes).1 == 0, last_bytes > 100);
         // A flush starts a new file.
-        store.settle().unwrap();
+        store.flush_memtables().unwrap();
     }
 }
 
@@ -149,7 +149,7 @@ async fn padding_is_not_a_torn_tail_even_after_a_value_that_looks_like_it() {
         drop(Server::bind(log.config.clone()).await.unwrap());
         let store = open(&log.config.data.join("store"));
         let opened = metadata::open::open(&store, NODE, None).unwrap();
-        assert!(!opened.chain.is_recovering(), "{value}, {padding}");
+        assert!(!opened.log.is_recovering(), "{value}, {padding}");
         let found = store.read(Family::Notes, &[KEYS[2].into()]);
         assert_eq!(found, [Ok(Some(vec![value; 100].into()))]);
     }
@@ -196,13 +196,13 @@ async fn any_lost_page_of_the_unsynced_records_is_a_torn_tail() {
 /// The last record is moved to the next file, as if the log had been rotated before it.
 #[tokio::test]
 async fn unsynced_corruption_before_a_rotation_drops_the_newer_file_too() {
-    type Damage = fn(&mut Vec<u8>, usize);
-    let damages: [Damage; 3] = [
+    type Corruption = fn(&mut Vec<u8>, usize);
+    let damages: [Corruption; 3] = [
         |bytes, second| bytes[second + 100..second + 200].fill(0),
         |bytes, second| bytes.truncate(second + 100),
         |bytes, second| bytes.truncate(second),
     ];
-    for (index, damage) in damages.into_iter().enumerate() {
+    for (index, corruption) in damages.into_iter().enumerate() {
         let mut log = unsynced_log().await;
         let number: u64 = log
             .path
@@ -214,14 +214,14 @@ async fn unsynced_corruption_before_a_rotation_drops_the_newer_file_too() {
             .unwrap();
         let newer = log.path.with_file_name(format!("{:06}.log", number + 100));
         std::fs::write(newer, log.bytes.split_off(log.starts[1])).unwrap();
-        damage(&mut log.bytes, log.starts[0]);
+        corruption(&mut log.bytes, log.starts[0]);
         assert_eq!(records_after_start(log).await, 1, "{index}");
     }
 }
 
 #[tokio::test]
 async fn corruption_in_a_log_without_markers_is_refused_if_any_record_follows() {
-    let (_folder, config) = used().await;
+    let (_directory, config) = used().await;
     let path = config.data.join("store");
     let options = rocksdb::Options::default();
     let families = rocksdb::DB::list_cf(&options, &path).unwrap();
@@ -249,18 +249,18 @@ async fn a_value_that_looks_like_a_log_record_is_not_taken_for_one() {
 
 #[tokio::test]
 async fn corruption_before_the_last_record_is_refused_and_left_in_place() {
-    type Damage = fn(&mut [u8]);
-    let damages: [Damage; 4] = [
+    type Corruption = fn(&mut [u8]);
+    let damages: [Corruption; 4] = [
         |record| record[20] ^= 1,
         // The length then reaches past the end of the file, as that of a truncated record does.
         |record| record[5] ^= 0x10,
         |record| record[6] = 0x77,
         |record| record.fill(0),
     ];
-    for damage in damages {
+    for corruption in damages {
         for length in [100, 100_000] {
             let mut log = log(|_| vec![3; length]).await;
-            damage(&mut log.bytes[log.starts[0]..log.starts[1]]);
+            corruption(&mut log.bytes[log.starts[0]..log.starts[1]]);
             std::fs::write(&log.path, &log.bytes).unwrap();
             let error = refusal(&log.config).await.to_string();
             assert!(error.contains("before its last record"), "{error}");
@@ -298,7 +298,7 @@ async fn lost_padding_of_an_older_file_loses_no_record() {
         drop(Server::bind(log.config.clone()).await.unwrap());
         let store = open(&log.config.data.join("store"));
         let opened = metadata::open::open(&store, NODE, None).unwrap();
-        assert!(!opened.chain.is_recovering());
+        assert!(!opened.log.is_recovering());
         let found = store.read(Family::Notes, &[KEYS[2].into(), "test 4".into()]);
         assert!(found.iter().all(|entry| matches!(entry, Ok(Some(_)))));
     }
@@ -306,7 +306,7 @@ async fn lost_padding_of_an_older_file_loses_no_record() {
 
 #[tokio::test]
 async fn after_a_crash_a_missing_log_is_refused_and_an_emptied_one_counts_as_torn() {
-    let (_folder, config) = used().await;
+    let (_directory, config) = used().await;
     drop(Server::bind(config.clone()).await.unwrap());
     let logs = logs(&config);
     logs.iter()
@@ -318,35 +318,35 @@ async fn after_a_crash_a_missing_log_is_refused_and_an_emptied_one_counts_as_tor
     drop(Server::bind(config.clone()).await.unwrap());
     let store = open(&config.data.join("store"));
     let opened = metadata::open::open(&store, NODE, None).unwrap();
-    assert!(opened.chain.is_recovering());
+    assert!(opened.log.is_recovering());
 }
 
 #[tokio::test]
 async fn a_crash_after_space_was_reclaimed_needs_no_recovery() {
-    let (_folder, config) = used().await;
+    let (_directory, config) = used().await;
     drop(Server::bind(config.clone()).await.unwrap());
     let store = open(&config.data.join("store"));
     let put = Change::Put(Family::Notes, "test".into(), "value".into());
     store.write(vec![put]).unwrap();
-    store.settle().unwrap();
+    store.flush_memtables().unwrap();
     store.reclaim(Urgency::Requested, &|| u64::MAX).unwrap();
     drop(store);
     drop(Server::bind(config.clone()).await.unwrap());
     let store = open(&config.data.join("store"));
     let opened = metadata::open::open(&store, NODE, None).unwrap();
-    assert!(!opened.chain.is_recovering());
+    assert!(!opened.log.is_recovering());
 }
 
 #[tokio::test]
 async fn a_suspicion_survives_clean_stops_until_it_is_cleared() {
-    let (_folder, config) = used().await;
-    let mut first = folder(&config);
+    let (_directory, config) = used().await;
+    let mut first = directory(&config);
     assert_eq!(first.suspicion(), Suspicion::default());
     first.prepare(true).unwrap();
     first.complete().unwrap();
     drop(first);
-    folder(&config).close(true);
-    let mut third = folder(&config);
+    directory(&config).close(true);
+    let mut third = directory(&config);
     let both = Suspicion {
         torn_tail: true,
         unclean_stop: true,
@@ -355,5 +355,5 @@ async fn a_suspicion_survives_clean_stops_until_it_is_cleared() {
     third.clear_suspicion().unwrap();
     drop(third);
     Running::start(config.clone()).await.stop().await.unwrap();
-    assert_eq!(folder(&config).suspicion(), Suspicion::default());
+    assert_eq!(directory(&config).suspicion(), Suspicion::default());
 }

@@ -18,9 +18,9 @@ static ALLOCATOR: Counting = Counting;
 fuzz_target!(|bytes: &[u8]| {
     let setup = setup();
     if setup.decoder.read(bytes)
-        && let Some(folder) = &setup.read_into
+        && let Some(directory) = &setup.read_into
     {
-        copy(folder, bytes);
+        copy(directory, bytes);
     }
 });
 
@@ -41,8 +41,8 @@ fn setup() -> &'static Setup {
     })
 }
 
-fn copy(folder: &Path, bytes: &[u8]) {
+fn copy(directory: &Path, bytes: &[u8]) {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let name = NEXT.fetch_add(1, Ordering::Relaxed).to_string();
-    std::fs::write(folder.join(name), bytes).expect("cannot write to the `READ_INTO` directory");
+    std::fs::write(directory.join(name), bytes).expect("cannot write to the `READ_INTO` directory");
 }

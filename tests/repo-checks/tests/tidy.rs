@@ -437,18 +437,18 @@ fn tracked_files() -> Vec<TextFile> {
         .collect()
 }
 
-fn walk(root: &Path, folder: &str) -> Vec<String> {
+fn walk(root: &Path, directory: &str) -> Vec<String> {
     let mut paths = Vec::new();
-    for entry in std::fs::read_dir(root.join(folder)).expect("cannot open the directory") {
+    for entry in std::fs::read_dir(root.join(directory)).expect("cannot open the directory") {
         let name = entry.expect("cannot list the directory").file_name();
         let name = name.to_string_lossy();
         if GENERATED_DIRECTORIES.contains(&name.as_ref()) {
             continue;
         }
-        let path = if folder.is_empty() {
+        let path = if directory.is_empty() {
             name.into_owned()
         } else {
-            format!("{folder}/{name}")
+            format!("{directory}/{name}")
         };
         if root.join(&path).is_dir() {
             paths.extend(walk(root, &path));

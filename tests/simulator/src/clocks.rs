@@ -80,7 +80,7 @@ pub fn run(seed: u64, fault: Option<Fault>) -> Result<(), Violation> {
             3 => world.drop_early()?,
             _ => world.stop_one()?,
         }
-        world.settle()?;
+        world.heal_and_read()?;
     }
     world.reclaim()
 }
@@ -232,7 +232,7 @@ impl World {
     }
 
     /// Ends every fault of the nodes, and reads every key.
-    fn settle(&mut self) -> Step {
+    fn heal_and_read(&mut self) -> Step {
         for node in 0..self.cluster.nodes.len() {
             let at = &mut self.cluster.nodes[node];
             at.skew_ms = 0;

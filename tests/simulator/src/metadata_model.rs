@@ -104,9 +104,9 @@ pub struct Scenario {
 
 impl Scenario {
     /// A metadata log whose first epoch has these voters, such as `ABC`. All nodes hold it.
-    pub fn new(keepers: &str) -> Self {
+    pub fn new(voters: &str) -> Self {
         Self {
-            records: vec![Record::first(set(keepers))],
+            records: vec![Record::first(set(voters))],
             proposals: Vec::new(),
             deaths: 0,
             recoveries: 0,
@@ -118,10 +118,10 @@ impl Scenario {
     /// Adds a proposal in which node `by` proposes these voters as the successor of record `base`.
     /// Record 0 is the first epoch, 1 is the record of the first proposal, and so on.
     #[must_use]
-    pub fn propose(mut self, by: char, base: u8, keepers: &str) -> Self {
+    pub fn propose(mut self, by: char, base: u8, voters: &str) -> Self {
         assert!(self.proposals.len() < PROPOSALS_MAX, "too many proposals");
         let before = self.records[usize::from(base)];
-        self.records.push(before.followed_by(base, set(keepers)));
+        self.records.push(before.followed_by(base, set(voters)));
         let node = usize::from(by as u8 - b'A');
         self.proposals.push(Proposing { node, base });
         self
@@ -174,7 +174,7 @@ impl Scenario {
 
     /// The number of nodes that the scenario names.
     fn nodes(&self) -> usize {
-        let named = self.records.iter().map(|record| record.keepers);
+        let named = self.records.iter().map(|record| record.voters);
         let named = named.chain(self.proposals.iter().map(|by| 1 << by.node));
         let all = named.fold(0, |all, set| all | set);
         let nodes = (u8::BITS - all.leading_zeros()) as usize;

@@ -18,7 +18,7 @@ mod members;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::ids::{ChangeId, ClusterId, Incarnation, NodeId};
-use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, EpochId, EpochRecord, Offer};
+use annulet_protocol::metadata::{EpochId, EpochRecord, MetadataAnswer, MetadataQuestion, Offer};
 use annulet_protocol::view::{Member, MemberState, View};
 use annulet_replica::metadata::open::open;
 use annulet_replica::metadata::{MetadataLog, Unfinished};
@@ -52,7 +52,7 @@ const INFALLIBLE: &str = "a store in memory does not fail";
 enum State {
     Up,
     /// It is unreachable. The operator assumes that it is lost, and may be wrong.
-    Away,
+    Down,
     /// It has stopped with an error.
     Stopped,
     /// It is no longer a member.
@@ -63,18 +63,18 @@ enum State {
 struct Server {
     node: NodeId,
     store: MemoryStore,
-    chain: MetadataLog,
+    log: MetadataLog,
     state: State,
     was_member: bool,
     /// The voters of the view that it serves under.
-    keepers: Vec<NodeId>,
+    voters: Vec<NodeId>,
     /// Every epoch that it has served under.
     acted: Vec<EpochId>,
 }
 
 impl Server {
     fn relation(&self, theirs: EpochId) -> Relation {
-        self.chain.relation(&self.store, theirs).expect(INFALLIBLE)
+        self.log.relation(&self.store, theirs).expect(INFALLIBLE)
     }
 
     fn holds(&self, point: EpochId) -> bool {
@@ -91,8 +91,8 @@ enum Procedure {
 
 #[derive(Debug)]
 enum Message {
-    Ask(usize, Question, ChainQuestion),
-    Answer(usize, Question, ChainAnswer),
+    Ask(usize, Question, MetadataQuestion),
+    Answer(usize, Question, MetadataAnswer),
 }
 
 /// How often each event occurred.
@@ -224,14 +224,14 @@ impl World {
         for at in 0..world.file.members.len() {
             let store = MemoryStore::default();
             let node = world.file.members[at].id;
-            let chain = world.open(&store, node, Some(world.file.clone()));
+            let log = world.open(&store, node, Some(world.file.clone()));
             world.servers.push(Server {
                 node,
                 store,
                 state: State::Up,
                 was_member: true,
-                keepers: chain.view().tip.keepers.clone(),
-                chain,
+                voters: log.view().tip.keepers.clone(),
+                log,
                 acted: Vec::new(),
             });
         }
@@ -242,15 +242,15 @@ impl World {
         let opened = open(store, node, first).expect(INFALLIBLE);
         store.write(opened.batch).expect(INFALLIBLE);
         store.sync().expect(INFALLIBLE);
-        let mut chain = opened.chain;
-        chain.checkpoint_epochs = CHECKPOINT_EPOCHS;
+        let mut log = opened.log;
+        log.checkpoint_epochs = CHECKPOINT_EPOCHS;
         #[cfg(feature = "faults")]
         if self.unsealed {
-            chain.fault = Some(annulet_replica::metadata::Fault::Unsealed);
-            return chain;
+            log.fault = Some(annulet_replica::metadata::Fault::Unsealed);
+            return log;
         }
         assert!(!self.unsealed, "this run requires the `faults` feature");
-        chain
+        log
     }
 
     fn fail(&mut self, why: String) {
@@ -262,20 +262,20 @@ impl World {
     }
 
     /// A node handles a request, syncs and replies.
-    fn ask(&mut self, at: usize, question: &ChainQuestion) -> Option<ChainAnswer> {
+    fn ask(&mut self, at: usize, question: &MetadataQuestion) -> Option<MetadataAnswer> {
         let server = &mut self.servers[at];
         if server.state != State::Up {
             return None;
         }
         let step = server
-            .chain
+            .log
             .handle(&server.store, question)
             .expect(INFALLIBLE);
         server.store.write(step.batch).expect(INFALLIBLE);
         server.store.sync().expect(INFALLIBLE);
         if let Some(why) = step.fork {
             let last = match question {
-                ChainQuestion::Offer(offer) => offer.records.last().cloned(),
+                MetadataQuestion::Offer(offer) => offer.records.last().cloned(),
                 _ => None,
             };
             self.stop(at, last, &why);
@@ -293,20 +293,20 @@ impl World {
 
     /// Checks a node that has begun to serve under a new view.
     fn acts(&mut self, at: usize) {
-        let view = Arc::clone(self.servers[at].chain.view());
+        let view = Arc::clone(self.servers[at].log.view());
         let point = view.point();
-        let keepers = &view.tip.keepers;
-        let held = keepers
+        let voters = &view.tip.keepers;
+        let held = voters
             .iter()
-            .filter(|keeper| self.servers[Self::place(**keeper)].holds(point));
-        if held.count() <= keepers.len() / 2 {
+            .filter(|voter| self.servers[Self::place(**voter)].holds(point));
+        if held.count() <= voters.len() / 2 {
             self.fail(format!(
                 "settled: {at} serves under {point:?}, which too few voters hold"
             ));
         }
         let server = &mut self.servers[at];
-        self.seen.kept += usize::from(view.tip.keepers != server.keepers);
-        server.keepers.clone_from(&view.tip.keepers);
+        self.seen.kept += usize::from(view.tip.keepers != server.voters);
+        server.voters.clone_from(&view.tip.keepers);
         server.acted.push(point);
         let left = server
             .acted
@@ -335,7 +335,7 @@ impl World {
         let server = &self.servers[at];
         let reached = self.reached.get(&id);
         let reached = reached.is_some_and(|nodes| nodes.contains(&server.node));
-        if reached && server.chain.newest().generation < generation {
+        if reached && server.log.newest().generation < generation {
             self.fail(format!("sealed: {at} was fenced but stops: {why}"));
         }
     }
@@ -345,7 +345,7 @@ impl World {
         let record = EpochRecord::decode(record).ok()?;
         let holders = self.servers.iter().filter(|s| s.holds(record.point()));
         let mut all = holders.filter_map(|server| {
-            let all = server.chain.offer_after(&server.store, self.file.point());
+            let all = server.log.offer_after(&server.store, self.file.point());
             all.expect(INFALLIBLE)
         });
         let all = all.next()?.records;
@@ -370,14 +370,14 @@ impl World {
     }
 
     fn propose(&mut self, at: usize) {
-        let chain = &self.servers[at].chain;
-        if self.servers[at].state != State::Up || chain.is_sealed() {
+        let log = &self.servers[at].log;
+        if self.servers[at].state != State::Up || log.is_sealed() {
             return;
         }
-        let view = Arc::clone(chain.view());
+        let view = Arc::clone(log.view());
         self.ballots += 1;
         let number = self.ballots;
-        let mut proposer = match chain.unfinished() {
+        let mut proposer = match log.unfinished() {
             Some(Unfinished::Held(record)) => Proposer::spreading(&view, record),
             Some(Unfinished::Accepted(_)) | None => {
                 let Some(record) = self.wanted(at, &view, number) else {
@@ -398,8 +398,8 @@ impl World {
         }
         self.ballots += 1;
         let id = ChangeId((u128::from(self.ballots) | 1 << 100).to_be_bytes());
-        let chain = &self.servers[at].chain;
-        let base = (View::clone(chain.newest_view()), chain.first());
+        let log = &self.servers[at].log;
+        let base = (View::clone(log.newest_view()), log.first());
         let node = self.servers[at].node;
         let mut recovery = Recovery::new(node, id, base, true, true);
         let effects = recovery.start();
@@ -418,14 +418,14 @@ impl World {
                 }
                 recovery::Effect::Take(records) => {
                     self.seen.taken_over += usize::from(records.len() > 1);
-                    let point = self.servers[at].chain.view().point();
-                    let offer = ChainQuestion::Offer(Offer::new(records, point, point));
+                    let point = self.servers[at].log.view().point();
+                    let offer = MetadataQuestion::Offer(Offer::new(records, point, point));
                     let answer = self.ask(at, &offer);
                     let Some((_, Procedure::Recovery(recovery))) = &mut self.courses[number] else {
                         return;
                     };
                     let effects = match answer {
-                        Some(ChainAnswer::Holds(_)) => recovery.handle_taken(),
+                        Some(MetadataAnswer::Holds(_)) => recovery.handle_taken(),
                         other => recovery.handle_not_taken(format!("{other:?}")),
                     };
                     self.go_on(number, effects);
@@ -448,7 +448,7 @@ impl World {
                 let server = &self.servers[at];
                 let is_on = |newest| {
                     server
-                        .chain
+                        .log
                         .offer_after(&server.store, newest)
                         .expect(INFALLIBLE)
                 };
@@ -475,24 +475,24 @@ impl World {
                 }
                 Effect::Bring(question, after) => {
                     let server = &self.servers[at];
-                    let offer = server.chain.offer_after(&server.store, after);
+                    let offer = server.log.offer_after(&server.store, after);
                     match offer.expect(INFALLIBLE) {
                         Some(offer) => {
-                            let asked = ChainQuestion::Offer(offer);
+                            let asked = MetadataQuestion::Offer(offer);
                             self.messages.push(Message::Ask(number, question, asked));
                         }
                         None => self.failed(number, question),
                     }
                 }
                 Effect::Take(record) => {
-                    let point = self.servers[at].chain.view().point();
+                    let point = self.servers[at].log.view().point();
                     let offer = Offer::new(vec![record], point, point);
-                    let answer = self.ask(at, &ChainQuestion::Offer(offer));
+                    let answer = self.ask(at, &MetadataQuestion::Offer(offer));
                     let Some((_, Procedure::Proposal(proposer))) = &mut self.courses[number] else {
                         return;
                     };
                     match answer {
-                        Some(ChainAnswer::Holds(_)) => {
+                        Some(MetadataAnswer::Holds(_)) => {
                             let effects = proposer.handle_taken();
                             self.carry_out(number, effects);
                         }
@@ -513,7 +513,7 @@ impl World {
     fn settled(&mut self, at: usize, record: Bytes) {
         self.seen.settled += 1;
         let point = EpochRecord::decode(&record).expect("a record").point();
-        let offer = ChainQuestion::Offer(Offer::new(vec![record], point, point));
+        let offer = MetadataQuestion::Offer(Offer::new(vec![record], point, point));
         self.ask(at, &offer);
         for server in &self.servers {
             let question = Question {
@@ -564,7 +564,7 @@ impl World {
                     }
                     Procedure::Recovery(recovery) => {
                         let relation = match &answer {
-                            ChainAnswer::Stands(stands) => {
+                            MetadataAnswer::Stands(stands) => {
                                 self.servers[*at].relation(stands.newest)
                             }
                             _ => Relation::Same,
@@ -587,12 +587,12 @@ impl World {
         let server = &self.servers[at];
         server.store.crash();
         let first = self.file.member(server.node).map(|_| self.file.clone());
-        let chain = self.open(&server.store, server.node, first);
-        let views = |chain: &MetadataLog| [chain.view(), chain.newest_view()].map(Arc::clone);
-        let is_same = views(&chain) == views(&server.chain);
+        let log = self.open(&server.store, server.node, first);
+        let views = |log: &MetadataLog| [log.view(), log.newest_view()].map(Arc::clone);
+        let is_same = views(&log) == views(&server.log);
         let stored = server.store.read(Family::Notes, &[CHECKPOINT.into()]);
         self.seen.restarted += usize::from(matches!(stored[..], [Ok(Some(_))]));
-        self.servers[at].chain = chain;
+        self.servers[at].log = log;
         if !is_same {
             self.fail(format!("start: {at} has a different view after a restart"));
         }
@@ -606,13 +606,13 @@ impl World {
         if at == from || server.state != State::Up || other.state != State::Up {
             return;
         }
-        let theirs = other.chain.view().point();
-        let ours = server.chain.newest();
+        let theirs = other.log.view().point();
+        let ours = server.log.newest();
         match server.relation(theirs) {
             Relation::Ahead => {
-                let deltas = other.chain.deltas(&other.store, ours).expect(INFALLIBLE);
+                let deltas = other.log.deltas(&other.store, ours).expect(INFALLIBLE);
                 if deltas.fork {
-                    let all = other.chain.offer_after(&other.store, self.file.point());
+                    let all = other.log.offer_after(&other.store, self.file.point());
                     let all = all.expect(INFALLIBLE).map(|offer| offer.records);
                     let mut all = all.into_iter().flatten();
                     let acted = all.find(|bytes| {
@@ -621,13 +621,13 @@ impl World {
                     return self.stop(at, acted, "it learned of a diverged log");
                 }
                 let offer = Offer::new(deltas.records, deltas.newest, deltas.newest);
-                self.ask(at, &ChainQuestion::Offer(offer));
-                let now = self.servers[at].chain.newest();
+                self.ask(at, &MetadataQuestion::Offer(offer));
+                let now = self.servers[at].log.newest();
                 self.seen.joined += usize::from(now.generation > ours.generation);
             }
             Relation::Same => {
                 let offer = Offer::new(Vec::new(), theirs, theirs);
-                self.ask(at, &ChainQuestion::Offer(offer));
+                self.ask(at, &MetadataQuestion::Offer(offer));
             }
             Relation::Fork => self.stop(at, None, "it learned of a diverged log"),
             Relation::Behind | Relation::Abandoned => {}
@@ -646,10 +646,10 @@ impl World {
             2 => self.recover(server),
             3 if state == State::Up => self.crash(server),
             4 if state == State::Up => {
-                self.servers[server].state = State::Away;
+                self.servers[server].state = State::Down;
                 self.drop_courses(server);
             }
-            5 if state == State::Away => {
+            5 if state == State::Down => {
                 self.crash(server);
                 self.servers[server].state = State::Up;
             }
@@ -695,7 +695,7 @@ impl World {
         self.messages.clear();
         let count = self.servers.len();
         for at in 0..count {
-            if self.servers[at].state == State::Away {
+            if self.servers[at].state == State::Down {
                 self.servers[at].state = State::Up;
             }
             self.crash(at);
@@ -724,11 +724,11 @@ impl World {
     fn finish_recovery(&mut self, at: usize) {
         let has_diverged = |other: &usize| {
             let other = &self.servers[*other];
-            other.state == State::Up && !self.servers[at].holds(other.chain.newest())
+            other.state == State::Up && !self.servers[at].holds(other.log.newest())
         };
         let others: Vec<_> = (0..self.servers.len()).filter(has_diverged).collect();
         for other in &others {
-            self.servers[*other].state = State::Away;
+            self.servers[*other].state = State::Down;
             self.drop_courses(*other);
         }
         self.recover(at);
@@ -749,7 +749,7 @@ impl World {
             }
             // Finish the proposals that a node holds but has not settled.
             for at in 0..count {
-                if self.servers[at].chain.unfinished().is_some() {
+                if self.servers[at].log.unfinished().is_some() {
                     self.propose(at);
                 }
                 self.deliver_all();
@@ -768,8 +768,8 @@ impl World {
         let up = || self.servers.iter().filter(|of| of.state == State::Up);
         let mut pairs = up().flat_map(|one| up().map(move |other| (one, other)));
         pairs.find_map(|(one, other)| {
-            let ours = one.chain.view().point();
-            let theirs = other.chain.view().point();
+            let ours = one.log.view().point();
+            let theirs = other.log.view().point();
             (!one.holds(theirs) && !other.holds(ours)).then_some((ours, theirs))
         })
     }
@@ -779,8 +779,8 @@ impl World {
     fn in_unfinished_recovery(&self) -> Option<usize> {
         let all = self.servers.iter().enumerate();
         let up = all.filter(|(_, server)| server.state == State::Up);
-        let (at, server) = up.max_by_key(|(_, server)| server.chain.newest().ordinal())?;
-        let chain = &server.chain;
-        (chain.newest().generation > chain.view().point().generation).then_some(at)
+        let (at, server) = up.max_by_key(|(_, server)| server.log.newest().ordinal())?;
+        let log = &server.log;
+        (log.newest().generation > log.view().point().generation).then_some(at)
     }
 }

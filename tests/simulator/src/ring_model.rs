@@ -204,7 +204,7 @@ pub enum Broken {
     /// Replicas that stay do not copy.
     StaysUncopied,
     /// A node that regains the key keeps its stale data.
-    ArcKept,
+    RangeKept,
     /// A node that regains the key before it has drained it clears its data.
     EmptiedEarly,
     /// A former replica drops the key without checking that the replicas have it.
@@ -387,8 +387,8 @@ impl Epoch {
             next: next.map(|next| Box::new(lists(next))),
             ..stable(current)
         };
-        let met = |level, side, owners: &ReplicaSet| -> Vec<bool> {
-            let quorum = Quorum::of(level, side, owners, Some(0)).expect("owners");
+        let met = |level, side, replicas: &ReplicaSet| -> Vec<bool> {
+            let quorum = Quorum::of(level, side, replicas, Some(0)).expect("owners");
             let sets = 0..1u64 << NODES_MAX;
             sets.map(|set| quorum.is_met(|node| set >> node.0 & 1 == 1))
                 .collect()
@@ -430,14 +430,14 @@ impl Epoch {
         }
     }
 
-    fn owners(&self) -> u8 {
+    fn replicas(&self) -> u8 {
         self.current | self.next.unwrap_or(0)
     }
 }
 
 /// The number of nodes in the lists.
 fn nodes(epochs: &[Epoch]) -> usize {
-    let all = epochs.iter().map(|epoch| epoch.owners() | epoch.sources);
+    let all = epochs.iter().map(|epoch| epoch.replicas() | epoch.sources);
     (u8::BITS - all.fold(0, |all, set| all | set).leading_zeros()) as usize
 }
 

@@ -14,15 +14,15 @@ use annulet_coordinator::{Attempt, Coordinator, Effect, Effects, Outgoing, Respo
 use annulet_coordinator::{Error, ErrorKind, OpId, Outcome};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::{Bucket, Mode};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId};
 use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::placement::{RegionTable, Table};
 use annulet_protocol::register::message::{Learn, ReadRegister};
 use annulet_protocol::register::{Change, Condition};
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::{Member, MemberState, Tip, View};
 use annulet_replica::repair::marks::RangeMarks;
-use annulet_replica::rules::{Moment, Mutation, Replica};
+use annulet_replica::rules::{Mutation, Replica, RequestContext};
 use annulet_replica::storage::Store;
 use annulet_replica::storage::memory::MemoryStore;
 use annulet_ring::quorum::Side;
@@ -33,7 +33,7 @@ use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-const OWNERS: u64 = 3;
+const REPLICAS: u64 = 3;
 const BUCKET: u32 = 1;
 const KEY: Bytes = Bytes::from_static(b"k");
 const START_MS: u64 = 1_000_000;
@@ -70,7 +70,7 @@ pub struct Setup {
     pub client_fault: Option<annulet_coordinator::client::Fault>,
     /// A broken rule of the replicas.
     #[cfg(feature = "faults")]
-    pub owner_fault: Option<annulet_replica::rules::Fault>,
+    pub replica_fault: Option<annulet_replica::rules::Fault>,
 }
 
 impl Setup {
@@ -92,7 +92,7 @@ impl Setup {
             #[cfg(feature = "faults")]
             client_fault: None,
             #[cfg(feature = "faults")]
-            owner_fault: None,
+            replica_fault: None,
         }
     }
 }
@@ -151,7 +151,7 @@ pub struct World {
     clients: Vec<Client>,
     /// The incarnations of the clients that replaced crashed ones.
     lives: BTreeSet<u8>,
-    owners: Vec<(Replica, MemoryStore)>,
+    replicas: Vec<(Replica, MemoryStore)>,
     view: Arc<View>,
     history: History,
 }
@@ -171,12 +171,17 @@ fn view() -> Arc<View> {
         seed: 0,
         epoch: 1,
         value_bytes_max: 100_000,
-        members: (1..=OWNERS).map(member).collect(),
+        members: (1..=REPLICAS).map(member).collect(),
         table: Table {
             partitions: 1,
             epoch: 1,
             list_length: 3,
-            regions: vec![RegionTable::new("", 3, OWNERS as usize, 0..OWNERS as u32)],
+            regions: vec![RegionTable::new(
+                "",
+                3,
+                REPLICAS as usize,
+                0..REPLICAS as u32,
+            )],
             ..Table::default()
         },
         buckets: vec![Bucket {
@@ -204,16 +209,16 @@ impl World {
             open: None,
         });
         let clients: Vec<_> = clients.collect();
-        let owner = |id| {
+        let replica_id = |id| {
             #[allow(unused_mut)]
             let mut replica = Replica::new(NodeId(id), Incarnation::default());
             #[cfg(feature = "faults")]
             {
-                replica.fault = setup.owner_fault;
+                replica.fault = setup.replica_fault;
             }
             (replica, MemoryStore::default())
         };
-        let owners = (1..=OWNERS).map(owner).collect();
+        let replicas = (1..=REPLICAS).map(replica_id).collect();
         let mut world = Self {
             setup,
             rng,
@@ -222,7 +227,7 @@ impl World {
             drawn: 0,
             clients,
             lives: BTreeSet::new(),
-            owners,
+            replicas,
             view,
             history: History::default(),
         };
@@ -423,7 +428,7 @@ impl World {
         if let Some(running) = self.clients[client].running.take() {
             let ended = Seen::Lost;
             self.history
-                .note(client, running.kind, (running.began_ms, u64::MAX), ended);
+                .record(client, running.kind, (running.began_ms, u64::MAX), ended);
         }
         let mut life = self.rng.random_range(100..=255);
         // Incarnations must be unique, or two clients would propose under the same ballot.
@@ -499,7 +504,7 @@ impl World {
     /// A replica handles a request.
     fn serve(&mut self, client: usize, number: u64, send: Outgoing) {
         let from = (send.node, send.attempt);
-        let answer = self.ask_owner(send.node, send.operation);
+        let answer = self.ask_replica(send.node, send.operation);
         let lost = self.rng.random_range(0..100) < self.setup.lossy;
         let (response, wait_ms) = if lost {
             (Err(SendFailure::Unanswered("lost".into())), 60)
@@ -509,11 +514,11 @@ impl World {
         self.answer(client, number, from, response, wait_ms);
     }
 
-    fn ask_owner(&mut self, node: NodeId, operation: Operation) -> Answer {
-        let (replica, store) = &self.owners[node.0 as usize - 1];
+    fn ask_replica(&mut self, node: NodeId, operation: Operation) -> Answer {
+        let (replica, store) = &self.replicas[node.0 as usize - 1];
         let mutation = match operation {
             Operation::ReadRegister(read) => {
-                let read = replica.read_registers(store, self.moment(), [(1, &read)]);
+                let read = replica.read_registers(store, self.context(), [(1, &read)]);
                 return read.answers.into_iter().next().expect("one answer");
             }
             Operation::Prepare(prepare) => Mutation::Prepare(prepare),
@@ -523,8 +528,8 @@ impl World {
         self.decide(node, &mutation)
     }
 
-    fn moment(&self) -> Moment<'_> {
-        Moment {
+    fn context(&self) -> RequestContext<'_> {
+        RequestContext {
             now_ms: self.now_ms,
             safe_ms: self.now_ms,
             started_ms: 0,
@@ -540,8 +545,8 @@ impl World {
     }
 
     fn decide(&self, node: NodeId, mutation: &Mutation) -> Answer {
-        let (replica, store) = &self.owners[node.0 as usize - 1];
-        let decided = replica.decide(store, self.moment(), [(1, mutation)]);
+        let (replica, store) = &self.replicas[node.0 as usize - 1];
+        let decided = replica.decide(store, self.context(), [(1, mutation)]);
         let decided = decided.expect("a store in memory does not fail");
         store
             .write(decided.batch)
@@ -556,15 +561,16 @@ impl World {
         }
         let wait_ms = self.rng.random_range(1..5);
         self.after(wait_ms, Event::Repair);
-        let from = NodeId(self.rng.random_range(1..=OWNERS));
-        let to = NodeId(self.rng.random_range(1..=OWNERS));
+        let from = NodeId(self.rng.random_range(1..=REPLICAS));
+        let to = NodeId(self.rng.random_range(1..=REPLICAS));
         let whole = ReadRegister {
             bucket: BUCKET,
             key: KEY,
             value_bytes_max: None,
             with_log: true,
         };
-        let Answer::Promise(promise) = self.ask_owner(from, Operation::ReadRegister(whole)) else {
+        let Answer::Promise(promise) = self.ask_replica(from, Operation::ReadRegister(whole))
+        else {
             return;
         };
         let Some(shown) = promise.accepted else {
@@ -623,7 +629,7 @@ impl World {
             }
         };
         self.history
-            .note(client, kind, (began_ms, self.now_ms), seen);
+            .record(client, kind, (began_ms, self.now_ms), seen);
     }
 }
 

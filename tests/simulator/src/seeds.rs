@@ -152,7 +152,7 @@ impl Seeds {
     ///
     /// # Panics
     /// If the runs differ.
-    pub fn tell_twice(&self, seeds: &[u64]) {
+    pub fn check_determinism(&self, seeds: &[u64]) {
         for seed in seeds {
             let traced = Options {
                 traced: true,

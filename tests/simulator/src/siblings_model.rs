@@ -30,7 +30,7 @@
 //!
 //! Not modelled: limits, sizes, expiry, rebalancing, and contexts that no node issued.
 
-mod judge;
+mod checks;
 mod records;
 mod state;
 mod steps;
@@ -136,7 +136,7 @@ pub enum Broken {
     /// After a crash under [`Durability::Async`], a replica counts in reads immediately.
     NotCompared,
     /// A dot is assigned with a timestamp that may be at or below the base.
-    MintedBelowFloor,
+    DotBelowFloor,
     /// Floors are raised without proof.
     Unproved,
     /// A replica that has closed accepts old values from non-replicas.
@@ -148,7 +148,7 @@ pub enum Broken {
     /// A fallback node stores old values that it receives as client writes.
     LateKept,
     /// A hint that should be quarantined for its age is merged with later hints.
-    AsideMerged,
+    QuarantinedMerged,
     /// The base of a record is not replicated with it.
     #[cfg(feature = "faults")]
     BaseIgnored,
@@ -249,7 +249,7 @@ impl Space for Search<'_> {
     }
 
     fn check(&mut self, state: &State) -> Result<(), Self::Violation> {
-        self.judge(state)
+        self.check(state)
     }
 
     fn key(state: &State) -> u128 {

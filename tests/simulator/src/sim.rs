@@ -10,7 +10,7 @@
 //! # Layout
 //! - `scenario`: what a seed draws; `before`: the history of some keys at the start
 //! - `world`: virtual time and events; `queue`: their order
-//! - `network`: message loss, delay and duplication; `spoken`: encoding by two versions
+//! - `network`: message loss, delay and duplication; `encoding`: encoding by two versions
 //! - `server`: a replica and its queue; `disk`: syncs and the replies that wait for them;
 //!   `background`: hinted handoff and repair; `rebalance`: streaming and draining; `carried`: the
 //!   data that a rebalance must not lose
@@ -26,7 +26,7 @@
 //!   `purges`: their checks; `losses`: crashes that need a recovery; `wal`: torn logs; `resync`:
 //!   recovery of the metadata log; `repair_faults`: deliberate faults; [`directed`]: scripts
 //! - `scans`, `sessions`, `siblings`, `strong`: the workloads and checks of these features;
-//!   `renewals`: touches of siblings; `size_limits`: eviction and quotas; `regions`: homed
+//!   `renewals`: touches of siblings; `size_limit`: eviction and quotas; `regions`: homed
 //!   buckets, forwarding and cuts between regions
 //! - `noticed`: whether a deliberate fault is detected
 //! - `oracle`: the checks of last-write-wins keys; `causal`: of siblings; `histories`: of strong
@@ -91,6 +91,7 @@ mod coverage;
 mod deaths;
 pub mod directed;
 mod disk;
+mod encoding;
 mod finale;
 mod following;
 mod histories;
@@ -123,8 +124,7 @@ mod scenario;
 mod server;
 mod sessions;
 mod siblings;
-mod size_limits;
-mod spoken;
+mod size_limit;
 mod strong;
 mod touches;
 mod trace;
@@ -174,7 +174,7 @@ pub enum Fault {
     Client(annulet_coordinator::client::Fault),
     /// A fault in the metadata log.
     #[cfg(feature = "faults")]
-    Chain(annulet_replica::metadata::Fault),
+    Metadata(annulet_replica::metadata::Fault),
     /// A node assigns dots as the same actor after a restart.
     #[cfg(feature = "faults")]
     IncarnationKept,
@@ -199,7 +199,7 @@ pub enum ListsFault {
     /// A move is closed as soon as one replica of the next list is done.
     ClosedEarly,
     /// A node does not clear a token range that it gains.
-    ArcKept,
+    RangeKept,
     /// A node clears a range that it regains before it has drained that range.
     EmptiedEarly,
     /// A node drops a range that it loses without checking the new replicas.
@@ -261,9 +261,9 @@ impl Fault {
     }
 
     /// Whether a node does not clear a token range that it gains.
-    fn keeps_arcs(self) -> bool {
+    fn keeps_gained_ranges(self) -> bool {
         #[cfg(feature = "faults")]
-        return self.of_lists(ListsFault::ArcKept);
+        return self.of_lists(ListsFault::RangeKept);
         #[cfg(not(feature = "faults"))]
         false
     }

@@ -12,14 +12,14 @@
 //! | `blocked` | a large value arrives, and the writes after it do not wait for it |
 
 use annulet_protocol::bucket::Bucket;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
 use annulet_protocol::message::{Answer, Operation, Source, Write, Written};
 use annulet_protocol::record::{Origin, Record};
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::{Member, MemberState, View};
 use annulet_replica::hints::forward::{ForwardRequest, Forwarder, Outcome};
 use annulet_replica::repair::marks::RangeMarks;
-use annulet_replica::rules::{Moment, Mutation, Replica};
+use annulet_replica::rules::{Mutation, Replica, RequestContext};
 use annulet_replica::storage::Store;
 use annulet_replica::storage::memory::MemoryStore;
 use annulet_ring::cluster::Plan;
@@ -187,7 +187,7 @@ impl World {
     fn apply(&mut self, node: usize, mutation: &Mutation) {
         let at = &mut self.nodes[node];
         at.stamp = Stamp(at.stamp.0 + 1).max(Stamp::at(self.now_ms));
-        let moment = Moment {
+        let context = RequestContext {
             now_ms: self.now_ms,
             safe_ms: self.now_ms,
             started_ms: 0,
@@ -201,7 +201,7 @@ impl World {
             marks: RangeMarks::NONE,
         };
         let mutations = [(self.view.ordinal(), mutation)];
-        let decided = at.replica.decide(&at.store, moment, mutations);
+        let decided = at.replica.decide(&at.store, context, mutations);
         let decided = decided.expect(IN_MEMORY);
         at.store.write(decided.batch).expect(IN_MEMORY);
         at.forwarder.handle_queued(&decided.forwarded);

@@ -10,7 +10,7 @@
 #![allow(clippy::unwrap_used)] // A benchmark aborts on any error.
 
 use annulet::{Bucket, Client, Level};
-use annulet_tests::cluster::calls::{owners, read_at};
+use annulet_tests::cluster::calls::{read_at, replicas};
 use annulet_tests::cluster::load::{self, Figures};
 use annulet_tests::cluster::{Cluster, Options};
 use std::sync::Arc;
@@ -130,7 +130,7 @@ async fn stopped() {
     let bucket = client.bucket("default");
     store(&bucket).await;
     let view = client.view();
-    let is_other = |number| !owners(&view, &bucket, &format!("key/{number}")).contains(&STOPPED);
+    let is_other = |number| !replicas(&view, &bucket, &format!("key/{number}")).contains(&STOPPED);
     let other: Arc<[bool]> = (0..KEYS).map(is_other).collect();
     let share = other.iter().filter(|other| **other).count() as u64 * 100 / KEYS;
     println!("One server of four is stopped; {share} % of the keys are not its own");

@@ -11,7 +11,6 @@
 //! - [`mutator`]: mutations of those inputs
 //! - [`memory`]: the peak memory use of a check
 
-mod changes;
 pub mod corpus;
 mod epochs;
 mod frames;
@@ -23,6 +22,7 @@ pub mod seeds;
 mod status;
 mod stored;
 mod texts;
+mod watch;
 
 /// A decoder and its check.
 #[derive(Debug)]
@@ -51,7 +51,7 @@ pub const DECODERS: &[Decoder] = &[
     Decoder::new("reply", Shape::Message, messages::reply),
     Decoder::new("frames", Shape::Fixed, frames::stream),
     Decoder::new("failure", Shape::Message, messages::failure),
-    Decoder::new("hello", Shape::Message, messages::hello),
+    Decoder::new("hello", Shape::Message, messages::heartbeat),
     Decoder::new("view", Shape::Message, messages::view),
     Decoder::new("epoch_record", Shape::Message, epochs::record),
     Decoder::new("chain_request", Shape::Message, epochs::request),
@@ -71,8 +71,8 @@ pub const DECODERS: &[Decoder] = &[
     ),
     Decoder::new("quarantine_reply", Shape::Message, status::quarantine_reply),
     Decoder::new("top_keys", Shape::Message, status::top_keys),
-    Decoder::new("change_poll", Shape::Message, changes::poll),
-    Decoder::new("notices", Shape::Message, changes::notices),
+    Decoder::new("change_poll", Shape::Message, watch::poll),
+    Decoder::new("notices", Shape::Message, watch::notices),
     Decoder::new("status_report", Shape::Message, status::report),
     Decoder::new("stop_reply", Shape::Message, status::stop_reply),
     Decoder::new("compact_reply", Shape::Message, status::compact_reply),

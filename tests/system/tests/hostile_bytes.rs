@@ -52,7 +52,7 @@ fn the_corpus_holds_every_seed() {
 fn corpus_has_a_directory_for_each_decoder_and_stays_small() {
     let mut names: Vec<_> = DECODERS.iter().map(|decoder| decoder.name).collect();
     names.sort_unstable();
-    assert_eq!(corpus::folders().unwrap(), names);
+    assert_eq!(corpus::directories().unwrap(), names);
     let entries = DECODERS.iter().flat_map(entries);
     let bytes: usize = entries.map(|entry| entry.bytes.len()).sum();
     assert!(bytes <= CORPUS_BYTES_MAX, "{bytes} bytes");
@@ -88,7 +88,7 @@ fn lists_of_many_short_entries_take_little_memory() {
         decoder,
         name,
         bytes,
-    } in seeds::crowded()
+    } in seeds::oversized()
     {
         let decoder = named(decoder).expect("a seed names a decoder");
         match attempt(decoder, &bytes) {
@@ -172,7 +172,7 @@ impl<'a> Run<'a> {
         let mut failed = self.failed.lock().unwrap().clone();
         failed.sort();
         failed.truncate(FAILURES_MAX);
-        let tell = |(seed, why): (u64, String)| {
+        let describe = |(seed, why): (u64, String)| {
             let name = self.decoder.name;
             let bytes = self.mutator.mutation(seed);
             let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -183,7 +183,7 @@ impl<'a> Run<'a> {
                  keep: echo {hex} | xxd -r -p >tests/system/corpus/{name}/NAME"
             )
         };
-        failed.into_iter().map(tell).collect()
+        failed.into_iter().map(describe).collect()
     }
 
     /// Prints the number of accepted mutations. Fails if almost none or almost all were accepted.

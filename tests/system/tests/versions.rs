@@ -7,7 +7,6 @@
 
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
-use annulet_protocol::changes::{ChangePoll, Notices};
 use annulet_protocol::codec::{self, DecodeError, encode};
 use annulet_protocol::hints::quarantine::{QuarantineReply, QuarantineRequest};
 use annulet_protocol::metadata::EpochRecord;
@@ -17,6 +16,7 @@ use annulet_protocol::siblings::Siblings;
 use annulet_protocol::status::CompactReply;
 use annulet_protocol::survey::{ClusterSummary, SurveyReply, SurveyRequest};
 use annulet_protocol::top::TopKeys;
+use annulet_protocol::watch::{ChangePoll, Notices};
 use annulet_simulator::versions::{NEWS, Tree, Variant, is_kind, later};
 use annulet_tests::decoders::{DECODERS, Shape, seeds};
 use serde::Serialize;
@@ -32,13 +32,13 @@ const MESSAGES: &[(&str, Rewrite)] = &[
     }),
     ("reply", |bytes| again(codec::decode_reply(bytes))),
     ("failure", |bytes| again(codec::decode_failure(bytes))),
-    ("hello", |bytes| again(codec::decode_hello(bytes))),
+    ("hello", |bytes| again(codec::decode_heartbeat(bytes))),
     ("view", |bytes| again(codec::decode_view(bytes))),
     ("chain_request", |bytes| {
-        again(codec::decode_chain_request(bytes))
+        again(codec::decode_metadata_request(bytes))
     }),
     ("chain_reply", |bytes| {
-        again(codec::decode_chain_reply(bytes))
+        again(codec::decode_metadata_reply(bytes))
     }),
     ("deltas", |bytes| again(codec::decode_deltas(bytes))),
     ("bucket_request", |bytes| {

@@ -1,7 +1,7 @@
 import Annulet
 import Foundation
 
-/// The clusters that the tests run against, which `annulet-scene` has started.
+/// The clusters that the tests run against, which `annulet-fixture` has started.
 struct Scene: Decodable {
     let cases: String
     let profiles: [String: String]

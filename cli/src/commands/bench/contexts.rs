@@ -74,7 +74,7 @@ impl Contexts {
     }
 
     /// Records the context that a put or a get returned.
-    pub(super) fn note(&self, key: String, context: Option<Context>) {
+    pub(super) fn record(&self, key: String, context: Option<Context>) {
         if let Some(seen) = &self.seen {
             let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
             seen.insert(key, context);

@@ -138,8 +138,8 @@ impl Worker {
     }
 
     async fn go(&mut self) -> Result<(), Failure> {
-        let told = self.input.write_all(b"go\n").await;
-        told.map_err(|error| self.lost(&error.to_string()))
+        let reported = self.input.write_all(b"go\n").await;
+        reported.map_err(|error| self.lost(&error.to_string()))
     }
 
     fn lost(&self, why: &str) -> Failure {

@@ -28,7 +28,7 @@ impl Store for BucketStore {
     async fn put(&mut self, key: String, value: Bytes) -> Result<()> {
         let options = self.contexts.writing(&self.session, &key).await?;
         let written = self.session.bucket.put_with(&key, value, &options).await?;
-        self.contexts.note(key, written.context);
+        self.contexts.record(key, written.context);
         Ok(())
     }
 
@@ -37,7 +37,7 @@ impl Store for BucketStore {
         let Some(entry) = self.session.bucket.get_with(&key, &options).await? else {
             return Ok(false);
         };
-        self.contexts.note(key, Some(entry.context));
+        self.contexts.record(key, Some(entry.context));
         Ok(true)
     }
 

@@ -9,7 +9,7 @@ use crate::failure::{Exit, Failure};
 use crate::output;
 use annulet::Client;
 use annulet::admin::{HintsReport, View};
-use annulet_protocol::hints::HintAside;
+use annulet_protocol::hints::ListedHint;
 use annulet_protocol::ids::NodeId;
 use indicatif::BinaryBytes;
 use serde_json::{Value, json};
@@ -57,16 +57,16 @@ fn to_json(view: &View, members: &[Member]) -> Value {
                 let waiting = report.waiting.iter().map(|waiting| {
                     json!({
                         "owner": waiting.owner.to_string(),
-                        "address": view.member(waiting.owner).map(|owner| &owner.address),
+                        "address": view.member(waiting.owner).map(|target| &target.address),
                         "count": waiting.count,
                     })
                 });
                 waiting.collect::<Vec<_>>()
             });
-            let aside_listed = report.map(|report| {
+            let quarantined_listed = report.map(|report| {
                 let listed = report.aside_listed.iter();
                 listed
-                    .map(|aside| aside_json(view, aside))
+                    .map(|quarantined| quarantined_json(view, quarantined))
                     .collect::<Vec<_>>()
             });
             json!({
@@ -76,7 +76,7 @@ fn to_json(view: &View, members: &[Member]) -> Value {
                 "bytes_max": report.map(|report| report.bytes_max),
                 "waiting": waiting,
                 "aside": report.map(|report| report.aside),
-                "aside_listed": aside_listed,
+                "aside_listed": quarantined_listed,
                 "error": member.report.as_ref().err(),
             })
         })
@@ -84,17 +84,17 @@ fn to_json(view: &View, members: &[Member]) -> Value {
     json!({ "members": members })
 }
 
-fn aside_json(view: &View, aside: &HintAside) -> Value {
-    let (key, key_base64) = output::key_json(&aside.key);
-    let owners: Vec<String> = aside.owners.iter().map(NodeId::to_string).collect();
+fn quarantined_json(view: &View, quarantined: &ListedHint) -> Value {
+    let (key, key_base64) = output::key_json(&quarantined.key);
+    let targets: Vec<String> = quarantined.owners.iter().map(NodeId::to_string).collect();
     json!({
-        "bucket": aside.bucket,
-        "bucket_name": view.bucket(aside.bucket).map(|bucket| &bucket.name),
+        "bucket": quarantined.bucket,
+        "bucket_name": view.bucket(quarantined.bucket).map(|bucket| &bucket.name),
         "key": key,
         "key_base64": key_base64,
-        "version": aside.version.to_string(),
-        "owners": owners,
-        "since_ms": aside.since_ms,
+        "version": quarantined.version.to_string(),
+        "owners": targets,
+        "since_ms": quarantined.since_ms,
     })
 }
 
@@ -104,8 +104,8 @@ fn rows(view: &View, members: &[Member]) -> Vec<Vec<String>> {
     rows.extend(members.iter().map(|member| match &member.report {
         Ok(report) => {
             let waiting = report.waiting.iter().map(|waiting| {
-                let owner = node_name(view, waiting.owner);
-                format!("{} for {owner}", waiting.count)
+                let target = node_name(view, waiting.owner);
+                format!("{} for {target}", waiting.count)
             });
             let waiting: Vec<String> = waiting.collect();
             vec![
@@ -128,7 +128,7 @@ fn rows(view: &View, members: &[Member]) -> Vec<Vec<String>> {
 /// The lines below the table: errors, quarantined hints and advice.
 fn remarks(view: &View, members: &[Member]) -> Vec<String> {
     let mut remarks = Vec::new();
-    let mut aside = 0;
+    let mut quarantined = 0;
     for member in members {
         let address = &member.address;
         let report = match &member.report {
@@ -138,7 +138,7 @@ fn remarks(view: &View, members: &[Member]) -> Vec<String> {
                 continue;
             }
         };
-        aside += report.aside;
+        quarantined += report.aside;
         for record in &report.aside_listed {
             remarks.push(format!(
                 "quarantined on {address}: {}",
@@ -153,7 +153,7 @@ fn remarks(view: &View, members: &[Member]) -> Vec<String> {
             more => remarks.push(format!("quarantined on {address}: {more} more")),
         }
     }
-    if aside > 0 {
+    if quarantined > 0 {
         remarks.push(QUARANTINE_ADVICE.to_owned());
     }
     remarks
@@ -166,15 +166,15 @@ fn bucket_name(view: &View, number: u32) -> String {
     }
 }
 
-fn described(view: &View, record: &HintAside) -> String {
+fn described(view: &View, record: &ListedHint) -> String {
     let bucket = bucket_name(view, record.bucket);
-    let owners = record.owners.iter().map(|owner| node_name(view, *owner));
-    let owners: Vec<String> = owners.collect();
+    let targets = record.owners.iter().map(|target| node_name(view, *target));
+    let targets: Vec<String> = targets.collect();
     format!(
         "bucket {bucket}, key {}, since {}, for {}",
         output::brief(&record.key),
         date(record.since_ms),
-        owners.join(", ")
+        targets.join(", ")
     )
 }
 

@@ -198,14 +198,10 @@ fn print_plan(
         .iter()
         .filter(|found| answers(&found.id))
         .count();
-    let keepers = reply
-        .keepers
-        .iter()
-        .filter(|keeper| answers(keeper))
-        .count();
+    let voters = reply.keepers.iter().filter(|voter| answers(voter)).count();
     let next: Vec<_> = forced.keepers.iter().map(|id| address(view, *id)).collect();
     output::line(&format!(
-        "{there} of {all} nodes and {keepers} of {} metadata voters are reachable.",
+        "{there} of {all} nodes and {voters} of {} metadata voters are reachable.",
         reply.keepers.len()
     ))?;
     output::line(&format!(
@@ -248,8 +244,8 @@ fn to_json(reply: &RecoverReply, view: &View) -> Value {
         })
     });
     let forced = |forced: &ForcedReconfiguration| {
-        let keepers = ids(&forced.keepers);
-        json!({ "epoch": point(&forced.epoch), "keepers": keepers })
+        let voters = ids(&forced.keepers);
+        json!({ "epoch": point(&forced.epoch), "keepers": voters })
     };
     let (result, next, why) = match &reply.outcome {
         RecoverOutcome::Possible(next) => ("possible", Some(forced(next)), None),

@@ -1,9 +1,9 @@
 //! `annulet cluster status`: node health and rebalance progress.
 
 pub(super) mod auto_remove;
+mod blocked;
 mod features;
 mod health;
-mod held_up;
 pub(crate) mod problems;
 pub(crate) mod regions;
 mod repair;
@@ -18,8 +18,8 @@ use annulet::admin::{Member, MemberState, MemberStatus, MoveProgress, NodeId, Pr
 use annulet::{BucketPolicy, Client};
 use annulet_protocol::features::SURVEY;
 use annulet_protocol::regions::includes;
+use blocked::HeldUp;
 use clap::Args;
-use held_up::HeldUp;
 use indicatif::BinaryBytes;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -257,7 +257,7 @@ fn to_json(
     progress: &Progress,
     lacking: &[Lacking<'_>],
 ) -> Value {
-    let damaged = damaged(members);
+    let corrupt = corrupt(members);
     let members: Vec<Value> = members
         .iter()
         .map(|member| {
@@ -294,7 +294,7 @@ fn to_json(
             "seconds_left": progress.seconds_left,
         },
         "waits_for": progress.waits_for.keys().map(ToString::to_string).collect::<Vec<_>>(),
-        "damaged": damaged.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "damaged": corrupt.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "members": members,
         "under_replicated": lacking.iter().map(|one| &one.bucket.name).collect::<Vec<_>>(),
     })
@@ -303,12 +303,12 @@ fn to_json(
 /// One partition's move, as JSON.
 fn move_json(one: &MoveProgress) -> Value {
     let ids = |ids: &[NodeId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>();
-    let owners = one.owners.iter().map(|owner| {
+    let replicas = one.owners.iter().map(|replica| {
         json!({
-            "id": owner.id.to_string(),
-            "is_new": owner.is_new,
-            "copied": owner.copied,
-            "over": owner.over,
+            "id": replica.id.to_string(),
+            "is_new": replica.is_new,
+            "copied": replica.copied,
+            "over": replica.over,
         })
     });
     json!({
@@ -317,7 +317,7 @@ fn move_json(one: &MoveProgress) -> Value {
         "from": ids(&one.from),
         "to": ids(&one.to),
         "copied": one.copied(),
-        "owners": owners.collect::<Vec<_>>(),
+        "owners": replicas.collect::<Vec<_>>(),
     })
 }
 
@@ -352,7 +352,7 @@ fn text(
     for line in waits_for(view, progress) {
         output::line(&line)?;
     }
-    for id in damaged(members) {
+    for id in corrupt(members) {
         if let Some(member) = view.member(id) {
             output::line(&unreadable(member))?;
         }
@@ -473,10 +473,10 @@ fn waiting(id: NodeId, address: &str, moves: usize) -> String {
 }
 
 /// The nodes whose corrupt data blocks a move.
-fn damaged(members: &[MemberStatus]) -> BTreeSet<NodeId> {
+fn corrupt(members: &[MemberStatus]) -> BTreeSet<NodeId> {
     let reports = members.iter().filter_map(|member| member.report.as_ref());
-    let damaged = reports.flat_map(|report| &report.damaged);
-    damaged.copied().collect()
+    let corrupt = reports.flat_map(|report| &report.damaged);
+    corrupt.copied().collect()
 }
 
 /// Advice on a node whose corrupt data blocks a move.

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 
 /// The files of a local cluster.
 pub(super) struct Layout {
-    folder: PathBuf,
+    directory: PathBuf,
     cluster: ClusterFile,
     /// Held until exit, so that no other `annulet dev` uses the directory.
     _lock: File,
@@ -37,25 +37,25 @@ pub(super) struct Node {
 impl Layout {
     /// Opens the cluster in a directory, or creates one.
     pub(super) fn prepare(
-        folder: &Path,
+        directory: &Path,
         (nodes, regions): (Option<usize>, &[String]),
         port: Option<u16>,
     ) -> Result<Self, Failure> {
-        files::ensure_folder(folder)?;
-        let folder =
-            std::path::absolute(folder).map_err(|error| Failure::unwritable(folder, &error))?;
-        refuse_foreign(&folder)?;
-        let lock = lock(&folder)?;
-        let profile = folder.join(PROFILE);
+        files::ensure_directory(directory)?;
+        let directory = std::path::absolute(directory)
+            .map_err(|error| Failure::unwritable(directory, &error))?;
+        refuse_foreign(&directory)?;
+        let lock = lock(&directory)?;
+        let profile = directory.join(PROFILE);
         let cluster = if profile.exists() {
-            existing(&folder, nodes, regions)?
+            existing(&directory, nodes, regions)?
         } else {
             let nodes = nodes.unwrap_or(DEFAULT_NODES * regions.len().max(1));
             check_regions(regions, nodes)?;
-            create(&folder, nodes, regions)?
+            create(&directory, nodes, regions)?
         };
         let mut layout = Self {
-            folder,
+            directory,
             cluster,
             _lock: lock,
         };
@@ -80,20 +80,20 @@ impl Layout {
     }
 
     pub(super) fn profile(&self) -> PathBuf {
-        self.folder.join(PROFILE)
+        self.directory.join(PROFILE)
     }
 
     pub(super) fn nodes(&self) -> Vec<Node> {
         let nodes = self.cluster.members.iter().zip(1..);
         nodes
             .map(|(member, number)| {
-                let folder = self.folder.join(format!("node-{number}"));
+                let directory = self.directory.join(format!("node-{number}"));
                 Node {
                     number,
                     id: member.id,
                     address: member.address.clone(),
-                    config: folder.join("server.toml"),
-                    log: folder.join("server.log"),
+                    config: directory.join("server.toml"),
+                    log: directory.join("server.log"),
                 }
             })
             .collect()
@@ -129,7 +129,7 @@ impl Layout {
     }
 
     fn write_addresses(&self) -> Result<(), Failure> {
-        let path = self.folder.join(CLUSTER);
+        let path = self.directory.join(CLUSTER);
         let text = self.cluster.to_text().map_err(Failure::failed)?;
         // Replace atomically: this is the only copy of the cluster and node ids, and the data is
         // unusable without them.
@@ -137,8 +137,8 @@ impl Layout {
             .map_err(|error| Failure::unwritable(&path, &error))?;
         let cache = memory::cache_bytes(self.cluster.members.len());
         for node in self.nodes() {
-            if let Some(folder) = node.config.parent() {
-                files::ensure_folder(folder)?;
+            if let Some(directory) = node.config.parent() {
+                files::ensure_directory(directory)?;
             }
             let text = server_config(&node, cache);
             files::write_new(&node.config, &text, Access::Public, true)?;
@@ -161,31 +161,31 @@ impl Layout {
 }
 
 /// Refuses a non-empty directory that `annulet dev` did not create, to avoid overwriting files.
-fn refuse_foreign(folder: &Path) -> Result<(), Failure> {
+fn refuse_foreign(directory: &Path) -> Result<(), Failure> {
     // A profile is no evidence, because users keep their own in such directories.
     let is_ours = ["lock", "node-1/server.toml"]
         .iter()
-        .any(|name| folder.join(name).exists());
+        .any(|name| directory.join(name).exists());
     let mut there =
-        std::fs::read_dir(folder).map_err(|error| Failure::unreadable(folder, &error))?;
+        std::fs::read_dir(directory).map_err(|error| Failure::unreadable(directory, &error))?;
     if is_ours || there.next().is_none() {
         return Ok(());
     }
     let why = format!(
         "{} contains files that `annulet dev` did not create",
-        folder.display()
+        directory.display()
     );
     Err(Failure::usage(why).advise("choose an empty or new directory with --dir"))
 }
 
-fn lock(folder: &Path) -> Result<File, Failure> {
-    let path = folder.join("lock");
+fn lock(directory: &Path) -> Result<File, Failure> {
+    let path = directory.join("lock");
     let file = File::create(&path).map_err(|error| Failure::unwritable(&path, &error))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(std::fs::TryLockError::WouldBlock) => Err(Failure::failed(format!(
             "another `annulet dev` is using {}",
-            folder.display()
+            directory.display()
         ))
         .advise("use that cluster, stop it, or choose another --dir with --port 0")),
         Err(std::fs::TryLockError::Error(error)) => Err(Failure::unwritable(&path, &error)),
@@ -194,28 +194,31 @@ fn lock(folder: &Path) -> Result<File, Failure> {
 
 /// Loads the cluster file of a complete directory.
 fn existing(
-    folder: &Path,
+    directory: &Path,
     nodes: Option<usize>,
     regions: &[String],
 ) -> Result<ClusterFile, Failure> {
-    let path = folder.join(CLUSTER);
+    let path = directory.join(CLUSTER);
     if !path.exists() {
         return Err(Failure::usage(format!(
             "{} contains a profile, but no cluster created by `annulet dev`",
-            folder.display()
+            directory.display()
         ))
         .advise("choose another --dir"));
     }
     let cluster = ClusterFile::read(&path).map_err(Failure::usage)?;
     let used: BTreeSet<_> = cluster.members.iter().map(|node| &node.region).collect();
     if !regions.is_empty() && used != regions.iter().collect() {
-        let why = format!("{} contains a cluster with other regions", folder.display());
+        let why = format!(
+            "{} contains a cluster with other regions",
+            directory.display()
+        );
         return Err(Failure::usage(why).advise("omit --regions, or choose another --dir"));
     }
     match nodes {
         Some(nodes) if nodes != cluster.members.len() => Err(Failure::usage(format!(
             "{} contains a cluster of {} nodes, not {nodes}",
-            folder.display(),
+            directory.display(),
             cluster.members.len()
         ))
         .advise("omit --nodes, or choose another --dir")),
@@ -232,9 +235,9 @@ fn check_regions(regions: &[String], nodes: usize) -> Result<(), Failure> {
 }
 
 /// A new cluster whose servers have no addresses yet.
-fn create(folder: &Path, nodes: usize, regions: &[String]) -> Result<ClusterFile, Failure> {
+fn create(directory: &Path, nodes: usize, regions: &[String]) -> Result<ClusterFile, Failure> {
     let id = ClusterId(seeds::draw()?);
-    let certs = folder.join("certs");
+    let certs = directory.join("certs");
     let (authority, issued) = Authority::create(id, DAYS)?;
     // Overwrite the leftovers of an interrupted start.
     write_pair(&certs, "ca", &issued, true)?;
@@ -250,7 +253,7 @@ fn create(folder: &Path, nodes: usize, regions: &[String]) -> Result<ClusterFile
         write_pair(&certs, &name, &issued, true)?;
     }
     // Keep the private keys out of version control.
-    files::write_new(&folder.join(".gitignore"), "*\n", Access::Public, true)?;
+    files::write_new(&directory.join(".gitignore"), "*\n", Access::Public, true)?;
     let mut regions = regions.iter().cycle();
     let members = (0..nodes).map(|_| {
         Ok(MemberEntry {
@@ -311,14 +314,14 @@ mod tests {
 
     #[test]
     fn interrupted_address_change_is_completed_at_the_next_start() {
-        let folder = tempfile::tempdir().unwrap();
-        let prepare = || Layout::prepare(folder.path(), (Some(1), &[]), Some(0)).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let prepare = || Layout::prepare(directory.path(), (Some(1), &[]), Some(0)).unwrap();
         let mut first = prepare();
         // Simulate a crash after a port change has reached only the cluster file.
         let chosen = ports::choose(Some(0), &[0]).unwrap();
         first.cluster.members[0].address = format!("{HOST}:{}", chosen[0]);
         let text = first.cluster.to_text().unwrap();
-        std::fs::write(first.folder.join(CLUSTER), text).unwrap();
+        std::fs::write(first.directory.join(CLUSTER), text).unwrap();
         drop(first);
 
         let second = prepare();
@@ -330,13 +333,13 @@ mod tests {
 
     #[test]
     fn directory_of_another_cluster_is_refused_and_unchanged() {
-        let folder = tempfile::tempdir().unwrap();
-        let [profile, certs] = [PROFILE, "certs"].map(|name| folder.path().join(name));
+        let directory = tempfile::tempdir().unwrap();
+        let [profile, certs] = [PROFILE, "certs"].map(|name| directory.path().join(name));
         std::fs::create_dir(&certs).unwrap();
         let key = certs.join("ca.key");
         std::fs::write(&profile, "").unwrap();
         std::fs::write(&key, "of an authority").unwrap();
-        let is_refused = || Layout::prepare(folder.path(), (Some(1), &[]), Some(0)).is_err();
+        let is_refused = || Layout::prepare(directory.path(), (Some(1), &[]), Some(0)).is_err();
         assert!(is_refused());
         // Without the profile, the directory is still not one that `dev` created.
         std::fs::remove_file(profile).unwrap();
@@ -346,8 +349,8 @@ mod tests {
 
     #[test]
     fn restart_succeeds_although_the_identity_file_cannot_be_rewritten() {
-        let folder = tempfile::tempdir().unwrap();
-        let prepare = || Layout::prepare(folder.path(), (Some(1), &[]), Some(0)).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let prepare = || Layout::prepare(directory.path(), (Some(1), &[]), Some(0)).unwrap();
         let data = prepare().nodes()[0].config.with_file_name("data");
         std::fs::create_dir(&data).unwrap();
         // Make rewriting fail: the name of the temporary file would be too long.

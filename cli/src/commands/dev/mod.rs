@@ -78,16 +78,16 @@ pub(crate) async fn run(args: DevArgs, common: &Common) -> Result<Exit, Failure>
     };
     // Removed when it is dropped, after the servers have stopped.
     let temporary = if args.ephemeral {
-        Some(temporary_folder()?)
+        Some(temporary_directory()?)
     } else {
         None
     };
-    let folder = temporary
+    let directory = temporary
         .as_ref()
-        .map_or(args.dir.as_path(), |folder| folder.path());
+        .map_or(args.dir.as_path(), |directory| directory.path());
     let mut cluster = Cluster {
         layout: Layout::prepare(
-            folder,
+            directory,
             (args.nodes.map(usize::from), &args.regions),
             args.port,
         )?,
@@ -254,7 +254,7 @@ impl Cluster {
                 _ = signals.next() => return Ok(Exit::Done),
                 event = events.recv() => match event {
                     Some((number, Event::Ended(status))) => {
-                        tell_ended(&self.servers[number - 1], status);
+                        report_exits(&self.servers[number - 1], status);
                     }
                     Some((_, Event::Listening)) => {}
                     // The channel closes when the last node has exited.
@@ -314,7 +314,7 @@ async fn wait_until_all_answer(profile: &Path) -> Result<(), Failure> {
     })
 }
 
-fn tell_ended(server: &Server, status: Option<ExitStatus>) {
+fn report_exits(server: &Server, status: Option<ExitStatus>) {
     let Server {
         number,
         pid,
@@ -341,7 +341,7 @@ fn ending(status: Option<ExitStatus>) -> String {
     )
 }
 
-fn temporary_folder() -> Result<tempfile::TempDir, Failure> {
+fn temporary_directory() -> Result<tempfile::TempDir, Failure> {
     tempfile::Builder::new()
         .prefix("annulet-dev-")
         .tempdir()

@@ -44,8 +44,8 @@ pub(super) enum WriteError {
 impl FolderSink {
     /// Opens the directory, creating it if needed.
     pub(super) fn open(path: &Path, replace: bool, durable: bool) -> Result<Self, Failure> {
-        files::ensure_folder(path)?;
-        let root = rustix::fs::open(path, FOLDER, Mode::empty())
+        files::ensure_directory(path)?;
+        let root = rustix::fs::open(path, DIRECTORY, Mode::empty())
             .map_err(|error| Failure::unwritable(path, &error.into()))?;
         Ok(Self {
             path: path.to_owned(),
@@ -71,15 +71,15 @@ impl FolderSink {
         let Some(name) = components.pop() else {
             return Err(WriteError::Skipped(String::from("the key is empty")));
         };
-        let mut folder = None;
+        let mut directory = None;
         let mut path = PathBuf::new();
         for component in components {
-            let at = folder.as_ref().map_or(self.root.as_fd(), OwnedFd::as_fd);
+            let at = directory.as_ref().map_or(self.root.as_fd(), OwnedFd::as_fd);
             let names = names_in(&mut self.exact_names, at, &path)?;
-            folder = Some(enter(at, component, names)?);
+            directory = Some(enter(at, component, names)?);
             path.push(component);
         }
-        let at = folder.as_ref().map_or(self.root.as_fd(), OwnedFd::as_fd);
+        let at = directory.as_ref().map_or(self.root.as_fd(), OwnedFd::as_fd);
         let names = names_in(&mut self.exact_names, at, &path)?;
         let replace = self.replace && names.is_none_or(|names| names.contains(name));
         let mut file = File::from(create(at, name, replace)?);
@@ -107,7 +107,7 @@ impl FolderSink {
 /// Whether the file system is case-sensitive.
 fn is_case_sensitive(root: &OwnedFd) -> bool {
     // The probe is a directory, so that removing it cannot delete a user's file.
-    mkdirat(root, PROBE, FOLDER_MODE).ok();
+    mkdirat(root, PROBE, DIRECTORY_MODE).ok();
     let other = statat(root, PROBE.to_ascii_uppercase(), AtFlags::SYMLINK_NOFOLLOW);
     unlinkat(root, PROBE, AtFlags::REMOVEDIR).ok();
     other.is_err()
@@ -118,20 +118,20 @@ fn is_case_sensitive(root: &OwnedFd) -> bool {
 fn names_in<'a>(
     exact_names: &'a mut Option<HashMap<PathBuf, Names>>,
     at: BorrowedFd<'_>,
-    folder: &Path,
+    directory: &Path,
 ) -> Result<Option<&'a mut Names>, WriteError> {
-    let Some(folders) = exact_names else {
+    let Some(directories) = exact_names else {
         return Ok(None);
     };
-    Ok(Some(match folders.entry(folder.to_owned()) {
+    Ok(Some(match directories.entry(directory.to_owned()) {
         Entry::Occupied(known) => known.into_mut(),
         Entry::Vacant(new) => new.insert(list(at).map_err(classify)?),
     }))
 }
 
-fn list(folder: BorrowedFd<'_>) -> Result<Names, Errno> {
+fn list(directory: BorrowedFd<'_>) -> Result<Names, Errno> {
     let name = |entry: DirEntry| OsStr::from_bytes(entry.file_name().to_bytes()).to_owned();
-    let entries = Dir::read_from(folder)?;
+    let entries = Dir::read_from(directory)?;
     entries.map(|entry| entry.map(name)).collect()
 }
 
@@ -156,10 +156,10 @@ fn enter(
     name: &OsStr,
     names: Option<&mut Names>,
 ) -> Result<OwnedFd, WriteError> {
-    let open = || openat(at, name, FOLDER | OFlags::NOFOLLOW, Mode::empty());
+    let open = || openat(at, name, DIRECTORY | OFlags::NOFOLLOW, Mode::empty());
     let differs_in_case = names.as_ref().is_some_and(|names| !names.contains(name));
     let made = match open() {
-        Err(Errno::NOENT) => match mkdirat(at, name, FOLDER_MODE) {
+        Err(Errno::NOENT) => match mkdirat(at, name, DIRECTORY_MODE) {
             Ok(()) | Err(Errno::EXIST) => {
                 if let Some(names) = names {
                     names.insert(name.to_owned());
@@ -209,7 +209,7 @@ fn components(key: &[u8]) -> Result<Vec<&OsStr>, String> {
         .collect()
 }
 
-const FOLDER: OFlags = OFlags::RDONLY
+const DIRECTORY: OFlags = OFlags::RDONLY
     .union(OFlags::DIRECTORY)
     .union(OFlags::CLOEXEC);
 const NEW_FILE: OFlags = OFlags::WRONLY
@@ -218,7 +218,7 @@ const NEW_FILE: OFlags = OFlags::WRONLY
     .union(OFlags::NOFOLLOW)
     .union(OFlags::CLOEXEC);
 /// The process's umask narrows these modes.
-const FOLDER_MODE: Mode = Mode::RWXU.union(Mode::RWXG).union(Mode::RWXO);
+const DIRECTORY_MODE: Mode = Mode::RWXU.union(Mode::RWXG).union(Mode::RWXO);
 const FILE_MODE: Mode = Mode::RUSR
     .union(Mode::WUSR)
     .union(Mode::RGRP)

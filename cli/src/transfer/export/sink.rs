@@ -154,15 +154,15 @@ impl Sink {
                 lines.write(entries)?;
                 entries.iter().for_each(|entry| summary.written(entry));
             }
-            Self::Folder(folder) => {
+            Self::Folder(directory) => {
                 for entry in entries {
-                    match folder.write(entry) {
+                    match directory.write(entry) {
                         Ok(()) => summary.written(entry),
                         Err(WriteError::Skipped(why)) => {
                             summary.left_out(&entry.key, &why, progress)
                         }
                         Err(WriteError::Failed(error)) => {
-                            let path = folder.path().join(output::brief(&entry.key));
+                            let path = directory.path().join(output::brief(&entry.key));
                             return Err(Failure::unwritable(&path, &error));
                         }
                     }
@@ -186,9 +186,9 @@ impl Sink {
                 }
                 Ok(()) | Err(_) => Ok(()),
             },
-            Self::Folder(folder) => folder
+            Self::Folder(directory) => directory
                 .sync()
-                .map_err(|error| Failure::unwritable(folder.path(), &error)),
+                .map_err(|error| Failure::unwritable(directory.path(), &error)),
         }
     }
 
@@ -365,8 +365,8 @@ mod tests {
 
     #[test]
     fn temporary_file_is_kept_if_it_cannot_replace_the_destination() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("backup.csv");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("backup.csv");
         let mut sink = Sink::open(&replacing(&path), None).unwrap();
         // A directory cannot be replaced by renaming or by copying a file.
         std::fs::remove_file(&path).unwrap();
@@ -379,8 +379,8 @@ mod tests {
 
     #[test]
     fn resumable_export_refuses_to_truncate_an_existing_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("backup.csv");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("backup.csv");
         let destination = Destination {
             resumable: true,
             ..replacing(&path)
@@ -393,8 +393,8 @@ mod tests {
 
     #[test]
     fn new_export_is_private_and_a_replaced_one_keeps_its_permissions() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("backup.csv");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("backup.csv");
         let mode = || path.metadata().unwrap().permissions().mode() & 0o777;
         let destination = replacing(&path);
         std::fs::remove_file(&path).unwrap();
@@ -407,9 +407,9 @@ mod tests {
 
     #[test]
     fn export_does_not_follow_a_symlink_at_its_temporary_path() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("backup.csv");
-        let other = folder.path().join("other");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("backup.csv");
+        let other = directory.path().join("other");
         let destination = replacing(&path);
         std::fs::write(&other, "somebody's").unwrap();
         std::os::unix::fs::symlink(&other, temporary_path(&path)).unwrap();
@@ -419,8 +419,8 @@ mod tests {
 
     #[test]
     fn a_file_is_replaced_by_one_export_at_a_time() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("backup.csv");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("backup.csv");
         let destination = replacing(&path);
         let mut first = Sink::open(&destination, None).unwrap();
         let Err(refused) = Sink::open(&destination, None) else {
@@ -431,7 +431,7 @@ mod tests {
         assert_eq!(path.metadata().unwrap().len(), first.length());
         drop(first);
         drop(Sink::open(&destination, None).unwrap());
-        let left = std::fs::read_dir(folder.path()).unwrap().count();
+        let left = std::fs::read_dir(directory.path()).unwrap().count();
         assert_eq!(left, 1, "a temporary file was left behind");
     }
 }

@@ -92,8 +92,8 @@ impl Summary {
         if json {
             say(&self.to_json().to_string())?;
         } else {
-            let told = self.left_out_before + self.problems.len() as u64;
-            let untold = self.left_out.saturating_sub(told);
+            let reported = self.left_out_before + self.problems.len() as u64;
+            let untold = self.left_out.saturating_sub(reported);
             if untold > 0 {
                 output::note(&format!("and {untold} more skipped"));
             }

@@ -515,7 +515,7 @@ impl Import {
         };
         let say = |text: &str| self.progress.say(text);
         let outcomes = store::store(&rows, to, self.is_resumed, self.reach.pauses(), say).await;
-        self.reach.note(&rows, &outcomes);
+        self.reach.record(&rows, &outcomes);
         self.check_keys(&rows, &outcomes);
         let mut results = Vec::with_capacity(rows.len() + broken.len());
         let mut broken = broken.into_iter().peekable();

@@ -5,7 +5,7 @@
 
 use super::rows::Row;
 use super::store::Outcome;
-use crate::patience::PAUSES;
+use crate::retry::PAUSES;
 use bytes::Bytes;
 use std::collections::HashSet;
 use std::time::Duration;
@@ -19,7 +19,7 @@ pub(super) struct Reach {
 
 impl Reach {
     /// Records the outcomes of a chunk.
-    pub(super) fn note(&mut self, rows: &[Row], outcomes: &[Outcome]) {
+    pub(super) fn record(&mut self, rows: &[Row], outcomes: &[Outcome]) {
         if outcomes.contains(&Outcome::Stored) {
             self.failed_keys.clear();
             return;
@@ -55,14 +55,14 @@ mod tests {
     use crate::transfer::import::rows::{Lifetime, Position};
     use annulet::{Error, ErrorKind};
 
-    fn note(reach: &mut Reach, key: &str, outcome: Outcome) {
+    fn record(reach: &mut Reach, key: &str, outcome: Outcome) {
         let row = Row {
             position: Position::Line(1),
             key: Bytes::copy_from_slice(key.as_bytes()),
             value: "v".into(),
             lifetime: Lifetime::Unspecified,
         };
-        reach.note(&[row], &[outcome]);
+        reach.record(&[row], &[outcome]);
     }
 
     fn failed(kind: ErrorKind) -> Outcome {
@@ -73,11 +73,11 @@ mod tests {
     fn one_unavailable_key_does_not_abort_an_import() {
         let mut reach = Reach::default();
         for _ in 0..2 * FAILED_KEYS_MAX {
-            note(&mut reach, "k", failed(ErrorKind::Unavailable));
+            record(&mut reach, "k", failed(ErrorKind::Unavailable));
             assert!(!reach.is_lost());
             assert!(reach.pauses().is_empty(), "paused again for the same key");
         }
-        note(&mut reach, "other", Outcome::Stored);
+        record(&mut reach, "other", Outcome::Stored);
         assert_eq!(reach.pauses(), PAUSES);
     }
 
@@ -87,10 +87,10 @@ mod tests {
         for number in 1..=FAILED_KEYS_MAX {
             assert!(!reach.is_lost());
             let key = format!("k{number}");
-            note(&mut reach, &key, failed(ErrorKind::Timeout));
+            record(&mut reach, &key, failed(ErrorKind::Timeout));
             // Invalid and expired rows are no evidence that the nodes are reachable.
-            note(&mut reach, "long", failed(ErrorKind::InvalidInput));
-            note(&mut reach, "old", Outcome::Expired);
+            record(&mut reach, "long", failed(ErrorKind::InvalidInput));
+            record(&mut reach, "old", Outcome::Expired);
         }
         assert!(reach.is_lost());
     }

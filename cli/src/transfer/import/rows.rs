@@ -291,7 +291,7 @@ impl Rows {
     ) -> Result<(), Broken> {
         match self {
             Self::Redis(_) => {}
-            Self::Folder(folder) => folder.skip_to(last_path),
+            Self::Folder(directory) => directory.skip_to(last_path),
             Self::Csv(table) => table.skip(rows, last_line)?,
             Self::Jsonl(_) => {
                 for _ in 0..rows {

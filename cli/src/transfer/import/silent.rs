@@ -10,7 +10,7 @@ pub(super) struct Silent(RefCell<HashMap<u32, Instant>>);
 
 impl Silent {
     /// Records a failed read at level `all`.
-    pub(super) fn note(&self, partition: u32, now: Instant) {
+    pub(super) fn record(&self, partition: u32, now: Instant) {
         self.0.borrow_mut().insert(partition, now);
     }
 
@@ -35,7 +35,7 @@ mod tests {
         let silent = Silent::default();
         let now = clock::now();
         assert!(!silent.has(7, now));
-        silent.note(7, now);
+        silent.record(7, now);
         let soon = now + ASSUMED_DOWN_FOR / 2;
         assert!(silent.has(7, soon));
         assert!(!silent.has(8, soon), "it has other replicas");

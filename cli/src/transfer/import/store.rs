@@ -4,7 +4,7 @@ use super::rows::{Lifetime, Row};
 use super::silent::Silent;
 use crate::clock;
 use crate::connect::Session;
-use crate::patience;
+use crate::retry;
 use crate::transfer::{counted, is_over_quota};
 use annulet::{Entry, Error, ErrorKind, Level, ReadOptions, Ttl};
 use annulet_protocol::bucket::Mode;
@@ -80,7 +80,7 @@ pub(super) async fn store(
             break;
         };
         let what = counted(repeat.len() as u64, "row");
-        say(&patience::again(&what, why, pause));
+        say(&retry::again(&what, why, pause));
         tokio::time::sleep(pause).await;
         let repeated = put((rows, &repeat), to, true).await;
         for (at, outcome) in repeat.into_iter().zip(repeated) {
@@ -149,7 +149,7 @@ async fn find(row: &Row, partition: u32, to: Destination<'_>) -> Result<Option<E
             ..reading
         };
         match to.session.bucket.get_with(&row.key, &all).await {
-            Err(error) if error.is_retryable() => to.silent.note(partition, clock::now()),
+            Err(error) if error.is_retryable() => to.silent.record(partition, clock::now()),
             found => return found,
         }
     }

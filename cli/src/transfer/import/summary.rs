@@ -216,8 +216,8 @@ impl Summary {
         if json {
             output::json(&self.to_json())?;
         } else {
-            let told = self.before.problems() + self.problems.len() as u64;
-            let untold = self.counts.problems().saturating_sub(told);
+            let reported = self.before.problems() + self.problems.len() as u64;
+            let untold = self.counts.problems().saturating_sub(reported);
             if untold > 0 {
                 output::note(&format!("and {}", counted(untold, "more problem")));
             }

@@ -4,8 +4,8 @@ use super::RestoreArgs;
 use super::journal::Tally;
 use super::target::Target;
 use crate::failure::Failure;
-use crate::patience::{self, PAUSES};
 use crate::progress::Progress;
+use crate::retry::{self, PAUSES};
 use crate::transfer::backup::chunk::Record;
 use crate::transfer::backup::{RESUME, RequestArgs, now_ms};
 use crate::transfer::is_over_quota;
@@ -209,7 +209,7 @@ pub(super) async fn retry<T, F: Future<Output = annulet::Result<T>>>(
     let mut result = attempt(false).await;
     for pause in PAUSES {
         match &result {
-            Err(error) if error.is_retryable() => say(&patience::again("a batch", error, pause)),
+            Err(error) if error.is_retryable() => say(&retry::again("a batch", error, pause)),
             Ok(_) | Err(_) => break,
         }
         tokio::time::sleep(pause).await;

@@ -1,6 +1,6 @@
 //! A gateway process, and an HTTP client that sends exactly the bytes that a test gives it.
 
-use crate::support::{Dev, PATIENCE, Running};
+use crate::support::{Dev, Running, TIMEOUT};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use serde_json::Value;
@@ -65,7 +65,7 @@ impl Gateway {
 )]
 pub(super) fn socket(address: &str) -> TcpStream {
     let socket = TcpStream::connect(address).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     socket.set_nodelay(true).unwrap();
     socket
 }

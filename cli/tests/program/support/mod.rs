@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use tokio::net::TcpSocket;
 
 /// The timeout for any step, generous enough for a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The exit code and output of a finished command.
 pub(crate) struct Done {
@@ -89,20 +89,20 @@ impl Done {
 
 /// A test's working directory for the CLI, isolated from the user's profiles.
 pub(crate) struct Place {
-    folder: TempDir,
+    directory: TempDir,
     profile: Option<PathBuf>,
 }
 
 impl Place {
     pub(crate) fn new() -> Self {
         Self {
-            folder: tempfile::tempdir().unwrap(),
+            directory: tempfile::tempdir().unwrap(),
             profile: None,
         }
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     pub(crate) fn write(&self, name: &str, content: impl AsRef<[u8]>) -> PathBuf {
@@ -117,8 +117,8 @@ impl Place {
 
     pub(crate) fn command<A: AsRef<std::ffi::OsStr>>(&self, args: &[A]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_annulet"));
-        command.args(args).current_dir(self.folder.path());
-        command.env("HOME", self.folder.path());
+        command.args(args).current_dir(self.directory.path());
+        command.env("HOME", self.directory.path());
         // No command may reach the user's own cluster.
         let names = std::env::vars_os().map(|(name, _)| name);
         let ours = names.filter(|name| name.as_encoded_bytes().starts_with(b"ANNULET_"));
@@ -177,10 +177,10 @@ impl Running {
 
     /// The next line; `None` if the process has exited.
     pub(crate) fn line(&self) -> Option<String> {
-        match self.lines.recv_timeout(PATIENCE) {
+        match self.lines.recv_timeout(TIMEOUT) {
             Ok(line) => Some(line),
             Err(mpsc::RecvTimeoutError::Disconnected) => None,
-            Err(mpsc::RecvTimeoutError::Timeout) => panic!("no line within {PATIENCE:?}"),
+            Err(mpsc::RecvTimeoutError::Timeout) => panic!("no line within {TIMEOUT:?}"),
         }
     }
 
@@ -276,7 +276,7 @@ impl Drop for Dev {
 impl Running {
     /// Waits for the output to close. Dropping `self` reaps the process.
     fn child_ended(&self) {
-        while let Ok(_line) = self.lines.recv_timeout(PATIENCE) {}
+        while let Ok(_line) = self.lines.recv_timeout(TIMEOUT) {}
     }
 }
 
@@ -339,14 +339,14 @@ pub(crate) fn reserve_addresses(count: usize) -> Vec<SocketAddr> {
     (0..count).map(reserve_one).collect()
 }
 
-/// Polls until the condition holds, for at most `PATIENCE`.
+/// Polls until the condition holds, for at most `TIMEOUT`.
 #[expect(
     clippy::disallowed_methods,
     reason = "a bounded wait for other processes"
 )]
 #[track_caller]
 pub(crate) fn wait_until(condition: impl Fn() -> bool) {
-    let end = std::time::Instant::now() + PATIENCE;
+    let end = std::time::Instant::now() + TIMEOUT;
     while !condition() {
         assert!(
             std::time::Instant::now() < end,

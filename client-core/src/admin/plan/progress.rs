@@ -122,7 +122,7 @@ impl MoveProgress {
     /// ```
     #[must_use]
     pub fn copied(&self) -> Option<f64> {
-        let parts = self.owners.iter().map(|owner| owner.copied);
+        let parts = self.owners.iter().map(|replica| replica.copied);
         let sum = parts.sum::<Option<f64>>()?;
         Some(sum / self.owners.len().max(1) as f64)
     }
@@ -141,7 +141,10 @@ impl MoveProgress {
     /// ```
     #[must_use]
     pub fn over(&self) -> usize {
-        let over = self.owners.iter().filter(|owner| owner.over == Some(true));
+        let over = self
+            .owners
+            .iter()
+            .filter(|replica| replica.over == Some(true));
         over.count()
     }
 }
@@ -172,8 +175,8 @@ impl Progress {
                 .collect()
         };
         let arriving = moves.iter().flat_map(|one| &one.owners);
-        let arriving = arriving.filter(|owner| owner.is_new);
-        let there: f64 = arriving.filter_map(|owner| owner.copied).sum();
+        let arriving = arriving.filter(|replica| replica.is_new);
+        let there: f64 = arriving.filter_map(|replica| replica.copied).sum();
         let left = |count: fn(&RebalancePlan) -> u64| still_to_do.as_ref().map_or(0, count);
         let moving = left(|plan| plan.moving);
         let replicas_left = (moving as f64 - there).max(0.0);
@@ -239,7 +242,7 @@ fn of_move(view: &View, joint: &Joint, copy_states: &CopyStates) -> MoveProgress
         .flatten()
         .collect();
     let next: BTreeSet<_> = next_lists(view, joint).into_iter().flatten().collect();
-    let owner = |id: NodeId| {
+    let replica = |id: NodeId| {
         let state = copy_states
             .get(&id)
             .and_then(|of| of.get(&(joint.partition, since)));
@@ -264,7 +267,7 @@ fn of_move(view: &View, joint: &Joint, copy_states: &CopyStates) -> MoveProgress
         region: joint.region.clone(),
         from: from.filter_map(id).collect(),
         to: joint.next.iter().filter_map(|i| id(*i as usize)).collect(),
-        owners: next.into_iter().map(owner).collect(),
+        owners: next.into_iter().map(replica).collect(),
     }
 }
 

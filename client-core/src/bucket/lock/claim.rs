@@ -80,7 +80,7 @@ impl Claim {
             let operation = StrongOperation::new(start.clone(), delete)?.queue_until(0);
             let done = bucket.drive(operation, start.deadline_ms).await?;
             let tombstone = done.written.unwrap_or_default();
-            bucket.note(&start, By::Write, || Known::Register(tombstone));
+            bucket.record(&start, By::Write, || Known::Register(tombstone));
             Ok(tombstone)
         };
         bucket.counted_write(bucket.retrying(Side::Write, None, attempt).await)

@@ -9,14 +9,14 @@ use super::store::Store;
 use crate::bucket::Bucket;
 use crate::bucket::route::lock;
 use crate::net::host::Host;
-use annulet_coordinator::batch::Tell;
+use annulet_coordinator::batch::Callback;
 use annulet_coordinator::client::OpContext;
 use annulet_coordinator::lww::write::WriteDone;
 use annulet_coordinator::session::join;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::record::{Head, Version};
 use annulet_protocol::session::Known;
+use annulet_protocol::timestamp::Stamp;
 use bytes::Bytes;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
@@ -60,15 +60,15 @@ impl Bucket {
         twice(move || self.each_store(|store| store.invalidate_prefix(prefix)))
     }
 
-    /// As [`Bucket::writing`], for a batch: each write finishes just before `tell` gets its result.
+    /// As [`Bucket::writing`], for a batch: each write finishes just before `callback` gets its result.
     /// The starts are by index, with `None` for a write that will not be sent.
     pub(in crate::bucket) fn writing_batch<'a>(
         &self,
         starts: impl Iterator<Item = Option<&'a OpContext>>,
-        mut tell: Tell<WriteDone>,
-    ) -> Tell<WriteDone> {
+        mut callback: Callback<WriteDone>,
+    ) -> Callback<WriteDone> {
         if self.own_writes().is_none() {
-            return tell;
+            return callback;
         }
         let keys = starts.map(|start| start.map(|start| (start.key.clone(), start.hash)));
         let mut batch = Batch {
@@ -78,7 +78,7 @@ impl Bucket {
         batch.invalidate();
         Box::new(move |index, done| {
             batch.finish(index, done.as_ref().ok());
-            tell(index, done);
+            callback(index, done);
         })
     }
 
@@ -97,7 +97,12 @@ impl Bucket {
         let shared = self.client.shared();
         let sequence = start.op.sequence;
         let now = shared.clock.now();
-        Some(shared.core().clock.mint_renewal(start.hash, sequence, now))
+        Some(
+            shared
+                .core()
+                .clock
+                .next_renewal_stamp(start.hash, sequence, now),
+        )
     }
 
     /// Remembers an acknowledged touch, which the version of an `lww` record does not show.

@@ -3,7 +3,7 @@
 use super::{Kind, lock};
 use crate::bucket::Bucket;
 use crate::bucket::pacing::is_answer;
-use annulet_coordinator::batch::Tell;
+use annulet_coordinator::batch::Callback;
 use annulet_coordinator::client::check_key;
 use annulet_coordinator::{Error, Result};
 use futures_util::{Stream, StreamExt, future};
@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 
 /// The results of a batch on their way to its callers.
 struct Results<K: Kind> {
-    tell: Tell<K::Output>,
+    callback: Callback<K::Output>,
     /// Failures that are held back until the batch has ended, with the indexes of their requests.
     failed: Vec<(usize, Error)>,
     /// The bytes read, once a request has been answered.
@@ -26,20 +26,22 @@ impl Bucket {
         kind: &K,
         requests: Vec<K::Request>,
         end_ms: Option<u64>,
-        tell: Tell<K::Output>,
+        callback: Callback<K::Output>,
         cancelled: impl Stream<Item = usize> + Send,
     ) {
         let attempt = self.attempt(K::SIDE, kind.timeout());
         let results = Arc::new(Mutex::new(Results::<K> {
-            tell,
+            callback,
             failed: Vec::new(),
             read_bytes: None,
         }));
         let mut cancelled = pin!(cancelled);
         let mut gone = Vec::new();
         let noted = cancelled.as_mut().inspect(|index| gone.push(*index));
-        let tell = self.collector(&requests, Arc::clone(&results));
-        let paced = kind.run_batch(self, requests.clone(), tell, noted).await;
+        let callback = self.collector(&requests, Arc::clone(&results));
+        let paced = kind
+            .run_batch(self, requests.clone(), callback, noted)
+            .await;
         let (mut failed, read_bytes) = {
             let mut results = lock(&results);
             (std::mem::take(&mut results.failed), results.read_bytes)
@@ -52,11 +54,11 @@ impl Bucket {
         let mut repeated = Vec::new();
         for (index, error) in failed {
             if gone.contains(&index) {
-                (lock(&results).tell)(index, Err(Error::given_up()));
+                (lock(&results).callback)(index, Err(Error::given_up()));
             } else if Box::pin(self.should_repeat(&attempt, &error)).await {
                 repeated.push(index);
             } else {
-                (lock(&results).tell)(index, K::counted(self, Err(self.advised(error))));
+                (lock(&results).callback)(index, K::counted(self, Err(self.advised(error))));
             }
         }
         if repeated.is_empty() {
@@ -64,9 +66,10 @@ impl Bucket {
         }
         let requests = repeated.iter().map(|at| requests[*at].clone()).collect();
         let indexes = repeated.clone();
-        let tell = Box::new(move |at: usize, result| (lock(&results).tell)(indexes[at], result));
+        let callback =
+            Box::new(move |at: usize, result| (lock(&results).callback)(indexes[at], result));
         let cancelled = cancelled.filter_map(|i| future::ready(repeated.binary_search(&i).ok()));
-        Box::pin(self.run_unbatched(kind, requests, end_ms, tell, cancelled)).await;
+        Box::pin(self.run_unbatched(kind, requests, end_ms, callback, cancelled)).await;
     }
 
     /// Passes on at once every result that is certain to be final.
@@ -74,7 +77,7 @@ impl Bucket {
         &self,
         requests: &[K::Request],
         results: Arc<Mutex<Results<K>>>,
-    ) -> Tell<K::Output> {
+    ) -> Callback<K::Output> {
         let is_invalid = |index: &usize| check_key(K::key(&requests[*index])).is_err();
         let invalid: Vec<_> = (0..requests.len()).filter(is_invalid).collect();
         let bucket = self.clone();
@@ -86,9 +89,9 @@ impl Bucket {
             }
             match result {
                 // A cancelled call has not failed, and is not counted.
-                Err(error) if error == Error::given_up() => (results.tell)(index, Err(error)),
+                Err(error) if error == Error::given_up() => (results.callback)(index, Err(error)),
                 Err(error) if !invalid.contains(&index) => results.failed.push((index, error)),
-                result => (results.tell)(index, K::counted(&bucket, result)),
+                result => (results.callback)(index, K::counted(&bucket, result)),
             }
         })
     }

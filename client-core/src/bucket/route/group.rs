@@ -27,7 +27,7 @@ impl<T, C: Caller<T>> Sink<T> for Vec<Option<C>> {
 pub(crate) struct Group<K: Kind, C> {
     kind: K,
     members: Vec<(K::Request, C)>,
-    given_up: Arc<Cancellations>,
+    cancelled: Arc<Cancellations>,
 }
 
 impl<K: Kind, C: Caller<K::Output>> Group<K, C> {
@@ -35,7 +35,7 @@ impl<K: Kind, C: Caller<K::Output>> Group<K, C> {
         Self {
             kind,
             members: Vec::new(),
-            given_up: Arc::default(),
+            cancelled: Arc::default(),
         }
     }
 
@@ -45,7 +45,7 @@ impl<K: Kind, C: Caller<K::Output>> Group<K, C> {
     }
 
     pub(crate) fn add(&mut self, request: K::Request, caller: C) -> GroupPosition {
-        let group = Arc::clone(&self.given_up);
+        let group = Arc::clone(&self.cancelled);
         let position = self.members.len();
         self.members.push((request, caller));
         GroupPosition { group, position }
@@ -54,16 +54,16 @@ impl<K: Kind, C: Caller<K::Output>> Group<K, C> {
     /// Its writes get their timestamps during the first poll, in the order of the calls.
     pub(crate) async fn run(self, bucket: &Bucket) {
         // Nothing at all is sent for calls that were cancelled before this.
-        let gone = self.given_up.take();
+        let gone = self.cancelled.take();
         let members = self.members.into_iter().enumerate();
         let members = members.filter(|(position, _)| !gone.contains(position));
         let members =
             members.map(|(position, (request, caller))| (position, request, Some(caller)));
         let (positions, requests, callers): (Vec<_>, Vec<_>, Vec<_>) = members.collect();
-        let given_up = self.given_up.positions();
-        let given_up =
-            given_up.filter_map(|position| ready(positions.binary_search(&position).ok()));
-        Box::pin(bucket.submit(&self.kind, requests.into_iter(), callers, given_up)).await;
+        let cancelled = self.cancelled.positions();
+        let cancelled =
+            cancelled.filter_map(|position| ready(positions.binary_search(&position).ok()));
+        Box::pin(bucket.submit(&self.kind, requests.into_iter(), callers, cancelled)).await;
     }
 }
 

@@ -6,7 +6,7 @@ use crate::bucket::{Bucket, RawEntry, Stamped, write_operation, written};
 use crate::driver::run::run_parts;
 use crate::net::host::Host;
 use crate::options::{ReadOptions, WriteOptions, Written};
-use annulet_coordinator::batch::Tell;
+use annulet_coordinator::batch::Callback;
 use annulet_coordinator::batch::read::BatchRead;
 use annulet_coordinator::batch::write::BatchWrite;
 use annulet_coordinator::client::OpContext;
@@ -86,10 +86,10 @@ impl Kind for ReadOptions {
         &self,
         bucket: &Bucket,
         keys: Vec<Bytes>,
-        tell: Tell<Self::Output>,
+        callback: Callback<Self::Output>,
         cancelled: impl Stream<Item = usize> + Send,
     ) -> impl Future<Output = Paced> + Send {
-        read_batch(bucket, keys, self, None, tell, cancelled)
+        read_batch(bucket, keys, self, None, callback, cancelled)
     }
 }
 
@@ -157,11 +157,11 @@ impl Kind for LimitedRead {
         &self,
         bucket: &Bucket,
         keys: Vec<Bytes>,
-        tell: Tell<Self::Output>,
+        callback: Callback<Self::Output>,
         cancelled: impl Stream<Item = usize> + Send,
     ) -> impl Future<Output = Paced> + Send {
         let bytes_max = Some(self.bytes_max);
-        read_batch(bucket, keys, &self.options, bytes_max, tell, cancelled)
+        read_batch(bucket, keys, &self.options, bytes_max, callback, cancelled)
     }
 }
 
@@ -219,7 +219,7 @@ impl Kind for WriteOptions {
         &self,
         bucket: &Bucket,
         requests: Vec<Self::Request>,
-        mut tell: Tell<Written>,
+        mut callback: Callback<Written>,
         cancelled: impl Stream<Item = usize> + Send,
     ) -> Paced {
         let count = requests.len();
@@ -230,25 +230,26 @@ impl Kind for WriteOptions {
         let starts = begun.iter_mut().flatten().map(|(start, _)| start);
         let mut starts: Vec<_> = starts.collect();
         let paced = bucket.pace_writes(&mut starts, self.timeout, load);
-        let (paced, gone) = wait_cancellable(paced, cancelled.as_mut(), &mut tell).await;
+        let (paced, gone) = wait_cancellable(paced, cancelled.as_mut(), &mut callback).await;
         let paced = match paced {
             Ok(paced) => paced,
-            Err(error) => return fail(count, &error, tell),
+            Err(error) => return fail(count, &error, callback),
         };
         for index in gone {
             begun[index] = Err(Error::given_up());
         }
         let deadlines = begun.iter().flatten().map(|(start, _)| start.deadline_ms);
         let deadline_ms = deadlines.max().unwrap_or(0);
-        let tell = move |index, done: Result<WriteDone>| tell(index, done.map(|d| written(&d)));
+        let callback =
+            move |index, done: Result<WriteDone>| callback(index, done.map(|d| written(&d)));
         let starts = begun.iter().map(|begun| Some(&begun.as_ref().ok()?.0));
-        let tell = bucket.writing_batch(starts, Box::new(tell));
+        let callback = bucket.writing_batch(starts, Box::new(callback));
         let writes = begun.into_iter().zip(values).map(|(begun, value)| {
             let (start, stamped) = begun?;
             write_operation(start, value, stamped).map(Box::new)
         });
         let shared = bucket.client.shared();
-        let batch = BatchWrite::new(writes, tell);
+        let batch = BatchWrite::new(writes, callback);
         run_parts(span(bucket, count), shared, batch, deadline_ms, cancelled).await;
         paced
     }
@@ -259,7 +260,7 @@ async fn read_batch(
     keys: Vec<Bytes>,
     options: &ReadOptions,
     bytes_max: Option<u32>,
-    mut tell: Tell<Option<RawEntry>>,
+    mut callback: Callback<Option<RawEntry>>,
     cancelled: impl Stream<Item = usize> + Send,
 ) -> Paced {
     let count = keys.len();
@@ -272,15 +273,15 @@ async fn read_batch(
         let paced = bucket.pace_read(&mut start, options.timeout, count).await?;
         Ok::<_, Error>((start, paced))
     };
-    let (begun, gone) = wait_cancellable(begun, cancelled.as_mut(), &mut tell).await;
+    let (begun, gone) = wait_cancellable(begun, cancelled.as_mut(), &mut callback).await;
     let (start, paced) = match begun {
         Ok(begun) => begun,
-        Err(error) => return fail(count, &error, tell),
+        Err(error) => return fail(count, &error, callback),
     };
-    let tell = move |index, done: Result<ReadDone>| tell(index, done.map(RawEntry::of));
+    let callback = move |index, done: Result<ReadDone>| callback(index, done.map(RawEntry::of));
     let shared = bucket.client.shared();
     let deadline_ms = start.deadline_ms;
-    let batch = BatchRead::new(start, keys, Box::new(tell));
+    let batch = BatchRead::new(start, keys, Box::new(callback));
     let cancelled = stream::iter(gone).chain(cancelled);
     run_parts(span(bucket, count), shared, batch, deadline_ms, cancelled).await;
     paced
@@ -292,7 +293,7 @@ async fn read_batch(
 async fn wait_cancellable<R, T>(
     waiting: impl Future<Output = R>,
     mut cancelled: Pin<&mut impl Stream<Item = usize>>,
-    tell: &mut Tell<T>,
+    callback: &mut Callback<T>,
 ) -> (R, Vec<usize>) {
     let mut waiting = pin!(waiting);
     let mut gone = Vec::new();
@@ -300,7 +301,7 @@ async fn wait_cancellable<R, T>(
         match future::select(waiting.as_mut(), cancelled.next()).await {
             Either::Left((result, _)) => return (result, gone),
             Either::Right((Some(index), _)) => {
-                tell(index, Err(Error::given_up()));
+                callback(index, Err(Error::given_up()));
                 gone.push(index);
             }
             Either::Right((None, waiting)) => return (waiting.await, gone),
@@ -309,8 +310,8 @@ async fn wait_cancellable<R, T>(
 }
 
 /// Fails all requests of a batch that has not started.
-fn fail<T>(count: usize, error: &Error, mut tell: Tell<T>) -> Paced {
-    (0..count).for_each(|index| tell(index, Err(error.clone())));
+fn fail<T>(count: usize, error: &Error, mut callback: Callback<T>) -> Paced {
+    (0..count).for_each(|index| callback(index, Err(error.clone())));
     Paced::default()
 }
 

@@ -45,15 +45,15 @@ impl Shared {
             let view = shared.view();
             let addresses = view.members.iter().map(|m| m.address.clone()).collect();
             let enough = view.members.len().min(CHECKED);
-            let told = AtomicUsize::new(0);
+            let fetched = AtomicUsize::new(0);
             let is_enough = |_: &str, found: &View| {
                 found.ordinal() > view.ordinal()
-                    || told.fetch_add(1, Ordering::Relaxed) + 1 >= enough
+                    || fetched.fetch_add(1, Ordering::Relaxed) + 1 >= enough
             };
             let one_at_a_time = shared.refreshing.lock().await;
             if let Err(why) = shared.fetch(&[], addresses, is_enough).await {
                 tracing::debug!(%why, "failed to check that the view is current");
-                checks.note_failure(shared.clock.mono_us());
+                checks.record_failure(shared.clock.mono_us());
             }
             drop(one_at_a_time);
             shared.check_end_ms.store(u64::MAX, Ordering::Relaxed);
@@ -118,8 +118,8 @@ impl Shared {
         if self.core().has_bucket(name) {
             return Ok(true);
         }
-        if let Some(told) = missed.told(name, self.clock.mono_ms()) {
-            return told.map(|()| false);
+        if let Some(fetched) = missed.result(name, self.clock.mono_ms()) {
+            return fetched.map(|()| false);
         }
         let shared = Arc::clone(self);
         let wanted = name.to_owned();
@@ -133,12 +133,12 @@ impl Shared {
                     return Ok(true);
                 }
             }
-            let told = shared.refresh_from_voters(&wanted).await;
+            let fetched = shared.refresh_from_voters(&wanted).await;
             if shared.core().has_bucket(&wanted) {
                 return Ok(true);
             }
-            missed.note(wanted, told.clone(), shared.clock.mono_ms());
-            told.map(|()| false)
+            missed.record(wanted, fetched.clone(), shared.clock.mono_ms());
+            fetched.map(|()| false)
         });
         let lost = |_| Err(self.lost("a bucket lookup"));
         look.await.unwrap_or_else(lost)
@@ -152,20 +152,20 @@ impl Shared {
     async fn refresh_from_voters(self: &Arc<Self>, bucket: &str) -> Result<()> {
         let one_at_a_time = self.refreshing.lock().await;
         let view = self.view();
-        let keepers = &view.tip.keepers;
-        let is_asked = |id: &NodeId| keepers.is_empty() || keepers.contains(id);
+        let voters = &view.tip.keepers;
+        let is_asked = |id: &NodeId| voters.is_empty() || voters.contains(id);
         let asked = view.members.iter().filter(|member| is_asked(&member.id));
         let asked: Vec<_> = asked.map(|member| member.address.clone()).collect();
-        let told = AtomicUsize::new(0);
+        let outcome = AtomicUsize::new(0);
         let newest = AtomicU64::new(0);
         let has_it = |from: &str, found: &View| {
             newest.fetch_max(found.ordinal(), Ordering::Relaxed);
             // Without voters no bucket can be created, so every node knows them all.
-            let counts = keepers.is_empty() || asked.iter().any(|keeper| keeper == from);
-            told.fetch_add(usize::from(counts), Ordering::Relaxed);
+            let counts = voters.is_empty() || asked.iter().any(|voter| voter == from);
+            outcome.fetch_add(usize::from(counts), Ordering::Relaxed);
             found.bucket_named(bucket).is_some()
         };
-        let first = if keepers.is_empty() { &[] } else { &asked[..] };
+        let first = if voters.is_empty() { &[] } else { &asked[..] };
         let fetched = self.fetch(first, asked.clone(), has_it).await;
         drop(one_at_a_time);
         let newest = newest.load(Ordering::Relaxed);
@@ -174,7 +174,7 @@ impl Shared {
             self.hear_of(newest, first);
         }
         match fetched {
-            Err(why) if told.load(Ordering::Relaxed) <= keepers.len() / 2 => {
+            Err(why) if outcome.load(Ordering::Relaxed) <= voters.len() / 2 => {
                 let what = format!(
                     "the bucket is not in this client's view, and too few nodes responded to tell \
                      whether it is new; retry when more nodes are reachable: {}",
@@ -239,12 +239,12 @@ impl Shared {
         let wanted = |from: &str, found: &View| found.cluster == cluster && wanted(from, found);
         let limits = (views::NEXT_AFTER, REFRESH_MAX);
         let known = views::Known::Current(view);
-        let told = views::fetch(servers, &self.dialer, limits, known, wanted).await?;
+        let fetched = views::fetch(servers, &self.dialer, limits, known, wanted).await?;
         add(
             &self.counters.views,
-            usize::from(told.view.ordinal() > ordinal),
+            usize::from(fetched.view.ordinal() > ordinal),
         );
-        let found = Arc::new(told.view);
+        let found = Arc::new(fetched.view);
         if self.core().install(Arc::clone(&found)) {
             tracing::info!(epoch = found.epoch, "installed a new view");
             self.view.store(found);

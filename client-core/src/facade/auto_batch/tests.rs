@@ -9,7 +9,7 @@ use annulet_coordinator::{Error, Outcome};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn silent() -> (Silent, Bucket) {
     let silent = wait(async { Ok(Silent::new().await) }, || true);
@@ -23,13 +23,13 @@ fn silent() -> (Silent, Bucket) {
 struct Calls {
     turn: AutoBatch,
     positions: Vec<GroupPosition>,
-    told: Vec<Receiver<Error>>,
+    results: Vec<Receiver<Error>>,
 }
 
 impl Calls {
-    fn tell<T>(&mut self) -> Tell<T> {
-        let (sender, told) = channel();
-        self.told.push(told);
+    fn callback<T>(&mut self) -> Callback<T> {
+        let (sender, results) = channel();
+        self.results.push(results);
         Box::new(move |result| {
             let error = result.err().expect("no node responds");
             // Tests that only count operations drop the receiver.
@@ -42,7 +42,7 @@ impl Calls {
             timeout: Some(Duration::from_millis(timeout_ms)),
             ..Default::default()
         };
-        let member = (key.into(), self.tell());
+        let member = (key.into(), self.callback());
         let position = self.turn.add_get(bucket.clone(), gets, member);
         self.positions.push(position);
     }
@@ -52,7 +52,7 @@ impl Calls {
             timeout: Some(Duration::from_millis(timeout_ms)),
             ..Default::default()
         };
-        let member = ((key.into(), Some("v".into())), self.tell());
+        let member = ((key.into(), Some("v".into())), self.callback());
         let position = self.turn.add_put(bucket.clone(), puts, member);
         self.positions.push(position);
     }
@@ -67,17 +67,17 @@ impl Calls {
 
     /// The error of the call at `position`. Checks that it is delivered only once.
     fn error(&self, position: usize) -> Error {
-        let error = self.told[position]
-            .recv_timeout(PATIENCE)
+        let error = self.results[position]
+            .recv_timeout(TIMEOUT)
             .expect("the callback did not run");
-        let again = self.told[position].recv_timeout(PATIENCE);
+        let again = self.results[position].recv_timeout(TIMEOUT);
         assert_eq!(again, Err(RecvTimeoutError::Disconnected));
         error
     }
 
     fn kinds(&self) -> Vec<ErrorKind> {
         let kind = |position| self.error(position).kind();
-        (0..self.told.len()).map(kind).collect()
+        (0..self.results.len()).map(kind).collect()
     }
 }
 
@@ -112,8 +112,8 @@ fn one_call_can_be_cancelled_before_or_after_its_batch_starts() {
         assert_eq!(calls.error(0), Error::given_up());
         assert_eq!(calls.error(count).kind(), InvalidInput);
         for position in (1..count).rev() {
-            let waits = |told: &Receiver<_>| told.try_recv().is_err();
-            assert!(calls.told[1..=position].iter().all(waits));
+            let waits = |results: &Receiver<_>| results.try_recv().is_err();
+            assert!(calls.results[1..=position].iter().all(waits));
             calls.positions[position].give_up();
             calls.positions[position].give_up();
             assert_eq!(calls.error(position), Error::given_up());
@@ -173,7 +173,7 @@ fn gets_and_small_puts_are_batched_except_in_a_session() {
         let get = Get::new(bucket, "a".into(), ReadOptions::default());
         let value = vec![0; value_bytes].into();
         let put = Put::new(bucket, "a".into(), value, WriteOptions::default());
-        [get.begin(calls.tell()), put.begin(calls.tell())].map(|call| {
+        [get.begin(calls.callback()), put.begin(calls.callback())].map(|call| {
             let call = call.expect("failed to start");
             call.cancel();
             matches!(call.runs, Runs::Together(_))
@@ -196,7 +196,7 @@ fn calls_with_invalid_options_are_still_rejected() {
         ReadOptions { stale, ..usual },
     ] {
         let get = Get::new(&bucket, "a".into(), odd);
-        get.begin(calls.tell()).expect("failed to start");
+        get.begin(calls.callback()).expect("failed to start");
     }
     let context = WriteOptions {
         context: Some("seen".into()),
@@ -204,7 +204,7 @@ fn calls_with_invalid_options_are_still_rejected() {
     };
     for _ in 0..2 {
         let put = Put::new(&bucket, "a".into(), "v".into(), context.clone());
-        put.begin(calls.tell()).expect("failed to start");
+        put.begin(calls.callback()).expect("failed to start");
     }
     go();
     let refused = [0, 1].map(|position| calls.error(position).kind());

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::testing::{Silent, listen};
-use annulet_coordinator::policy::retry::AWAY_MS_MAX;
+use annulet_coordinator::policy::retry::RECONNECT_MS_MAX;
 use annulet_coordinator::testing::{WRITTEN, refusal};
 use annulet_protocol::message::{Load, RefusalKind};
 
@@ -26,7 +26,7 @@ fn read_batches_grow_only_after_a_fast_response() {
     let writes = channel(Class::Write);
     assert_eq!(reads.batch_max(), BATCH_MAX);
     let after = |channel: &NodeChannel, (done, round_trip_us)| {
-        channel.note_pace(done, round_trip_us);
+        channel.record_pace(done, round_trip_us);
         channel.batch_max()
     };
     let quick = (100, 8_000);
@@ -73,7 +73,7 @@ async fn certificate_rejection_starts_a_backoff() {
     let refused = SendFailure::Rejected(refused, None);
     channel.fail(silent.client.shared(), Vec::new(), (0, 0), &refused);
     let (until_ms, why) = channel.link.backoff().await;
-    assert!(until_ms >= AWAY_MS_MAX / 2);
+    assert!(until_ms >= RECONNECT_MS_MAX / 2);
     assert_eq!(why, Some(refused));
 }
 

@@ -29,7 +29,7 @@ async fn connection_busy_at_client_close_is_closed_once_idle() {
     let shared = silent.client.shared();
     let link = pooled(shared, NodeId(1));
     link.open.store(true, Ordering::Relaxed);
-    link.note_used(shared);
+    link.record_used(shared);
     shared.pool.sweep(shared);
     assert!(link.is_open(), "a recently used connection was closed");
     shared.close("");

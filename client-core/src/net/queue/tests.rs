@@ -5,10 +5,10 @@ use crate::net::target::{Out, Target};
 use annulet_coordinator::client::{Core, Now};
 use annulet_coordinator::{Attempt, Response};
 use annulet_protocol::batch::{Keys, ReadMany, Records, WriteMany};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::message::Read;
-use annulet_protocol::siblings::message::Spread;
+use annulet_protocol::siblings::message::Replicated;
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -34,7 +34,7 @@ impl Target for Caller {
     fn arrives(&self, _: Now, _: (NodeId, Attempt), _: usize) {}
     fn view(self: Arc<Self>, _: &mut Core, _: Now, _: &Arc<View>, _: &mut Vec<Out>) {}
     fn wake(self: Arc<Self>, _: &mut Core, _: Now, _: &mut Vec<Out>) {}
-    fn hurry(self: Arc<Self>, _: &mut Core, _: Now, _: &mut Vec<Out>) {}
+    fn on_closing(self: Arc<Self>, _: &mut Core, _: Now, _: &mut Vec<Out>) {}
     fn is_waiting(&self, _: u64, _: NodeId, _: Attempt) -> bool {
         self.0
     }
@@ -67,7 +67,7 @@ fn queue(epoch: u64, workers: usize) -> Queue {
         workers,
         ..Queue::default()
     };
-    queue.note_known(epoch, 1);
+    queue.record_known(epoch, 1);
     queue
 }
 
@@ -113,21 +113,21 @@ fn queue_delay_is_subtracted_from_the_time_budget() {
 
 #[test]
 fn notification_piggybacks_on_the_next_request() {
-    let told = |number| {
-        let mut told = message(number, 1, 1);
-        told.send.operation = Operation::Spread(Spread {
+    let reported = |number| {
+        let mut reported = message(number, 1, 1);
+        reported.send.operation = Operation::Replicated(Replicated {
             bucket: 1,
             key: Bytes::from_static(b"k"),
             incarnation: Incarnation([1; 16]),
             stamp: Stamp(1),
         });
-        told
+        reported
     };
     let mut queue = queue(VIEW, 0);
-    queue.push(0, told(0));
+    queue.push(0, reported(0));
     assert!(queue.adds_worker(2), "there is no other request");
     assert_eq!(next(&mut queue), Some((vec![0], false)));
-    queue.push(0, told(1));
+    queue.push(0, reported(1));
     assert!(!queue.adds_worker(2), "the busy worker will send it next");
     assert_eq!(
         queue.waits_ms(100),
@@ -142,7 +142,7 @@ fn notification_piggybacks_on_the_next_request() {
     queue.push(0, message(0, 6, 1));
     assert!(queue.adds_worker(2));
     assert_eq!(next(&mut queue), Some((vec![0], true)));
-    queue.push(0, told(1));
+    queue.push(0, reported(1));
     assert!(
         queue.adds_worker(2),
         "nothing should wait for a request that is ahead"
@@ -177,7 +177,7 @@ fn held_back_messages_do_not_fill_the_queue_for_others() {
         queue.push(0, message(number, 1, 1));
     }
     assert!(is_full(&queue, 1));
-    queue.note_known(7, 1);
+    queue.record_known(7, 1);
     assert!(is_full(&queue, 8), "the total limit is reached");
     assert_eq!(next(&mut queue), Some((vec![0, 1, 2], false)));
     assert!(!is_full(&queue, 8) && !is_full(&queue, 1));
@@ -196,9 +196,9 @@ fn messages_are_held_back_only_while_the_node_is_known_to_lag() {
     for (number, epoch) in [(2, 1), (3, 6), (4, 6), (5, 6), (6, 6), (7, 7)] {
         queue.push(u64::from(number), message(number, epoch, 1));
     }
-    queue.note_known(5, 1);
+    queue.record_known(5, 1);
     assert_eq!(next(&mut queue), Some((vec![3, 4, 5], true)));
-    queue.note_known(6, 1);
+    queue.record_known(6, 1);
     assert!(
         queue.adds_worker(3),
         "released messages should be available to other workers"
@@ -218,10 +218,10 @@ fn message_for_a_bucket_the_node_may_not_know_is_ahead() {
     };
     let mut queue = queue(5, 1);
     assert!(!is_ahead(&mut queue, 1) && is_ahead(&mut queue, 3));
-    queue.note_known(5, 3);
+    queue.record_known(5, 3);
     assert!(!is_ahead(&mut queue, 2), "the node knows a newer bucket");
     assert!(!is_ahead(&mut queue, 3) && is_ahead(&mut queue, 4));
-    queue.note_known(VIEW, 0);
+    queue.record_known(VIEW, 0);
     assert!(!is_ahead(&mut queue, 4), "the node has the whole view");
 }
 
@@ -276,7 +276,7 @@ proptest! {
                     count += 1;
                     work.start_worker();
                 }
-                3 if !work.under_way.is_empty() => work.queue.note_known(epoch, bucket),
+                3 if !work.under_way.is_empty() => work.queue.record_known(epoch, bucket),
                 _ => work.returns(bucket as usize),
             }
         }

@@ -1,6 +1,6 @@
 //! A batch under test that completes with all its results, in order.
 
-use super::{Parts, Tell};
+use super::{Callback, Parts};
 use crate::client::{Core, Now};
 use crate::error::Result;
 use crate::{Attempt, Coordinator, Effect, Effects, Response};
@@ -11,17 +11,17 @@ use std::sync::mpsc::{Receiver, channel};
 
 pub(super) struct Collected<C, T> {
     pub(super) batch: C,
-    told: Receiver<(usize, Result<T>)>,
+    results: Receiver<(usize, Result<T>)>,
 }
 
 impl<C, T: Send + 'static> Collected<C, T> {
-    pub(super) fn new(batch: impl FnOnce(Tell<T>) -> C) -> Self {
-        let (sender, told) = channel();
+    pub(super) fn new(batch: impl FnOnce(Callback<T>) -> C) -> Self {
+        let (sender, results) = channel();
         // A test may drop the receiver first.
         let batch = batch(Box::new(move |number, result| {
             _ = sender.send((number, result))
         }));
-        Self { batch, told }
+        Self { batch, results }
     }
 }
 
@@ -29,11 +29,11 @@ impl<C, T> Collected<C, T> {
     fn call(&mut self, call: impl FnOnce(&mut C) -> Effects<()>) -> Effects<Vec<Result<T>>> {
         let effects = call(&mut self.batch).into_iter();
         let collect = |()| {
-            let mut told: Vec<_> = self.told.try_iter().collect();
-            told.sort_by_key(|(number, _)| *number);
-            let numbers = told.iter().map(|(number, _)| *number);
-            assert!(numbers.eq(0..told.len()), "each part has one result");
-            told.into_iter().map(|(_, result)| result).collect()
+            let mut results: Vec<_> = self.results.try_iter().collect();
+            results.sort_by_key(|(number, _)| *number);
+            let numbers = results.iter().map(|(number, _)| *number);
+            assert!(numbers.eq(0..results.len()), "each part has one result");
+            results.into_iter().map(|(_, result)| result).collect()
         };
         let convert = |effect| match effect {
             Effect::Send(send) => Effect::Send(send),
@@ -97,8 +97,8 @@ impl<C: Coordinator<Done = ()>, T> Coordinator for Collected<C, T> {
         self.batch.awaits(node, attempt)
     }
 
-    fn hurry(&mut self, core: &mut Core, now: Now) -> Effects<Self::Done> {
-        self.call(|batch| batch.hurry(core, now))
+    fn on_closing(&mut self, core: &mut Core, now: Now) -> Effects<Self::Done> {
+        self.call(|batch| batch.on_closing(core, now))
     }
 
     fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {

@@ -11,7 +11,7 @@
 
 mod ask;
 
-use super::{Batch, PARTS_MAX, Parts, Tell};
+use super::{Batch, Callback, PARTS_MAX, Parts};
 use crate::attempts::travel_ms;
 use crate::client::{Core, Now, OpContext};
 use crate::error::Result;
@@ -76,7 +76,7 @@ enum State {
 impl BatchRead {
     /// Gets of 1 to [`KEYS_MAX`] keys, with `start` from [`Core::begin_reads`]. An invalid key
     /// fails on its own.
-    pub fn new(start: OpContext, keys: Vec<Bytes>, tell: Tell<ReadDone>) -> Self {
+    pub fn new(start: OpContext, keys: Vec<Bytes>, callback: Callback<ReadDone>) -> Self {
         debug_assert!((1..=KEYS_MAX).contains(&keys.len()));
         let bucket = start.bucket().number;
         let key = |key: Bytes| Key {
@@ -87,7 +87,7 @@ impl BatchRead {
             state: State::Open(Vec::new()),
         };
         Self {
-            parts: Batch::vacant(keys.len(), tell),
+            parts: Batch::vacant(keys.len(), callback),
             keys: keys.into_iter().map(key).collect(),
             routes: Vec::new(),
             questions: Vec::new(),
@@ -280,25 +280,25 @@ impl BatchRead {
     }
 
     /// Once every key has its result, cancels the outstanding reads except background checks.
-    fn settle(&mut self, mut effects: Effects<()>) -> Effects<()> {
+    fn cancel_finished(&mut self, mut effects: Effects<()>) -> Effects<()> {
         if self.parts.has_all() {
-            let given_up = self.give_up(|purpose| purpose != Purpose::Check);
+            let cancelled = self.give_up(|purpose| purpose != Purpose::Check);
             let cancel = |(node, attempt)| Effect::Cancel(node, attempt);
-            effects.extend(given_up.into_iter().map(cancel));
+            effects.extend(cancelled.into_iter().map(cancel));
         }
         effects
     }
 
     /// Stops waiting for the messages with matching purposes, and returns them.
     fn give_up(&mut self, concerns: impl Fn(Purpose) -> bool) -> Vec<(NodeId, Attempt)> {
-        let mut given_up = Vec::new();
+        let mut cancelled = Vec::new();
         for (number, question) in self.questions.iter_mut().enumerate() {
             if question.is_awaited() && concerns(question.purpose) {
                 question.is_open = false;
-                given_up.push((question.node, shared_attempt(number)));
+                cancelled.push((question.node, shared_attempt(number)));
             }
         }
-        given_up
+        cancelled
     }
 
     /// The index of this attempt's shared message, if that still awaits a reply.
@@ -385,7 +385,7 @@ impl Coordinator for BatchRead {
         }
         let is_sampled = self.start.level == Level::One && core.samples(&self.start.op);
         self.is_checked =
-            is_sampled && !fault!(core, RepairOff) && self.start.local_owners().is_none();
+            is_sampled && !fault!(core, RepairOff) && self.start.local_replicas().is_none();
         self.ask_first(core, now, &mut effects);
         effects
     }
@@ -400,7 +400,7 @@ impl Coordinator for BatchRead {
     ) -> Effects<()> {
         let Some(number) = self.open(from) else {
             let effects = self.parts.handle_response(core, now, from, epoch, response);
-            return self.settle(effects);
+            return self.cancel_finished(effects);
         };
         let question = &mut self.questions[number];
         question.is_open = false;
@@ -412,7 +412,7 @@ impl Coordinator for BatchRead {
         }
         let (answers, others) = split_response(response, keys.len());
         if purpose == Purpose::Values && are_long(&answers, core.judged_ms(now)) {
-            core.batch_backoff.note(self.start.bucket().number);
+            core.batch_backoff.record(self.start.bucket().number);
         }
         let responses = answers.into_iter().map(Ok).chain(iter::repeat(others));
         for (key, response) in keys.iter().copied().zip(responses) {
@@ -424,7 +424,7 @@ impl Coordinator for BatchRead {
         if self.is_checked && purpose == Purpose::Values {
             self.ask_others(core, now, &keys, &mut effects);
         }
-        self.settle(effects)
+        self.cancel_finished(effects)
     }
 
     fn handle_arrival(&mut self, now: Now, from: (NodeId, Attempt), bytes: usize) {
@@ -447,7 +447,7 @@ impl Coordinator for BatchRead {
 
     fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<()> {
         let effects = self.parts.handle_view(core, now, view);
-        self.settle(effects)
+        self.cancel_finished(effects)
     }
 
     fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<()> {
@@ -461,7 +461,7 @@ impl Coordinator for BatchRead {
             }
         }
         effects.extend(self.parts.handle_timer(core, now));
-        let mut effects = self.settle(effects);
+        let mut effects = self.cancel_finished(effects);
         if is_over {
             let cancel = |(node, attempt)| Effect::Cancel(node, attempt);
             effects.extend(self.give_up(|_| true).into_iter().map(cancel));
@@ -514,7 +514,7 @@ impl Parts for BatchRead {
                 ));
             }
         }
-        self.settle(effects)
+        self.cancel_finished(effects)
     }
 }
 

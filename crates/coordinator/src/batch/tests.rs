@@ -6,10 +6,10 @@ use crate::SendFailure;
 use crate::lww::write::WriteOperation;
 use crate::read::{ReadDone, ReadOperation};
 use crate::testing::*;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Absent, Answer, RefusalKind};
 use annulet_protocol::record::Origin;
+use annulet_protocol::timestamp::Stamp;
 use annulet_ring::quorum::Side;
 use proptest::prelude::*;
 use std::fmt::Debug;
@@ -24,7 +24,7 @@ enum Event {
     /// The caller cancels the part with this index.
     Cancel(usize),
     /// The client is about to close.
-    Hurry,
+    Closing,
 }
 
 fn answers() -> impl Strategy<Value = Response> {
@@ -34,7 +34,7 @@ fn answers() -> impl Strategy<Value = Response> {
     let refused = prop::sample::select(vec![
         RefusalKind::StaleEpoch,
         RefusalKind::Overloaded,
-        RefusalKind::NotOwner,
+        RefusalKind::NotReplica,
         RefusalKind::TooLate,
     ]);
     let refused = refused.prop_map(|kind| Ok(refusal(kind)));
@@ -57,7 +57,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
     let view = (1..=2u64).prop_map(Event::View);
     let cancel = (0..12usize).prop_map(Event::Cancel);
     let event =
-        prop_oneof![8 => answer, 1 => pass, 1 => view, 1 => cancel, 1 => Just(Event::Hurry)];
+        prop_oneof![8 => answer, 1 => pass, 1 => view, 1 => cancel, 1 => Just(Event::Closing)];
     prop::collection::vec(event, 0..40)
 }
 
@@ -66,7 +66,7 @@ struct Both<C: Coordinator> {
     now: Now,
     core: Core,
     many: Collected<Batch<C>, C::Done>,
-    told: Option<Vec<Result<C::Done>>>,
+    received: Option<Vec<Result<C::Done>>>,
     other: Core,
     alone: Vec<C>,
     wanted: Vec<u64>,
@@ -82,13 +82,13 @@ where
     fn start(machines: impl Fn(&mut Core) -> Vec<C>) -> Self {
         let (mut core, mut other) = (core(), core());
         let parts = machines(&mut core).into_iter().map(Box::new).map(Ok);
-        let many = Collected::new(|tell| Batch::new(parts, tell));
+        let many = Collected::new(|callback| Batch::new(parts, callback));
         let alone = machines(&mut other);
         let mut both = Self {
             now: NOW,
             core,
             many,
-            told: None,
+            received: None,
             other,
             wanted: vec![0; alone.len()],
             results: alone.iter().map(|_| None).collect(),
@@ -156,7 +156,7 @@ where
                 Effect::NeedView(epoch) => Effect::NeedView(epoch),
                 Effect::Complete(results) => {
                     let results = results.expect("a batch as a whole never fails");
-                    assert!(self.told.replace(results).is_none(), "twice");
+                    assert!(self.received.replace(results).is_none(), "twice");
                     continue;
                 }
             });
@@ -224,12 +224,12 @@ where
                 }
                 self.agree(together, each);
             }
-            Event::Hurry => {
-                let together = self.many.hurry(&mut self.core, self.now);
+            Event::Closing => {
+                let together = self.many.on_closing(&mut self.core, self.now);
                 let is_behind = |both: &Self, number: usize| {
                     both.results[number].is_some() && !both.alone[number].is_finished()
                 };
-                let each = self.each(is_behind, |part, core, now| part.hurry(core, now));
+                let each = self.each(is_behind, |part, core, now| part.on_closing(core, now));
                 self.agree(together, each);
             }
             Event::View(epoch) => {
@@ -262,7 +262,7 @@ where
         both.happens(event);
     }
     let results: Option<Vec<_>> = both.results.into_iter().collect();
-    assert_eq!(both.told, results);
+    assert_eq!(both.received, results);
 }
 
 const LEVELS: [Level; 4] = [Level::One, Level::Quorum, Level::All, Level::Available];
@@ -291,7 +291,7 @@ proptest! {
         let writes = |core: &mut Core| {
             let write = |level: &Level| {
                 let start = begin(core, Side::Write, *level);
-                let stamp = core.mint_after(&start, None, NOW);
+                let stamp = core.next_stamp_after(&start, None, NOW);
                 let origin = Origin { stamp, op: start.op };
                 let value = Some(bytes::Bytes::from_static(b"v"));
                 WriteOperation::new(start, origin, value, None).expect("a valid write")
@@ -309,12 +309,12 @@ fn each_result_is_delivered_as_soon_as_it_is_ready() {
         let start = begin(&mut core, Side::Read, level);
         Box::new(ReadOperation::new(start, false).expect("a valid read"))
     });
-    let (sender, told) = std::sync::mpsc::channel();
-    let tell = move |number: usize, result: Result<ReadDone>| {
-        let told = (number, result.map(|done| done.live));
-        sender.send(told).expect("an open channel");
+    let (sender, results) = std::sync::mpsc::channel();
+    let callback = move |number: usize, result: Result<ReadDone>| {
+        let results = (number, result.map(|done| done.live));
+        sender.send(results).expect("an open channel");
     };
-    let mut many = Batch::new(reads.into_iter().map(Ok), Box::new(tell));
+    let mut many = Batch::new(reads.into_iter().map(Ok), Box::new(callback));
     let asked = many.start(&mut core, NOW).into_iter();
     let asked = asked.map(|effect| match effect {
         Effect::Send(send) => (send.node, send.attempt),
@@ -323,10 +323,10 @@ fn each_result_is_delivered_as_soon_as_it_is_ready() {
     let asked: Vec<(NodeId, Attempt)> = asked.collect();
     let found = Ok(Answer::Found(record(0, None)));
     let effects = many.handle_response(&mut core, NOW, asked[1], Some(1), found);
-    assert_eq!((told.try_recv(), effects.len()), (Ok((1, Ok(true))), 0));
+    assert_eq!((results.try_recv(), effects.len()), (Ok((1, Ok(true))), 0));
     let absent = Ok(Answer::Absent(Absent::default()));
     let effects = many.handle_response(&mut core, NOW, asked[0], Some(1), absent);
-    assert_eq!(told.try_recv(), Ok((0, Ok(false))));
+    assert_eq!(results.try_recv(), Ok((0, Ok(false))));
     assert!(matches!(&effects[..], [Effect::Complete(Ok(()))]));
 }
 
@@ -335,11 +335,11 @@ fn cancelling_a_batch_drops_its_callback_immediately() {
     let mut core = core();
     let start = begin(&mut core, Side::Read, Level::One);
     let read = Box::new(ReadOperation::new(start, false).expect("a valid read"));
-    let (sender, told) = std::sync::mpsc::channel();
-    let tell = move |number: usize, _: Result<ReadDone>| {
+    let (sender, results) = std::sync::mpsc::channel();
+    let callback = move |number: usize, _: Result<ReadDone>| {
         sender.send(number).expect("an open channel");
     };
-    let mut many = Batch::new([Ok(read)].into_iter(), Box::new(tell));
+    let mut many = Batch::new([Ok(read)].into_iter(), Box::new(callback));
     assert_eq!(many.start(&mut core, NOW).len(), 1);
     assert_eq!(
         many.cancel().len(),
@@ -347,7 +347,7 @@ fn cancelling_a_batch_drops_its_callback_immediately() {
         "the pending request should be cancelled"
     );
     let nothing = std::sync::mpsc::TryRecvError::Disconnected;
-    assert_eq!(told.try_recv(), Err(nothing));
+    assert_eq!(results.try_recv(), Err(nothing));
 }
 
 #[test]

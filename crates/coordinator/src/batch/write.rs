@@ -8,7 +8,7 @@
 //! A queued bundle is sent whole as long as one of its writes still waits for it. For the other
 //! writes this equals a message that had already left, which they allow for.
 
-use super::{Batch, PARTS_MAX, Parts, Tell};
+use super::{Batch, Callback, PARTS_MAX, Parts};
 use crate::client::{Core, Now};
 use crate::error::Result;
 use crate::lww::write::{WriteDone, WriteOperation};
@@ -57,11 +57,11 @@ impl BatchWrite {
     /// A batch of fewer than [`PARTS_MAX`] writes. See [`Batch::new`].
     pub fn new(
         writes: impl ExactSizeIterator<Item = Result<Box<WriteOperation>>>,
-        tell: Tell<WriteDone>,
+        callback: Callback<WriteDone>,
     ) -> Self {
         debug_assert!(writes.len() < PARTS_MAX);
         Self {
-            parts: Batch::new(writes, tell),
+            parts: Batch::new(writes, callback),
             bundles: Vec::new(),
         }
     }
@@ -241,8 +241,8 @@ impl Coordinator for BatchWrite {
         }
     }
 
-    fn hurry(&mut self, core: &mut Core, now: Now) -> Effects<()> {
-        self.parts.hurry(core, now)
+    fn on_closing(&mut self, core: &mut Core, now: Now) -> Effects<()> {
+        self.parts.on_closing(core, now)
     }
 
     fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {

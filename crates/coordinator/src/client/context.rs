@@ -6,13 +6,13 @@ use super::{Core, Home, Now};
 use crate::error::{Error, ErrorKind, Result};
 use crate::{Attempt, Outgoing};
 use annulet_protocol::bucket::{Bucket, Mode};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{NodeId, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::{BUDGET_MS_MAX, SKEW_MS_MAX};
 use annulet_protocol::message::Operation;
 use annulet_protocol::metadata::ordinal;
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::ReplicaSet;
 use annulet_ring::quorum::{LevelError, Quorum, Side};
@@ -67,17 +67,17 @@ impl OpContext {
     }
 
     /// The key's replicas in this view.
-    pub fn owners(&self) -> ReplicaSet {
+    pub fn replicas(&self) -> ReplicaSet {
         ReplicaSet::of(&self.view, self.bucket(), self.hash)
     }
 
     /// The replicas in the client's region, if there are others to which they can forward writes.
-    pub(crate) fn local_owners(&self) -> Option<ReplicaSet> {
+    pub(crate) fn local_replicas(&self) -> Option<ReplicaSet> {
         let region = self.home.filter(|_| self.can_stay_local)?;
-        let owners = self.owners();
-        owners
+        let replicas = self.replicas();
+        replicas
             .only(region)
-            .filter(|local| local.count() < owners.count())
+            .filter(|local| local.count() < replicas.count())
     }
 
     /// Makes local levels use another region until the operation ends.
@@ -91,8 +91,8 @@ impl OpContext {
     ///
     /// # Errors
     /// As [`OpContext::quorum_at`].
-    pub fn quorum(&self, side: Side, owners: &ReplicaSet) -> Result<Quorum> {
-        self.quorum_at(self.level, side, owners)
+    pub fn quorum(&self, side: Side, replicas: &ReplicaSet) -> Result<Quorum> {
+        self.quorum_at(self.level, side, replicas)
     }
 
     /// The quorum of these replicas at `level`.
@@ -100,7 +100,7 @@ impl OpContext {
     /// # Errors
     /// `InvalidInput` if the level needs no replica, too many, or a region that the client lacks.
     /// `Unavailable` if the client's region has no replicas yet.
-    pub fn quorum_at(&self, level: Level, side: Side, owners: &ReplicaSet) -> Result<Quorum> {
+    pub fn quorum_at(&self, level: Level, side: Side, replicas: &ReplicaSet) -> Result<Quorum> {
         if let (Level::Explicit { read: 0, .. }, Side::Read)
         | (Level::Explicit { write: 0, .. }, Side::Write) = (level, side)
         {
@@ -108,14 +108,14 @@ impl OpContext {
             return Err(Error::new(ErrorKind::InvalidInput, why));
         }
         #[cfg(feature = "faults")]
-        let miscounted = crate::faults::miscounted_replicas(self.fault, level, side, owners);
+        let miscounted = crate::faults::miscounted_replicas(self.fault, level, side, replicas);
         #[cfg(feature = "faults")]
-        let owners = miscounted.as_ref().unwrap_or(owners);
-        Quorum::of(level, side, owners, self.home).map_err(|error| {
+        let replicas = miscounted.as_ref().unwrap_or(replicas);
+        Quorum::of(level, side, replicas, self.home).map_err(|error| {
             let kind = match error {
                 LevelError::NoRegion => return self.no_region(),
-                LevelError::TooFewOwners { .. } => ErrorKind::InvalidInput,
-                LevelError::NoLocalOwners => ErrorKind::Unavailable,
+                LevelError::TooFewReplicas { .. } => ErrorKind::InvalidInput,
+                LevelError::NoLocalReplicas => ErrorKind::Unavailable,
             };
             Error::new(kind, error.to_string())
         })
@@ -139,7 +139,7 @@ impl OpContext {
     pub(crate) fn advise(&self, error: Error) -> Error {
         let is_outage = matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Timeout);
         let is_local = is_outage && self.level == Level::LocalQuorum;
-        if !is_local || self.owners().regions.len() == 1 {
+        if !is_local || self.replicas().regions.len() == 1 {
             return error;
         }
         error.with_advice("level `quorum` and the option `failover` can use other regions")
@@ -258,7 +258,7 @@ impl OpContext {
     /// replies still count. Returns whether it moved.
     pub fn goes_on_under(&mut self, view: &Arc<View>, home: &Home) -> bool {
         let bucket = view.bucket(self.bucket().number);
-        let same = bucket.is_some_and(|b| ReplicaSet::of(view, b, self.hash) == self.owners());
+        let same = bucket.is_some_and(|b| ReplicaSet::of(view, b, self.hash) == self.replicas());
         // A forced reconfiguration may have lost epochs and reused their numbers.
         let generation = |view: &View| view.tip.generation;
         same && generation(view) == generation(&self.view) && self.move_to(view, home)

@@ -53,8 +53,8 @@ impl Sequence<Touching> {
         expires_at_ms: Option<u64>,
     ) -> Result<Self> {
         let refuse = |error: Error| error.with_outcome(Outcome::NotApplied);
-        let owners = writing.owners();
-        writing.quorum(Side::Write, &owners).map_err(refuse)?;
+        let replicas = writing.replicas();
+        writing.quorum(Side::Write, &replicas).map_err(refuse)?;
         let link = Touching {
             start: writing,
             expires_at_ms,
@@ -94,7 +94,9 @@ impl Touching {
         if let Some(expiry) = head.expiry {
             core.clock.observe(start.hash, expiry.stamp, now);
         }
-        let stamp = core.clock.mint_renewal(start.hash, start.op.sequence, now);
+        let stamp = core
+            .clock
+            .next_renewal_stamp(start.hash, start.op.sequence, now);
         let at_ms = self.expires_at_ms.unwrap_or(0);
         let bucket = start.bucket().number;
         let expiry = Expiry::seal(bucket, &start.key, &head.version, at_ms, stamp);
@@ -136,7 +138,7 @@ impl Link for Touching {
 
     fn end(&mut self, second: Result<WriteDone>) -> Result<TouchDone> {
         second.map(|done| TouchDone {
-            touched: (done.owners > 0).then_some(done.version),
+            touched: (done.replicas > 0).then_some(done.version),
             superseded: done.superseded,
             seen: self.seen,
         })

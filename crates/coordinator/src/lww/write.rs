@@ -21,7 +21,7 @@ mod forward;
 mod hints;
 mod restamp;
 
-use crate::attempts::{Owner, OwnerState, Owners, failure_error, travel_ms};
+use crate::attempts::{Replica, ReplicaState, Replicas, failure_error, travel_ms};
 use crate::client::{Core, Now, OpContext};
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::{Attempt, Coordinator, Effect, Effects, Response, SendFailure};
@@ -31,7 +31,7 @@ use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Operation, RefusalKind, Source, Written};
 use annulet_protocol::record::{Expiry, Head, Origin, Record, Version};
 use annulet_protocol::siblings::Dot;
-use annulet_protocol::siblings::message::Spread;
+use annulet_protocol::siblings::message::Replicated;
 use annulet_protocol::view::View;
 use annulet_ring::quorum::{Quorum, Side};
 use bytes::Bytes;
@@ -61,7 +61,7 @@ pub struct WriteDone {
     pub superseded: Option<Version>,
     /// The number of replicas that have acknowledged so far. It is 0 if a write at `available`
     /// stored only hints, or if a touch found its value evicted.
-    pub owners: usize,
+    pub replicas: usize,
 }
 
 /// The coordinator of one put, delete or touch.
@@ -69,7 +69,7 @@ pub struct WriteDone {
 pub struct WriteOperation {
     start: OpContext,
     change: Change,
-    owners: Owners,
+    replicas: Replicas,
     fallbacks: Fallbacks,
     quorum: Quorum,
     /// The replicas that acknowledged. Only an injected fault adds duplicates.
@@ -81,7 +81,7 @@ pub struct WriteOperation {
     /// A fallback assigned the dot and holds the record as a hint.
     kept: bool,
     /// The dot, if a replica assigned it.
-    minted: Option<Dot>,
+    assigned: Option<Dot>,
     /// The message in flight that tells that replica that all replicas have the record.
     confirmation: Option<(NodeId, Attempt)>,
     /// The client is closing, so there will be no later retry.
@@ -90,7 +90,7 @@ pub struct WriteOperation {
     /// `None` if the write is sent to every region.
     forwarding: Option<Forwarding>,
     /// Some replicas that it is sent to are in other regions.
-    has_far_owners: bool,
+    has_far_replicas: bool,
 }
 
 impl WriteOperation {
@@ -139,21 +139,21 @@ impl WriteOperation {
         Self::of(start, Change::Merge(record), round)
     }
 
-    /// Replaces `start` for a record that `minter` has already stored. If `minter` is a fallback,
+    /// Replaces `start` for a record that `assigner` has already stored. If `assigner` is a fallback,
     /// the write is already complete and replicates in the background. Otherwise it is told once
-    /// every replica has the dot `minted`.
+    /// every replica has the dot `assigned`.
     pub(crate) fn start_replication(
         &mut self,
         core: &mut Core,
         now: Now,
-        (minter, minted): (NodeId, Option<Dot>),
+        (assigner, assigned): (NodeId, Option<Dot>),
     ) -> Effects<WriteDone> {
         let mut effects = Effects::new();
         self.uncertain = true;
-        if self.owners.has(minter) {
-            self.owners.set(minter, OwnerState::Done);
-            self.taken.push(minter);
-            self.minted = minted;
+        if self.replicas.has(assigner) {
+            self.replicas.set(assigner, ReplicaState::Done);
+            self.taken.push(assigner);
+            self.assigned = assigned;
         } else {
             (self.kept, self.completed) = (true, true)
         }
@@ -174,10 +174,10 @@ impl WriteOperation {
             Change::Merge(_) => Mode::Siblings,
         };
         start.expect(mode, "this write").map_err(refuse)?;
-        let owners = start.owners();
-        let quorum = start.quorum(Side::Write, &owners).map_err(refuse)?;
+        let replicas = start.replicas();
+        let quorum = start.quorum(Side::Write, &replicas).map_err(refuse)?;
         Ok(Self {
-            owners: Owners::new(owners.all()).from_round(round),
+            replicas: Replicas::new(replicas.all()).from_round(round),
             fallbacks: Fallbacks::default(),
             quorum,
             start,
@@ -187,26 +187,30 @@ impl WriteOperation {
             uncertain: false,
             completed: false,
             kept: false,
-            minted: None,
+            assigned: None,
             confirmation: None,
             hurried: false,
             restamps: Restamps::default(),
             forwarding: None,
-            has_far_owners: false,
+            has_far_replicas: false,
         })
     }
 
     fn send_all(&mut self, core: &Core, now: Now, effects: &mut Effects<WriteDone>) {
         self.choose_route(core, now);
-        let idle = |owner: &&Owner| owner.state == OwnerState::Idle;
-        let all = self.owners.iter().filter(idle).map(|owner| owner.node);
+        let idle = |replica: &&Replica| replica.state == ReplicaState::Idle;
+        let all = self
+            .replicas
+            .iter()
+            .filter(idle)
+            .map(|replica| replica.node);
         for node in all.collect::<SmallVec<[NodeId; 5]>>() {
             self.send(node, now, effects);
         }
     }
 
     fn send(&mut self, node: NodeId, now: Now, effects: &mut Effects<WriteDone>) {
-        let attempt = self.owners.sent(node, now.mono_ms);
+        let attempt = self.replicas.sent(node, now.mono_ms);
         let mut operation = self.change.operation(&self.start, node);
         operation.set_forward(self.is_forwarder(node));
         self.push(node, attempt, operation, now, effects);
@@ -233,11 +237,11 @@ impl WriteOperation {
             return;
         }
         let missing: Missing = self
-            .owners
+            .replicas
             .missing(!self.completed || self.hurried)
             .collect();
-        for owner in missing {
-            if self.fallbacks.covers(owner) {
+        for replica in missing {
+            if self.fallbacks.covers(replica) {
                 continue;
             }
             let record = match self.change.value_bytes() {
@@ -245,39 +249,39 @@ impl WriteOperation {
                 0 => Offered::Delete,
                 _ => Offered::Value,
             };
-            let wanted = (owner, record);
+            let wanted = (replica, record);
             let at = (now, &self.start);
-            let owners = &self.owners;
-            let holder = self.fallbacks.choose(core, at, owners, wanted);
+            let replicas = &self.replicas;
+            let holder = self.fallbacks.choose(core, at, replicas, wanted);
             if let Some(holder) = holder {
                 core.counts.hints += 1;
-                self.send_hint((holder, owner), now, effects);
+                self.send_hint((holder, replica), now, effects);
             }
         }
     }
 
     fn send_hint(
         &mut self,
-        (holder, owner): (NodeId, NodeId),
+        (holder, replica): (NodeId, NodeId),
         now: Now,
         effects: &mut Effects<WriteDone>,
     ) {
         // Until some node has the record, any fallback may end up with the only copy, and this
         // client may exit. Each hint therefore names all replicas.
         let alone = self.lacks_first_copy();
-        let others = self.owners.iter().map(|other| other.node);
-        let others = others.filter(|other| alone && *other != owner && *other != holder);
-        let owners = std::iter::once(owner).chain(others).collect();
+        let others = self.replicas.iter().map(|other| other.node);
+        let others = others.filter(|other| alone && *other != replica && *other != holder);
+        let replicas = std::iter::once(replica).chain(others).collect();
         // Once a replica has accepted the timestamp, it needs no further check.
         let source = if self.taken.is_empty() {
             Source::FirstHand
         } else {
             Source::Repair
         };
-        let attempt = self.owners.name();
-        self.fallbacks.asked(holder, attempt, owner);
+        let attempt = self.replicas.name();
+        self.fallbacks.asked(holder, attempt, replica);
         self.restamps.may_be_readable = true;
-        if let Some(hint) = self.change.hint(&self.start, owners, source) {
+        if let Some(hint) = self.change.hint(&self.start, replicas, source) {
             self.push(holder, attempt, hint, now, effects);
         }
     }
@@ -294,12 +298,12 @@ impl WriteOperation {
             Ok(Answer::Written(_)) => self.fallbacks.holds(holder),
             Ok(Answer::Refused(refusal)) => {
                 if refusal.kind == RefusalKind::Full {
-                    core.peers.note_full(holder, now.mono_ms);
-                    self.fallbacks.note_full(holder);
+                    core.peers.record_full(holder, now.mono_ms);
+                    self.fallbacks.record_full(holder);
                 } else {
                     self.fallbacks.failed(holder);
                 }
-                self.owners.note_refusal(holder, &refusal);
+                self.replicas.record_refusal(holder, &refusal);
             }
             Ok(_) => {
                 self.uncertain = true;
@@ -308,7 +312,7 @@ impl WriteOperation {
             Err(failure) => {
                 self.uncertain |= may_have_arrived(&failure);
                 self.fallbacks.failed(holder);
-                self.owners.note_error(failure_error(holder, &failure));
+                self.replicas.record_error(failure_error(holder, &failure));
             }
         }
     }
@@ -328,8 +332,8 @@ impl WriteOperation {
     }
 
     /// How long to wait before treating a silent replica as down.
-    fn patience_ms(&self) -> u64 {
-        let awaits_far_replicas = self.has_far_owners && self.is_stored();
+    fn suspect_after_ms(&self) -> u64 {
+        let awaits_far_replicas = self.has_far_replicas && self.is_stored();
         let most = if awaits_far_replicas && !self.hurried {
             FAR_HINT_AFTER_MS
         } else if self.is_available() && !awaits_far_replicas {
@@ -343,13 +347,13 @@ impl WriteOperation {
         } else {
             travel_ms(self.change.value_bytes())
         };
-        let patience_ms = most + travel_ms;
-        patience_ms.min(self.start.timeout_ms / 2)
+        let suspect_after_ms = most + travel_ms;
+        suspect_after_ms.min(self.start.timeout_ms / 2)
     }
 
     fn take(&mut self, core: &mut Core, now: Now, node: NodeId, written: Written) {
-        self.owners.set(node, OwnerState::Done);
-        if self.note_forwarded(node) {
+        self.replicas.set(node, ReplicaState::Done);
+        if self.record_forwarded(node) {
             return;
         }
         self.taken.push(node);
@@ -363,24 +367,24 @@ impl WriteOperation {
     /// Tells the replica that assigned the dot that all replicas have the record, so that it can
     /// skip background replication. This is only an optimisation.
     fn confirm(&mut self, core: &Core, now: Now, effects: &mut Effects<WriteDone>) {
-        let done = |owner: &Owner| owner.state == OwnerState::Done;
-        let early = fault!(core, SpreadEarly) && self.completed;
-        let is_everywhere = self.owners.iter().all(done) && self.is_forwarded();
+        let done = |replica: &Replica| replica.state == ReplicaState::Done;
+        let early = fault!(core, ReplicatedEarly) && self.completed;
+        let is_everywhere = self.replicas.iter().all(done) && self.is_forwarded();
         if !early && !is_everywhere {
             return;
         }
-        let Some(dot) = self.minted.take() else {
+        let Some(dot) = self.assigned.take() else {
             return;
         };
-        let attempt = self.owners.name();
+        let attempt = self.replicas.name();
         self.confirmation = Some((dot.actor.node, attempt));
-        let spread = Spread {
+        let replicated = Replicated {
             bucket: self.start.bucket().number,
             key: self.start.key.clone(),
             incarnation: dot.actor.incarnation,
             stamp: dot.stamp,
         };
-        let operation = Operation::Spread(spread);
+        let operation = Operation::Replicated(replicated);
         self.push(dot.actor.node, attempt, operation, now, effects);
     }
 
@@ -413,7 +417,7 @@ impl WriteOperation {
             effects.push(Effect::Complete(Ok(WriteDone {
                 version,
                 superseded: self.superseded,
-                owners: self.taken.len(),
+                replicas: self.taken.len(),
             })));
             return;
         }
@@ -421,18 +425,18 @@ impl WriteOperation {
             self.cancel();
             return effects.push(Effect::Complete(Ok(WriteDone::default())));
         }
-        let lost = |node| self.owners.is(node, |state| state == OwnerState::Lost);
+        let lost = |node| self.replicas.is(node, |state| state == ReplicaState::Lost);
         // An outstanding reply may still turn `unknown` into `not_applied`.
-        let waits = self.owners.any_in_flight() || self.fallbacks.any_asked();
+        let waits = self.replicas.any_in_flight() || self.fallbacks.any_asked();
         if !self.quorum.is_possible(lost) && !waits {
-            let error = self.owners.failure(TOO_FEW);
+            let error = self.replicas.failure(TOO_FEW);
             self.fail(self.start.advise(error), effects);
         }
     }
 
     fn expire(&mut self, effects: &mut Effects<WriteDone>) {
-        self.uncertain |= self.owners.any_in_flight() || self.fallbacks.any_asked();
-        let error = self.owners.timeout(TOO_FEW);
+        self.uncertain |= self.replicas.any_in_flight() || self.fallbacks.any_asked();
+        let error = self.replicas.timeout(TOO_FEW);
         self.fail(self.start.advise(error), effects);
     }
 
@@ -440,9 +444,9 @@ impl WriteOperation {
     /// outcome.
     fn fail(&mut self, error: Error, effects: &mut Effects<WriteDone>) {
         let applied = self.uncertain || self.is_stored();
-        self.owners.restart([]);
+        self.replicas.restart([]);
         self.fallbacks = Fallbacks::default();
-        (self.minted, self.confirmation, self.restamps.lookup) = (None, None, None);
+        (self.assigned, self.confirmation, self.restamps.lookup) = (None, None, None);
         if self.completed {
             return;
         }
@@ -475,10 +479,10 @@ impl Coordinator for WriteOperation {
         if self.is_finished() {
             return None;
         }
-        let slow = self.owners.next_slow_ms(self.patience_ms());
+        let slow = self.replicas.next_slow_ms(self.suspect_after_ms());
         let soonest = [
             slow,
-            self.owners.next_wake_ms(),
+            self.replicas.next_wake_ms(),
             self.restamps.next_wake_ms(),
             self.forwarder_wake_ms(),
         ]
@@ -490,8 +494,8 @@ impl Coordinator for WriteOperation {
 
     fn is_finished(&self) -> bool {
         self.completed
-            && !self.owners.any_in_flight()
-            && !self.owners.any_waiting()
+            && !self.replicas.any_in_flight()
+            && !self.replicas.any_waiting()
             && !self.fallbacks.any_asked()
             && self.confirmation.is_none()
     }
@@ -499,7 +503,10 @@ impl Coordinator for WriteOperation {
     fn start(&mut self, core: &mut Core, now: Now) -> Effects<WriteDone> {
         let mut effects = Effects::new();
         let class = self.change.class();
-        let needs = (&self.quorum, self.owners.iter().map(|owner| owner.node));
+        let needs = (
+            &self.quorum,
+            self.replicas.iter().map(|replica| replica.node),
+        );
         if let Err(error) = core.admit(now, &self.start, class, needs) {
             self.cancel();
             let error = error.with_outcome(Outcome::NotApplied);
@@ -535,16 +542,18 @@ impl Coordinator for WriteOperation {
             self.confirmation = None;
             return effects;
         }
-        if !self.owners.expects(node, attempt) && !fault!(core, DuplicateCounted) {
+        if !self.replicas.expects(node, attempt) && !fault!(core, DuplicateCounted) {
             return effects;
         }
         match response {
             response if self.is_asked(node) => self.take_record(node, response),
             Ok(Answer::Written(written)) => self.take(core, now, node, written),
-            Ok(Answer::Lacking(_)) => self.note_lacking(node),
+            Ok(Answer::Lacking(_)) => self.record_lacking(node),
             Ok(Answer::Refused(refusal)) => {
                 let refused = (&refusal, epoch.unwrap_or(0));
-                let newer = self.owners.refused(core, (now, &self.start), node, refused);
+                let newer = self
+                    .replicas
+                    .refused(core, (now, &self.start), node, refused);
                 effects.extend(newer.map(Effect::NeedView));
                 if let Some(closed) = refusal.closed.filter(|closed| self.is_below(*closed)) {
                     self.restamp(core, now, closed, &mut effects);
@@ -556,12 +565,13 @@ impl Coordinator for WriteOperation {
                     "node {node} sent an unexpected response to a write: {}",
                     other.name()
                 );
-                self.owners.lose(node, Error::new(ErrorKind::Internal, why));
+                self.replicas
+                    .lose(node, Error::new(ErrorKind::Internal, why));
             }
             Err(failure) => {
                 self.uncertain |= may_have_arrived(&failure) && !fault!(core, OutcomeGuessed);
                 let at = (now, &self.start);
-                self.owners.unanswered(core, at, node, &failure);
+                self.replicas.unanswered(core, at, node, &failure);
             }
         }
         self.send_to_lacking(now, &mut effects);
@@ -578,14 +588,14 @@ impl Coordinator for WriteOperation {
         if view.ordinal() <= epoch || self.is_finished() {
             return effects;
         }
-        if !self.owners.want_view(epoch) && self.start.goes_on_under(view, core.home()) {
+        if !self.replicas.want_view(epoch) && self.start.goes_on_under(view, core.home()) {
             return effects;
         }
-        self.uncertain |= self.is_stored() || self.owners.any_in_flight();
+        self.uncertain |= self.is_stored() || self.replicas.any_in_flight();
         self.uncertain |= self.fallbacks.any_asked();
         self.fallbacks = Fallbacks::default();
         // The replica that assigned the dot checks the new replica set itself.
-        (self.minted, self.confirmation, self.restamps.lookup) = (None, None, None);
+        (self.assigned, self.confirmation, self.restamps.lookup) = (None, None, None);
         self.change.restart();
         // All acknowledgements of a quorum must come from one epoch.
         if !fault!(core, EpochsMixed) {
@@ -595,9 +605,9 @@ impl Coordinator for WriteOperation {
             self.fail(self.start.bucket_deleted(), &mut effects);
             return effects;
         }
-        let owners = self.start.owners();
-        self.owners.restart(owners.all());
-        match self.start.quorum(Side::Write, &owners) {
+        let replicas = self.start.replicas();
+        self.replicas.restart(replicas.all());
+        match self.start.quorum(Side::Write, &replicas) {
             Ok(quorum) => self.quorum = quorum,
             Err(error) => {
                 self.fail(error, &mut effects);
@@ -614,10 +624,13 @@ impl Coordinator for WriteOperation {
             self.expire(&mut effects);
             return effects;
         }
-        for node in self.owners.mark_slow(now.mono_ms, self.patience_ms()) {
-            core.note_failure(node);
+        for node in self
+            .replicas
+            .mark_slow(now.mono_ms, self.suspect_after_ms())
+        {
+            core.record_failure(node);
         }
-        for node in self.owners.due(now.mono_ms) {
+        for node in self.replicas.due(now.mono_ms) {
             self.send(node, now, &mut effects);
         }
         self.leave_hints(core, now, &mut effects);
@@ -630,24 +643,24 @@ impl Coordinator for WriteOperation {
     }
 
     fn is_idle(&self) -> bool {
-        !self.owners.any_in_flight()
+        !self.replicas.any_in_flight()
             && !self.fallbacks.any_asked()
             && self.confirmation.is_none()
             && self.restamps.lookup.is_none()
     }
 
     fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
-        self.owners.expects(node, attempt)
+        self.replicas.expects(node, attempt)
             || self.fallbacks.expects(node, attempt)
             || self.confirmation == Some((node, attempt))
             || self.restamps.awaits((node, attempt))
     }
 
-    fn hurry(&mut self, core: &mut Core, now: Now) -> Effects<WriteDone> {
+    fn on_closing(&mut self, core: &mut Core, now: Now) -> Effects<WriteDone> {
         let mut effects = Effects::new();
         self.hurried = true;
-        if self.completed && !self.has_far_owners {
-            self.owners.mark_slow(now.mono_ms, CLOSING_HINT_AFTER_MS);
+        if self.completed && !self.has_far_replicas {
+            self.replicas.mark_slow(now.mono_ms, CLOSING_HINT_AFTER_MS);
         }
         self.leave_hints(core, now, &mut effects);
         effects
@@ -655,9 +668,9 @@ impl Coordinator for WriteOperation {
 
     fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
         self.completed = true;
-        self.owners.restart([]);
+        self.replicas.restart([]);
         self.fallbacks = Fallbacks::default();
-        (self.minted, self.confirmation, self.restamps.lookup) = (None, None, None);
+        (self.assigned, self.confirmation, self.restamps.lookup) = (None, None, None);
         Vec::new()
     }
 }

@@ -36,7 +36,9 @@ impl Class {
         match operation {
             Operation::Write(write) => Self::of_value(write.record.value.len()),
             Operation::Hint(hint) => Self::of_value(hint.record.value.len()),
-            Operation::Mint(mint) => Self::of_value(mint.context.len() + mint.write.value.len()),
+            Operation::AssignDot(assign) => {
+                Self::of_value(assign.context.len() + assign.write.value.len())
+            }
             Operation::Merge(merge) => Self::of_value(merge.record.len()),
             Operation::Accept(accept) => Self::of_value(accept.value.len()),
             Operation::Learn(learn) => Self::of_value(learn.value.len()),
@@ -46,17 +48,17 @@ impl Class {
             Operation::WriteMany(_) => Self::Write,
             // They wait for disks and other nodes, and must not hold up reads.
             Operation::Pull(_) | Operation::Settle(_) => Self::Write,
-            // The sender of a `Spread` has just written, and usually writes again.
+            // The sender of a `Replicated` has just written, and usually writes again.
             Operation::Touch(_)
             | Operation::Compare(_)
             | Operation::Prepare(_)
-            | Operation::Spread(_) => Self::Write,
+            | Operation::Replicated(_) => Self::Write,
             Operation::Read(_)
             | Operation::ReadMany(_)
             | Operation::ReadRegister(_)
             | Operation::Scan(_)
             | Operation::Repair(_)
-            | Operation::CopyArc(_)
+            | Operation::StreamRange(_)
             | Operation::Unknown => Self::Read,
         }
     }
@@ -79,7 +81,7 @@ pub struct Admission {
 
 impl Admission {
     /// Records the age of the oldest queued message; 0 if the queue is empty.
-    pub fn note(&mut self, class: Class, waits_ms: u64, now_ms: u64) {
+    pub fn record(&mut self, class: Class, waits_ms: u64, now_ms: u64) {
         self.seen[class as usize] = (waits_ms, now_ms);
     }
 
@@ -104,12 +106,12 @@ mod tests {
     fn half_of_the_time_may_be_spent_waiting() {
         let mut waiting = Admission::default();
         assert!(!waiting.is_too_long(Class::Write, 1, 5));
-        waiting.note(Class::Write, 500, 5);
+        waiting.record(Class::Write, 500, 5);
         assert!(waiting.is_too_long(Class::Write, 999, 5));
         assert!(!waiting.is_too_long(Class::Write, 1_000, 5));
         assert!(!waiting.is_too_long(Class::Read, 999, 5), "another queue");
         assert!(!waiting.is_too_long(Class::Write, 999, 5 + SEEN_MS));
-        waiting.note(Class::Write, 0, 6);
+        waiting.record(Class::Write, 0, 6);
         assert!(!waiting.is_too_long(Class::Write, 1, 6));
     }
 }

@@ -17,7 +17,7 @@ pub struct BatchBackoff {
 
 impl BatchBackoff {
     /// Suspends sharing in this bucket.
-    pub fn note(&mut self, bucket: u32) {
+    pub fn record(&mut self, bucket: u32) {
         self.left.insert(bucket, CALLS);
     }
 
@@ -45,10 +45,10 @@ mod tests {
 
     #[test]
     fn it_is_tried_again_after_some_calls_and_other_buckets_are_not_concerned() {
-        let mut apart = BatchBackoff::default();
-        apart.note(1);
-        assert!(!apart.take(2));
-        let calls = (0..).take_while(|_| apart.take(1)).count();
+        let mut backoff = BatchBackoff::default();
+        backoff.record(1);
+        assert!(!backoff.take(2));
+        let calls = (0..).take_while(|_| backoff.take(1)).count();
         assert_eq!(calls, usize::from(CALLS));
     }
 }

@@ -190,7 +190,7 @@ impl Breaker {
                 (start.level, Side::Read)
             }
         };
-        let replicas = start.owners();
+        let replicas = start.replicas();
         // The operation itself reports an invalid level.
         let quorum = start.quorum_at(level, side, &replicas).ok();
         if quorum.is_none_or(|quorum| quorum.is_possible(|node| self.is_down(node))) {
@@ -222,7 +222,7 @@ impl Breaker {
         let Some(home) = start.home.filter(|_| is_local && self.has_down(now_ms)) else {
             return false;
         };
-        let replicas = start.owners();
+        let replicas = start.replicas();
         let tables = &start.view.table.regions;
         let has_majority = |region: &usize| {
             let quorum = Quorum::of(Level::LocalQuorum, Side::Read, &replicas, Some(*region));

@@ -22,7 +22,7 @@ const QUIET_MS: u64 = 1_000;
 /// The shortest hedging delay. Less is not worth a second message.
 const DELAY_MS_MIN: u64 = 2;
 /// The longest wait before a node is suspected to be down, however busy or distant it is.
-const PATIENCE_MS_MAX: u64 = 500;
+const SUSPECT_AFTER_MS_MAX: u64 = 500;
 
 /// The number of distance classes: the client's zone, its region, and elsewhere.
 pub const CLASSES: usize = 3;
@@ -37,14 +37,14 @@ pub struct Hedging {
 
 impl Hedging {
     /// Records the latency of a read from a node in this distance class.
-    pub fn note_answer(&mut self, class: u8, took_us: u64) {
+    pub fn record_answer(&mut self, class: u8, took_us: u64) {
         if let Some(times) = self.classes.get_mut(usize::from(class)) {
-            times.note(took_us);
+            times.record(took_us);
         }
     }
 
     /// Suspends hedging, because a node reported overload.
-    pub fn note_overload(&mut self, now_ms: u64) {
+    pub fn record_overload(&mut self, now_ms: u64) {
         self.quiet_until_ms = now_ms + QUIET_MS;
     }
 
@@ -62,9 +62,9 @@ impl Hedging {
 
     /// How long to wait before suspecting that a node in this distance class is down: twice the
     /// usual latency, which allows for distant nodes, and at least `least`.
-    pub fn patience_ms(&self, class: u8, least: u64) -> u64 {
+    pub fn suspect_after_ms(&self, class: u8, least: u64) -> u64 {
         let twice = self.usual_ms(class).map_or(0, |ms| 2 * ms);
-        twice.min(PATIENCE_MS_MAX).max(least)
+        twice.min(SUSPECT_AFTER_MS_MAX).max(least)
     }
 
     fn usual_ms(&self, class: u8) -> Option<u64> {
@@ -112,7 +112,7 @@ impl Default for Times {
 }
 
 impl Times {
-    fn note(&mut self, us: u64) {
+    fn record(&mut self, us: u64) {
         self.counts[bucket(us)] += 1;
         self.total += 1;
         if self.total >= SAMPLES_MAX {
@@ -165,7 +165,7 @@ mod tests {
         let mut hedging = Hedging::default();
         times_us
             .into_iter()
-            .for_each(|us| hedging.note_answer(0, us));
+            .for_each(|us| hedging.record_answer(0, us));
         hedging
     }
 
@@ -201,16 +201,16 @@ mod tests {
             (2_000_000, 500..=500),
         ] {
             let hedging = with_samples((0..100).map(|_| took_us));
-            let patience_ms = hedging.patience_ms(0, 100);
-            assert!(expected.contains(&patience_ms), "{patience_ms}");
-            assert_eq!(hedging.patience_ms(1, 100), 100, "no samples");
+            let suspect_after_ms = hedging.suspect_after_ms(0, 100);
+            assert!(expected.contains(&suspect_after_ms), "{suspect_after_ms}");
+            assert_eq!(hedging.suspect_after_ms(1, 100), 100, "no samples");
         }
     }
 
     #[test]
     fn old_latency_samples_decay() {
         let mut hedging = with_samples((0..50_000).map(|_| 60_000));
-        (0..50_000).for_each(|_| hedging.note_answer(0, 1_000));
+        (0..50_000).for_each(|_| hedging.record_answer(0, 1_000));
         assert_eq!(hedging.delay_ms(0, 100), Some(2));
     }
 
@@ -223,7 +223,7 @@ mod tests {
         });
         assert_eq!(hedges.count(), 500);
         (0..1_000).for_each(|_| hedging.earn());
-        hedging.note_overload(5);
+        hedging.record_overload(5);
         assert!(!hedging.spend(5 + QUIET_MS - 1));
         assert!(hedging.spend(5 + QUIET_MS));
     }

@@ -110,7 +110,7 @@ impl<W> Window<W> {
 
     /// Learns from a call that the cluster has answered with values of `read_bytes` in all. Other
     /// failures say nothing of the load: a partition may be down while the rest is fast.
-    pub fn note_answer(&mut self, grant: &Grant, read_bytes: u64, now_ms: u64) {
+    pub fn record_answer(&mut self, grant: &Grant, read_bytes: u64, now_ms: u64) {
         self.answered_ms = now_ms;
         let each = read_bytes / grant.keys.max(1);
         let weight = grant.keys.min(8);
@@ -147,12 +147,12 @@ impl<W> Window<W> {
     }
 
     /// Notes that a long reply to reads has begun to arrive.
-    pub fn note_long_reply(&mut self, bytes: u64, now_ms: u64) {
+    pub fn record_long_reply(&mut self, bytes: u64, now_ms: u64) {
         self.answered_ms = now_ms;
         self.bulk_bytes = self.bulk_bytes.saturating_add(bytes);
     }
 
-    /// A running total of the bytes in long replies, for [`Window::was_crowded`].
+    /// A running total of the bytes in long replies, for [`Window::was_congested`].
     pub fn bulk_bytes(&self) -> u64 {
         self.bulk_bytes
     }
@@ -161,13 +161,13 @@ impl<W> Window<W> {
     /// in advance. `bulk_bytes` is the total when it began. If so, the next reads start a few at a
     /// time until their size is known, unless others are still answered quickly: then a partition
     /// may be down, and its reads must not hold up the rest.
-    pub fn was_crowded(&mut self, bulk_bytes: u64, now_ms: u64) -> bool {
-        let was_crowded = self.bulk_bytes - bulk_bytes >= CROWDED_BYTES;
-        if was_crowded && now_ms >= self.quick_ms + self.timeout_ms / 2 {
+    pub fn was_congested(&mut self, bulk_bytes: u64, now_ms: u64) -> bool {
+        let was_congested = self.bulk_bytes - bulk_bytes >= CONGESTION_BYTES;
+        if was_congested && now_ms >= self.quick_ms + self.timeout_ms / 2 {
             self.read_bytes = self.read_bytes.max(LIMIT_MIN);
             self.limit = LIMIT_MIN;
         }
-        was_crowded
+        was_congested
     }
 
     fn cost(&self, Load { keys, bytes }: Load) -> u64 {
@@ -192,7 +192,7 @@ impl<W> Window<W> {
 }
 
 /// Long replies of so many bytes may have delayed a read.
-const CROWDED_BYTES: u64 = 1 << 20;
+const CONGESTION_BYTES: u64 = 1 << 20;
 /// What a key costs besides its value, in bytes.
 const KEY_COST: u64 = 4 << 10;
 /// The window of an idle client: about a thousand small calls.
@@ -238,7 +238,7 @@ mod tests {
             };
             now_ms = done_ms;
             longest_ms = longest_ms.max(now_ms - grant.started_ms);
-            window.note_answer(&grant, 0, now_ms);
+            window.record_answer(&grant, 0, now_ms);
             window.release(&grant);
         }
     }
@@ -274,7 +274,7 @@ mod tests {
             std::iter::from_fn(|| window.try_start(put(0), 0)).collect()
         };
         let last = fill(&mut window).pop().unwrap();
-        window.note_answer(&last, 0, 1);
+        window.record_answer(&last, 0, 1);
         window.release(&last);
         assert_eq!(fill(&mut window).len(), 2);
     }
@@ -294,17 +294,17 @@ mod tests {
             bytes: None,
         };
         let first = window.try_start(get, 0).unwrap();
-        window.note_answer(&first, 8 << 20, 5);
+        window.record_answer(&first, 8 << 20, 5);
         window.release(&first);
         let started: Vec<_> = (0..9).filter_map(|_| window.try_start(get, 5)).collect();
         assert_eq!(started.len(), 3);
         started.iter().for_each(|grant| window.release(grant));
 
-        assert!(!window.was_crowded(0, TIMEOUT_MS));
-        window.note_long_reply(16 << 20, 6);
-        assert!(window.was_crowded(0, 6));
+        assert!(!window.was_congested(0, TIMEOUT_MS));
+        window.record_long_reply(16 << 20, 6);
+        assert!(window.was_congested(0, 6));
         assert_eq!(window.limit, INITIAL, "other reads are quick");
-        assert!(window.was_crowded(0, TIMEOUT_MS));
+        assert!(window.was_congested(0, TIMEOUT_MS));
         assert_eq!((0..9).filter_map(|_| window.try_start(get, 7)).count(), 1);
     }
 }

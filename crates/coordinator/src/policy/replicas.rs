@@ -67,7 +67,7 @@ struct Peer {
     /// It failed, and has not answered since.
     failed: bool,
     /// The total wait of cancelled requests since its last reply.
-    given_up_us: u64,
+    cancelled_us: u64,
     /// When it was last probed.
     tried_ms: Option<u64>,
     /// Until when it is assumed to have no space for hints.
@@ -96,18 +96,18 @@ enum Score {
 
 impl Peers {
     /// Adds to a peer's reads in flight.
-    pub fn note_sent(&mut self, node: NodeId, reads: u64) {
+    pub fn record_sent(&mut self, node: NodeId, reads: u64) {
         self.peers.entry(node).or_default().under_way += reads;
     }
 
     /// Subtracts from a peer's reads in flight, whether or not they were answered.
-    pub fn note_over(&mut self, node: NodeId, reads: u64) {
+    pub fn record_over(&mut self, node: NodeId, reads: u64) {
         let peer = self.peers.entry(node).or_default();
         peer.under_way = peer.under_way.saturating_sub(reads);
     }
 
     /// Records a read or write latency.
-    pub fn note_time(&mut self, side: Side, node: NodeId, now_ms: u64, took_us: u64) {
+    pub fn record_time(&mut self, side: Side, node: NodeId, now_ms: u64, took_us: u64) {
         let peer = self.peers.entry(node).or_default();
         let times = match side {
             Side::Read => &mut peer.reads,
@@ -123,16 +123,16 @@ impl Peers {
     }
 
     /// Notes an answer of any kind, and the load that the peer reports.
-    pub fn note_answer(&mut self, node: NodeId, now_ms: u64, load: Load) {
+    pub fn record_answer(&mut self, node: NodeId, now_ms: u64, load: Load) {
         let peer = self.peers.entry(node).or_default();
         peer.load = load;
         peer.reported_ms = now_ms;
         peer.failed = false;
-        peer.given_up_us = 0;
+        peer.cancelled_us = 0;
     }
 
     /// Notes the epoch that a peer has answered with.
-    pub fn note_epoch(&mut self, node: NodeId, epoch: u64) {
+    pub fn record_epoch(&mut self, node: NodeId, epoch: u64) {
         let peer = self.peers.entry(node).or_default();
         peer.epoch = peer.epoch.max(epoch);
     }
@@ -144,9 +144,9 @@ impl Peers {
     }
 
     /// Notes how long the oldest message of this class has been waiting for a peer.
-    pub fn note_waiting(&mut self, node: NodeId, class: Class, waits_ms: u64, now_ms: u64) {
+    pub fn record_waiting(&mut self, node: NodeId, class: Class, waits_ms: u64, now_ms: u64) {
         let peer = self.peers.entry(node).or_default();
-        peer.waiting.note(class, waits_ms, now_ms);
+        peer.waiting.record(class, waits_ms, now_ms);
         if waits_ms > STRAINED_WAIT_MS {
             self.strained_ms = now_ms + STRAINED_MS;
         }
@@ -160,14 +160,14 @@ impl Peers {
     }
 
     /// Records how many messages of a class a peer accepted, and how many it refused as overloaded.
-    pub fn note_taken(
+    pub fn record_taken(
         &mut self,
         (node, class): (NodeId, Class),
         (taken, refused): (u64, u64),
         now_ms: u64,
     ) {
         let peer = self.peers.entry(node).or_default();
-        peer.throttles[class as usize].note(taken, refused, now_ms);
+        peer.throttles[class as usize].record(taken, refused, now_ms);
         if refused > 0 {
             self.strained_ms = now_ms + STRAINED_MS;
         }
@@ -194,20 +194,20 @@ impl Peers {
     }
 
     /// Notes that a peer could not be reached or did not answer.
-    pub fn note_failure(&mut self, node: NodeId) {
+    pub fn record_failure(&mut self, node: NodeId) {
         self.peers.entry(node).or_default().failed = true;
     }
 
     /// Records the wait of a cancelled request. Enough of these without a reply mark the peer as
     /// failed. Otherwise callers with short timeouts would keep choosing a dead node.
-    pub fn note_given_up(&mut self, node: NodeId, waited_us: u64) {
+    pub fn record_cancelled(&mut self, node: NodeId, waited_us: u64) {
         let peer = self.peers.entry(node).or_default();
-        peer.given_up_us = peer.given_up_us.saturating_add(waited_us);
-        peer.failed |= peer.given_up_us >= SLOW_MS * 1_000;
+        peer.cancelled_us = peer.cancelled_us.saturating_add(waited_us);
+        peer.failed |= peer.cancelled_us >= SLOW_MS * 1_000;
     }
 
     /// Whether a peer has failed and not replied since.
-    pub fn is_away(&self, node: NodeId) -> bool {
+    pub fn is_down(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.failed)
     }
 
@@ -231,7 +231,7 @@ impl Peers {
     }
 
     /// Records that a peer has no space for hints.
-    pub fn note_full(&mut self, node: NodeId, now_ms: u64) {
+    pub fn record_full(&mut self, node: NodeId, now_ms: u64) {
         self.peers.entry(node).or_default().full_until_ms = now_ms + FULL_MS;
     }
 
@@ -242,7 +242,7 @@ impl Peers {
     }
 
     /// Records that a peer has refused a new key at the quota of a bucket.
-    pub fn note_quota(&mut self, node: NodeId, bucket: u32, now_ms: u64) {
+    pub fn record_quota(&mut self, node: NodeId, bucket: u32, now_ms: u64) {
         self.peers.entry(node).or_default().quota = (bucket, now_ms + FULL_MS);
     }
 
@@ -336,8 +336,8 @@ mod tests {
     }
 
     fn answered(peers: &mut Peers, node: u64, now_ms: u64, took_us: u64) {
-        peers.note_answer(NodeId(node), now_ms, Load::default());
-        peers.note_time(Side::Read, NodeId(node), now_ms, took_us);
+        peers.record_answer(NodeId(node), now_ms, Load::default());
+        peers.record_time(Side::Read, NodeId(node), now_ms, took_us);
     }
 
     #[test]
@@ -346,8 +346,8 @@ mod tests {
         answered(&mut peers, 1, 10, 20_000);
         answered(&mut peers, 2, 10, 300);
         assert_eq!(rank(&peers, 20, 0), [2, 1, 3]);
-        peers.note_failure(NodeId(2));
-        assert!(peers.is_away(NodeId(2)));
+        peers.record_failure(NodeId(2));
+        assert!(peers.is_down(NodeId(2)));
         assert_eq!(rank(&peers, 20_000, 0), [1, 3, 2]);
         answered(&mut peers, 2, 20_001, 300);
         assert_eq!(rank(&peers, 20_002, 0), [2, 1, 3]);
@@ -357,14 +357,14 @@ mod tests {
     fn peer_is_marked_down_after_enough_abandoned_requests() {
         let mut peers = Peers::default();
         for _ in 0..9 {
-            peers.note_given_up(NodeId(1), SLOW_MS * 100);
+            peers.record_cancelled(NodeId(1), SLOW_MS * 100);
         }
-        assert!(!peers.is_away(NodeId(1)));
+        assert!(!peers.is_down(NodeId(1)));
         answered(&mut peers, 1, 10, 300);
-        peers.note_given_up(NodeId(1), SLOW_MS * 900);
-        assert!(!peers.is_away(NodeId(1)), "the peer has answered since");
-        peers.note_given_up(NodeId(1), SLOW_MS * 100);
-        assert!(peers.is_away(NodeId(1)));
+        peers.record_cancelled(NodeId(1), SLOW_MS * 900);
+        assert!(!peers.is_down(NodeId(1)), "the peer has answered since");
+        peers.record_cancelled(NodeId(1), SLOW_MS * 100);
+        assert!(peers.is_down(NodeId(1)));
     }
 
     #[test]
@@ -385,7 +385,7 @@ mod tests {
         let mut peers = Peers::default();
         for (node, write_us) in [(1, 40_000), (2, 900), (3, 1_000)] {
             answered(&mut peers, node, 10, 300);
-            peers.note_time(Side::Write, NodeId(node), 10, write_us);
+            peers.record_time(Side::Write, NodeId(node), 10, write_us);
         }
         let last = |side, random| {
             let mut nodes = [NodeId(1), NodeId(2), NodeId(3)];
@@ -426,20 +426,20 @@ mod tests {
         for node in [1, 2] {
             answered(&mut peers, node, 10, 300);
         }
-        peers.note_answer(NodeId(1), 10, busy);
+        peers.record_answer(NodeId(1), 10, busy);
         assert_eq!(rank(&peers, 20, 0), [2, 1, 3]);
         assert_eq!(
             rank(&peers, 2_000, 0),
             rank(&Peers::default(), 0, 0),
             "stale"
         );
-        peers.note_sent(NodeId(2), 500);
+        peers.record_sent(NodeId(2), 500);
         assert_eq!(
             rank(&peers, 2_000, 0),
             [1, 2, 3],
             "this client's own requests in flight must count"
         );
-        peers.note_over(NodeId(2), 500);
+        peers.record_over(NodeId(2), 500);
         assert_eq!(rank(&peers, 2_000, 0), rank(&Peers::default(), 0, 0));
     }
 
@@ -458,7 +458,7 @@ mod tests {
             0,
             "the peer has just answered"
         );
-        peers.note_failure(NodeId(1));
+        peers.record_failure(NodeId(1));
         assert_eq!(tries(&mut peers, 6_001, 7_000), 1);
     }
 
@@ -466,7 +466,7 @@ mod tests {
     fn full_peer_is_offered_records_again_after_a_delay() {
         let mut peers = Peers::default();
         assert!(!peers.is_full(NodeId(1), 0));
-        peers.note_full(NodeId(1), 5);
+        peers.record_full(NodeId(1), 5);
         assert!(peers.is_full(NodeId(1), 5 + FULL_MS - 1));
         assert!(!peers.is_full(NodeId(1), 5 + FULL_MS));
     }

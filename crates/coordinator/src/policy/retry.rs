@@ -17,9 +17,9 @@ const BACKOFF_MS_MIN: u64 = 5;
 /// Longest wait between two attempts.
 const BACKOFF_MS_MAX: u64 = 500;
 /// The longest pause before reconnecting to an unreachable node.
-pub const AWAY_MS_MAX: u64 = 1_000;
+pub const RECONNECT_MS_MAX: u64 = 1_000;
 /// The most attempts per replica, for one operation under one view. Their backoff spans one to two
-/// seconds. That exceeds [`AWAY_MS_MAX`], so the operation tries to connect at least once. After
+/// seconds. That exceeds [`RECONNECT_MS_MAX`], so the operation tries to connect at least once. After
 /// that it gives up on the replica instead of waiting for the deadline.
 pub const TRIES_MAX: u32 = 11;
 
@@ -98,7 +98,7 @@ mod tests {
             };
             let waits = (1..TRIES_MAX).map(|tries| backoff_ms(&op, tries, None));
             let all: u64 = waits.sum();
-            assert!((AWAY_MS_MAX..=2_200).contains(&all), "{all}");
+            assert!((RECONNECT_MS_MAX..=2_200).contains(&all), "{all}");
         }
     }
 

@@ -77,7 +77,7 @@ impl Default for Throttle {
 
 impl Throttle {
     /// Records how many operations of a reply were accepted, and how many refused as overload.
-    pub fn note(&mut self, taken: u64, refused: u64, now_ms: u64) {
+    pub fn record(&mut self, taken: u64, refused: u64, now_ms: u64) {
         if refused > 0 {
             if now_ms >= self.refused_ms + CALM_MS {
                 self.in_a_row = 0;
@@ -91,16 +91,16 @@ impl Throttle {
             self.taken += refused;
         }
         self.taken += taken;
-        self.judge(now_ms);
+        self.evaluate(now_ms);
     }
 
     /// Whether to shed an operation with this random draw, which is below [`WHOLE`].
     pub fn holds(&mut self, draw: u64, now_ms: u64) -> bool {
-        self.judge(now_ms);
+        self.evaluate(now_ms);
         draw >= self.passes
     }
 
-    fn judge(&mut self, now_ms: u64) {
+    fn evaluate(&mut self, now_ms: u64) {
         let since_ms = now_ms.saturating_sub(self.judged_ms);
         let all = self.taken + self.refused;
         // Without replies, adjust only after a long silence.
@@ -161,7 +161,7 @@ mod tests {
                 !throttle.holds(draw, now_ms)
             });
             let passed = passes.count() as u64;
-            throttle.note(passed.min(room), passed.saturating_sub(room), now_ms);
+            throttle.record(passed.min(room), passed.saturating_sub(room), now_ms);
             sent += passed;
             taken += passed.min(room);
         }
@@ -191,10 +191,10 @@ mod tests {
     #[test]
     fn old_or_rare_refusals_do_not_throttle() {
         let mut throttle = Throttle::default();
-        (0..100).for_each(|_| throttle.note(0, 1, 0));
+        (0..100).for_each(|_| throttle.record(0, 1, 0));
         assert!(throttle.holds(WHOLE * 4 / 5, STEP_MS));
         assert!(!throttle.holds(WHOLE - 1, 100 * STEP_MS));
-        (0..10).for_each(|_| throttle.note(97, 3, 101 * STEP_MS));
+        (0..10).for_each(|_| throttle.record(97, 3, 101 * STEP_MS));
         assert!(!throttle.holds(WHOLE - 1, 102 * STEP_MS));
     }
 
@@ -202,7 +202,7 @@ mod tests {
     fn low_rate_client_is_throttled_only_by_sustained_refusals() {
         let mut throttle = Throttle::default();
         let mut holds_after_one = |now_ms| {
-            throttle.note(0, 100, now_ms);
+            throttle.record(0, 100, now_ms);
             throttle.holds(WHOLE - 1, now_ms)
         };
         for from_ms in [5_000, 10_000] {
@@ -218,7 +218,7 @@ mod tests {
     fn overload_refusals_count_per_key_up_to_the_number_requested() {
         let refusal = |kind| Answer::Refused(Refusal::new(kind, ""));
         let busy = refusal(RefusalKind::Overloaded);
-        let other = refusal(RefusalKind::Damaged);
+        let other = refusal(RefusalKind::Corrupt);
         assert_eq!((refused(&busy, 200), refused(&other, 200)), (200, 0));
         let each = [busy.clone(), other, busy];
         let found = Answer::FoundMany(annulet_protocol::batch::FoundMany::new(&each));

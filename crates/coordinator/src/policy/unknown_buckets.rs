@@ -26,14 +26,14 @@ struct Lookup {
     /// The number of lookups that confirmed its absence.
     misses: u32,
     /// `Ok` if enough nodes confirmed its absence, and otherwise the lookup's error.
-    told: Result<()>,
+    result: Result<()>,
 }
 
 impl UnknownBuckets {
     /// The cached result of a recent lookup; `None`: a new lookup is due.
-    pub fn told(&self, name: &str, now_ms: u64) -> Option<Result<()>> {
+    pub fn result(&self, name: &str, now_ms: u64) -> Option<Result<()>> {
         let lookup = self.names.get(name)?;
-        (now_ms < lookup.again_ms).then(|| lookup.told.clone())
+        (now_ms < lookup.again_ms).then(|| lookup.result.clone())
     }
 
     /// Removes a name from the cache.
@@ -42,7 +42,7 @@ impl UnknownBuckets {
     }
 
     /// Notes that a bucket was not found.
-    pub fn note(&mut self, name: String, told: Result<()>, now_ms: u64) {
+    pub fn record(&mut self, name: String, result: Result<()>, now_ms: u64) {
         // Keep expired entries for their miss counts, unless the cache is full.
         let kept_ms = if self.names.len() < NAMES_MAX {
             AGAIN_MS_MAX
@@ -52,7 +52,7 @@ impl UnknownBuckets {
         self.names
             .retain(|_, lookup| now_ms < lookup.again_ms + kept_ms);
         let before = self.names.get(&name).map_or(0, |lookup| lookup.misses);
-        let (misses, pause_ms) = match &told {
+        let (misses, pause_ms) = match &result {
             Ok(()) => (before + 1, (AGAIN_MS << before.min(5)).min(AGAIN_MS_MAX)),
             // An unanswered lookup does not increase the pause.
             Err(_) => (before, AGAIN_MS),
@@ -62,7 +62,7 @@ impl UnknownBuckets {
             let lookup = Lookup {
                 again_ms,
                 misses,
-                told,
+                result,
             };
             self.names.insert(name, lookup);
         }
@@ -77,18 +77,22 @@ mod tests {
     #[test]
     fn unknown_name_is_cached_for_one_second() {
         let mut missed = UnknownBuckets::default();
-        assert_eq!(missed.told("a", 0), None);
+        assert_eq!(missed.result("a", 0), None);
         let untold = Error::new(ErrorKind::Unavailable, "nobody answers");
-        missed.note("a".into(), Ok(()), 0);
-        missed.note("b".into(), Err(untold.clone()), 400);
-        assert_eq!(missed.told("a", AGAIN_MS - 1), Some(Ok(())));
-        assert_eq!(missed.told("b", AGAIN_MS), Some(Err(untold)));
+        missed.record("a".into(), Ok(()), 0);
+        missed.record("b".into(), Err(untold.clone()), 400);
+        assert_eq!(missed.result("a", AGAIN_MS - 1), Some(Ok(())));
+        assert_eq!(missed.result("b", AGAIN_MS), Some(Err(untold)));
         assert_eq!(
-            missed.told("a", AGAIN_MS),
+            missed.result("a", AGAIN_MS),
             None,
             "the bucket may exist by now"
         );
-        assert_eq!(missed.told("c", 400), None, "the name was never looked up");
+        assert_eq!(
+            missed.result("c", 400),
+            None,
+            "the name was never looked up"
+        );
     }
 
     #[test]
@@ -97,8 +101,8 @@ mod tests {
         let mut looks = Vec::new();
         // The application uses the name constantly.
         for now_ms in (0..300_000).step_by(100) {
-            if missed.told("a", now_ms).is_none() {
-                missed.note("a".into(), Ok(()), now_ms);
+            if missed.result("a", now_ms).is_none() {
+                missed.record("a".into(), Ok(()), now_ms);
                 looks.push(now_ms);
             }
         }
@@ -107,10 +111,10 @@ mod tests {
         let is_in_time = |pair: &[u64]| pair[1] - pair[0] <= AGAIN_MS_MAX;
         assert!(looks.windows(2).all(is_in_time), "{looks:?}");
         let untold = Error::new(ErrorKind::Unavailable, "nobody answers");
-        missed.note("a".into(), Err(untold), 300_000);
+        missed.record("a".into(), Err(untold), 300_000);
         let again_ms = 300_000 + AGAIN_MS;
         assert_eq!(
-            missed.told("a", again_ms),
+            missed.result("a", again_ms),
             None,
             "a failed lookup must be retried soon"
         );
@@ -120,10 +124,10 @@ mod tests {
     fn cache_of_unknown_names_is_bounded() {
         let mut missed = UnknownBuckets::default();
         for number in 0..2 * NAMES_MAX {
-            missed.note(number.to_string(), Ok(()), 0);
+            missed.record(number.to_string(), Ok(()), 0);
         }
         assert_eq!(missed.names.len(), NAMES_MAX);
-        missed.note("late".into(), Ok(()), AGAIN_MS);
+        missed.record("late".into(), Ok(()), AGAIN_MS);
         assert_eq!(missed.names.len(), 1);
     }
 }

@@ -23,7 +23,7 @@ impl ViewChecks {
     }
 
     /// Pauses the checks after one that no node answered, because each delays an error.
-    pub fn note_failure(&mut self, now_us: u64) {
+    pub fn record_failure(&mut self, now_us: u64) {
         self.full_us = now_us + (BURST - 1) * INTERVAL_US + PAUSE_US;
     }
 }
@@ -48,7 +48,7 @@ mod tests {
     fn a_check_serves_the_calls_that_began_before_it() {
         let mut checks = ViewChecks::default();
         assert!(checks.start(1, 5) && !checks.start(4, 6) && checks.start(6, 7));
-        checks.note_failure(10);
+        checks.record_failure(10);
         assert!(!checks.start(20, PAUSE_US) && checks.start(20, 10 + PAUSE_US));
     }
 }

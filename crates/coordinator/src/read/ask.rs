@@ -10,7 +10,7 @@
 
 use super::replies::Replies;
 use super::{Phase, Reading};
-use crate::attempts::OwnerState;
+use crate::attempts::ReplicaState;
 use crate::client::{Core, Now};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
@@ -28,13 +28,13 @@ impl<S: Replies> Reading<S> {
 
     /// Whether enough have answered for the level.
     pub(super) fn is_answered(&self) -> bool {
-        let owner_answered = self.quorum.is_met(|node| self.seen.has(node));
+        let replica_answered = self.quorum.is_met(|node| self.seen.has(node));
         if !self.is_available() || self.completed {
-            return owner_answered;
+            return replica_answered;
         }
         let missing = self.missing();
         if missing == 0 {
-            return owner_answered;
+            return replica_answered;
         }
         let fallbacks = self.fallbacks();
         let answered = fallbacks
@@ -44,17 +44,17 @@ impl<S: Replies> Reading<S> {
         let open = fallbacks.filter(|node| self.counts(*node)).count();
         let has_reply = answered > 0 || !self.seen.is_absent();
         let by_others = self.all_replicas_missing() && has_reply && !self.awaits_incoming_replica();
-        (owner_answered || by_others) && answered >= missing.min(open)
+        (replica_answered || by_others) && answered >= missing.min(open)
     }
 
     /// Whether an incoming replica may still reply with data that it has already received.
     fn awaits_incoming_replica(&self) -> bool {
         let may_answer = |state| {
-            use OwnerState::{Idle, InFlight};
+            use ReplicaState::{Idle, InFlight};
             matches!(state, Idle | InFlight { slow: false, .. })
         };
         let mut owned = self.owned.iter();
-        owned.any(|node| self.owners.is(*node, may_answer))
+        owned.any(|node| self.replicas.is(*node, may_answer))
     }
 
     /// Whether the replies are older than the session allows, so that all replicas must be asked.
@@ -144,12 +144,18 @@ impl<S: Replies> Reading<S> {
         if !beyond || self.phase != Phase::Ask || self.completed {
             return;
         }
-        let lost = |state| state == OwnerState::Lost;
-        let settled = |state| matches!(state, OwnerState::Done | OwnerState::Lost);
+        let lost = |state| state == ReplicaState::Lost;
+        let settled = |state| matches!(state, ReplicaState::Done | ReplicaState::Lost);
         // A session's write may exist only as a hint on a fallback.
-        let beyond = self.widened && self.owned.iter().all(|node| self.owners.is(*node, settled));
+        let beyond = self.widened
+            && self
+                .owned
+                .iter()
+                .all(|node| self.replicas.is(*node, settled));
         let needed = if beyond { FALLBACKS } else { self.missing() };
-        let usable = self.fallbacks().filter(|node| !self.owners.is(*node, lost));
+        let usable = self
+            .fallbacks()
+            .filter(|node| !self.replicas.is(*node, lost));
         let known = self.fallbacks().count();
         // The view returned fewer than requested, so there are no more.
         let exhausted = known < self.fallbacks_wanted.min(self.start.view.members.len());
@@ -161,11 +167,11 @@ impl<S: Replies> Reading<S> {
         let hash = self.start.hash;
         let home = self.start.home.unwrap_or(0);
         let most = self.fallbacks_wanted;
-        let found = self.start.owners().fallbacks(view, hash, home, most);
+        let found = self.start.replicas().fallbacks(view, hash, home, most);
         let found = found.into_iter().filter(|node| !self.owned.contains(node));
         let mut more: Vec<_> = found.skip(known).collect();
-        more.sort_by_key(|node| core.peers.is_away(*node));
-        self.owners.add(more.iter().copied());
+        more.sort_by_key(|node| core.peers.is_down(*node));
+        self.replicas.add(more.iter().copied());
         self.order.extend(more);
     }
 
@@ -174,7 +180,7 @@ impl<S: Replies> Reading<S> {
         if self.next_hedge_ms().is_none_or(|at_ms| at_ms > now.mono_ms) {
             return;
         }
-        let idle = |node: &NodeId| self.owners.is(*node, |state| state == OwnerState::Idle);
+        let idle = |node: &NodeId| self.replicas.is(*node, |state| state == ReplicaState::Idle);
         // Only a replica that counts towards the quorum is a substitute.
         let counted = |node: &&NodeId| self.quorum.wants(**node, |_| false);
         let another = self.order.iter().filter(counted).any(idle);
@@ -182,7 +188,8 @@ impl<S: Replies> Reading<S> {
             core.counts.hedges += 1;
             let late = |since_ms: u64, delay_ms: u64| since_ms + delay_ms <= now.mono_ms;
             if let Some(delay_ms) = self.hedge_after_ms {
-                self.owners.set_aside(|since_ms| late(since_ms, delay_ms));
+                self.replicas
+                    .mark_slow_if(|since_ms| late(since_ms, delay_ms));
             }
         }
         // Hedge only once. Longer delays are handled by `SLOW_MS`.
@@ -193,23 +200,23 @@ impl<S: Replies> Reading<S> {
     pub(super) fn next_hedge_ms(&self) -> Option<u64> {
         let delay_ms = self.hedge_after_ms?;
         let asks = matches!(self.phase, Phase::Ask | Phase::Fetch) && !self.completed;
-        let first_ms = self.owners.first_sent_ms().filter(|_| asks)?;
+        let first_ms = self.replicas.first_sent_ms().filter(|_| asks)?;
         Some(first_ms + delay_ms)
     }
 
     /// Sets the hedging delay from the usual latency of the replicas asked first.
     pub(super) fn learn_delay(&mut self, core: &Core) {
-        let most = self.owners.learn_patience(core, &self.start);
-        let farthest = self.owners.farthest(core);
+        let most = self.replicas.set_suspect_after(core, &self.start);
+        let farthest = self.replicas.farthest(core);
         self.hedge_after_ms = core.hedging.delay_ms(farthest, most);
     }
 
     /// Whether a node has replied, or is in flight and not slow.
     pub(super) fn counts(&self, node: NodeId) -> bool {
-        self.owners.is(node, |state| match state {
-            OwnerState::Done => true,
-            OwnerState::InFlight { slow, .. } => !slow,
-            OwnerState::Idle | OwnerState::Waiting { .. } | OwnerState::Lost => false,
+        self.replicas.is(node, |state| match state {
+            ReplicaState::Done => true,
+            ReplicaState::InFlight { slow, .. } => !slow,
+            ReplicaState::Idle | ReplicaState::Waiting { .. } | ReplicaState::Lost => false,
         })
     }
 
@@ -220,10 +227,10 @@ impl<S: Replies> Reading<S> {
     }
 
     fn is_missing(&self, node: NodeId) -> bool {
-        self.owners.is(node, |state| match state {
-            OwnerState::Lost | OwnerState::Waiting { .. } => true,
-            OwnerState::InFlight { slow, .. } => slow,
-            OwnerState::Idle | OwnerState::Done => false,
+        self.replicas.is(node, |state| match state {
+            ReplicaState::Lost | ReplicaState::Waiting { .. } => true,
+            ReplicaState::InFlight { slow, .. } => slow,
+            ReplicaState::Idle | ReplicaState::Done => false,
         })
     }
 

@@ -4,7 +4,7 @@
 
 use super::Reading;
 use super::replies::Replies;
-use crate::attempts::OwnerState;
+use crate::attempts::ReplicaState;
 use crate::client::{Core, Now};
 use crate::{Attempt, Effects};
 use annulet_protocol::ids::NodeId;
@@ -21,7 +21,7 @@ impl<S: Replies> Reading<S> {
     ) -> Self {
         self.order.clone_from(order);
         for (nth, (node, since_ms)) in asked.enumerate() {
-            let attempt = self.owners.sent(node, since_ms);
+            let attempt = self.replicas.sent(node, since_ms);
             debug_assert_eq!(attempt, Self::asked_attempt(nth));
         }
         self.learn_delay(core);
@@ -44,8 +44,8 @@ impl<S: Replies> Reading<S> {
         (node, attempt): (NodeId, Attempt),
     ) -> Effects<S::Done> {
         let mut effects = Effects::new();
-        if self.owners.expects(node, attempt) {
-            self.owners.set(node, OwnerState::Idle);
+        if self.replicas.expects(node, attempt) {
+            self.replicas.set(node, ReplicaState::Idle);
             self.advance(core, now, &mut effects);
         }
         effects

@@ -4,11 +4,11 @@ use super::ReadDone;
 use super::replies::{Replies, ReplyContext};
 use crate::client::{Core, Now, OpContext};
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, Source, Write};
 use annulet_protocol::record::{Head, Kind, Record, Version};
 use annulet_protocol::session::Known;
+use annulet_protocol::timestamp::Stamp;
 use annulet_ring::placement::replicas::Nodes;
 use bytes::Bytes;
 use std::cmp::Ordering;
@@ -31,7 +31,7 @@ pub struct LwwReplies {
 }
 
 impl LwwReplies {
-    fn note_record(&mut self, record: Record) {
+    fn observe_record(&mut self, record: Record) {
         let newer = self
             .record
             .as_ref()
@@ -42,7 +42,7 @@ impl LwwReplies {
     }
 
     /// Records that a replica has dropped this header's expired value.
-    fn note_gone(&mut self, head: Head) {
+    fn record_gone(&mut self, head: Head) {
         let gone = self.gone.as_ref();
         if gone.is_none_or(|gone| head.freshness(gone) == Ordering::Greater) {
             self.gone = Some(Box::new(head));
@@ -98,16 +98,16 @@ impl Replies for LwwReplies {
         let head = match answer {
             Answer::Found(record) => {
                 let sound = record.verify(bucket, key);
-                if let (Err(damage), true) = (sound, !fault!(core, ChecksumIgnored)) {
-                    return Err(format!("node {node} sent a corrupt record: {damage}"));
+                if let (Err(corruption), true) = (sound, !fault!(core, ChecksumIgnored)) {
+                    return Err(format!("node {node} sent a corrupt record: {corruption}"));
                 }
                 let head = record.head;
-                self.note_record(record);
+                self.observe_record(record);
                 Some(head)
             }
             Answer::FoundHead(head) => {
-                if let Err(damage) = head.verify_expiry(bucket, key) {
-                    return Err(format!("node {node} sent a corrupt header: {damage}"));
+                if let Err(corruption) = head.verify_expiry(bucket, key) {
+                    return Err(format!("node {node} sent a corrupt header: {corruption}"));
                 }
                 if context.fetched && lives(core, now, &head) {
                     return Err(format!(
@@ -115,7 +115,7 @@ impl Replies for LwwReplies {
                     ));
                 }
                 if context.fetched || context.whole {
-                    self.note_gone(head);
+                    self.record_gone(head);
                 }
                 Some(head)
             }
@@ -135,7 +135,7 @@ impl Replies for LwwReplies {
         };
         let is_old = |head: &Head| head.version.stamp <= self.floor && self.floor.0 > 0;
         let head = match head.filter(|head| context.fetched && is_old(head)) {
-            Some(old) if start.owners().contains(node) => {
+            Some(old) if start.replicas().contains(node) => {
                 self.confirmed = Some(Box::new(old.version));
                 head
             }

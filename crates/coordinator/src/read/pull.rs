@@ -48,7 +48,7 @@ pub fn repair(pull: &Pull, answer: Answer) -> Result<Operation, String> {
                 key,
                 source,
                 record: found.record,
-                owners: Vec::new(),
+                replicas: Vec::new(),
                 forward: false,
             }));
         }

@@ -6,12 +6,12 @@
 use super::replies::Replies;
 use super::{Phase, Reading};
 use crate::Effects;
-use crate::attempts::OwnerState;
+use crate::attempts::ReplicaState;
 use crate::client::{Core, Now};
 use crate::error::{Error, ErrorKind};
 use annulet_ring::placement::replicas::Nodes;
 
-/// A replica that is silent for this many times the usual patience blocks the recovery of another.
+/// A replica that is silent for this many times the usual wait blocks the recovery of another.
 const PATIENCES: u64 = 4;
 
 impl<S: Replies> Reading<S> {
@@ -28,13 +28,13 @@ impl<S: Replies> Reading<S> {
         now: Now,
         effects: &mut Effects<S::Done>,
     ) {
-        let recovering: Nodes = self.owners.recovering().collect();
+        let recovering: Nodes = self.replicas.recovering().collect();
         if recovering.is_empty() || self.phase != Phase::Ask || self.completed {
             return;
         }
         let has_replied = |node| self.seen.has(node) || recovering.contains(&node);
         let is_awaited =
-            |node| !has_replied(node) && self.counts(node) && !core.peers.is_away(node);
+            |node| !has_replied(node) && self.counts(node) && !core.peers.is_down(node);
         if self.may_miss
             && self.start.view.evicts(self.start.bucket().number)
             && self.quorum.is_met(has_replied)
@@ -46,30 +46,36 @@ impl<S: Replies> Reading<S> {
             return self.complete(core, now, effects);
         }
         if self.next_silent_ms().is_some_and(|ms| ms <= now.mono_ms) {
-            let asked: Nodes = self.owners.outstanding().map(|(node, _)| node).collect();
+            let asked: Nodes = self.replicas.outstanding().map(|(node, _)| node).collect();
             if let Some(node) = asked.iter().find(|node| !recovering.contains(node)) {
                 let why = format!("node {node} does not respond");
-                self.owners
-                    .note_error(Error::new(ErrorKind::Unavailable, why));
+                self.replicas
+                    .record_error(Error::new(ErrorKind::Unavailable, why));
             }
-            let error = self.owners.failure(super::TOO_FEW);
+            let error = self.replicas.failure(super::TOO_FEW);
             self.fail(error, effects);
         }
     }
 
     /// When to give up a read that only waits for recovering replicas and for silent ones.
     pub(super) fn next_silent_ms(&self) -> Option<u64> {
-        self.owners.recovering().next()?;
+        self.replicas.recovering().next()?;
         let mut asked_ms = None;
-        for owner in self.owners.iter().filter(|owner| !owner.is_recovering) {
-            match owner.state {
-                OwnerState::InFlight { since_ms, .. } => asked_ms = asked_ms.max(Some(since_ms)),
-                OwnerState::Waiting { .. } => return None,
-                OwnerState::Idle | OwnerState::Done | OwnerState::Lost => {}
+        for replica in self
+            .replicas
+            .iter()
+            .filter(|replica| !replica.is_recovering)
+        {
+            match replica.state {
+                ReplicaState::InFlight { since_ms, .. } => asked_ms = asked_ms.max(Some(since_ms)),
+                ReplicaState::Waiting { .. } => return None,
+                ReplicaState::Idle | ReplicaState::Done | ReplicaState::Lost => {}
             }
         }
-        let patience_ms = PATIENCES * self.owners.patience_ms();
+        let suspect_after_ms = PATIENCES * self.replicas.suspect_after_ms();
         let is_asking = self.phase == Phase::Ask && !self.completed;
-        asked_ms.filter(|_| is_asking).map(|ms| ms + patience_ms)
+        asked_ms
+            .filter(|_| is_asking)
+            .map(|ms| ms + suspect_after_ms)
     }
 }

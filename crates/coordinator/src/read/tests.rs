@@ -5,7 +5,7 @@ use crate::testing::*;
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::message::{Absent, RefusalKind};
 use annulet_protocol::placement::RegionTable;
-use annulet_protocol::siblings::message::Minted;
+use annulet_protocol::siblings::message::DotAssigned;
 use annulet_ring::placement::replicas::Nodes;
 
 mod anywhere;
@@ -30,7 +30,7 @@ fn exists(level: Level) -> Rig<ReadOperation> {
 }
 
 const ABSENT: Answer = Answer::Absent(Absent {
-    floor: annulet_protocol::clock::Stamp(0),
+    floor: annulet_protocol::timestamp::Stamp(0),
 });
 
 fn found(stamp_ms: u64) -> Answer {
@@ -89,7 +89,7 @@ fn an_unexpected_response_is_named_without_its_value() {
     let mut rig = get(Level::All);
     for node in 1..=3 {
         let record = Bytes::from_static(b"secret");
-        rig.answer(node, Answer::Minted(Minted { record }));
+        rig.answer(node, Answer::DotAssigned(DotAssigned { record }));
     }
     let error = rig.done.unwrap().unwrap_err().to_string();
     assert!(
@@ -177,8 +177,8 @@ fn read_fails_when_no_replica_accepts_the_repair() {
     let third = third(&rig);
     rig.answer(nodes[0].0, found(9));
     rig.answer(nodes[1].0, ABSENT);
-    rig.answer(nodes[1].0, refusal(RefusalKind::Damaged));
-    rig.answer(third, refusal(RefusalKind::Damaged));
+    rig.answer(nodes[1].0, refusal(RefusalKind::Corrupt));
+    rig.answer(third, refusal(RefusalKind::Corrupt));
     assert_eq!(error(&rig), Some(ErrorKind::Unavailable));
 }
 
@@ -236,7 +236,7 @@ fn replica_whose_fetch_fails_is_replaced_by_another() {
     let third = third(&rig);
     rig.answer(nodes[0].0, head(9));
     rig.answer(nodes[1].0, head(3));
-    rig.answer(nodes[0].0, refusal(RefusalKind::Damaged));
+    rig.answer(nodes[0].0, refusal(RefusalKind::Corrupt));
     assert_eq!(rig.sent_since(3), [(third, "head")]);
     rig.answer(third, head(3));
     assert_eq!(value(&rig), Some(None), "two healthy replicas agree");
@@ -247,11 +247,11 @@ fn corrupt_record_does_not_count_towards_the_quorum() {
     let mut rig = get(Level::Quorum);
     let nodes = asked(&rig);
     let third = third(&rig);
-    let mut damaged = record(9, None);
-    damaged.value = Bytes::from_static(b"other");
-    rig.answer(nodes[0].0, Answer::Found(damaged));
+    let mut corrupt = record(9, None);
+    corrupt.value = Bytes::from_static(b"other");
+    rig.answer(nodes[0].0, Answer::Found(corrupt));
     assert_eq!(rig.sent_since(2), [(third, "read")]);
-    rig.answer(nodes[1].0, refusal(RefusalKind::Damaged));
+    rig.answer(nodes[1].0, refusal(RefusalKind::Corrupt));
     rig.answer(third, found(3));
     assert_eq!(
         error(&rig),
@@ -326,7 +326,7 @@ fn sampled_read_at_one_returns_first_and_repairs_in_the_background() {
         [(others[0], "head"), (others[1], "head")]
     );
     rig.answer(others[0], head(9));
-    rig.answer(others[1], refusal(RefusalKind::Damaged));
+    rig.answer(others[1], refusal(RefusalKind::Corrupt));
     assert_eq!(
         rig.sent_since(3),
         [(others[0], "read")],
@@ -357,10 +357,10 @@ fn expired_value_is_hidden_but_still_repaired() {
 fn cancelled_read_sends_nothing_more_and_has_no_result() {
     let mut rig = get(Level::Quorum);
     let nodes = asked(&rig);
-    let mut given_up = rig.machine.cancel();
-    given_up.sort_unstable_by_key(|(_, attempt)| *attempt);
+    let mut cancelled = rig.machine.cancel();
+    cancelled.sort_unstable_by_key(|(_, attempt)| *attempt);
     let sent = rig.sent.iter().map(|send| (send.node, send.attempt));
-    assert_eq!(given_up, sent.collect::<Vec<_>>());
+    assert_eq!(cancelled, sent.collect::<Vec<_>>());
     rig.respond(nodes[0].0, 1, Err(unanswered()));
     rig.pass(2 * TIMEOUT_MS);
     assert_eq!((rig.sent.len(), rig.done.is_none()), (2, true));
@@ -424,9 +424,9 @@ fn consecutive_reads_stick_to_one_of_several_equal_replicas() {
     let mut first = |_| {
         let start = begin(&mut core, Side::Read, Level::One);
         let read = ReadOperation::new(start, false).expect("a valid read");
-        let mut owners = read.order.clone();
-        core.rank(&read.start.op, &read.quorum, &mut owners, NOW);
-        owners[0]
+        let mut replicas = read.order.clone();
+        core.rank(&read.start.op, &read.quorum, &mut replicas, NOW);
+        replicas[0]
     };
     let asked: Vec<NodeId> = (0..3_200).map(&mut first).collect();
     let changes = asked.windows(2).filter(|pair| pair[0] != pair[1]).count();
@@ -442,15 +442,15 @@ fn consecutive_reads_stick_to_one_of_several_equal_replicas() {
 
 #[test]
 fn joint_read_prefers_reachable_replicas_in_both_sets() {
-    for (away, nodes) in [(None, &[1, 2][..]), (Some(1), &[2, 3, 4])] {
+    for (down, nodes) in [(None, &[1, 2][..]), (Some(1), &[2, 3, 4])] {
         let mut core = joint_core(Mode::Lww);
-        if let Some(node) = away {
-            core.note_failure(NodeId(node));
+        if let Some(node) = down {
+            core.record_failure(NodeId(node));
         }
         let mut asked = asked(&read_by(core, Level::Quorum, false));
         asked.sort_unstable();
         let nodes: Nodes = nodes.iter().copied().map(NodeId).collect();
-        assert_eq!(asked, nodes, "{away:?} is down");
+        assert_eq!(asked, nodes, "{down:?} is down");
     }
 }
 
@@ -459,7 +459,7 @@ fn joint_read_avoids_a_slow_replica_even_if_it_is_in_both_sets() {
     for (took_us, nodes) in [(1_000, &[1, 2][..]), (50_000, &[2, 3, 4])] {
         let mut core = joint_core(Mode::Lww);
         core.peers
-            .note_time(Side::Read, NodeId(1), NOW.mono_ms, took_us);
+            .record_time(Side::Read, NodeId(1), NOW.mono_ms, took_us);
         let mut asked = asked(&read_by(core, Level::Quorum, false));
         asked.sort_unstable();
         let nodes: Nodes = nodes.iter().copied().map(NodeId).collect();

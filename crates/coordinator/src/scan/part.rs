@@ -33,7 +33,7 @@ pub struct Part {
     /// Indexed by storage key, which is ring order.
     found: BTreeMap<Bytes, Found>,
     /// The cursor up to which entries have been returned.
-    given: Bytes,
+    returned: Bytes,
     /// The cursor of the next part, or `None` if this is the last.
     end: Option<Bytes>,
     prefix: Bytes,
@@ -95,7 +95,7 @@ impl Part {
         Self {
             bucket,
             found: found.map(place).collect(),
-            given: after,
+            returned: after,
             end: done.cursor,
             prefix: Bytes::new(),
         }
@@ -114,8 +114,8 @@ impl Part {
     }
 
     /// The cursor up to which entries have been returned.
-    pub fn given(&self) -> &Bytes {
-        &self.given
+    pub fn returned(&self) -> &Bytes {
+        &self.returned
     }
 
     /// The remaining entries, in ring order.
@@ -131,9 +131,9 @@ impl Part {
 
     /// Marks keys for an individual read if the scan missed them or may have found an older version
     /// than the session has seen.
-    pub fn heed(&mut self, session: &Session) {
+    pub fn apply_session(&mut self, session: &Session) {
         let last = self.end.as_deref().map_or(KeyHash(u64::MAX), position);
-        for (hash, key, known) in session.seen(self.bucket, (position(&self.given), last)) {
+        for (hash, key, known) in session.seen(self.bucket, (position(&self.returned), last)) {
             let first = Bytes::copy_from_slice(&hash.0.to_be_bytes());
             let next = self.found.range(first.clone()..).next();
             let (at, key) = match (next.filter(|(at, _)| at.starts_with(&first)), key) {
@@ -143,7 +143,7 @@ impl Part {
                 // Keys known only by hash were already checked when the page was read.
                 (None, None) => continue,
             };
-            let is_within = at > self.given && self.end.as_ref().is_none_or(|end| at <= *end);
+            let is_within = at > self.returned && self.end.as_ref().is_none_or(|end| at <= *end);
             if is_within && key.starts_with(&self.prefix) {
                 self.found.insert(at, Found::Unread(key));
             }
@@ -161,7 +161,7 @@ impl Part {
             session.pass(hash, found.version());
             session.place(hash, self.bucket, found.key());
         }
-        self.given = at;
+        self.returned = at;
     }
 }
 
@@ -170,9 +170,9 @@ mod tests {
     use super::*;
     use crate::testing::{BUCKET, WALL_MS, view};
     use annulet_protocol::ballot::Ballot;
-    use annulet_protocol::clock::Stamp;
     use annulet_protocol::ids::{Incarnation, OpId};
     use annulet_protocol::record::{Origin, Record};
+    use annulet_protocol::timestamp::Stamp;
 
     fn hash(name: &str) -> KeyHash {
         view(1).hash(BUCKET, name.as_bytes())
@@ -262,7 +262,7 @@ mod tests {
             ..ScanDone::default()
         });
         let names = ["same", "older", "gone", "gone before", "missing"];
-        found.heed(&session(&names, &version(2)));
+        found.apply_session(&session(&names, &version(2)));
         assert_eq!(unread(&found), ["gone before", "missing", "older"]);
 
         // Replicas report no versions for buckets of other modes.
@@ -272,7 +272,7 @@ mod tests {
             ..ScanDone::default()
         });
         let ballot = Known::Register(Ballot::default());
-        found.heed(&session(&["seen"], &ballot));
+        found.apply_session(&session(&["seen"], &ballot));
         assert_eq!(unread(&found), ["seen"]);
     }
 
@@ -280,14 +280,14 @@ mod tests {
     fn session_check_covers_only_the_rest_of_the_page() {
         let mut names = ["a", "b", "c"];
         names.sort_by_key(|name| hash(name));
-        let [given, left, next] = names;
+        let [returned, left, next] = names;
         let mut found = part(ScanDone {
-            entries: vec![scanned(given, 1, true), scanned(left, 1, true)],
+            entries: vec![scanned(returned, 1, true), scanned(left, 1, true)],
             cursor: Some(storage_key(hash(left), BUCKET, left.as_bytes())),
             ..ScanDone::default()
         });
         found.pass(None);
-        found.heed(&session(&[given, left, next], &version(2)));
+        found.apply_session(&session(&[returned, left, next], &version(2)));
         assert_eq!(unread(&found), [left]);
     }
 

@@ -4,12 +4,12 @@
 use super::*;
 use crate::read::SLOW_MS;
 use crate::testing::*;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{Incarnation, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::message::RefusalKind;
 use annulet_protocol::record::{Origin, Version};
 use annulet_protocol::session::{Seen, Token};
+use annulet_protocol::timestamp::Stamp;
 
 const LIMITS: PageLimits = PageLimits {
     entries: 10,
@@ -111,18 +111,18 @@ fn one_replica_sends_values_and_the_others_headers() {
 fn keys_on_which_replicas_differ_need_their_own_read() {
     let mut rig = all();
     let nodes: Vec<_> = rig.sent.iter().map(|send| send.node.0).collect();
-    let mut damaged = entry("damaged", 1, true);
-    damaged.value = Some(Bytes::from_static(b"other"));
+    let mut corrupt = entry("damaged", 1, true);
+    corrupt.value = Some(Bytes::from_static(b"other"));
     let first = vec![
         entry("same", 1, true),
         entry("older", 1, true),
-        damaged.clone(),
+        corrupt.clone(),
     ];
-    damaged.value = None;
+    corrupt.value = None;
     let second = vec![
         entry("same", 1, false),
         entry("older", 2, false),
-        damaged,
+        corrupt,
         entry("only", 1, false),
     ];
     rig.answer(nodes[0], page(first, false));
@@ -200,7 +200,7 @@ fn a_cursor_of_another_bucket_is_refused() {
 fn failed_or_slow_replica_is_replaced_by_another() {
     let mut rig = all();
     let nodes: Vec<_> = rig.sent.iter().map(|send| send.node.0).collect();
-    rig.answer(nodes[0], refusal(RefusalKind::Damaged));
+    rig.answer(nodes[0], refusal(RefusalKind::Corrupt));
     let third = rig.sent[2].node.0;
     let Operation::Scan(asked) = &rig.sent[2].operation else {
         panic!("expected a scan");
@@ -224,7 +224,7 @@ fn failed_or_slow_replica_is_replaced_by_another() {
 #[test]
 fn stall_timeout_adapts_to_high_latency_replicas() {
     let mut core = core();
-    (0..64).for_each(|_| core.hedging.note_answer(0, 150_000));
+    (0..64).for_each(|_| core.hedging.record_answer(0, 150_000));
     let mut rig = scan_of(core, Level::Quorum, Bytes::new(), LIMITS);
     rig.pass(3 * SLOW_MS);
     assert_eq!(rig.sent.len(), 2);
@@ -288,7 +288,7 @@ fn a_new_view_asks_again_from_the_same_cursor() {
 fn scan_walks_the_token_ranges_to_the_end_of_the_ring() {
     let mut core = core_of(wide_view());
     let mut after = Bytes::new();
-    for arc in 0..2 {
+    for token_range in 0..2 {
         let start = core
             .begin_scan(NOW, "b", None, TIMEOUT_MS)
             .expect("a valid call");
@@ -300,7 +300,7 @@ fn scan_walks_the_token_ranges_to_the_end_of_the_ring() {
         }
         let done = done(&rig);
         assert!(done.is_whole);
-        assert_eq!(done.cursor.is_some(), arc == 0);
+        assert_eq!(done.cursor.is_some(), token_range == 0);
         after = done.cursor.unwrap_or_default();
         core = rig.core;
     }

@@ -171,13 +171,13 @@ fn write_timestamp_exceeds_the_version_that_the_session_saw() {
     session.observe(KeyHash(1), ahead(600), true);
     session.observe(KeyHash(2), ahead(300), true);
     let mut core = core();
-    session.tell(&mut core.clock, NOW);
+    session.advance_clock(&mut core.clock, NOW);
     assert_eq!(core.judged_ms(NOW), WALL_MS + 300);
     let start = crate::testing::begin(&mut core, annulet_ring::quorum::Side::Write, Level::One);
     let of = |hash| start.of_key(0, start.key.clone(), KeyHash(hash));
-    let stamp = core.mint_after(&of(1), session.floor(KeyHash(1)), NOW);
+    let stamp = core.next_stamp_after(&of(1), session.floor(KeyHash(1)), NOW);
     assert!(stamp > Stamp::at(WALL_MS + 600), "{stamp:?}");
-    let other = core.mint_after(&of(3), session.floor(KeyHash(3)), NOW);
+    let other = core.next_stamp_after(&of(3), session.floor(KeyHash(3)), NOW);
     assert!(other < Stamp::at(WALL_MS + 301), "{other:?}");
 }
 
@@ -189,7 +189,7 @@ fn token_carries_the_expiry_time_to_another_client() {
     let token = session.token(CLUSTER).expect("the token fits");
     let token = Token::decode(&token).expect("just encoded");
     let mut core = core();
-    Session::from_token(token).tell(&mut core.clock, NOW);
+    Session::from_token(token).advance_clock(&mut core.clock, NOW);
     assert_eq!(core.judged_ms(NOW), WALL_MS + 400);
 }
 
@@ -371,8 +371,8 @@ fn seen_versions_are_listed_by_token_range_also_after_import() {
     }
     session.observe(KeyHash(3), Known::Siblings(Siblings::default()), true);
     session.place(KeyHash(3), 7, &key(3));
-    let arc = (KeyHash(2), KeyHash(4));
-    let seen: Vec<_> = session.seen(7, arc).collect();
+    let token_range = (KeyHash(2), KeyHash(4));
+    let seen: Vec<_> = session.seen(7, token_range).collect();
     let two = key(2);
     let four = key(4);
     let expected = [
@@ -382,7 +382,7 @@ fn seen_versions_are_listed_by_token_range_also_after_import() {
     assert_eq!(seen, expected);
     let token = session.token(CLUSTER).expect("the token fits");
     let again = Session::from_token(Token::decode(&token).expect("just encoded"));
-    let seen: Vec<_> = again.seen(7, arc).collect();
+    let seen: Vec<_> = again.seen(7, token_range).collect();
     assert_eq!(seen, expected.map(|(hash, _, known)| (hash, None, known)));
 }
 

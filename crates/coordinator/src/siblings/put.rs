@@ -9,20 +9,20 @@
 //! attempts yield one sibling. At level `available`, a fallback node assigns the dot if no replica
 //! can.
 
-use crate::attempts::{OwnerState, Owners, travel_ms};
+use crate::attempts::{ReplicaState, Replicas, travel_ms};
 use crate::client::{Core, Now, OpContext};
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::lww::write::{WriteDone, WriteOperation, may_have_arrived};
 use crate::policy::admission::Class;
 use crate::sequence::{Joined, Link, ROUND, Sequence};
 use crate::{Attempt, Coordinator, Effect, Effects, Response};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{NodeId, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Operation, RefusalKind};
-use annulet_protocol::siblings::message::{Mint, Minted};
+use annulet_protocol::siblings::message::{AssignDot, DotAssigned};
 use annulet_protocol::siblings::wire::check_seal;
 use annulet_protocol::siblings::{Sibling, Siblings, Write};
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::Nodes;
 use annulet_ring::quorum::{Quorum, Side};
@@ -30,8 +30,8 @@ use bytes::Bytes;
 use std::sync::Arc;
 
 /// How long to wait for the coordinating replica before asking another.
-const MINT_MS: u64 = 250;
-/// As `MINT_MS`, at level `available`.
+const ASSIGN_DOT_MS: u64 = 250;
+/// As `ASSIGN_DOT_MS`, at level `available`.
 const FALL_BACK_AFTER_MS: u64 = 50;
 /// The initial number of fallback candidates.
 const FALLBACKS: usize = 8;
@@ -50,7 +50,7 @@ pub struct PutDone {
     /// The coordinating node's record.
     pub record: Siblings,
     /// The number of replicas that have acknowledged so far.
-    pub owners: usize,
+    pub replicas: usize,
 }
 
 /// The [`Link`] from assigning a value's dot to replicating its record.
@@ -80,8 +80,8 @@ impl Sequence<Putting> {
         }
         check_context(&start, &context).map_err(refuse)?;
         check_merge(&start, &write).map_err(|error| error.with_outcome(Outcome::NotApplied))?;
-        let mint = MintOperation::new(start.clone(), write, context)?;
-        Ok(Self::new(Putting { start, done: None }, mint))
+        let assign = AssignDotOperation::new(start.clone(), write, context)?;
+        Ok(Self::new(Putting { start, done: None }, assign))
     }
 }
 
@@ -107,13 +107,13 @@ fn check_merge(start: &OpContext, write: &Write) -> Result<()> {
     };
     let alone = Sibling {
         write: write.clone(),
-        minted: Vec::new(),
+        dots: Vec::new(),
     };
     merge.apply([&alone]).map(drop).map_err(Error::of_merge)
 }
 
 impl Link for Putting {
-    type First = MintOperation;
+    type First = AssignDotOperation;
     type Second = WriteOperation;
     type Done = PutDone;
 
@@ -122,9 +122,13 @@ impl Link for Putting {
         core: &mut Core,
         now: Now,
         view: Option<&Arc<View>>,
-        first: Result<MintDone>,
+        first: Result<AssignDotDone>,
     ) -> Joined<Self> {
-        let MintDone { minter, op, record } = match first {
+        let AssignDotDone {
+            assigner,
+            op,
+            record,
+        } = match first {
             Ok(done) => done,
             Err(error) => return Joined::Over(Err(error)),
         };
@@ -141,8 +145,8 @@ impl Link for Putting {
         let alone = siblings == 1 && put.is_some();
         let context = || record.context().seal(bucket, &self.start.key);
         let context = (alone || fault!(core, SiblingsHidden)).then(context);
-        let minted = put.into_iter().flat_map(|put| &put.minted).map(|m| m.dot);
-        let minted = minted.filter(|dot| dot.actor.node == minter).max();
+        let assigned = put.into_iter().flat_map(|put| &put.dots).map(|m| m.dot);
+        let assigned = assigned.filter(|dot| dot.actor.node == assigner).max();
         let replicated = &record;
         #[cfg(feature = "faults")]
         let own_value = fault!(core, DotAlone).then(|| record.only(&op));
@@ -153,14 +157,14 @@ impl Link for Putting {
             context,
             siblings,
             record,
-            owners: 0,
+            replicas: 0,
         };
         let mut replication = match WriteOperation::merge(self.start.clone(), sealed, ROUND) {
             Ok(replication) => replication,
             Err(error) => return unknown(error),
         };
-        let owned = self.start.owners().contains(minter);
-        let effects = replication.start_replication(core, now, (minter, minted));
+        let owned = self.start.replicas().contains(assigner);
+        let effects = replication.start_replication(core, now, (assigner, assigned));
         if owned {
             self.done = Some(done);
             Joined::Second(replication, effects)
@@ -176,7 +180,7 @@ impl Link for Putting {
         let done =
             done.ok_or_else(|| Error::new(ErrorKind::Internal, "a put was assigned no dot"))?;
         Ok(PutDone {
-            owners: written.owners,
+            replicas: written.replicas,
             ..done
         })
     }
@@ -184,9 +188,9 @@ impl Link for Putting {
 
 /// The node that assigned the dot, and its resulting record.
 #[derive(Clone, Debug, PartialEq)]
-pub struct MintDone {
+pub struct AssignDotDone {
     /// The replica or fallback that assigned the dot.
-    pub minter: NodeId,
+    pub assigner: NodeId,
     /// The operation under which the value is stored.
     pub op: OpId,
     /// Its record, with all values.
@@ -195,7 +199,7 @@ pub struct MintDone {
 
 /// The first phase of a put, in which one node stores the value under a new dot.
 #[derive(Debug)]
-pub struct MintOperation {
+pub struct AssignDotOperation {
     start: OpContext,
     write: Write,
     context: Bytes,
@@ -203,7 +207,7 @@ pub struct MintOperation {
     owned: Nodes,
     /// Replicas, then at level `available` fallbacks, in the order to ask them.
     order: Nodes,
-    minters: Owners,
+    minters: Replicas,
     /// Nodes that may have stored the value without acknowledging it.
     doubtful: Nodes,
     /// The number of fallbacks requested from the view.
@@ -213,15 +217,15 @@ pub struct MintOperation {
 
 const NOBODY: &str = "no replica acknowledged the write";
 
-impl MintOperation {
+impl AssignDotOperation {
     fn new(start: OpContext, write: Write, context: Bytes) -> Result<Self> {
-        let owners = start.owners();
+        let replicas = start.replicas();
         let quorum = start
-            .quorum(Side::Write, &owners)
+            .quorum(Side::Write, &replicas)
             .map_err(|error| error.with_outcome(Outcome::NotApplied))?;
-        let owned: Nodes = owners.all().collect();
+        let owned: Nodes = replicas.all().collect();
         Ok(Self {
-            minters: Owners::new(owners.all()),
+            minters: Replicas::new(replicas.all()),
             order: owned.clone(),
             owned,
             quorum,
@@ -238,40 +242,42 @@ impl MintOperation {
         self.start.level == Level::Available
     }
 
-    fn patience_ms(&self) -> u64 {
+    fn suspect_after_ms(&self) -> u64 {
         // At `available`, leave as much time for the fallbacks as for all replicas in turn.
         let (least_ms, turns) = if self.is_available() {
-            (FALL_BACK_AFTER_MS, 2 * self.start.owners().count())
+            (FALL_BACK_AFTER_MS, 2 * self.start.replicas().count())
         } else {
-            (MINT_MS, 3)
+            (ASSIGN_DOT_MS, 3)
         };
-        let patience_ms = least_ms + travel_ms(self.write.value.len());
-        patience_ms.min(self.start.timeout_ms / turns as u64).max(1)
+        let suspect_after_ms = least_ms + travel_ms(self.write.value.len());
+        suspect_after_ms
+            .min(self.start.timeout_ms / turns as u64)
+            .max(1)
     }
 
     /// Ranks the replicas. In a joint configuration, one in both sets is preferred at every level:
     /// it counts in both quorums, and keeps an outgoing replica out of the version vector.
     fn rank(&mut self, core: &Core, now: Now) {
-        let owners = self.start.owners();
-        let one_of_each = self.start.quorum_at(Level::One, Side::Write, &owners);
+        let replicas = self.start.replicas();
+        let one_of_each = self.start.quorum_at(Level::One, Side::Write, &replicas);
         let quorum = one_of_each.as_ref().unwrap_or(&self.quorum);
         core.rank(&self.start.op, quorum, &mut self.order, now);
     }
 
     /// Asks the next node, unless a request is in flight and not slow.
-    fn advance(&mut self, core: &mut Core, now: Now, effects: &mut Effects<MintDone>) {
+    fn advance(&mut self, core: &mut Core, now: Now, effects: &mut Effects<AssignDotDone>) {
         if self.completed {
             return;
         }
-        let prompt = |state| matches!(state, OwnerState::InFlight { slow: false, .. });
+        let prompt = |state| matches!(state, ReplicaState::InFlight { slow: false, .. });
         if self.order.iter().any(|node| self.minters.is(*node, prompt)) {
             return;
         }
-        let idle = |node: &NodeId| self.minters.is(*node, |state| state == OwnerState::Idle);
+        let idle = |node: &NodeId| self.minters.is(*node, |state| state == ReplicaState::Idle);
         let mut next = self.order.iter().copied().find(idle);
         if next.is_none() && self.is_available() {
             self.fall_back(core);
-            let idle = |node: &NodeId| self.minters.is(*node, |state| state == OwnerState::Idle);
+            let idle = |node: &NodeId| self.minters.is(*node, |state| state == ReplicaState::Idle);
             next = self.order.iter().copied().find(idle);
         }
         if let Some(node) = next {
@@ -294,20 +300,20 @@ impl MintOperation {
         let home = self.start.home.unwrap_or(0);
         let mut more = self
             .start
-            .owners()
+            .replicas()
             .fallbacks(view, hash, home, self.fallbacks);
         more.retain(|node| !self.order.contains(node));
-        more.sort_by_key(|node| core.peers.is_away(*node));
+        more.sort_by_key(|node| core.peers.is_down(*node));
         self.minters.add(more.iter().copied());
         self.order.extend(more);
     }
 
-    fn send(&mut self, core: &Core, node: NodeId, now: Now, effects: &mut Effects<MintDone>) {
+    fn send(&mut self, core: &Core, node: NodeId, now: Now, effects: &mut Effects<AssignDotDone>) {
         // At `available`, any attempt may be duplicated on another node.
         let again = self.is_available() || self.doubtful.iter().any(|other| *other != node);
         let again = again || self.is_in_flight_elsewhere(node);
-        let is_owner = self.owned.contains(&node);
-        let owners = if is_owner {
+        let is_replica = self.owned.contains(&node);
+        let replicas = if is_replica {
             Vec::new()
         } else {
             self.owned.iter().copied().collect()
@@ -320,13 +326,13 @@ impl MintOperation {
             let expires_at_ms = write.expires_at_ms;
             write = Write::seal(bucket, &self.start.key, write.op, value, expires_at_ms);
         }
-        let operation = Operation::Mint(Mint {
+        let operation = Operation::AssignDot(AssignDot {
             bucket: self.start.bucket().number,
             key: self.start.key.clone(),
             context: self.context.clone(),
             write,
             again,
-            owners,
+            replicas,
         });
         let attempt = self.minters.sent(node, now.mono_ms);
         let send = self.start.send(node, attempt, now, operation);
@@ -335,7 +341,7 @@ impl MintOperation {
 
     /// Dates the put after a node's future `closed` mark, and asks that node again.
     /// The date is part of the op id, so the put fails instead if it may already be stored.
-    fn restamp(&mut self, node: NodeId, closed: Stamp, effects: &mut Effects<MintDone>) {
+    fn restamp(&mut self, node: NodeId, closed: Stamp, effects: &mut Effects<AssignDotDone>) {
         let mut op = self.write.op;
         let may_be_stored = !self.doubtful.is_empty() || self.minters.any_in_flight();
         if may_be_stored || op.first_sent_ms > closed.millis() {
@@ -346,7 +352,7 @@ impl MintOperation {
         let bucket = self.start.bucket().number;
         let value = self.write.value.clone();
         self.write = Write::seal(bucket, &self.start.key, op, value, self.write.expires_at_ms);
-        self.minters.set(node, OwnerState::Idle);
+        self.minters.set(node, ReplicaState::Idle);
     }
 
     /// Whether a request to another node is in flight.
@@ -355,11 +361,11 @@ impl MintOperation {
         outstanding.into_iter().any(|(other, _)| other != node)
     }
 
-    fn take(&mut self, node: NodeId, minted: &Minted, effects: &mut Effects<MintDone>) {
+    fn take(&mut self, node: NodeId, assigned: &DotAssigned, effects: &mut Effects<AssignDotDone>) {
         let bucket = self.start.bucket().number;
         let key = &self.start.key;
-        self.minters.set(node, OwnerState::Done);
-        let record = match Siblings::unseal(bucket, key, &minted.record) {
+        self.minters.set(node, ReplicaState::Done);
+        let record = match Siblings::unseal(bucket, key, &assigned.record) {
             Ok(record) => record,
             Err(error) => {
                 self.doubtful.push(node);
@@ -371,14 +377,18 @@ impl MintOperation {
         };
         let record = record.with_value(&self.write.op, self.write.value.clone());
         self.completed = true;
-        let minter = node;
+        let assigner = node;
         let op = self.write.op;
-        effects.push(Effect::Complete(Ok(MintDone { minter, op, record })));
+        effects.push(Effect::Complete(Ok(AssignDotDone {
+            assigner,
+            op,
+            record,
+        })));
         // Any other node that was asked stores the same sibling and replicates it itself.
         self.minters.restart([]);
     }
 
-    fn fail(&mut self, error: Error, effects: &mut Effects<MintDone>) {
+    fn fail(&mut self, error: Error, effects: &mut Effects<AssignDotDone>) {
         if self.completed {
             return;
         }
@@ -394,14 +404,14 @@ impl MintOperation {
     }
 }
 
-impl Coordinator for MintOperation {
-    type Done = MintDone;
+impl Coordinator for AssignDotOperation {
+    type Done = AssignDotDone;
 
     fn next_wake_ms(&self) -> Option<u64> {
         if self.is_finished() {
             return None;
         }
-        let slow = self.minters.next_slow_ms(self.patience_ms());
+        let slow = self.minters.next_slow_ms(self.suspect_after_ms());
         let soonest = [slow, self.minters.next_wake_ms()]
             .into_iter()
             .flatten()
@@ -413,7 +423,7 @@ impl Coordinator for MintOperation {
         self.completed
     }
 
-    fn start(&mut self, core: &mut Core, now: Now) -> Effects<MintDone> {
+    fn start(&mut self, core: &mut Core, now: Now) -> Effects<AssignDotDone> {
         let mut effects = Effects::new();
         let class = Class::of_value(self.write.value.len());
         let needs = (&self.quorum, self.owned.iter().copied());
@@ -433,13 +443,13 @@ impl Coordinator for MintOperation {
         (node, attempt): (NodeId, Attempt),
         epoch: Option<u64>,
         response: Response,
-    ) -> Effects<MintDone> {
+    ) -> Effects<AssignDotDone> {
         let mut effects = Effects::new();
         if self.completed || !self.minters.expects(node, attempt) {
             return effects;
         }
         match response {
-            Ok(Answer::Minted(minted)) => self.take(node, &minted, &mut effects),
+            Ok(Answer::DotAssigned(assigned)) => self.take(node, &assigned, &mut effects),
             Ok(Answer::Refused(refusal)) => {
                 let refused = (&refusal, epoch.unwrap_or(0));
                 let newer = self
@@ -476,7 +486,12 @@ impl Coordinator for MintOperation {
         effects
     }
 
-    fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<MintDone> {
+    fn handle_view(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        view: &Arc<View>,
+    ) -> Effects<AssignDotDone> {
         let mut effects = Effects::new();
         let epoch = self.start.view.ordinal();
         if view.ordinal() <= epoch || self.completed {
@@ -491,24 +506,24 @@ impl Coordinator for MintOperation {
             self.fail(self.start.bucket_deleted(), &mut effects);
             return effects;
         }
-        let owners = self.start.owners();
-        match self.start.quorum(Side::Write, &owners) {
+        let replicas = self.start.replicas();
+        match self.start.quorum(Side::Write, &replicas) {
             Ok(quorum) => self.quorum = quorum,
             Err(error) => {
                 self.fail(error, &mut effects);
                 return effects;
             }
         }
-        self.owned = owners.all().collect();
+        self.owned = replicas.all().collect();
         self.order = self.owned.clone();
         self.fallbacks = 0;
-        self.minters.restart(owners.all());
+        self.minters.restart(replicas.all());
         self.rank(core, now);
         self.advance(core, now, &mut effects);
         effects
     }
 
-    fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<MintDone> {
+    fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<AssignDotDone> {
         let mut effects = Effects::new();
         if self.completed {
             return effects;
@@ -518,12 +533,12 @@ impl Coordinator for MintOperation {
             self.fail(error, &mut effects);
             return effects;
         }
-        for node in self.minters.mark_slow(now.mono_ms, self.patience_ms()) {
-            core.note_failure(node);
+        for node in self.minters.mark_slow(now.mono_ms, self.suspect_after_ms()) {
+            core.record_failure(node);
         }
         for node in self.minters.due(now.mono_ms) {
             // Idle again: it is asked if no other request is in flight.
-            self.minters.set(node, OwnerState::Idle);
+            self.minters.set(node, ReplicaState::Idle);
         }
         self.advance(core, now, &mut effects);
         effects

@@ -108,12 +108,12 @@ impl Replies for Records {
         let (record, bare) = match answer {
             Answer::Absent(_) => (Siblings::default(), false),
             Answer::Siblings(Found { record, bare }) => {
-                let damaged = |why: String| format!("node {node} sent a corrupt record: {why}");
+                let corrupt = |why: String| format!("node {node} sent a corrupt record: {why}");
                 let record = Siblings::unseal(bucket, key, &record);
-                let record = record.map_err(|error| damaged(error.to_string()))?;
+                let record = record.map_err(|error| corrupt(error.to_string()))?;
                 let unsound = |one: &Sibling| !one.write.is_sound(bucket, key);
                 if !bare && record.iter().any(unsound) && !fault!(context.core, ChecksumIgnored) {
-                    return Err(damaged("a value does not match its checksum".into()));
+                    return Err(corrupt("a value does not match its checksum".into()));
                 }
                 (record, bare)
             }
@@ -142,8 +142,8 @@ impl Replies for Records {
     fn meets_floor(&self) -> bool {
         let merged = self.merged();
         let seen = self.must_show.iter().map(|one| one.write.op);
-        let mut standing = seen.filter(|op| merged.sibling(op).is_some());
-        standing.all(|op| {
+        let mut live = seen.filter(|op| merged.sibling(op).is_some());
+        live.all(|op| {
             self.shown
                 .iter()
                 .any(|one| one.record.sibling(&op).is_some())
@@ -218,7 +218,7 @@ impl Replies for Records {
             key: start.key.clone(),
             source: Source::Repair,
             record: self.merged().seal(bucket, &start.key),
-            owners: Vec::new(),
+            replicas: Vec::new(),
             forward: false,
         })
     }
@@ -234,11 +234,11 @@ impl Replies for Records {
 /// # Errors
 /// `InvalidInput` if the write's level needs more replicas than exist.
 pub(super) fn before_overwrite(start: &OpContext) -> crate::error::Result<OpContext> {
-    let owners = start.owners();
-    start.quorum(Side::Write, &owners)?;
+    let replicas = start.replicas();
+    start.quorum(Side::Write, &replicas)?;
     Ok(start.at(match start.level {
         Level::All | Level::EachQuorum => start.level,
-        Level::Explicit { read, .. } if usize::from(read) > owners.count() / 2 => start.level,
+        Level::Explicit { read, .. } if usize::from(read) > replicas.count() / 2 => start.level,
         Level::Explicit { .. }
         | Level::One
         | Level::Quorum

@@ -50,15 +50,15 @@ pub fn closing(start: OpContext, hint: &Siblings, held: &Siblings) -> Result<Wri
 }
 
 fn dots(sibling: &Sibling) -> impl Iterator<Item = Dot> {
-    sibling.minted.iter().map(|minting| minting.dot)
+    sibling.dots.iter().map(|sibling_dot| sibling_dot.dot)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulet_protocol::clock::Stamp;
     use annulet_protocol::ids::{Incarnation, NodeId, OpId};
     use annulet_protocol::siblings::Actor;
+    use annulet_protocol::timestamp::Stamp;
 
     fn written(value: &'static str, ms: u64) -> Siblings {
         let client = Incarnation([1; 16]);

@@ -10,15 +10,15 @@ use crate::client::Core;
 use crate::error::{ErrorKind, Outcome};
 use crate::testing::*;
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{Incarnation, NodeId, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Absent, Answer, Operation, RefusalKind};
 use annulet_protocol::placement::RegionTable;
 use annulet_protocol::session::Known;
 use annulet_protocol::siblings::merges::Merge;
-use annulet_protocol::siblings::message::{Found, Mint, Minted};
+use annulet_protocol::siblings::message::{AssignDot, DotAssigned, Found};
 use annulet_protocol::siblings::{Actor, Siblings, Write};
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::{Member, View};
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
@@ -46,7 +46,7 @@ fn value(sequence: u64, value: impl Into<Bytes>, expires_at_ms: Option<u64>) -> 
 }
 
 /// Adds `write` to `record`, with a dot assigned by `node`.
-fn mint(record: &mut Siblings, node: u64, context: &Siblings, write: Write, again: bool) {
+fn assign_dot(record: &mut Siblings, node: u64, context: &Siblings, write: Write, again: bool) {
     let actor = Actor {
         node: NodeId(node),
         incarnation: Incarnation([node as u8; 16]),
@@ -66,7 +66,7 @@ fn record(values: &[(u64, &'static str)]) -> Siblings {
     let mut record = Siblings::default();
     let nothing = Siblings::default();
     for (node, text) in values {
-        mint(
+        assign_dot(
             &mut record,
             *node,
             &nothing,
@@ -133,10 +133,10 @@ fn error<C: Coordinator>(rig: &Rig<C>) -> Option<(ErrorKind, Option<Outcome>)> {
     Some((error.kind(), error.outcome()))
 }
 
-/// The `Mint` request in the sent message at `index`.
-fn mint_request<C: Coordinator>(rig: &Rig<C>, index: usize) -> Mint {
+/// The `AssignDot` request in the sent message at `index`.
+fn assign_dot_request<C: Coordinator>(rig: &Rig<C>, index: usize) -> AssignDot {
     match &rig.sent[index].operation {
-        Operation::Mint(mint) => mint.clone(),
+        Operation::AssignDot(assign) => assign.clone(),
         other => panic!("message {index} is {other:?}"),
     }
 }
@@ -144,15 +144,15 @@ fn mint_request<C: Coordinator>(rig: &Rig<C>, index: usize) -> Mint {
 /// Makes `node` coordinate the last write that it was sent, and answer.
 fn coordinate_at(rig: &mut Rig<SiblingsPut>, node: u64, record: &mut Siblings) {
     let asked = rig.sent.iter().rposition(|send| send.node == NodeId(node));
-    let asked = mint_request(rig, asked.expect("the node was asked"));
+    let asked = assign_dot_request(rig, asked.expect("the node was asked"));
     let context = if asked.context.is_empty() {
         Siblings::default()
     } else {
         Siblings::unseal(BUCKET, KEY, &asked.context).expect("a valid context")
     };
     let op = asked.write.op;
-    mint(record, node, &context, asked.write, asked.again);
-    let answer = Answer::Minted(Minted {
+    assign_dot(record, node, &context, asked.write, asked.again);
+    let answer = Answer::DotAssigned(DotAssigned {
         record: record.seal_without(BUCKET, KEY, &op),
     });
     rig.answer(node, answer);
@@ -239,7 +239,7 @@ fn large_values_come_from_one_replica_and_missing_ones_are_fetched() {
     let long = |node: u64| {
         let mut record = Siblings::default();
         let bytes = vec![node as u8; LONG];
-        mint(&mut record, node, &nothing, value(node, bytes, None), false);
+        assign_dot(&mut record, node, &nothing, value(node, bytes, None), false);
         record
     };
     let here = long(1);
@@ -271,7 +271,7 @@ fn exists_needs_no_values_and_expired_siblings_are_absent() {
     for (expires_at_ms, live) in [(Some(WALL_MS - 1), false), (Some(WALL_MS + 99), true)] {
         let mut over = Siblings::default();
         let nothing = Siblings::default();
-        mint(&mut over, 1, &nothing, value(1, "v", expires_at_ms), false);
+        assign_dot(&mut over, 1, &nothing, value(1, "v", expires_at_ms), false);
         let mut rig = reading(Level::Quorum, None, true);
         for at in 0..2 {
             rig.answer(rig.sent[at].node.0, bare(&over));
@@ -327,12 +327,12 @@ fn corrupt_record_does_not_count_towards_the_quorum() {
 fn one_replica_assigns_the_dot_and_its_record_goes_to_the_others() {
     let mut rig = putting(Level::Quorum, false, Bytes::new());
     assert_eq!(rig.sent.len(), 1);
-    assert!(!mint_request(&rig, 0).again);
-    let minter = rig.sent[0].node.0;
+    assert!(!assign_dot_request(&rig, 0).again);
+    let assigner = rig.sent[0].node.0;
     let mut stored = record(&[(5, "other")]);
-    coordinate_at(&mut rig, minter, &mut stored);
+    coordinate_at(&mut rig, assigner, &mut stored);
     assert_eq!(rig.done, None, "only one replica has the write");
-    let others: Vec<_> = (1..=3).filter(|node| *node != minter).collect();
+    let others: Vec<_> = (1..=3).filter(|node| *node != assigner).collect();
     let sent = [(others[0], "merge"), (others[1], "merge")];
     assert_eq!(rig.sent_since(1), sent);
     assert_eq!(sent_record(&rig, 1), stored);
@@ -350,28 +350,28 @@ fn one_replica_assigns_the_dot_and_its_record_goes_to_the_others() {
     );
     assert_eq!(rig.sent.len(), 3, "one replica has not acknowledged yet");
     rig.answer(others[0], WRITTEN);
-    assert_eq!(rig.sent_since(3), [(minter, "spread")]);
-    let Operation::Spread(told) = &rig.sent[3].operation else {
+    assert_eq!(rig.sent_since(3), [(assigner, "spread")]);
+    let Operation::Replicated(reported) = &rig.sent[3].operation else {
         panic!("the coordinating replica was not notified")
     };
-    let put = stored.sibling(&mint_request(&rig, 0).write.op);
-    let dot = put.expect("the sibling is stored").minted[0].dot;
+    let put = stored.sibling(&assign_dot_request(&rig, 0).write.op);
+    let dot = put.expect("the sibling is stored").dots[0].dot;
     assert_eq!(
-        (told.incarnation, told.stamp),
+        (reported.incarnation, reported.stamp),
         (dot.actor.incarnation, dot.stamp)
     );
     assert!(!rig.machine.is_finished());
-    rig.answer(minter, WRITTEN);
+    rig.answer(assigner, WRITTEN);
     assert!(rig.machine.is_finished());
 }
 
 #[test]
 fn background_replication_is_not_cancelled_while_a_replica_is_down() {
     let mut rig = putting(Level::Quorum, false, Bytes::new());
-    let minter = rig.sent[0].node.0;
+    let assigner = rig.sent[0].node.0;
     let mut stored = record(&[]);
-    coordinate_at(&mut rig, minter, &mut stored);
-    let others: Vec<_> = (1..=3).filter(|node| *node != minter).collect();
+    coordinate_at(&mut rig, assigner, &mut stored);
+    let others: Vec<_> = (1..=3).filter(|node| *node != assigner).collect();
     rig.answer(others[1], WRITTEN);
     let sent = rig.sent.len();
     rig.pass(TIMEOUT_MS);
@@ -384,9 +384,9 @@ fn background_replication_is_not_cancelled_while_a_replica_is_down() {
 fn put_returns_a_context_when_its_value_is_the_only_sibling() {
     let seen = record(&[(1, "a"), (2, "b")]);
     let mut rig = putting(Level::One, false, seen.context().seal(BUCKET, KEY));
-    let minter = rig.sent[0].node.0;
+    let assigner = rig.sent[0].node.0;
     let mut stored = seen;
-    coordinate_at(&mut rig, minter, &mut stored);
+    coordinate_at(&mut rig, assigner, &mut stored);
     let Some(Ok(done)) = rig.done.clone() else {
         panic!("the put did not succeed with one replica")
     };
@@ -414,15 +414,15 @@ fn failover_resends_the_same_write_marked_as_a_retry() {
     let first = rig.sent[0].node.0;
     rig.respond(first, 1, Err(unanswered()));
     assert_eq!(rig.sent.len(), 2);
-    let before = mint_request(&rig, 0);
-    let second = mint_request(&rig, 1);
+    let before = assign_dot_request(&rig, 0);
+    let second = assign_dot_request(&rig, 1);
     assert_ne!(rig.sent[1].node.0, first);
     assert_eq!((second.write, second.again), (before.write, true));
     // The put stops waiting for a slow replica, but its late answer still counts.
     let mut rig = putting(Level::Quorum, false, Bytes::new());
     rig.pass(TIMEOUT_MS / 3);
     assert_eq!(rig.sent.len(), 2);
-    assert!(mint_request(&rig, 1).again);
+    assert!(assign_dot_request(&rig, 1).again);
     let late = rig.sent[0].node.0;
     coordinate_at(&mut rig, late, &mut Siblings::default());
     assert_eq!(
@@ -458,8 +458,8 @@ fn failed_put_is_not_applied_only_if_no_replica_can_have_stored_it() {
     );
     // The dot is assigned, but too few replicas acknowledge the write.
     let mut rig = putting(Level::All, false, Bytes::new());
-    let minter = rig.sent[0].node.0;
-    coordinate_at(&mut rig, minter, &mut Siblings::default());
+    let assigner = rig.sent[0].node.0;
+    coordinate_at(&mut rig, assigner, &mut Siblings::default());
     rig.pass(TIMEOUT_MS);
     assert_eq!(
         error(&rig),
@@ -478,13 +478,13 @@ fn fallback_coordinates_a_put_only_at_level_available() {
         let fallback = rig.sent.get(3).map(|send| send.node.0);
         assert_eq!(fallback.is_some(), falls_back, "{level}");
         let Some(fallback) = fallback else { continue };
-        let asked = mint_request(&rig, 3);
-        assert_eq!((asked.owners.len(), asked.again), (3, true));
+        let asked = assign_dot_request(&rig, 3);
+        assert_eq!((asked.replicas.len(), asked.again), (3, true));
         coordinate_at(&mut rig, fallback, &mut Siblings::default());
         let Some(Ok(done)) = &rig.done else {
             panic!("the put did not succeed with a hint")
         };
-        assert_eq!(done.owners, 0);
+        assert_eq!(done.replicas, 0);
         assert_eq!(rig.sent.len(), 7, "the replicas must be tried once more");
     }
 }
@@ -500,8 +500,8 @@ fn large_core() -> Core {
     view.table.partitions = 8;
     let own = view.hash(BUCKET, KEY).partition(8);
     let first = |partition: u32| (partition + 8 - own) % 8 * 3;
-    let owners = (0..8).flat_map(|partition| first(partition)..first(partition) + 3);
-    view.table.regions[0] = RegionTable::new("", 3, 24, owners);
+    let replicas = (0..8).flat_map(|partition| first(partition)..first(partition) + 3);
+    view.table.regions[0] = RegionTable::new("", 3, 24, replicas);
     view.validate().expect("a valid view");
     core_of(Arc::new(view))
 }
@@ -550,8 +550,8 @@ fn joint_put_prefers_a_coordinator_in_both_replica_sets() {
         assert!(rig.sent[2].node.0 > 2, "{level}");
     }
     let mut rig = putting_by(joint_core(Mode::Siblings), Level::One, Bytes::new());
-    let minter = rig.sent[0].node.0;
-    coordinate_at(&mut rig, minter, &mut Siblings::default());
+    let assigner = rig.sent[0].node.0;
+    coordinate_at(&mut rig, assigner, &mut Siblings::default());
     assert!(
         matches!(rig.done, Some(Ok(_))),
         "the node counts for both replica sets"
@@ -572,8 +572,8 @@ const BY_BOTH_LISTS: [(Level, [u64; 2]); 6] = [
 fn joint_put_needs_a_quorum_of_both_replica_sets() {
     for (level, [one, other]) in BY_BOTH_LISTS {
         let mut rig = putting_by(joint_core(Mode::Siblings), level, Bytes::new());
-        let minter = rig.sent[0].node.0;
-        coordinate_at(&mut rig, minter, &mut Siblings::default());
+        let assigner = rig.sent[0].node.0;
+        coordinate_at(&mut rig, assigner, &mut Siblings::default());
         rig.answer(one, WRITTEN);
         assert_eq!(rig.done, None, "{level}: {one} is in only one replica set");
         rig.answer(other, WRITTEN);
@@ -608,13 +608,13 @@ fn new_view_restarts_a_put_with_the_same_operation() {
     rig.view(&Arc::new(newer));
     let again = rig.sent.last().expect("the put restarted").clone();
     assert_eq!(again.epoch, 2);
-    let asked = mint_request(&rig, rig.sent.len() - 1);
-    assert_eq!(asked.write, mint_request(&rig, 0).write);
+    let asked = assign_dot_request(&rig, rig.sent.len() - 1);
+    assert_eq!(asked.write, assign_dot_request(&rig, 0).write);
 }
 
 #[test]
 fn late_stale_view_does_not_turn_a_replica_into_a_fallback() {
-    const NEW_OWNER: u64 = 4;
+    const NEW_REPLICA: u64 = 4;
     let siblings = |view: Arc<View>| {
         let mut view = View::clone(&view);
         view.buckets[0].mode = Mode::Siblings;
@@ -625,11 +625,11 @@ fn late_stale_view_does_not_turn_a_replica_into_a_fallback() {
     rig.respond(node, 2, Ok(refusal(RefusalKind::StaleEpoch)));
     rig.view(&siblings(view(2)));
     rig.view(&siblings(view(1)));
-    while rig.sent.last().map(|send| send.node) != Some(NodeId(NEW_OWNER)) {
+    while rig.sent.last().map(|send| send.node) != Some(NodeId(NEW_REPLICA)) {
         let other = rig.sent.last().expect("a node was asked").node.0;
         rig.respond(other, 2, Err(unanswered()));
     }
-    coordinate_at(&mut rig, NEW_OWNER, &mut Siblings::default());
+    coordinate_at(&mut rig, NEW_REPLICA, &mut Siblings::default());
     assert_eq!(rig.done, None, "only one of three replicas has the write");
 }
 

@@ -44,7 +44,7 @@ impl Renewal {
     /// Plans the puts for the result of a read with values. There are none if no value is live.
     pub fn new(read: SiblingsDone) -> Self {
         let mut live = read.values;
-        let newest = |sibling: &Sibling| sibling.minted.iter().map(|one| one.dot.stamp).max();
+        let newest = |sibling: &Sibling| sibling.dots.iter().map(|one| one.dot.stamp).max();
         live.sort_by_key(newest);
         let mut groups: Vec<(Bytes, Vec<OpId>)> = Vec::new();
         for Sibling { write, .. } in live {
@@ -90,9 +90,9 @@ impl Renewal {
 #[allow(clippy::unwrap_used)] // In a test, a panic is the report.
 mod tests {
     use super::*;
-    use annulet_protocol::clock::Stamp;
     use annulet_protocol::ids::{Incarnation, NodeId};
     use annulet_protocol::siblings::{Actor, PAST_AGE_MS, Write};
+    use annulet_protocol::timestamp::Stamp;
     use std::collections::BTreeSet;
 
     const NOW_MS: u64 = 10 * PAST_AGE_MS;
@@ -132,8 +132,8 @@ mod tests {
             let context = Siblings::unseal(1, b"k", &context.seal(1, b"k")).unwrap();
             let write = (Write::seal(1, b"k", op, value, expiry), false);
             let record = &mut self.records[at];
-            let minter = (actor, Stamp::at(now_ms));
-            record.put(&context, write, minter, usize::MAX).unwrap();
+            let assigner = (actor, Stamp::at(now_ms));
+            record.put(&context, write, assigner, usize::MAX).unwrap();
             record.forget_past(now_ms);
         }
 

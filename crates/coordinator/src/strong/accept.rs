@@ -3,7 +3,7 @@
 use super::round::{Basis, Proposal, Tried};
 use super::{Phase, StrongDone, StrongOperation, Task};
 use crate::Effects;
-use crate::attempts::OwnerState;
+use crate::attempts::ReplicaState;
 use crate::client::{Core, Now};
 use annulet_protocol::ids::NodeId;
 
@@ -39,8 +39,8 @@ impl StrongOperation {
         effects: &mut Effects<StrongDone>,
     ) {
         self.phase = Phase::Accept;
-        self.outbid = false;
-        self.owners.restart(self.order.iter().copied());
+        self.preempted = false;
+        self.replicas.restart(self.order.iter().copied());
         let Some(proposal) = &self.proposal else {
             return;
         };
@@ -58,7 +58,7 @@ impl StrongOperation {
         }
         let skipped = self.is_read() && fault!(core, ReadUnsettled);
         if skipped || fault!(core, OneAccepts) && !self.accepted.is_empty() {
-            self.settle(core, now, effects);
+            self.finish_round(core, now, effects);
         }
     }
 
@@ -70,16 +70,16 @@ impl StrongOperation {
         node: NodeId,
         effects: &mut Effects<StrongDone>,
     ) {
-        self.owners.set(node, OwnerState::Done);
+        self.replicas.set(node, ReplicaState::Done);
         self.accepted.push(node);
         self.exposed |= self.carries();
         let met = self.quorum.is_met(|node| self.accepted.contains(&node));
         if met || fault!(core, OneAccepts) {
-            self.settle(core, now, effects);
+            self.finish_round(core, now, effects);
         }
     }
 
-    fn settle(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
+    fn finish_round(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
         let (Some(proposal), false) = (&self.proposal, self.completed) else {
             return;
         };
@@ -92,7 +92,7 @@ impl StrongOperation {
         let result = self.outcome(proposal, now_ms);
         self.exposed = false;
         if !self.is_read() && self.calms() {
-            core.proposer.note_round(&self.slot(), false);
+            core.proposer.record_round(&self.slot(), false);
         }
         self.complete(result, effects);
     }

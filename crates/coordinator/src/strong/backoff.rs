@@ -6,8 +6,8 @@ use crate::Effects;
 use crate::client::{Core, Now};
 use crate::policy::retry::{backoff_ms, mix};
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::OpId;
+use annulet_protocol::timestamp::Stamp;
 
 /// How far a write's ballot leads the clock for each preempted round.
 const LEAD_MS: u64 = 10;
@@ -35,8 +35,8 @@ impl StrongOperation {
         now: Now,
         effects: &mut Effects<StrongDone>,
     ) {
-        if self.outbid {
-            self.note_contention(now.mono_ms);
+        if self.preempted {
+            self.record_contention(now.mono_ms);
         }
         self.leave();
         self.far_ms = core.far_round_trip_ms(&self.quorum, now);
@@ -46,17 +46,17 @@ impl StrongOperation {
             // Its next step is a read, which preempts nothing.
             return self.pause(now, 1);
         }
-        if self.outbid && self.join_queue(core, now, effects) {
+        if self.preempted && self.join_queue(core, now, effects) {
             return;
         }
         let slot = self.slot();
         if self.combined.is_some() {
-            core.proposer.note_round(&slot, true);
+            core.proposer.record_round(&slot, true);
             return self.wait_for_turn(core, now);
         }
         if self.lost_rounds > LEADS {
             // It still loses at the maximum lead, so contention is high.
-            core.proposer.note_round(&slot, true);
+            core.proposer.record_round(&slot, true);
         }
         // A write that may have been accepted must learn its outcome before the log drops it, so it
         // backs off least. So does the holder of a lock.
@@ -78,7 +78,7 @@ impl StrongOperation {
         };
         let until_ms = now.mono_ms + backoff_ms(&op, tries, None);
         self.phase = Phase::Pause { until_ms };
-        self.owners.restart([]);
+        self.replicas.restart([]);
     }
 
     /// Starts a round to decide the previous one's outcome, after a random wait that scales with
@@ -102,6 +102,6 @@ impl StrongOperation {
         self.phase = Phase::Pause {
             until_ms: now.mono_ms + wait_ms,
         };
-        self.owners.restart([]);
+        self.replicas.restart([]);
     }
 }

@@ -4,7 +4,7 @@
 
 use super::{Phase, StrongDone, StrongOperation};
 use crate::Effects;
-use crate::attempts::{Owner, OwnerState};
+use crate::attempts::{Replica, ReplicaState};
 use crate::client::{Core, Now};
 use crate::error::{Error, ErrorKind};
 use annulet_protocol::delegate::Settled;
@@ -16,7 +16,7 @@ impl StrongOperation {
             return self.fail(Error::over_read_limit(), effects);
         }
         self.phase = Phase::Delegate;
-        self.owners.restart(self.order.iter().copied());
+        self.replicas.restart(self.order.iter().copied());
         self.delegate_further(now, effects);
     }
 
@@ -25,12 +25,16 @@ impl StrongOperation {
         if self.order.iter().any(|node| self.counts(*node)) {
             return;
         }
-        let is_idle = |owner: &&Owner| owner.state == OwnerState::Idle;
-        let next = self.owners.iter().find(is_idle).map(|owner| owner.node);
+        let is_idle = |replica: &&Replica| replica.state == ReplicaState::Idle;
+        let next = self
+            .replicas
+            .iter()
+            .find(is_idle)
+            .map(|replica| replica.node);
         if let Some(next) = next {
             self.send(next, now, effects);
-        } else if !self.owners.any_in_flight() && !self.owners.any_waiting() {
-            let error = self.owners.failure("no replica could settle the key");
+        } else if !self.replicas.any_in_flight() && !self.replicas.any_waiting() {
+            let error = self.replicas.failure("no replica could settle the key");
             self.fail(error, effects);
         }
     }
@@ -61,7 +65,7 @@ impl StrongOperation {
         if !is_sound {
             let why = format!("node {node} sent a corrupt register");
             let error = Error::new(ErrorKind::Unavailable, why);
-            return self.owners.lose(node, error);
+            return self.replicas.lose(node, error);
         }
         self.complete(Ok(StrongDone::read(head, live, value)), effects);
         self.phase = Phase::Over;

@@ -3,8 +3,8 @@
 use super::increment::COUNTER_BYTES_MAX;
 use super::prepare::PROMPT_MS;
 use super::queue::QueueState;
-use super::{DECIDING_MS, OUTBID_MS, Phase, STOPPED_MS, StrongDone, StrongOperation};
-use crate::attempts::OwnerState;
+use super::{DECIDING_MS, PREEMPTED_MS, Phase, STOPPED_MS, StrongDone, StrongOperation};
+use crate::attempts::ReplicaState;
 use crate::client::{Core, Now};
 use crate::lww::write::may_have_arrived;
 use crate::policy::admission::Class;
@@ -55,17 +55,19 @@ impl Coordinator for StrongOperation {
             self.handle_queue_response(core, now, &response, &mut effects);
             return effects;
         }
-        if self.phase == Phase::Over || !self.owners.expects(node, attempt) {
+        if self.phase == Phase::Over || !self.replicas.expects(node, attempt) {
             return effects;
         }
         match response {
             Ok(Answer::Refused(refusal)) => {
                 let refused = (&refusal, epoch.unwrap_or(0));
-                let newer = self.owners.refused(core, (now, &self.start), node, refused);
+                let newer = self
+                    .replicas
+                    .refused(core, (now, &self.start), node, refused);
                 effects.extend(newer.map(Effect::NeedView));
                 if refusal.kind == RefusalKind::Quota && self.phase == Phase::Prepare {
                     let bucket = self.start.bucket().number;
-                    core.peers.note_quota(node, bucket, now.mono_ms);
+                    core.peers.record_quota(node, bucket, now.mono_ms);
                     self.over_quota.push(node);
                 }
             }
@@ -74,7 +76,7 @@ impl Coordinator for StrongOperation {
                 let arrived = may_have_arrived(&failure) && !fault!(core, ProposalForgotten);
                 self.exposed |= self.carries() && arrived && !self.completed;
                 let at = (now, &self.start);
-                self.owners.unanswered(core, at, node, &failure);
+                self.replicas.unanswered(core, at, node, &failure);
             }
         }
         self.advance(core, now, &mut effects);
@@ -83,7 +85,7 @@ impl Coordinator for StrongOperation {
     }
 
     fn handle_arrival(&mut self, now: Now, from: (NodeId, Attempt), bytes: usize) {
-        self.owners.arrives((now, &self.start), from, bytes);
+        self.replicas.arrives((now, &self.start), from, bytes);
     }
 
     fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<StrongDone> {
@@ -92,7 +94,7 @@ impl Coordinator for StrongOperation {
         if view.ordinal() <= epoch || self.phase == Phase::Over {
             return effects;
         }
-        if !self.owners.want_view(epoch) && self.start.goes_on_under(view, core.home()) {
+        if !self.replicas.want_view(epoch) && self.start.goes_on_under(view, core.home()) {
             return effects;
         }
         self.leave();
@@ -107,7 +109,7 @@ impl Coordinator for StrongOperation {
             self.fail(self.start.bucket_deleted(), &mut effects);
             return effects;
         }
-        self.order = self.start.owners().all().collect();
+        self.order = self.start.replicas().all().collect();
         match self.task.quorum(&self.start) {
             Ok(quorum) => self.quorum = quorum,
             Err(error) => {
@@ -141,17 +143,20 @@ impl Coordinator for StrongOperation {
         }
         if self.late_ms().is_some_and(|ms| ms <= now.mono_ms) {
             let late = |since_ms| since_ms + PROMPT_MS <= now.mono_ms;
-            self.owners.set_aside(late);
+            self.replicas.mark_slow_if(late);
         }
-        self.owners.learn_patience(core, &self.start);
-        for node in self.owners.mark_slow(now.mono_ms, self.patience_ms()) {
-            core.note_failure(node);
+        self.replicas.set_suspect_after(core, &self.start);
+        for node in self
+            .replicas
+            .mark_slow(now.mono_ms, self.suspect_after_ms())
+        {
+            core.record_failure(node);
         }
-        for node in self.owners.due(now.mono_ms) {
+        for node in self.replicas.due(now.mono_ms) {
             match self.phase {
                 // Idle again: it is asked if it is still wanted.
                 Phase::Look | Phase::Fetch | Phase::Delegate => {
-                    self.owners.set(node, OwnerState::Idle);
+                    self.replicas.set(node, ReplicaState::Idle);
                 }
                 _ => self.send(node, now, &mut effects),
             }
@@ -169,8 +174,8 @@ impl Coordinator for StrongOperation {
             Phase::Pause { until_ms } => Some(until_ms),
             _ => None,
         };
-        let slow = self.owners.next_slow_ms(self.patience_ms());
-        let soonest = [pause, slow, self.late_ms(), self.owners.next_wake_ms()];
+        let slow = self.replicas.next_slow_ms(self.suspect_after_ms());
+        let soonest = [pause, slow, self.late_ms(), self.replicas.next_wake_ms()];
         let soonest = soonest
             .into_iter()
             .flatten()
@@ -180,7 +185,7 @@ impl Coordinator for StrongOperation {
     }
 
     fn is_finished(&self) -> bool {
-        let open = self.owners.any_in_flight() || self.owners.any_waiting();
+        let open = self.replicas.any_in_flight() || self.replicas.any_waiting();
         let ends_turn = matches!(
             self.queue_state,
             QueueState::Parked { .. } | QueueState::Releasing { .. }
@@ -189,16 +194,16 @@ impl Coordinator for StrongOperation {
     }
 
     fn is_idle(&self) -> bool {
-        let asks = self.phase != Phase::Over && self.owners.any_in_flight();
+        let asks = self.phase != Phase::Over && self.replicas.any_in_flight();
         !asks && self.queue_state.outstanding().is_none()
     }
 
     fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
-        self.phase != Phase::Over && self.owners.expects(node, attempt)
+        self.phase != Phase::Over && self.replicas.expects(node, attempt)
             || self.queue_state.outstanding() == Some((node, attempt))
     }
 
-    fn hurry(&mut self, core: &mut Core, now: Now) -> Effects<StrongDone> {
+    fn on_closing(&mut self, core: &mut Core, now: Now) -> Effects<StrongDone> {
         let mut effects = Effects::new();
         self.unpark(core, now, &mut effects);
         effects
@@ -214,15 +219,15 @@ impl Coordinator for StrongOperation {
 }
 
 impl StrongOperation {
-    fn patience_ms(&self) -> u64 {
+    fn suspect_after_ms(&self) -> u64 {
         let is_patient = self.may_queue && self.queue_until_ms.is_none();
         match self.phase {
-            Phase::Look | Phase::Fetch => self.owners.patience_ms(),
-            Phase::Accept if self.outbid && is_patient && self.carries() && !self.exposed => {
+            Phase::Look | Phase::Fetch => self.replicas.suspect_after_ms(),
+            Phase::Accept if self.preempted && is_patient && self.carries() && !self.exposed => {
                 DECIDING_MS + self.far_ms
             }
             // Wait briefly to see whether the remaining replicas refuse too.
-            Phase::Prepare | Phase::Accept if self.outbid => OUTBID_MS + self.far_ms,
+            Phase::Prepare | Phase::Accept if self.preempted => PREEMPTED_MS + self.far_ms,
             _ => STOPPED_MS + self.far_ms,
         }
     }

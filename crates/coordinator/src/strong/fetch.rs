@@ -3,7 +3,7 @@
 
 use super::{Phase, StrongDone, StrongOperation};
 use crate::Effects;
-use crate::attempts::{Owner, OwnerState};
+use crate::attempts::{Replica, ReplicaState};
 use crate::client::{Core, Now};
 use crate::error::{Error, ErrorKind};
 use annulet_protocol::ids::NodeId;
@@ -20,19 +20,19 @@ impl StrongOperation {
         let holders = self.votes.holders();
         let ranked = self.order.iter().filter(|node| holders.contains(node));
         let ranked: Nodes = ranked.copied().collect();
-        self.owners.restart(ranked);
+        self.replicas.restart(ranked);
         self.fetch_next(now, effects);
     }
 
     fn fetch_next(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
-        let asked = self.owners.iter().any(|owner| {
+        let asked = self.replicas.iter().any(|replica| {
             matches!(
-                owner.state,
-                OwnerState::InFlight { slow: false, .. } | OwnerState::Done
+                replica.state,
+                ReplicaState::InFlight { slow: false, .. } | ReplicaState::Done
             )
         });
-        let idle = |owner: &&Owner| owner.state == OwnerState::Idle;
-        let next = self.owners.iter().find(idle).map(|owner| owner.node);
+        let idle = |replica: &&Replica| replica.state == ReplicaState::Idle;
+        let next = self.replicas.iter().find(idle).map(|replica| replica.node);
         if let (false, Some(next)) = (asked, next) {
             self.send(next, now, effects);
         }
@@ -53,15 +53,15 @@ impl StrongOperation {
         });
         match value {
             Some(value) => {
-                self.owners.set(node, OwnerState::Done);
-                self.votes.note_value(value);
+                self.replicas.set(node, ReplicaState::Done);
+                self.votes.record_value(value);
             }
             None => {
                 // The replica has accepted a later round.
-                self.outbid = true;
+                self.preempted = true;
                 let why =
                     format!("contention on the key: another write replaced it on node {node}");
-                self.owners
+                self.replicas
                     .lose(node, Error::new(ErrorKind::Unavailable, why));
             }
         }

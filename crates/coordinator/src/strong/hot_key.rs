@@ -51,7 +51,7 @@ impl StrongOperation {
         let spread_ms = mix(&self.start.op, self.waiting.waits) % (most_ms / 2 + 1);
         let until_ms = now.mono_ms + most_ms - spread_ms;
         self.phase = Phase::Pause { until_ms };
-        self.owners.restart([]);
+        self.replicas.restart([]);
     }
 
     /// Follows a read with a round, or with another wait. `was_exposed`: the increment's outcome
@@ -81,9 +81,9 @@ impl StrongOperation {
             return self.begin_round(core, now, effects);
         }
         if !self.exposed {
-            core.proposer.note_round(&self.slot(), true);
+            core.proposer.record_round(&self.slot(), true);
         }
-        self.note_contention(now.mono_ms);
+        self.record_contention(now.mono_ms);
         self.cancel_looks(effects);
         self.wait_for_turn(core, now);
     }

@@ -166,7 +166,7 @@ impl StrongOperation {
     }
 
     /// Notes that another client's round got in the way.
-    pub(super) fn note_contention(&mut self, now_ms: u64) {
+    pub(super) fn record_contention(&mut self, now_ms: u64) {
         self.contended_ms = Some(now_ms);
     }
 
@@ -177,7 +177,7 @@ impl StrongOperation {
             || self.lost_rounds + self.open_looks > 1
             || self.has_waited();
         if !(self.contended_ms.is_some_and(is_recent) && is_repeated) {
-            return self.owners.timeout(TOO_FEW);
+            return self.replicas.timeout(TOO_FEW);
         }
         contention()
     }

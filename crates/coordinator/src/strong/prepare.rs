@@ -11,7 +11,7 @@
 
 use super::{Phase, StrongDone, StrongOperation};
 use crate::Effects;
-use crate::attempts::OwnerState;
+use crate::attempts::ReplicaState;
 use crate::client::{Core, Now};
 use crate::strong::round::Basis;
 use annulet_protocol::ids::NodeId;
@@ -30,7 +30,7 @@ impl StrongOperation {
         effects: &mut Effects<StrongDone>,
     ) {
         let wanted = |operation: &Self, node| {
-            operation.is_idle_owner(node) && operation.quorum.wants(node, |n| operation.counts(n))
+            operation.is_idle_replica(node) && operation.quorum.wants(node, |n| operation.counts(n))
         };
         if !self.order.iter().any(|node| wanted(self, *node)) {
             return;
@@ -41,7 +41,7 @@ impl StrongOperation {
         let blocking = self.blocking_quotas(core, now);
         order.retain(|node| blocking.is_empty() || blocking.contains(node));
         for node in order {
-            if wanted(self, node) || contended && self.is_idle_owner(node) {
+            if wanted(self, node) || contended && self.is_idle_replica(node) {
                 self.send(node, now, effects);
             }
         }
@@ -58,17 +58,17 @@ impl StrongOperation {
 
     /// Whether refusals at the quota decide the prepare phase without the replicas that are down.
     pub(super) fn is_key_refused(&self, core: &Core) -> bool {
-        let mut silent = self.owners.outstanding();
+        let mut silent = self.replicas.outstanding();
         self.phase == Phase::Prepare
             && !self.over_quota.is_empty()
-            && silent.all(|(node, _)| core.peers.is_away(node))
+            && silent.all(|(node, _)| core.peers.is_down(node))
     }
 
     /// The replicas that will probably refuse the key at their quota, if that prevents a quorum.
     fn blocking_quotas(&self, core: &Core, now: Now) -> Nodes {
         let bucket = self.start.bucket().number;
         let may_refuse = |node: &NodeId| {
-            let is_pending = self.is_idle_owner(*node) || self.counts(*node);
+            let is_pending = self.is_idle_replica(*node) || self.counts(*node);
             core.peers.is_at_quota(*node, bucket, now.mono_ms)
                 && !self.votes.has(*node)
                 && (is_pending || self.over_quota.contains(node))
@@ -79,7 +79,7 @@ impl StrongOperation {
     }
 
     /// Proposes once a quorum has promised, and otherwise asks more replicas.
-    pub(super) fn judge_promises(
+    pub(super) fn evaluate_promises(
         &mut self,
         core: &mut Core,
         now: Now,
@@ -91,14 +91,14 @@ impl StrongOperation {
             if self.is_fenced && basis.ballot.number >= self.ballot.number {
                 return self.begin_round(core, now, effects);
             }
-            self.owners.forget_quota();
+            self.replicas.forget_quota();
             return self.propose(core, now, &basis, effects);
         }
         if !self.may_add_key() {
             // The key exists, and the replicas that refused it have only missed its writes.
-            self.owners.forget_quota();
+            self.replicas.forget_quota();
             for node in std::mem::take(&mut self.over_quota) {
-                self.owners.set(node, OwnerState::Idle);
+                self.replicas.set(node, ReplicaState::Idle);
             }
         }
         self.ask_promises(core, now, effects);
@@ -108,21 +108,21 @@ impl StrongOperation {
     /// When to ask another replica because a promise is late, if one is left.
     pub(super) fn late_ms(&self) -> Option<u64> {
         let more =
-            self.phase == Phase::Prepare && self.order.iter().any(|n| self.is_idle_owner(*n));
-        let first_ms = self.owners.first_sent_ms().filter(|_| more);
+            self.phase == Phase::Prepare && self.order.iter().any(|n| self.is_idle_replica(*n));
+        let first_ms = self.replicas.first_sent_ms().filter(|_| more);
         first_ms.map(|ms| ms + PROMPT_MS)
     }
 
     /// Whether a node has replied, or is in flight and not slow.
     pub(super) fn counts(&self, node: NodeId) -> bool {
-        self.owners.is(node, |state| match state {
-            OwnerState::Done => true,
-            OwnerState::InFlight { slow, .. } => !slow,
-            OwnerState::Idle | OwnerState::Waiting { .. } | OwnerState::Lost => false,
+        self.replicas.is(node, |state| match state {
+            ReplicaState::Done => true,
+            ReplicaState::InFlight { slow, .. } => !slow,
+            ReplicaState::Idle | ReplicaState::Waiting { .. } | ReplicaState::Lost => false,
         })
     }
 
-    fn is_idle_owner(&self, node: NodeId) -> bool {
-        self.owners.is(node, |state| state == OwnerState::Idle)
+    fn is_idle_replica(&self, node: NodeId) -> bool {
+        self.replicas.is(node, |state| state == ReplicaState::Idle)
     }
 }

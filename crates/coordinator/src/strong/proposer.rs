@@ -6,9 +6,9 @@
 //! ballot.
 
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::Incarnation;
 use annulet_protocol::register::Register;
+use annulet_protocol::timestamp::Stamp;
 use bytes::Bytes;
 use std::collections::{HashMap, VecDeque};
 
@@ -93,7 +93,7 @@ impl Proposer {
 
     /// A new ballot, higher than `above` and all that were issued for the key. An `above` that is
     /// far ahead affects only this key.
-    pub fn mint(&mut self, slot: &Slot, above: Ballot, now_ms: u64) -> Ballot {
+    pub fn next_ballot(&mut self, slot: &Slot, above: Ballot, now_ms: u64) -> Ballot {
         // Discard numbers from a clock that was years ahead and has been corrected. Replicas would
         // otherwise refuse all of this client's later ballots.
         let most = Stamp::at(now_ms.saturating_add(AHEAD_MS_MAX)).0;
@@ -147,9 +147,9 @@ impl Proposer {
 
     /// Raises the key's contention level after a preemption, or lowers it after a success. Backoff
     /// starts from this level, which keeps the attempt rate near what the key can serve.
-    pub fn note_round(&mut self, slot: &Slot, outbid: bool) {
+    pub fn record_round(&mut self, slot: &Slot, preempted: bool) {
         let crowd = &mut self.known(slot).crowd;
-        *crowd = if outbid {
+        *crowd = if preempted {
             (*crowd + 1).min(CROWD_MAX)
         } else {
             crowd.saturating_sub(1)
@@ -227,12 +227,12 @@ mod tests {
         let mut proposer = Proposer::new(Incarnation([7; 16]));
         let key = slot("k");
         let other = slot("other");
-        let first = proposer.mint(&key, Ballot::default(), 1_000);
+        let first = proposer.next_ballot(&key, Ballot::default(), 1_000);
         assert_eq!(first, ballot(Stamp::at(1_000).0));
-        assert!(proposer.mint(&key, Ballot::default(), 900) > first);
+        assert!(proposer.next_ballot(&key, Ballot::default(), 900) > first);
         let far = ballot(u64::MAX / 2);
-        assert!(proposer.mint(&key, far, 1_000) > far);
-        assert!(proposer.mint(&other, Ballot::default(), 1_000) < far);
+        assert!(proposer.next_ballot(&key, far, 1_000) > far);
+        assert!(proposer.next_ballot(&other, Ballot::default(), 1_000) < far);
     }
 
     #[test]
@@ -249,10 +249,10 @@ mod tests {
         let mut proposer = Proposer::new(Incarnation([7; 16]));
         let key = slot("k");
         let far = ballot(u64::MAX / 2);
-        let first = proposer.mint(&key, far, 1_000);
-        assert!(proposer.mint(&key, far, 1_000) > first);
+        let first = proposer.next_ballot(&key, far, 1_000);
+        assert!(proposer.next_ballot(&key, far, 1_000) > first);
         proposer.reserve(&key, reservation(1, u64::MAX / 2 + 9));
-        assert!(proposer.mint(&key, far, 1_000) > ballot(u64::MAX / 2 + 10));
+        assert!(proposer.next_ballot(&key, far, 1_000) > ballot(u64::MAX / 2 + 10));
     }
 
     #[test]
@@ -260,13 +260,13 @@ mod tests {
         let mut proposer = Proposer::new(Incarnation([7; 16]));
         let key = slot("k");
         let other = slot("other");
-        let far = proposer.mint(&key, Ballot::default(), 2 * AHEAD_MS_MAX);
+        let far = proposer.next_ballot(&key, Ballot::default(), 2 * AHEAD_MS_MAX);
         for slot in [&other, &key] {
-            let sound = proposer.mint(slot, Ballot::default(), 1_000);
+            let sound = proposer.next_ballot(slot, Ballot::default(), 1_000);
             assert_eq!(Stamp(sound.number).millis(), 1_000);
         }
         assert!(
-            proposer.mint(&key, far, 1_000) > far,
+            proposer.next_ballot(&key, far, 1_000) > far,
             "must exceed a ballot that replicas saw"
         );
     }
@@ -293,10 +293,10 @@ mod tests {
         let mut proposer = Proposer::new(Incarnation([7; 16]));
         let key = slot("k");
         for _ in 0..20 {
-            proposer.note_round(&key, true);
+            proposer.record_round(&key, true);
         }
         assert_eq!(proposer.crowd(&key), CROWD_MAX);
-        proposer.note_round(&key, false);
+        proposer.record_round(&key, false);
         assert_eq!(proposer.crowd(&key), CROWD_MAX - 1);
         assert_eq!(proposer.crowd(&slot("other")), 0);
     }

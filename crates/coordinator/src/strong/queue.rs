@@ -206,9 +206,9 @@ impl StrongOperation {
         if !is_wanted || has_turn || !self.may_queue || now_ms >= self.end_of_wait_ms() {
             return None;
         }
-        self.start.owners().all().find(|node| {
+        self.start.replicas().all().find(|node| {
             let avoided = hot.avoided_until_ms.get(node);
-            !core.peers.is_away(*node) && avoided.is_none_or(|until_ms| *until_ms <= now_ms)
+            !core.peers.is_down(*node) && avoided.is_none_or(|until_ms| *until_ms <= now_ms)
         })
     }
 
@@ -232,7 +232,7 @@ impl StrongOperation {
         effects: &mut Effects<StrongDone>,
     ) {
         self.phase = Phase::Queue;
-        self.owners.restart([]);
+        self.replicas.restart([]);
         let queue = Queue {
             age_ms: (self.start.timeout_ms as u32)
                 .saturating_sub(self.start.budget_ms(now.mono_ms)),
@@ -240,7 +240,7 @@ impl StrongOperation {
             ..self.queue_message(self.start.op)
         };
         // A silent node must leave time for a round without a turn.
-        let patience_ms = if has_answered {
+        let suspect_after_ms = if has_answered {
             POLL_MS + STOPPED_MS
         } else {
             (POLL_MS + STOPPED_MS).min(self.start.budget_ms(now.mono_ms).div_ceil(2).into())
@@ -248,7 +248,7 @@ impl StrongOperation {
         self.queue_state = QueueState::Waiting {
             has_answered,
             from: self.send_queue(node, now, queue, effects),
-            until_ms: self.end_of_wait_ms().min(now.mono_ms + patience_ms),
+            until_ms: self.end_of_wait_ms().min(now.mono_ms + suspect_after_ms),
         };
     }
 
@@ -270,7 +270,7 @@ impl StrongOperation {
             Ok(Answer::Queued(_)) => {
                 core.hot_keys
                     .mark_hot(self.start.hash, now.mono_ms, self.far_ms);
-                self.note_contention(now.mono_ms);
+                self.record_contention(now.mono_ms);
                 return self.ask_for_turn(core, now, (node, true), effects);
             }
             Ok(Answer::Refused(refusal)) if refusal.kind == RefusalKind::Unsupported => {
@@ -443,7 +443,7 @@ impl StrongOperation {
         queue: Queue,
         effects: &mut Effects<StrongDone>,
     ) -> (NodeId, Attempt) {
-        let attempt = self.owners.name();
+        let attempt = self.replicas.name();
         let send = self.start.send(node, attempt, now, Operation::Queue(queue));
         // Before the result, at which a driver may stop.
         effects.insert(0, Effect::Send(send));

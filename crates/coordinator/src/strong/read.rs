@@ -3,13 +3,13 @@
 use super::round::{Basis, Proposal, SHIPPED_BYTES_MAX, Tried};
 use super::{Phase, STOPPED_MS, StrongDone, StrongOperation, Task};
 use crate::Effects;
-use crate::attempts::{Owner, OwnerState};
+use crate::attempts::{Replica, ReplicaState};
 use crate::client::{Core, Now};
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::register::Head;
 use annulet_protocol::session::Known;
+use annulet_protocol::timestamp::Stamp;
 
 /// How often a read finds a round in progress before it runs its own.
 const LOOKS: u32 = 3;
@@ -34,17 +34,17 @@ impl StrongOperation {
     pub(super) fn begin_look(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
         self.phase = Phase::Look;
         // Discard the previous round's state, so that it does not affect this phase.
-        self.outbid = false;
+        self.preempted = false;
         self.proposal = None;
         self.votes.clear();
-        self.owners.restart(self.order.iter().copied());
+        self.replicas.restart(self.order.iter().copied());
         self.look_further(now, effects);
     }
 
     /// Asks as many replicas as the quorum still needs.
     pub(super) fn look_further(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
         for node in self.order.clone() {
-            let idle = self.owners.is(node, |state| state == OwnerState::Idle);
+            let idle = self.replicas.is(node, |state| state == ReplicaState::Idle);
             if idle && self.wants_look(node) {
                 self.send(node, now, effects);
             }
@@ -65,18 +65,18 @@ impl StrongOperation {
             if self.votes.has(node) {
                 !self.votes.is_clean(core, node)
             } else {
-                let hopeless = self.owners.is(node, |state| match state {
-                    OwnerState::Lost | OwnerState::Waiting { .. } => true,
-                    OwnerState::InFlight { slow, .. } => slow,
-                    OwnerState::Idle | OwnerState::Done => false,
+                let hopeless = self.replicas.is(node, |state| match state {
+                    ReplicaState::Lost | ReplicaState::Waiting { .. } => true,
+                    ReplicaState::InFlight { slow, .. } => slow,
+                    ReplicaState::Idle | ReplicaState::Done => false,
                 });
-                hopeless || core.peers.is_away(node)
+                hopeless || core.peers.is_down(node)
             }
         })
     }
 
     /// Evaluates the replies to a read once a quorum has replied.
-    pub(super) fn judge_look(
+    pub(super) fn evaluate_look(
         &mut self,
         core: &mut Core,
         now: Now,
@@ -102,7 +102,7 @@ impl StrongOperation {
     /// preempts the other round, so one that has just begun gets more time. Otherwise frequent
     /// reads near the replicas could starve a distant writer.
     fn look_again(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
-        self.note_contention(now.mono_ms);
+        self.record_contention(now.mono_ms);
         if self.is_update && self.join_queue(core, now, effects) {
             return;
         }
@@ -175,7 +175,7 @@ impl StrongOperation {
                 Err(error) => return self.fail(error, effects),
             }
             // This replica's reply counts towards the quorum.
-            return self.judge_look(core, now, effects);
+            return self.evaluate_look(core, now, effects);
         }
         if !stale && self.must_settle(core, now, head.as_ref()) {
             return self.begin_round(core, now, effects);
@@ -208,12 +208,12 @@ impl StrongOperation {
     /// The value size limit for the next request. Only one replica sends a large value. None does
     /// while the read waits for a competing round, because each retry would transfer it again.
     pub(super) fn value_bytes_max(&self) -> Option<u32> {
-        let asked = |owner: &Owner| match owner.state {
-            OwnerState::Done | OwnerState::InFlight { .. } => true,
-            OwnerState::Idle | OwnerState::Waiting { .. } | OwnerState::Lost => false,
+        let asked = |replica: &Replica| match replica.state {
+            ReplicaState::Done | ReplicaState::InFlight { .. } => true,
+            ReplicaState::Idle | ReplicaState::Waiting { .. } | ReplicaState::Lost => false,
         };
         let waits = self.open_looks % LOOKS == LOOKS - 1;
-        match (self.phase, waits || self.owners.iter().any(asked)) {
+        match (self.phase, waits || self.replicas.iter().any(asked)) {
             (Phase::Look, _) if !self.wants_value() => Some(0),
             (Phase::Look, true) if !self.is_stale_read() => Some(SHIPPED_BYTES_MAX as u32),
             (_, _) => self.start.read_bytes_max,

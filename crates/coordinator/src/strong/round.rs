@@ -159,9 +159,9 @@ impl Proposal {
     }
 
     /// Records that a replica does not hold the value after all.
-    pub fn note_lacking(&mut self, node: NodeId, owners: impl Iterator<Item = NodeId>) {
+    pub fn record_lacking(&mut self, node: NodeId, replicas: impl Iterator<Item = NodeId>) {
         if let Some((_, holders)) = &mut self.kept {
-            let held = holders.take().unwrap_or_else(|| owners.collect());
+            let held = holders.take().unwrap_or_else(|| replicas.collect());
             *holders = Some(held.into_iter().filter(|holder| *holder != node).collect());
         }
     }

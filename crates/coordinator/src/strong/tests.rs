@@ -20,7 +20,7 @@ use crate::{Coordinator, Outgoing};
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::ids::{Incarnation, OpId};
 use annulet_protocol::message::{Lacking, RefusalKind};
-use annulet_protocol::register::message::{Accept, Accepted, Outbid, Shown};
+use annulet_protocol::register::message::{Accept, Accepted, Preempted, Shown};
 use annulet_protocol::register::{Condition, Register};
 use annulet_protocol::view::View;
 use bytes::Bytes;
@@ -136,9 +136,9 @@ fn answer(promise: Promise) -> Answer {
     Answer::Promise(Box::new(promise))
 }
 
-fn outbid(number: u64) -> Answer {
+fn preempted(number: u64) -> Answer {
     let promised = ballot(number);
-    Answer::Outbid(Outbid { promised })
+    Answer::Preempted(Preempted { promised })
 }
 
 const SHORT: Bytes = Bytes::from_static(b"short");
@@ -359,9 +359,9 @@ fn preempted_write_retries_higher_and_finds_itself_applied() {
     rig.promise_nothing();
     rig.answer(1, ACCEPTED);
     let far = u64::MAX / 2;
-    rig.answer(2, outbid(far));
+    rig.answer(2, preempted(far));
     let sent = rig.sent.len();
-    rig.answer(3, outbid(far));
+    rig.answer(3, preempted(far));
     assert_eq!(rig.sent.len(), sent, "the client must back off");
     let ours = rig.accept(1).clone();
     rig.pass(10);
@@ -396,7 +396,7 @@ fn preempted_write_does_not_wait_for_an_unreachable_replica() {
     rig.respond(3, 1, Err(not_sent()));
     rig.answer(1, ACCEPTED);
     let sent = rig.sent.len();
-    rig.answer(2, outbid(u64::MAX / 2));
+    rig.answer(2, preempted(u64::MAX / 2));
     rig.pass(6);
     let looks = rig.sent_since(sent);
     assert!(looks.contains(&(1, "look")), "{looks:?}");
@@ -448,9 +448,9 @@ fn large_value_is_fetched_once_and_sent_only_where_it_is_missing() {
 fn corrupt_register_does_not_count_towards_the_quorum() {
     let mut rig = start(read());
     let [first, second] = asked(&rig);
-    let mut damaged = shows(9, &SHORT, None);
-    damaged.accepted.as_mut().expect("a register").head.seal += 1;
-    rig.answer(first, answer(damaged));
+    let mut corrupt = shows(9, &SHORT, None);
+    corrupt.accepted.as_mut().expect("a register").head.seal += 1;
+    rig.answer(first, answer(corrupt));
     rig.answer(second, answer(shows(5, &SHORT, None)));
     rig.answer(6 - first - second, answer(shows(5, &SHORT, None)));
     assert_eq!(rig.value(), Some(SHORT));
@@ -544,7 +544,7 @@ fn a_newer_view_starts_the_round_again_at_a_new_ballot() {
 #[test]
 fn read_waits_longer_for_distant_replicas_and_large_values() {
     let mut core = core();
-    (0..64).for_each(|_| core.hedging.note_answer(0, 150_000));
+    (0..64).for_each(|_| core.hedging.record_answer(0, 150_000));
     let mut rig = start_in(core, read());
     rig.pass(300);
     assert_eq!(rig.sent.len(), 2);
@@ -649,8 +649,8 @@ fn in_doubt_write_reads_the_register_before_another_round() {
         let mut rig = start(set("v", Condition::Always));
         rig.promise_nothing();
         rig.answer(1, ACCEPTED);
-        rig.answer(2, outbid(u64::MAX / 2));
-        rig.answer(3, outbid(u64::MAX / 2));
+        rig.answer(2, preempted(u64::MAX / 2));
+        rig.answer(3, preempted(u64::MAX / 2));
         let sent = rig.sent.len();
         rig.pass(6);
         assert_eq!(rig.sent_since(sent), [(1, "look"), (2, "look")]);
@@ -700,8 +700,8 @@ fn read_after_a_preempted_round_waits_for_slow_replicas() {
     rig.promise_nothing();
     let ours = rig.accept(1).clone();
     rig.answer(1, ACCEPTED);
-    rig.answer(2, outbid(u64::MAX / 2));
-    rig.answer(3, outbid(u64::MAX / 2));
+    rig.answer(2, preempted(u64::MAX / 2));
+    rig.answer(3, preempted(u64::MAX / 2));
     let sent = rig.sent.len();
     rig.pass(6);
     let looks: Vec<_> = rig.sent[sent..]
@@ -735,7 +735,7 @@ fn preempted_read_returns_the_newer_value() {
     rig.promise(2, &open);
     let far = u64::MAX / 2;
     for node in [1, 2] {
-        rig.answer(node, outbid(far));
+        rig.answer(node, preempted(far));
     }
     let sent = rig.sent.len();
     rig.pass(100);

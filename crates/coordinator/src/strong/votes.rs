@@ -16,7 +16,7 @@ pub struct Votes {
 
 impl Votes {
     /// Records a replica's reply, replacing its earlier one.
-    pub fn note(&mut self, node: NodeId, promise: Promise) {
+    pub fn record(&mut self, node: NodeId, promise: Promise) {
         self.forget(node);
         self.list.push((node, promise));
     }
@@ -77,7 +77,7 @@ impl Votes {
     }
 
     /// Records that value after a separate fetch.
-    pub fn note_value(&mut self, value: Bytes) {
+    pub fn record_value(&mut self, value: Bytes) {
         let highest = self.accepted();
         let shown = self
             .list

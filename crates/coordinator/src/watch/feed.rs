@@ -1,9 +1,9 @@
 //! The sequence of polls with which a client follows one node's change log of one bucket.
 
 use super::INTERVAL_MS;
-use annulet_protocol::changes::{CHANGES_MAX, ChangePoll, Cursor, KEYS_MAX, Notices, WAIT_MS_MAX};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::view::View;
+use annulet_protocol::watch::{CHANGES_MAX, ChangePoll, Cursor, KEYS_MAX, Notices, WAIT_MS_MAX};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 

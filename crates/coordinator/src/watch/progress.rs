@@ -130,8 +130,8 @@ impl Progress {
     }
 
     pub(super) fn handle_outage(&mut self, error: &Error) -> Option<Yield> {
-        let was_told = std::mem::replace(&mut self.is_unavailable, true);
-        (!was_told).then(|| Yield::Unavailable(error.clone()))
+        let was_notified = std::mem::replace(&mut self.is_unavailable, true);
+        (!was_notified).then(|| Yield::Unavailable(error.clone()))
     }
 
     /// Whether the watch's last event was a state.

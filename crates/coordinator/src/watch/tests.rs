@@ -6,7 +6,7 @@ use super::*;
 use crate::error::Error;
 use crate::read::ReadDone;
 use crate::testing::{BUCKET, joint_view, record, regional_view, view, wide_view};
-use annulet_protocol::changes::{Cursor, KEYS_MAX};
+use annulet_protocol::watch::{Cursor, KEYS_MAX};
 use proptest::prelude::*;
 
 const TICK_MS: u64 = 10;

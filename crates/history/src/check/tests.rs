@@ -122,7 +122,7 @@ fn condition_outcome_must_match_the_state() {
         put_if(Condition::Absent, "x", 0..1).not_held(),
         put("y", 2..3),
     ]);
-    let write = put("x", 0..1).told("1");
+    let write = put("x", 0..1).with_version("1");
     good(&[write.clone(), put_if(at("1"), "y", 2..3), get("y", 4..5)]);
     bad(&[write.clone(), put_if(at("1"), "y", 2..3).not_held()]);
     good(&[
@@ -144,9 +144,9 @@ fn condition_outcome_must_match_the_state() {
 #[test]
 fn lost_update_is_a_violation() {
     let history = [
-        put("1", 0..1).told("v1"),
-        put_if(at("v1"), "2", 2..10).told("v2"),
-        put_if(at("v1"), "3", 2..10).told("v3"),
+        put("1", 0..1).with_version("v1"),
+        put_if(at("v1"), "2", 2..10).with_version("v2"),
+        put_if(at("v1"), "3", 2..10).with_version("v3"),
     ];
     let said = bad(&history);
     assert!(said.contains("an update was lost"), "{said}");
@@ -157,7 +157,7 @@ fn lost_update_is_a_violation() {
 
 #[test]
 fn conditional_delete_removes_only_its_version() {
-    let write = put("x", 0..1).told("1");
+    let write = put("x", 0..1).with_version("1");
     good(&[write.clone(), delete_if("1", 2..3), get_nothing(4..5)]);
     bad(&[write.clone(), delete_if("1", 2..3), get("x", 4..5)]);
     bad(&[write.clone(), put("y", 2..3), delete_if("1", 4..5)]);
@@ -171,7 +171,7 @@ fn conditional_delete_removes_only_its_version() {
 
 #[test]
 fn the_version_of_a_delete_names_no_value() {
-    let gone = delete(0..1).told("1");
+    let gone = delete(0..1).with_version("1");
     good(&[gone.clone(), put_if(at("1"), "x", 2..3).not_held()]);
     good(&[
         gone.clone(),
@@ -189,17 +189,21 @@ fn the_version_of_a_delete_names_no_value() {
 #[test]
 fn get_reveals_the_version_of_a_write_of_unknown_outcome() {
     let lost = put("x", 0..1).unknown();
-    let shown = get("x", 2..3).told("1");
+    let shown = get("x", 2..3).with_version("1");
     good(&[lost.clone(), shown.clone(), put_if(at("1"), "y", 4..5)]);
     bad(&[
         lost.clone(),
         shown.clone(),
         put_if(at("1"), "y", 4..5).not_held(),
     ]);
-    bad(&[lost.clone(), shown.clone(), get("x", 4..5).told("2")]);
+    bad(&[
+        lost.clone(),
+        shown.clone(),
+        get("x", 4..5).with_version("2"),
+    ]);
     // The value had that version before a read returned it.
     let before = [get("x", 2..3), put_if(at("1"), "y", 4..5).not_held()];
-    bad(&[&[lost], &before[..], &[get("x", 6..7).told("1")]].concat());
+    bad(&[&[lost], &before[..], &[get("x", 6..7).with_version("1")]].concat());
 }
 
 #[test]
@@ -208,14 +212,20 @@ fn condition_may_reveal_the_version_of_a_write_of_unknown_outcome() {
     good(&[lost.clone(), put_if(at("1"), "y", 2..3), get("y", 4..5)]);
     bad(&[lost, put_if(at("1"), "y", 2..3), put_if(at("1"), "z", 4..5)]);
     // Here the versions of all writes are known.
-    bad(&[put("x", 0..1).told("2"), put_if(at("1"), "y", 2..3)]);
+    bad(&[put("x", 0..1).with_version("2"), put_if(at("1"), "y", 2..3)]);
 }
 
 #[test]
 fn versions_tell_writes_apart() {
-    bad(&[put("x", 0..1).told("1"), put("y", 2..3).told("1")]);
-    bad(&[put("x", 0..1).told("1"), get("x", 2..3).told("2")]);
-    good(&[put("x", 0..1).told("1"), get("x", 2..3)]);
+    bad(&[
+        put("x", 0..1).with_version("1"),
+        put("y", 2..3).with_version("1"),
+    ]);
+    bad(&[
+        put("x", 0..1).with_version("1"),
+        get("x", 2..3).with_version("2"),
+    ]);
+    good(&[put("x", 0..1).with_version("1"), get("x", 2..3)]);
 }
 
 #[test]
@@ -263,7 +273,7 @@ fn violation_reports_the_ordered_prefix_and_the_blocked_operations() {
     let history = [
         put("x", 0..1),
         get("x", 2..3),
-        put("y", 4..5).told("2"),
+        put("y", 4..5).with_version("2"),
         get("x", 6..8),
         get_nothing(7..9),
         put_if(at("9"), "z", 10..11).not_held(),

@@ -19,16 +19,19 @@ fn golden() -> Vec<Operation> {
     let mut never_ended = delete_if("v2", 80..80).unknown();
     never_ended.end_ns = None;
     let mut operations = vec![
-        by(1, put("x", 10..20).told("v1")),
-        by(2, get("x", 15..30).told("v1")),
+        by(1, put("x", 10..20).with_version("v1")),
+        by(2, get("x", 15..30).with_version("v1")),
         by(3, binary),
         by(1, put_if(Condition::Absent, "y", 40..50).not_held()),
-        by(2, put_if(at("v1"), "z", 40..55).told("v2")),
+        by(2, put_if(at("v1"), "z", 40..55).with_version("v2")),
         by(1, put("w", 60..70).not_applied()),
         by(2, never_ended),
         by(1, get_nothing(90..95)),
-        by(1, put_if(Condition::Absent, "u", 100..110).told("v4")),
-        by(1, delete(120..130).told("v5")),
+        by(
+            1,
+            put_if(Condition::Absent, "u", 100..110).with_version("v4"),
+        ),
+        by(1, delete(120..130).with_version("v5")),
     ];
     for operation in &mut operations {
         if operation.process != 3 {

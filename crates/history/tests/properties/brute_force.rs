@@ -15,13 +15,14 @@ pub(crate) fn is_linearizable(operations: &[Operation]) -> bool {
 
 /// Whether a conditional write may have matched a version that no response reports.
 pub(crate) fn replaces_unseen_version(operations: &[Operation]) -> bool {
-    let told: Vec<&str> = operations.iter().filter_map(answered_version).collect();
+    let reported: Vec<&str> = operations.iter().filter_map(answered_version).collect();
     operations.iter().any(|operation| {
         let is_applied = !matches!(
             operation.outcome,
             Outcome::NotApplied | Outcome::Ok(Answer::NotHeld)
         );
-        is_applied && condition_version(operation).is_some_and(|version| !told.contains(&version))
+        is_applied
+            && condition_version(operation).is_some_and(|version| !reported.contains(&version))
     })
 }
 
@@ -63,13 +64,13 @@ impl<'a> Orders<'a> {
                 None => false,
                 Some(None) => self.any_from(placed, made, value, version),
                 Some(Some(value)) => {
-                    let told = answered_version(operation);
+                    let reported = answered_version(operation);
                     self.versions_to_make(operation).into_iter().any(|version| {
                         if version.is_some_and(|version| made.contains(&version)) {
                             return false;
                         }
                         made.extend(version);
-                        assert!(told.is_none() || told == version);
+                        assert!(reported.is_none() || reported == version);
                         let found = self.any_from(placed, made, value, version);
                         made.truncate(made.len() - usize::from(version.is_some()));
                         found
@@ -110,8 +111,8 @@ impl<'a> Orders<'a> {
         let can_be = match &operation.outcome {
             Outcome::Ok(Answer::Found {
                 value: found,
-                version: told,
-            }) => value == Some(found) && (told.is_none() || told.as_deref() == version),
+                version: reported,
+            }) => value == Some(found) && (reported.is_none() || reported.as_deref() == version),
             Outcome::Ok(Answer::Absent) => value.is_none(),
             Outcome::Ok(Answer::Written { .. }) => written.is_some(),
             Outcome::Ok(Answer::NotHeld) => written.is_none(),
@@ -123,12 +124,15 @@ impl<'a> Orders<'a> {
 
     /// The versions that a write can create. `None` is a version that the history does not name.
     fn versions_to_make(&self, operation: &'a Operation) -> Vec<Option<&'a str>> {
-        if let told @ Some(_) = answered_version(operation) {
-            return vec![told];
+        if let reported @ Some(_) = answered_version(operation) {
+            return vec![reported];
         }
         let writes = self.operations.iter().filter(|o| o.op != Op::Get);
-        let told: Vec<&str> = writes.filter_map(answered_version).collect();
-        let others = self.named.iter().filter(|version| !told.contains(version));
+        let reported: Vec<&str> = writes.filter_map(answered_version).collect();
+        let others = self
+            .named
+            .iter()
+            .filter(|version| !reported.contains(version));
         [None]
             .into_iter()
             .chain(others.copied().map(Some))

@@ -203,7 +203,7 @@ mod tests {
         let written = prop::option::of(version).prop_map(|superseded| Written { superseded });
         let answer = prop_oneof![
             3 => written.prop_map(Answer::Written),
-            1 => Just(refused(RefusalKind::NotOwner)),
+            1 => Just(refused(RefusalKind::NotReplica)),
             1 => Just(refused(RefusalKind::Full)),
         ];
         prop::collection::vec(answer, 1..8)

@@ -40,14 +40,14 @@ pub enum Step {
         /// The position, from 0.
         position: u8,
         /// The new replica.
-        owner: u32,
+        replica: u32,
     },
     /// Inserts a replica at a position, and shifts the later ones back.
     Inserted {
         /// The position, from 0.
         position: u8,
         /// The new replica.
-        owner: u32,
+        replica: u32,
     },
     /// Removes the replica at a position.
     Removed {
@@ -81,14 +81,14 @@ impl Step {
         let at = first.unwrap_or(have.len().min(next.len()));
         let position = u8::try_from(at).ok()?;
         let step = if have.len() < next.len() {
-            let owner = *next.get(at)?;
-            Self::Inserted { position, owner }
+            let replica = *next.get(at)?;
+            Self::Inserted { position, replica }
         } else if have.len() > next.len() {
             Self::Removed { position }
         } else {
-            let owner = *next.get(at)?;
-            match have.iter().position(|other| *other == owner) {
-                None => Self::Replaced { position, owner },
+            let replica = *next.get(at)?;
+            match have.iter().position(|other| *other == replica) {
+                None => Self::Replaced { position, replica },
                 Some(with) => Self::Swapped {
                     position,
                     with: u8::try_from(with).ok()?,
@@ -103,13 +103,13 @@ impl Step {
     pub fn apply(self, list: &[u32]) -> Option<List> {
         let mut next = List::from_slice(list);
         match self {
-            Self::Replaced { position, owner } => *next.get_mut(usize::from(position))? = owner,
-            Self::Inserted { position, owner } => {
+            Self::Replaced { position, replica } => *next.get_mut(usize::from(position))? = replica,
+            Self::Inserted { position, replica } => {
                 let position = usize::from(position);
                 if position > next.len() || next.len() >= REPLICAS_MAX {
                     return None;
                 }
-                next.insert(position, owner);
+                next.insert(position, replica);
             }
             Self::Removed { position } => {
                 next.get(usize::from(position))?;
@@ -130,7 +130,7 @@ impl Step {
     /// The replica that the step adds, if any.
     pub fn comes(self) -> Option<u32> {
         match self {
-            Self::Replaced { owner, .. } | Self::Inserted { owner, .. } => Some(owner),
+            Self::Replaced { replica, .. } | Self::Inserted { replica, .. } => Some(replica),
             Self::Removed { .. } | Self::Swapped { .. } => None,
         }
     }
@@ -146,7 +146,7 @@ const SWAPPED: u8 = 5;
 const KIND: u8 = 0b0000_0111;
 const POSITION_BITS: u32 = 3;
 /// The new replica is omitted, because it is the same as in the last change that added one.
-const SAME_OWNER: u8 = 0b0100_0000;
+const SAME_REPLICA: u8 = 0b0100_0000;
 /// The region follows, because it differs from the last one. Initially that is the unnamed region.
 const OTHER_REGION: u8 = 0b1000_0000;
 
@@ -154,7 +154,7 @@ const OTHER_REGION: u8 = 0b1000_0000;
 #[derive(Default)]
 struct Last {
     region: String,
-    owner: Option<u32>,
+    replica: Option<u32>,
 }
 
 pub(super) fn serialize<S: Serializer>(
@@ -198,10 +198,12 @@ fn write(bytes: &mut Vec<u8>, change: &ListChange, last: &mut Last) {
     };
     // The position must fit in three bits.
     debug_assert!(usize::from(*position) <= REPLICAS_MAX);
-    let mut head = kind | (position << POSITION_BITS & !SAME_OWNER & !OTHER_REGION);
-    let owner = step.comes().filter(|owner| last.owner != Some(*owner));
-    if step.comes().is_some() && owner.is_none() {
-        head |= SAME_OWNER;
+    let mut head = kind | (position << POSITION_BITS & !SAME_REPLICA & !OTHER_REGION);
+    let replica = step
+        .comes()
+        .filter(|replica| last.replica != Some(*replica));
+    if step.comes().is_some() && replica.is_none() {
+        head |= SAME_REPLICA;
     }
     if *region != last.region {
         head |= OTHER_REGION;
@@ -213,9 +215,9 @@ fn write(bytes: &mut Vec<u8>, change: &ListChange, last: &mut Last) {
         bytes.extend_from_slice(region.as_bytes());
         last.region.clone_from(region);
     }
-    if let Some(owner) = owner {
-        write_number(bytes, owner.into());
-        last.owner = Some(owner);
+    if let Some(replica) = replica {
+        write_number(bytes, replica.into());
+        last.replica = Some(replica);
     }
     if let Step::Swapped { with, .. } = step {
         bytes.push(*with);
@@ -232,7 +234,7 @@ fn read(bytes: &mut &[u8], last: &mut Last) -> Option<ListChange> {
     let head = read_byte(bytes)?;
     let partition = u32::try_from(read_number(bytes)?).ok()?;
     let kind = head & KIND;
-    let position = (head & !SAME_OWNER & !OTHER_REGION) >> POSITION_BITS;
+    let position = (head & !SAME_REPLICA & !OTHER_REGION) >> POSITION_BITS;
     if matches!(kind, CLOSED | ABORTED) {
         let since = read_number(bytes)?;
         let place = ListPlace { partition, since };
@@ -250,20 +252,20 @@ fn read(bytes: &mut &[u8], last: &mut Last) -> Option<ListChange> {
         last.region = std::str::from_utf8(name).ok()?.into();
         *bytes = rest;
     }
-    let mut owner = || {
-        if head & SAME_OWNER == 0 {
-            last.owner = Some(u32::try_from(read_number(bytes)?).ok()?);
+    let mut replica = || {
+        if head & SAME_REPLICA == 0 {
+            last.replica = Some(u32::try_from(read_number(bytes)?).ok()?);
         }
-        last.owner
+        last.replica
     };
     let step = match kind {
         REPLACED => Step::Replaced {
             position,
-            owner: owner()?,
+            replica: replica()?,
         },
         INSERTED => Step::Inserted {
             position,
-            owner: owner()?,
+            replica: replica()?,
         },
         REMOVED => Step::Removed { position },
         SWAPPED => Step::Swapped {

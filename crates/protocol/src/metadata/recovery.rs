@@ -4,7 +4,7 @@
 use crate::ballot::Ballot;
 use crate::bounded;
 use crate::ids::{ChangeId, ClusterId, NodeId};
-use crate::limits::{EPOCHS_MAX, KEEPERS_MAX, MEMBERS_MAX};
+use crate::limits::{EPOCHS_MAX, MEMBERS_MAX, VOTERS_MAX};
 use crate::metadata::EpochId;
 use crate::names::tagged;
 use bytes::Bytes;
@@ -70,7 +70,7 @@ pub struct RecoverReply {
     /// The newest epoch that any reachable node has.
     pub newest: EpochId,
     /// The metadata voters of that epoch.
-    #[serde(deserialize_with = "bounded::list::<KEEPERS_MAX, _, _>")]
+    #[serde(deserialize_with = "bounded::list::<VOTERS_MAX, _, _>")]
     pub keepers: Vec<NodeId>,
     /// The result of the recovery or dry run.
     pub outcome: RecoverOutcome,
@@ -120,7 +120,7 @@ pub struct ForcedReconfiguration {
     /// The first epoch of the new generation. After a dry run, the real one may differ.
     pub epoch: EpochId,
     /// The new metadata voters.
-    #[serde(deserialize_with = "bounded::list::<KEEPERS_MAX, _, _>")]
+    #[serde(deserialize_with = "bounded::list::<VOTERS_MAX, _, _>")]
     pub keepers: Vec<NodeId>,
 }
 

@@ -20,7 +20,8 @@ pub struct RegionTable {
     /// The lists in partition order. Each entry is a little-endian index into the view's members,
     /// or all ones for [`NOBODY`].
     #[serde(with = "serde_bytes")]
-    owners: Vec<u8>,
+    #[serde(rename = "owners")]
+    replicas: Vec<u8>,
 }
 
 impl RegionTable {
@@ -33,15 +34,15 @@ impl RegionTable {
         entries: impl IntoIterator<Item = u32>,
     ) -> Self {
         let place_bytes = place_bytes(members);
-        let mut owners = Vec::new();
+        let mut replicas = Vec::new();
         for entry in entries {
-            owners.extend_from_slice(&entry.to_le_bytes()[..usize::from(place_bytes)]);
+            replicas.extend_from_slice(&entry.to_le_bytes()[..usize::from(place_bytes)]);
         }
         Self {
             region: region.into(),
             length,
             place_bytes,
-            owners,
+            replicas,
         }
     }
 
@@ -63,7 +64,7 @@ impl RegionTable {
     pub fn list(&self, partition: u32) -> impl Iterator<Item = usize> + '_ {
         let width = self.list_bytes();
         let start = partition as usize * width;
-        let bytes = self.owners.get(start..start + width).unwrap_or_default();
+        let bytes = self.replicas.get(start..start + width).unwrap_or_default();
         self.read(bytes)
             .take_while(|index| *index != NOBODY)
             .map(|index| index as usize)
@@ -71,7 +72,7 @@ impl RegionTable {
 
     /// The entries of all lists: member indices, or [`NOBODY`].
     pub fn places(&self) -> Places<'_> {
-        self.read(&self.owners)
+        self.read(&self.replicas)
     }
 
     /// Collects [`Self::places`], several times faster than the iterator.
@@ -79,7 +80,7 @@ impl RegionTable {
         if self.place_bytes != 2 {
             return self.places().collect();
         }
-        let places = self.owners.as_chunks().0.iter();
+        let places = self.replicas.as_chunks().0.iter();
         places.map(|entry| widened(*entry)).collect()
     }
 
@@ -90,7 +91,7 @@ impl RegionTable {
         if self.place_bytes != 2 || usize::from(self.length) != N {
             return None;
         }
-        let lists = self.owners.as_chunks::<2>().0.as_chunks::<N>().0;
+        let lists = self.replicas.as_chunks::<2>().0.as_chunks::<N>().0;
         let list = lists.get(partition as usize)?.map(u16::from_le_bytes);
         // Padding is always at the end.
         (list.last() != Some(&u16::MAX)).then(|| list.map(usize::from))
@@ -106,12 +107,12 @@ impl RegionTable {
 
     /// The size of the lists, in bytes.
     pub fn size(&self) -> usize {
-        self.owners.len()
+        self.replicas.len()
     }
 
     /// Whether the region has no replicas.
     pub fn is_empty(&self) -> bool {
-        self.owners.iter().all(|byte| *byte == u8::MAX)
+        self.replicas.iter().all(|byte| *byte == u8::MAX)
     }
 
     /// Replaces a partition's list.
@@ -122,7 +123,7 @@ impl RegionTable {
         let width = self.list_bytes();
         let place_bytes = usize::from(self.place_bytes);
         let start = partition as usize * width;
-        let places = self.owners.get_mut(start..start + width);
+        let places = self.replicas.get_mut(start..start + width);
         let places = places
             .unwrap_or_default()
             .chunks_exact_mut(place_bytes.max(1));
@@ -137,21 +138,21 @@ impl RegionTable {
     fn widen(&mut self, length: usize) {
         let before = self.list_bytes();
         let after = length * usize::from(self.place_bytes);
-        let mut owners = Vec::with_capacity(self.owners.len() / before.max(1) * after);
-        for list in self.owners.chunks_exact(before.max(1)) {
-            owners.extend_from_slice(list);
-            owners.extend(std::iter::repeat_n(u8::MAX, after - before));
+        let mut replicas = Vec::with_capacity(self.replicas.len() / before.max(1) * after);
+        for list in self.replicas.chunks_exact(before.max(1)) {
+            replicas.extend_from_slice(list);
+            replicas.extend(std::iter::repeat_n(u8::MAX, after - before));
         }
-        self.owners = owners;
+        self.replicas = replicas;
         // Lists have at most `REPLICAS_MAX` entries.
         self.length = length as u8;
     }
 
     /// Splits every partition into two halves, which inherit its list.
     pub(super) fn halve(&mut self) {
-        let lists = self.owners.chunks_exact(self.list_bytes().max(1));
+        let lists = self.replicas.chunks_exact(self.list_bytes().max(1));
         let halves = lists.flat_map(|list| [list, list]);
-        self.owners = halves.flatten().copied().collect();
+        self.replicas = halves.flatten().copied().collect();
     }
 
     /// Maps member indices through `index`. `members` is the new member count.
@@ -161,7 +162,7 @@ impl RegionTable {
             entry => index(entry),
         };
         if self.place_bytes == 2 && place_bytes(members) == 2 {
-            for entry in self.owners.as_chunks_mut::<2>().0 {
+            for entry in self.replicas.as_chunks_mut::<2>().0 {
                 *entry = narrow(other(widened(*entry)));
             }
         } else {
@@ -187,10 +188,10 @@ impl RegionTable {
                 self.place_bytes,
             ));
         }
-        if self.owners.len() != partitions as usize * self.list_bytes() {
+        if self.replicas.len() != partitions as usize * self.list_bytes() {
             return Err(format!(
                 "region `{region}`: invalid table size of {} bytes",
-                self.owners.len()
+                self.replicas.len()
             ));
         }
         Ok(())
@@ -205,9 +206,9 @@ impl RegionTable {
         let mut list = [NOBODY; REPLICAS_MAX];
         let width = self.list_bytes();
         let start = partition as usize * width;
-        let bytes = self.owners.get(start..start + width).unwrap_or_default();
-        for (owner, entry) in list.iter_mut().zip(self.read(bytes)) {
-            *owner = entry;
+        let bytes = self.replicas.get(start..start + width).unwrap_or_default();
+        for (replica, entry) in list.iter_mut().zip(self.read(bytes)) {
+            *replica = entry;
         }
         let count = list.iter().position(|index| *index == NOBODY);
         let (list, rest) = list.split_at(count.unwrap_or(list.len()));

@@ -21,7 +21,7 @@ pub struct ReadRegister {
 }
 
 /// Asks a replica to promise to reject lower ballots. The answer is a [`Promise`] if the ballot is
-/// higher than every earlier promise, and otherwise [`Outbid`].
+/// higher than every earlier promise, and otherwise [`Preempted`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prepare {
     /// Number of the bucket.
@@ -125,7 +125,7 @@ impl Shown {
 
 /// The round was preempted: the replica has already promised an equal or higher ballot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Outbid {
+pub struct Preempted {
     /// The promised ballot.
     pub promised: Ballot,
 }

@@ -255,8 +255,8 @@ fn checksums_detect_any_changed_field() {
     let mut key = Key::new();
     key.turn(&first(1), &expiring("value", 900));
     let head = key.register.head;
-    assert_eq!(head.verify(2, b"k"), Err(Damage::Seal));
-    assert_eq!(head.verify(1, b"K"), Err(Damage::Seal));
+    assert_eq!(head.verify(2, b"k"), Err(Corruption::Seal));
+    assert_eq!(head.verify(1, b"K"), Err(Corruption::Seal));
     let changes: [fn(&mut Head); 8] = [
         |head| head.kind = Kind::Tombstone,
         |head| head.version.number += 1,
@@ -270,18 +270,18 @@ fn checksums_detect_any_changed_field() {
     for (index, change) in changes.into_iter().enumerate() {
         let mut changed = head;
         change(&mut changed);
-        assert_eq!(changed.verify(1, b"k"), Err(Damage::Seal), "{index}");
+        assert_eq!(changed.verify(1, b"k"), Err(Corruption::Seal), "{index}");
     }
     assert_eq!(head.verify_value(1, b"k", b"value"), Ok(()));
-    assert_eq!(head.verify_value(1, b"k", b"valve"), Err(Damage::Value));
-    assert_eq!(head.verify_value(1, b"K", b"value"), Err(Damage::Value));
+    assert_eq!(head.verify_value(1, b"k", b"valve"), Err(Corruption::Value));
+    assert_eq!(head.verify_value(1, b"K", b"value"), Err(Corruption::Value));
     let mut other = key.register.clone();
     other.log = Log::default();
-    assert_eq!(other.verify(1, b"k"), Err(Damage::Log));
+    assert_eq!(other.verify(1, b"k"), Err(Corruption::Log));
     let mut tombstone = Register::unwritten(1, b"k");
     tombstone.head.expires_at_ms = Some(1);
     tombstone.seal(1, b"k");
-    assert_eq!(tombstone.verify(1, b"k"), Err(Damage::Tombstone));
+    assert_eq!(tombstone.verify(1, b"k"), Err(Corruption::Tombstone));
 }
 
 fn changes() -> impl Strategy<Value = Change> {

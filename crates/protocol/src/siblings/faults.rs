@@ -1,8 +1,8 @@
 //! Invalid operations on siblings records, for tests that inject bugs.
 
 use super::Siblings;
-use crate::clock::Stamp;
 use crate::ids::OpId;
+use crate::timestamp::Stamp;
 
 impl Siblings {
     /// A copy with only this operation's sibling, as if all others were overwritten.
@@ -26,9 +26,9 @@ impl Siblings {
     pub fn without_base(&self) -> Self {
         let mut without = self.clone();
         without.base = Stamp::default();
-        for minting in self.iter().flat_map(|sibling| &sibling.minted) {
-            let known = without.vector.entry(minting.dot.actor).or_default();
-            *known = (*known).max(minting.dot.stamp);
+        for sibling_dot in self.iter().flat_map(|sibling| &sibling.dots) {
+            let known = without.vector.entry(sibling_dot.dot.actor).or_default();
+            *known = (*known).max(sibling_dot.dot.stamp);
         }
         without
     }

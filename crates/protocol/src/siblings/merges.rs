@@ -115,8 +115,8 @@ impl Merge {
 }
 
 /// The sort key of the `lww` merge: the newest dot's timestamp, then tie-breakers.
-fn lww_order(sibling: &Sibling) -> (Option<(crate::clock::Stamp, Dot)>, OpId) {
-    let dots = sibling.minted.iter().map(|m| (m.dot.stamp, m.dot));
+fn lww_order(sibling: &Sibling) -> (Option<(crate::timestamp::Stamp, Dot)>, OpId) {
+    let dots = sibling.dots.iter().map(|m| (m.dot.stamp, m.dot));
     (dots.max(), sibling.write.op)
 }
 
@@ -263,9 +263,9 @@ fn no_more(kind: Merge, what: &'static str, count: usize, most: usize) -> Result
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::Stamp;
     use crate::ids::NodeId;
-    use crate::siblings::{Actor, Minting, Write};
+    use crate::siblings::{Actor, SiblingDot, Write};
+    use crate::timestamp::Stamp;
     use proptest::prelude::*;
 
     fn sibling(sequence: u64, value: Bytes) -> Sibling {
@@ -284,7 +284,7 @@ mod tests {
         };
         Sibling {
             write: Write::seal(1, b"k", op, value, None),
-            minted: vec![Minting { dot, again: false }],
+            dots: vec![SiblingDot { dot, again: false }],
         }
     }
 

@@ -3,16 +3,16 @@
 
 use super::Write;
 use crate::bounded;
-use crate::clock::Stamp;
 use crate::ids::{Incarnation, NodeId};
-use crate::limits::OWNERS_MAX;
+use crate::limits::KEY_REPLICAS_MAX;
 use crate::message::Source;
+use crate::timestamp::Stamp;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// Stores a value under a new dot. The answer is the whole record, to send to the other replicas.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Mint {
+pub struct AssignDot {
     /// Number of the bucket.
     pub bucket: u32,
     /// The key.
@@ -29,9 +29,10 @@ pub struct Mint {
     #[serde(
         default,
         skip_serializing_if = "Vec::is_empty",
-        deserialize_with = "bounded::list::<OWNERS_MAX, _, _>"
+        deserialize_with = "bounded::list::<KEY_REPLICAS_MAX, _, _>"
     )]
-    pub owners: Vec<NodeId>,
+    #[serde(rename = "owners")]
+    pub replicas: Vec<NodeId>,
 }
 
 /// Merges a record, or a context, which deletes the siblings that it covers.
@@ -49,9 +50,10 @@ pub struct Merge {
     #[serde(
         default,
         skip_serializing_if = "Vec::is_empty",
-        deserialize_with = "bounded::list::<OWNERS_MAX, _, _>"
+        deserialize_with = "bounded::list::<KEY_REPLICAS_MAX, _, _>"
     )]
-    pub owners: Vec<NodeId>,
+    #[serde(rename = "owners")]
+    pub replicas: Vec<NodeId>,
     /// Store a forwarding hint with it, as for [`Write::forward`](crate::message::Write::forward).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub forward: bool,
@@ -71,7 +73,7 @@ pub struct Compare {
 /// Confirms that every replica has the node's dots on a key up to `stamp`, so that it can skip
 /// their background replication.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Spread {
+pub struct Replicated {
     /// Number of the bucket.
     pub bucket: u32,
     /// The key.
@@ -94,7 +96,7 @@ pub struct Found {
 
 /// The value is stored, by this request or an earlier attempt.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Minted {
+pub struct DotAssigned {
     /// The resulting record, without the value that came with the request.
     pub record: Bytes,
 }

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
-const OWNERS: usize = 3;
+const REPLICAS: usize = 3;
 const BYTES_MAX: usize = 1 << 20;
 
 /// One step of the model. Indices wrap around.
@@ -71,8 +71,8 @@ struct Sent {
 
 #[derive(Default)]
 struct World {
-    owners: [Tracked; OWNERS],
-    incarnations: [u8; OWNERS],
+    replicas: [Tracked; REPLICAS],
+    incarnations: [u8; REPLICAS],
     held: Vec<Tracked>,
     puts: BTreeMap<u64, Sent>,
     deletes: Vec<History>,
@@ -102,19 +102,19 @@ fn numbers(record: &Siblings) -> BTreeSet<u64> {
 }
 
 impl World {
-    fn actor(&self, owner: usize) -> Actor {
+    fn actor(&self, replica: usize) -> Actor {
         Actor {
-            node: NodeId(owner as u64),
-            incarnation: Incarnation([self.incarnations[owner]; 16]),
+            node: NodeId(replica as u64),
+            incarnation: Incarnation([self.incarnations[replica]; 16]),
             tenure: 1,
         }
     }
 
-    fn read(&self, owners: u8) -> Tracked {
+    fn read(&self, replicas: u8) -> Tracked {
         let mut read = Tracked::default();
-        for (at, owner) in self.owners.iter().enumerate() {
-            if owners >> at & 1 == 1 {
-                read.merge(owner);
+        for (at, replica) in self.replicas.iter().enumerate() {
+            if replicas >> at & 1 == 1 {
+                read.merge(replica);
             }
         }
         read.record = read.record.context();
@@ -122,20 +122,20 @@ impl World {
     }
 
     fn send(&mut self, number: u64, at: usize) {
-        let minter = (self.actor(at), Stamp::at(self.now_ms));
+        let assigner = (self.actor(at), Stamp::at(self.now_ms));
         let sent = self.puts.get_mut(&number).expect("a known put");
         sent.attempts += 1;
         let again = sent.attempts > 1;
-        let owner = &mut self.owners[at];
-        let put = owner.record.put(
+        let replica = &mut self.replicas[at];
+        let put = replica.record.put(
             &sent.context.record,
             (write(number), again),
-            minter,
+            assigner,
             BYTES_MAX,
         );
         put.expect("few siblings");
-        owner.history.extend(&sent.context.history);
-        owner.history.insert(number);
+        replica.history.extend(&sent.context.history);
+        replica.history.insert(number);
     }
 
     fn take(&mut self, step: Step) {
@@ -148,60 +148,60 @@ impl World {
                     attempts: 0,
                 };
                 self.puts.insert(self.operations, sent);
-                self.send(self.operations, at % OWNERS);
+                self.send(self.operations, at % REPLICAS);
             }
             Step::Delete { read, at } => {
                 let context = self.read(read);
-                for (index, owner) in self.owners.iter_mut().enumerate() {
+                for (index, replica) in self.replicas.iter_mut().enumerate() {
                     if at >> index & 1 == 1 {
-                        owner.merge(&context);
+                        replica.merge(&context);
                     }
                 }
                 self.deletes.push(context.history);
             }
             Step::Again { op, at } if self.operations > self.closed => {
                 let open = self.operations - self.closed;
-                self.send(1 + self.closed + op as u64 % open, at % OWNERS);
+                self.send(1 + self.closed + op as u64 % open, at % REPLICAS);
             }
             Step::Push { from, to } => {
-                let from = self.owners[from % OWNERS].clone();
-                self.owners[to % OWNERS].merge(&from);
+                let from = self.replicas[from % REPLICAS].clone();
+                self.replicas[to % REPLICAS].merge(&from);
             }
-            Step::Hold { from } => self.held.push(self.owners[from % OWNERS].clone()),
+            Step::Hold { from } => self.held.push(self.replicas[from % REPLICAS].clone()),
             Step::Late { held, to } if !self.held.is_empty() => {
                 let held = self.held[held % self.held.len()].clone();
-                self.owners[to % OWNERS].merge(&held);
+                self.replicas[to % REPLICAS].merge(&held);
             }
             Step::Again { .. } | Step::Late { .. } => {}
-            Step::Restart { at } => self.incarnations[at % OWNERS] += 1,
+            Step::Restart { at } => self.incarnations[at % REPLICAS] += 1,
             Step::Prove => self.prove(),
             Step::Forget { at } => {
                 self.closed = self.operations;
                 let puts = &self.puts;
-                let past = &mut self.owners[at % OWNERS].record.past;
+                let past = &mut self.replicas[at % REPLICAS].record.past;
                 past.retain(|op, _| puts[&op.sequence].attempts > 1);
             }
         }
         self.records
-            .extend(self.owners.iter().map(|owner| owner.record.clone()));
+            .extend(self.replicas.iter().map(|replica| replica.record.clone()));
     }
 
     fn exchange(&mut self) {
         let mut all = Tracked::default();
-        self.owners.iter().for_each(|owner| all.merge(owner));
-        self.owners.fill(all);
+        self.replicas.iter().for_each(|replica| all.merge(replica));
+        self.replicas.fill(all);
     }
 
     fn prove(&mut self) {
         self.exchange();
-        let floor = self.owners[0].record.newest();
-        for owner in &mut self.owners {
-            owner.record.raise(floor);
+        let floor = self.replicas[0].record.newest();
+        for replica in &mut self.replicas {
+            replica.record.raise(floor);
         }
     }
 
     /// Puts that no put and no delete has seen.
-    fn standing(&self) -> BTreeSet<u64> {
+    fn live(&self) -> BTreeSet<u64> {
         let puts = self.puts.values().map(|sent| &sent.context.history);
         let seen: BTreeSet<_> = puts.chain(&self.deletes).flatten().copied().collect();
         self.puts
@@ -227,8 +227,8 @@ proptest! {
     ) {
         let mut world = played(steps);
         world.exchange();
-        for owner in &world.owners {
-            prop_assert_eq!(numbers(&owner.record), world.standing());
+        for replica in &world.replicas {
+            prop_assert_eq!(numbers(&replica.record), world.live());
         }
     }
 
@@ -266,7 +266,7 @@ proptest! {
     #[test]
     fn single_writer_leaves_one_value_despite_retries(
         turns in prop::collection::vec(
-            (0usize..OWNERS, 0usize..OWNERS, prop::option::of(0usize..OWNERS)),
+            (0usize..REPLICAS, 0usize..REPLICAS, prop::option::of(0usize..REPLICAS)),
             1..20,
         ),
     ) {
@@ -280,11 +280,11 @@ proptest! {
         }
         let last = world.operations;
         world.exchange();
-        prop_assert_eq!(numbers(&world.owners[0].record), BTreeSet::from([last]));
+        prop_assert_eq!(numbers(&world.replicas[0].record), BTreeSet::from([last]));
     }
 }
 
-fn minter(node: u64, ms: u64) -> (Actor, Stamp) {
+fn assigner(node: u64, ms: u64) -> (Actor, Stamp) {
     let actor = Actor {
         node: NodeId(node),
         incarnation: Incarnation([3; 16]),
@@ -298,16 +298,16 @@ fn write_with_two_dots_is_one_sibling_and_is_overwritten_as_one() {
     let nothing = Siblings::default();
     let mut a = nothing.clone();
     let mut b = nothing.clone();
-    a.put(&nothing, (write(1), false), minter(1, 5), BYTES_MAX)
+    a.put(&nothing, (write(1), false), assigner(1, 5), BYTES_MAX)
         .unwrap();
-    b.put(&nothing, (write(1), true), minter(2, 5), BYTES_MAX)
+    b.put(&nothing, (write(1), true), assigner(2, 5), BYTES_MAX)
         .unwrap();
     let both = a.merge(&b);
     assert_eq!(both.iter().len(), 1);
-    assert_eq!(both.iter().next().unwrap().minted.len(), 2);
+    assert_eq!(both.iter().next().unwrap().dots.len(), 2);
     // A write with only the context of `a`, at a replica that has seen neither dot.
     let mut c = nothing;
-    c.put(&a.context(), (write(2), false), minter(3, 6), BYTES_MAX)
+    c.put(&a.context(), (write(2), false), assigner(3, 6), BYTES_MAX)
         .unwrap();
     assert_eq!(numbers(&c.merge(&b)), BTreeSet::from([2]));
 }
@@ -317,12 +317,12 @@ fn dots_increase_per_actor_and_exceed_the_base() {
     let nothing = Siblings::default();
     let mut record = nothing.clone();
     let first = record
-        .put(&nothing, (write(1), false), minter(1, 9), BYTES_MAX)
+        .put(&nothing, (write(1), false), assigner(1, 9), BYTES_MAX)
         .unwrap();
     let second = record
-        .put(&nothing, (write(2), false), minter(1, 3), BYTES_MAX)
+        .put(&nothing, (write(2), false), assigner(1, 3), BYTES_MAX)
         .unwrap();
-    let (Put::Minted(first), Put::Minted(second)) = (first, second) else {
+    let (Put::Assigned(first), Put::Assigned(second)) = (first, second) else {
         panic!("both puts must get a new dot");
     };
     assert!(
@@ -331,9 +331,9 @@ fn dots_increase_per_actor_and_exceed_the_base() {
     );
     record.raise(Stamp::at(50));
     let third = record
-        .put(&nothing, (write(3), false), minter(2, 10), BYTES_MAX)
+        .put(&nothing, (write(3), false), assigner(2, 10), BYTES_MAX)
         .unwrap();
-    assert!(matches!(third, Put::Minted(dot) if dot.stamp > Stamp::at(50)));
+    assert!(matches!(third, Put::Assigned(dot) if dot.stamp > Stamp::at(50)));
     assert_eq!(numbers(&record), BTreeSet::from([1, 2, 3]));
 }
 
@@ -342,15 +342,15 @@ fn retried_put_is_idempotent_even_after_an_overwrite() {
     let nothing = Siblings::default();
     let mut record = nothing.clone();
     record
-        .put(&nothing, (write(1), false), minter(1, 5), BYTES_MAX)
+        .put(&nothing, (write(1), false), assigner(1, 5), BYTES_MAX)
         .unwrap();
-    let known = record.put(&nothing, (write(1), true), minter(1, 6), BYTES_MAX);
+    let known = record.put(&nothing, (write(1), true), assigner(1, 6), BYTES_MAX);
     assert_eq!(known, Ok(Put::Known));
     let seen = record.context();
     record
-        .put(&seen, (write(2), false), minter(1, 7), BYTES_MAX)
+        .put(&seen, (write(2), false), assigner(1, 7), BYTES_MAX)
         .unwrap();
-    let known = record.put(&nothing, (write(1), true), minter(1, 8), BYTES_MAX);
+    let known = record.put(&nothing, (write(1), true), assigner(1, 8), BYTES_MAX);
     assert_eq!(known, Ok(Put::Known));
     assert_eq!(numbers(&record), BTreeSet::from([2]));
 }
@@ -363,20 +363,20 @@ fn put_over_a_limit_or_too_old_changes_nothing() {
         let put = record.put(
             &nothing,
             (write(number), false),
-            minter(1, number),
+            assigner(1, number),
             BYTES_MAX,
         );
         put.unwrap();
     }
     let full = record.clone();
     let put = |record: &mut Siblings, context: &Siblings, write, ms| {
-        record.put(context, (write, false), minter(1, ms), BYTES_MAX)
+        record.put(context, (write, false), assigner(1, ms), BYTES_MAX)
     };
     assert_eq!(
         put(&mut record, &nothing, write(500), 500),
         Err(PutError::TooMany)
     );
-    let late = put(&mut record, &nothing, write(501), MINT_AGE_MS_MAX + 1);
+    let late = put(&mut record, &nothing, write(501), DOT_AGE_MS_MAX + 1);
     assert_eq!(late, Err(PutError::TooOld));
     assert_eq!(record, full);
     put(&mut record, &full.context(), write(502), 502).unwrap();
@@ -398,7 +398,7 @@ fn delete_merges_a_context_and_leaves_a_purgeable_record() {
     let nothing = Siblings::default();
     let mut record = nothing.clone();
     record
-        .put(&nothing, (write(1), false), minter(1, 5), BYTES_MAX)
+        .put(&nothing, (write(1), false), assigner(1, 5), BYTES_MAX)
         .unwrap();
     let deleted = record.merge(&record.context());
     assert_eq!(deleted.iter().len(), 0);
@@ -447,7 +447,7 @@ fn malformed_records_fail_to_decode() {
     let nothing = Siblings::default();
     let mut record = nothing.clone();
     record
-        .put(&nothing, (write(1), false), minter(1, 5), BYTES_MAX)
+        .put(&nothing, (write(1), false), assigner(1, 5), BYTES_MAX)
         .unwrap();
     let refused = |record: &Siblings| Siblings::decode(&record.encode()).unwrap_err().to_string();
     let mut unknown = record.clone();
@@ -457,7 +457,7 @@ fn malformed_records_fail_to_decode() {
     twice.past = record.context().past;
     assert!(refused(&twice).contains("twice"));
     let mut undotted = record.clone();
-    undotted.siblings.get_mut(&op(1)).unwrap().minted.clear();
+    undotted.siblings.get_mut(&op(1)).unwrap().dots.clear();
     assert!(refused(&undotted).contains("no dot"));
     let mut long = nothing;
     let past = (0..=wire::PAST_WIRE_MAX as u64).map(|number| (op(number), Past { again: false }));
@@ -496,7 +496,7 @@ fn checksum_covers_every_field_of_a_write() {
 #[test]
 fn a_record_that_fits_can_be_read_back() {
     let nothing = Siblings::default();
-    let minted = |number: u64| {
+    let assigned = |number: u64| {
         let actor = Actor {
             node: NodeId(number),
             incarnation: Incarnation([1; 16]),
@@ -510,23 +510,29 @@ fn a_record_that_fits_can_be_read_back() {
     };
     let mut record = Siblings::default();
     for number in 0..wire::DOTS_MAX as u64 {
-        record.absorb(&minted(number));
+        record.absorb(&assigned(number));
     }
     assert!(record.fits());
     assert_eq!(Siblings::decode(&record.encode()), Ok(record.clone()));
-    record.absorb(&minted(wire::DOTS_MAX as u64));
+    record.absorb(&assigned(wire::DOTS_MAX as u64));
     assert!(!record.fits(), "one dot too many");
     assert!(Siblings::decode(&record.encode()).is_err());
 }
 
 #[test]
 fn decoding_sorts_the_maximum_of_siblings_and_rejects_duplicates() {
-    let (actor, stamp) = minter(1, 5);
+    let (actor, stamp) = assigner(1, 5);
     let dot = Dot { actor, stamp };
     let sibling = |number| {
         let write = write(number);
-        let minted = vec![Minting { dot, again: false }];
-        (op(number), Sibling { write, minted })
+        let assigned = vec![SiblingDot { dot, again: false }];
+        (
+            op(number),
+            Sibling {
+                write,
+                dots: assigned,
+            },
+        )
     };
     let mut siblings: Vec<_> = (0..SIBLINGS_MERGED_MAX as u64).map(sibling).collect();
     let mut record = Siblings::default();
@@ -547,13 +553,19 @@ fn decoding_sorts_the_maximum_of_siblings_and_rejects_duplicates() {
 #[test]
 fn merging_and_pruning_scale_to_many_siblings() {
     const COUNT: u64 = 2 * SIBLINGS_MERGED_MAX as u64;
-    let minted_by = |node: u64| {
-        let (actor, stamp) = minter(node, 5);
+    let assigned_by = |node: u64| {
+        let (actor, stamp) = assigner(node, 5);
         let dot = Dot { actor, stamp };
         let sibling = |number| {
             let write = write(number);
-            let minted = vec![Minting { dot, again: false }];
-            (op(number), Sibling { write, minted })
+            let assigned = vec![SiblingDot { dot, again: false }];
+            (
+                op(number),
+                Sibling {
+                    write,
+                    dots: assigned,
+                },
+            )
         };
         let mut record = Siblings::default();
         record.vector.insert(actor, stamp);
@@ -561,8 +573,8 @@ fn merging_and_pruning_scale_to_many_siblings() {
         record.siblings = numbers.map(sibling).collect();
         record
     };
-    let even = minted_by(0);
-    let odd = minted_by(1);
+    let even = assigned_by(0);
+    let odd = assigned_by(1);
     let both = even.merge(&odd);
     assert!(numbers(&both).into_iter().eq(0..2 * COUNT));
     assert!(odd.merge(&even) == both);

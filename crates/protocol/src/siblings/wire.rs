@@ -16,12 +16,12 @@
 //! A sealed record starts with a format byte and a checksum of the bucket, key and body. A node or
 //! client that assembles a record verifies its inputs, and then computes a new checksum.
 
-use super::{Actor, Dot, Minting, PAST_MAX, Past, Sibling, Siblings, Write};
-use crate::clock::Stamp;
+use super::{Actor, Dot, PAST_MAX, Past, Sibling, SiblingDot, Siblings, Write};
 use crate::codec::{self, DecodeError};
 use crate::ids::{Incarnation, NodeId, OpId};
-use crate::limits::{OWNERS_MAX, SIBLINGS_MERGED_MAX};
+use crate::limits::{KEY_REPLICAS_MAX, SIBLINGS_MERGED_MAX};
 use crate::op_list::{InvalidEncoding, OpList};
+use crate::timestamp::Stamp;
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 use litemap::LiteMap;
 use serde::{Deserialize, Serialize};
@@ -32,7 +32,7 @@ use xxhash_rust::xxh3::xxh3_64;
 pub const ACTORS_MAX: usize = 16_384;
 /// Most overwritten operations in an encoded record: those that each replica remembers, plus the
 /// siblings, which a context adds.
-pub const PAST_WIRE_MAX: usize = SIBLINGS_MERGED_MAX + PAST_MAX * OWNERS_MAX;
+pub const PAST_WIRE_MAX: usize = SIBLINGS_MERGED_MAX + PAST_MAX * KEY_REPLICAS_MAX;
 /// Most dots of one value. Each node that an attempt reaches assigns one.
 pub const DOTS_MAX: usize = 256;
 
@@ -106,10 +106,10 @@ fn put_sibling(bytes: &mut Vec<u8>, sibling: &Sibling, value: &[u8]) {
     // The casts are safe: values have at most 64 MiB and `DOTS_MAX` dots.
     bytes.put_u32(value.len() as u32);
     bytes.put_slice(value);
-    bytes.put_u16(sibling.minted.len() as u16);
-    for minting in &sibling.minted {
-        bytes.put_u8(again(minting.again));
-        put_dot(bytes, &minting.dot.actor, minting.dot.stamp);
+    bytes.put_u16(sibling.dots.len() as u16);
+    for sibling_dot in &sibling.dots {
+        bytes.put_u8(again(sibling_dot.again));
+        put_dot(bytes, &sibling_dot.dot.actor, sibling_dot.dot.stamp);
     }
 }
 
@@ -175,21 +175,24 @@ fn take_sibling(bytes: &mut &[u8]) -> Result<Sibling, DecodeError> {
     *bytes = rest;
     let dots = usize::from(bytes.try_get_u16().map_err(truncated)?);
     codec::no_more("dots", dots, DOTS_MAX)?;
-    let mut minted = Vec::with_capacity(dots.min(bytes.len() / DOT_BYTES));
+    let mut sibling_dots = Vec::with_capacity(dots.min(bytes.len() / DOT_BYTES));
     for _ in 0..dots {
         let again = take_flags(bytes, AGAIN)? != 0;
         let dot = take_dot(bytes)?;
-        minted.push(Minting { dot, again });
+        sibling_dots.push(SiblingDot { dot, again });
     }
-    minted.sort_unstable();
-    minted.dedup();
+    sibling_dots.sort_unstable();
+    sibling_dots.dedup();
     let write = Write {
         op,
         value: Bytes::copy_from_slice(value),
         expires_at_ms,
         checksum,
     };
-    Ok(Sibling { write, minted })
+    Ok(Sibling {
+        write,
+        dots: sibling_dots,
+    })
 }
 
 /// Builds a map from decoded entries, which are normally sorted. Others are sorted first, because
@@ -262,7 +265,7 @@ impl Siblings {
 
     /// Whether the record is within the limits of [`Siblings::decode`].
     pub fn fits(&self) -> bool {
-        let dots = self.iter().all(|sibling| sibling.minted.len() <= DOTS_MAX);
+        let dots = self.iter().all(|sibling| sibling.dots.len() <= DOTS_MAX);
         let siblings = self.siblings.len() <= SIBLINGS_MERGED_MAX;
         self.vector.len() <= ACTORS_MAX && siblings && dots && self.past.len() <= PAST_WIRE_MAX
     }
@@ -274,7 +277,7 @@ impl Siblings {
 
     /// The approximate encoded size without values.
     fn bare_bytes(&self) -> usize {
-        let dots: usize = self.iter().map(|sibling| sibling.minted.len()).sum();
+        let dots: usize = self.iter().map(|sibling| sibling.dots.len()).sum();
         let dots = (self.vector.len() + dots) * DOT_BYTES;
         let operations = 2 * self.siblings.len() + self.past.len();
         NAMES_BYTES + dots + operations * (1 + OP_BYTES)
@@ -421,8 +424,8 @@ impl Siblings {
 
     /// Checks a sibling against the rest of the record.
     fn check(&self, sibling: &Sibling) -> Result<(), DecodeError> {
-        let minted = &sibling.minted;
-        if minted.is_empty() || minted.iter().any(|m| !self.knows(&m.dot)) {
+        let dots = &sibling.dots;
+        if dots.is_empty() || dots.iter().any(|m| !self.knows(&m.dot)) {
             let why = "a sibling has no dot, or a dot outside the record's version vector";
             return Err(DecodeError::Malformed(why.into()));
         }

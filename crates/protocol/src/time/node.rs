@@ -1,6 +1,6 @@
 //! A node's cluster time and safe time, from the clocks that its peers report in heartbeats.
 //!
-//! The caller passes each reply to [`NodeClock::handle_sample`], and calls [`NodeClock::judge`]
+//! The caller passes each reply to [`NodeClock::handle_sample`], and calls [`NodeClock::evaluate`]
 //! after each round of heartbeats. The resulting [`NodeTime`] tells the time until the next round.
 
 use super::{AGREE_MS, Now, Sample, difference, median};
@@ -124,7 +124,7 @@ impl NodeClock {
 
     /// Compares the clocks. `peers` is the number of nodes that get a heartbeat in every round. The
     /// silent ones count against a majority, so that a minority cannot confirm itself.
-    pub fn judge(&mut self, peers: usize, now: Now) {
+    pub fn evaluate(&mut self, peers: usize, now: Now) {
         self.watch(now);
         self.votes
             .retain(|_, vote| now.mono_ms <= vote.at_ms + VOTE_MS);

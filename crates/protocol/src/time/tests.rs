@@ -36,7 +36,7 @@ fn round(clock: &mut NodeClock, now: Now, skews: &[i64]) -> (i64, Option<i64>) {
     for (node, skew_ms) in (0..).zip(skews) {
         clock.handle_sample(NodeId(node), sample(now, *skew_ms), None, now);
     }
-    clock.judge(2, now);
+    clock.evaluate(2, now);
     let safe_ms = Some(clock.time().safe_ms(now)).filter(|ms| *ms > 0);
     let safe_ms = safe_ms.map(|ms| error_ms(ms, now));
     (error_ms(clock.time().now_ms(now), now), safe_ms)
@@ -158,7 +158,7 @@ fn no_reported_time_causes_an_overflow() {
             time.handle_sample(node, Sample { time_ms, took_ms }, now);
             clock.handle_sample(node, Sample { time_ms, took_ms }, None, now);
         }
-        clock.judge(2, now);
+        clock.evaluate(2, now);
         assert_eq!(time.now_ms(now), clock.time().now_ms(now));
     }
     assert_eq!(round(&mut clock, now, &[0, 0]), (0, Some(0)));
@@ -191,7 +191,7 @@ fn a_minority_that_is_cut_off_does_not_confirm_itself() {
     let mut clock = running();
     let now = at(1, DAY);
     clock.handle_sample(NodeId(0), sample(now, DAY), None, now);
-    clock.judge(4, now);
+    clock.evaluate(4, now);
     assert_eq!(clock.time().now_ms(now), START_MS + 1);
 }
 
@@ -238,7 +238,7 @@ fn restarted_minority_resumes_from_stored_safe_time_despite_skew() {
         for peer in [1, 2].map(NodeId) {
             clock.handle_sample(peer, sample(now, DAY), Some(now.wall_ms), now);
         }
-        clock.judge(6, now);
+        clock.evaluate(6, now);
         assert!(!clock.time().was_confirmed() && !clock.trust(now));
         assert_eq!(clock.time().safe_ms(now), START_MS - 7 + mono_ms);
     }
@@ -247,7 +247,7 @@ fn restarted_minority_resumes_from_stored_safe_time_despite_skew() {
 #[test]
 fn a_cluster_of_one_node_has_a_safe_time() {
     let mut clock = NodeClock::new(None, at(0, 0));
-    clock.judge(0, at(0, 0));
-    clock.judge(0, at(9, DAY));
+    clock.evaluate(0, at(0, 0));
+    clock.evaluate(0, at(9, DAY));
     assert_eq!(clock.time().safe_ms(at(9, DAY)), START_MS + 9);
 }

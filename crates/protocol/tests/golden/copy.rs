@@ -6,14 +6,14 @@ use annulet_protocol::codec::{decode_reply, decode_request, encode};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::message::{Answer, Load, Operation, Reply, Request};
-use annulet_protocol::rebalance::{Copied, CopiedEntry, CopyArc};
+use annulet_protocol::rebalance::{Copied, CopiedEntry, StreamRange};
 
-fn request(asked: CopyArc) -> Request {
+fn request(asked: StreamRange) -> Request {
     Request {
         cluster: ClusterId([0xc1; 16]),
         epoch: 7,
         budget_ms: 5_000,
-        operations: vec![Operation::CopyArc(asked)],
+        operations: vec![Operation::StreamRange(asked)],
     }
 }
 
@@ -31,7 +31,7 @@ fn reply(page: Copied) -> Reply {
 
 #[test]
 fn range_stream_request_encoding_is_stable() {
-    let first = CopyArc {
+    let first = StreamRange {
         node: NodeId(4),
         since: 7,
         from: KeyHash(5),
@@ -42,13 +42,13 @@ fn range_stream_request_encoding_is_stable() {
         fingerprint: None,
         bytes_max: 1 << 20,
     };
-    let next = CopyArc {
+    let next = StreamRange {
         after: "after".into(),
         last: "last".into(),
         digest: Some(77),
         ..first.clone()
     };
-    let whole = CopyArc {
+    let whole = StreamRange {
         fingerprint: Some(78),
         ..first.clone()
     };

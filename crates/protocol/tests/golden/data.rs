@@ -5,9 +5,8 @@
 
 use super::fixtures::{CLUSTER, record, reply, report, request, write};
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec::{
-    DecodeError, decode_failure, decode_hello, decode_hints, decode_reply, decode_request,
+    DecodeError, decode_failure, decode_heartbeat, decode_hints, decode_reply, decode_request,
     decode_view, encode,
 };
 use annulet_protocol::hash::KeyHash;
@@ -21,6 +20,7 @@ use annulet_protocol::message::{
 use annulet_protocol::placement::{RegionTable, Table};
 use annulet_protocol::record::{Expiry, Head, Record, Version};
 use annulet_protocol::scan::{Page, PageEntry, PageKey, Scan};
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::{Member, MemberState, Tip, View};
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -50,7 +50,7 @@ fn hint(record: Record) -> Operation {
     Operation::Hint(Hint {
         bucket: 1,
         key: "key".into(),
-        owners: vec![NodeId(2), NodeId(3)],
+        targets: vec![NodeId(2), NodeId(3)],
         source: Source::FirstHand,
         record,
     })
@@ -652,7 +652,7 @@ fn read_as_anything(bytes: &[u8]) {
     let _ = any_request(bytes);
     let _ = decode_reply(bytes);
     let _ = decode_failure(bytes);
-    let _ = decode_hello(bytes);
+    let _ = decode_heartbeat(bytes);
     let _ = decode_view(bytes);
 }
 

@@ -5,16 +5,16 @@ use super::pin;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::codec::{
-    DecodeError, decode_bucket_reply, decode_bucket_request, decode_chain_reply,
-    decode_chain_request, decode_deltas, decode_view, encode,
+    DecodeError, decode_bucket_reply, decode_bucket_request, decode_deltas, decode_metadata_reply,
+    decode_metadata_request, decode_view, encode,
 };
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::{EPOCHS_MAX, REQUEST_OVERHEAD_BYTES};
 use annulet_protocol::metadata::{
-    Accept, BucketCommand, BucketReply, BucketRequest, ChainAnswer, ChainQuestion, ChainReply,
-    ChainRequest, Decided, DeleteBucket, Deltas, EpochId, EpochRecord, Granted, Offer, Prepare,
-    Promised, SetBucket,
+    Accept, BucketCommand, BucketReply, BucketRequest, Decided, DeleteBucket, Deltas, EpochId,
+    EpochRecord, Granted, MetadataAnswer, MetadataQuestion, MetadataReply, MetadataRequest, Offer,
+    Prepare, Promised, SetBucket,
 };
 use annulet_protocol::placement::{Joint, RegionTable, Table};
 use annulet_protocol::view::{Member, MemberState, Tip, View};
@@ -121,7 +121,7 @@ fn joint_partition_encoding_is_stable() {
 
 #[test]
 fn metadata_request_encoding_is_stable() {
-    let request = |question| ChainRequest {
+    let request = |question| MetadataRequest {
         cluster: CLUSTER,
         question,
     };
@@ -130,7 +130,7 @@ fn metadata_request_encoding_is_stable() {
     let record = Bytes::from_static(b"record");
     for (question, expected) in [
         (
-            ChainQuestion::Offer(Offer {
+            MetadataQuestion::Offer(Offer {
                 records: vec![record.clone()],
                 settled: 6,
                 ..Offer::question()
@@ -139,27 +139,27 @@ fn metadata_request_encoding_is_stable() {
              81a56f6666657282a77265636f72647391c4067265636f7264a7736574746c656406",
         ),
         (
-            ChainQuestion::Prepare(Prepare { of, ballot }),
+            MetadataQuestion::Prepare(Prepare { of, ballot }),
             "82a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a87175657374696f6e \
              81a77072657061726582a26f6682a66e756d62657207a468617368c4105ef2c981213182 \
              ad76bd50c2e6028604a662616c6c6f7482a66e756d62657205a870726f706f736572c410 \
              babababababababababababababababa",
         ),
         (
-            ChainQuestion::Accept(Accept { of, ballot, record }),
+            MetadataQuestion::Accept(Accept { of, ballot, record }),
             "82a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a87175657374696f6e \
              81a661636365707483a26f6682a66e756d62657207a468617368c4105ef2c981213182ad \
              76bd50c2e6028604a662616c6c6f7482a66e756d62657205a870726f706f736572c410ba \
              bababababababababababababababaa67265636f7264c4067265636f7264",
         ),
     ] {
-        pin(&request(question), decode_chain_request, expected);
+        pin(&request(question), decode_metadata_request, expected);
     }
 }
 
 #[test]
 fn metadata_reply_encoding_is_stable() {
-    let reply = |answer| ChainReply {
+    let reply = |answer| MetadataReply {
         cluster: CLUSTER,
         node: NodeId(9),
         answer,
@@ -167,13 +167,13 @@ fn metadata_reply_encoding_is_stable() {
     let record = Bytes::from_static(b"record");
     for (answer, expected) in [
         (
-            ChainAnswer::Holds(point()),
+            MetadataAnswer::Holds(point()),
             "83a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f646509a6616e \
              7377657281a5686f6c647382a66e756d62657207a468617368c4105ef2c981213182ad76 \
              bd50c2e6028604",
         ),
         (
-            ChainAnswer::Promised(Promised {
+            MetadataAnswer::Promised(Promised {
                 ballot: ballot(),
                 record: Some(record.clone()),
             }),
@@ -183,7 +183,7 @@ fn metadata_reply_encoding_is_stable() {
              64",
         ),
         (
-            ChainAnswer::Promised(Promised {
+            MetadataAnswer::Promised(Promised {
                 ballot: Ballot::default(),
                 record: None,
             }),
@@ -192,34 +192,34 @@ fn metadata_reply_encoding_is_stable() {
              6f736572c41000000000000000000000000000000000",
         ),
         (
-            ChainAnswer::Accepted(Granted {}),
+            MetadataAnswer::Accepted(Granted {}),
             "83a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f646509a6616e \
              7377657281a8616363657074656480",
         ),
         (
-            ChainAnswer::Rejected(ballot()),
+            MetadataAnswer::Rejected(ballot()),
             "83a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f646509a6616e \
              7377657281a872656a656374656482a66e756d62657205a870726f706f736572c410baba \
              babababababababababababababa",
         ),
         (
-            ChainAnswer::Decided(Decided { record }),
+            MetadataAnswer::Decided(Decided { record }),
             "83a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f646509a6616e \
              7377657281a76465636964656481a67265636f7264c4067265636f7264",
         ),
         (
-            ChainAnswer::Lacks(point()),
+            MetadataAnswer::Lacks(point()),
             "83a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f646509a6616e \
              7377657281a56c61636b7382a66e756d62657207a468617368c4105ef2c981213182ad76 \
              bd50c2e6028604",
         ),
         (
-            ChainAnswer::Refused("why".into()),
+            MetadataAnswer::Refused("why".into()),
             "83a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f646509a6616e \
              7377657281a772656675736564a3776879",
         ),
     ] {
-        pin(&reply(answer), decode_chain_reply, expected);
+        pin(&reply(answer), decode_metadata_reply, expected);
     }
 }
 
@@ -306,11 +306,11 @@ fn messages_over_a_limit_are_refused() {
         settled: 0,
         ..Offer::question()
     };
-    let request = ChainRequest {
+    let request = MetadataRequest {
         cluster: CLUSTER,
-        question: ChainQuestion::Offer(offer),
+        question: MetadataQuestion::Offer(offer),
     };
-    let over = decode_chain_request(&encode(&request));
+    let over = decode_metadata_request(&encode(&request));
     assert!(matches!(over, Err(DecodeError::Limit(_))), "{over:?}");
     let deltas = Deltas {
         cluster: CLUSTER,

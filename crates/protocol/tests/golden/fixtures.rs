@@ -2,8 +2,7 @@
 
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Bucket;
-use annulet_protocol::clock::Stamp;
-use annulet_protocol::hints::{HintAside, HintsReport, HintsWaiting};
+use annulet_protocol::hints::{HintsReport, HintsWaiting, ListedHint};
 use annulet_protocol::ids::{ChangeId, ClusterId, EpochHash, Incarnation, NodeId, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Load, Operation, Reply, Request, Source, Write};
@@ -12,6 +11,7 @@ use annulet_protocol::metadata::{
     MemberGone, MemberSettings, NextList, Step,
 };
 use annulet_protocol::record::{Origin, Record};
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::{Member, MemberState};
 use bytes::Bytes;
 
@@ -83,7 +83,7 @@ pub(super) fn report() -> HintsReport {
             count: 3,
         }],
         aside: 1,
-        aside_listed: vec![HintAside {
+        aside_listed: vec![ListedHint {
             bucket: BUCKET,
             key: KEY,
             version: record(Some("value"), None).head.version,
@@ -98,7 +98,7 @@ pub(super) fn epoch_record() -> EpochRecord {
         generation: 0,
         number: 7,
         before: EpochHash([0xe6; 16]),
-        keepers: vec![NodeId(1), NodeId(2), NodeId(3)],
+        voters: vec![NodeId(1), NodeId(2), NodeId(3)],
         change: ChangeId([0xab; 16]),
         buckets: vec![
             BucketChange::Created(Bucket::new(4, "carts")),
@@ -123,7 +123,7 @@ pub(super) fn grown() -> EpochRecord {
     EpochRecord {
         number: 7,
         before: EpochHash([0xe6; 16]),
-        keepers: vec![NodeId(1)],
+        voters: vec![NodeId(1)],
         change: ChangeId([0xab; 16]),
         members: vec![
             MemberChange::Joined(Member {
@@ -149,7 +149,7 @@ pub(super) fn grown() -> EpochRecord {
                 region: "north".into(),
                 step: Step::Replaced {
                     position: 1,
-                    owner: 8,
+                    replica: 8,
                 },
             }),
             ListChange::Closed(place),

@@ -2,7 +2,6 @@
 
 use super::hex;
 use annulet_protocol::batch::{FoundMany, Keys, ReadMany, Records, WriteMany, WrittenMany};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec::{DecodeError, decode_reply, decode_request, encode};
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
 use annulet_protocol::limits::OPERATIONS_MAX;
@@ -10,6 +9,7 @@ use annulet_protocol::message::{
     Absent, Answer, Load, Operation, Refusal, RefusalKind, Reply, Request, Written,
 };
 use annulet_protocol::record::{Expiry, Head, Kind, Record, Version};
+use annulet_protocol::timestamp::Stamp;
 
 fn request(keys: &[&str], times: usize) -> Request {
     let many = ReadMany {
@@ -88,7 +88,7 @@ fn batch_read_reply_encoding_is_stable() {
     let value = "value".into();
     let answers = vec![
         Answer::Found(Record { head, value }),
-        Answer::Refused(Refusal::new(RefusalKind::NotOwner, "no")),
+        Answer::Refused(Refusal::new(RefusalKind::NotReplica, "no")),
         Answer::FoundHead(deleted),
         Answer::Absent(Absent { floor: Stamp(8) }),
     ];
@@ -162,7 +162,7 @@ fn batch_write_reply_encoding_is_stable() {
     let superseded = Some(heads().0.version);
     let written = WrittenMany::new(&[
         Answer::Written(Written::default()),
-        Answer::Refused(Refusal::new(RefusalKind::NotOwner, "no")),
+        Answer::Refused(Refusal::new(RefusalKind::NotReplica, "no")),
         Answer::Written(Written { superseded }),
     ]);
     let golden = format!(

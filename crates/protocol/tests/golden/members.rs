@@ -3,14 +3,15 @@
 use super::fixtures::CLUSTER;
 use super::hex;
 use annulet_protocol::codec::{
-    decode_chain_reply, decode_chain_request, decode_member_reply, decode_member_request, encode,
+    decode_member_reply, decode_member_request, decode_metadata_reply, decode_metadata_request,
+    encode,
 };
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::members::{
     LeaveMember, MemberCommand, MemberReply, MemberRequest, SetListLength, SetMember,
 };
 use annulet_protocol::metadata::{
-    ChainAnswer, ChainQuestion, ChainReply, ChainRequest, Copies, CopiesOver, ListPlace,
+    Copies, CopiesOver, ListPlace, MetadataAnswer, MetadataQuestion, MetadataReply, MetadataRequest,
 };
 use annulet_protocol::view::{Member, MemberState};
 
@@ -100,12 +101,12 @@ fn membership_change_encoding_is_stable() {
 
 #[test]
 fn rebalance_progress_encoding_is_stable() {
-    let request = ChainRequest {
+    let request = MetadataRequest {
         cluster: CLUSTER,
-        question: ChainQuestion::Copies(Copies {}),
+        question: MetadataQuestion::Copies(Copies {}),
     };
     let bytes = encode(&request);
-    assert_eq!(decode_chain_request(&bytes), Ok(request));
+    assert_eq!(decode_metadata_request(&bytes), Ok(request));
     assert_eq!(
         hex(&bytes),
         "82a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a87175657374696f\
@@ -144,13 +145,13 @@ fn rebalance_progress_encoding_is_stable() {
              a866696c6c735f7570c3",
         ),
     ] {
-        let reply = ChainReply {
+        let reply = MetadataReply {
             cluster: CLUSTER,
             node: NodeId(2),
-            answer: ChainAnswer::Copied(copied),
+            answer: MetadataAnswer::Copied(copied),
         };
         let bytes = encode(&reply);
-        assert_eq!(decode_chain_reply(&bytes), Ok(reply));
+        assert_eq!(decode_metadata_reply(&bytes), Ok(reply));
         assert_eq!(hex(&bytes), expected);
     }
 }

@@ -4,16 +4,16 @@ use super::fixtures::CLUSTER;
 use super::pin;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::codec::{
-    DecodeError, decode_chain_reply, decode_chain_request, decode_recover_reply,
+    DecodeError, decode_metadata_reply, decode_metadata_request, decode_recover_reply,
     decode_recover_request, encode,
 };
 use annulet_protocol::ids::{ChangeId, EpochHash, Incarnation, NodeId};
-use annulet_protocol::limits::{EPOCHS_MAX, KEEPERS_MAX};
+use annulet_protocol::limits::{EPOCHS_MAX, VOTERS_MAX};
 use annulet_protocol::metadata::recovery::{
     ForcedReconfiguration, MemberFound, RecoverOutcome, RecoverReply, RecoverRequest, Seal, Stands,
 };
 use annulet_protocol::metadata::{
-    ChainAnswer, ChainQuestion, ChainReply, ChainRequest, EpochId, Offer,
+    EpochId, MetadataAnswer, MetadataQuestion, MetadataReply, MetadataRequest, Offer,
 };
 use bytes::Bytes;
 
@@ -43,7 +43,7 @@ fn stands() -> Stands {
 
 #[test]
 fn fence_and_offer_encodings_are_stable() {
-    let request = |question| ChainRequest {
+    let request = |question| MetadataRequest {
         cluster: CLUSTER,
         question,
     };
@@ -59,24 +59,24 @@ fn fence_and_offer_encodings_are_stable() {
     };
     for (question, expected) in [
         (
-            ChainQuestion::Seal(seal),
+            MetadataQuestion::Seal(seal),
             "82a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a87175657374696f6e \
              81a47365616c82aa67656e65726174696f6e02a5616674657282a66e756d62657207a468 \
              617368c4105ef2c981213182ad76bd50c2e6028604",
         ),
         (
-            ChainQuestion::Offer(offer),
+            MetadataQuestion::Offer(offer),
             "82a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a87175657374696f6e \
              81a56f6666657284a77265636f72647391c4067265636f7264a7736574746c656406a468 \
              617368c410e6e6e6e6e6e6e6e6e6e6e6e6e6e6e6e6aa67656e65726174696f6e02",
         ),
     ] {
-        pin(&request(question), decode_chain_request, expected);
+        pin(&request(question), decode_metadata_request, expected);
     }
 }
 
-fn answer(answer: ChainAnswer) -> ChainReply {
-    ChainReply {
+fn answer(answer: MetadataAnswer) -> MetadataReply {
+    MetadataReply {
         cluster: CLUSTER,
         node: NodeId(9),
         answer,
@@ -85,9 +85,9 @@ fn answer(answer: ChainAnswer) -> ChainReply {
 
 #[test]
 fn fence_reply_encoding_is_stable() {
-    for (told, expected) in [
+    for (reported, expected) in [
         (
-            ChainAnswer::Stands(Box::new(stands())),
+            MetadataAnswer::Stands(Box::new(stands())),
             "83a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f646509a6616e \
              7377657281a67374616e647386a66e657765737483aa67656e65726174696f6e02a66e75 \
              6d62657207a468617368c4105ef2c981213182ad76bd50c2e6028604a67365616c656403 \
@@ -96,12 +96,12 @@ fn fence_reply_encoding_is_stable() {
              70746564c4067265636f7264",
         ),
         (
-            ChainAnswer::SealedAbove(3),
+            MetadataAnswer::SealedAbove(3),
             "83a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f646509a6616e \
              7377657281ac7365616c65645f61626f766503",
         ),
     ] {
-        pin(&answer(told), decode_chain_reply, expected);
+        pin(&answer(reported), decode_metadata_reply, expected);
     }
 }
 
@@ -143,13 +143,13 @@ fn recover_request_and_reply_encodings_are_stable() {
         "83a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a87265636f76657279 \
              c410ababababababababababababababababa770726f63656564c3",
     );
-    let anew = || ForcedReconfiguration {
+    let forced = || ForcedReconfiguration {
         epoch: point(2),
         keepers: vec![NodeId(1), NodeId(2)],
     };
     for (outcome, expected) in [
         (
-            RecoverOutcome::Possible(anew()),
+            RecoverOutcome::Possible(forced()),
             "86a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f646509a76d65 \
              6d626572739284a2696401a66e657765737482a66e756d62657207a468617368c4105ef2 \
              c981213182ad76bd50c2e6028604a67365616c656402a5666f726b73c382a2696402a377 \
@@ -159,7 +159,7 @@ fn recover_request_and_reply_encodings_are_stable() {
              c4105ef2c981213182ad76bd50c2e6028604a76b656570657273920102",
         ),
         (
-            RecoverOutcome::Done(anew()),
+            RecoverOutcome::Done(forced()),
             "86a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f646509a76d65 \
              6d626572739284a2696401a66e657765737482a66e756d62657207a468617368c4105ef2 \
              c981213182ad76bd50c2e6028604a67365616c656402a5666f726b73c382a2696402a377 \
@@ -169,7 +169,7 @@ fn recover_request_and_reply_encodings_are_stable() {
              c981213182ad76bd50c2e6028604a76b656570657273920102",
         ),
         (
-            RecoverOutcome::Unsettled(anew()),
+            RecoverOutcome::Unsettled(forced()),
             "86a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f646509a76d65 \
              6d626572739284a2696401a66e657765737482a66e756d62657207a468617368c4105ef2 \
              c981213182ad76bd50c2e6028604a67365616c656402a5666f726b73c382a2696402a377 \
@@ -207,19 +207,19 @@ fn lists_over_their_limits_are_refused() {
         records: vec![Bytes::new(); EPOCHS_MAX + 1],
         ..stands()
     };
-    let many = answer(ChainAnswer::Stands(Box::new(many)));
-    let over = decode_chain_reply(&encode(&many));
+    let many = answer(MetadataAnswer::Stands(Box::new(many)));
+    let over = decode_metadata_reply(&encode(&many));
     assert!(matches!(over, Err(DecodeError::Limit(_))), "{over:?}");
-    let keepers = vec![NodeId(1); KEEPERS_MAX + 1];
-    let anew = ForcedReconfiguration {
+    let voters = vec![NodeId(1); VOTERS_MAX + 1];
+    let forced = ForcedReconfiguration {
         epoch: point(1),
-        keepers: keepers.clone(),
+        keepers: voters.clone(),
     };
     let crowded = RecoverReply {
-        keepers,
+        keepers: voters,
         ..reply(RecoverOutcome::Refused("why".into()))
     };
-    for reply in [crowded, reply(RecoverOutcome::Done(anew))] {
+    for reply in [crowded, reply(RecoverOutcome::Done(forced))] {
         let over = decode_recover_reply(&encode(&reply));
         assert!(matches!(over, Err(DecodeError::Limit(_))), "{over:?}");
     }

@@ -1,6 +1,5 @@
 //! The bytes of anti-entropy messages and of the repair status, pinned.
 
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec::encode;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{ClusterId, NodeId};
@@ -12,6 +11,7 @@ use annulet_protocol::repair::{
     Buckets, FANOUT, Fetch, Fetched, FormerReplica, List, Listed, ListedKey, Parts, Pending,
     RangeId, RangeState, Ranges, RepairAnswer, RepairQuestion, States, Versions,
 };
+use annulet_protocol::timestamp::Stamp;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;

@@ -1,12 +1,12 @@
 //! Pinned encodings of session tokens, which pass between processes of different versions.
 
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
 use annulet_protocol::record::Version;
 use annulet_protocol::session::{Known, SESSION_KEYS_MAX, Seen, TOKEN_BYTES_MAX, Token};
 use annulet_protocol::siblings::{Actor, Siblings, Write};
+use annulet_protocol::timestamp::Stamp;
 
 const TEXT: &str = "a value";
 
@@ -22,9 +22,9 @@ fn siblings() -> Siblings {
         incarnation: Incarnation([3; 16]),
         tenure: 7,
     };
-    let minter = (actor, Stamp::at(1_700_000_000_001));
+    let assigner = (actor, Stamp::at(1_700_000_000_001));
     let mut record = Siblings::default();
-    let put = record.put(&Siblings::default(), (write, false), minter, 99);
+    let put = record.put(&Siblings::default(), (write, false), assigner, 99);
     put.expect("the only sibling");
     record
 }

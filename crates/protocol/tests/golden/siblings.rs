@@ -1,12 +1,14 @@
 //! Pinned encodings of sibling records. Applications hold contexts and nodes store records on disk,
 //! so the meaning of these bytes must not change.
 
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec;
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
 use annulet_protocol::message::{Answer, Load, Operation, Reply, Request, Source};
-use annulet_protocol::siblings::message::{Compare, Found, Merge, Mint, Minted, Spread};
+use annulet_protocol::siblings::message::{
+    AssignDot, Compare, DotAssigned, Found, Merge, Replicated,
+};
 use annulet_protocol::siblings::{Actor, Siblings, Write};
+use annulet_protocol::timestamp::Stamp;
 use bytes::Bytes;
 
 fn write(sequence: u64, expires_at_ms: Option<u64>) -> Write {
@@ -100,9 +102,9 @@ fn checksum_covers_the_bucket_the_key_and_every_bit() {
     assert!(Siblings::unseal(2, b"key", &sealed).is_err());
     assert!(Siblings::unseal(1, b"Key", &sealed).is_err());
     for bit in 0..sealed.len() * 8 {
-        let mut damaged = sealed.to_vec();
-        damaged[bit / 8] ^= 1 << (bit % 8);
-        assert!(Siblings::unseal(1, b"key", &damaged).is_err(), "bit {bit}");
+        let mut corrupt = sealed.to_vec();
+        corrupt[bit / 8] ^= 1 << (bit % 8);
+        assert!(Siblings::unseal(1, b"key", &corrupt).is_err(), "bit {bit}");
     }
 }
 
@@ -115,26 +117,26 @@ fn pin(bytes: &[u8], golden: &str) {
 fn siblings_request_encoding_is_stable() {
     let bucket = 1;
     let key = Bytes::from("key");
-    let mint = Mint {
+    let assign = AssignDot {
         bucket,
         key: key.clone(),
         context: Bytes::new(),
         write: write(1, None),
         again: false,
-        owners: Vec::new(),
+        replicas: Vec::new(),
     };
-    let kept = Mint {
+    let kept = AssignDot {
         context: "context".into(),
         again: true,
-        owners: vec![NodeId(2)],
-        ..mint.clone()
+        replicas: vec![NodeId(2)],
+        ..assign.clone()
     };
     let merge = Merge {
         bucket,
         key: key.clone(),
         source: Source::Repair,
         record: "record".into(),
-        owners: Vec::new(),
+        replicas: Vec::new(),
         forward: false,
     };
     let compare = Compare {
@@ -142,7 +144,7 @@ fn siblings_request_encoding_is_stable() {
         key: key.clone(),
         fingerprint: 7,
     };
-    let spread = Spread {
+    let replicated = Replicated {
         bucket,
         key,
         incarnation: Incarnation([0xbb; 16]),
@@ -153,11 +155,11 @@ fn siblings_request_encoding_is_stable() {
         epoch: 7,
         budget_ms: 5_000,
         operations: vec![
-            Operation::Mint(mint),
-            Operation::Mint(kept),
+            Operation::AssignDot(assign),
+            Operation::AssignDot(kept),
             Operation::Merge(merge),
             Operation::Compare(compare),
-            Operation::Spread(spread),
+            Operation::Replicated(replicated),
         ],
     };
     let bytes = codec::encode(&request);
@@ -196,7 +198,7 @@ fn siblings_reply_encoding_is_stable() {
         results: vec![
             found(false),
             found(true),
-            Answer::Minted(Minted {
+            Answer::DotAssigned(DotAssigned {
                 record: "record".into(),
             }),
         ],

@@ -1,12 +1,12 @@
 //! Pinned encodings of heartbeats and node status reports.
 
 use super::hex;
-use annulet_protocol::codec::{decode_hello, decode_status, decode_stop_reply, encode};
+use annulet_protocol::codec::{decode_heartbeat, decode_status, decode_stop_reply, encode};
 use annulet_protocol::ids::{ClusterId, EpochHash, NodeId};
 use annulet_protocol::limits::JOINT_MAX;
-use annulet_protocol::message::{DiskState, Hello};
+use annulet_protocol::message::{DiskState, Heartbeat};
 use annulet_protocol::status::{
-    CompactReply, CopyState, DAMAGED_MAX, NodeHealth, STOP_REASONS_MAX, StatusReply, StatusReport,
+    CORRUPT_MAX, CompactReply, CopyState, NodeHealth, STOP_REASONS_MAX, StatusReply, StatusReport,
     StopReason, StopReasonKind, StopReply,
 };
 
@@ -19,7 +19,7 @@ const COPY: CopyState = CopyState {
 
 #[test]
 fn heartbeat_encoding_is_stable() {
-    let plain = Hello {
+    let plain = Heartbeat {
         cluster: ClusterId([0xc1; 16]),
         node: NodeId(9),
         epoch: 8,
@@ -42,25 +42,25 @@ fn heartbeat_encoding_is_stable() {
         stop: None,
         uptime_s: None,
     };
-    let off = Hello {
+    let off = Heartbeat {
         clock_off: true,
         ..plain.clone()
     };
-    let safe = Hello {
+    let safe = Heartbeat {
         safe_ms: Some(7),
         ..plain.clone()
     };
     let fields = "a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f646509a56570\
         6f636808ab766965775f646967657374cedeadbeefa774696d655f6d73cf0000018bcfe5\
         6802a46469736ba766696c6c696e67";
-    for (hello, golden) in [
+    for (heartbeat, golden) in [
         (plain, format!("86{fields}")),
         (safe, format!("87{fields}a7736166655f6d7307")),
         (off, format!("87{fields}a9636c6f636b5f6f6666c3")),
     ] {
-        let bytes = encode(&hello);
+        let bytes = encode(&heartbeat);
         assert_eq!(hex(&bytes), golden);
-        assert_eq!(decode_hello(&bytes).unwrap(), hello);
+        assert_eq!(decode_heartbeat(&bytes).unwrap(), heartbeat);
     }
 }
 
@@ -160,7 +160,7 @@ fn lists_over_their_limits_are_refused() {
     };
     assert!(decode_status(&encode(&report)).is_err());
     let report = StatusReport {
-        damaged: vec![NodeId(3); DAMAGED_MAX + 1],
+        damaged: vec![NodeId(3); CORRUPT_MAX + 1],
         ..StatusReport::default()
     };
     assert!(decode_status(&encode(&report)).is_err());

@@ -6,7 +6,7 @@ use annulet_protocol::codec::{decode_reply, decode_request, encode};
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
 use annulet_protocol::message::{Answer, Load, Operation, Reply, Request};
 use annulet_protocol::register::message::{
-    Accept, Accepted, Learn, Outbid, Prepare, Promise, ReadRegister, Shown,
+    Accept, Accepted, Learn, Preempted, Prepare, Promise, ReadRegister, Shown,
 };
 use annulet_protocol::register::{Change, Condition, NewValue, Register, Turn};
 use bytes::Bytes;
@@ -239,7 +239,7 @@ fn accepted_and_preempted_replies_never_change() {
     check_reply(Answer::Accepted(Accepted {}), "9181a8616363657074656480");
     let promised = ballot(9, 0xcc);
     check_reply(
-        Answer::Outbid(Outbid { promised }),
+        Answer::Preempted(Preempted { promised }),
         "9181a66f757462696481a870726f6d6973656482a66e756d62657209a870726f706f736572c4\
          10cccccccccccccccccccccccccccccccc",
     );

@@ -49,14 +49,14 @@ impl QuarantineReview {
         view: &View,
         safe_ms: u64,
     ) -> Result<Round, StoreError> {
-        let notes = store::set_aside_after(store, &self.after, ROUND_VALUES_MAX)?;
+        let notes = store::quarantined_after(store, &self.after, ROUND_VALUES_MAX)?;
         let ends = notes.len() < ROUND_VALUES_MAX;
         let mut round = Round::default();
         for (note, key) in notes {
             let hint = store::read(store, std::slice::from_ref(&key)).pop();
             let hint = match hint.unwrap_or(Ok(None)) {
                 // Skip an unreadable hint.
-                Err(StoreError::Damaged(_) | StoreError::Unreadable(_)) => None,
+                Err(StoreError::Corrupt(_) | StoreError::Unreadable(_)) => None,
                 hint => hint?,
             };
             if let Some(hint) = hint {
@@ -80,7 +80,7 @@ impl QuarantineReview {
 /// # Errors
 /// If the store cannot be read.
 pub fn may_leave(store: &impl Store) -> Result<bool, StoreError> {
-    Ok(drain::is_over(store)? && Tally::of(store)?.aside == 0)
+    Ok(drain::is_over(store)? && Tally::of(store)?.quarantined == 0)
 }
 
 /// The replicas' answers that show an `lww` hint to be harmless, although they lack its record.
@@ -122,12 +122,12 @@ impl Evidence {
 /// The tasks that drop a hint, unless another write joins it first.
 fn release(key: &Bytes, hint: &StoredHint) -> Vec<Task> {
     let sent = hint.record.sent();
-    let delivered = |owner: &NodeId| Task::Delivered {
+    let delivered = |target: &NodeId| Task::Delivered {
         key: key.clone(),
-        owner: *owner,
+        target: *target,
         sent,
     };
-    hint.owners.iter().map(delivered).collect()
+    hint.targets.iter().map(delivered).collect()
 }
 
 impl Round {
@@ -143,8 +143,8 @@ impl Round {
             return;
         };
         let name = key.slice(key.len() - name.len()..);
-        let owners = ReplicaSet::of(view, bucket, hash);
-        let quorum = |level| Quorum::of(level, Side::Write, &owners, None);
+        let targets = ReplicaSet::of(view, bucket, hash);
+        let quorum = |level| Quorum::of(level, Side::Write, &targets, None);
         let (Ok(quorum), Ok(majority)) = (quorum(Level::All), quorum(Level::EachQuorum)) else {
             return;
         };
@@ -166,7 +166,7 @@ impl Round {
             bytes,
             skipped: false,
             quorum,
-            owners: owners.all().collect(),
+            replicas: targets.all().collect(),
             has: Nodes::new(),
             lacks: Nodes::new(),
             review: Some(Evidence {

@@ -67,7 +67,7 @@ impl Default for Route {
 #[derive(Clone, Debug, PartialEq)]
 pub struct HintBatch {
     /// The target.
-    pub owner: NodeId,
+    pub target: NodeId,
     /// The hints to send, possibly none.
     pub items: Vec<Item>,
     /// Tasks that reroute or discard other hints, for [`Replica::decide`].
@@ -79,7 +79,7 @@ pub struct HintBatch {
     /// The size of the keys and values in `own`.
     own_bytes: usize,
     /// The number of unreadable hints.
-    pub damaged: usize,
+    pub corrupt: usize,
 }
 
 /// One hint of a batch.
@@ -97,15 +97,15 @@ impl Replayer {
     /// The targets for which a batch is due.
     pub fn due(&mut self, tally: &Tally, now_ms: u64) -> Vec<NodeId> {
         self.routes
-            .retain(|owner, route| route.busy || tally.waiting.contains_key(owner));
-        let idle = |owner: &&NodeId| {
-            let route = self.routes.get(owner);
+            .retain(|target, route| route.busy || tally.waiting.contains_key(target));
+        let idle = |target: &&NodeId| {
+            let route = self.routes.get(target);
             route.is_none_or(|route| !route.busy && route.due_ms <= now_ms)
         };
         let mut due: Vec<_> = tally.waiting.keys().filter(idle).copied().collect();
         // Only a few targets are served at a time, so unreachable ones go last.
-        let turn = |owner: &NodeId| {
-            let route = self.routes.get(owner);
+        let turn = |target: &NodeId| {
+            let route = self.routes.get(target);
             route.map(|route| (route.failures, route.due_ms))
         };
         due.sort_by_key(turn);
@@ -114,12 +114,12 @@ impl Replayer {
 
     /// Splits off a replayer for one target, to build its batch while the others continue.
     /// [`Replayer::join`] must follow. Returns `None` if a batch is in flight.
-    pub fn part(&mut self, owner: NodeId) -> Option<Self> {
-        let route = self.routes.entry(owner).or_default();
+    pub fn part(&mut self, target: NodeId) -> Option<Self> {
+        let route = self.routes.entry(target).or_default();
         if route.busy {
             return None;
         }
-        let routes = BTreeMap::from([(owner, route.clone())]);
+        let routes = BTreeMap::from([(target, route.clone())]);
         route.busy = true;
         Some(Self { routes })
     }
@@ -129,28 +129,28 @@ impl Replayer {
         self.routes.extend(part.routes);
     }
 
-    /// Builds the next batch for target `owner`. `own` is this node. [`Replayer::handle_answers`]
+    /// Builds the next batch for target `target`. `own` is this node. [`Replayer::handle_answers`]
     /// must follow, even if the batch is empty.
     ///
     /// # Errors
     /// If the store cannot be read. No batch is then in flight.
-    pub fn parcel(
+    pub fn next_batch(
         &mut self,
         store: &impl Store,
         view: &View,
         own: NodeId,
-        owner: NodeId,
+        target: NodeId,
     ) -> Result<HintBatch, StoreError> {
-        let route = self.routes.entry(owner).or_default();
-        let waiting = store::waiting_for(store, owner, &route.after, BATCH_HINTS_MAX)?;
+        let route = self.routes.entry(target).or_default();
+        let waiting = store::waiting_for(store, target, &route.after, BATCH_HINTS_MAX)?;
         route.before = route.after.clone();
         let mut batch = HintBatch {
-            owner,
+            target,
             items: Vec::new(),
             tasks: Vec::new(),
             own: Vec::new(),
             own_bytes: 0,
-            damaged: 0,
+            corrupt: 0,
         };
         let ended = waiting.len() < BATCH_HINTS_MAX;
         let mut bytes = 0;
@@ -161,7 +161,7 @@ impl Replayer {
             full |= bytes >= BATCH_BYTES || batch.items.len() >= route.most || is_own_full;
             // Keep rerouting hints after the batch is full. They must not wait for this target,
             // which may never return.
-            if is_own_full || full && is_owner(view, owner, &key) {
+            if is_own_full || full && is_replica(view, target, &key) {
                 continue;
             }
             if !full {
@@ -171,7 +171,7 @@ impl Replayer {
             match hint.unwrap_or(Ok(None)) {
                 Ok(Some(hint)) => bytes += batch.pack(view, own, key, hint),
                 Ok(None) => {}
-                Err(StoreError::Damaged(_) | StoreError::Unreadable(_)) => batch.damaged += 1,
+                Err(StoreError::Corrupt(_) | StoreError::Unreadable(_)) => batch.corrupt += 1,
                 Err(error) => return Err(error),
             }
         }
@@ -196,7 +196,7 @@ impl Replayer {
         };
         let answered = answers.unwrap_or_default();
         let stuck = !batch.items.is_empty() && !answered.iter().any(taken);
-        let route = self.routes.entry(batch.owner).or_default();
+        let route = self.routes.entry(batch.target).or_default();
         route.busy = false;
         route.failures = if stuck { route.failures + 1 } else { 0 };
         let over = route.after.is_empty();
@@ -219,12 +219,12 @@ impl Replayer {
         let delivered = |(item, answer): (&Item, &Answer)| match answer {
             Answer::Written(_) => Some(Task::Delivered {
                 key: item.key.clone(),
-                owner: batch.owner,
+                target: batch.target,
                 sent: item.sent,
             }),
             _ if is_rejected_for_good(answer) => {
                 let key = item.key.clone();
-                Some(Task::SetAside { key })
+                Some(Task::QuarantineHint { key })
             }
             _ => None,
         };
@@ -233,8 +233,8 @@ impl Replayer {
     }
 
     /// Resets the backoff of a target that has been heard from.
-    pub fn handle_sign_of_life(&mut self, owner: NodeId) {
-        if let Some(route) = self.routes.get_mut(&owner) {
+    pub fn handle_sign_of_life(&mut self, target: NodeId) {
+        if let Some(route) = self.routes.get_mut(&target) {
             route.failures = 0;
             route.due_ms = 0;
         }
@@ -245,7 +245,7 @@ impl HintBatch {
     /// Adds a hint to the batch, or reroutes or discards it. Returns the bytes added to `items`.
     fn pack(&mut self, view: &View, own: NodeId, key: Bytes, hint: StoredHint) -> usize {
         let Some((hash, number, name)) = parse_storage_key(&key) else {
-            self.damaged += 1;
+            self.corrupt += 1;
             return 0;
         };
         let Some(bucket) = view.bucket(number) else {
@@ -258,9 +258,9 @@ impl HintBatch {
         let sent = hint.record.sent();
         let operation =
             StreamedEntry::from(hint.record).brings(number, name, Source::of_handoff(view));
-        let owners = ReplicaSet::of(view, bucket, hash);
+        let targets = ReplicaSet::of(view, bucket, hash);
         let bytes = key.len() + value_bytes(&operation);
-        if owners.contains(self.owner) {
+        if targets.contains(self.target) {
             self.items.push(Item {
                 key,
                 operation,
@@ -269,12 +269,12 @@ impl HintBatch {
             return bytes;
         }
         // The target is no longer a replica, so the hint goes to the current replicas instead.
-        if let (true, Demand::Change(mutation)) = (owners.contains(own), operation.into()) {
+        if let (true, Demand::Change(mutation)) = (targets.contains(own), operation.into()) {
             self.own.push(mutation);
             self.own_bytes += bytes;
         }
-        let to: Vec<_> = owners.all().filter(|node| *node != own).collect();
-        let from = self.owner;
+        let to: Vec<_> = targets.all().filter(|node| *node != own).collect();
+        let from = self.target;
         let alone = to.is_empty();
         let reroute = Task::Reroute { key, from, to };
         if alone {
@@ -295,7 +295,7 @@ pub(crate) fn is_rejected_for_good(answer: &Answer) -> bool {
 }
 
 /// Whether a node is a replica of a storage key.
-fn is_owner(view: &View, node: NodeId, key: &[u8]) -> bool {
+fn is_replica(view: &View, node: NodeId, key: &[u8]) -> bool {
     let owned = parse_storage_key(key).and_then(|(hash, number, _)| {
         let bucket = view.bucket(number)?;
         Some(ReplicaSet::of(view, bucket, hash).contains(node))

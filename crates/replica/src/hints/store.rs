@@ -13,28 +13,28 @@
 //! [`Hints`]: crate::storage::Family::Hints
 //! [`Notes`]: crate::storage::Family::Notes
 
-use crate::rules::{Moment, Sent};
+use crate::rules::{RequestContext, Sent};
 use crate::storage::layout::siblings::{self as siblings_layout, Marks};
 use crate::storage::layout::{self, Stored, StoredValue};
 use crate::storage::{Family, Span, Store, StoreError};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::limits::OWNERS_MAX;
+use annulet_protocol::limits::KEY_REPLICAS_MAX;
 use annulet_protocol::record::{Record, Version};
 use annulet_protocol::siblings::Siblings;
+use annulet_protocol::timestamp::Stamp;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
 
 /// The format byte of a hint.
 const FORMAT: u8 = 1;
-const ASIDE: u8 = 1;
+const QUARANTINED: u8 = 1;
 /// The approximate size of a hint's headers and index entries.
 const OVERHEAD_BYTES: u64 = 200;
 
 /// The tag of a pending hint's index entries.
 const WAITING: u8 = 1;
 /// The tag of a quarantined hint's index entries.
-const SET_ASIDE: u8 = 2;
+const QUARANTINE_INDEX: u8 = 2;
 /// The key of the tally.
 const TALLY: &[u8] = &[0];
 
@@ -46,9 +46,9 @@ pub struct StoredHint {
     /// The epoch at that time.
     pub epoch: u64,
     /// A replica rejected it, so it is not replayed: see [`crate::hints::quarantine`].
-    pub aside: bool,
+    pub quarantined: bool,
     /// The distinct targets that have not received it yet.
-    pub owners: Vec<NodeId>,
+    pub targets: Vec<NodeId>,
     /// The record.
     pub record: HintRecord,
 }
@@ -136,7 +136,7 @@ impl HintRecord {
     fn decode(bytes: Bytes) -> Result<Self, String> {
         if bytes.first() == Some(&siblings_layout::FORMAT) {
             let stored = siblings_layout::decode(bytes)?;
-            return match (stored.apart, stored.marks.tenure) {
+            return match (stored.separate, stored.marks.tenure) {
                 (None, Some(tenure)) => Ok(Self::Siblings {
                     record: stored.record,
                     tenure,
@@ -158,20 +158,20 @@ impl StoredHint {
     pub fn join(
         current: Option<&Self>,
         record: HintRecord,
-        owners: &[NodeId],
-        moment: Moment<'_>,
+        targets: &[NodeId],
+        context: RequestContext<'_>,
     ) -> Self {
         let mut hint = Self {
-            since_ms: current.map_or(moment.now_ms, |hint| hint.since_ms),
-            epoch: current.map_or(moment.view.epoch, |hint| hint.epoch),
-            aside: current.is_some_and(|hint| hint.aside),
-            owners: Vec::new(),
+            since_ms: current.map_or(context.now_ms, |hint| hint.since_ms),
+            epoch: current.map_or(context.view.epoch, |hint| hint.epoch),
+            quarantined: current.is_some_and(|hint| hint.quarantined),
+            targets: Vec::new(),
             record,
         };
-        let waiting = current.iter().flat_map(|hint| &hint.owners);
-        for owner in waiting.chain(owners) {
-            if !hint.owners.contains(owner) {
-                hint.owners.push(*owner);
+        let waiting = current.iter().flat_map(|hint| &hint.targets);
+        for target in waiting.chain(targets) {
+            if !hint.targets.contains(target) {
+                hint.targets.push(*target);
             }
         }
         hint
@@ -180,14 +180,14 @@ impl StoredHint {
     /// Encodes the hint for storage.
     pub fn encode(&self) -> Bytes {
         let record = self.record.encode();
-        let mut bytes = BytesMut::with_capacity(40 + 8 * self.owners.len() + record.len());
+        let mut bytes = BytesMut::with_capacity(40 + 8 * self.targets.len() + record.len());
         bytes.put_u8(FORMAT);
-        bytes.put_u8(if self.aside { ASIDE } else { 0 });
+        bytes.put_u8(if self.quarantined { QUARANTINED } else { 0 });
         bytes.put_u64(self.since_ms);
         bytes.put_u64(self.epoch);
-        bytes.put_u16(self.owners.len() as u16);
-        for owner in &self.owners {
-            bytes.put_u64(owner.0);
+        bytes.put_u16(self.targets.len() as u16);
+        for target in &self.targets {
+            bytes.put_u64(target.0);
         }
         bytes.put_slice(&record);
         layout::seal(bytes)
@@ -202,7 +202,7 @@ impl StoredHint {
         layout::unseal(&mut bytes)?;
         let format = bytes.try_get_u8().map_err(read)?;
         let flags = bytes.try_get_u8().map_err(read)?;
-        if format != FORMAT || flags & !ASIDE != 0 {
+        if format != FORMAT || flags & !QUARANTINED != 0 {
             return Err(format!(
                 "a stored hint has unknown format {format} or flags {flags:#b}"
             ));
@@ -210,18 +210,18 @@ impl StoredHint {
         let since_ms = bytes.try_get_u64().map_err(read)?;
         let epoch = bytes.try_get_u64().map_err(read)?;
         let count = usize::from(bytes.try_get_u16().map_err(read)?);
-        if count > OWNERS_MAX {
+        if count > KEY_REPLICAS_MAX {
             return Err(format!(
                 "a stored hint has an invalid number of targets: {count}"
             ));
         }
-        let owners = (0..count).map(|_| bytes.try_get_u64().map(NodeId));
-        let owners = owners.collect::<Result<_, _>>().map_err(read)?;
+        let targets = (0..count).map(|_| bytes.try_get_u64().map(NodeId));
+        let targets = targets.collect::<Result<_, _>>().map_err(read)?;
         Ok(Self {
             since_ms,
             epoch,
-            aside: flags & ASIDE != 0,
-            owners,
+            quarantined: flags & QUARANTINED != 0,
+            targets,
             record: HintRecord::decode(bytes)?,
         })
     }
@@ -233,10 +233,14 @@ impl StoredHint {
 
     /// The keys and values of the hint's index entries.
     pub fn notes(&self, storage_key: &[u8]) -> impl Iterator<Item = (Bytes, Bytes)> {
-        let tag = if self.aside { SET_ASIDE } else { WAITING };
+        let tag = if self.quarantined {
+            QUARANTINE_INDEX
+        } else {
+            WAITING
+        };
         let since = Bytes::copy_from_slice(&self.since_ms.to_be_bytes());
-        let owners = self.owners.iter();
-        owners.map(move |owner| (note(tag, *owner, storage_key), since.clone()))
+        let targets = self.targets.iter();
+        targets.map(move |target| (note(tag, *target, storage_key), since.clone()))
     }
 }
 
@@ -249,10 +253,10 @@ pub struct Waiting {
     pub since_ms: u64,
 }
 
-fn note(tag: u8, owner: NodeId, storage_key: &[u8]) -> Bytes {
+fn note(tag: u8, target: NodeId, storage_key: &[u8]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(9 + storage_key.len());
     bytes.put_u8(tag);
-    bytes.put_u64(owner.0);
+    bytes.put_u64(target.0);
     bytes.put_slice(storage_key);
     bytes.freeze()
 }
@@ -263,7 +267,7 @@ pub struct Tally {
     /// The size of all hints, including quarantined ones.
     pub bytes: u64,
     /// The number of quarantined hints.
-    pub aside: u64,
+    pub quarantined: u64,
     /// The number of pending hints for each target that has any.
     pub waiting: BTreeMap<NodeId, u64>,
 }
@@ -277,7 +281,7 @@ impl Tally {
         let found = store.read(Family::Notes, &[Self::key()]).pop();
         match found.unwrap_or(Ok(None))? {
             None => Ok(Self::default()),
-            Some(bytes) => Self::decode(bytes).map_err(StoreError::Damaged),
+            Some(bytes) => Self::decode(bytes).map_err(StoreError::Corrupt),
         }
     }
 
@@ -291,9 +295,9 @@ impl Tally {
         let mut bytes = BytesMut::with_capacity(32 + 16 * self.waiting.len());
         bytes.put_u8(FORMAT);
         bytes.put_u64(self.bytes);
-        bytes.put_u64(self.aside);
-        for (owner, count) in &self.waiting {
-            bytes.put_u64(owner.0);
+        bytes.put_u64(self.quarantined);
+        for (target, count) in &self.waiting {
+            bytes.put_u64(target.0);
             bytes.put_u64(*count);
         }
         layout::seal(bytes)
@@ -314,13 +318,13 @@ impl Tally {
         }
         let mut tally = Self {
             bytes: bytes.try_get_u64().map_err(read)?,
-            aside: bytes.try_get_u64().map_err(read)?,
+            quarantined: bytes.try_get_u64().map_err(read)?,
             waiting: BTreeMap::new(),
         };
         while bytes.has_remaining() {
-            let owner = NodeId(bytes.try_get_u64().map_err(read)?);
+            let target = NodeId(bytes.try_get_u64().map_err(read)?);
             let count = bytes.try_get_u64().map_err(read)?;
-            tally.waiting.insert(owner, count);
+            tally.waiting.insert(target, count);
         }
         Ok(tally)
     }
@@ -328,11 +332,11 @@ impl Tally {
     /// Adds a hint to the counts.
     pub fn add(&mut self, storage_key: &[u8], hint: &StoredHint) {
         self.bytes += hint.bytes(storage_key);
-        if hint.aside {
-            self.aside += 1;
+        if hint.quarantined {
+            self.quarantined += 1;
         } else {
-            for owner in &hint.owners {
-                *self.waiting.entry(*owner).or_default() += 1;
+            for target in &hint.targets {
+                *self.waiting.entry(*target).or_default() += 1;
             }
         }
     }
@@ -340,12 +344,12 @@ impl Tally {
     /// Removes a hint from the counts.
     pub fn remove(&mut self, storage_key: &[u8], hint: &StoredHint) {
         self.bytes = self.bytes.saturating_sub(hint.bytes(storage_key));
-        if hint.aside {
-            self.aside = self.aside.saturating_sub(1);
+        if hint.quarantined {
+            self.quarantined = self.quarantined.saturating_sub(1);
             return;
         }
-        for owner in &hint.owners {
-            if let Some(count) = self.waiting.get_mut(owner) {
+        for target in &hint.targets {
+            if let Some(count) = self.waiting.get_mut(target) {
                 *count = count.saturating_sub(1);
             }
         }
@@ -359,20 +363,20 @@ impl Tally {
 /// If the store cannot be read.
 pub fn waiting_for(
     store: &impl Store,
-    owner: NodeId,
+    target: NodeId,
     after: &[u8],
     most: usize,
 ) -> Result<Vec<Waiting>, StoreError> {
-    let span = Span::prefix(&note(WAITING, owner, &[]), most, usize::MAX);
-    listed(store, span.after(&note(WAITING, owner, after)))
+    let span = Span::prefix(&note(WAITING, target, &[]), most, usize::MAX);
+    listed(store, span.after(&note(WAITING, target, after)))
 }
 
 /// The distinct storage keys in the first `most` index entries of quarantined hints.
 ///
 /// # Errors
 /// If the store cannot be read.
-pub fn set_aside(store: &impl Store, most: usize) -> Result<Vec<Bytes>, StoreError> {
-    let notes = set_aside_after(store, &[], most)?;
+pub fn quarantined_keys(store: &impl Store, most: usize) -> Result<Vec<Bytes>, StoreError> {
+    let notes = quarantined_after(store, &[], most)?;
     let mut keys: Vec<_> = notes.into_iter().map(|(_, key)| key).collect();
     keys.sort_unstable();
     keys.dedup();
@@ -384,12 +388,12 @@ pub fn set_aside(store: &impl Store, most: usize) -> Result<Vec<Bytes>, StoreErr
 ///
 /// # Errors
 /// If the store cannot be read.
-pub fn set_aside_after(
+pub fn quarantined_after(
     store: &impl Store,
     after: &[u8],
     most: usize,
 ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
-    let span = Span::prefix(&[SET_ASIDE], most, usize::MAX).after(after);
+    let span = Span::prefix(&[QUARANTINE_INDEX], most, usize::MAX).after(after);
     let notes = store.range(Family::Notes, &span)?.entries.into_iter();
     let with_key = |(note, _): (Bytes, Bytes)| {
         let key = note.slice(NOTE_BYTES.min(note.len())..);
@@ -418,7 +422,7 @@ pub fn read(store: &impl Store, keys: &[Bytes]) -> Vec<Result<Option<StoredHint>
         let Some(bytes) = entry? else { return Ok(None) };
         StoredHint::decode(bytes)
             .map(Some)
-            .map_err(StoreError::Damaged)
+            .map_err(StoreError::Corrupt)
     };
     found.map(hint).collect()
 }
@@ -428,12 +432,12 @@ mod tests {
     use super::*;
     use crate::storage::Change;
     use crate::storage::memory::MemoryStore;
-    use annulet_protocol::clock::Stamp;
     use annulet_protocol::ids::{Incarnation, OpId};
     use annulet_protocol::record::Origin;
+    use annulet_protocol::timestamp::Stamp;
     use proptest::prelude::*;
 
-    fn hint(value: Vec<u8>, owners: &[u64], aside: bool) -> StoredHint {
+    fn hint(value: Vec<u8>, targets: &[u64], quarantined: bool) -> StoredHint {
         let op = OpId {
             client: Incarnation([5; 16]),
             sequence: 7,
@@ -446,8 +450,8 @@ mod tests {
         StoredHint {
             since_ms: 1_000,
             epoch: 7,
-            aside,
-            owners: owners.iter().copied().map(NodeId).collect(),
+            quarantined,
+            targets: targets.iter().copied().map(NodeId).collect(),
             record: HintRecord::Lww(Record::seal(1, b"k", origin, Some(value.into()), None)),
         }
     }
@@ -464,7 +468,7 @@ mod tests {
         );
         let tally = Tally {
             bytes: 5,
-            aside: 1,
+            quarantined: 1,
             waiting: BTreeMap::from([(NodeId(2), 3)]),
         };
         let hex: String = tally.encode().iter().map(|b| format!("{b:02x}")).collect();
@@ -478,12 +482,12 @@ mod tests {
     fn pending_hints_of_a_replica_are_listed_in_key_order() {
         let store = MemoryStore::default();
         let mut batch = Vec::new();
-        for (key, owners, aside) in [
+        for (key, targets, quarantined) in [
             (&b"c"[..], &[2][..], false),
             (b"a", &[2, 3], false),
             (b"b", &[3, 4], true),
         ] {
-            for (note, since) in hint(Vec::new(), owners, aside).notes(key) {
+            for (note, since) in hint(Vec::new(), targets, quarantined).notes(key) {
                 batch.push(Change::Put(Family::Notes, note, since));
             }
         }
@@ -493,8 +497,8 @@ mod tests {
             Tally::default().encode(),
         ));
         store.write(batch).unwrap();
-        let waiting = |owner, after: &[u8], most| {
-            let found = waiting_for(&store, NodeId(owner), after, most).unwrap();
+        let waiting = |target, after: &[u8], most| {
+            let found = waiting_for(&store, NodeId(target), after, most).unwrap();
             assert!(found.iter().all(|waiting| waiting.since_ms == 1_000));
             found
                 .into_iter()
@@ -506,17 +510,17 @@ mod tests {
         assert_eq!(waiting(2, b"a", 9), ["c"]);
         assert_eq!(waiting(3, b"", 9), ["a"]);
         assert_eq!(waiting(4, b"", 9), [""; 0]);
-        assert_eq!(set_aside(&store, 9).unwrap(), ["b"]);
+        assert_eq!(quarantined_keys(&store, 9).unwrap(), ["b"]);
     }
 
     proptest! {
         #[test]
         fn stored_hints_round_trip(
             value in prop::collection::vec(any::<u8>(), 0..6_000),
-            owners in prop::collection::vec(any::<u64>(), 1..8),
-            aside: bool,
+            targets in prop::collection::vec(any::<u64>(), 1..8),
+            quarantined: bool,
         ) {
-            let hint = hint(value, &owners, aside);
+            let hint = hint(value, &targets, quarantined);
             prop_assert_eq!(StoredHint::decode(hint.encode()), Ok(hint));
         }
 
@@ -526,10 +530,10 @@ mod tests {
         ) {
             let _ = StoredHint::decode(bytes.clone().into());
             let _ = Tally::decode(bytes.into());
-            let mut damaged = hint(b"v".to_vec(), &[2, 3], false).encode().to_vec();
-            let bit = bit.index(damaged.len() * 8);
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            prop_assert!(StoredHint::decode(damaged.into()).is_err());
+            let mut corrupt = hint(b"v".to_vec(), &[2, 3], false).encode().to_vec();
+            let bit = bit.index(corrupt.len() * 8);
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            prop_assert!(StoredHint::decode(corrupt.into()).is_err());
         }
 
         #[test]
@@ -538,14 +542,14 @@ mod tests {
         ) {
             let all: Vec<_> = kinds
                 .iter()
-                .map(|(a, b, aside)| hint(vec![1; *a as usize], &[*a, 10 + *b], *aside))
+                .map(|(a, b, quarantined)| hint(vec![1; *a as usize], &[*a, 10 + *b], *quarantined))
                 .collect();
             let mut tally = Tally::default();
             all.iter().for_each(|hint| tally.add(b"key", hint));
             prop_assert_eq!(Tally::decode(tally.encode()), Ok(tally.clone()));
-            let waiting = all.iter().filter(|hint| !hint.aside).count() as u64;
+            let waiting = all.iter().filter(|hint| !hint.quarantined).count() as u64;
             prop_assert_eq!(tally.waiting.values().sum::<u64>(), 2 * waiting);
-            prop_assert_eq!(tally.aside, all.len() as u64 - waiting);
+            prop_assert_eq!(tally.quarantined, all.len() as u64 - waiting);
             all.iter().for_each(|hint| tally.remove(b"key", hint));
             prop_assert_eq!(tally, Tally::default());
         }

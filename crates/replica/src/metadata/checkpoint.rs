@@ -52,7 +52,7 @@ impl Checkpoint {
         stored: Result<Option<Bytes>, StoreError>,
     ) -> Result<Option<View>, StoreError> {
         let stored = match stored {
-            Err(StoreError::Damaged(_) | StoreError::Unreadable(_)) => None,
+            Err(StoreError::Corrupt(_) | StoreError::Unreadable(_)) => None,
             stored => stored?,
         };
         let view = stored.and_then(|stored| self.decode(stored));

@@ -4,7 +4,7 @@ use super::{MetadataLog, Step, layout};
 use crate::storage::{Change, Family, Store, StoreError};
 use annulet_protocol::limits::GENERATION_MAX;
 use annulet_protocol::metadata::recovery::{Seal, Stands};
-use annulet_protocol::metadata::{ChainAnswer, EpochId, EpochRecord, Offer};
+use annulet_protocol::metadata::{EpochId, EpochRecord, MetadataAnswer, Offer};
 use annulet_protocol::view::View;
 use std::sync::Arc;
 
@@ -19,8 +19,8 @@ impl MetadataLog {
         self.end()
     }
 
-    pub(super) fn refused_as_sealed(&self) -> ChainAnswer {
-        ChainAnswer::Refused(format!(
+    pub(super) fn refused_as_sealed(&self) -> MetadataAnswer {
+        MetadataAnswer::Refused(format!(
             "the node is fenced for generation {}: a forced reconfiguration is unfinished; run \
              `annulet cluster recover` again",
             self.sealed
@@ -45,13 +45,13 @@ impl MetadataLog {
         let here = self.sealed.max(newest.generation);
         if generation > GENERATION_MAX {
             let why = format!("the metadata log has reached its last generation, {GENERATION_MAX}");
-            return Ok(Step::answer(ChainAnswer::Refused(why)));
+            return Ok(Step::answer(MetadataAnswer::Refused(why)));
         }
         if generation > 0 && generation <= here {
-            return Ok(Step::answer(ChainAnswer::SealedAbove(here)));
+            return Ok(Step::answer(MetadataAnswer::SealedAbove(here)));
         }
         let mut stands = self.stands(store, after)?;
-        let mut step = Step::answer(ChainAnswer::Unknown);
+        let mut step = Step::answer(MetadataAnswer::Unknown);
         if generation > 0 && !fault!(self, Unsealed) {
             self.sealed = generation;
             let value = layout::encode_number(generation);
@@ -59,7 +59,7 @@ impl MetadataLog {
             step.batch.push(Change::Put(Family::Notes, key, value));
         }
         stands.sealed = self.sealed;
-        step.answer = ChainAnswer::Stands(Box::new(stands));
+        step.answer = MetadataAnswer::Stands(Box::new(stands));
         Ok(step)
     }
 

@@ -44,8 +44,8 @@ impl StoreIncarnations {
     pub fn load(store: &impl Store) -> Result<Self, StoreError> {
         let span = Span::prefix(&[TAG], usize::MAX, usize::MAX);
         let notes = store.range(Family::Notes, &span)?.entries;
-        let damaged = || StoreError::Damaged("invalid store incarnation entry".into());
-        let marks = notes.into_iter().map(|note| read(note).ok_or_else(damaged));
+        let corrupt = || StoreError::Corrupt("invalid store incarnation entry".into());
+        let marks = notes.into_iter().map(|note| read(note).ok_or_else(corrupt));
         marks.collect::<Result<_, _>>().map(Self)
     }
 
@@ -56,10 +56,10 @@ impl StoreIncarnations {
 
     /// Whether to record the incarnation that a node reports. A store that has served requests is
     /// never replaced by another, because it holds the acknowledged writes.
-    pub fn is_news(&self, node: NodeId, told: StoreMark) -> bool {
+    pub fn is_news(&self, node: NodeId, reported: StoreMark) -> bool {
         self.of(node).is_none_or(|known| {
-            let is_same = known.store == told.store;
-            known.age < told.age && (is_same || known.age == 0)
+            let is_same = known.store == reported.store;
+            known.age < reported.age && (is_same || known.age == 0)
         })
     }
 
@@ -155,7 +155,7 @@ pub fn objection(own: StoreMark, known: StoreMark) -> Option<Objection> {
 
 /// The progress of a node's first heartbeats after startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Greetings {
+pub struct HeartbeatRound {
     /// The number of peers contacted.
     pub others: usize,
     /// The number that have replied.
@@ -171,12 +171,12 @@ pub struct Greetings {
 /// `is_new` means that the store is empty and may replace an earlier one. At least half of the
 /// peers must then reply, however long that takes, since an empty disk has nothing to serve anyway.
 /// A node with data waits only briefly: its peers may be down, and its data is most likely intact.
-pub fn may_answer(is_new: bool, greetings: Greetings, waited_ms: u64) -> bool {
-    let Greetings {
+pub fn may_answer(is_new: bool, heartbeats: HeartbeatRound, waited_ms: u64) -> bool {
+    let HeartbeatRound {
         others,
         answered,
         awaited,
-    } = greetings;
+    } = heartbeats;
     if is_new {
         awaited == 0 && answered >= others.div_ceil(2)
     } else {
@@ -187,8 +187,8 @@ pub fn may_answer(is_new: bool, greetings: Greetings, waited_ms: u64) -> bool {
 /// Whether a node with data increments its age as soon as it may serve, so that a copy from before
 /// this start is detected. If a peer has not replied, it may still object, so this is left to
 /// [`ages`].
-pub fn ages_at_start(greetings: Greetings) -> bool {
-    greetings.answered > 0 && greetings.answered == greetings.others
+pub fn ages_at_start(heartbeats: HeartbeatRound) -> bool {
+    heartbeats.answered > 0 && heartbeats.answered == heartbeats.others
 }
 
 #[cfg(test)]
@@ -287,12 +287,12 @@ mod tests {
             // A single node has no peer that could record its age.
             (0, 0, false),
         ] {
-            let greetings = Greetings {
+            let heartbeats = HeartbeatRound {
                 others,
                 answered,
                 awaited: others - answered,
             };
-            assert_eq!(ages_at_start(greetings), expected, "{greetings:?}");
+            assert_eq!(ages_at_start(heartbeats), expected, "{heartbeats:?}");
         }
     }
 
@@ -310,13 +310,13 @@ mod tests {
             (true, 2, 0, 0, true),
             (true, 1, 0, 10 * STARTUP_WAIT_MS, false),
         ] {
-            let greetings = Greetings {
+            let heartbeats = HeartbeatRound {
                 others: 4,
                 answered,
                 awaited,
             };
-            let may = may_answer(is_new, greetings, waited_ms);
-            assert_eq!(may, expected, "{is_new} {greetings:?} {waited_ms}");
+            let may = may_answer(is_new, heartbeats, waited_ms);
+            assert_eq!(may, expected, "{is_new} {heartbeats:?} {waited_ms}");
         }
     }
 
@@ -340,9 +340,12 @@ mod tests {
     }
 
     /// A peer receives a node's store incarnation, and returns the one that it has recorded.
-    fn heartbeat(peer: &MemoryStore, told: StoreMark) -> StoreMark {
-        if StoreIncarnations::load(peer).unwrap().is_news(NODE, told) {
-            peer.write(vec![note(NODE, told)]).unwrap();
+    fn heartbeat(peer: &MemoryStore, reported: StoreMark) -> StoreMark {
+        if StoreIncarnations::load(peer)
+            .unwrap()
+            .is_news(NODE, reported)
+        {
+            peer.write(vec![note(NODE, reported)]).unwrap();
         }
         StoreIncarnations::load(peer).unwrap().of(NODE).unwrap()
     }
@@ -370,8 +373,8 @@ mod tests {
                     Step::Use => own = aged(own),
                     Step::Restart => prop_assert_eq!(start(&mut own, &peer), None),
                     Step::Meet(late) => {
-                        let told = StoreMark { age: own.age.saturating_sub(*late), ..own };
-                        prop_assert_eq!(objection(own, heartbeat(&peer, told)), None);
+                        let reported = StoreMark { age: own.age.saturating_sub(*late), ..own };
+                        prop_assert_eq!(objection(own, heartbeat(&peer, reported)), None);
                     }
                 }
                 if at == copied_at {

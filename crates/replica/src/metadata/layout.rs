@@ -73,12 +73,12 @@ pub(super) fn sealed(value: &[u8]) -> Bytes {
 
 /// Verifies and strips a value's checksum.
 pub(super) fn unseal(mut bytes: Bytes) -> Result<Bytes, StoreError> {
-    layout::unseal(&mut bytes).map_err(|_| damaged("does not match its checksum"))?;
+    layout::unseal(&mut bytes).map_err(|_| corrupt("does not match its checksum"))?;
     Ok(bytes)
 }
 
-fn damaged(what: &str) -> StoreError {
-    StoreError::Damaged(format!("a metadata log entry {what}"))
+fn corrupt(what: &str) -> StoreError {
+    StoreError::Corrupt(format!("a metadata log entry {what}"))
 }
 
 pub(super) fn encode_number(number: u64) -> Bytes {
@@ -87,7 +87,7 @@ pub(super) fn encode_number(number: u64) -> Bytes {
 
 pub(super) fn decode_number(value: Bytes) -> Result<u64, StoreError> {
     let number = <[u8; 8]>::try_from(&*unseal(value)?);
-    let number = number.map_err(|_| damaged("has the wrong length"))?;
+    let number = number.map_err(|_| corrupt("has the wrong length"))?;
     Ok(u64::from_be_bytes(number))
 }
 
@@ -125,7 +125,7 @@ fn put_ballot(bytes: &mut BytesMut, ballot: Ballot) {
 
 fn take_ballot(bytes: &mut Bytes) -> Result<Ballot, StoreError> {
     if bytes.len() < BALLOT_BYTES {
-        return Err(damaged("is truncated"));
+        return Err(corrupt("is truncated"));
     }
     let number = bytes.get_u64();
     let mut proposer = Incarnation::default();

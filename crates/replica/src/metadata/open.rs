@@ -24,7 +24,7 @@ const PAGE_BYTES: usize = 4 << 20;
 #[derive(Debug)]
 pub struct Opened {
     /// The log.
-    pub chain: MetadataLog,
+    pub log: MetadataLog,
     /// The changes to make durable before the log is used.
     pub batch: Batch,
     /// The settings of the cluster file that no longer apply.
@@ -66,7 +66,7 @@ pub fn is_begun(store: &impl Store) -> Result<bool, StoreError> {
 /// [`OpenError`].
 pub fn open(store: &impl Store, node: NodeId, file: Option<View>) -> Result<Opened, OpenError> {
     let mut opened = load(store, node, file)?;
-    opened.chain.is_recovering = read(store, layout::recovering_key())?.is_some();
+    opened.log.is_recovering = read(store, layout::recovering_key())?.is_some();
     Ok(opened)
 }
 
@@ -78,34 +78,34 @@ fn load(store: &impl Store, node: NodeId, file: Option<View>) -> Result<Opened, 
     if let Some(file) = &file {
         take_addresses(&mut first, &stored, file, false);
     }
-    let mut chain = new(node, Arc::new(first));
+    let mut log = new(node, Arc::new(first));
     let checkpoint = read(store, layout::checkpoint_key());
-    if let Some(view) = chain.checkpoint.read(checkpoint)? {
-        chain.view = Arc::new(view);
+    if let Some(view) = log.checkpoint.read(checkpoint)? {
+        log.view = Arc::new(view);
     }
     let settled = read_settled(store)?.max(Some(stored.epoch));
-    let was_member = read_records(store, &mut chain, settled)?;
+    let was_member = read_records(store, &mut log, settled)?;
     if let Some(file) = &file {
         // If the file changed this node's address, trust it for all nodes. They may all have moved
         // at once, and then none could reach a voter to report its address.
-        let has_moved = address_of(&chain.view, node) != address_of(file, node);
-        let held = chain.held.iter_mut().map(|(_, view)| view);
-        for view in held.chain([&mut chain.view]) {
+        let has_moved = address_of(&log.view, node) != address_of(file, node);
+        let held = log.held.iter_mut().map(|(_, view)| view);
+        for view in held.chain([&mut log.view]) {
             take_addresses(Arc::make_mut(view), &stored, file, has_moved);
         }
     }
-    let votes = read(store, layout::votes_key(chain.newest().hash))?;
+    let votes = read(store, layout::votes_key(log.newest().hash))?;
     let voted = votes.is_some();
     if let Some(votes) = votes {
-        chain.votes = layout::decode_votes(votes)?;
+        log.votes = layout::decode_votes(votes)?;
     }
     let sealed = read(store, layout::sealed_for_key())?;
-    chain.sealed = sealed.map_or(Ok(0), layout::decode_number)?;
+    log.sealed = sealed.map_or(Ok(0), layout::decode_number)?;
     let mut ignored = Vec::new();
     if let Some(file) = file {
-        let is_first = chain.newest() == chain.first && !voted && chain.sealed == 0;
+        let is_first = log.newest() == log.first && !voted && log.sealed == 0;
         if is_first && (finds_all(&file, &stored) || is_empty(store)) {
-            if file.point() != chain.first {
+            if file.point() != log.first {
                 return Ok(begin(node, file));
             }
         } else {
@@ -118,12 +118,12 @@ fn load(store: &impl Store, node: NodeId, file: Option<View>) -> Result<Opened, 
         }
     }
     let mut batch = Batch::new();
-    let every = chain.checkpoint_epochs;
-    chain.checkpoint.renew(&chain.view, node, every, &mut batch);
+    let every = log.checkpoint_epochs;
+    log.checkpoint.renew(&log.view, node, every, &mut batch);
     Ok(Opened {
-        left: was_member && chain.view.member(node).is_none(),
+        left: was_member && log.view.member(node).is_none(),
         ignored,
-        chain,
+        log,
         batch,
     })
 }
@@ -167,7 +167,7 @@ fn new(node: NodeId, view: Arc<View>) -> MetadataLog {
 fn begin(node: NodeId, view: View) -> Opened {
     let value = layout::sealed(&codec::encode(&view));
     Opened {
-        chain: new(node, Arc::new(view)),
+        log: new(node, Arc::new(view)),
         batch: vec![Change::Put(Family::Notes, layout::first_key(), value)],
         ignored: Vec::new(),
         left: false,
@@ -183,9 +183,9 @@ fn read_first(store: &impl Store) -> Result<Option<View>, StoreError> {
         return Ok(None);
     };
     let view = codec::decode_view(&layout::unseal(value)?);
-    let damaged =
-        |error| StoreError::Damaged(format!("the first view of the metadata log: {error}"));
-    view.map(Some).map_err(damaged)
+    let corrupt =
+        |error| StoreError::Corrupt(format!("the first view of the metadata log: {error}"));
+    view.map(Some).map_err(corrupt)
 }
 
 fn read_settled(store: &impl Store) -> Result<Option<u64>, StoreError> {
@@ -197,14 +197,14 @@ fn read_settled(store: &impl Store) -> Result<Option<u64>, StoreError> {
 /// before a forced reconfiguration. Returns whether this node was ever a member.
 fn read_records(
     store: &impl Store,
-    chain: &mut MetadataLog,
+    log: &mut MetadataLog,
     settled: Option<u64>,
 ) -> Result<bool, StoreError> {
-    let mut was_member = chain.view.member(chain.node).is_some();
-    let damaged = |why: String| StoreError::Damaged(format!("the metadata log: {why}"));
+    let mut was_member = log.view.member(log.node).is_some();
+    let corrupt = |why: String| StoreError::Corrupt(format!("the metadata log: {why}"));
     let mut span = Span {
         bucket: None,
-        from: layout::record_key(chain.view.epoch.saturating_add(1)),
+        from: layout::record_key(log.view.epoch.saturating_add(1)),
         until: after_prefix(&layout::record_key(u64::MAX)),
         entries_max: PAGE,
         bytes_max: PAGE_BYTES,
@@ -214,19 +214,19 @@ fn read_records(
         let last = slice.entries.last().map(|(key, _)| key.clone());
         for (_, value) in slice.entries {
             let bytes = layout::unseal(value)?;
-            let record = EpochRecord::decode(&bytes).map_err(|error| damaged(error.to_string()))?;
-            let view = annulet_ring::metadata::apply(chain.end(), &record);
-            let view = Arc::new(view.map_err(|error| damaged(error.to_string()))?);
-            was_member |= view.member(chain.node).is_some();
-            if record.generation == chain.end().tip.generation
-                && let Some((_, before)) = std::mem::take(&mut chain.held).pop()
+            let record = EpochRecord::decode(&bytes).map_err(|error| corrupt(error.to_string()))?;
+            let view = annulet_ring::metadata::apply(log.end(), &record);
+            let view = Arc::new(view.map_err(|error| corrupt(error.to_string()))?);
+            was_member |= view.member(log.node).is_some();
+            if record.generation == log.end().tip.generation
+                && let Some((_, before)) = std::mem::take(&mut log.held).pop()
             {
-                chain.view = before;
+                log.view = before;
             }
             if settled >= Some(record.number) {
-                chain.view = view;
+                log.view = view;
             } else {
-                chain.held.push((bytes, view))
+                log.held.push((bytes, view))
             }
         }
         match last.filter(|_| slice.cut) {

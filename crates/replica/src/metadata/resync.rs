@@ -18,7 +18,7 @@ use annulet_protocol::ballot::Ballot;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::metadata::recovery::{Seal, Stands};
 use annulet_protocol::metadata::{
-    ChainAnswer, ChainQuestion, EpochId, EpochRecord, Offer, Prepare,
+    EpochId, EpochRecord, MetadataAnswer, MetadataQuestion, Offer, Prepare,
 };
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -40,7 +40,7 @@ pub struct Probe {
     /// The nodes to ask.
     pub peers: BTreeSet<NodeId>,
     /// What to ask each of them, one question after the other.
-    pub questions: Vec<ChainQuestion>,
+    pub questions: Vec<MetadataQuestion>,
 }
 
 /// One peer's answers to all questions of a probe.
@@ -49,14 +49,14 @@ pub struct Report {
     /// The peer.
     pub node: NodeId,
     /// Its answers, in the order of the questions.
-    pub answers: Vec<ChainAnswer>,
+    pub answers: Vec<MetadataAnswer>,
 }
 
 impl Report {
     /// The answer to the prepare, and the peer's position.
-    fn parts(&self) -> Option<(&ChainAnswer, &Stands)> {
+    fn parts(&self) -> Option<(&MetadataAnswer, &Stands)> {
         match &self.answers[..] {
-            [.., promise, ChainAnswer::Stands(stands)] => Some((promise, stands)),
+            [.., promise, MetadataAnswer::Stands(stands)] => Some((promise, stands)),
             _ => None,
         }
     }
@@ -88,12 +88,12 @@ impl MetadataLog {
         if !self.held.is_empty() && !self.is_sealed() {
             let records = self.held.iter().map(|(record, _)| record.clone());
             let offer = Offer::new(records.collect(), self.view.point(), of);
-            questions.push(ChainQuestion::Offer(offer));
+            questions.push(MetadataQuestion::Offer(offer));
         }
         let ballot = Ballot::default();
         let generation = 0;
-        questions.push(ChainQuestion::Prepare(Prepare { of, ballot }));
-        questions.push(ChainQuestion::Seal(Seal {
+        questions.push(MetadataQuestion::Prepare(Prepare { of, ballot }));
+        questions.push(MetadataQuestion::Seal(Seal {
             generation,
             after: of,
         }));
@@ -115,7 +115,7 @@ impl MetadataLog {
         of: EpochId,
         reports: &[Report],
     ) -> Result<Step, StoreError> {
-        let mut step = Step::answer(ChainAnswer::Holds(self.newest()));
+        let mut step = Step::answer(MetadataAnswer::Holds(self.newest()));
         if !self.is_recovering || of != self.newest() {
             return Ok(step);
         }
@@ -124,13 +124,13 @@ impl MetadataLog {
         if let Some(ahead) = ahead.max_by_key(|stands| stands.newest.ordinal()) {
             let offer = Offer::new(ahead.records.clone(), self.view.point(), ahead.newest);
             let step = self.offer(store, &offer);
-            let answer = ChainAnswer::Holds(self.newest());
+            let answer = MetadataAnswer::Holds(self.newest());
             return Ok(Step { answer, ..step });
         }
         let before = self.clone();
         let (merged, holders) = self.merge(reports);
         if self.votes != before.votes {
-            step.batch.extend(self.note_votes());
+            step.batch.extend(self.record_votes());
         }
         if self.sealed != before.sealed {
             let key = layout::sealed_for_key();
@@ -141,7 +141,7 @@ impl MetadataLog {
         let holding = voters.iter().filter(|voter| holders.contains(voter));
         if holding.count() > voters.len() / 2
             && !self.is_sealed()
-            && let Err(error) = self.settle(store, &mut step)
+            && let Err(error) = self.apply_stored(store, &mut step)
         {
             // The caller stores nothing after an error.
             *self = before;
@@ -180,8 +180,8 @@ impl MetadataLog {
             }
             let is_voter = self.end().tip.keepers.contains(&report.node);
             match promise {
-                ChainAnswer::Rejected(ballot) => self.votes.promise_too(*ballot),
-                ChainAnswer::Lacks(_) => {}
+                MetadataAnswer::Rejected(ballot) => self.votes.promise_too(*ballot),
+                MetadataAnswer::Lacks(_) => {}
                 _ if !is_voter || stands.sealed > newest.generation => {}
                 _ => continue,
             }
@@ -195,7 +195,7 @@ impl MetadataLog {
         let accepted = self.votes.accepted();
         let next = accepted.and_then(|accepted| EpochRecord::decode(&accepted.value).ok());
         let mut sets = vec![self.end().tip.keepers.clone()];
-        sets.extend(next.map(|record| record.keepers));
+        sets.extend(next.map(|record| record.voters));
         sets
     }
 
@@ -209,26 +209,34 @@ impl MetadataLog {
 
     /// Answers as a recovering node: it stores decided records and reports its state, but counts
     /// in no quorum. `None`: the question is answered as usual.
-    pub(super) fn abstain(&mut self, store: &impl Store, question: &ChainQuestion) -> Option<Step> {
+    pub(super) fn abstain(
+        &mut self,
+        store: &impl Store,
+        question: &MetadataQuestion,
+    ) -> Option<Step> {
         let why = "the node is recovering its metadata after a torn write-ahead log";
-        let refused = ChainAnswer::Refused(why.into());
+        let refused = MetadataAnswer::Refused(why.into());
         match question {
-            ChainQuestion::Offer(offer) => {
+            MetadataQuestion::Offer(offer) => {
                 let generation = self.view.tip.generation;
                 let step = self.offer(store, offer);
                 // A forced reconfiguration accepts that state was lost, and needs these receipts.
                 let is_forced = self.newest().generation > generation;
                 Some(match step.answer {
-                    ChainAnswer::Holds(_) if !is_forced => Step {
+                    MetadataAnswer::Holds(_) if !is_forced => Step {
                         answer: refused,
                         ..step
                     },
                     _ => step,
                 })
             }
-            ChainQuestion::Prepare(prepare) if prepare.ballot == Ballot::default() => None,
-            ChainQuestion::Prepare(_) | ChainQuestion::Accept(_) => Some(Step::answer(refused)),
-            ChainQuestion::Seal(_) | ChainQuestion::Copies(_) | ChainQuestion::Unknown => None,
+            MetadataQuestion::Prepare(prepare) if prepare.ballot == Ballot::default() => None,
+            MetadataQuestion::Prepare(_) | MetadataQuestion::Accept(_) => {
+                Some(Step::answer(refused))
+            }
+            MetadataQuestion::Seal(_) | MetadataQuestion::Copies(_) | MetadataQuestion::Unknown => {
+                None
+            }
         }
     }
 }

@@ -61,7 +61,7 @@ fn create(view: &View, name: &str) -> Bytes {
 /// A node with its store and its metadata log.
 struct Server {
     store: MemoryStore,
-    chain: MetadataLog,
+    log: MetadataLog,
     file: View,
 }
 
@@ -73,13 +73,13 @@ impl Server {
         store.sync().unwrap();
         Self {
             store,
-            chain: opened.chain,
+            log: opened.log,
             file: file.clone(),
         }
     }
 
-    fn ask(&mut self, question: ChainQuestion) -> Step {
-        let step = self.chain.handle(&self.store, &question).unwrap();
+    fn ask(&mut self, question: MetadataQuestion) -> Step {
+        let step = self.log.handle(&self.store, &question).unwrap();
         self.store.write(step.batch.clone()).unwrap();
         self.store.sync().unwrap();
         step
@@ -87,7 +87,7 @@ impl Server {
 
     fn offer(&mut self, records: &[Bytes], settled: u64) -> Step {
         let records = records.to_vec();
-        self.ask(ChainQuestion::Offer(Offer {
+        self.ask(MetadataQuestion::Offer(Offer {
             records,
             settled,
             ..Offer::question()
@@ -95,7 +95,7 @@ impl Server {
     }
 
     fn set(&mut self, set: SetMember) {
-        let before = self.chain.view();
+        let before = self.log.view();
         let command = MemberCommand::Set(set);
         let record =
             annulet_ring::metadata::propose_member(before, ChangeId::default(), &command, &[]);
@@ -105,10 +105,10 @@ impl Server {
 
     fn reopen(&mut self) {
         self.store.crash();
-        let node = self.chain.node;
+        let node = self.log.node;
         let opened = open(&self.store, node, Some(self.file.clone())).unwrap();
         assert_eq!(opened.batch, Batch::new(), "reopening must write nothing");
-        self.chain = opened.chain;
+        self.log = opened.log;
     }
 }
 
@@ -119,23 +119,20 @@ fn epoch_is_stored_before_it_is_applied_and_survives_a_crash() {
     let record = create(&file, "a");
     let step = server.offer(std::slice::from_ref(&record), 1);
     let point = EpochRecord::decode(&record).unwrap().point();
-    assert_eq!(step.answer, ChainAnswer::Holds(point));
-    assert_eq!((step.installed, server.chain.view().epoch), (None, 1));
+    assert_eq!(step.answer, MetadataAnswer::Holds(point));
+    assert_eq!((step.installed, server.log.view().epoch), (None, 1));
     let held = Some(Unfinished::Held(record.clone()));
-    assert_eq!(server.chain.unfinished(), held);
+    assert_eq!(server.log.unfinished(), held);
     server.reopen();
-    assert_eq!(server.chain.unfinished(), held);
-    assert_eq!(
-        (server.chain.view().epoch, server.chain.newest()),
-        (1, point)
-    );
+    assert_eq!(server.log.unfinished(), held);
+    assert_eq!((server.log.view().epoch, server.log.newest()), (1, point));
 
     let step = server.offer(&[], 2);
     assert_eq!(step.installed.map(|view| view.epoch), Some(2));
-    assert_eq!(server.chain.unfinished(), None);
+    assert_eq!(server.log.unfinished(), None);
     server.reopen();
-    assert_eq!(server.chain.view().point(), point);
-    let deltas = server.chain.deltas(&server.store, file.point()).unwrap();
+    assert_eq!(server.log.view().point(), point);
+    let deltas = server.log.deltas(&server.store, file.point()).unwrap();
     assert_eq!((deltas.records, deltas.fork), (vec![record], false));
 }
 
@@ -145,15 +142,15 @@ fn voter_answers_a_decided_epoch_with_its_record() {
     let mut server = Server::new(1, &file);
     let first = create(&file, "a");
     server.offer(std::slice::from_ref(&first), 2);
-    let second = create(server.chain.view(), "b");
+    let second = create(server.log.view(), "b");
     server.offer(std::slice::from_ref(&second), 2);
     let of = file.point();
     let ballot = ballot(9);
-    let decided = ChainAnswer::Decided(Decided { record: first });
-    let prepare = |of| ChainQuestion::Prepare(Prepare { of, ballot });
+    let decided = MetadataAnswer::Decided(Decided { record: first });
+    let prepare = |of| MetadataQuestion::Prepare(Prepare { of, ballot });
     assert_eq!(server.ask(prepare(of)).answer, decided);
     let other = create(&file, "other");
-    let accept = ChainQuestion::Accept(Accept {
+    let accept = MetadataQuestion::Accept(Accept {
         of,
         ballot,
         record: other,
@@ -162,9 +159,9 @@ fn voter_answers_a_decided_epoch_with_its_record() {
     let mut elsewhere = of;
     elsewhere.hash = EpochHash([9; 16]);
     let answer = server.ask(prepare(elsewhere)).answer;
-    assert!(matches!(answer, ChainAnswer::Refused(_)), "{answer:?}");
+    assert!(matches!(answer, MetadataAnswer::Refused(_)), "{answer:?}");
     let ahead = EpochId { number: 9, ..of };
-    let lacks = ChainAnswer::Lacks(server.chain.newest());
+    let lacks = MetadataAnswer::Lacks(server.log.newest());
     assert_eq!(server.ask(prepare(ahead)).answer, lacks);
 }
 
@@ -174,14 +171,14 @@ fn votes_survive_a_crash_and_are_deleted_once_decided() {
     let mut server = Server::new(2, &file);
     let of = file.point();
     let prepare = |number| {
-        ChainQuestion::Prepare(Prepare {
+        MetadataQuestion::Prepare(Prepare {
             of,
             ballot: ballot(number),
         })
     };
     let record = create(&file, "a");
     server.ask(prepare(5));
-    server.ask(ChainQuestion::Accept(Accept {
+    server.ask(MetadataQuestion::Accept(Accept {
         of,
         ballot: ballot(5),
         record: record.clone(),
@@ -189,17 +186,17 @@ fn votes_survive_a_crash_and_are_deleted_once_decided() {
     server.reopen();
     assert_eq!(
         server.ask(prepare(4)).answer,
-        ChainAnswer::Rejected(ballot(5))
+        MetadataAnswer::Rejected(ballot(5))
     );
-    let promised = ChainAnswer::Promised(Promised {
+    let promised = MetadataAnswer::Promised(Promised {
         ballot: ballot(5),
         record: Some(record.clone()),
     });
     assert_eq!(server.ask(prepare(6)).answer, promised);
     let accepted = Some(Unfinished::Accepted(record.clone()));
-    assert_eq!(server.chain.unfinished(), accepted);
+    assert_eq!(server.log.unfinished(), accepted);
     server.offer(&[record], 2);
-    assert_eq!(server.chain.unfinished(), None);
+    assert_eq!(server.log.unfinished(), None);
     let notes = server.store.entries(Family::Notes);
     assert_eq!(
         notes.len(),
@@ -214,7 +211,7 @@ fn accept_is_refused_for_an_invalid_record_or_by_a_non_voter() {
     let mut server = Server::new(1, &file);
     let of = file.point();
     let accept = |record| {
-        ChainQuestion::Accept(Accept {
+        MetadataQuestion::Accept(Accept {
             of,
             ballot: ballot(1),
             record,
@@ -225,11 +222,11 @@ fn accept_is_refused_for_an_invalid_record_or_by_a_non_voter() {
         create(&view(3, |_| {}), "a"),
     ] {
         let answer = server.ask(accept(bad)).answer;
-        assert!(matches!(answer, ChainAnswer::Refused(_)), "{answer:?}");
+        assert!(matches!(answer, MetadataAnswer::Refused(_)), "{answer:?}");
     }
     let mut other = Server::new(4, &file);
     let answer = other.ask(accept(create(&file, "a"))).answer;
-    assert!(matches!(answer, ChainAnswer::Refused(_)), "{answer:?}");
+    assert!(matches!(answer, MetadataAnswer::Refused(_)), "{answer:?}");
 }
 
 #[test]
@@ -256,7 +253,7 @@ fn conflicting_decided_record_is_detected_as_a_fork() {
     );
     assert_eq!(gap.fork, None, "a gap does not prove a fork");
     let deltas = server
-        .chain
+        .log
         .deltas(&server.store, view(3, |p| p.seed = 2).point());
     assert!(deltas.unwrap().fork);
 }
@@ -273,13 +270,13 @@ fn epochs_before_the_start_of_the_log_are_not_a_fork() {
     let mut joined = Server::new(9, &third);
     // An offer arrives late or twice.
     let step = joined.offer(&[earlier, later.clone()], 3);
-    assert_eq!(step.answer, ChainAnswer::Holds(third.point()));
+    assert_eq!(step.answer, MetadataAnswer::Holds(third.point()));
     assert_eq!((step.fork, step.installed), (None, None));
     let next = create(&third, "c");
     assert_eq!(joined.offer(&[later, next], 4).fork, None);
-    assert_eq!(joined.chain.view().epoch, 4);
+    assert_eq!(joined.log.view().epoch, 4);
     // A node that asks from before the start of this log must fetch the whole view.
-    let deltas = joined.chain.deltas(&joined.store, second.point()).unwrap();
+    let deltas = joined.log.deltas(&joined.store, second.point()).unwrap();
     assert_eq!((deltas.fork, deltas.first), (false, 3));
     assert_eq!(deltas.records, Vec::<Bytes>::new());
 }
@@ -292,7 +289,7 @@ fn cluster_file_address_applies_unless_the_log_changed_it() {
     let found = |server: &Server| {
         let moved = view(3, |plan| plan.members[1].address = "elsewhere:1".into());
         let opened = open(&server.store, NodeId(1), Some(moved)).unwrap();
-        let member = opened.chain.view().member(id).cloned().unwrap();
+        let member = opened.log.view().member(id).cloned().unwrap();
         (member.capacity, member.address)
     };
     let larger = SetMember {
@@ -330,7 +327,7 @@ fn node_readdressed_by_the_cluster_file_takes_all_addresses_from_it() {
         members.for_each(|member| member.address = format!("again:{}", member.id.0));
     });
     let opened = open(&server.store, NodeId(1), Some(again.clone())).unwrap();
-    assert_eq!(opened.chain.view().members, again.members);
+    assert_eq!(opened.log.view().members, again.members);
 }
 
 #[test]
@@ -339,14 +336,14 @@ fn corrupt_metadata_log_fails_to_open() {
     let mut server = Server::new(1, &file);
     server.offer(&[create(&file, "a")], 2);
     let prepare = Prepare {
-        of: server.chain.newest(),
+        of: server.log.newest(),
         ballot: ballot(1),
     };
-    server.ask(ChainQuestion::Prepare(prepare));
+    server.ask(MetadataQuestion::Prepare(prepare));
     for (key, _) in server.store.entries(Family::Notes) {
         server
             .store
-            .damage(Family::Notes, &key, |bytes| bytes[0] ^= 1);
+            .corrupt(Family::Notes, &key, |bytes| bytes[0] ^= 1);
         let opened = open(&server.store, NodeId(1), Some(file.clone()));
         assert!(
             matches!(opened, Err(OpenError::Store(_))),
@@ -354,7 +351,7 @@ fn corrupt_metadata_log_fails_to_open() {
         );
         server
             .store
-            .damage(Family::Notes, &key, |bytes| bytes[0] ^= 1);
+            .corrupt(Family::Notes, &key, |bytes| bytes[0] ^= 1);
     }
 }
 
@@ -368,8 +365,8 @@ impl Choices<'_> {
 }
 
 enum Message {
-    Ask(usize, Question, ChainQuestion),
-    Answer(usize, Question, ChainAnswer),
+    Ask(usize, Question, MetadataQuestion),
+    Answer(usize, Question, MetadataAnswer),
 }
 
 /// Nodes, their running proposals, and the messages in flight.
@@ -394,10 +391,10 @@ impl Cluster {
     }
 
     fn begin(&mut self, at: usize) {
-        let chain = &self.servers[at].chain;
-        let view = Arc::clone(chain.view());
+        let log = &self.servers[at].log;
+        let view = Arc::clone(log.view());
         self.ballots += 1;
-        let mut proposer = match chain.unfinished() {
+        let mut proposer = match log.unfinished() {
             Some(Unfinished::Held(record)) => Proposer::spreading(&view, record),
             _ => {
                 let own = create(&view, &format!("b{}", self.ballots));
@@ -420,12 +417,12 @@ impl Cluster {
                 }
                 Effect::Bring(question, after) => {
                     let server = &self.servers[*at];
-                    let offer = server.chain.offer_after(&server.store, after).unwrap();
-                    let asked = ChainQuestion::Offer(offer.expect("the logs have not diverged"));
+                    let offer = server.log.offer_after(&server.store, after).unwrap();
+                    let asked = MetadataQuestion::Offer(offer.expect("the logs have not diverged"));
                     self.messages.push(Message::Ask(number, question, asked));
                 }
                 Effect::Take(record) => {
-                    let settled = self.servers[*at].chain.view().epoch;
+                    let settled = self.servers[*at].log.view().epoch;
                     let step = self.servers[*at].offer(&[record], settled);
                     assert_eq!(step.fork, None);
                     let effects = proposer.handle_taken();
@@ -448,13 +445,13 @@ impl Cluster {
     /// Asserts that a majority of the voters has stored `record` durably.
     fn check_settled(&self, record: &Bytes) {
         let record = EpochRecord::decode(record).unwrap();
-        assert_eq!(record.keepers, [], "the voters must not change");
-        let keepers = &self.servers[0].chain.view().tip.keepers;
+        assert_eq!(record.voters, [], "the voters must not change");
+        let voters = &self.servers[0].log.view().tip.keepers;
         let held = self.servers.iter().filter(|server| {
-            let of = server.chain.hash_of(&server.store, record.number).unwrap();
-            keepers.contains(&server.chain.node) && of == Some(record.point().hash)
+            let of = server.log.hash_of(&server.store, record.number).unwrap();
+            voters.contains(&server.log.node) && of == Some(record.point().hash)
         });
-        assert!(held.count() > keepers.len() / 2);
+        assert!(held.count() > voters.len() / 2);
     }
 
     fn deliver(&mut self, at: usize, twice: bool) {
@@ -502,8 +499,8 @@ impl Cluster {
     fn check(&self) {
         let mut records: BTreeMap<u64, Bytes> = BTreeMap::new();
         for server in &self.servers {
-            for number in 2..=server.chain.newest().number {
-                let record = server.chain.record(&server.store, number).unwrap();
+            for number in 2..=server.log.newest().number {
+                let record = server.log.record(&server.store, number).unwrap();
                 let record = record.expect("no gaps");
                 let known = records.entry(number).or_insert_with(|| record.clone());
                 assert_eq!(*known, record, "epoch {number}");
@@ -561,21 +558,21 @@ fn non_voter_can_propose_and_a_voter_majority_decides() {
     let file = view(4, |_| {});
     assert_eq!(file.tip.keepers, [1, 2, 3].map(NodeId));
     let mut cluster = Cluster::new(&file);
-    // `away` is the number of unreachable voters.
-    for (away, settled) in [(2, 0), (1, 1)] {
+    // `down` is the number of unreachable voters.
+    for (down, settled) in [(2, 0), (1, 1)] {
         cluster.begin(3);
         while let Some(Message::Ask(_, to, _) | Message::Answer(_, to, _)) =
             cluster.messages.first()
         {
-            if to.node.0 <= away {
+            if to.node.0 <= down {
                 cluster.lose(0)
             } else {
                 cluster.deliver(0, false)
             }
         }
-        assert_eq!(cluster.settled.len(), settled, "{away} voters are down");
+        assert_eq!(cluster.settled.len(), settled, "{down} voters are down");
     }
-    assert_eq!(cluster.servers[3].chain.view().epoch, 2);
+    assert_eq!(cluster.servers[3].log.view().epoch, 2);
 }
 
 #[test]
@@ -585,22 +582,22 @@ fn committed_change_is_found_by_its_id() {
     let record = create(&file, "a");
     server.offer(std::slice::from_ref(&record), 1);
     let change = ChangeId([1; 16]);
-    let chain = &server.chain;
-    assert_eq!(chain.made(&server.store, change), Ok(None), "not committed");
+    let log = &server.log;
+    assert_eq!(log.made(&server.store, change), Ok(None), "not committed");
     server.offer(&[], 2);
     let made = EpochRecord::decode(&record).unwrap();
-    let chain = &server.chain;
-    assert_eq!(chain.made(&server.store, change), Ok(Some(made)));
-    assert_eq!(chain.made(&server.store, ChangeId([9; 16])), Ok(None));
+    let log = &server.log;
+    assert_eq!(log.made(&server.store, change), Ok(Some(made)));
+    assert_eq!(log.made(&server.store, ChangeId([9; 16])), Ok(None));
     let gone = DeleteBucket {
         name: "a".into(),
         number: None,
     };
-    let gone = annulet_ring::metadata::propose(chain.view(), change, &BucketCommand::Delete(gone));
+    let gone = annulet_ring::metadata::propose(log.view(), change, &BucketCommand::Delete(gone));
     server.offer(&[gone.unwrap().encode()], 3);
-    let chain = &server.chain;
+    let log = &server.log;
     assert_eq!(
-        chain.made(&server.store, change).unwrap().map(|r| r.number),
+        log.made(&server.store, change).unwrap().map(|r| r.number),
         Some(3)
     );
 }
@@ -609,37 +606,40 @@ fn committed_change_is_found_by_its_id() {
 fn late_joiner_finds_earlier_changes() {
     let mut server = Server::new(1, &view(3, |_| {}));
     let mut grow = |name: &str| {
-        let before = server.chain.view();
+        let before = server.log.view();
         let record = create(before, name);
         let number = before.epoch + 1;
         server.offer(&[record], number);
-        View::clone(server.chain.view())
+        View::clone(server.log.view())
     };
     grow("a");
     let first = grow("b");
     grow("c");
     // A joining node knows no hash from before its first view.
-    let told = |by: &Server| {
-        let deltas = by.chain.deltas(&by.store, EpochId::default()).unwrap();
+    let reported = |by: &Server| {
+        let deltas = by.log.deltas(&by.store, EpochId::default()).unwrap();
         assert!(!deltas.fork);
         deltas.records
     };
     let mut joined = Server::new(9, &first);
-    joined.store.write(earlier(&first, &told(&server))).unwrap();
+    joined
+        .store
+        .write(earlier(&first, &reported(&server)))
+        .unwrap();
     joined.store.sync().unwrap();
     joined.reopen();
     assert_eq!(
-        joined.chain.newest(),
+        joined.log.newest(),
         first.point(),
         "later epochs must arrive through the log"
     );
     let made = |id: u8| {
-        let made = joined.chain.made(&joined.store, ChangeId([id; 16]));
+        let made = joined.log.made(&joined.store, ChangeId([id; 16]));
         made.unwrap().map(|record| record.number)
     };
     assert_eq!([1, 2, 3].map(made), [Some(2), Some(3), None]);
     assert_eq!(
-        told(&joined).len(),
+        reported(&joined).len(),
         2,
         "the node must serve them to later joiners"
     );
@@ -648,17 +648,17 @@ fn late_joiner_finds_earlier_changes() {
 /// Returns the first replica of the only partition, and the epochs that move its place to the
 /// spare node and then begin to move it back.
 fn move_away_and_back(file: &View) -> (u64, Vec<Bytes>) {
-    let owners: Vec<_> = file.table.regions[0].list(0).collect();
-    let others = (0..file.members.len()).find(|index| !owners.contains(index));
-    let first = owners[0];
+    let replicas: Vec<_> = file.table.regions[0].list(0).collect();
+    let others = (0..file.members.len()).find(|index| !replicas.contains(index));
+    let first = replicas[0];
     let other = others.unwrap();
-    let to = |owner: usize| {
+    let to = |replica: usize| {
         ListChange::Opened(NextList {
             partition: 0,
             region: String::new(),
             step: ListStep::Replaced {
                 position: 0,
-                owner: owner as u32,
+                replica: replica as u32,
             },
         })
     };
@@ -694,7 +694,7 @@ fn range_regained_before_it_was_drained_is_not_cleared() {
             let step = server.offer(records, epoch);
             assert!(step.changed.unready.is_empty(), "{step:?}");
         }
-        assert_eq!(server.chain.view().epoch, 4);
+        assert_eq!(server.log.view().epoch, 4);
         let RangeOwnership { unready, lost } = noted(&server);
         assert_eq!((unready.len(), lost.len()), (0, 1));
     }
@@ -711,7 +711,7 @@ fn range_regained_before_it_was_drained_is_not_cleared() {
 #[test]
 fn node_that_moves_up_the_preference_list_serves_immediately() {
     let file = view(3, |_| {});
-    let owners: Vec<_> = file.table.regions[0].list(0).collect();
+    let replicas: Vec<_> = file.table.regions[0].list(0).collect();
     let removed = ListChange::Opened(NextList {
         partition: 0,
         region: String::new(),
@@ -724,8 +724,8 @@ fn node_that_moves_up_the_preference_list_serves_immediately() {
         ..EpochRecord::default()
     };
     // Buckets with one or two replicas have no other node that could serve.
-    for owner in &owners[1..] {
-        let mut server = Server::new(file.members[*owner].id.0, &file);
+    for replica in &replicas[1..] {
+        let mut server = Server::new(file.members[*replica].id.0, &file);
         let step = server.offer(&[record.encode()], file.epoch + 1);
         assert!(step.installed.is_some(), "{step:?}");
         assert_eq!(step.changed, RangeOwnership::default());

@@ -20,7 +20,7 @@
 pub(crate) mod digest;
 
 use super::entry::StreamedEntry;
-use super::page::{apart_bytes, mode_of, stored};
+use super::page::{mode_of, separate_bytes, stored};
 use super::stream::is_lost;
 use crate::hints::quarantine::Evidence;
 use crate::hints::store::Tally;
@@ -64,7 +64,7 @@ pub struct Drain {
     /// The range of the last round.
     last: Option<OwnershipChange>,
     /// The ranges in which an earlier scan hit a corrupt gap.
-    damaged: BTreeSet<OwnershipChange>,
+    corrupt: BTreeSet<OwnershipChange>,
     /// Unresponsive replicas, and until when each is skipped.
     silent: BTreeMap<NodeId, u64>,
     /// A round is in flight.
@@ -103,7 +103,7 @@ pub struct Round {
     /// Tasks to run when the round ends, besides those of its entries.
     pub(crate) tasks: Vec<Task>,
     /// Storage keys of corrupt records, which stay in place.
-    damaged: Vec<Bytes>,
+    corrupt: Vec<Bytes>,
     /// A part of the range that cannot be read.
     unreadable: Option<Box<Gap>>,
     /// Part of the round cannot be drained now.
@@ -124,7 +124,7 @@ pub(crate) struct Entry {
     /// The record is gone or corrupt, so it does not block the drain.
     pub(crate) skipped: bool,
     pub(crate) quorum: Quorum,
-    pub(crate) owners: Nodes,
+    pub(crate) replicas: Nodes,
     pub(crate) has: Nodes,
     pub(crate) lacks: Nodes,
     /// Set for a quarantined hint, which is sent only after all replicas have answered.
@@ -187,8 +187,8 @@ impl Drain {
         if let Some(gap) = gap {
             // A transient disk failure can look like corruption, so the range is scanned once more
             // before it is dropped.
-            let is_damage = matches!(gap.why, StoreError::Damaged(_));
-            round.stuck = !is_damage || self.damaged.insert(holding);
+            let is_corruption = matches!(gap.why, StoreError::Corrupt(_));
+            round.stuck = !is_corruption || self.corrupt.insert(holding);
             round.unreadable = Some(Box::new(gap));
         }
         for (key, entry) in entries {
@@ -248,8 +248,8 @@ impl Drain {
             // The records of a deleted bucket are removed as a whole.
             return;
         };
-        let owners = ReplicaSet::of(view, bucket, hash);
-        if !holding.covers(bucket, hash) || owners.contains(own) {
+        let replicas = ReplicaSet::of(view, bucket, hash);
+        if !holding.covers(bucket, hash) || replicas.contains(own) {
             return;
         }
         let key = key.clone();
@@ -257,10 +257,10 @@ impl Drain {
             round.tasks.push(Task::Vacate { key, digest: None });
             return;
         }
-        let apart = apart_bytes(bucket.mode, &entry);
+        let separate = separate_bytes(bucket.mode, &entry);
         let record_digest = RecordDigest::read(bucket.mode, entry.clone());
-        let (Ok(apart), Ok(record_digest)) = (apart, record_digest) else {
-            round.damaged.push(key);
+        let (Ok(separate), Ok(record_digest)) = (separate, record_digest) else {
+            round.corrupt.push(key);
             return;
         };
         let digest = Some(xxh3_64(&entry));
@@ -268,32 +268,32 @@ impl Drain {
             key: key.clone(),
             digest,
         };
-        let is_given_up = is_lost(view, own) || view.member(own).is_none();
-        if matches!(record_digest, RecordDigest::Register(_)) && is_given_up {
+        let is_loss_accepted = is_lost(view, own) || view.member(own).is_none();
+        if matches!(record_digest, RecordDigest::Register(_)) && is_loss_accepted {
             // The other replicas have continued without this node's Paxos state, so it may hold an
             // older value under a higher ballot. A node that was down until its removal never sees
             // itself as lost, only as no longer a member.
             round.tasks.push(done);
             return;
         }
-        let owners = local_owners(view, own, &owners).unwrap_or(owners);
-        let quorum = Quorum::of(Level::EachQuorum, Side::Write, &owners, None);
+        let replicas = local_replicas(view, own, &replicas).unwrap_or(replicas);
+        let quorum = Quorum::of(Level::EachQuorum, Side::Write, &replicas, None);
         let quorum = quorum.unwrap_or_else(|_| Quorum::none());
-        let is_silent = |owner: &NodeId| self.silent.contains_key(owner);
-        let others_suffice = quorum.is_possible(|owner| is_silent(&owner));
-        let asked = owners
+        let is_silent = |replica: &NodeId| self.silent.contains_key(replica);
+        let others_suffice = quorum.is_possible(|replica| is_silent(&replica));
+        let asked = replicas
             .all()
-            .filter(|owner| !(others_suffice && is_silent(owner)));
+            .filter(|replica| !(others_suffice && is_silent(replica)));
         round.add(Entry {
             bucket: number,
             name,
             record_digest,
-            bytes: key.len() + entry.len() + apart as usize,
+            bytes: key.len() + entry.len() + separate as usize,
             unread: Some(key),
             streamed: None,
             skipped: false,
             quorum,
-            owners: asked.collect(),
+            replicas: asked.collect(),
             has: Nodes::new(),
             lacks: Nodes::new(),
             review: None,
@@ -315,7 +315,7 @@ impl Drain {
         self.busy = false;
         let until_ms = now_ms + SILENT_MS;
         self.silent
-            .extend(silent.into_iter().map(|owner| (owner, until_ms)));
+            .extend(silent.into_iter().map(|replica| (replica, until_ms)));
         if stuck {
             self.due_ms = now_ms + PAUSE_MS;
             tasks.retain(|task| !matches!(task, Task::Handed { .. }));
@@ -327,7 +327,7 @@ impl Drain {
         }
         for task in &tasks {
             if let Task::Handed { holding, .. } = task {
-                self.damaged.remove(holding);
+                self.corrupt.remove(holding);
             }
         }
         tasks
@@ -341,15 +341,15 @@ pub struct Ended {
     pub tasks: Vec<Task>,
     stuck: bool,
     silent: BTreeSet<NodeId>,
-    damaged: Vec<Bytes>,
+    corrupt: Vec<Bytes>,
     unreadable: Option<Box<Gap>>,
 }
 
 impl Ended {
     /// Storage keys of corrupt records. They cannot be sent, so they stay in place without blocking
     /// the drain.
-    pub fn damaged(&self) -> &[Bytes] {
-        &self.damaged
+    pub fn corrupt(&self) -> &[Bytes] {
+        &self.corrupt
     }
 
     /// The token range that could not be read, and why. Corrupt data stays in place without
@@ -369,12 +369,13 @@ impl Round {
     }
 
     /// The task that marks a range as holding corrupt leftovers, so that it is cleared if regained.
-    fn damage_note(&self) -> Option<Task> {
-        let is_damage = |gap: &Gap| matches!(gap.why, StoreError::Damaged(_));
-        let stays = !self.damaged.is_empty() || self.unreadable.as_deref().is_some_and(is_damage);
+    fn corruption_note(&self) -> Option<Task> {
+        let is_corruption = |gap: &Gap| matches!(gap.why, StoreError::Corrupt(_));
+        let stays =
+            !self.corrupt.is_empty() || self.unreadable.as_deref().is_some_and(is_corruption);
         let (holding, _) = self.holding.filter(|_| stays)?;
         Some(Task::Note {
-            key: holding.damaged_note(),
+            key: holding.corruption_note(),
             value: Some(Bytes::new()),
             durable: false,
             rests_on: 0,
@@ -383,8 +384,8 @@ impl Round {
 
     pub(crate) fn add(&mut self, entry: Entry) {
         let index = self.entries.len();
-        for owner in &entry.owners {
-            self.asked.entry(*owner).or_default().push(index);
+        for replica in &entry.replicas {
+            self.asked.entry(*replica).or_default().push(index);
         }
         self.entries.push(entry);
     }
@@ -396,7 +397,7 @@ impl Round {
 
     /// The operations to send to each replica.
     pub fn questions(&self) -> impl Iterator<Item = (NodeId, Vec<Operation>)> {
-        self.asked.iter().map(|(owner, indexes)| {
+        self.asked.iter().map(|(replica, indexes)| {
             let entries = indexes.iter().map(|index| &self.entries[*index]);
             let operations = entries.map(|entry| {
                 let bucket = entry.bucket;
@@ -406,14 +407,14 @@ impl Round {
                     None => entry.record_digest.compares(bucket, key),
                 }
             });
-            (*owner, operations.collect())
+            (*replica, operations.collect())
         })
     }
 
     /// Handles a replica's answers, in request order.
-    pub fn take(&mut self, owner: NodeId, answers: &[Answer]) {
-        let indexes = self.asked.get(&owner).cloned().unwrap_or_default();
-        let takes = self.answered.entry(owner).or_default();
+    pub fn take(&mut self, replica: NodeId, answers: &[Answer]) {
+        let indexes = self.asked.get(&replica).cloned().unwrap_or_default();
+        let takes = self.answered.entry(replica).or_default();
         for (index, answer) in indexes.into_iter().zip(answers) {
             let entry = &mut self.entries[index];
             *takes |= !entry.record_digest.is_disk_full(answer);
@@ -425,7 +426,7 @@ impl Round {
             entry.late |= matches!(answer, Answer::Refused(no) if no.kind == RefusalKind::Closed);
             let review = entry.review.as_mut();
             let is_moot =
-                review.is_some_and(|it| it.handle_answer(answer, owner, &entry.record_digest));
+                review.is_some_and(|it| it.handle_answer(answer, replica, &entry.record_digest));
             let list = match entry
                 .record_digest
                 .is_held(answer)
@@ -435,8 +436,8 @@ impl Round {
                 Some(false) if self.sends.is_none() => &mut entry.lacks,
                 Some(false) | None => continue,
             };
-            if !list.contains(&owner) {
-                list.push(owner);
+            if !list.contains(&replica) {
+                list.push(replica);
             }
         }
     }
@@ -472,7 +473,7 @@ impl Round {
             self.sends = Some(Source::of_handoff(view));
             return Ok(self);
         }
-        let note = self.damage_note();
+        let note = self.corruption_note();
         let mut tasks = Vec::new();
         let mut stuck = self.stuck;
         for entry in self.entries.into_iter().filter(|e| !e.skipped) {
@@ -490,7 +491,7 @@ impl Round {
             tasks,
             stuck,
             silent: self.silent,
-            damaged: self.damaged,
+            corrupt: self.corrupt,
             unreadable: self.unreadable,
         })
     }
@@ -498,16 +499,16 @@ impl Round {
     /// Stops sending to replicas that are full or unresponsive, to avoid wasted reads and requests.
     fn skip_unavailable_replicas(&mut self) {
         let answered = std::mem::take(&mut self.answered);
-        for owner in self.asked.keys() {
-            let takes = answered.get(owner);
+        for replica in self.asked.keys() {
+            let takes = answered.get(replica);
             if takes == Some(&true) {
                 continue;
             }
             if takes.is_none() {
-                self.silent.insert(*owner);
+                self.silent.insert(*replica);
             }
             let entries = self.entries.iter_mut();
-            entries.for_each(|entry| entry.lacks.retain(|lacking| lacking != owner));
+            entries.for_each(|entry| entry.lacks.retain(|lacking| lacking != replica));
         }
     }
 
@@ -534,17 +535,17 @@ impl Round {
                 match read(store, view, key) {
                     Ok(Some(streamed)) => entry.streamed = Some(streamed),
                     Ok(None) => entry.skipped = true,
-                    Err(StoreError::Damaged(_)) => {
+                    Err(StoreError::Corrupt(_)) => {
                         entry.skipped = true;
-                        self.damaged.push(key.clone());
+                        self.corrupt.push(key.clone());
                     }
                     // The failure may be transient. The record is retried unless a quorum has it.
                     Err(_) => {}
                 }
             }
             if entry.streamed.is_some() {
-                for owner in lacks {
-                    self.asked.entry(owner).or_default().push(index);
+                for replica in lacks {
+                    self.asked.entry(replica).or_default().push(index);
                 }
             }
         }
@@ -569,7 +570,7 @@ fn read(store: &impl Store, view: &View, key: &Bytes) -> Result<Option<StreamedE
         return Ok(None);
     };
     let streamed = StreamedEntry::read(mode_of(view, key), &entry);
-    streamed.map(Some).map_err(StoreError::Damaged)
+    streamed.map(Some).map_err(StoreError::Corrupt)
 }
 
 impl Entry {
@@ -587,16 +588,16 @@ impl Entry {
     /// Whether the record may be sent to the replicas that lack it.
     fn may_send(&self) -> bool {
         let answered = self.has.len() + self.lacks.len();
-        self.review.is_none() || self.known && answered == self.owners.len()
+        self.review.is_none() || self.known && answered == self.replicas.len()
     }
 }
 
 /// The replicas in a node's own region, which suffice for a drain: anti-entropy carries to the
 /// other regions whatever only this node had.
-fn local_owners(view: &View, own: NodeId, owners: &ReplicaSet) -> Option<ReplicaSet> {
+fn local_replicas(view: &View, own: NodeId, replicas: &ReplicaSet) -> Option<ReplicaSet> {
     let member = view
         .member(own)
         .filter(|_| view.feature_level() >= REGIONS)?;
     let mut tables = view.table.regions.iter();
-    owners.only(tables.position(|table| table.region == member.region)?)
+    replicas.only(tables.position(|table| table.region == member.region)?)
 }

@@ -11,7 +11,7 @@ use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::message::{Operation, Source, Write};
 use annulet_protocol::rebalance::CopiedEntry;
 use annulet_protocol::record::{Head, Record};
-use annulet_protocol::register::Damage;
+use annulet_protocol::register::Corruption;
 use annulet_protocol::register::message::Learn;
 use annulet_protocol::siblings::Siblings;
 use annulet_protocol::siblings::message::Merge;
@@ -37,11 +37,11 @@ impl StreamedEntry {
         let CopiedEntry { key, entry, value } = copied;
         let (_, bucket, name) = parse_storage_key(key).ok_or("invalid storage key")?;
         let entry = entry.clone();
-        let apart = || value.clone().ok_or_else(|| "a value is missing".to_owned());
+        let separate = || value.clone().ok_or_else(|| "a value is missing".to_owned());
         match mode {
-            Mode::Lww => read_record((bucket, name), entry, apart),
-            Mode::Siblings => read_siblings((bucket, name), entry, apart),
-            Mode::Strong => read_register((bucket, name), entry, apart),
+            Mode::Lww => read_record((bucket, name), entry, separate),
+            Mode::Siblings => read_siblings((bucket, name), entry, separate),
+            Mode::Strong => read_register((bucket, name), entry, separate),
         }
     }
 
@@ -64,7 +64,7 @@ impl StreamedEntry {
                 record: record.seal(bucket, &key),
                 key,
                 source,
-                owners: Vec::new(),
+                replicas: Vec::new(),
                 forward: false,
             }),
             Self::Register(_, Some((ballot, register, value))) => {
@@ -96,33 +96,33 @@ impl From<HintRecord> for StreamedEntry {
 fn read_record(
     (bucket, name): (u32, &[u8]),
     entry: Bytes,
-    apart: impl Fn() -> Result<Bytes, String>,
+    separate: impl Fn() -> Result<Bytes, String>,
 ) -> Result<StreamedEntry, String> {
     let Stored { head, value } = layout::decode(entry)?;
     let value = match value {
         StoredValue::Inline(value) => value,
-        StoredValue::Apart(length) => layout::decode_value(apart()?, &head.version, length)?,
+        StoredValue::Separate(length) => layout::decode_value(separate()?, &head.version, length)?,
         StoredValue::Gone => {
             let sound = head.verify_expiry(bucket, name);
-            sound.map_err(|damage| damage.to_string())?;
+            sound.map_err(|corruption| corruption.to_string())?;
             return Ok(StreamedEntry::Record(head, None));
         }
     };
     let record = Record { head, value };
     let sound = record.verify(bucket, name);
-    sound.map_err(|damage| damage.to_string())?;
+    sound.map_err(|corruption| corruption.to_string())?;
     Ok(StreamedEntry::Record(head, Some(record.value)))
 }
 
 fn read_siblings(
     (bucket, name): (u32, &[u8]),
     entry: Bytes,
-    apart: impl Fn() -> Result<Bytes, String>,
+    separate: impl Fn() -> Result<Bytes, String>,
 ) -> Result<StreamedEntry, String> {
     let stored = siblings_layout::decode(entry)?;
-    let record = match stored.apart {
+    let record = match stored.separate {
         None => stored.record,
-        Some(values) => siblings_layout::decode_values(apart()?, values)?,
+        Some(values) => siblings_layout::decode_values(separate()?, values)?,
     };
     let sound = record.iter().all(|s| s.write.is_sound(bucket, name));
     if sound {
@@ -135,7 +135,7 @@ fn read_siblings(
 fn read_register(
     (bucket, name): (u32, &[u8]),
     entry: Bytes,
-    apart: impl Fn() -> Result<Bytes, String>,
+    separate: impl Fn() -> Result<Bytes, String>,
 ) -> Result<StreamedEntry, String> {
     let stored = register_layout::decode(entry)?;
     let Some(accepted) = stored.accepted() else {
@@ -145,11 +145,13 @@ fn read_register(
     let head = &register.head;
     let value = match value {
         StoredValue::Inline(value) => value.clone(),
-        StoredValue::Apart(_) | StoredValue::Gone => register_layout::decode_value(apart()?, head)?,
+        StoredValue::Separate(_) | StoredValue::Gone => {
+            register_layout::decode_value(separate()?, head)?
+        }
     };
     let sound = register.verify(bucket, name);
     let sound = sound.and_then(|()| head.verify_value(bucket, name, &value));
-    sound.map_err(|damage: Damage| damage.to_string())?;
+    sound.map_err(|corruption: Corruption| corruption.to_string())?;
     let accepted = (accepted.ballot, accepted.value.clone(), value);
     Ok(StreamedEntry::Register(stored.promised(), Some(accepted)))
 }

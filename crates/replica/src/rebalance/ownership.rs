@@ -26,7 +26,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 /// Key tags for ranges that are gained but not cleared, lost, and lost with corrupt leftovers.
 const GAINED: [u8; 2] = *b"Ag";
 const LOST: [u8; 2] = *b"Al";
-const DAMAGED: [u8; 2] = *b"Ad";
+const CORRUPT: [u8; 2] = *b"Ad";
 /// The result of [`first`] for a node that is not a replica at any replication factor.
 const NEVER: u16 = u8::MAX as u16 + 1;
 
@@ -92,7 +92,7 @@ impl OwnershipChange {
 
     /// The span of all storage keys in the range.
     pub fn span(&self, entries_max: usize, bytes_max: usize) -> Span {
-        Span::arc(self.from, self.until, entries_max, bytes_max)
+        Span::token_range(self.from, self.until, entries_max, bytes_max)
     }
 
     fn note(&self, tag: [u8; 2]) -> Bytes {
@@ -115,8 +115,8 @@ impl OwnershipChange {
     }
 
     /// The key that marks the range as lost with corrupt leftovers.
-    pub fn damaged_note(&self) -> Bytes {
-        self.note(DAMAGED)
+    pub fn corruption_note(&self) -> Bytes {
+        self.note(CORRUPT)
     }
 
     fn read(key: &[u8]) -> Option<Self> {
@@ -167,7 +167,7 @@ impl RangeOwnership {
         let compare = |partition: u32| {
             let then = first(&before.table, was, partition / doublings.max(1));
             let now = first(&after.table, is, partition);
-            let (from, until) = KeyHash::arc(partition, after.table.partitions);
+            let (from, until) = KeyHash::token_range(partition, after.table.partitions);
             // Both fit in a `u8`, because `NEVER` is `u8::MAX + 1`.
             let change = |least: u16, beyond: u16| OwnershipChange {
                 from,
@@ -189,13 +189,13 @@ impl RangeOwnership {
     /// - Those that overlap an undrained range in `noted`, which may hold the only copy of a write.
     ///   Merging that data resurrects nothing that draining it would not.
     /// - Those gained only for buckets with few replicas, which are empty unless they overlap
-    ///   `damaged`.
-    pub fn keep(&mut self, noted: &[&Self], damaged: &[OwnershipChange]) {
+    ///   `corrupt`.
+    pub fn keep(&mut self, noted: &[&Self], corrupt: &[OwnershipChange]) {
         let is_kept = |gained: &OwnershipChange| {
             let meets = |other: &&OwnershipChange| other.meets(gained.from, gained.until);
             let mut lost = noted.iter().flat_map(|noted| noted.lost.iter());
             let unready = noted.iter().flat_map(|noted| noted.unready.iter());
-            let is_empty = !gained.is_whole() && !damaged.iter().any(|left| meets(&left));
+            let is_empty = !gained.is_whole() && !corrupt.iter().any(|left| meets(&left));
             // A whole range that awaits clearing has accepted no writes since it was gained, and
             // clearing it deletes everything in it.
             let is_wiped = unready.filter(meets).any(OwnershipChange::is_whole);
@@ -230,16 +230,16 @@ impl RangeOwnership {
 ///
 /// # Errors
 /// If the store cannot be read, or an entry is corrupt.
-pub fn damaged(store: &impl Store) -> Result<Vec<OwnershipChange>, StoreError> {
-    read(store, DAMAGED)
+pub fn corrupt(store: &impl Store) -> Result<Vec<OwnershipChange>, StoreError> {
+    read(store, CORRUPT)
 }
 
 fn read(store: &impl Store, tag: [u8; 2]) -> Result<Vec<OwnershipChange>, StoreError> {
     let span = Span::prefix(&tag, usize::MAX, usize::MAX);
     let notes = store.range(Family::Notes, &span)?.entries;
-    let damaged = || StoreError::Damaged("invalid range ownership entry".into());
+    let corrupt = || StoreError::Corrupt("invalid range ownership entry".into());
     let changes = notes.iter().map(|(key, _)| OwnershipChange::read(key));
-    changes.map(|change| change.ok_or_else(damaged)).collect()
+    changes.map(|change| change.ok_or_else(corrupt)).collect()
 }
 
 /// The partitions whose preference lists the view's own epoch has set.

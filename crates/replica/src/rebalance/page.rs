@@ -10,7 +10,7 @@ use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::{PAGE_BYTES_MAX, PAGE_ENTRIES_MAX};
-use annulet_protocol::rebalance::{Copied, CopiedEntry, CopyArc};
+use annulet_protocol::rebalance::{Copied, CopiedEntry, StreamRange};
 use annulet_protocol::repair::RangeId;
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::{Lists, ReplicaSet};
@@ -51,10 +51,10 @@ pub struct Gathered {
 impl Between<'_> {
     /// Whether the source is a current replica of a key, and the target a next replica.
     fn takes(&self, bucket: &Bucket, hash: KeyHash) -> bool {
-        let owners = ReplicaSet::of(self.view, bucket, hash);
+        let replicas = ReplicaSet::of(self.view, bucket, hash);
         let owns = |lists: &Lists, node| lists.iter().any(|list| list.nodes.contains(&node));
-        let next = owners.next.as_deref().unwrap_or(&owners.regions);
-        owns(&owners.regions, self.source) && owns(next, self.target)
+        let next = replicas.next.as_deref().unwrap_or(&replicas.regions);
+        owns(&replicas.regions, self.source) && owns(next, self.target)
     }
 
     /// Reads a range's entries after `after` and up to `last` (unbounded if empty), within the
@@ -78,7 +78,8 @@ impl Between<'_> {
                 found.reached = Some(after);
                 return Ok(found);
             }
-            let span = Span::arc(from, until, entries_max.min(STEP), bytes_max).after(&after);
+            let span =
+                Span::token_range(from, until, entries_max.min(STEP), bytes_max).after(&after);
             let Slice { entries, cut } = store.range(Family::Records, &span)?;
             for (key, entry) in entries {
                 if !last.is_empty() && key > *last {
@@ -93,7 +94,7 @@ impl Between<'_> {
                 examined += 1;
                 after = key.clone();
                 let Some((hash, number, _)) = parse_storage_key(&key) else {
-                    return Err(StoreError::Damaged("invalid storage key".into()));
+                    return Err(StoreError::Corrupt("invalid storage key".into()));
                 };
                 let bucket = self.view.bucket(number);
                 if bucket.is_some_and(|bucket| self.takes(bucket, hash)) {
@@ -124,9 +125,9 @@ impl Between<'_> {
             let fingerprint = match mode {
                 Some(Mode::Siblings) => {
                     let stored = siblings_layout::decode(entry.clone());
-                    stored.map_err(StoreError::Damaged)?.record.fingerprint()
+                    stored.map_err(StoreError::Corrupt)?.record.fingerprint()
                 }
-                Some(Mode::Strong) => ballots(entry.clone()).map_err(StoreError::Damaged)?,
+                Some(Mode::Strong) => ballots(entry.clone()).map_err(StoreError::Corrupt)?,
                 Some(Mode::Lww) | None => xxhash_rust::xxh3::xxh3_64(entry),
             };
             digest.update(&fingerprint.to_be_bytes());
@@ -137,15 +138,19 @@ impl Between<'_> {
     /// Combines the anti-entropy fingerprints of the streamed buckets in a partition, so that two
     /// replicas can find that they are equal without reading a record. `None`: the token range is
     /// not a partition, or a bucket has to be scanned first.
-    pub fn fingerprint(&self, fingerprints: &Fingerprints, arc: (KeyHash, KeyHash)) -> Option<u64> {
+    pub fn fingerprint(
+        &self,
+        fingerprints: &Fingerprints,
+        token_range: (KeyHash, KeyHash),
+    ) -> Option<u64> {
         let partitions = self.view.table.partitions;
-        let partition = arc.0.partition(partitions);
-        if arc != KeyHash::arc(partition, partitions) {
+        let partition = token_range.0.partition(partitions);
+        if token_range != KeyHash::token_range(partition, partitions) {
             return None;
         }
         let mut combined = Xxh3::new();
         let buckets = self.view.buckets.iter();
-        for bucket in buckets.filter(|bucket| self.takes(bucket, arc.0)) {
+        for bucket in buckets.filter(|bucket| self.takes(bucket, token_range.0)) {
             let totals =
                 fingerprints.totals(partitions, RangeId::from((bucket.number, partition)))?;
             // The count of values shows those that a wrong clock made a replica drop.
@@ -156,7 +161,7 @@ impl Between<'_> {
         Some(combined.digest())
     }
 
-    /// Answers a page request. The storage key of an unreadable record is added to `damaged`.
+    /// Answers a page request. The storage key of an unreadable record is added to `corrupt`.
     ///
     /// # Errors
     /// If the store cannot be read. A corrupt record fails the whole page, because the target would
@@ -164,15 +169,15 @@ impl Between<'_> {
     pub fn page(
         &self,
         store: &impl Store,
-        asked: &CopyArc,
-        damaged: &mut Vec<Bytes>,
+        asked: &StreamRange,
+        corrupt: &mut Vec<Bytes>,
     ) -> Result<Copied, StoreError> {
         let bytes_max = asked.bytes_max.clamp(1, PAGE_BYTES_MAX) as usize;
-        let arc = (asked.from, asked.until);
+        let token_range = (asked.from, asked.until);
         if asked.digest.is_some() {
             let most = (PAGE_ENTRIES_MAX as usize, bytes_max);
             let within = (&asked.after, &asked.last);
-            let Gathered { entries, reached } = self.gather(store, arc, within, most)?;
+            let Gathered { entries, reached } = self.gather(store, token_range, within, most)?;
             let whole = match (&reached, asked.last.is_empty()) {
                 (None, _) => true,
                 (Some(reached), false) => *reached == asked.last,
@@ -191,7 +196,7 @@ impl Between<'_> {
         loop {
             let within = (&after, &asked.last);
             let most = (at_once, bytes_max - bytes);
-            let Gathered { entries, reached } = self.gather(store, arc, within, most)?;
+            let Gathered { entries, reached } = self.gather(store, token_range, within, most)?;
             let full = entries.len() == at_once;
             let values = self.read_separate_values(store, &entries, bytes_max - bytes);
             for ((key, entry), value) in entries.into_iter().zip(values) {
@@ -201,8 +206,8 @@ impl Between<'_> {
                     return Ok(copied);
                 }
                 let complete = complete((store, self.view), (key.clone(), entry), value);
-                if let Err(StoreError::Damaged(_) | StoreError::Unreadable(_)) = complete {
-                    damaged.push(key);
+                if let Err(StoreError::Corrupt(_) | StoreError::Unreadable(_)) = complete {
+                    corrupt.push(key);
                 }
                 if let Some(entry) = complete? {
                     let value = entry.value.as_ref().map_or(0, Bytes::len);
@@ -237,10 +242,10 @@ impl Between<'_> {
             .iter()
             .map(|(key, entry)| {
                 // `complete` reports a corrupt entry later.
-                let apart = apart_bytes(mode_of(self.view, key), entry).unwrap_or(0);
+                let separate = separate_bytes(mode_of(self.view, key), entry).unwrap_or(0);
                 // It also reads a value that is larger than a page, with memory reserved for it.
-                let is_asked = apart > 0 && bytes.max(apart) < bytes_max as u64;
-                bytes += (key.len() + entry.len()) as u64 + apart;
+                let is_asked = separate > 0 && bytes.max(separate) < bytes_max as u64;
+                bytes += (key.len() + entry.len()) as u64 + separate;
                 if is_asked {
                     keys.push(key.clone());
                 }
@@ -295,7 +300,7 @@ pub(crate) fn complete(
     let keys = [key.clone()];
     let mut why = String::new();
     for _ in 0..ATTEMPTS {
-        let bytes = apart_bytes(mode, &entry)?;
+        let bytes = separate_bytes(mode, &entry)?;
         if bytes == 0 {
             let value = None;
             return Ok(Some(CopiedEntry { key, entry, value }));
@@ -310,7 +315,7 @@ pub(crate) fn complete(
         // Verify the record as the target will, so that the source detects its own corruption.
         match StreamedEntry::read(mode, &complete) {
             Ok(_) => return Ok(Some(complete)),
-            Err(damage) => why = damage,
+            Err(corruption) => why = corruption,
         }
         let again = store.read(Family::Records, &keys).pop();
         match again.unwrap_or(Ok(None))? {
@@ -320,7 +325,7 @@ pub(crate) fn complete(
             None => return Ok(None),
         }
     }
-    Err(StoreError::Damaged(why))
+    Err(StoreError::Corrupt(why))
 }
 
 /// The mode of the bucket of a storage key.
@@ -333,16 +338,16 @@ pub(super) fn mode_of(view: &View, key: &[u8]) -> Mode {
 ///
 /// # Errors
 /// If the entry is corrupt.
-pub(crate) fn apart_bytes(mode: Mode, entry: &Bytes) -> Result<u64, StoreError> {
+pub(crate) fn separate_bytes(mode: Mode, entry: &Bytes) -> Result<u64, StoreError> {
     let entry = entry.clone();
     let bytes = match mode {
-        Mode::Lww => layout::decode(entry).map(|stored| stored.value.apart_bytes()),
+        Mode::Lww => layout::decode(entry).map(|stored| stored.value.separate_bytes()),
         Mode::Siblings => siblings_layout::decode(entry)
-            .map(|stored| stored.apart.map_or(0, |apart| apart.value_bytes)),
+            .map(|stored| stored.separate.map_or(0, |separate| separate.value_bytes)),
         Mode::Strong => register_layout::decode(entry).map(|stored| {
             let accepted = stored.accepted();
-            accepted.map_or(0, |accepted| accepted.value.value.apart_bytes())
+            accepted.map_or(0, |accepted| accepted.value.value.separate_bytes())
         }),
     };
-    bytes.map_err(StoreError::Damaged)
+    bytes.map_err(StoreError::Corrupt)
 }

@@ -1,7 +1,7 @@
 //! Measures how fast a node receives its new partitions, so that operators can estimate the time
 //! remaining.
 
-use super::stream::{current_owners, is_next_owner};
+use super::stream::{current_replicas, is_next_replica};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::status::CopyState;
 use annulet_protocol::view::View;
@@ -51,7 +51,8 @@ impl RateMeter {
     pub fn follow(&mut self, view: &View, own: NodeId) {
         let joint = view.table.joint.iter();
         let comes = joint.filter(|joint| {
-            is_next_owner(view, own, joint) && !current_owners(view, joint.partition).contains(&own)
+            is_next_replica(view, own, joint)
+                && !current_replicas(view, joint.partition).contains(&own)
         });
         let coming = comes.map(|joint| joint.partition).collect();
         let before = std::mem::replace(&mut self.coming, coming);
@@ -60,7 +61,7 @@ impl RateMeter {
             self.samples.clear();
             return;
         }
-        let is_here = |partition: &&u32| current_owners(view, **partition).contains(&own);
+        let is_here = |partition: &&u32| current_replicas(view, **partition).contains(&own);
         self.here_ppm += before.iter().filter(is_here).count() as u64 * WHOLE_PPM;
     }
 

@@ -4,7 +4,7 @@
 //! receivers therefore each probe the leaving replicas of their own moves. The result affects the
 //! order and the rate of pages, and how often a source that no majority needs is retried.
 
-use super::stream::{current_owners, is_next_owner};
+use super::stream::{current_replicas, is_next_replica};
 use super::throttle::Priority;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
@@ -30,9 +30,9 @@ impl Rebuilds {
         self.dead.retain(leaves);
         self.leaving.clear();
         for joint in &view.table.joint {
-            let replicas = current_owners(view, joint.partition);
-            if replicas.contains(&own) || is_next_owner(view, own, joint) {
-                let (from, _) = KeyHash::arc(joint.partition, view.table.partitions);
+            let replicas = current_replicas(view, joint.partition);
+            if replicas.contains(&own) || is_next_replica(view, own, joint) {
+                let (from, _) = KeyHash::token_range(joint.partition, view.table.partitions);
                 let others = replicas.into_iter().filter(|node| *node != own);
                 self.leaving.insert(from, others.filter(leaves).collect());
             }

@@ -33,7 +33,7 @@ use crate::rebalance::ownership::OwnershipChange;
 use crate::rebalance::page::Between;
 use crate::rebalance::rebuild::Rebuilds;
 use crate::repair::fingerprints::Fingerprints;
-use crate::rules::{Task, is_damage};
+use crate::rules::{Task, is_corruption};
 use crate::storage::{Store, StoreError};
 use crate::transfer::Window;
 use annulet_protocol::hash::KeyHash;
@@ -42,7 +42,7 @@ use annulet_protocol::limits::PAGE_ENTRIES_MAX;
 use annulet_protocol::message::Answer;
 use annulet_protocol::metadata::ListPlace;
 use annulet_protocol::placement::Joint;
-use annulet_protocol::rebalance::{Copied, CopyArc};
+use annulet_protocol::rebalance::{Copied, StreamRange};
 use annulet_protocol::status::CopyState;
 use annulet_protocol::view::{MemberState, View};
 use annulet_ring::placement::layout::Layout;
@@ -111,19 +111,19 @@ struct Progress {
     busy: bool,
     failures: u32,
     /// The node whose corrupt data failed the last attempt: the source, or this node.
-    damaged: Option<NodeId>,
+    corrupt: Option<NodeId>,
     /// The earliest time for a retry. 0 if the stream has not started or its last page succeeded.
     due_ms: u64,
 }
 
 /// A page request in flight. It must be followed by [`Streamer::handle_answer`],
-/// [`Streamer::handle_failure`], [`Streamer::handle_damage`] or [`Streamer::put_off`].
+/// [`Streamer::handle_failure`], [`Streamer::handle_corruption`] or [`Streamer::put_off`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct PageRequest {
     /// The source replica.
-    pub owner: NodeId,
+    pub source: NodeId,
     /// The request to send.
-    pub asked: CopyArc,
+    pub asked: StreamRange,
 }
 
 impl Default for Streamer {
@@ -176,7 +176,7 @@ impl Streamer {
         self.failing.retain(|node| view.member(*node).is_some());
         for joint in &view.table.joint {
             if sources::is_local(view, joint) && is_streaming(view, own, joint) {
-                let (from, _) = KeyHash::arc(joint.partition, view.table.partitions);
+                let (from, _) = KeyHash::token_range(joint.partition, view.table.partitions);
                 self.majorities.insert(from, majorities(view, own, joint));
             }
             for job in self.wanted(view, own, joint) {
@@ -223,17 +223,18 @@ impl Streamer {
         if !is_streaming(view, own, joint) {
             return Vec::new();
         }
-        let (from, until) = KeyHash::arc(partition, view.table.partitions);
+        let (from, until) = KeyHash::token_range(partition, view.table.partitions);
         let since = view.table.lists_epoch(partition);
-        let owners = current_owners(view, partition);
-        if owners.contains(&own) && fault!(self, StayerSkips) {
+        let replicas = current_replicas(view, partition);
+        if replicas.contains(&own) && fault!(self, StayerSkips) {
             return Vec::new();
         }
-        let mut others = owners;
-        others.retain(|owner| *owner != own);
+        let mut others = replicas;
+        others.retain(|replica| *replica != own);
         if sources::is_local(view, joint) {
             let needed = Nodes::from_iter(majorities(view, own, joint).into_iter().flatten());
-            others.retain(|owner| is_in(view, *owner, &joint.region) || needed.contains(owner));
+            others
+                .retain(|replica| is_in(view, *replica, &joint.region) || needed.contains(replica));
         }
         let job = |source| Job {
             from,
@@ -317,14 +318,14 @@ impl Streamer {
             source: NodeId(source),
             ..*job
         };
-        let mut same_arc = self.jobs.range(of(0)..=of(u64::MAX));
+        let mut same_range = self.jobs.range(of(0)..=of(u64::MAX));
         // In a local move, a source that is merely busy does not send values across regions.
         let is_local = self.majorities.contains_key(&job.from);
         let is_advancing =
             |p: &Progress| p.is_advancing() || is_local && !p.over && p.failures == 0;
         // A source that is gone waits for this one instead.
         let is_awaited = |other: &Job| is_near(other) && !self.is_gone(other.source);
-        !is_near(job) && same_arc.any(|(other, p)| is_awaited(other) && is_advancing(p))
+        !is_near(job) && same_range.any(|(other, p)| is_awaited(other) && is_advancing(p))
     }
 
     /// Whether a source was given up, and has failed since. No stream waits for it.
@@ -359,8 +360,8 @@ impl Streamer {
         progress.busy = true;
         let window = self.far.get(&job.source);
         Some(PageRequest {
-            owner: job.source,
-            asked: CopyArc {
+            source: job.source,
+            asked: StreamRange {
                 node: own,
                 since: job.since,
                 from: job.from,
@@ -376,9 +377,9 @@ impl Streamer {
 
     /// Takes the size of a page that has arrived, and the time that its request took.
     pub fn handle_arrival(&mut self, request: &PageRequest, bytes: usize, took_ms: u64) {
-        if let Some(window) = self.far.get_mut(&request.owner) {
+        if let Some(window) = self.far.get_mut(&request.source) {
             let jobs = self.jobs.iter();
-            let busy = jobs.filter(|(job, progress)| job.source == request.owner && progress.busy);
+            let busy = jobs.filter(|(job, progress)| job.source == request.source && progress.busy);
             let in_flight = busy.count() * request.asked.bytes_max as usize;
             window.handle_ack(bytes, in_flight, took_ms);
         }
@@ -408,14 +409,14 @@ impl Streamer {
     pub fn handle_done(&mut self, request: &PageRequest, tasks: &[Task], answers: &[Answer]) {
         let taken = |answer: &Answer| matches!(answer, Answer::Written(_));
         if answers.len() != tasks.len() || !answers.iter().all(taken) {
-            let damaged = answers.iter().any(is_damage);
-            self.fail(request, damaged.then_some(request.asked.node));
+            let corrupt = answers.iter().any(is_corruption);
+            self.fail(request, corrupt.then_some(request.asked.node));
             return;
         }
         let Some(Task::Note { value, .. }) = tasks.last() else {
             return;
         };
-        self.failing.remove(&request.owner);
+        self.failing.remove(&request.source);
         let noted = value.clone().map(progress::decode);
         if let (Some(progress), Some(Ok((after, over)))) =
             (self.jobs.get_mut(&request.job()), noted)
@@ -443,39 +444,39 @@ impl Streamer {
     }
 
     /// Records that the source's data is corrupt. Returns whether that is newly detected.
-    pub fn handle_damage(&mut self, request: &PageRequest) -> bool {
-        self.fail(request, Some(request.owner))
+    pub fn handle_corruption(&mut self, request: &PageRequest) -> bool {
+        self.fail(request, Some(request.source))
     }
 
-    fn fail(&mut self, request: &PageRequest, damaged: Option<NodeId>) -> bool {
+    fn fail(&mut self, request: &PageRequest, corrupt: Option<NodeId>) -> bool {
         let Some(progress) = self.jobs.get_mut(&request.job()) else {
             return false;
         };
         progress.busy = false;
         progress.failures += 1;
-        self.failing.insert(request.owner);
+        self.failing.insert(request.source);
         self.far
-            .entry(request.owner)
+            .entry(request.source)
             .and_modify(Window::handle_failure);
-        let before = std::mem::replace(&mut progress.damaged, damaged);
-        damaged.is_some() && damaged != before
+        let before = std::mem::replace(&mut progress.corrupt, corrupt);
+        corrupt.is_some() && corrupt != before
     }
 
     /// The nodes whose corruption blocks a move to this node: corrupt sources without which there
     /// is no majority, and this node if it cannot merge a page into its own data. The move waits
     /// until the data is repaired or the loss is accepted.
-    pub fn damaged(&self, view: &View, own: NodeId) -> BTreeSet<NodeId> {
+    pub fn corrupt(&self, view: &View, own: NodeId) -> BTreeSet<NodeId> {
         let mut found = BTreeSet::new();
         for joint in &view.table.joint {
             let jobs = self.wanted(view, own, joint);
-            let damaged = jobs.iter().filter_map(|job| self.jobs.get(job)?.damaged);
-            let mut damaged: BTreeSet<_> = damaged.collect();
-            if damaged.remove(&own) && !self.is_over(view, own, joint) {
+            let corrupt = jobs.iter().filter_map(|job| self.jobs.get(job)?.corrupt);
+            let mut corrupt: BTreeSet<_> = corrupt.collect();
+            if corrupt.remove(&own) && !self.is_over(view, own, joint) {
                 found.insert(own);
             }
-            let is_intact = |node: NodeId| !damaged.contains(&node);
-            if !damaged.is_empty() && !self.are_enough(view, own, joint, is_intact) {
-                found.extend(damaged);
+            let is_intact = |node: NodeId| !corrupt.contains(&node);
+            if !corrupt.is_empty() && !self.are_enough(view, own, joint, is_intact) {
+                found.extend(corrupt);
             }
         }
         found
@@ -484,7 +485,7 @@ impl Streamer {
     /// The partitions that this node has finished streaming.
     pub fn done(&self, view: &View, own: NodeId) -> Vec<ListPlace> {
         let joint = view.table.joint.iter();
-        let owned = joint.filter(|joint| is_next_owner(view, own, joint));
+        let owned = joint.filter(|joint| is_next_replica(view, own, joint));
         let over = owned.filter(|joint| self.is_over(view, own, joint));
         over.map(|joint| ListPlace {
             partition: joint.partition,
@@ -495,7 +496,7 @@ impl Streamer {
 
     fn is_over(&self, view: &View, own: NodeId, joint: &Joint) -> bool {
         let since = view.table.lists_epoch(joint.partition);
-        let (from, until) = KeyHash::arc(joint.partition, view.table.partitions);
+        let (from, until) = KeyHash::token_range(joint.partition, view.table.partitions);
         let progress = |source| {
             let job = Job {
                 from,
@@ -505,27 +506,27 @@ impl Streamer {
             };
             self.jobs.get(&job)
         };
-        let has = |owner: &NodeId| *owner == own || progress(*owner).is_some_and(|p| p.over);
-        let owners = current_owners(view, joint.partition);
-        if fault!(self, StayerSkips) && owners.contains(&own) || !is_streaming(view, own, joint) {
+        let has = |replica: &NodeId| *replica == own || progress(*replica).is_some_and(|p| p.over);
+        let replicas = current_replicas(view, joint.partition);
+        if fault!(self, StayerSkips) && replicas.contains(&own) || !is_streaming(view, own, joint) {
             return true;
         }
         if fault!(self, OneCopy) {
-            return owners.iter().any(has);
+            return replicas.iter().any(has);
         }
         // Retrying a node that is known to be dead would stall every group of moves for a second.
-        let most = |owner| {
-            if is_lost(view, owner) || self.rebuilds.is_dead(owner) {
+        let most = |replica| {
+            if is_lost(view, replica) || self.rebuilds.is_dead(replica) {
                 1
             } else {
                 self.failures_max
             }
         };
-        let has_failed = |owner| progress(owner).is_some_and(|p| p.failures >= most(owner));
-        let away = |owner: &NodeId| has_failed(*owner) || self.is_gone(*owner);
+        let has_failed = |replica| progress(replica).is_some_and(|p| p.failures >= most(replica));
+        let down = |replica: &NodeId| has_failed(*replica) || self.is_gone(*replica);
         let is_local = sources::is_local(view, joint);
-        let is_optional = |owner: &NodeId| is_local && !is_in(view, *owner, &joint.region);
-        if !owners.iter().all(|o| has(o) || away(o) || is_optional(o)) {
+        let is_optional = |replica: &NodeId| is_local && !is_in(view, *replica, &joint.region);
+        if !replicas.iter().all(|o| has(o) || down(o) || is_optional(o)) {
             return false;
         }
         self.are_enough(view, own, joint, |node| has(&node))
@@ -571,9 +572,9 @@ impl Streamer {
             let parts = parts.entry((partition, job.since)).or_default();
             parts.push(progress.part(job));
         }
-        let stays = |partition| current_owners(view, partition).contains(&own);
+        let stays = |partition| current_replicas(view, partition).contains(&own);
         let joint = view.table.joint.iter();
-        let owned = joint.filter(|joint| is_next_owner(view, own, joint));
+        let owned = joint.filter(|joint| is_next_replica(view, own, joint));
         let state = |joint: &Joint| {
             let partition = joint.partition;
             let since = view.table.lists_epoch(partition);
@@ -608,7 +609,7 @@ impl Progress {
 
     /// Whether the last attempt hit corruption, long enough ago that it may have been repaired.
     fn may_be_repaired(&self, now_ms: u64) -> bool {
-        self.damaged.is_some() && self.due_ms.saturating_add(CORRUPT_RETRY_MS) <= now_ms
+        self.corrupt.is_some() && self.due_ms.saturating_add(CORRUPT_RETRY_MS) <= now_ms
     }
 
     /// The fraction of the range that is done, assuming that keys are spread evenly on the ring.
@@ -640,7 +641,7 @@ impl PageRequest {
         let asked = &mut self.asked;
         let between = Between {
             view,
-            source: self.owner,
+            source: self.source,
             target: asked.node,
         };
         asked.fingerprint = between.fingerprint(fingerprints, (asked.from, asked.until));
@@ -661,7 +662,7 @@ impl PageRequest {
             }
             // Without a digest, the source sends the whole page. Applying it finds the corrupt keys
             // one by one, and they are then repaired.
-            Ok(None) | Err(StoreError::Damaged(_) | StoreError::Unreadable(_)) => {}
+            Ok(None) | Err(StoreError::Corrupt(_) | StoreError::Unreadable(_)) => {}
             Err(error) => return Err(error),
         }
         Ok(())
@@ -672,7 +673,7 @@ impl PageRequest {
             from: self.asked.from,
             until: self.asked.until,
             since: self.asked.since,
-            source: self.owner,
+            source: self.source,
         }
     }
 }
@@ -704,7 +705,7 @@ pub(crate) fn is_lost(view: &View, node: NodeId) -> bool {
 }
 
 /// The current replicas of a partition, in all regions.
-pub(crate) fn current_owners(view: &View, partition: u32) -> Nodes {
+pub(crate) fn current_replicas(view: &View, partition: u32) -> Nodes {
     current_lists(view, partition)
         .into_iter()
         .flatten()
@@ -712,7 +713,7 @@ pub(crate) fn current_owners(view: &View, partition: u32) -> Nodes {
 }
 
 /// Whether a node is in the next preference lists of a joint partition.
-pub(crate) fn is_next_owner(view: &View, own: NodeId, joint: &Joint) -> bool {
+pub(crate) fn is_next_replica(view: &View, own: NodeId, joint: &Joint) -> bool {
     next_lists(view, joint)
         .iter()
         .any(|list| list.contains(&own))
@@ -720,7 +721,7 @@ pub(crate) fn is_next_owner(view: &View, own: NodeId, joint: &Joint) -> bool {
 
 /// Whether a node takes part in the move of a joint partition.
 fn is_streaming(view: &View, own: NodeId, joint: &Joint) -> bool {
-    is_next_owner(view, own, joint)
+    is_next_replica(view, own, joint)
         && (is_in(view, own, &joint.region) || !sources::is_local(view, joint))
 }
 

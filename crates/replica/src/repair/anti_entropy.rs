@@ -32,14 +32,14 @@ mod tests;
 
 use super::budget::ReadBudget;
 use super::fingerprints::{Fingerprints, Totals};
-use super::maintenance::{Maintenance, Progress, is_unrecovered, ranges_of, standing_in};
-use crate::rules::{Moment, Replica, Task};
+use super::maintenance::{Maintenance, Progress, is_unrecovered, range_state_in, ranges_of};
+use crate::rules::{Replica, RequestContext, Task};
 use crate::storage::Store;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::repair::RangeId;
 use annulet_protocol::repair::status::{BucketShare, FullRepair, LISTED_MAX, RepairReport};
+use annulet_protocol::timestamp::Stamp;
 use cycle::{Cycles, Findings, Shared};
 use full::Full;
 use std::cmp::Reverse;
@@ -50,8 +50,8 @@ pub const INTERVAL_MS: u64 = 5_000;
 /// A node with more peers than this lengthens the pause in proportion, which bounds its traffic.
 pub const PEERS_PER_INTERVAL: usize = 8;
 /// The pause is this many times shorter while a proof or a recovery is under way.
-const HURRY: u64 = 5;
-const HURRY_RECOVERY: u64 = 20;
+const SPEEDUP: u64 = 5;
+const SPEEDUP_RECOVERY: u64 = 20;
 /// The ranges that are submitted for scanning at a time.
 const SCANS_AT_ONCE: usize = 128;
 /// A range that a replica has not indexed after this many milliseconds is taken to be unreadable.
@@ -101,7 +101,7 @@ pub struct Local<'a, S> {
     /// Its store.
     pub store: &'a S,
     /// Its clock, view and marks.
-    pub moment: Moment<'a>,
+    pub context: RequestContext<'a>,
     /// Its fingerprints.
     pub fingerprints: &'a Fingerprints,
     /// Whether its disk has space for repaired values.
@@ -112,7 +112,7 @@ pub struct Local<'a, S> {
 
 impl<S> Local<'_, S> {
     pub(crate) fn partitions(&self) -> u32 {
-        self.moment.view.table.partitions
+        self.context.view.table.partitions
     }
 
     pub(crate) fn totals(&self, range: RangeId) -> Option<Totals> {
@@ -121,12 +121,12 @@ impl<S> Local<'_, S> {
 
     /// Whether the cluster has several regions.
     fn has_regions(&self) -> bool {
-        self.moment.view.table.regions.len() > 1
+        self.context.view.table.regions.len() > 1
     }
 
     /// Whether a member is in another region.
     fn is_far(&self, node: NodeId) -> bool {
-        let region = |node| self.moment.view.member(node).map(|member| &member.region);
+        let region = |node| self.context.view.member(node).map(|member| &member.region);
         self.has_regions() && region(node) != region(self.replica.node)
     }
 
@@ -140,13 +140,15 @@ impl<S> Local<'_, S> {
         &self,
         is_wanted: impl Fn(u32) -> bool,
     ) -> impl Iterator<Item = (RangeId, Stamp)> {
-        let Moment { view, marks, .. } = self.moment;
+        let RequestContext { view, marks, .. } = self.context;
         let node = self.replica.node;
         ranges_of(view, node, is_wanted)
             .into_iter()
             .filter_map(move |range| {
-                let (standing, _) = standing_in((view, marks), node, range)?;
-                standing.complete.then_some((range, standing.marks.floor))
+                let (range_state, _) = range_state_in((view, marks), node, range)?;
+                range_state
+                    .complete
+                    .then_some((range, range_state.marks.floor))
             })
     }
 }
@@ -388,7 +390,7 @@ impl AntiEntropy {
             .as_ref()
             .filter(|full| full.is_untried(Scope::Wan))
         {
-            let poll_ms = short_ms.div_ceil(HURRY_RECOVERY);
+            let poll_ms = short_ms.div_ceil(SPEEDUP_RECOVERY);
             left_ms = left_ms.min(if full.is_scanned() { 0 } else { poll_ms });
         }
         (left_ms > 0).then_some(Action::Sleep(left_ms))
@@ -401,7 +403,7 @@ impl AntiEntropy {
 
     /// Lists the ranges without fingerprints, those to recover first, and then those to purge.
     fn list_scans(&mut self, local: &Local<'_, impl Store>) {
-        let Moment { view, marks, .. } = local.moment;
+        let RequestContext { view, marks, .. } = local.context;
         if self.scans.partitions != local.partitions()
             && let Some(full) = self.full.as_mut().filter(|full| !full.report.finished)
         {
@@ -429,9 +431,9 @@ impl AntiEntropy {
         let recovering_ranges = local.recovering_ranges();
         if scope == Scope::Region {
             self.list_scans(local);
-            let epoch = local.moment.view.ordinal();
+            let epoch = local.context.view.ordinal();
             let is_new_epoch = std::mem::replace(&mut self.tidied_epoch, epoch) != epoch;
-            if is_new_epoch || local.moment.marks.loss().is_some() && recovering_ranges == 0 {
+            if is_new_epoch || local.context.marks.loss().is_some() && recovering_ranges == 0 {
                 let maintenance = &mut self.loops[scope as usize].maintenance;
                 maintenance.push_back(Maintenance::Tidy);
             }
@@ -440,10 +442,10 @@ impl AntiEntropy {
         let short_ms = self.timing.interval_ms.min(INTERVAL_MS);
         let is_requested = self.full.as_ref().is_some_and(|full| !full.report.finished);
         let peers = if is_requested { 0 } else { self.peer_count() };
-        self.loops[scope as usize].pause_ms = match (recovering_ranges > 0, findings.hurry) {
-            (true, _) => short_ms / HURRY_RECOVERY,
-            (false, _) if is_awaited => short_ms / HURRY,
-            (false, true) => self.timing.pause_ms(peers) / HURRY,
+        self.loops[scope as usize].pause_ms = match (recovering_ranges > 0, findings.start_early) {
+            (true, _) => short_ms / SPEEDUP_RECOVERY,
+            (false, _) if is_awaited => short_ms / SPEEDUP,
+            (false, true) => self.timing.pause_ms(peers) / SPEEDUP,
             (false, false) => self.timing.pause_ms(peers),
         };
     }
@@ -452,7 +454,7 @@ impl AntiEntropy {
 impl<S> Local<'_, S> {
     /// The number of ranges that the node does not serve until it has recovered them.
     pub fn recovering_ranges(&self) -> u64 {
-        let Moment { view, marks, .. } = self.moment;
+        let RequestContext { view, marks, .. } = self.context;
         if !view
             .buckets
             .iter()

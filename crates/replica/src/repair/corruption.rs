@@ -11,7 +11,6 @@
 use crate::rules::{Task, can_read_register};
 use crate::storage::Store;
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::BUDGET_MS_MAX;
@@ -19,6 +18,7 @@ use annulet_protocol::message::{Answer, Read};
 use annulet_protocol::record::Head;
 use annulet_protocol::siblings::message::Found;
 use annulet_protocol::siblings::{Sibling, Siblings};
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::{Nodes, ReplicaSet};
 use annulet_ring::quorum::Quorum;
@@ -34,7 +34,7 @@ const REMEMBERED_MAX: usize = 10_000;
 const RETRY_MS: u64 = 10_000;
 /// The delay before a corrupt record is repaired, in milliseconds: the longest that an operation
 /// may take.
-pub const DAMAGE_WAIT_MS: u64 = BUDGET_MS_MAX as u64;
+pub const CORRUPTION_WAIT_MS: u64 = BUDGET_MS_MAX as u64;
 
 /// The known corrupt records and the state of their repair.
 #[derive(Clone, Debug)]
@@ -52,7 +52,7 @@ pub struct CorruptionRepair {
 
 impl Default for CorruptionRepair {
     fn default() -> Self {
-        Self::new(DAMAGE_WAIT_MS)
+        Self::new(CORRUPTION_WAIT_MS)
     }
 }
 
@@ -64,7 +64,7 @@ pub struct Inquiry {
     /// The request.
     pub read: Read,
     /// The other replicas.
-    pub owners: Nodes,
+    pub replicas: Nodes,
 }
 
 impl CorruptionRepair {
@@ -80,7 +80,7 @@ impl CorruptionRepair {
 
     /// Records a corrupt record, and returns whether it was added. `now_ms` is a monotonic time, as
     /// in [`Self::due`].
-    pub fn note(&mut self, key: Bytes, now_ms: u64) -> bool {
+    pub fn record(&mut self, key: Bytes, now_ms: u64) -> bool {
         let is_known = self.known.contains_key(&key) || self.unrepairable.contains(&key);
         if is_known || self.known.len() >= REMEMBERED_MAX {
             return false;
@@ -150,7 +150,7 @@ impl CorruptionRepair {
         let (hash, number, name) = parse_storage_key(&inquiry.key)?;
         let bucket = view.bucket(number)?;
         let witnesses = Quorum::witnesses(&ReplicaSet::of(view, bucket, hash), own)?;
-        let mut told = Nodes::new();
+        let mut reported = Nodes::new();
         let mut newest: Option<Copy> = None;
         let mut together = Siblings::default();
         let mut floor = Stamp::default();
@@ -180,10 +180,10 @@ impl CorruptionRepair {
                 }
                 _ => continue,
             };
-            told.push(node);
+            reported.push(node);
             newest = newest.into_iter().chain(copy).max_by(Copy::order);
         }
-        if !witnesses.is_met(|node| told.contains(&node)) {
+        if !witnesses.is_met(|node| reported.contains(&node)) {
             return None;
         }
         self.known.remove(&inquiry.key);
@@ -228,12 +228,12 @@ impl Copy {
 
 fn inquiry(view: &View, own: NodeId, key: &Bytes) -> Option<Inquiry> {
     let (hash, number, name) = parse_storage_key(key)?;
-    let owners = ReplicaSet::of(view, view.bucket(number)?, hash);
-    let others: Nodes = owners.all().filter(|node| *node != own).collect();
-    let asked = owners.contains(own) && Quorum::witnesses(&owners, own).is_some();
+    let replicas = ReplicaSet::of(view, view.bucket(number)?, hash);
+    let others: Nodes = replicas.all().filter(|node| *node != own).collect();
+    let asked = replicas.contains(own) && Quorum::witnesses(&replicas, own).is_some();
     asked.then(|| Inquiry {
         key: key.clone(),
         read: Read::new(number, Bytes::copy_from_slice(name)),
-        owners: others,
+        replicas: others,
     })
 }

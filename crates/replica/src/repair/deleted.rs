@@ -7,7 +7,7 @@
 
 use super::sweep::RING;
 use super::unreadable;
-use crate::rebalance::page::apart_bytes;
+use crate::rebalance::page::separate_bytes;
 use crate::rules::Task;
 use crate::storage::{Family, Span, Store, StoreError, bucket_of};
 use annulet_protocol::bucket::Mode;
@@ -70,7 +70,7 @@ impl BucketRemover {
 /// but a record decodes in only one mode.
 fn may_have_value(entry: &Bytes) -> bool {
     let mut modes = [Mode::Lww, Mode::Siblings, Mode::Strong].into_iter();
-    modes.find_map(|mode| apart_bytes(mode, entry).ok()) != Some(0)
+    modes.find_map(|mode| separate_bytes(mode, entry).ok()) != Some(0)
 }
 
 #[cfg(test)]
@@ -80,9 +80,9 @@ mod tests {
     use crate::storage::{Change, layout};
     use crate::testing::three_of_four;
     use annulet_protocol::bucket::Bucket;
-    use annulet_protocol::clock::Stamp;
     use annulet_protocol::ids::OpId;
     use annulet_protocol::record::{Origin, Record};
+    use annulet_protocol::timestamp::Stamp;
 
     #[test]
     fn only_records_with_separate_values_are_removed_one_by_one() {
@@ -95,13 +95,13 @@ mod tests {
                 stamp: Stamp(1),
                 op: OpId::default(),
             };
-            let (entry, apart) =
+            let (entry, separate) =
                 layout::encode(&Record::seal(bucket, b"k", origin, Some(value), None));
-            if apart.is_some() && bucket == 1 {
+            if separate.is_some() && bucket == 1 {
                 expected.push(Task::Remove { key: key.clone() });
             }
             let mut batch = vec![Change::Put(Family::Records, key.clone(), entry)];
-            batch.extend(apart.map(|value| Change::Put(Family::Values, key, value)));
+            batch.extend(separate.map(|value| Change::Put(Family::Values, key, value)));
             store.write(batch).unwrap();
         }
         expected.push(Task::RemoveBucket { bucket: 1 });

@@ -4,9 +4,9 @@ use crate::storage::layout::register::{self, Stored as Acceptor};
 use crate::storage::layout::siblings::{self, StoredSiblings};
 use crate::storage::layout::{self, Stored, StoredValue};
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::record::{Head, Kind};
 use annulet_protocol::siblings::{Dot, Sibling};
+use annulet_protocol::timestamp::Stamp;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -165,7 +165,7 @@ fn of_register(key: &[u8], acceptor: &Acceptor) -> Digest {
 /// floor passes it.
 fn of_siblings(key: &[u8], stored: &StoredSiblings) -> Digest {
     let StoredSiblings { record, marks, .. } = stored;
-    let live_dots = || record.iter().flat_map(|one| &one.minted).map(|m| m.dot);
+    let live_dots = || record.iter().flat_map(|one| &one.dots).map(|m| m.dot);
     let expiry = |one: &Sibling| one.dead_at().unwrap_or(NEVER);
     let mut hasher = Hasher::new(key);
     let mut overwritten = NEVER;
@@ -188,7 +188,7 @@ fn of_siblings(key: &[u8], stored: &StoredSiblings) -> Digest {
         .chain(marks.changed.map(Stamp::next))
         .fold(Stamp(1), Stamp::max);
     let has_values = record.iter().len() > 0;
-    let value_bytes = stored.apart.map(|apart| apart.value_bytes);
+    let value_bytes = stored.separate.map(|separate| separate.value_bytes);
     Digest {
         fingerprint: if has_values || overwritten != NEVER {
             hasher.0

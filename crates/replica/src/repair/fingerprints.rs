@@ -80,7 +80,7 @@ pub(crate) enum Previous {
 }
 
 /// The fingerprints of a node's ranges. Only the threads that write to the store change them,
-/// except through [`Fingerprints::note_corrupt`].
+/// except through [`Fingerprints::record_corrupt`].
 #[derive(Debug, Default)]
 pub struct Fingerprints(Mutex<Inner>);
 
@@ -197,7 +197,7 @@ impl Fingerprints {
         let deleted = from.partition(partitions)..=until.partition(partitions);
         inner.retain(|range| !deleted.contains(&range.partition), batch);
         for partition in deleted {
-            let (first, last) = KeyHash::arc(partition, partitions);
+            let (first, last) = KeyHash::token_range(partition, partitions);
             if from <= first && last <= until {
                 for bucket in &view.buckets {
                     inner.insert((bucket.number, partition).into(), Summary::default(), batch);
@@ -216,7 +216,7 @@ impl Fingerprints {
     ///
     /// The summary still describes the lost record. If it matched the other replicas', this one
     /// would report a tombstone as merged, and could then restore the value that it deleted.
-    pub fn note_corrupt(&self, key: &[u8]) {
+    pub fn record_corrupt(&self, key: &[u8]) {
         let Some((hash, bucket, _)) = parse_storage_key(key) else {
             return;
         };

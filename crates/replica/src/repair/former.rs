@@ -24,7 +24,7 @@ pub fn notes(before: &View, after: &View, own: NodeId) -> Batch {
     let is_own = |partition: &u32| u8::try_from(first(new, own_place, *partition)).is_ok();
     let mut batch = Batch::new();
     for partition in changed_partitions(after).filter(is_own) {
-        let (from, until) = KeyHash::arc(partition, new.partitions);
+        let (from, until) = KeyHash::token_range(partition, new.partitions);
         let parent = partition / doublings;
         let current = old.regions.iter().flat_map(|region| region.list(parent));
         let next = old.joint(parent).into_iter().flat_map(|joint| &joint.next);
@@ -49,7 +49,7 @@ pub(crate) fn load(store: &impl Store) -> Result<Vec<FormerReplica>, StoreError>
     let span = Span::prefix(&TAG, usize::MAX, usize::MAX);
     let entries = store.range(Family::Notes, &span)?.entries;
     let formers: Option<_> = entries.iter().map(|(key, _)| decode(key)).collect();
-    formers.ok_or_else(|| StoreError::Damaged("invalid entry for a former replica".into()))
+    formers.ok_or_else(|| StoreError::Corrupt("invalid entry for a former replica".into()))
 }
 
 pub(crate) fn put(former: &FormerReplica) -> Change {

@@ -12,17 +12,17 @@
 //! It also inherits the [`former`] replicas that purging waits for.
 
 use super::former;
-use super::maintenance::{Maintenance, MarkChange, standing_in};
+use super::maintenance::{Maintenance, MarkChange, range_state_in};
 use super::marks::{Marks, RangeMarks};
 use crate::rebalance::ownership::OwnershipChange;
-use crate::rebalance::stream::{is_lost, is_next_owner};
+use crate::rebalance::stream::{is_lost, is_next_replica};
 use crate::rules::Replica;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::repair::{FormerReplica, RepairAnswer, RepairQuestion};
 use annulet_protocol::repair::{RANGES_MAX, RangeId, RangeState, Ranges};
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::ReplicaSet;
 use annulet_ring::quorum::is_enough_to_copy;
@@ -40,7 +40,7 @@ pub struct Inheritance {
 #[derive(Clone, Debug)]
 struct Heir {
     range: RangeId,
-    owners: ReplicaSet,
+    replicas: ReplicaSet,
     /// The floor from an earlier assignment.
     floor: Stamp,
     /// This node's region, if the move is local to it.
@@ -50,14 +50,14 @@ struct Heir {
 
 impl Heir {
     fn is_source(&self, node: NodeId) -> bool {
-        let mut lists = self.owners.regions.iter();
+        let mut lists = self.replicas.regions.iter();
         lists.any(|list| list.nodes.contains(&node))
     }
 
     fn is_answered(&self, is_lost: impl Fn(NodeId) -> bool) -> bool {
         let has = |node| self.states.contains_key(&node);
         let is_enough = |nodes: &[NodeId]| is_enough_to_copy(nodes, usize::MAX, has, &is_lost);
-        let lists = || self.owners.regions.iter();
+        let lists = || self.replicas.regions.iter();
         let all: Vec<_> = lists().flat_map(|list| &list.nodes).copied().collect();
         let mut needed = lists().filter(|list| self.local.is_none_or(|own| own == list.region));
         needed.all(|list| is_enough(&list.nodes)) && (self.local.is_none() || is_enough(&all))
@@ -68,20 +68,20 @@ impl Inheritance {
     /// The ranges that await their marks. `None`: there are none.
     pub fn of(replica: &Replica, view: &View, marks: &RangeMarks) -> Option<Self> {
         let joint = view.table.joint.iter();
-        let joint = joint.filter(|joint| is_next_owner(view, replica.node, joint));
+        let joint = joint.filter(|joint| is_next_replica(view, replica.node, joint));
         let ranges = joint.flat_map(|joint| {
             let buckets = view.buckets.iter();
             buckets.map(|bucket| RangeId::from((bucket.number, joint.partition)))
         });
         let heir = |range: RangeId| {
-            let (standing, owners) = standing_in((view, marks), replica.node, range)?;
+            let (range_state, replicas) = range_state_in((view, marks), replica.node, range)?;
             let joint = view.table.joint(range.partition);
             let is_local = joint.is_some_and(|joint| sources::is_local(view, joint));
-            (standing.awaits_marks && !fault!(replica, MarksNotInherited)).then(|| Heir {
+            (range_state.awaits_marks && !fault!(replica, MarksNotInherited)).then(|| Heir {
                 range,
-                local: owners.region_of(replica.node).filter(|_| is_local),
-                owners,
-                floor: standing.marks.floor,
+                local: replicas.region_of(replica.node).filter(|_| is_local),
+                replicas,
+                floor: range_state.marks.floor,
                 states: BTreeMap::new(),
             })
         };
@@ -99,7 +99,7 @@ impl Inheritance {
         let mut partitions: Vec<_> = self.ranges.iter().map(|h| h.range.partition).collect();
         partitions.dedup();
         let whole = |partition| {
-            let (from, until) = KeyHash::arc(partition, self.partitions);
+            let (from, until) = KeyHash::token_range(partition, self.partitions);
             OwnershipChange {
                 until,
                 ..OwnershipChange::at(from)
@@ -114,7 +114,7 @@ impl Inheritance {
         const QUESTIONS_MAX: usize = 32;
         let mut asked = BTreeMap::<NodeId, Vec<RangeId>>::new();
         for heir in &self.ranges {
-            for node in heir.owners.all().filter(|node| heir.is_source(*node)) {
+            for node in heir.replicas.all().filter(|node| heir.is_source(*node)) {
                 asked.entry(node).or_default().push(heir.range);
             }
         }
@@ -166,10 +166,10 @@ impl Inheritance {
             let discards = closed > heir.floor && !fault!(replica, OldRecordsKept);
             MarkChange {
                 range: heir.range,
-                since: heir.owners.epoch,
+                since: heir.replicas.epoch,
                 discard: discards.then_some(closed),
                 marks: Marks {
-                    inherited: heir.owners.epoch,
+                    inherited: heir.replicas.epoch,
                     // The stream, which starts now, brings anything that a crash lost.
                     recovered: true,
                     ..marks

@@ -5,15 +5,15 @@
 
 use super::digest::Digest;
 use super::fingerprints::{Fingerprints, Previous, Replaced};
-use super::marks::{Marks, RangeMarks, Standing};
+use super::marks::{Marks, RangeMarks, RangeState};
 use crate::rebalance::throttle::Priority;
-use crate::rules::{Moment, Replica, Rescued, load_siblings};
+use crate::rules::{Replica, RequestContext, Rescued, load_siblings};
 use crate::storage::layout::{self, register, siblings};
 use crate::storage::{Batch, Change, Family, Slice, Span, Store, StoreError};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::repair::RangeId;
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::Bytes;
@@ -94,7 +94,7 @@ pub struct Progress {
     /// The ranges whose fingerprints did not match their records, and were replaced.
     pub mismatched: Vec<RangeId>,
     /// The storage keys of corrupt records.
-    pub damaged: Vec<Bytes>,
+    pub corrupt: Vec<Bytes>,
     /// The ranges with values that were dropped before they expired.
     pub dropped_early: Vec<RangeId>,
     /// The ranges that were abandoned because part of them cannot be read.
@@ -156,19 +156,19 @@ impl Maintenance {
 }
 
 /// The standing of a node in a range. `None`: it is neither a current nor a future replica.
-pub(crate) fn standing_in(
+pub(crate) fn range_state_in(
     (view, marks): (&View, &RangeMarks),
     node: NodeId,
     range: RangeId,
-) -> Option<(Standing, ReplicaSet)> {
+) -> Option<(RangeState, ReplicaSet)> {
     let partitions = view.table.partitions;
     let bucket = view.bucket(range.bucket)?;
-    let (from, _) =
-        (range.partition < partitions).then(|| KeyHash::arc(range.partition, partitions))?;
-    let owners = ReplicaSet::of(view, bucket, from);
-    let standing = || marks.standing((view, node), (bucket, from), &owners);
-    let standing = owners.contains(node).then(standing)?;
-    Some((standing, owners))
+    let (from, _) = (range.partition < partitions)
+        .then(|| KeyHash::token_range(range.partition, partitions))?;
+    let replicas = ReplicaSet::of(view, bucket, from);
+    let range_state = || marks.range_state((view, node), (bucket, from), &replicas);
+    let range_state = replicas.contains(node).then(range_state)?;
+    Some((range_state, replicas))
 }
 
 /// The ranges of which a node is a current or future replica in the wanted buckets, by bucket.
@@ -208,12 +208,12 @@ impl Replica {
     pub fn prefetch_maintenance(
         &self,
         store: &impl Store,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         fingerprints: &Fingerprints,
         work: Maintenance,
     ) {
         // The step itself reports any error.
-        drop(self.maintain(store, moment, &fingerprints.scan_positions(), work));
+        drop(self.maintain(store, context, &fingerprints.scan_positions(), work));
     }
 
     /// Does one step of maintenance. The caller must write the batch before it decides anything
@@ -224,20 +224,20 @@ impl Replica {
     pub fn maintain(
         &self,
         store: &impl Store,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         fingerprints: &Fingerprints,
         work: Maintenance,
     ) -> Result<Maintained, StoreError> {
         let mut step = Step {
             replica: self,
             store,
-            moment,
+            context,
             fingerprints,
             left: STEP,
             rescued: Rescued::new(),
             done: Maintained::default(),
         };
-        let current = moment.view.table.partitions;
+        let current = context.view.table.partitions;
         match work {
             Maintenance::Scan { partitions, ranges } if partitions == current => {
                 step.scan(ranges)?
@@ -263,7 +263,7 @@ impl Replica {
 struct Step<'a, S> {
     replica: &'a Replica,
     store: &'a S,
-    moment: Moment<'a>,
+    context: RequestContext<'a>,
     fingerprints: &'a Fingerprints,
     /// The records that the step may still read.
     left: usize,
@@ -276,12 +276,12 @@ type Page = (Vec<(Bytes, Bytes)>, Option<Bytes>);
 
 impl<S: Store> Step<'_, S> {
     fn partitions(&self) -> u32 {
-        self.moment.view.table.partitions
+        self.context.view.table.partitions
     }
 
-    fn standing(&self, range: RangeId) -> Option<(Standing, ReplicaSet)> {
-        let Moment { view, marks, .. } = self.moment;
-        standing_in((view, marks), self.replica.node, range)
+    fn range_state(&self, range: RangeId) -> Option<(RangeState, ReplicaSet)> {
+        let RequestContext { view, marks, .. } = self.context;
+        range_state_in((view, marks), self.replica.node, range)
     }
 
     /// The next page of a range. `None`: it cannot be read.
@@ -308,15 +308,15 @@ impl<S: Store> Step<'_, S> {
         while self.left > 0
             && let Some(range) = ranges.pop_front()
         {
-            let Some((standing, _)) = self.standing(range) else {
+            let Some((range_state, _)) = self.range_state(range) else {
                 continue;
             };
             let after = self.fingerprints.scanned_to(partitions, range);
             let Some((entries, reached)) = self.page(range, &after)? else {
                 continue;
             };
-            let kept = self.purge(entries, standing.floor());
-            let now_ms = self.moment.now_ms;
+            let kept = self.purge(entries, range_state.floor());
+            let now_ms = self.context.now_ms;
             if kept.iter().any(|(_, one)| one.is_dropped_early(now_ms)) {
                 self.done.progress.dropped_early.push(range);
             }
@@ -360,14 +360,14 @@ impl<S: Store> Step<'_, S> {
                     Ok(self.remove(&key, &entry))
                 }
                 Ok(_) => self.trim_siblings(&key, &entry, floor).map(Some),
-                Err(why) => Err(StoreError::Damaged(why)),
+                Err(why) => Err(StoreError::Corrupt(why)),
             };
             let Ok(after) = after else {
                 // It must not make the range look due again and again.
                 let digest = Digest::or_corrupt(&key, &entry);
                 let due = floor.next().max(digest.due);
                 kept.push((key.clone(), Digest { due, ..digest }));
-                self.done.progress.damaged.push(key);
+                self.done.progress.corrupt.push(key);
                 continue;
             };
             let digest = after.as_ref().map(|after| Digest::or_corrupt(&key, after));
@@ -404,7 +404,9 @@ impl<S: Store> Step<'_, S> {
         batch.push(Change::Put(Family::Records, key.clone(), entry.clone()));
         match values {
             Some((_, values)) => batch.push(Change::Put(Family::Values, key.clone(), values)),
-            None if held.apart.is_some() => batch.push(Change::Delete(Family::Values, key.clone())),
+            None if held.separate.is_some() => {
+                batch.push(Change::Delete(Family::Values, key.clone()))
+            }
             None => {}
         }
         Ok(entry)
@@ -416,12 +418,12 @@ impl<S: Store> Step<'_, S> {
         mut after: Bytes,
     ) -> Result<(), StoreError> {
         let partitions = self.partitions();
-        let mut marks = self.moment.marks.clone();
+        let mut marks = self.context.marks.clone();
         let mut stops_serving = false;
         while let Some(change) = changes.pop_front() {
-            let owners = self.standing(change.range).map(|(_, owners)| owners);
+            let replicas = self.range_state(change.range).map(|(_, replicas)| replicas);
             let from = std::mem::take(&mut after);
-            if owners.is_none_or(|owners| owners.epoch != change.since) {
+            if replicas.is_none_or(|replicas| replicas.epoch != change.since) {
                 continue;
             }
             if let Some(until) = change.discard {
@@ -442,15 +444,15 @@ impl<S: Store> Step<'_, S> {
                     None => continue,
                 }
             }
-            let arc = KeyHash::arc(change.range.partition, partitions);
+            let token_range = KeyHash::token_range(change.range.partition, partitions);
             let mut stored = Batch::new();
-            marks.set(change.range.bucket, arc, change.marks, &mut stored);
+            marks.set(change.range.bucket, token_range, change.marks, &mut stored);
             if !fault!(self.replica, ClosedVolatile) {
                 self.done.batch.append(&mut stored);
             }
             stops_serving |= change.marks.stale && change.discard.is_none();
         }
-        self.done.marks = (marks != *self.moment.marks).then_some(marks);
+        self.done.marks = (marks != *self.context.marks).then_some(marks);
         self.done.progress.rest = (!changes.is_empty()).then_some(Maintenance::Mark {
             partitions,
             notes: Batch::new(),
@@ -508,11 +510,11 @@ impl<S: Store> Step<'_, S> {
     fn rescue(&mut self, key: &Bytes, range: RangeId) -> Result<bool, StoreError> {
         match self
             .replica
-            .rescue(self.store, self.moment, key, &mut self.rescued)
+            .rescue(self.store, self.context, key, &mut self.rescued)
         {
             Ok(bytes) => self.done.progress.bytes += bytes,
             // Corrupt data cannot be handed off.
-            Err(StoreError::Damaged(_)) => {}
+            Err(StoreError::Corrupt(_)) => {}
             Err(failed @ StoreError::Failed(_)) => return Err(failed),
             Err(error) => {
                 self.done.progress.unreadable.push((range, error));
@@ -523,7 +525,7 @@ impl<S: Store> Step<'_, S> {
     }
 
     fn tidy(&mut self) {
-        let Moment { view, marks, .. } = self.moment;
+        let RequestContext { view, marks, .. } = self.context;
         let ranges = ranges_of(view, self.replica.node, |_| true);
         let is_owned = |range| ranges.binary_search(&range).is_ok();
         let mut tidied = marks.clone();
@@ -540,7 +542,7 @@ impl<S: Store> Step<'_, S> {
 
 /// Whether a range still has to be recovered, now or once the node is a current replica.
 pub(crate) fn is_unrecovered((view, marks): (&View, &RangeMarks), range: RangeId) -> bool {
-    let (from, _) = KeyHash::arc(range.partition, view.table.partitions);
+    let (from, _) = KeyHash::token_range(range.partition, view.table.partitions);
     let own = marks.at(range.bucket, from);
     let bucket = view.bucket(range.bucket);
     bucket.is_some_and(|bucket| marks.loss_in(bucket, own).is_some())
@@ -552,8 +554,8 @@ pub(crate) fn read(
     after: &[u8],
     entries_max: usize,
 ) -> Result<Slice, StoreError> {
-    let (from, until) = KeyHash::arc(range.partition, partitions);
-    let span = Span::arc(from, until, entries_max.max(1), STEP_BYTES);
+    let (from, until) = KeyHash::token_range(range.partition, partitions);
+    let span = Span::token_range(from, until, entries_max.max(1), STEP_BYTES);
     store.range(Family::Records, &span.in_bucket(range.bucket).after(after))
 }
 
@@ -561,11 +563,11 @@ pub(crate) fn read(
 fn has_separate_value(entry: &Bytes) -> bool {
     let entry = entry.clone();
     match entry.first() {
-        Some(&siblings::FORMAT) => siblings::decode(entry).map(|s| s.apart.is_some()),
+        Some(&siblings::FORMAT) => siblings::decode(entry).map(|s| s.separate.is_some()),
         Some(&register::FORMAT) => {
-            register::decode(entry).map(|s| s.accepted().is_some_and(|a| a.value.is_apart()))
+            register::decode(entry).map(|s| s.accepted().is_some_and(|a| a.value.is_separate()))
         }
-        _ => layout::decode(entry).map(|stored| stored.value.apart_bytes() > 0),
+        _ => layout::decode(entry).map(|stored| stored.value.separate_bytes() > 0),
     }
     .unwrap_or(true)
 }

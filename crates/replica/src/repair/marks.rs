@@ -13,10 +13,10 @@
 use crate::storage::layout::{seal, unseal};
 use crate::storage::{Batch, Change, Family, Span, Store, StoreError, after_prefix};
 use annulet_protocol::bucket::{Bucket, Durability};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::features;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -70,7 +70,7 @@ impl Loss {
 
 /// The marks of a range, and the node's role in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct RangeState {
     /// The marks.
     pub marks: Marks,
     /// The node is a current replica, so it has every live record at or below the floor. A future
@@ -82,7 +82,7 @@ pub struct Standing {
     pub loss: Option<Loss>,
 }
 
-impl Standing {
+impl RangeState {
     /// The timestamp at or below which an absent key was purged or never written.
     pub fn floor(&self) -> Stamp {
         if self.complete {
@@ -125,7 +125,7 @@ impl RangeMarks {
     /// # Errors
     /// If they cannot be read. A node must not serve without them.
     pub fn load(store: &impl Store) -> Result<Self, StoreError> {
-        let corrupt = || StoreError::Damaged("invalid purge marks".into());
+        let corrupt = || StoreError::Corrupt("invalid purge marks".into());
         let mut loaded = Self::default();
         let span = Span::prefix(&MARKS, usize::MAX, usize::MAX);
         for (key, value) in store.range(Family::Notes, &span)?.entries {
@@ -167,24 +167,24 @@ impl RangeMarks {
         numbers.fold(0, u64::wrapping_add)
     }
 
-    /// The standing of `node`, which is among `owners`, at a position of a bucket.
-    pub fn standing(
+    /// The standing of `node`, which is among `replicas`, at a position of a bucket.
+    pub fn range_state(
         &self,
         (view, node): (&View, NodeId),
         (bucket, hash): (&Bucket, KeyHash),
-        owners: &ReplicaSet,
-    ) -> Standing {
+        replicas: &ReplicaSet,
+    ) -> RangeState {
         let marks = self.at(bucket.number, hash);
-        let mut current = owners.regions.iter();
-        let complete = owners.next.is_none() || current.any(|list| list.nodes.contains(&node));
+        let mut current = replicas.regions.iter();
+        let complete = replicas.next.is_none() || current.any(|list| list.nodes.contains(&node));
         let purges = || view.feature_level() >= features::PURGE;
         // Every quorum of a joint configuration includes a majority of the current replicas, so a
         // future replica can put off its recovery until the move completes.
         let loss = self.loss_in(bucket, marks).filter(|_| complete);
-        Standing {
+        RangeState {
             marks,
             complete,
-            awaits_marks: !complete && marks.inherited != owners.epoch && purges(),
+            awaits_marks: !complete && marks.inherited != replicas.epoch && purges(),
             loss,
         }
     }
@@ -323,9 +323,9 @@ mod tests {
         let store = MemoryStore::default();
         let mut marks = RangeMarks::default();
         let mut batch = Batch::new();
-        marks.set(1, KeyHash::arc(1, 2), closed(5), &mut batch);
-        marks.set(1, KeyHash::arc(5, 8), closed(7), &mut batch);
-        marks.set(1, KeyHash::arc(4, 8), closed(6), &mut batch);
+        marks.set(1, KeyHash::token_range(1, 2), closed(5), &mut batch);
+        marks.set(1, KeyHash::token_range(5, 8), closed(7), &mut batch);
+        marks.set(1, KeyHash::token_range(4, 8), closed(6), &mut batch);
         batch.push(marks.begin_recovery(Loss::Synced));
         batch.push(marks.begin_recovery(Loss::Async));
         store.write(batch).unwrap();
@@ -333,7 +333,7 @@ mod tests {
         assert_eq!(loaded, marks);
         assert_eq!(loaded.loss(), Some(Loss::Synced));
         for (partition, expected) in (0..).zip([0, 0, 0, 0, 6, 7, 5, 5]) {
-            let (first, last) = KeyHash::arc(partition, 8);
+            let (first, last) = KeyHash::token_range(partition, 8);
             assert_eq!(loaded.at(1, first), closed(expected));
             assert_eq!(loaded.at(1, last), closed(expected));
             assert_eq!(loaded.at(2, first), Marks::default());
@@ -344,12 +344,12 @@ mod tests {
     fn corrupt_marks_are_an_error() {
         let store = MemoryStore::default();
         let mut batch = Batch::new();
-        RangeMarks::default().set(1, KeyHash::arc(0, 1), closed(5), &mut batch);
+        RangeMarks::default().set(1, KeyHash::token_range(0, 1), closed(5), &mut batch);
         store.write(batch).unwrap();
-        store.damage(Family::Notes, &key(1, Some(KeyHash(0))), |v| v[9] ^= 1);
+        store.corrupt(Family::Notes, &key(1, Some(KeyHash(0))), |v| v[9] ^= 1);
         assert!(matches!(
             RangeMarks::load(&store),
-            Err(StoreError::Damaged(_))
+            Err(StoreError::Corrupt(_))
         ));
     }
 }

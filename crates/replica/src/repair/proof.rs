@@ -11,8 +11,8 @@
 
 use super::marks::Marks;
 use crate::rules::Replica;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::repair::RangeState;
+use annulet_protocol::timestamp::Stamp;
 
 /// The outcome of comparing a range with one other replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -124,13 +124,13 @@ mod tests {
 
     #[test]
     fn nothing_closes_while_a_replica_is_down_but_a_proved_floor_is_adopted() {
-        let away = Report::default();
-        assert_eq!(advanced([0; 3], &[report([5, 0, 0], true), away]), [0; 3]);
+        let down = Report::default();
+        assert_eq!(advanced([0; 3], &[report([5, 0, 0], true), down]), [0; 3]);
         assert_eq!(
-            advanced([5, 5, 0], &[report([5, 5, 0], true), away]),
+            advanced([5, 5, 0], &[report([5, 5, 0], true), down]),
             [5, 5, 0]
         );
-        assert_eq!(advanced([5, 5, 0], &[report([5; 3], true), away]), [5; 3]);
+        assert_eq!(advanced([5, 5, 0], &[report([5; 3], true), down]), [5; 3]);
     }
 
     #[test]

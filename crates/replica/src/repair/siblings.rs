@@ -21,15 +21,15 @@ pub use round::Round;
 
 use crate::rules::Task;
 use crate::storage::{Family, Span, Store, StoreError};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{Incarnation, NodeId};
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use round::Left;
 use std::collections::BTreeMap;
 
 /// The tag byte of the entries.
-const UNSPREAD: u8 = 3;
+const UNREPLICATED: u8 = 3;
 /// The time that a client has to replicate a record itself, in milliseconds.
 pub const CLIENT_HAS_MS: u64 = 10_000;
 /// The most entries, and the most bytes, in one read.
@@ -46,16 +46,16 @@ const RECENT_MS: u64 = 60_000;
 /// The key of the entry for one batch of one incarnation.
 pub fn note(stamp: Stamp, incarnation: Incarnation) -> Bytes {
     let mut bytes = BytesMut::with_capacity(17);
-    bytes.put_u8(UNSPREAD);
+    bytes.put_u8(UNREPLICATED);
     bytes.put_u64(stamp.0);
     bytes.put_slice(&incarnation.0[..8]);
     bytes.freeze()
 }
 
 /// Encodes an entry's value: storage keys, each with the timestamp of its latest dot.
-pub fn encode(minted: &BTreeMap<Bytes, Stamp>) -> Bytes {
+pub fn encode(assigned: &BTreeMap<Bytes, Stamp>) -> Bytes {
     let mut bytes = BytesMut::new();
-    for (key, stamp) in minted {
+    for (key, stamp) in assigned {
         bytes.put_u64(stamp.0);
         // This fits: a storage key is only a few bytes longer than the key limit of 4 KiB.
         bytes.put_u16(key.len() as u16);
@@ -154,7 +154,7 @@ impl SiblingRepair {
         let silent_ms = 2 * self.client_has_ms;
         let silent = self.silent.iter();
         let silent = silent.filter(|(_, silence)| asleep(silence.until_ms, silent_ms));
-        let skipped = silent.map(|(owner, _)| *owner).collect();
+        let skipped = silent.map(|(replica, _)| *replica).collect();
         let due_ms = now_ms.saturating_sub(self.client_has_ms);
         let first_pass = self.first_pass.get_or_insert_with(|| {
             let at = first_of(due_ms.saturating_sub(RECENT_MS));
@@ -188,7 +188,7 @@ impl SiblingRepair {
             }
         }
         let mut round = scan.round;
-        let tasks = round.settle();
+        let tasks = round.rewrite_tasks();
         Ok((round, tasks))
     }
 
@@ -196,8 +196,8 @@ impl SiblingRepair {
     /// the first pass rewinds to the entries that it missed. Call this before [`Round::end`].
     pub fn handle_answers(&mut self, round: &Round, now_ms: u64) {
         let until_ms = now_ms + 2 * self.client_has_ms;
-        for owner in round.silent() {
-            let silence = self.silent.entry(owner).or_insert_with(|| Silence {
+        for replica in round.silent() {
+            let silence = self.silent.entry(replica).or_insert_with(|| Silence {
                 from: round.from.clone(),
                 until_ms,
             });
@@ -205,8 +205,8 @@ impl SiblingRepair {
         }
         // Rewind only over recent entries. The retry pass covers older ones.
         let recent = first_of(now_ms.saturating_sub(RECENT_MS));
-        for owner in &round.answered {
-            let Some(silence) = self.silent.remove(owner) else {
+        for replica in &round.answered {
+            let Some(silence) = self.silent.remove(replica) else {
                 continue;
             };
             let from = silence.from.max(recent.clone());
@@ -234,7 +234,7 @@ impl<S: Store, C: FnMut(&mut BTreeMap<Bytes, Stamp>) -> bool> Scan<'_, S, C> {
     /// Scans the entries before `until` until the round is full. Returns whether it reached the
     /// end.
     fn pass(&mut self, until: Option<Bytes>, at: &mut Cursor) -> Result<bool, StoreError> {
-        self.pass_from(Bytes::from_static(&[UNSPREAD]), until, at)
+        self.pass_from(Bytes::from_static(&[UNREPLICATED]), until, at)
     }
 
     /// Like `pass`, but skips the entries before `from`.
@@ -245,7 +245,7 @@ impl<S: Store, C: FnMut(&mut BTreeMap<Bytes, Stamp>) -> bool> Scan<'_, S, C> {
         at: &mut Cursor,
     ) -> Result<bool, StoreError> {
         loop {
-            let mut span = Span::prefix(&[UNSPREAD], SLICE.0, SLICE.1);
+            let mut span = Span::prefix(&[UNREPLICATED], SLICE.0, SLICE.1);
             span.from = from.clone().max(at.0.clone());
             span.until = until.clone().or(span.until);
             if span.until.as_ref().is_some_and(|until| *until <= span.from) {
@@ -302,14 +302,14 @@ impl<S: Store, C: FnMut(&mut BTreeMap<Bytes, Stamp>) -> bool> Scan<'_, S, C> {
 ///
 /// # Errors
 /// If the store cannot be read.
-pub fn unspread(
+pub fn unreplicated(
     store: &impl Store,
     before_ms: u64,
     covered: impl Fn(&[u8], Stamp) -> bool,
 ) -> Result<u64, StoreError> {
     let span = Span {
         until: Some(first_of(before_ms)),
-        ..Span::prefix(&[UNSPREAD], SLICE.0, SLICE.1)
+        ..Span::prefix(&[UNREPLICATED], SLICE.0, SLICE.1)
     };
     let notes = store.range(Family::Notes, &span)?.entries;
     let keys = notes.into_iter().flat_map(|(_, value)| decode(value));
@@ -325,7 +325,7 @@ mod tests {
     #[test]
     fn backlog_counts_old_writes_not_known_to_be_replicated() {
         let store = MemoryStore::default();
-        let minted = |ms: u64, keys: &[&'static str]| {
+        let assigned = |ms: u64, keys: &[&'static str]| {
             let stamp = Stamp::at(ms);
             let keys = keys
                 .iter()
@@ -334,11 +334,11 @@ mod tests {
             Change::Put(Family::Notes, note, encode(&keys.collect()))
         };
         store
-            .write(vec![minted(1_000, &["a", "b"]), minted(2_000, &["c"])])
+            .write(vec![assigned(1_000, &["a", "b"]), assigned(2_000, &["c"])])
             .unwrap();
         let count = |before_ms, covered: &str| {
             let covered = |key: &[u8], _: Stamp| covered.as_bytes() == key;
-            unspread(&store, before_ms, covered).unwrap()
+            unreplicated(&store, before_ms, covered).unwrap()
         };
         assert_eq!([500, 1_500, 2_500].map(|ms| count(ms, "")), [0, 2, 3]);
         assert_eq!(count(2_500, "b"), 2);

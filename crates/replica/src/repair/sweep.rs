@@ -1,6 +1,6 @@
 //! The sweep: an incremental scan of a replica's data for long-expired values and corrupt records.
 //!
-//! It is slow, and the [search](crate::capacity::expiry) finds most expired values first.
+//! It is slow, and the [search](crate::size_limit::expiry) finds most expired values first.
 //!
 //! It drops the value of an expired `lww` or `siblings` record and keeps the header, so that large
 //! values do not wait for the bucket's grace period. [`super::maintenance`] purges the header
@@ -57,7 +57,7 @@ pub struct Found {
     /// The storage keys of expired strong values. A strong read of each removes the value.
     pub expired_strong: Vec<Bytes>,
     /// The storage keys of corrupt entries.
-    pub damaged: Vec<Bytes>,
+    pub corrupt: Vec<Bytes>,
     /// The storage keys of values that were dropped before they expired. A scan of their ranges
     /// makes anti-entropy restore them.
     pub dropped_early: Vec<Bytes>,
@@ -165,7 +165,7 @@ impl Found {
     ) -> Option<u64> {
         self.cost += super::budget::cost(1, (key.len() + entry.len()) as u64);
         let Some((_, number, _)) = parse_storage_key(&key) else {
-            self.damaged.push(key);
+            self.corrupt.push(key);
             return None;
         };
         let until_ms = cutoff.until_ms();
@@ -188,7 +188,7 @@ impl Found {
                 head.expires_at_ms
             }),
         };
-        expiry_ms.map_err(|_| self.damaged.push(key)).ok()?
+        expiry_ms.map_err(|_| self.corrupt.push(key)).ok()?
     }
 
     fn examine_lww(&mut self, cutoff: Cutoff, key: &Bytes, stored: Stored) -> Option<u64> {
@@ -235,7 +235,7 @@ mod tests {
     fn step(sweep: &mut Sweep, store: &MemoryStore, left: &mut BTreeSet<Bytes>) -> bool {
         let view = three_of_four(vec![Bucket::new(1, "swept")]);
         let found = sweep.step(store, &view, 0).unwrap();
-        for key in &found.damaged {
+        for key in &found.corrupt {
             left.remove(key);
         }
         found.over

@@ -103,7 +103,7 @@ fn readable(store: &impl Store, mut span: Span) -> Result<Slice, StoreError> {
 }
 
 fn is_unreadable(error: &StoreError) -> bool {
-    matches!(error, StoreError::Damaged(_) | StoreError::Unreadable(_))
+    matches!(error, StoreError::Corrupt(_) | StoreError::Unreadable(_))
 }
 
 /// Finds the end of a gap: the first ring position after `at` that is readable or fails with an
@@ -111,7 +111,7 @@ fn is_unreadable(error: &StoreError) -> bool {
 /// data is abandoned.
 fn gap_end(store: &impl Store, bucket: u32, (at, end): (u64, u64), why: &StoreError) -> u64 {
     let is_over = |at: u64| {
-        let span = Span::arc(KeyHash(at), KeyHash(u64::MAX), 1, 1).in_bucket(bucket);
+        let span = Span::token_range(KeyHash(at), KeyHash(u64::MAX), 1, 1).in_bucket(bucket);
         let error = store.range(Family::Records, &span).err();
         error.is_none_or(|error| discriminant(&error) != discriminant(why))
     };
@@ -178,22 +178,22 @@ mod tests {
     fn records_between_two_corrupt_spans_are_read() {
         let (store, keys) = filled();
         for between in 3..20 {
-            let damaged = [&keys[20..40], &keys[40 + between..60 + between]].concat();
-            let (read, _) = read_all(&Torn::new(&store, &damaged));
-            let well = keys.iter().filter(|key| !damaged.contains(key));
+            let corrupt = [&keys[20..40], &keys[40 + between..60 + between]].concat();
+            let (read, _) = read_all(&Torn::new(&store, &corrupt));
+            let well = keys.iter().filter(|key| !corrupt.contains(key));
             assert!(read.iter().eq(well), "{between} between two of 20");
         }
     }
 
     #[test]
     fn corruption_in_one_bucket_hides_no_record_of_another() {
-        let (store, damaged) = filled();
+        let (store, corrupt) = filled();
         let key = |bucket, place: u64| storage_key(KeyHash(place << 50), bucket, b"k");
         let others = [0, 2, 3].map(|bucket| (1..=100).map(move |place| key(bucket, place)));
         let others: Vec<_> = others.into_iter().flatten().collect();
         let put = |key: &Bytes| Change::Put(Family::Records, key.clone(), Bytes::new());
         store.write(others.iter().map(put).collect()).unwrap();
-        let (read, gaps) = read_all(&Torn::new(&store, &damaged));
+        let (read, gaps) = read_all(&Torn::new(&store, &corrupt));
         assert_eq!(read, others);
         assert_eq!(gaps.len(), 1);
     }
@@ -201,14 +201,14 @@ mod tests {
     #[test]
     fn transient_read_error_is_a_separate_gap_from_adjacent_corruption() {
         let (store, keys) = filled();
-        let damaged = Torn::new(&store, &keys[20..40]);
-        let torn = Torn::closed(&damaged, Family::Records, &keys[40..]);
+        let corrupt = Torn::new(&store, &keys[20..40]);
+        let torn = Torn::closed(&corrupt, Family::Records, &keys[40..]);
         let (read, gaps) = read_all(&torn);
         assert_eq!(read, keys[..20]);
-        let [damaged, closed] = &gaps[..] else {
+        let [corrupt, closed] = &gaps[..] else {
             panic!("{gaps:?}");
         };
-        assert!(matches!(damaged, StoreError::Damaged(_)), "{damaged}");
+        assert!(matches!(corrupt, StoreError::Corrupt(_)), "{corrupt}");
         assert!(matches!(closed, StoreError::Unreadable(_)), "{closed}");
     }
 }

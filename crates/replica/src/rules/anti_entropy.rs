@@ -5,18 +5,17 @@
 use super::draft::{Draft, Held};
 use super::rebalance::merge_record;
 use super::strong::decode_register;
-use super::{Admitted, KeyLocation, Moment, ReadAnswers, Replica, refusal};
+use super::{Admitted, KeyLocation, ReadAnswers, Replica, RequestContext, refusal};
 use crate::acceptor::Accepted;
 use crate::rebalance::entry::StreamedEntry;
 use crate::rebalance::page::stored;
 use crate::repair::digest::{Digest, register_dead_at};
 use crate::repair::fingerprints::Fingerprints;
 use crate::repair::former;
-use crate::repair::maintenance::standing_in;
+use crate::repair::maintenance::range_state_in;
 use crate::storage::layout::register;
 use crate::storage::{Family, Span, Store, StoreError};
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::limits::PAGE_BYTES_MAX;
 use annulet_protocol::message::{Answer, Refusal, RefusalKind, Written};
@@ -25,6 +24,7 @@ use annulet_protocol::repair::{FORMERS_MAX, FormerReplica, RepairAnswer, RepairQ
 use annulet_protocol::repair::{Fetch, Fetched, KEYS_MAX, List, Listed, ListedKey, Parts};
 use annulet_protocol::repair::{RANGES_MAX, RangeId, RangeState, Ranges, States, Versions};
 use annulet_protocol::siblings::Siblings;
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::Bytes;
@@ -36,23 +36,24 @@ impl Replica {
     pub fn answer_repairs<'a>(
         &self,
         store: &impl Store,
-        moment: Moment<'a>,
+        context: RequestContext<'a>,
         fingerprints: &Fingerprints,
         questions: impl IntoIterator<Item = (u64, &'a RepairQuestion)>,
     ) -> ReadAnswers {
-        let mut damaged = Vec::new();
+        let mut corrupt = Vec::new();
         let answer = |(epoch, question): (u64, &RepairQuestion)| {
-            let at = (moment, epoch);
+            let at = (context, epoch);
             let answer = match question {
                 RepairQuestion::Ranges(ranges) => self.states(store, at, fingerprints, ranges),
                 RepairQuestion::Parts(parts) => self.parts(at, fingerprints, parts),
                 RepairQuestion::List(list) => self.list(store, at, list),
-                RepairQuestion::Fetch(fetch) => self.fetch(store, at, fetch, &mut damaged),
+                RepairQuestion::Fetch(fetch) => self.fetch(store, at, fetch, &mut corrupt),
                 RepairQuestion::Pending(ranges) => {
                     self.pending(store, at, ranges).map(RepairAnswer::Pending)
                 }
                 RepairQuestion::Versions(asked) => {
-                    let version = |bucket: &u32| self.bucket_version(moment, fingerprints, *bucket);
+                    let version =
+                        |bucket: &u32| self.bucket_version(context, fingerprints, *bucket);
                     let versions = asked.buckets.iter().map(version).collect();
                     Ok(RepairAnswer::Versions(Versions { versions }))
                 }
@@ -66,20 +67,20 @@ impl Replica {
         ReadAnswers {
             answers: questions.into_iter().map(answer).collect(),
             touched: Vec::new(),
-            damaged,
+            corrupt,
         }
     }
 
     /// A hash of all that the states of a bucket's ranges depend on.
     pub(crate) fn bucket_version(
         &self,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         fingerprints: &Fingerprints,
         bucket: u32,
     ) -> u64 {
         let numbers = [
-            moment.view.ordinal(),
-            moment.marks.checksum(bucket),
+            context.view.ordinal(),
+            context.marks.checksum(bucket),
             fingerprints.version(bucket),
         ];
         let seed = xxh3_64(&self.incarnation.0);
@@ -89,17 +90,17 @@ impl Replica {
     /// Checks that this node is a current replica of a token range within one partition.
     fn place_range<'a>(
         &self,
-        (moment, epoch): (Moment<'a>, u64),
+        (context, epoch): (RequestContext<'a>, u64),
         bucket: u32,
         (from, until): (KeyHash, KeyHash),
     ) -> Result<KeyLocation<'a>, Refusal> {
-        let partitions = moment.view.table.partitions;
-        let bucket = self.bucket(moment, (epoch, Mode::ALL), bucket, from)?;
-        let place = self.stand(moment, KeyLocation::new(bucket, from))?;
+        let partitions = context.view.table.partitions;
+        let bucket = self.bucket(context, (epoch, Mode::ALL), bucket, from)?;
+        let place = self.stand(context, KeyLocation::new(bucket, from))?;
         let within = from <= until && from.partition(partitions) == until.partition(partitions);
-        if !place.standing.complete || !within {
+        if !place.range_state.complete || !within {
             let why = "this node is not a current replica of the whole token range";
-            return Err(Refusal::new(RefusalKind::NotOwner, why));
+            return Err(Refusal::new(RefusalKind::NotReplica, why));
         }
         Ok(place)
     }
@@ -107,24 +108,28 @@ impl Replica {
     fn states(
         &self,
         store: &impl Store,
-        at: (Moment<'_>, u64),
+        at: (RequestContext<'_>, u64),
         fingerprints: &Fingerprints,
         asked @ Ranges { partitions, ranges }: &Ranges,
     ) -> Result<RepairAnswer, Refusal> {
         check_ranges(at.0.view, asked)?;
         let state = |range: &RangeId| {
             let is_valid = range.partition < *partitions;
-            let arc = is_valid.then(|| KeyHash::arc(range.partition, *partitions))?;
-            let standing = self.place_range(at, range.bucket, arc).ok()?.standing;
+            let token_range =
+                is_valid.then(|| KeyHash::token_range(range.partition, *partitions))?;
+            let range_state = self
+                .place_range(at, range.bucket, token_range)
+                .ok()?
+                .range_state;
             let totals = fingerprints.totals(*partitions, *range);
-            let marks = standing.marks;
+            let marks = range_state.marks;
             Some(RangeState {
                 fingerprint: totals.map(|totals| totals.fingerprint),
                 closed: marks.closed,
                 merged: marks.merged,
                 floor: marks.floor,
                 purging: totals.is_some_and(|totals| totals.due <= marks.floor),
-                recovering: standing.has_lost_marks(),
+                recovering: range_state.has_lost_marks(),
             })
         };
         Ok(RepairAnswer::States(States {
@@ -137,13 +142,13 @@ impl Replica {
 
     fn parts(
         &self,
-        at: (Moment<'_>, u64),
+        at: (RequestContext<'_>, u64),
         fingerprints: &Fingerprints,
         asked: &Parts,
     ) -> Result<RepairAnswer, Refusal> {
-        let arc = (asked.from, asked.until);
-        self.place_range(at, asked.bucket, arc)?;
-        let parts = fingerprints.parts(at.0.view.table.partitions, asked.bucket, arc);
+        let token_range = (asked.from, asked.until);
+        self.place_range(at, asked.bucket, token_range)?;
+        let parts = fingerprints.parts(at.0.view.table.partitions, asked.bucket, token_range);
         let why = "this node has no fingerprints of that token range";
         let parts = parts.ok_or_else(|| Refusal::new(RefusalKind::Behind, why))?;
         Ok(RepairAnswer::Fingerprints(Box::new(parts)))
@@ -152,11 +157,11 @@ impl Replica {
     fn list(
         &self,
         store: &impl Store,
-        at: (Moment<'_>, u64),
+        at: (RequestContext<'_>, u64),
         asked: &List,
     ) -> Result<RepairAnswer, Refusal> {
         let place = self.place_range(at, asked.bucket, (asked.from, asked.until))?;
-        let span = Span::arc(asked.from, asked.until, KEYS_MAX, PAGE_BYTES_MAX as usize);
+        let span = Span::token_range(asked.from, asked.until, KEYS_MAX, PAGE_BYTES_MAX as usize);
         let mut span = span.in_bucket(asked.bucket).after(&asked.after);
         let last = Some(asked.last.clone()).filter(|last| !last.is_empty());
         if let Some(last) = &last {
@@ -175,7 +180,7 @@ impl Replica {
             .iter()
             .fold(0, |all, (one, _)| all ^ one.fingerprint);
         let is_same = cut.is_none() && all == asked.digest;
-        digests.retain(|(digest, _)| !is_same && digest.dead > place.standing.floor());
+        digests.retain(|(digest, _)| !is_same && digest.dead > place.range_state.floor());
         let listed = digests.into_iter().map(|(digest, key)| ListedKey {
             key,
             digest: digest.fingerprint,
@@ -192,9 +197,9 @@ impl Replica {
     fn fetch(
         &self,
         store: &impl Store,
-        at: (Moment<'_>, u64),
+        at: (RequestContext<'_>, u64),
         asked: &Fetch,
-        damaged: &mut Vec<Bytes>,
+        corrupt: &mut Vec<Bytes>,
     ) -> Result<RepairAnswer, Refusal> {
         check_count(asked.keys.len(), KEYS_MAX)?;
         let mut fetched = Fetched::default();
@@ -209,7 +214,7 @@ impl Replica {
                 let entry = stored(store, at.0.view, key)?;
                 let verified = |entry: CopiedEntry| {
                     let read = StreamedEntry::read(place.bucket.mode, &entry);
-                    read.map(|_| entry).map_err(StoreError::Damaged)
+                    read.map(|_| entry).map_err(StoreError::Corrupt)
                 };
                 entry.map(verified).transpose()
             });
@@ -218,8 +223,8 @@ impl Replica {
                     left = left.saturating_sub(entry.as_ref().map_or(0, CopiedEntry::bytes));
                     fetched.entries.extend(entry);
                 }
-                Some(Err(StoreError::Damaged(_) | StoreError::Unreadable(_))) => {
-                    damaged.push(key.clone());
+                Some(Err(StoreError::Corrupt(_) | StoreError::Unreadable(_))) => {
+                    corrupt.push(key.clone());
                     fetched.failed.push(key.clone());
                 }
                 Some(Err(error)) => return Err(refusal(error)),
@@ -234,21 +239,21 @@ impl Replica {
     /// that had merged this timestamp.
     pub(super) fn admit_repaired<'a>(
         &self,
-        moment: Moment<'a>,
+        context: RequestContext<'a>,
         since: u64,
         merged: Stamp,
         entry: &CopiedEntry,
     ) -> Result<KeyLocation<'a>, Refusal> {
-        let (hash, bucket) = super::rebalance::check_key(moment.view, &entry.key)?;
-        let range = RangeId::from((bucket, hash.partition(moment.view.table.partitions)));
-        let owners = standing_in((moment.view, moment.marks), self.node, range);
-        if owners.is_none_or(|(_, ReplicaSet { epoch, .. })| epoch != since) {
+        let (hash, bucket) = super::rebalance::check_key(context.view, &entry.key)?;
+        let range = RangeId::from((bucket, hash.partition(context.view.table.partitions)));
+        let replicas = range_state_in((context.view, context.marks), self.node, range);
+        if replicas.is_none_or(|(_, ReplicaSet { epoch, .. })| epoch != since) {
             let why = "the replicas of the key have changed";
             return Err(Refusal::new(RefusalKind::StaleEpoch, why));
         }
-        let place = self.place_range((moment, moment.view.ordinal()), bucket, (hash, hash))?;
+        let place = self.place_range((context, context.view.ordinal()), bucket, (hash, hash))?;
         // The floor can rise during a slow transfer, past a delete that the source had not seen.
-        if merged < place.standing.floor() && !fault!(self, SourceMarkIgnored) {
+        if merged < place.range_state.floor() && !fault!(self, SourceMarkIgnored) {
             let why = "the range was purged while the record was in flight";
             return Err(Refusal::new(RefusalKind::Closed, why));
         }
@@ -271,7 +276,7 @@ impl Replica {
         draft: &mut Draft,
     ) -> Result<Answer, StoreError> {
         let key = &admitted.storage_key;
-        let floor = place.standing.floor();
+        let floor = place.range_state.floor();
         let changed = match StreamedEntry::read(place.bucket.mode, entry) {
             Err(why) => return Ok(Answer::Refused(Refusal::new(RefusalKind::BadChecksum, why))),
             Ok(StreamedEntry::Record(head, value)) => {
@@ -305,14 +310,18 @@ fn formers_of_moving(
     let moving = ranges
         .iter()
         .filter_map(|range| view.table.joint(range.partition));
-    let arcs: BTreeSet<_> = moving
-        .map(|joint| KeyHash::arc(joint.partition, view.table.partitions))
+    let token_ranges: BTreeSet<_> = moving
+        .map(|joint| KeyHash::token_range(joint.partition, view.table.partitions))
         .collect();
-    if arcs.is_empty() {
+    if token_ranges.is_empty() {
         return Ok(Vec::new());
     }
     let mut formers = former::load(store)?;
-    formers.retain(|former| arcs.iter().any(|arc| former.meets(*arc)));
+    formers.retain(|former| {
+        token_ranges
+            .iter()
+            .any(|token_range| former.meets(*token_range))
+    });
     formers.truncate(FORMERS_MAX);
     Ok(formers)
 }
@@ -348,7 +357,7 @@ fn merge_siblings(
         Some(held) => held.clone(),
         None => super::siblings::load(store, key, found?)?,
     };
-    let floor = place.standing.floor();
+    let floor = place.range_state.floor();
     let merged = held.record.merge(record).trimmed(floor);
     if merged.agrees(&held.record.trimmed(floor)) {
         return Ok(false);
@@ -361,7 +370,7 @@ fn merge_siblings(
         record: merged,
         ..held.clone()
     };
-    draft.put_siblings(key, after, &held, place.standing);
+    draft.put_siblings(key, after, &held, place.range_state);
     Ok(true)
 }
 
@@ -377,7 +386,7 @@ fn merge_register(
         Some(stored) => stored.clone(),
         None => decode_register(found, key)?,
     };
-    let theirs = register::decode(entry.entry.clone()).map_err(StoreError::Damaged)?;
+    let theirs = register::decode(entry.entry.clone()).map_err(StoreError::Corrupt)?;
     if current == register::Stored::default() && register_dead_at(&theirs) <= floor {
         return Ok(false);
     }
@@ -393,9 +402,9 @@ fn merge_register(
         if acceptor.accept(accepted.clone()).is_err() {
             acceptor.learn(*ballot, register.clone());
         }
-        let separate = entry.value.clone().filter(|_| register.is_apart());
+        let separate = entry.value.clone().filter(|_| register.is_separate());
         let separate = separate.map(|bytes| register::decode_value(bytes, &register.register.head));
-        value = separate.transpose().map_err(StoreError::Damaged)?;
+        value = separate.transpose().map_err(StoreError::Corrupt)?;
     }
     acceptor.promise_too(theirs.promised());
     if acceptor == current {

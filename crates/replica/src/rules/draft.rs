@@ -5,18 +5,18 @@ use crate::hints::forward::queue::Queued;
 use crate::hints::store::{StoredHint, Tally};
 use crate::rebalance::ownership::OwnershipChange;
 use crate::repair::fingerprints::Replaced;
-use crate::repair::marks::Standing;
+use crate::repair::marks::RangeState;
 use crate::repair::siblings;
 use crate::storage::layout::register::{self, StoredRegister};
-use crate::storage::layout::siblings::{self as siblings_layout, Apart, Marks};
+use crate::storage::layout::siblings::{self as siblings_layout, Marks, Separate};
 use crate::storage::layout::{self, Stored, StoredValue};
 use crate::storage::{Batch, Change, Family, Span, Store, StoreError};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::limits::SIBLINGS_WARNED;
 use annulet_protocol::message::Answer;
 use annulet_protocol::record::Record;
 use annulet_protocol::siblings::{Dot, Siblings};
+use annulet_protocol::timestamp::Stamp;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -29,14 +29,14 @@ pub(super) struct Draft {
     pub(super) answers: Vec<Answer>,
     pub(super) touched: Vec<KeyHash>,
     pub(super) needs_sync: bool,
-    pub(super) damaged: Vec<Bytes>,
+    pub(super) corrupt: Vec<Bytes>,
     pub(super) forwarded: Vec<Queued>,
-    crowded: Vec<u32>,
+    sibling_explosions: Vec<u32>,
     ready: Vec<OwnershipChange>,
     batch: Batch,
     replaced: Vec<Replaced>,
     /// Storage keys that were assigned a dot, each with the latest timestamp.
-    minted: BTreeMap<Bytes, Stamp>,
+    assigned: BTreeMap<Bytes, Stamp>,
     /// The changed `lww` records.
     records: BTreeMap<Bytes, Stored>,
     /// The changed `siblings` records.
@@ -54,7 +54,7 @@ pub(super) struct Draft {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Held {
     pub(crate) record: Siblings,
-    pub(crate) apart: Option<Apart>,
+    pub(crate) separate: Option<Separate>,
     pub(crate) marks: Marks,
 }
 
@@ -65,13 +65,13 @@ impl Draft {
             answers: Vec::with_capacity(count),
             touched: Vec::new(),
             needs_sync: false,
-            damaged: Vec::new(),
+            corrupt: Vec::new(),
             forwarded: Vec::new(),
-            crowded: Vec::new(),
+            sibling_explosions: Vec::new(),
             ready: Vec::new(),
             batch: Batch::new(),
             replaced: Vec::with_capacity(count),
-            minted: BTreeMap::new(),
+            assigned: BTreeMap::new(),
             records: BTreeMap::new(),
             siblings: BTreeMap::new(),
             registers: BTreeMap::new(),
@@ -112,7 +112,7 @@ impl Draft {
 
     /// Records a key's entry before and after the changes from index `changes` on, for updating the
     /// fingerprints.
-    pub(super) fn note_replaced(
+    pub(super) fn record_replaced(
         &mut self,
         key: &Bytes,
         before: Result<Option<Bytes>, StoreError>,
@@ -154,13 +154,13 @@ impl Draft {
         let entry = register::encode(&after);
         self.batch
             .push(Change::Put(Family::Records, key.clone(), entry));
-        let apart = |stored: &register::Stored| {
+        let separate = |stored: &register::Stored| {
             let accepted = stored.accepted().map(|accepted| &accepted.value);
             accepted
-                .filter(|accepted| accepted.is_apart())
+                .filter(|accepted| accepted.is_separate())
                 .map(|StoredRegister { register, .. }| register.head)
         };
-        match (apart(before), apart(&after), value) {
+        match (separate(before), separate(&after), value) {
             (Some(old), Some(new), _) if old.has_value_of(&new) => {}
             (_, Some(new), Some(value)) => {
                 let entry = register::encode_value(&new, value);
@@ -181,17 +181,17 @@ impl Draft {
 
     /// Writes an `lww` record. A separately stored value is rewritten only if the version changed.
     pub(super) fn put(&mut self, key: &Bytes, record: &Record, current: Option<&Stored>) {
-        let (entry, apart) = layout::encode(record);
+        let (entry, separate) = layout::encode(record);
         self.batch
             .push(Change::Put(Family::Records, key.clone(), entry));
-        let before = current.filter(|stored| matches!(stored.value, StoredValue::Apart(_)));
-        let value = match apart {
+        let before = current.filter(|stored| matches!(stored.value, StoredValue::Separate(_)));
+        let value = match separate {
             Some(value) => {
                 if before.is_none_or(|stored| stored.head.version != record.head.version) {
                     self.batch
                         .push(Change::Put(Family::Values, key.clone(), value));
                 }
-                StoredValue::Apart(record.value.len() as u64)
+                StoredValue::Separate(record.value.len() as u64)
             }
             None => {
                 if before.is_some() {
@@ -211,7 +211,7 @@ impl Draft {
                 head: stored.head,
                 value: value.clone(),
             }),
-            StoredValue::Apart(length) => layout::encode_apart(&stored.head, *length),
+            StoredValue::Separate(length) => layout::encode_separate(&stored.head, *length),
             StoredValue::Gone => layout::encode_gone(&stored.head),
         };
         self.batch
@@ -234,12 +234,12 @@ impl Draft {
     }
 
     /// Queues a new dot for background replication.
-    pub(super) fn note_minted(&mut self, key: &Bytes, dot: Dot) {
-        self.minted.insert(key.clone(), dot.stamp);
+    pub(super) fn record_assigned(&mut self, key: &Bytes, dot: Dot) {
+        self.assigned.insert(key.clone(), dot.stamp);
     }
 
     /// Replaces a background replication entry with the keys that remain, or deletes it if none do.
-    pub(super) fn note_left(&mut self, note: &Bytes, left: &BTreeMap<Bytes, Stamp>) {
+    pub(super) fn record_left(&mut self, note: &Bytes, left: &BTreeMap<Bytes, Stamp>) {
         self.batch.push(if left.is_empty() {
             Change::Delete(Family::Notes, note.clone())
         } else {
@@ -299,25 +299,25 @@ impl Draft {
         key: &Bytes,
         mut after: Held,
         before: &Held,
-        standing: Standing,
+        range_state: RangeState,
     ) {
-        after.marks.changed = Some(standing.marks.closed).filter(|closed| closed.0 > 0);
+        after.marks.changed = Some(range_state.marks.closed).filter(|closed| closed.0 > 0);
         if after.record.is_nothing() && after.marks == Marks::default() {
             return self.remove(key);
         }
         if after.record.iter().len() > SIBLINGS_WARNED && after.record != before.record {
             let bucket = parse_storage_key(key).map(|(_, bucket, _)| bucket);
-            self.crowded.extend(bucket);
+            self.sibling_explosions.extend(bucket);
         }
         let (entry, values) = siblings_layout::encode(&after.record, after.marks);
         let put = |family, value| Change::Put(family, key.clone(), value);
         self.batch.push(put(Family::Records, entry));
-        after.apart = values.as_ref().map(|(apart, _)| *apart);
+        after.separate = values.as_ref().map(|(separate, _)| *separate);
         match values {
-            Some((apart, values)) if before.apart != Some(apart) => {
+            Some((separate, values)) if before.separate != Some(separate) => {
                 self.batch.push(put(Family::Values, values));
             }
-            None if before.apart.is_some() => self.remove_value(key),
+            None if before.separate.is_some() => self.remove_value(key),
             Some(_) | None => {}
         }
         self.siblings.insert(key.clone(), after);
@@ -378,9 +378,9 @@ impl Draft {
 
     /// Completes the batch. `note` is the key for its background replication entry.
     pub(super) fn finish(mut self, note: Bytes) -> Decided {
-        if !self.minted.is_empty() {
-            let minted = siblings::encode(&self.minted);
-            self.batch.push(Change::Put(Family::Notes, note, minted));
+        if !self.assigned.is_empty() {
+            let assigned = siblings::encode(&self.assigned);
+            self.batch.push(Change::Put(Family::Notes, note, assigned));
         }
         if let (Some(tally), true) = (&self.tally, self.tally_changed) {
             self.batch
@@ -391,8 +391,8 @@ impl Draft {
             batch: self.batch,
             touched: self.touched,
             needs_sync: self.needs_sync,
-            damaged: self.damaged,
-            crowded: self.crowded,
+            corrupt: self.corrupt,
+            sibling_explosions: self.sibling_explosions,
             ready: self.ready,
             replaced: self.replaced,
             forwarded: self.forwarded,

@@ -1,7 +1,7 @@
 //! Deletes the data of a token range that this node has lost, or has gained and must start empty.
 
 use super::draft::Draft;
-use super::{Moment, Replica, Task, refusal};
+use super::{Replica, RequestContext, Task, refusal};
 use crate::hints::{self, store::HintRecord, store::StoredHint};
 use crate::rebalance::entry::StreamedEntry;
 use crate::rebalance::ownership::OwnershipChange;
@@ -26,25 +26,25 @@ impl Replica {
     /// Decides a task that [`is_about`] selects. `found` is the stored entry under its key.
     pub(super) fn vacate(
         &self,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         task: &Task,
         found: Result<Option<Bytes>, StoreError>,
         draft: &mut Draft,
     ) -> Answer {
         match task {
-            Task::Vacate { key, digest } if self.may_go(moment, key) => match (found, digest) {
+            Task::Vacate { key, digest } if self.may_go(context, key) => match (found, digest) {
                 (Ok(None), _) => {}
                 // The unreadable record stays, and may be readable when the range is regained.
-                (Err(_), Some(_)) => note_damage(key, draft),
+                (Err(_), Some(_)) => record_corruption(key, draft),
                 (Ok(Some(entry)), Some(digest)) if xxh3_64(&entry) != *digest => {}
                 // Delete even an unreadable record, because it might become readable later.
                 (Ok(Some(_)) | Err(_), _) => draft.remove(key),
             },
             // The range may have been cleared since the task was created.
-            Task::Ready { holding, empty, .. } if moment.unready.contains(holding) => {
-                let mut unready = moment.unready.iter();
+            Task::Ready { holding, empty, .. } if context.unready.contains(holding) => {
+                let mut unready = context.unready.iter();
                 if !unready.any(|other| holding.waits_for(other)) {
-                    draft.make_ready(holding, *empty, moment.unready);
+                    draft.make_ready(holding, *empty, context.unready);
                 }
             }
             // If the lists have changed, the range may have been regained and lost again, so it
@@ -53,7 +53,7 @@ impl Replica {
                 holding,
                 note,
                 since,
-            } if holding.lists_epoch(moment.view) == *since => draft.put_note(note, None, false),
+            } if holding.lists_epoch(context.view) == *since => draft.put_note(note, None, false),
             Task::Note {
                 key,
                 value,
@@ -73,14 +73,14 @@ impl Replica {
     pub(super) fn quarantine(
         &self,
         store: &impl Store,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         (key, digest): (&Bytes, u64),
         found: Result<Option<Bytes>, StoreError>,
         draft: &mut Draft,
     ) -> Result<Answer, StoreError> {
         let is_meant = matches!(found, Ok(Some(entry)) if xxh3_64(&entry) == digest);
-        let moved = if is_meant && self.may_go(moment, key) && draft.hint(key).is_none() {
-            self.move_to_hints(store, moment, key, draft)
+        let moved = if is_meant && self.may_go(context, key) && draft.hint(key).is_none() {
+            self.move_to_hints(store, context, key, draft)
         } else {
             Ok(())
         };
@@ -94,23 +94,23 @@ impl Replica {
     fn move_to_hints(
         &self,
         store: &impl Store,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         key: &Bytes,
         draft: &mut Draft,
     ) -> Result<(), StoreError> {
-        let view = moment.view;
+        let view = context.view;
         let at = parse_storage_key(key).and_then(|(hash, n, _)| Some((hash, view.bucket(n)?)));
         let (Some((hash, bucket)), Some(entry)) = (at, page::stored(store, view, key)?) else {
             return Ok(());
         };
         // Every replica once had the writes at or below this node's own floor.
-        let floor = moment.marks.at(bucket.number, hash).floor;
-        let record = match StreamedEntry::read(bucket.mode, &entry).map_err(StoreError::Damaged)? {
+        let floor = context.marks.at(bucket.number, hash).floor;
+        let record = match StreamedEntry::read(bucket.mode, &entry).map_err(StoreError::Corrupt)? {
             StreamedEntry::Record(head, Some(value)) if head.version.stamp > floor => {
                 Some(HintRecord::Lww(Record { head, value }))
             }
             StreamedEntry::Siblings(record) if record.newest() > floor => {
-                let tenure = moment.stamp;
+                let tenure = context.stamp;
                 Some(HintRecord::Siblings { record, tenure })
             }
             _ => None,
@@ -122,9 +122,9 @@ impl Replica {
                 Some(current) => current.record.merge(record),
                 None => record,
             };
-            let owners: Vec<_> = ReplicaSet::of(view, bucket, hash).all().collect();
-            let mut hint = StoredHint::join(current.as_ref(), record, &owners, moment);
-            hint.aside |= current.is_none();
+            let replicas: Vec<_> = ReplicaSet::of(view, bucket, hash).all().collect();
+            let mut hint = StoredHint::join(current.as_ref(), record, &replicas, context);
+            hint.quarantined |= current.is_none();
             if draft.tally(store)?.bytes + hint.bytes(key) > self.hint_bytes_max {
                 return Err(StoreError::Busy("this node's hint storage is full".into()));
             }
@@ -136,23 +136,23 @@ impl Replica {
 
     /// Whether this node does not serve a key: its bucket was deleted, its range awaits clearing,
     /// or the node is not a replica.
-    pub(super) fn may_go(&self, moment: Moment<'_>, key: &[u8]) -> bool {
+    pub(super) fn may_go(&self, context: RequestContext<'_>, key: &[u8]) -> bool {
         let Some((hash, number, _)) = parse_storage_key(key) else {
             return false;
         };
-        let Some(bucket) = moment.view.bucket(number) else {
-            return moment.view.had_bucket(number);
+        let Some(bucket) = context.view.bucket(number) else {
+            return context.view.had_bucket(number);
         };
         let unready = |holding: &OwnershipChange| holding.covers(bucket, hash);
-        moment.unready.iter().any(unready)
-            || !ReplicaSet::of(moment.view, bucket, hash).contains(self.node)
+        context.unready.iter().any(unready)
+            || !ReplicaSet::of(context.view, bucket, hash).contains(self.node)
     }
 }
 
 /// Records that a drained key left an unreadable record behind.
-fn note_damage(key: &[u8], draft: &mut Draft) {
+fn record_corruption(key: &[u8], draft: &mut Draft) {
     if let Some((hash, ..)) = parse_storage_key(key) {
-        let note = OwnershipChange::at(hash).damaged_note();
+        let note = OwnershipChange::at(hash).corruption_note();
         draft.put_note(&note, Some(&Bytes::new()), false);
     }
 }

@@ -1,14 +1,19 @@
 //! Stores the [forwarding hints](crate::hints::forward) that a write asks for.
 
 use super::draft::Draft;
-use super::{Admitted, Moment, Mutation, Replica};
+use super::{Admitted, Mutation, Replica, RequestContext};
 use crate::hints::forward::queue::{Destination, HEADER_BYTES, Queued};
 use annulet_protocol::message::Source;
 use annulet_ring::placement::replicas::ReplicaSet;
 
 impl Replica {
     /// Adds the hints for a write that has been accepted.
-    pub(super) fn forward(&self, moment: Moment<'_>, admitted: &Admitted<'_>, draft: &mut Draft) {
+    pub(super) fn forward(
+        &self,
+        context: RequestContext<'_>,
+        admitted: &Admitted<'_>,
+        draft: &mut Draft,
+    ) {
         let (source, value_bytes) = match admitted.mutation {
             Mutation::Write(write) if write.forward => (write.source, write.record.value.len()),
             Mutation::Merge(merge) if merge.forward => (merge.source, merge.record.len()),
@@ -16,14 +21,14 @@ impl Replica {
             _ => return,
         };
         let Some(place) = admitted.place else { return };
-        let view = moment.view;
+        let view = context.view;
         let key = &admitted.storage_key;
         let replicas = ReplicaSet::of(view, place.bucket, place.hash);
         let own = replicas.region_of(self.node);
         let mut add = |destination| {
             let hint = Queued {
                 record_bytes: (key.len() + HEADER_BYTES + value_bytes) as u64,
-                ..Queued::new(destination, moment.stamp, key)
+                ..Queued::new(destination, context.stamp, key)
             };
             draft.put_note(
                 &hint.key(self.incarnation),

@@ -1,7 +1,7 @@
 //! The rules for storing hints for unreachable replicas.
 
 use super::draft::Draft;
-use super::{Admitted, KeyLocation, Moment, Mutation, Replica, Sent, Task, refusal};
+use super::{Admitted, KeyLocation, Mutation, Replica, RequestContext, Sent, Task, refusal};
 use crate::hints::replay::is_rejected_for_good;
 use crate::hints::store::{self, HintRecord, StoredHint};
 use crate::storage::{Store, StoreError};
@@ -16,39 +16,39 @@ use std::cmp::Ordering;
 
 impl Replica {
     /// Validates a hint's targets, which must be distinct replicas of the key other than this node.
-    pub(super) fn admit_owners(
+    pub(super) fn admit_targets(
         &self,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         place: KeyLocation<'_>,
         wanted: &[NodeId],
     ) -> Result<(), Refusal> {
-        if self.is_about_to_go(moment.view) {
+        if self.is_about_to_go(context.view) {
             let why = "this node is being decommissioned and accepts no more hints";
-            return Err(Refusal::new(RefusalKind::NotOwner, why));
+            return Err(Refusal::new(RefusalKind::NotReplica, why));
         }
-        if !moment.view.may_store(place.bucket.number, self.node) {
+        if !context.view.may_store(place.bucket.number, self.node) {
             let why = format!(
                 "bucket `{}` is not stored in this region",
                 place.bucket.name
             );
-            return Err(Refusal::new(RefusalKind::NotOwner, why));
+            return Err(Refusal::new(RefusalKind::NotReplica, why));
         }
-        let owners = ReplicaSet::of(moment.view, place.bucket, place.hash);
+        let targets = ReplicaSet::of(context.view, place.bucket, place.hash);
         let mut seen = Vec::with_capacity(wanted.len());
-        for owner in wanted {
-            let once = !seen.contains(owner);
-            if *owner == self.node || !owners.contains(*owner) || !once {
+        for target in wanted {
+            let once = !seen.contains(target);
+            if *target == self.node || !targets.contains(*target) || !once {
                 let why = format!(
-                    "invalid hint target {owner}: it must be another replica of this key, listed \
+                    "invalid hint target {target}: it must be another replica of this key, listed \
                      once"
                 );
-                return Err(Refusal::new(RefusalKind::NotOwner, why));
+                return Err(Refusal::new(RefusalKind::NotReplica, why));
             }
-            seen.push(*owner);
+            seen.push(*target);
         }
         if seen.is_empty() {
             Err(Refusal::new(
-                RefusalKind::NotOwner,
+                RefusalKind::NotReplica,
                 "the hint has no target",
             ))
         } else {
@@ -71,7 +71,7 @@ impl Replica {
     pub(super) fn decide_hint(
         &self,
         store: &impl Store,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         admitted: &Admitted<'_>,
         draft: &mut Draft,
     ) -> Result<Answer, StoreError> {
@@ -89,15 +89,15 @@ impl Replica {
             (Mutation::Task(Task::Reroute { to, .. }), _)
                 if to.is_empty() && !draft.wrote_last(1) =>
             {
-                let aside = Task::SetAside { key: key.clone() };
+                let quarantined = Task::QuarantineHint { key: key.clone() };
                 if draft.answers.last().is_some_and(is_rejected_for_good) {
-                    note(store, key, &aside, current, draft)
+                    apply_task(store, key, &quarantined, current, draft)
                 } else {
                     Ok(written())
                 }
             }
-            (Mutation::Task(task), _) => note(store, key, task, current, draft),
-            (_, Some(place)) => self.store_hint(store, moment, (admitted, place), current, draft),
+            (Mutation::Task(task), _) => apply_task(store, key, task, current, draft),
+            (_, Some(place)) => self.store_hint(store, context, (admitted, place), current, draft),
             // Only tasks have no place.
             (_, None) => Ok(written()),
         });
@@ -112,20 +112,20 @@ impl Replica {
     fn store_hint(
         &self,
         store: &impl Store,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         (admitted, place): (&Admitted<'_>, KeyLocation<'_>),
         current: Option<StoredHint>,
         draft: &mut Draft,
     ) -> Result<Answer, StoreError> {
-        if let Some(refusal) = super::pending::refuse_overdue(moment, admitted.mutation) {
+        if let Some(refusal) = super::pending::refuse_overdue(context, admitted.mutation) {
             return Ok(Answer::Refused(refusal));
         }
         let key = &admitted.storage_key;
         let freed = current.as_ref().map_or(0, |stored| stored.bytes(key));
         draft.reserve_memory(freed as usize)?;
         let decided = match admitted.mutation {
-            Mutation::Hint(hint) => self.lww_hint(moment, hint, current.as_ref()),
-            _ => self.siblings_hint(moment, (admitted, place), current.as_ref()),
+            Mutation::Hint(hint) => self.lww_hint(context, hint, current.as_ref()),
+            _ => self.siblings_hint(context, (admitted, place), current.as_ref()),
         };
         let (stored, answer) = match decided {
             Ok(decided) => decided,
@@ -153,32 +153,32 @@ impl Replica {
     /// The hint with the newer of two `lww` records, and the targets of both.
     fn lww_hint(
         &self,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         hint: &Hint,
         current: Option<&StoredHint>,
     ) -> Result<(StoredHint, Answer), Refusal> {
         let known = current.and_then(|stored| stored.record.lww());
         let stamp = known.map(|record| record.head.version.stamp);
-        if let Some(refusal) = self.refuse_client_write(moment, hint.source, &hint.record, stamp) {
+        if let Some(refusal) = self.refuse_client_write(context, hint.source, &hint.record, stamp) {
             return Err(refusal);
         }
         let fresher = |known: &Record| hint.record.head.freshness(&known.head) == Ordering::Greater;
         let put = (hint.bucket, hint.source, &hint.record);
-        let over_quota = super::quota::refuse_record(moment, put, None);
+        let over_quota = super::quota::refuse_record(context, put, None);
         if let Some(refusal) = over_quota.filter(|_| known.is_none_or(fresher)) {
             return Err(refusal);
         }
         let stored = match current {
             Some(stored) if known.is_some_and(|known| !fresher(known)) => {
-                StoredHint::join(current, stored.record.clone(), &hint.owners, moment)
+                StoredHint::join(current, stored.record.clone(), &hint.targets, context)
             }
             _ => {
                 let record = HintRecord::Lww(hint.record.clone());
                 StoredHint {
-                    since_ms: moment.now_ms,
-                    epoch: moment.view.epoch,
-                    aside: false,
-                    ..StoredHint::join(current, record, &hint.owners, moment)
+                    since_ms: context.now_ms,
+                    epoch: context.view.epoch,
+                    quarantined: false,
+                    ..StoredHint::join(current, record, &hint.targets, context)
                 }
             }
         };
@@ -195,7 +195,7 @@ fn check_memory(mutation: &Mutation, draft: &Draft) -> Result<(), StoreError> {
 }
 
 /// Applies a task to a hint.
-fn note(
+fn apply_task(
     store: &impl Store,
     key: &Bytes,
     task: &Task,
@@ -206,9 +206,9 @@ fn note(
         return Ok(written());
     };
     let after = match task {
-        Task::Delivered { owner, sent, .. } => delivered(&current, *owner, sent),
-        Task::SetAside { .. } => Some(StoredHint {
-            aside: true,
+        Task::Delivered { target, sent, .. } => delivered(&current, *target, sent),
+        Task::QuarantineHint { .. } => Some(StoredHint {
+            quarantined: true,
             ..current.clone()
         }),
         Task::Reroute { from, to, .. } => rerouted(&current, *from, to),
@@ -221,7 +221,7 @@ fn note(
         | Task::Restore { .. }
         | Task::RestoreSiblings { .. }
         | Task::ExpireSiblings { .. }
-        | Task::Spread { .. }
+        | Task::Replicated { .. }
         | Task::Copied { .. }
         | Task::Repaired { .. }
         | Task::Quarantine { .. }
@@ -238,7 +238,7 @@ fn note(
 
 /// The hint that remains after a delivery. The target stays if the hint has changed since it was
 /// sent.
-fn delivered(stored: &StoredHint, owner: NodeId, sent: &Sent) -> Option<StoredHint> {
+fn delivered(stored: &StoredHint, target: NodeId, sent: &Sent) -> Option<StoredHint> {
     let mut stored = stored.clone();
     let all = match (&stored.record, sent) {
         (HintRecord::Lww(record), Sent::Head(head)) => {
@@ -250,21 +250,21 @@ fn delivered(stored: &StoredHint, owner: NodeId, sent: &Sent) -> Option<StoredHi
         (HintRecord::Lww(_) | HintRecord::Siblings { .. }, _) => false,
     };
     if all {
-        stored.owners.retain(|waiting| *waiting != owner);
+        stored.targets.retain(|waiting| *waiting != target);
     }
-    (!stored.owners.is_empty()).then_some(stored)
+    (!stored.targets.is_empty()).then_some(stored)
 }
 
 /// The hint that remains after a target is replaced by others.
 fn rerouted(stored: &StoredHint, from: NodeId, to: &[NodeId]) -> Option<StoredHint> {
     let mut stored = stored.clone();
-    stored.owners.retain(|waiting| *waiting != from);
-    for owner in to {
-        if !stored.owners.contains(owner) {
-            stored.owners.push(*owner);
+    stored.targets.retain(|waiting| *waiting != from);
+    for target in to {
+        if !stored.targets.contains(target) {
+            stored.targets.push(*target);
         }
     }
-    (!stored.owners.is_empty()).then_some(stored)
+    (!stored.targets.is_empty()).then_some(stored)
 }
 
 fn written() -> Answer {

@@ -4,13 +4,13 @@
 //! A write that the replica already holds, or holds a successor of, is not late. Neither is the
 //! renewal of a live record, however old its version is.
 
-use super::{Moment, Replica};
+use super::{Replica, RequestContext};
 use crate::repair::digest::record_dead_at;
-use crate::repair::marks::Standing;
-use annulet_protocol::clock::Stamp;
+use crate::repair::marks::RangeState;
 use annulet_protocol::message::{Refusal, RefusalKind, Source};
 use annulet_protocol::record::Head;
 use annulet_protocol::siblings::{Sibling, Siblings};
+use annulet_protocol::timestamp::Stamp;
 
 /// How to treat a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,25 +25,25 @@ pub(super) enum Lateness {
 
 impl Replica {
     /// Whether a new write with this timestamp must not be stored.
-    pub(super) fn is_late(&self, standing: Standing, source: Source, stamp: Stamp) -> bool {
+    pub(super) fn is_late(&self, range_state: RangeState, source: Source, stamp: Stamp) -> bool {
         let is_ignored = fault!(self, ClosedIgnored)
             || source == Source::Handoff && fault!(self, LateHintsTaken);
-        standing.is_closed(stamp) && !is_ignored
+        range_state.is_closed(stamp) && !is_ignored
     }
 
     /// Judges an `lww` record against the stored one.
     pub(super) fn lateness(
         &self,
-        moment: Moment<'_>,
-        standing: Standing,
+        context: RequestContext<'_>,
+        range_state: RangeState,
         (source, head): (Source, &Head),
         current: Option<&Head>,
     ) -> Lateness {
-        let is_late = |stamp| self.is_late(standing, source, stamp);
+        let is_late = |stamp| self.is_late(range_state, source, stamp);
         let version = head.version.stamp;
         let renewed = head.newest();
         // Until then, another replica may have an older value that this record has to supersede.
-        let is_merged = standing.complete && version <= standing.marks.merged;
+        let is_merged = range_state.complete && version <= range_state.marks.merged;
         match current {
             _ if !is_late(version) => Lateness::InTime,
             _ if fault!(self, JudgedByRenewal) && !is_late(renewed) => Lateness::InTime,
@@ -58,12 +58,12 @@ impl Replica {
                 }
             }
             _ if source == Source::FirstHand => Lateness::Late,
-            None if is_merged && !head.is_live(moment.safe_ms) => Lateness::Covered,
-            _ if standing.complete => Lateness::Late,
+            None if is_merged && !head.is_live(context.safe_ms) => Lateness::Covered,
+            _ if range_state.complete => Lateness::Late,
             // A future replica is still streaming. Every current replica has the records at or
             // below the floor. A client saw a later renewal at a current replica, because hints
             // carry none.
-            _ if renewed <= standing.marks.floor => Lateness::Covered,
+            _ if renewed <= range_state.marks.floor => Lateness::Covered,
             _ if source == Source::Repair && renewed > version => Lateness::InTime,
             _ => Lateness::Late,
         }
@@ -76,18 +76,18 @@ impl Replica {
     /// of them stored it, and all merged it before the floor passed it, so it was overwritten.
     pub(super) fn siblings_lateness(
         &self,
-        standing: Standing,
-        (source, brought): (Source, &Siblings),
+        range_state: RangeState,
+        (source, incoming): (Source, &Siblings),
         held: &Siblings,
         tenure: Option<u64>,
     ) -> Lateness {
         // A future replica cannot tell which old values were purged. A sender whose base has
         // reached the floor can.
-        let is_informed = standing.complete || brought.base() >= standing.marks.floor;
-        let judge = |sibling: &Sibling| {
-            let dots = || sibling.minted.iter().map(|minting| minting.dot);
-            let is_proved = is_informed && dots().all(|dot| dot.stamp <= brought.base());
-            let is_old = self.is_late(standing, source, sibling.earliest());
+        let is_informed = range_state.complete || incoming.base() >= range_state.marks.floor;
+        let evaluate = |sibling: &Sibling| {
+            let dots = || sibling.dots.iter().map(|sibling_dot| sibling_dot.dot);
+            let is_proved = is_informed && dots().all(|dot| dot.stamp <= incoming.base());
+            let is_old = self.is_late(range_state, source, sibling.earliest());
             if !is_old || is_proved || held.has_done(&sibling.write.op) {
                 return Lateness::InTime;
             }
@@ -101,7 +101,7 @@ impl Replica {
                 Lateness::InTime
             }
         };
-        let all = || brought.iter().map(judge);
+        let all = || incoming.iter().map(evaluate);
         let mut worst = [Lateness::Late, Lateness::Covered].into_iter();
         let worst = worst.find(|lateness| all().any(|one| one == *lateness));
         worst.unwrap_or(Lateness::InTime)
@@ -110,17 +110,21 @@ impl Replica {
 
 /// The rejection of a late write. Clients of every version know `skewed_clock`, and correct their
 /// clocks from the reply.
-pub(super) fn refuse(moment: Moment<'_>, standing: Standing, source: Source) -> Refusal {
+pub(super) fn refuse(
+    context: RequestContext<'_>,
+    range_state: RangeState,
+    source: Source,
+) -> Refusal {
     let kind = match source {
         Source::Handoff => RefusalKind::Closed,
         Source::FirstHand | Source::Repair => RefusalKind::SkewedClock,
     };
-    let closed = standing.marks.closed;
-    if closed.millis() > moment.now_ms {
+    let closed = range_state.marks.closed;
+    if closed.millis() > context.now_ms {
         let why = format!(
             "the key's range is closed for another {} ms, because the nodes' clocks were ahead or \
              are now behind: check the clocks, and put the value with a client of 0.3.0 or later",
-            closed.millis() - moment.now_ms
+            closed.millis() - context.now_ms
         );
         return Refusal {
             closed: Some(closed),
@@ -130,7 +134,7 @@ pub(super) fn refuse(moment: Moment<'_>, standing: Standing, source: Source) -> 
     let why = format!(
         "the write is too old: this replica has purged or closed everything older than {} ms; \
          check the client's clock, or raise the bucket's grace period",
-        moment.now_ms - closed.millis()
+        context.now_ms - closed.millis()
     );
     Refusal::new(kind, why)
 }

@@ -3,16 +3,16 @@
 use super::draft::Draft;
 use super::late::{self, Lateness};
 use super::pending::refuse_overdue_at_replica;
-use super::{Admitted, Moment, Mutation, Replica, Task, decode_stored, quota, refusal};
+use super::{Admitted, Mutation, Replica, RequestContext, Task, decode_stored, quota, refusal};
 use crate::repair::corruption::Copy;
 use crate::storage::StoreError;
 use crate::storage::layout::{Stored, StoredValue};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::message::{
     Answer, Lacking, Refusal, RefusalKind, Source, Touch, Write, Written,
 };
 use annulet_protocol::record::{Head, Kind, Record};
+use annulet_protocol::timestamp::Stamp;
 use bytes::Bytes;
 use std::cmp::Ordering;
 
@@ -24,7 +24,7 @@ impl Replica {
     /// [`StoreError::Failed`].
     pub(super) fn decide_record(
         &self,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         admitted: &Admitted<'_>,
         found: Result<Option<Bytes>, StoreError>,
         draft: &mut Draft,
@@ -40,8 +40,8 @@ impl Replica {
                 draft.remove_bucket(*bucket);
                 return Ok(Answer::Written(Written::default()));
             }
-            Mutation::Task(Task::Spread { key, left }) => {
-                draft.note_left(key, left);
+            Mutation::Task(Task::Replicated { key, left }) => {
+                draft.record_left(key, left);
                 return Ok(Answer::Written(Written::default()));
             }
             _ => {}
@@ -49,7 +49,7 @@ impl Replica {
         let current = match (draft.record(key), parse_storage_key(key)) {
             (Some(stored), _) => Ok(Some(stored.clone())),
             (None, Some((_, bucket, key))) => decode_stored(found, bucket, key),
-            (None, None) => Err(StoreError::Damaged("invalid storage key".into())),
+            (None, None) => Err(StoreError::Corrupt("invalid storage key".into())),
         };
         if let Err(failed @ StoreError::Failed(_)) = current {
             return Err(failed);
@@ -57,7 +57,7 @@ impl Replica {
         Ok(match admitted.mutation {
             Mutation::Task(Task::Restore { copy, .. }) => {
                 // A key that is absent by now was purged after the copy was read.
-                let floor = admitted.standing(self, moment).floor();
+                let floor = admitted.range_state(self, context).floor();
                 let is_purged = matches!(current, Ok(None)) || fault!(self, RestoredAboveFloor);
                 let copy = copy.as_ref();
                 let copy = copy.filter(|copy| !is_purged || copy.head.version.stamp > floor);
@@ -66,14 +66,14 @@ impl Replica {
             }
             mutation => match current {
                 Err(error) => Answer::Refused(refusal(error)),
-                Ok(current) => self.change(moment, admitted, mutation, current, draft),
+                Ok(current) => self.change(context, admitted, mutation, current, draft),
             },
         })
     }
 
     fn change(
         &self,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         admitted: &Admitted<'_>,
         mutation: &Mutation,
         current: Option<Stored>,
@@ -82,32 +82,37 @@ impl Replica {
         let key = &admitted.storage_key;
         let durable = admitted.place.is_some_and(|place| self.is_durable(place));
         let hash = admitted.place.filter(|_| durable).map(|place| place.hash);
-        let standing = admitted.place.map(|place| place.standing);
-        let standing = standing.unwrap_or_default();
+        let range_state = admitted.place.map(|place| place.range_state);
+        let range_state = range_state.unwrap_or_default();
         let held = current.as_ref().map(|stored| &stored.head);
-        let known = held.map(Head::newest).max(Some(standing.marks.closed));
+        let known = held.map(Head::newest).max(Some(range_state.marks.closed));
         let changed = match mutation {
             Mutation::Write(write) => {
                 let put = (write.bucket, write.source, &write.record);
-                let refused = self.refuse_client_write(moment, write.source, &write.record, known);
-                let over_quota = || quota::refuse_record(moment, put, current.as_ref());
+                let refused = self.refuse_client_write(context, write.source, &write.record, known);
+                let over_quota = || quota::refuse_record(context, put, current.as_ref());
                 if let Some(refusal) = refused.or_else(over_quota) {
                     return Answer::Refused(refusal);
                 }
-                match self.lateness(moment, standing, (write.source, &write.record.head), held) {
-                    Lateness::InTime => match refuse_overdue(moment, write, held) {
+                match self.lateness(
+                    context,
+                    range_state,
+                    (write.source, &write.record.head),
+                    held,
+                ) {
+                    Lateness::InTime => match refuse_overdue(context, write, held) {
                         Some(refusal) => return Answer::Refused(refusal),
                         None => self.merge(key, write, current.as_ref(), draft),
                     },
                     Lateness::Covered => false,
                     Lateness::Late => {
-                        return Answer::Refused(late::refuse(moment, standing, write.source));
+                        return Answer::Refused(late::refuse(context, range_state, write.source));
                     }
                 }
             }
             Mutation::Touch(touch) => {
                 let stamp = touch.expiry.stamp.max(touch.version.stamp);
-                if let Some(refusal) = self.refuse_stamp(moment, stamp, known) {
+                if let Some(refusal) = self.refuse_stamp(context, stamp, known) {
                     return Answer::Refused(refusal);
                 }
                 match self.touched(touch, current.as_ref()) {
@@ -115,10 +120,10 @@ impl Replica {
                     Touched::Unchanged => false,
                     Touched::Changed(stored) => {
                         let renewal = (Source::FirstHand, &stored.head);
-                        if self.lateness(moment, standing, renewal, held) == Lateness::Late {
-                            return Answer::Refused(late::refuse(moment, standing, renewal.0));
+                        if self.lateness(context, range_state, renewal, held) == Lateness::Late {
+                            return Answer::Refused(late::refuse(context, range_state, renewal.0));
                         }
-                        if let Some(no) = refuse_overdue_at_replica(moment, touch.bucket, stamp) {
+                        if let Some(no) = refuse_overdue_at_replica(context, touch.bucket, stamp) {
                             return Answer::Refused(no);
                         }
                         draft.put_head(key, stored);
@@ -171,7 +176,7 @@ impl Replica {
     /// on this node.
     pub(super) fn refuse_client_write(
         &self,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         source: Source,
         record: &Record,
         known: Option<Stamp>,
@@ -179,15 +184,19 @@ impl Replica {
         if source != Source::FirstHand {
             return None;
         }
-        if let Some(refusal) = self.refuse_stamp(moment, record.head.newest(), known) {
+        if let Some(refusal) = self.refuse_stamp(context, record.head.newest(), known) {
             return Some(refusal);
         }
-        self.refuse_disk_full(moment, record.head.kind == Kind::Value)
+        self.refuse_disk_full(context, record.head.kind == Kind::Value)
     }
 
     /// Refuses a write that adds data while the disk is full.
-    pub(super) fn refuse_disk_full(&self, moment: Moment<'_>, adds: bool) -> Option<Refusal> {
-        let full = moment.disk_full && adds && !fault!(self, FullDiskIgnored);
+    pub(super) fn refuse_disk_full(
+        &self,
+        context: RequestContext<'_>,
+        adds: bool,
+    ) -> Option<Refusal> {
+        let full = context.disk_full && adds && !fault!(self, FullDiskIgnored);
         full.then(|| {
             let why = "this node's disk is full: it accepts only deletes until space is freed";
             Refusal::new(RefusalKind::Full, why)
@@ -198,19 +207,19 @@ impl Replica {
     /// newest timestamp or mark that the write has to exceed.
     pub(super) fn refuse_stamp(
         &self,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         stamp: Stamp,
         known: Option<Stamp>,
     ) -> Option<Refusal> {
         if fault!(self, SkewAccepted) {
             return None;
         }
-        if !moment.clock_trusted {
+        if !context.clock_trusted {
             let why = "this node's clock is skewed from its peers' clocks: it rejects client \
                        writes until the clock is corrected";
             return Some(Refusal::new(RefusalKind::SkewedClock, why));
         }
-        let limit_ms = moment.now_ms.saturating_add(self.skew_ms_max);
+        let limit_ms = context.now_ms.saturating_add(self.skew_ms_max);
         let ahead = stamp.millis() > limit_ms;
         if !ahead || known.is_some_and(|known| known.millis() + 1 >= stamp.millis()) {
             return None;
@@ -218,7 +227,7 @@ impl Replica {
         let why = format!(
             "the write's timestamp is {} ms ahead of this node's clock, and the limit is {} ms: \
              correct the client's clock",
-            stamp.millis().saturating_sub(moment.now_ms),
+            stamp.millis().saturating_sub(context.now_ms),
             self.skew_ms_max
         );
         Some(Refusal::new(RefusalKind::SkewedClock, why))
@@ -226,11 +235,15 @@ impl Replica {
 }
 
 /// Refuses a client's write that is new to this replica and almost a grace period old.
-fn refuse_overdue(moment: Moment<'_>, write: &Write, held: Option<&Head>) -> Option<Refusal> {
+fn refuse_overdue(
+    context: RequestContext<'_>,
+    write: &Write,
+    held: Option<&Head>,
+) -> Option<Refusal> {
     let head = &write.record.head;
     let is_new = || held.is_none_or(|held| head.freshness(held).is_gt());
     let written = (write.source == Source::FirstHand).then(|| head.newest())?;
-    refuse_overdue_at_replica(moment, write.bucket, written).filter(|_| is_new())
+    refuse_overdue_at_replica(context, write.bucket, written).filter(|_| is_new())
 }
 
 /// The effect of a touch on a record.
@@ -309,7 +322,7 @@ fn expire(key: &Bytes, head: &Head, current: Option<&Stored>, draft: &mut Draft)
     };
     match stored.value {
         StoredValue::Gone => return,
-        StoredValue::Apart(_) => draft.remove_value(key),
+        StoredValue::Separate(_) => draft.remove_value(key),
         StoredValue::Inline(_) => {}
     }
     let head = stored.head;

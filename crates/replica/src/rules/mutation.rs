@@ -3,16 +3,16 @@
 use crate::rebalance::ownership::OwnershipChange;
 use crate::repair::corruption::Copy;
 use crate::storage::Family;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Hint, Operation, Read, Touch, Write};
-use annulet_protocol::rebalance::{CopiedEntry, CopyArc};
+use annulet_protocol::rebalance::{CopiedEntry, StreamRange};
 use annulet_protocol::record::Head;
 use annulet_protocol::register::message::{Accept, Learn, Prepare, ReadRegister};
 use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::scan::Scan;
 use annulet_protocol::siblings::Siblings;
-use annulet_protocol::siblings::message::{Compare, Merge, Mint, Spread};
+use annulet_protocol::siblings::message::{AssignDot, Compare, Merge, Replicated};
+use annulet_protocol::timestamp::Stamp;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ pub enum Mutation {
     /// Stores a hint.
     Hint(Hint),
     /// Adds a sibling and assigns its dot.
-    Mint(Mint),
+    AssignDot(AssignDot),
     /// Merges siblings.
     Merge(Merge),
     /// Compares siblings by fingerprint, and changes nothing.
@@ -49,12 +49,12 @@ pub enum Task {
         /// Storage key.
         key: Bytes,
         /// The target.
-        owner: NodeId,
+        target: NodeId,
         /// The version that was sent.
         sent: Sent,
     },
     /// Quarantines a hint that was rejected as too old or as corrupt.
-    SetAside {
+    QuarantineHint {
         /// Storage key.
         key: Bytes,
     },
@@ -116,7 +116,7 @@ pub enum Task {
         until_ms: u64,
     },
     /// Records the progress of [background replication](crate::repair::siblings).
-    Spread {
+    Replicated {
         /// The key of the backlog entry.
         key: Bytes,
         /// Storage keys that some replica may still lack, each with its latest timestamp.
@@ -202,7 +202,7 @@ pub enum Demand {
     /// A scan of a token range.
     Scan(Scan),
     /// A request for a page of a streamed token range.
-    CopyArc(CopyArc),
+    StreamRange(StreamRange),
     /// An anti-entropy question.
     Repair(RepairQuestion),
     /// A read of a strong key's acceptor state.
@@ -210,7 +210,7 @@ pub enum Demand {
     /// A mutation.
     Change(Mutation),
     /// A report that all replicas have a `siblings` write. It neither reads nor changes a record.
-    Spread(Spread),
+    Replicated(Replicated),
     /// An operation that this version does not support here.
     Unknown,
 }
@@ -220,7 +220,7 @@ impl From<Operation> for Demand {
         Self::Change(match operation {
             Operation::Read(read) => return Self::Read(read),
             Operation::Scan(scan) => return Self::Scan(scan),
-            Operation::CopyArc(asked) => return Self::CopyArc(asked),
+            Operation::StreamRange(asked) => return Self::StreamRange(asked),
             Operation::Repair(question) => return Self::Repair(question),
             Operation::ReadRegister(read) => return Self::ReadRegister(read),
             // Multi-key operations are split up before they come here.
@@ -231,11 +231,11 @@ impl From<Operation> for Demand {
             Operation::Pull(_) | Operation::Settle(_) => return Self::Unknown,
             // It is supported only as a request's sole operation, which does not come here.
             Operation::Queue(_) => return Self::Unknown,
-            Operation::Spread(spread) => return Self::Spread(spread),
+            Operation::Replicated(replicated) => return Self::Replicated(replicated),
             Operation::Write(write) => Mutation::Write(write),
             Operation::Touch(touch) => Mutation::Touch(touch),
             Operation::Hint(hint) => Mutation::Hint(hint),
-            Operation::Mint(mint) => Mutation::Mint(mint),
+            Operation::AssignDot(assign) => Mutation::AssignDot(assign),
             Operation::Merge(merge) => Mutation::Merge(merge),
             Operation::Compare(compare) => Mutation::Compare(compare),
             Operation::Prepare(prepare) => Mutation::Prepare(prepare),
@@ -252,7 +252,7 @@ impl Mutation {
         let record = match self {
             Self::Write(Write { bucket, key, .. })
             | Self::Touch(Touch { bucket, key, .. })
-            | Self::Mint(Mint { bucket, key, .. })
+            | Self::AssignDot(AssignDot { bucket, key, .. })
             | Self::Merge(Merge { bucket, key, .. })
             | Self::Compare(Compare { bucket, key, .. })
             | Self::Prepare(Prepare { bucket, key, .. }) => (*bucket, key),
@@ -271,7 +271,7 @@ impl Task {
         match self {
             Self::RemoveBucket { .. } | Self::Forwarded { .. } => &NONE,
             Self::Delivered { key, .. }
-            | Self::SetAside { key }
+            | Self::QuarantineHint { key }
             | Self::Reroute { key, .. }
             | Self::Discard { key }
             | Self::Remove { key }
@@ -279,7 +279,7 @@ impl Task {
             | Self::Restore { key, .. }
             | Self::RestoreSiblings { key, .. }
             | Self::ExpireSiblings { key, .. }
-            | Self::Spread { key, .. }
+            | Self::Replicated { key, .. }
             | Self::Quarantine { key, .. }
             | Self::Vacate { key, .. }
             | Self::Note { key, .. } => key,
@@ -306,12 +306,12 @@ pub(super) fn family_of(mutation: &Mutation) -> Family {
         | Mutation::Accept(_)
         | Mutation::Learn(_) => Family::Records,
         Mutation::Hint(_) => Family::Hints,
-        Mutation::Mint(mint) => hints_if(!mint.owners.is_empty()),
-        Mutation::Merge(merge) => hints_if(!merge.owners.is_empty()),
+        Mutation::AssignDot(assign) => hints_if(!assign.replicas.is_empty()),
+        Mutation::Merge(merge) => hints_if(!merge.replicas.is_empty()),
         Mutation::Task(task) => hints_if(matches!(
             task,
             Task::Delivered { .. }
-                | Task::SetAside { .. }
+                | Task::QuarantineHint { .. }
                 | Task::Reroute { .. }
                 | Task::Discard { .. }
         )),
@@ -321,7 +321,7 @@ pub(super) fn family_of(mutation: &Mutation) -> Family {
 /// Whether a mutation applies to a `siblings` record.
 pub(super) fn is_of_siblings(mutation: &Mutation) -> bool {
     match mutation {
-        Mutation::Mint(_) | Mutation::Merge(_) | Mutation::Compare(_) => true,
+        Mutation::AssignDot(_) | Mutation::Merge(_) | Mutation::Compare(_) => true,
         Mutation::Write(_)
         | Mutation::Touch(_)
         | Mutation::Hint(_)

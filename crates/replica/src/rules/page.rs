@@ -1,8 +1,8 @@
 //! Paged scans of a token range.
 
 use super::{
-    KeyLocation, Moment, ReadAnswers, Replica, decode_stored, fetch_value, refusal, siblings,
-    strong,
+    KeyLocation, ReadAnswers, Replica, RequestContext, decode_stored, fetch_value, refusal,
+    siblings, strong,
 };
 use crate::storage::layout::{Stored, StoredValue};
 use crate::storage::{Family, Slice, Span, Store, StoreError};
@@ -28,20 +28,20 @@ impl Replica {
     pub(super) fn page(
         &self,
         store: &impl Store,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         epoch: u64,
         scan: &Scan,
         read: &mut ReadAnswers,
     ) -> Result<Page, Refusal> {
         let asked = (epoch, &[Mode::Lww, Mode::Siblings, Mode::Strong][..]);
-        let bucket = self.bucket(moment, asked, scan.bucket, scan.from)?;
-        if !is_arc(moment.view, scan) {
+        let bucket = self.bucket(context, asked, scan.bucket, scan.from)?;
+        if !is_token_range(context.view, scan) {
             let why = "the token range is not within one partition";
-            return Err(Refusal::new(RefusalKind::NotOwner, why));
+            return Err(Refusal::new(RefusalKind::NotReplica, why));
         }
-        let place = self.stand(moment, KeyLocation::new(bucket, scan.from))?;
-        let floor = self.readable(place)?.standing.floor();
-        let page = Reading::new(scan, bucket.mode).read(store, &mut read.damaged);
+        let place = self.stand(context, KeyLocation::new(bucket, scan.from))?;
+        let floor = self.readable(place)?.range_state.floor();
+        let page = Reading::new(scan, bucket.mode).read(store, &mut read.corrupt);
         let page = Page {
             floor,
             ..page.map_err(refusal)?
@@ -51,13 +51,13 @@ impl Replica {
             let keys = page.entries.iter().map(|entry| &entry.key);
             let keys = keys.chain(page.keys.iter().map(|key| &key.key));
             read.touched
-                .extend(keys.map(|key| moment.view.hash(scan.bucket, key)));
+                .extend(keys.map(|key| context.view.hash(scan.bucket, key)));
         }
         Ok(page)
     }
 }
 
-fn is_arc(view: &View, scan: &Scan) -> bool {
+fn is_token_range(view: &View, scan: &Scan) -> bool {
     let partitions = view.table.partitions;
     scan.from <= scan.until && scan.from.partition(partitions) == scan.until.partition(partitions)
 }
@@ -82,11 +82,11 @@ impl<'a> Reading<'a> {
         }
     }
 
-    fn read(mut self, store: &impl Store, damaged: &mut Vec<Bytes>) -> Result<Page, StoreError> {
+    fn read(mut self, store: &impl Store, corrupt: &mut Vec<Bytes>) -> Result<Page, StoreError> {
         let Scan { from, until, .. } = self.scan;
         let mut after = self.scan.after.clone();
         loop {
-            let span = Span::arc(*from, *until, STEP, PAGE_BYTES_MAX as usize);
+            let span = Span::token_range(*from, *until, STEP, PAGE_BYTES_MAX as usize);
             let span = span.in_bucket(self.scan.bucket).after(&after);
             let Slice { entries, cut } = store.range(Family::Records, &span)?;
             for (key, entry) in entries {
@@ -97,8 +97,8 @@ impl<'a> Reading<'a> {
                 self.examined += 1;
                 after = key.clone();
                 if let Err(error) = self.take(store, key, entry) {
-                    if let StoreError::Damaged(_) | StoreError::Unreadable(_) = error {
-                        damaged.push(after);
+                    if let StoreError::Corrupt(_) | StoreError::Unreadable(_) = error {
+                        corrupt.push(after);
                     }
                     return Err(error);
                 }
@@ -125,7 +125,7 @@ impl<'a> Reading<'a> {
 
     fn take(&mut self, store: &impl Store, key: Bytes, entry: Bytes) -> Result<(), StoreError> {
         let Some((_, _, name)) = parse_storage_key(&key) else {
-            return Err(StoreError::Damaged("invalid storage key".into()));
+            return Err(StoreError::Corrupt("invalid storage key".into()));
         };
         if !name.starts_with(&self.scan.prefix) {
             return Ok(());

@@ -2,7 +2,7 @@
 //! The replicas ask for them before they close the range.
 
 use super::draft::Draft;
-use super::{Moment, Mutation, Replica, refusal};
+use super::{Mutation, Replica, RequestContext, refusal};
 use crate::hints::store::{self, HintRecord, StoredHint, Tally};
 use crate::rebalance::entry::StreamedEntry;
 use crate::rebalance::ownership::RangeOwnership;
@@ -10,7 +10,6 @@ use crate::rebalance::page;
 use crate::storage::layout::siblings as siblings_layout;
 use crate::storage::{Batch, Store, StoreError};
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::features;
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::ids::NodeId;
@@ -19,6 +18,7 @@ use annulet_protocol::message::{Refusal, RefusalKind, Source};
 use annulet_protocol::record::Record;
 use annulet_protocol::repair::{Pending, RANGES_MAX, RangeId, Ranges};
 use annulet_protocol::siblings::Sibling;
+use annulet_protocol::timestamp::Stamp;
 use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -29,10 +29,10 @@ impl Replica {
     pub(crate) fn pending(
         &self,
         store: &impl Store,
-        (moment, epoch): (Moment<'_>, u64),
+        (context, epoch): (RequestContext<'_>, u64),
         asked: &Ranges,
     ) -> Result<Pending, Refusal> {
-        let view = moment.view;
+        let view = context.view;
         if epoch > view.ordinal() {
             let why = format!("this node is still at epoch {}", view.epoch);
             return Err(Refusal::new(RefusalKind::Behind, why));
@@ -54,22 +54,23 @@ impl Replica {
         let mut partitions = BTreeMap::new();
         let oldest = |range: &RangeId| {
             let is_valid = range.partition < asked.partitions;
-            let arc = is_valid.then(|| KeyHash::arc(range.partition, asked.partitions))?;
+            let token_range =
+                is_valid.then(|| KeyHash::token_range(range.partition, asked.partitions))?;
             // A node that is regaining the range no longer lists it as draining.
             if self
-                .bucket(moment, (epoch, Mode::ALL), range.bucket, arc.0)
+                .bucket(context, (epoch, Mode::ALL), range.bucket, token_range.0)
                 .is_err()
             {
                 return Some(Stamp::default());
             }
             let found = partitions.entry(range.partition);
-            match found.or_insert_with(|| search.oldest(store, arc)) {
+            match found.or_insert_with(|| search.oldest(store, token_range)) {
                 Some(buckets) => buckets.get(&range.bucket).copied(),
                 None => Some(Stamp::default()),
             }
         };
         Ok(Pending {
-            time_ms: moment.safe_ms,
+            time_ms: context.safe_ms,
             hints: asked.ranges.iter().map(oldest).collect(),
             draining,
         })
@@ -82,28 +83,28 @@ impl Replica {
     pub(crate) fn rescue(
         &self,
         store: &impl Store,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         key: &Bytes,
         Rescued(draft): &mut Rescued,
     ) -> Result<usize, StoreError> {
-        let view = moment.view;
+        let view = context.view;
         let at = parse_storage_key(key).and_then(|(hash, n, _)| Some((hash, view.bucket(n)?)));
         let (Some((hash, bucket)), Some(entry)) = (at, page::stored(store, view, key)?) else {
             return Ok(0);
         };
-        let floor = moment.marks.at(bucket.number, hash).floor;
+        let floor = context.marks.at(bucket.number, hash).floor;
         let has_changed = || {
             let stored = siblings_layout::decode(entry.entry.clone());
             stored.is_ok_and(|stored| stored.marks.changed.unwrap_or_default() >= floor)
         };
-        let record = match StreamedEntry::read(bucket.mode, &entry).map_err(StoreError::Damaged)? {
+        let record = match StreamedEntry::read(bucket.mode, &entry).map_err(StoreError::Corrupt)? {
             StreamedEntry::Record(head, Some(value))
                 if head.version.stamp > floor || head.expiry.is_some_and(|e| e.stamp > floor) =>
             {
                 HintRecord::Lww(Record { head, value })
             }
             StreamedEntry::Siblings(record) if record.newest() > floor || has_changed() => {
-                let tenure = Stamp::at(moment.now_ms);
+                let tenure = Stamp::at(context.now_ms);
                 HintRecord::Siblings { record, tenure }
             }
             _ => return Ok(entry.bytes()),
@@ -117,8 +118,8 @@ impl Replica {
         let replicas = ReplicaSet::of(view, bucket, hash);
         let targets: Vec<_> = replicas.all().filter(|node| *node != self.node).collect();
         let hint = StoredHint {
-            aside: false,
-            ..StoredHint::join(current.as_ref(), record, &targets, moment)
+            quarantined: false,
+            ..StoredHint::join(current.as_ref(), record, &targets, context)
         };
         if !fault!(self, UnseenWritesDiscarded) {
             draft.put_hint(store, key, current.as_ref(), Some(hint))?;
@@ -143,34 +144,34 @@ impl Rescued {
 /// Refuses to hold the only copy of a write that the replicas may have closed already, on this
 /// node's word that it had no such hint. An eighth of the grace period is the margin for a hint
 /// that is being stored while the node answers.
-pub(super) fn refuse_overdue(moment: Moment<'_>, mutation: &Mutation) -> Option<Refusal> {
+pub(super) fn refuse_overdue(context: RequestContext<'_>, mutation: &Mutation) -> Option<Refusal> {
     let (bucket, written_ms) = match mutation {
         Mutation::Hint(hint) if hint.source == Source::FirstHand => {
             (hint.bucket, hint.record.head.version.stamp.millis())
         }
-        Mutation::Mint(mint) => (mint.bucket, mint.write.op.first_sent_ms),
+        Mutation::AssignDot(assign) => (assign.bucket, assign.write.op.first_sent_ms),
         _ => return None,
     };
-    refuse_age(moment, bucket, moment.now_ms.saturating_sub(written_ms))
+    refuse_age(context, bucket, context.now_ms.saturating_sub(written_ms))
 }
 
 /// The same for a replica, which may lose the range before the others have pulled the write. It
 /// judges by safe time, as closing does, so that a jump of the clocks refuses nothing.
 pub(super) fn refuse_overdue_at_replica(
-    moment: Moment<'_>,
+    context: RequestContext<'_>,
     bucket: u32,
     written: Stamp,
 ) -> Option<Refusal> {
-    let now_ms = moment.safe_ms.min(moment.now_ms);
-    refuse_age(moment, bucket, now_ms.saturating_sub(written.millis()))
+    let now_ms = context.safe_ms.min(context.now_ms);
+    refuse_age(context, bucket, now_ms.saturating_sub(written.millis()))
 }
 
-fn refuse_age(moment: Moment<'_>, bucket: u32, age_ms: u64) -> Option<Refusal> {
+fn refuse_age(context: RequestContext<'_>, bucket: u32, age_ms: u64) -> Option<Refusal> {
     if age_ms < GRACE_MS_MIN - GRACE_MS_MIN / 8 {
         return None;
     }
-    let grace_ms = moment.view.grace_ms(bucket);
-    let purges = moment.view.feature_level() >= features::PURGE;
+    let grace_ms = context.view.grace_ms(bucket);
+    let purges = context.view.feature_level() >= features::PURGE;
     (purges && age_ms >= grace_ms - grace_ms / 8).then(|| {
         let why = format!(
             "the write is {age_ms} ms old, too old for a grace period of {grace_ms} ms; \
@@ -210,7 +211,7 @@ impl HintSearch {
                 let hint = match store::read(store, std::slice::from_ref(&after)).pop()? {
                     Ok(Some(hint)) => hint,
                     // A corrupt hint is never delivered.
-                    Ok(None) | Err(StoreError::Damaged(_)) => continue,
+                    Ok(None) | Err(StoreError::Corrupt(_)) => continue,
                     Err(_) => return None,
                 };
                 self.left = self.left.saturating_sub(hint.bytes(&after) as usize >> 10);

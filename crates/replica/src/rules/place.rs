@@ -1,9 +1,9 @@
 //! Decides whether this node answers for a key: its bucket, the request's epoch, the key's
 //! replicas, and whether the node is ready to be one of them.
 
-use super::{Moment, Replica};
+use super::{Replica, RequestContext};
 use crate::rebalance::ownership::OwnershipChange;
-use crate::repair::marks::Standing;
+use crate::repair::marks::RangeState;
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::ids::NodeId;
@@ -19,16 +19,16 @@ pub(super) struct KeyLocation<'a> {
     pub(super) bucket: &'a Bucket,
     pub(super) hash: KeyHash,
     /// This node's standing there. The default where it only stores hints.
-    pub(super) standing: Standing,
+    pub(super) range_state: RangeState,
 }
 
 impl<'a> KeyLocation<'a> {
     pub(super) fn new(bucket: &'a Bucket, hash: KeyHash) -> Self {
-        let standing = Standing::default();
+        let range_state = RangeState::default();
         Self {
             bucket,
             hash,
-            standing,
+            range_state,
         }
     }
 }
@@ -38,14 +38,14 @@ impl Replica {
     /// bucket modes that the operation supports.
     pub(super) fn place<'a>(
         &self,
-        moment: Moment<'a>,
+        context: RequestContext<'a>,
         asked: (u64, &[Mode]),
         bucket: u32,
         key: &[u8],
     ) -> Result<KeyLocation<'a>, Refusal> {
-        let place = self.locate(moment, asked, bucket, key)?;
-        let place = self.stand(moment, place)?;
-        if place.standing.has_lost_marks() && !fault!(self, UnrecoveredServes) {
+        let place = self.locate(context, asked, bucket, key)?;
+        let place = self.stand(context, place)?;
+        if place.range_state.has_lost_marks() && !fault!(self, UnrecoveredServes) {
             Err(Refusal::recovering())
         } else {
             Ok(place)
@@ -55,29 +55,32 @@ impl Replica {
     /// Checks that this node replicates a position and is ready to, and adds its standing there.
     pub(super) fn stand<'a>(
         &self,
-        moment: Moment<'a>,
+        context: RequestContext<'a>,
         place: KeyLocation<'a>,
     ) -> Result<KeyLocation<'a>, Refusal> {
         let KeyLocation { bucket, hash, .. } = place;
-        let owners = ReplicaSet::of(moment.view, bucket, hash);
-        if !owners.contains(self.node) {
+        let replicas = ReplicaSet::of(context.view, bucket, hash);
+        if !replicas.contains(self.node) {
             let why = format!("node {} is not a replica of this key", self.node);
-            return Err(Refusal::new(RefusalKind::NotOwner, why));
+            return Err(Refusal::new(RefusalKind::NotReplica, why));
         }
-        let marks = moment.marks;
-        let standing = marks.standing((moment.view, self.node), (bucket, hash), &owners);
+        let marks = context.marks;
+        let range_state = marks.range_state((context.view, self.node), (bucket, hash), &replicas);
         let unready = |gained: &OwnershipChange| gained.covers(bucket, hash);
-        let awaits_marks = standing.awaits_marks && !fault!(self, MarksNotInherited);
-        if awaits_marks || moment.unready.iter().any(unready) {
+        let awaits_marks = range_state.awaits_marks && !fault!(self, MarksNotInherited);
+        if awaits_marks || context.unready.iter().any(unready) {
             let why = "this node is a new replica of the key and is not ready yet";
             return Err(Refusal::new(RefusalKind::Behind, why));
         }
-        Ok(KeyLocation { standing, ..place })
+        Ok(KeyLocation {
+            range_state,
+            ..place
+        })
     }
 
     /// Rejects a read of a range that may lack acknowledged writes.
     pub(super) fn readable<'a>(&self, place: KeyLocation<'a>) -> Result<KeyLocation<'a>, Refusal> {
-        if place.standing.loss.is_some() && !fault!(self, UnrecoveredServes) {
+        if place.range_state.loss.is_some() && !fault!(self, UnrecoveredServes) {
             Err(Refusal::recovering())
         } else {
             Ok(place)
@@ -85,29 +88,33 @@ impl Replica {
     }
 
     /// Whether reads are answered before the range is recovered, subject to [`unless_stale`].
-    pub(super) fn is_cache_in_recovery(&self, moment: Moment<'_>, place: KeyLocation<'_>) -> bool {
-        place.standing.loss.is_some() && moment.view.evicts(place.bucket.number)
+    pub(super) fn is_cache_in_recovery(
+        &self,
+        context: RequestContext<'_>,
+        place: KeyLocation<'_>,
+    ) -> bool {
+        place.range_state.loss.is_some() && context.view.evicts(place.bucket.number)
     }
 
     /// This node's standing at a storage key. The default if it does not replicate the key.
-    pub(super) fn standing_at(&self, moment: Moment<'_>, key: &[u8]) -> Standing {
+    pub(super) fn range_state_at(&self, context: RequestContext<'_>, key: &[u8]) -> RangeState {
         let place = parse_storage_key(key).and_then(|(hash, number, _)| {
-            let place = KeyLocation::new(moment.view.bucket(number)?, hash);
-            self.stand(moment, place).ok()
+            let place = KeyLocation::new(context.view.bucket(number)?, hash);
+            self.stand(context, place).ok()
         });
-        place.map(|place| place.standing).unwrap_or_default()
+        place.map(|place| place.range_state).unwrap_or_default()
     }
 
     /// Locates a key, whether or not this node replicates it.
     pub(super) fn locate<'a>(
         &self,
-        moment: Moment<'a>,
+        context: RequestContext<'a>,
         asked: (u64, &[Mode]),
         bucket: u32,
         key: &[u8],
     ) -> Result<KeyLocation<'a>, Refusal> {
-        let hash = moment.view.hash(bucket, key);
-        let bucket = self.bucket(moment, asked, bucket, hash)?;
+        let hash = context.view.hash(bucket, key);
+        let bucket = self.bucket(context, asked, bucket, hash)?;
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
             let why = format!(
                 "the key has {} bytes; it must have 1 to {KEY_BYTES_MAX}",
@@ -122,12 +129,12 @@ impl Replica {
     /// generation, an older epoch is stale only if the replicas of `hash` have changed since.
     pub(super) fn bucket<'a>(
         &self,
-        moment: Moment<'a>,
+        context: RequestContext<'a>,
         (epoch, modes): (u64, &[Mode]),
         bucket: u32,
         hash: KeyHash,
     ) -> Result<&'a Bucket, Refusal> {
-        let view = moment.view;
+        let view = context.view;
         if epoch > view.ordinal() && !fault!(self, BehindServes) {
             let why = format!(
                 "this node is at epoch {}, behind the request's epoch {}",
@@ -141,8 +148,8 @@ impl Replica {
             .lists_epoch(hash.partition(view.table.partitions));
         // Epoch numbers compare only within a generation. After a forced reconfiguration, the
         // numbers of lost epochs are reused.
-        let given_up = generation_of(epoch) < view.tip.generation;
-        if (given_up || number_of(epoch) < lists_epoch) && !fault!(self, Unfenced) {
+        let accepted_lost = generation_of(epoch) < view.tip.generation;
+        if (accepted_lost || number_of(epoch) < lists_epoch) && !fault!(self, Unfenced) {
             let why = format!(
                 "the replicas changed in epoch {lists_epoch} of generation {}, but the request is \
                  for epoch {} of generation {}: refresh the view",
@@ -171,30 +178,30 @@ impl Replica {
         Ok(bucket)
     }
 
-    /// Locates a key for a write to this node, or for a hint if `owners` names targets.
+    /// Locates a key for a write to this node, or for a hint if `replicas` names targets.
     pub(super) fn place_for<'a>(
         &self,
-        moment: Moment<'a>,
+        context: RequestContext<'a>,
         asked: (u64, &[Mode]),
         (bucket, key): (u32, &[u8]),
-        owners: &[NodeId],
+        replicas: &[NodeId],
     ) -> Result<KeyLocation<'a>, Refusal> {
-        if owners.is_empty() {
-            return self.place(moment, asked, bucket, key);
+        if replicas.is_empty() {
+            return self.place(context, asked, bucket, key);
         }
-        let place = self.locate(moment, asked, bucket, key)?;
-        self.admit_owners(moment, place, owners)?;
+        let place = self.locate(context, asked, bucket, key)?;
+        self.admit_targets(context, place, replicas)?;
         Ok(place)
     }
 }
 
 /// Passes only a record whose write began after this node started. No write that the node lost can
 /// have replaced it: losing one takes a reboot, which lasts longer than clocks may differ.
-pub(super) fn unless_stale(moment: Moment<'_>, answer: Answer) -> Answer {
+pub(super) fn unless_stale(context: RequestContext<'_>, answer: Answer) -> Answer {
     match &answer {
         Answer::Found(Record { head, .. }) | Answer::FoundHead(head)
-            if moment.clock_trusted
-                && (moment.started_ms..=moment.now_ms + SKEW_MS_MAX)
+            if context.clock_trusted
+                && (context.started_ms..=context.now_ms + SKEW_MS_MAX)
                     .contains(&head.op.first_sent_ms) =>
         {
             answer

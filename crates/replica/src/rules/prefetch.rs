@@ -2,7 +2,7 @@
 
 use super::mutation::family_of;
 use super::{Mutation, Task};
-use crate::rebalance::page::apart_bytes;
+use crate::rebalance::page::separate_bytes;
 use crate::storage::{Family, Store, bucket_of};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::hash::storage_key;
@@ -29,7 +29,7 @@ impl Prefetch {
             _ if family == Family::Records && !reads_record(mutation) => return None,
             Mutation::Task(task) => task.key().clone(),
             Mutation::Hint(hint) => locate(hint.bucket, &hint.key),
-            Mutation::Mint(mint) => locate(mint.bucket, &mint.key),
+            Mutation::AssignDot(assign) => locate(assign.bucket, &assign.key),
             Mutation::Merge(merge) => locate(merge.bucket, &merge.key),
             _ => mutation.record().map(|(bucket, key)| locate(bucket, key))?,
         };
@@ -55,7 +55,7 @@ impl Prefetch {
             for (one, entry) in run.iter().zip(store.read(run[0].family, &keys)) {
                 if let (Family::Records, Some(mode), Ok(Some(entry))) =
                     (one.family, one.with_value, entry)
-                    && let Ok(bytes @ 1..) = apart_bytes(mode, &entry)
+                    && let Ok(bytes @ 1..) = separate_bytes(mode, &entry)
                 {
                     drop(store.read_value(&one.key, bytes));
                 }
@@ -71,7 +71,7 @@ pub(super) fn reads_record(mutation: &Mutation) -> bool {
         Mutation::Task(
             Task::Forwarded { .. }
                 | Task::RemoveBucket { .. }
-                | Task::Spread { .. }
+                | Task::Replicated { .. }
                 | Task::Ready { .. }
                 | Task::Handed { .. }
                 | Task::Note { .. }

@@ -2,8 +2,8 @@
 //!
 //! Deletes, renewals, repair and streaming always pass. Refusing repair would stop purging.
 
-use super::Moment;
-use crate::capacity::expiry::delay_ms;
+use super::RequestContext;
+use crate::size_limit::expiry::delay_ms;
 use crate::storage::layout::register::Stored as Acceptor;
 use crate::storage::layout::{Stored, StoredValue};
 use annulet_protocol::message::{Refusal, RefusalKind, Source};
@@ -24,13 +24,16 @@ pub struct FullQuota {
 
 /// Judges a write that changes the bytes of a key's values. `before` is `None` without a value.
 pub(super) fn refuse_growth(
-    moment: Moment<'_>,
+    context: RequestContext<'_>,
     bucket: u32,
     before: Option<u64>,
     after: u64,
 ) -> Option<Refusal> {
-    let full = moment.full_quotas.iter().find(|one| one.bucket == bucket)?;
-    let limit = moment.view.size_limit(bucket)?;
+    let full = context
+        .full_quotas
+        .iter()
+        .find(|one| one.bucket == bucket)?;
+    let limit = context.view.size_limit(bucket)?;
     let grows = before.is_none_or(|before| after > before.max(FREE_BYTES));
     if !grows || limit.evict || limit.max_bytes > full.max_bytes {
         return None;
@@ -38,18 +41,18 @@ pub(super) fn refuse_growth(
     let why = format!(
         "bucket `{}` has reached its quota of {} bytes: delete keys, or raise the limit with \
          `annulet bucket set --max-bytes`",
-        moment.view.bucket(bucket)?.name,
+        context.view.bucket(bucket)?.name,
         limit.max_bytes
     );
     Some(with_expiry_delay(
-        moment,
+        context,
         Refusal::new(RefusalKind::Quota, why),
     ))
 }
 
 /// Adds to a refusal why expired values still count, if safe time is behind.
-pub(super) fn with_expiry_delay(moment: Moment<'_>, mut refusal: Refusal) -> Refusal {
-    if let Some(delay_ms) = delay_ms(moment) {
+pub(super) fn with_expiry_delay(context: RequestContext<'_>, mut refusal: Refusal) -> Refusal {
+    if let Some(delay_ms) = delay_ms(context) {
         refusal.message += &format!(
             "; expired values are removed {} s late, because safe time is behind: check the \
              clocks, then run `annulet cluster trust-clocks`",
@@ -61,34 +64,34 @@ pub(super) fn with_expiry_delay(moment: Moment<'_>, mut refusal: Refusal) -> Ref
 
 /// Judges the prepare of a put. A promise for a new key would be stored for a grace period.
 pub(super) fn refuse_prepare(
-    moment: Moment<'_>,
+    context: RequestContext<'_>,
     prepare: &Prepare,
     acceptor: &Acceptor,
 ) -> Option<Refusal> {
     let is_new = prepare.adds && *acceptor == Acceptor::default();
-    is_new.then(|| refuse_growth(moment, prepare.bucket, None, 0))?
+    is_new.then(|| refuse_growth(context, prepare.bucket, None, 0))?
 }
 
 /// Judges an `lww` write, or a hint, against the record that it would replace.
 pub(super) fn refuse_record(
-    moment: Moment<'_>,
+    context: RequestContext<'_>,
     (bucket, source, record): (u32, Source, &Record),
     current: Option<&Stored>,
 ) -> Option<Refusal> {
     let is_put = source == Source::FirstHand && record.head.kind == Kind::Value;
     let is_known = |stored: &Stored| record.head.freshness(&stored.head).is_le();
-    if moment.full_quotas.is_empty() || !is_put || current.is_some_and(is_known) {
+    if context.full_quotas.is_empty() || !is_put || current.is_some_and(is_known) {
         return None;
     }
     let value =
         current.filter(|one| one.head.kind == Kind::Value && one.value != StoredValue::Gone);
     let before = value.map(Stored::value_bytes);
-    refuse_growth(moment, bucket, before, record.value.len() as u64)
+    refuse_growth(context, bucket, before, record.value.len() as u64)
 }
 
 /// Judges the accept of a new strong value.
 pub(super) fn refuse_accept(
-    moment: Moment<'_>,
+    context: RequestContext<'_>,
     accept: &Accept,
     acceptor: &Acceptor,
 ) -> Option<Refusal> {
@@ -96,7 +99,7 @@ pub(super) fn refuse_accept(
     let head = accepted.map(|accepted| accepted.value.register.head);
     let value = head.filter(|head| head.kind == Kind::Value);
     let before = value.map(|head| u64::from(head.length));
-    let refusal = refuse_growth(moment, accept.bucket, before, accept.head.length.into())?;
+    let refusal = refuse_growth(context, accept.bucket, before, accept.head.length.into())?;
     // A replica that missed the acquisition of a lock would take its renewal for a new key.
     let known = accepted.map(|accepted| accepted.ballot);
     let mut earlier = accept.log.iter().filter(|entry| entry.at < accept.ballot);

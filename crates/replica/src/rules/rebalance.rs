@@ -7,7 +7,7 @@
 use super::draft::{Draft, Held};
 use super::siblings::load;
 use super::strong::decode_register;
-use super::{Admitted, KeyLocation, Moment, Replica, decode_stored, merge, refusal};
+use super::{Admitted, KeyLocation, Replica, RequestContext, decode_stored, merge, refusal};
 use crate::rebalance::entry::StreamedEntry;
 use crate::rebalance::page::Between;
 use crate::repair::digest::record_dead_at;
@@ -18,15 +18,15 @@ use crate::storage::layout::{Stored, StoredValue};
 use crate::storage::{Store, StoreError};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::{Bucket, Mode};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::KEY_BYTES_MAX;
 use annulet_protocol::message::{Answer, Refusal, RefusalKind, Written};
 use annulet_protocol::metadata::generation_of;
-use annulet_protocol::rebalance::{Copied, CopiedEntry, CopyArc};
+use annulet_protocol::rebalance::{Copied, CopiedEntry, StreamRange};
 use annulet_protocol::record::{Head, Record};
 use annulet_protocol::siblings::Siblings;
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::{Lists, ReplicaSet};
 use annulet_ring::quorum::{Quorum, Side};
@@ -36,25 +36,25 @@ use std::cmp::Ordering;
 impl Replica {
     /// Serves one page to a next replica. Both nodes must be under the joint lists, so that every
     /// later write here is also sent to the target. The storage key of an unreadable record is
-    /// added to `damaged`.
+    /// added to `corrupt`.
     ///
     /// # Errors
     /// If the range or epoch is wrong, this node is recovering, or the store cannot be read.
     pub(super) fn copy_page(
         &self,
         store: &impl Store,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         fingerprints: &Fingerprints,
-        (epoch, asked): (u64, &CopyArc),
-        damaged: &mut Vec<Bytes>,
+        (epoch, asked): (u64, &StreamRange),
+        corrupt: &mut Vec<Bytes>,
     ) -> Result<Answer, Refusal> {
-        let view = moment.view;
+        let view = context.view;
         let partitions = view.table.partitions;
         let partition = asked.from.partition(partitions);
         let within = asked.from <= asked.until && partition == asked.until.partition(partitions);
         if !within {
             let why = "the token range is not within one partition";
-            return Err(Refusal::new(RefusalKind::NotOwner, why));
+            return Err(Refusal::new(RefusalKind::NotReplica, why));
         }
         if generation_of(epoch) < view.tip.generation
             && !fault!(self, CopiedUnfenced)
@@ -70,10 +70,10 @@ impl Replica {
             let why = format!("this node is still at epoch {}", view.epoch);
             return Err(Refusal::new(RefusalKind::Behind, why));
         }
-        self.refuse_since(moment, asked.from, asked.since)?;
+        self.refuse_since(context, asked.from, asked.since)?;
         let has_lost = |bucket: &Bucket| {
-            let marks = moment.marks.at(bucket.number, asked.from);
-            moment.marks.loss_in(bucket, marks) == Some(Loss::Synced)
+            let marks = context.marks.at(bucket.number, asked.from);
+            context.marks.loss_in(bucket, marks) == Some(Loss::Synced)
                 && ReplicaSet::of(view, bucket, asked.from).contains(self.node)
         };
         if view.buckets.iter().any(has_lost) && !fault!(self, UnrecoveredServes) {
@@ -88,13 +88,18 @@ impl Replica {
         if asked.fingerprint.is_some() && asked.fingerprint == own() {
             return Ok(Answer::Copied(Copied::default()));
         }
-        let page = between.page(store, asked, damaged).map_err(refusal)?;
+        let page = between.page(store, asked, corrupt).map_err(refusal)?;
         Ok(Answer::Copied(page))
     }
 
     /// Refuses streaming unless this node's lists for the partition are joint and of epoch `since`.
-    fn refuse_since(&self, moment: Moment<'_>, at: KeyHash, since: u64) -> Result<(), Refusal> {
-        let table = &moment.view.table;
+    fn refuse_since(
+        &self,
+        context: RequestContext<'_>,
+        at: KeyHash,
+        since: u64,
+    ) -> Result<(), Refusal> {
+        let table = &context.view.table;
         let partition = at.partition(table.partitions);
         let set = table.lists_epoch(partition);
         if fault!(self, CopiedUnfenced)
@@ -119,23 +124,23 @@ impl Replica {
     /// bucket was deleted or this node is not a next replica of the key.
     pub(super) fn admit_copied<'a>(
         &self,
-        moment: Moment<'a>,
+        context: RequestContext<'a>,
         since: u64,
         entry: &CopiedEntry,
     ) -> Result<Option<KeyLocation<'a>>, Refusal> {
-        let (hash, number) = check_key(moment.view, &entry.key)?;
-        self.refuse_since(moment, hash, since)?;
-        let Some(bucket) = moment.view.bucket(number) else {
-            if moment.view.had_bucket(number) {
+        let (hash, number) = check_key(context.view, &entry.key)?;
+        self.refuse_since(context, hash, since)?;
+        let Some(bucket) = context.view.bucket(number) else {
+            if context.view.had_bucket(number) {
                 return Ok(None);
             }
-            let why = format!("epoch {} has no bucket {number} yet", moment.view.epoch);
+            let why = format!("epoch {} has no bucket {number} yet", context.view.epoch);
             return Err(Refusal::new(RefusalKind::Behind, why));
         };
-        let owners = ReplicaSet::of(moment.view, bucket, hash);
-        let next: &Lists = owners.next.as_deref().unwrap_or(&owners.regions);
-        let is_owner = next.iter().any(|list| list.nodes.contains(&self.node));
-        if moment
+        let replicas = ReplicaSet::of(context.view, bucket, hash);
+        let next: &Lists = replicas.next.as_deref().unwrap_or(&replicas.regions);
+        let is_replica = next.iter().any(|list| list.nodes.contains(&self.node));
+        if context
             .unready
             .iter()
             .any(|gained| gained.covers(bucket, hash))
@@ -145,14 +150,14 @@ impl Replica {
         }
         // A new replica's stream may exceed the disk reserve, so it waits for space. For a replica
         // that stays, streaming is a repair and passes, because moves that free space wait for it.
-        let stays = owners
+        let stays = replicas
             .regions
             .iter()
             .any(|list| list.nodes.contains(&self.node));
-        if let Some(refusal) = self.refuse_disk_full(moment, is_owner && !stays) {
+        if let Some(refusal) = self.refuse_disk_full(context, is_replica && !stays) {
             return Err(refusal);
         }
-        let place = is_owner.then(|| self.stand(moment, KeyLocation::new(bucket, hash)));
+        let place = is_replica.then(|| self.stand(context, KeyLocation::new(bucket, hash)));
         place.transpose()
     }
 
@@ -163,7 +168,7 @@ impl Replica {
     pub(super) fn decide_copied(
         &self,
         store: &impl Store,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         (admitted, place): (&Admitted<'_>, KeyLocation<'_>),
         entry: &CopiedEntry,
         found: Result<Option<Bytes>, StoreError>,
@@ -190,10 +195,10 @@ impl Replica {
         };
         match changed {
             Err(failed @ StoreError::Failed(_)) => return Err(failed),
-            Err(StoreError::Damaged(_) | StoreError::Unreadable(_))
-                if self.can_stay_silent(moment, place) =>
+            Err(StoreError::Corrupt(_) | StoreError::Unreadable(_))
+                if self.can_stay_silent(context, place) =>
             {
-                draft.damaged.push(key.clone());
+                draft.corrupt.push(key.clone());
             }
             Err(error) => return Ok(Answer::Refused(refusal(error))),
             Ok(changed) => {
@@ -214,12 +219,12 @@ impl Replica {
     /// move. They hold every decided value, so each quorum learns it even if the disk failure was
     /// transient. A new replica may not skip, because with a second such replica it could form a
     /// quorum that holds nothing. Records of other modes are repaired first.
-    fn can_stay_silent(&self, moment: Moment<'_>, place: KeyLocation<'_>) -> bool {
-        let owners = ReplicaSet::of(moment.view, place.bucket, place.hash);
-        let quorum = Quorum::of(Level::Quorum, Side::Write, &owners, None);
+    fn can_stay_silent(&self, context: RequestContext<'_>, place: KeyLocation<'_>) -> bool {
+        let replicas = ReplicaSet::of(context.view, place.bucket, place.hash);
+        let quorum = Quorum::of(Level::Quorum, Side::Write, &replicas, None);
         let others_suffice =
             quorum.is_ok_and(|quorum| quorum.is_possible(|node| node == self.node));
-        let mut current = owners.regions.iter();
+        let mut current = replicas.regions.iter();
         let stays = current.any(|list| list.nodes.contains(&self.node));
         place.bucket.mode == Mode::Strong && stays && others_suffice
     }
@@ -322,6 +327,6 @@ fn copy_siblings(
         let why = "merging the replicas' siblings of a key would exceed the limits";
         return Err(StoreError::Busy(why.into()));
     }
-    draft.put_siblings(key, after, &held, place.standing);
+    draft.put_siblings(key, after, &held, place.range_state);
     Ok(true)
 }

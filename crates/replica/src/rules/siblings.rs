@@ -10,20 +10,22 @@
 
 use super::draft::{Draft, Held};
 use super::late::{self, Lateness};
-use super::{AHEAD_MS_MAX, Admitted, KeyLocation, Moment, Mutation, Replica, Task, bad, refusal};
+use super::{
+    AHEAD_MS_MAX, Admitted, KeyLocation, Mutation, Replica, RequestContext, Task, bad, refusal,
+};
 use crate::hints::store::{HintRecord, StoredHint};
-use crate::repair::marks::Standing;
+use crate::repair::marks::RangeState;
 use crate::storage::layout::siblings::{self as layout, Marks};
 use crate::storage::{Family, Store, StoreError};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec::merged_bytes_max;
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::limits::GRACE_MS;
 use annulet_protocol::message::{Answer, Lacking, Read, Refusal, RefusalKind, Source, Written};
-use annulet_protocol::record::Damage;
+use annulet_protocol::record::Corruption;
 use annulet_protocol::scan::PageKey;
-use annulet_protocol::siblings::message::{Compare, Found, Merge, Mint, Minted};
+use annulet_protocol::siblings::message::{AssignDot, Compare, DotAssigned, Found, Merge};
 use annulet_protocol::siblings::{Actor, Put, PutError, Sibling, Siblings};
+use annulet_protocol::timestamp::Stamp;
 use bytes::Bytes;
 
 /// The incoming record or context of a mutation.
@@ -34,16 +36,20 @@ struct Incoming<'a> {
     /// Whether it adds values, and so needs disk space.
     adds: bool,
     /// This node's standing at the key. `None`: it stores a hint.
-    standing: Option<Standing>,
+    range_state: Option<RangeState>,
 }
 
 impl Replica {
     /// Validates a put, and returns its decoded context.
-    pub(super) fn admit_mint(&self, moment: Moment<'_>, mint: &Mint) -> Result<Siblings, Refusal> {
-        let Mint {
+    pub(super) fn admit_assign_dot(
+        &self,
+        context: RequestContext<'_>,
+        assign: &AssignDot,
+    ) -> Result<Siblings, Refusal> {
+        let AssignDot {
             bucket, key, write, ..
-        } = mint;
-        let most = moment.view.value_bytes_max as usize;
+        } = assign;
+        let most = context.view.value_bytes_max as usize;
         if write.value.len() > most {
             let why = format!(
                 "the value has {} bytes; the limit is {most}",
@@ -52,29 +58,28 @@ impl Replica {
             return Err(Refusal::new(RefusalKind::TooLarge, why));
         }
         if !write.is_sound(*bucket, key) && !fault!(self, ChecksumIgnored) {
-            return Err(bad(Damage::Record));
+            return Err(bad(Corruption::Record));
         }
-        if mint.context.is_empty() {
+        if assign.context.is_empty() {
             return Ok(Siblings::default());
         }
-        let context = unseal(*bucket, key, &mint.context)?;
+        let causal = unseal(*bucket, key, &assign.context)?;
         // Its siblings would be stored without their values.
-        if context.iter().len() > 0 {
-            let why =
-                "invalid context: it contains values; pass the context that the read returned";
+        if causal.iter().len() > 0 {
+            let why = "invalid context: it contains values; pass the context that the read returned";
             return Err(Refusal::new(RefusalKind::BadChecksum, why));
         }
-        Ok(context)
+        Ok(causal)
     }
 
     /// Decodes and validates the record of a merge.
     pub(super) fn admit_merge(
         &self,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         merge: &Merge,
     ) -> Result<Siblings, Refusal> {
         let record = unseal(merge.bucket, &merge.key, &merge.record)?;
-        let most = moment.view.value_bytes_max as usize;
+        let most = context.view.value_bytes_max as usize;
         for sibling in record.iter() {
             let write = &sibling.write;
             if write.value.len() > most {
@@ -85,7 +90,7 @@ impl Replica {
                 return Err(Refusal::new(RefusalKind::TooLarge, why));
             }
             if !write.is_sound(merge.bucket, &merge.key) && !fault!(self, ChecksumIgnored) {
-                return Err(bad(Damage::Record));
+                return Err(bad(Corruption::Record));
             }
         }
         Ok(record)
@@ -98,7 +103,7 @@ impl Replica {
     pub(super) fn decide_siblings(
         &self,
         store: &impl Store,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         admitted: &Admitted<'_>,
         found: Result<Option<Bytes>, StoreError>,
         draft: &mut Draft,
@@ -118,7 +123,7 @@ impl Replica {
             (Err(failed @ StoreError::Failed(_)), _) => return Err(failed),
             (Ok(held), _) => held,
             (Err(_), Mutation::Task(Task::RestoreSiblings { record, .. })) => {
-                return Ok(self.restore_siblings(moment, admitted, record, draft));
+                return Ok(self.restore_siblings(context, admitted, record, draft));
             }
             (Err(error), _) => return Ok(Answer::Refused(refusal(error))),
         };
@@ -132,12 +137,12 @@ impl Replica {
         if is_asked && let Err(error) = draft.reserve_memory(found) {
             return Ok(Answer::Refused(refusal(error)));
         }
-        Ok(self.change_siblings(moment, admitted, held, draft))
+        Ok(self.change_siblings(context, admitted, held, draft))
     }
 
     fn change_siblings(
         &self,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         admitted: &Admitted<'_>,
         mut held: Held,
         draft: &mut Draft,
@@ -145,44 +150,44 @@ impl Replica {
         let key = &admitted.storage_key;
         let nothing = Siblings::default();
         let incoming = admitted.incoming.as_ref().unwrap_or(&nothing);
-        let standing = admitted.standing(self, moment);
+        let range_state = admitted.range_state(self, context);
         if let Mutation::Compare(Compare { fingerprint, .. }) = admitted.mutation {
-            self.note_touched(admitted, false, draft);
+            self.record_touched(admitted, false, draft);
             return if held.record.fingerprint() == *fingerprint {
                 Answer::Written(Written::default())
             } else {
                 Answer::Lacking(Lacking {})
             };
         }
-        let is_purged = standing.complete && held == Held::default();
-        held.record.raise(standing.floor());
+        let is_purged = range_state.complete && held == Held::default();
+        held.record.raise(range_state.floor());
         let mut after = held.clone();
         let answer = match admitted.mutation {
-            Mutation::Mint(mint) => {
+            Mutation::AssignDot(assign) => {
                 let tenure = held.marks.tenure.map(|stamp| stamp.0);
-                let tenure = tenure.unwrap_or_else(|| lists_epoch(moment, admitted));
-                let context = (incoming, Some(standing));
-                match self.mint(moment, mint, context, tenure, &mut after.record) {
+                let tenure = tenure.unwrap_or_else(|| lists_epoch(context, admitted));
+                let causal = (incoming, Some(range_state));
+                match self.assign_dot(context, assign, causal, tenure, &mut after.record) {
                     Err(refusal) => return Answer::Refused(refusal),
-                    Ok(Put::Minted(dot)) => draft.note_minted(key, dot),
+                    Ok(Put::Assigned(dot)) => draft.record_assigned(key, dot),
                     Ok(Put::Known) => {}
                 }
-                after.record.forget_past(moment.safe_ms);
-                minted(mint, &after.record)
+                after.record.forget_past(context.safe_ms);
+                assigned(assign, &after.record)
             }
             Mutation::Merge(merge) => {
                 let incoming = (merge.source, incoming);
                 // In an `async` bucket, a crash can make a replica lose a value that it minted.
                 let is_durable = admitted.place.is_some_and(|place| self.is_durable(place));
-                let tenure = is_durable.then(|| lists_epoch(moment, admitted));
-                match self.absorb(moment, standing, incoming, &mut after.record, tenure) {
+                let tenure = is_durable.then(|| lists_epoch(context, admitted));
+                match self.absorb(context, range_state, incoming, &mut after.record, tenure) {
                     Err(refusal) => return Answer::Refused(refusal),
                     Ok(answer) => answer,
                 }
             }
             Mutation::Task(task) => {
                 apply_task(task, &mut after);
-                after.record.forget_past(moment.safe_ms);
+                after.record.forget_past(context.safe_ms);
                 Answer::Written(Written::default())
             }
             // Other mutations are not routed here.
@@ -191,9 +196,9 @@ impl Replica {
         // A higher base alone tells a replica nothing about a key that it does not have.
         let changed = after.record != held.record && !(is_purged && after.record.is_nothing());
         if changed {
-            draft.put_siblings(key, after, &held, standing);
+            draft.put_siblings(key, after, &held, range_state);
         }
-        self.note_touched(admitted, changed, draft);
+        self.record_touched(admitted, changed, draft);
         answer
     }
 
@@ -201,8 +206,8 @@ impl Replica {
     /// the result is stored.
     fn absorb(
         &self,
-        moment: Moment<'_>,
-        standing: Standing,
+        context: RequestContext<'_>,
+        range_state: RangeState,
         (source, record): (Source, &Siblings),
         held: &mut Siblings,
         tenure: Option<u64>,
@@ -211,16 +216,16 @@ impl Replica {
             record,
             source,
             adds: record.iter().len() > 0,
-            standing: Some(standing),
+            range_state: Some(range_state),
         };
-        if let Some(refusal) = self.refuse_incoming(moment, incoming, held) {
+        if let Some(refusal) = self.refuse_incoming(context, incoming, held) {
             return Err(refusal);
         }
-        let answer = match self.siblings_lateness(standing, (source, record), held, tenure) {
-            Lateness::Late => return Err(late::refuse(moment, standing, source)),
+        let answer = match self.siblings_lateness(range_state, (source, record), held, tenure) {
+            Lateness::Late => return Err(late::refuse(context, range_state, source)),
             // The newer values are merged, and the sender quarantines the record for the old one.
             Lateness::Covered if source == Source::Handoff => {
-                Answer::Refused(late::refuse(moment, standing, source))
+                Answer::Refused(late::refuse(context, range_state, source))
             }
             Lateness::Covered | Lateness::InTime => Answer::Written(Written::default()),
         };
@@ -229,42 +234,47 @@ impl Replica {
         #[cfg(feature = "faults")]
         let record = without_base.as_ref().unwrap_or(record);
         held.absorb(record);
-        held.forget_past(moment.safe_ms);
-        refuse_size(moment, incoming, held).map_or(Ok(answer), Err)
+        held.forget_past(context.safe_ms);
+        refuse_size(context, incoming, held).map_or(Ok(answer), Err)
     }
 
     /// Replaces a corrupt record under a new tenure, because dots that only this node held may be
     /// lost. The tenure is stored even if the other replicas have nothing.
     fn restore_siblings(
         &self,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         admitted: &Admitted<'_>,
         record: &Siblings,
         draft: &mut Draft,
     ) -> Answer {
         let mut restored = Held {
             record: record.clone(),
-            apart: None,
+            separate: None,
             marks: Marks {
-                tenure: Some(moment.stamp),
+                tenure: Some(context.stamp),
                 changed: None,
             },
         };
-        restored.record.forget_past(moment.safe_ms);
+        restored.record.forget_past(context.safe_ms);
         if !restored.record.fits() {
             let why = "merging the other replicas' siblings of the key would exceed the limits";
             return Answer::Refused(Refusal::new(RefusalKind::Full, why));
         }
         // Any separately stored values belong to the corrupt record.
         draft.remove_value(&admitted.storage_key);
-        let standing = admitted.standing(self, moment);
-        draft.put_siblings(&admitted.storage_key, restored, &Held::default(), standing);
-        self.note_touched(admitted, true, draft);
+        let range_state = admitted.range_state(self, context);
+        draft.put_siblings(
+            &admitted.storage_key,
+            restored,
+            &Held::default(),
+            range_state,
+        );
+        self.record_touched(admitted, true, draft);
         Answer::Written(Written::default())
     }
 
     /// Makes the answer wait for the key's sync, where durability requires it.
-    fn note_touched(&self, admitted: &Admitted<'_>, changed: bool, draft: &mut Draft) {
+    fn record_touched(&self, admitted: &Admitted<'_>, changed: bool, draft: &mut Draft) {
         let own = matches!(
             admitted.mutation,
             Mutation::Task(Task::RestoreSiblings { .. })
@@ -279,35 +289,38 @@ impl Replica {
     }
 
     /// Adds a value to a record, under a new dot of this node's.
-    fn mint(
+    fn assign_dot(
         &self,
-        moment: Moment<'_>,
-        mint: &Mint,
-        (context, standing): (&Siblings, Option<Standing>),
+        context: RequestContext<'_>,
+        assign: &AssignDot,
+        (causal, range_state): (&Siblings, Option<RangeState>),
         tenure: u64,
         record: &mut Siblings,
     ) -> Result<Put, Refusal> {
         let incoming = Incoming {
-            record: context,
+            record: causal,
             source: Source::FirstHand,
             adds: true,
-            standing,
+            range_state,
         };
-        if let Some(refusal) = self.refuse_incoming(moment, incoming, record) {
+        if let Some(refusal) = self.refuse_incoming(context, incoming, record) {
             return Err(refusal);
         }
-        let first_sent = Stamp::at(mint.write.op.first_sent_ms);
-        let standing = standing.unwrap_or_default();
-        if let Some(refusal) = self.refuse_stamp(moment, first_sent, Some(standing.marks.closed)) {
+        let first_sent = Stamp::at(assign.write.op.first_sent_ms);
+        let range_state = range_state.unwrap_or_default();
+        if let Some(refusal) =
+            self.refuse_stamp(context, first_sent, Some(range_state.marks.closed))
+        {
             return Err(refusal);
         }
         // An earlier attempt may have been applied, overwritten and purged.
-        if self.is_late(standing, Source::FirstHand, first_sent) && !record.has_done(&mint.write.op)
+        if self.is_late(range_state, Source::FirstHand, first_sent)
+            && !record.has_done(&assign.write.op)
         {
-            return Err(late::refuse(moment, standing, Source::FirstHand));
+            return Err(late::refuse(context, range_state, Source::FirstHand));
         }
-        let overdue = super::pending::refuse_overdue_at_replica(moment, mint.bucket, first_sent);
-        if let Some(refusal) = overdue.filter(|_| !record.has_done(&mint.write.op)) {
+        let overdue = super::pending::refuse_overdue_at_replica(context, assign.bucket, first_sent);
+        if let Some(refusal) = overdue.filter(|_| !record.has_done(&assign.write.op)) {
             return Err(refusal);
         }
         let actor = Actor {
@@ -315,36 +328,43 @@ impl Replica {
             incarnation: self.incarnation,
             tenure,
         };
-        let write = (mint.write.clone(), mint.again);
-        let most = moment.view.value_bytes_max as usize;
+        let write = (assign.write.clone(), assign.again);
+        let most = context.view.value_bytes_max as usize;
         #[cfg(feature = "faults")]
-        if fault!(self, LateMinted) {
-            *record = record.forgetting(&mint.write.op);
+        if fault!(self, LateDotAssigned) {
+            *record = record.forgetting(&assign.write.op);
         }
         let before = (record.iter().len() > 0).then(|| record.value_bytes() as u64);
-        let bytes = record.value_bytes() + mint.write.value.len();
+        let bytes = record.value_bytes() + assign.write.value.len();
         if record.iter().len() >= self.siblings_tidied || bytes > most {
             // Drop expired siblings, which are invisible but could block the write. One clock may
             // be wrong, so they must have expired by both the writer's time and safe time.
-            let over_ms = moment.safe_ms.min(mint.write.op.first_sent_ms);
+            let over_ms = context.safe_ms.min(assign.write.op.first_sent_ms);
             *record = record.without_expired(over_ms);
         }
         // Cap the timestamp. After a fast clock is corrected, this node's timestamps stay ahead,
         // and other replicas would refuse them.
-        let latest = Stamp::at(moment.now_ms.saturating_add(self.skew_ms_max));
-        let stamp = moment.stamp.min(latest).max(standing.marks.closed.next());
-        let put = record.put(context, write, (actor, stamp), most);
+        let latest = Stamp::at(context.now_ms.saturating_add(self.skew_ms_max));
+        let stamp = context
+            .stamp
+            .min(latest)
+            .max(range_state.marks.closed.next());
+        let put = record.put(causal, write, (actor, stamp), most);
         let put = put.map_err(put_refusal).map_err(|refusal| {
-            let is_expired = |sibling: &Sibling| sibling.write.is_expired(moment.now_ms);
+            let is_expired = |sibling: &Sibling| sibling.write.is_expired(context.now_ms);
             if record.iter().any(is_expired) {
-                super::quota::with_expiry_delay(moment, refusal)
+                super::quota::with_expiry_delay(context, refusal)
             } else {
                 refusal
             }
         })?;
-        let grown =
-            super::quota::refuse_growth(moment, mint.bucket, before, record.value_bytes() as u64);
-        if let (Some(refusal), Put::Minted(_)) = (grown, &put) {
+        let grown = super::quota::refuse_growth(
+            context,
+            assign.bucket,
+            before,
+            record.value_bytes() as u64,
+        );
+        if let (Some(refusal), Put::Assigned(_)) = (grown, &put) {
             return Err(refusal);
         }
         // The context may add actors, and push the record over the limit.
@@ -359,7 +379,7 @@ impl Replica {
     /// and its base must be well in the past.
     fn refuse_incoming(
         &self,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         incoming: Incoming<'_>,
         held: &Siblings,
     ) -> Option<Refusal> {
@@ -367,38 +387,42 @@ impl Replica {
             record,
             source,
             adds,
-            standing,
+            range_state,
         } = incoming;
         // Every base is some replica's floor, so this replica has closed it. Only a range whose
         // replicas were all lost can have lower marks, and there an old base covers nothing.
-        let latest = match standing {
-            Some(standing) => {
-                let old_ms = moment.now_ms.saturating_sub(GRACE_MS) + self.skew_ms_max;
-                standing.marks.closed.max(Stamp::at(old_ms))
+        let latest = match range_state {
+            Some(range_state) => {
+                let old_ms = context.now_ms.saturating_sub(GRACE_MS) + self.skew_ms_max;
+                range_state.marks.closed.max(Stamp::at(old_ms))
             }
-            None => Stamp::at(moment.now_ms + self.skew_ms_max),
+            None => Stamp::at(context.now_ms + self.skew_ms_max),
         };
         if record.base().millis() > latest.millis() && !fault!(self, SkewAccepted) {
             let why = "the context's base is newer than this replica's closed mark: read the key \
                        again, and write with the new context";
             return Some(Refusal::new(RefusalKind::SkewedClock, why));
         }
-        let known = standing.unwrap_or_default().marks.closed.max(held.newest());
+        let known = range_state
+            .unwrap_or_default()
+            .marks
+            .closed
+            .max(held.newest());
         if source != Source::FirstHand {
             // No node can have assigned such a dot, and no later dot could exceed it.
-            let latest_ms = moment.now_ms.saturating_add(AHEAD_MS_MAX);
-            let minted = record.newest().millis() <= latest_ms.max(known.millis() + 1);
+            let latest_ms = context.now_ms.saturating_add(AHEAD_MS_MAX);
+            let assigned = record.newest().millis() <= latest_ms.max(known.millis() + 1);
             let why = "the siblings record has a timestamp more than a year in the future";
-            return (!minted).then(|| Refusal::new(RefusalKind::BadChecksum, why));
+            return (!assigned).then(|| Refusal::new(RefusalKind::BadChecksum, why));
         }
-        let refused = self.refuse_stamp(moment, record.newest(), Some(known));
-        refused.or_else(|| self.refuse_disk_full(moment, adds))
+        let refused = self.refuse_stamp(context, record.newest(), Some(known));
+        refused.or_else(|| self.refuse_disk_full(context, adds))
     }
 
     /// Applies a put or a merge to a hint.
     pub(super) fn siblings_hint(
         &self,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         (admitted, place): (&Admitted<'_>, KeyLocation<'_>),
         current: Option<&StoredHint>,
     ) -> Result<(StoredHint, Answer), Refusal> {
@@ -410,12 +434,12 @@ impl Replica {
                     "the existing hint in bucket `{}` has a different record type",
                     place.bucket.name
                 );
-                return Err(Refusal::new(RefusalKind::Damaged, why));
+                return Err(Refusal::new(RefusalKind::Corrupt, why));
             }
-            None => (Siblings::default(), moment.stamp),
+            None => (Siblings::default(), context.stamp),
         };
         let is_forgotten = |one: &Sibling| {
-            let mut dots = one.minted.iter().map(|minting| minting.dot.stamp);
+            let mut dots = one.dots.iter().map(|sibling_dot| sibling_dot.dot.stamp);
             dots.any(|dot| record.base() < dot && dot <= incoming.base())
                 && !incoming.has_done(&one.write.op)
         };
@@ -424,28 +448,28 @@ impl Replica {
             let why = "this node has an older hint for the key: use another fallback node";
             return Err(Refusal::new(RefusalKind::Full, why));
         }
-        let (owners, answer) = match admitted.mutation {
-            Mutation::Mint(mint) => {
-                self.mint(moment, mint, (&incoming, None), tenure.0, &mut record)?;
-                record.forget_past(moment.safe_ms);
-                (&mint.owners, minted(mint, &record))
+        let (replicas, answer) = match admitted.mutation {
+            Mutation::AssignDot(assign) => {
+                self.assign_dot(context, assign, (&incoming, None), tenure.0, &mut record)?;
+                record.forget_past(context.safe_ms);
+                (&assign.replicas, assigned(assign, &record))
             }
             Mutation::Merge(merge) => {
                 let incoming = Incoming {
                     record: &incoming,
                     source: merge.source,
                     adds: incoming.iter().len() > 0,
-                    standing: None,
+                    range_state: None,
                 };
-                if let Some(refusal) = self.refuse_incoming(moment, incoming, &record) {
+                if let Some(refusal) = self.refuse_incoming(context, incoming, &record) {
                     return Err(refusal);
                 }
                 record.absorb(incoming.record);
-                record.forget_past(moment.safe_ms);
-                if let Some(refusal) = refuse_size(moment, incoming, &record) {
+                record.forget_past(context.safe_ms);
+                if let Some(refusal) = refuse_size(context, incoming, &record) {
                     return Err(refusal);
                 }
-                (&merge.owners, Answer::Written(Written::default()))
+                (&merge.replicas, Answer::Written(Written::default()))
             }
             _ => {
                 return Err(Refusal::new(
@@ -455,12 +479,12 @@ impl Replica {
             }
         };
         let record = HintRecord::Siblings { record, tenure };
-        let mut hint = StoredHint::join(current, record, owners, moment);
+        let mut hint = StoredHint::join(current, record, replicas, context);
         let changed = current.is_some_and(|before| before.record != hint.record);
-        if hint.aside || changed {
+        if hint.quarantined || changed {
             // The replicas take the new values, and reject the hint again for the old ones.
-            hint.aside = false;
-            hint.since_ms = moment.now_ms;
+            hint.quarantined = false;
+            hint.since_ms = context.now_ms;
         }
         Ok((hint, answer))
     }
@@ -468,8 +492,12 @@ impl Replica {
 
 /// Refuses a merged record that is too large to read back or send. Each node limits its own puts,
 /// but a merge combines those of several nodes.
-fn refuse_size(moment: Moment<'_>, incoming: Incoming<'_>, merged: &Siblings) -> Option<Refusal> {
-    let most = merged_bytes_max(moment.view.value_bytes_max as usize);
+fn refuse_size(
+    context: RequestContext<'_>,
+    incoming: Incoming<'_>,
+    merged: &Siblings,
+) -> Option<Refusal> {
+    let most = merged_bytes_max(context.view.value_bytes_max as usize);
     let too_long = incoming.adds && merged.value_bytes() > most;
     (too_long || !merged.fits()).then(|| {
         let why = "the key has too many siblings: read it, then write with the returned context";
@@ -479,8 +507,8 @@ fn refuse_size(moment: Moment<'_>, incoming: Incoming<'_>, merged: &Siblings) ->
 
 /// The epoch that set the lists of the key's partition. It makes a node that loses and regains the
 /// partition a new actor, even without a restart.
-fn lists_epoch(moment: Moment<'_>, admitted: &Admitted<'_>) -> u64 {
-    let table = &moment.view.table;
+fn lists_epoch(context: RequestContext<'_>, admitted: &Admitted<'_>) -> u64 {
+    let table = &context.view.table;
     let hash = admitted.place.map(|place| place.hash);
     hash.map_or(table.epoch, |h| {
         table.lists_epoch(h.partition(table.partitions))
@@ -500,9 +528,9 @@ fn apply_task(task: &Task, held: &mut Held) {
 }
 
 /// The answer to a put: the whole record, without the value that the client has.
-fn minted(mint: &Mint, record: &Siblings) -> Answer {
-    Answer::Minted(Minted {
-        record: record.seal_without(mint.bucket, &mint.key, &mint.write.op),
+fn assigned(assign: &AssignDot, record: &Siblings) -> Answer {
+    Answer::DotAssigned(DotAssigned {
+        record: record.seal_without(assign.bucket, &assign.key, &assign.write.op),
     })
 }
 
@@ -529,21 +557,21 @@ pub(crate) fn load(
     let Some(entry) = entry else {
         return Ok(Held::default());
     };
-    let stored = layout::decode(entry).map_err(StoreError::Damaged)?;
-    let Some(apart) = stored.apart else {
+    let stored = layout::decode(entry).map_err(StoreError::Corrupt)?;
+    let Some(separate) = stored.separate else {
         return Ok(Held {
             record: stored.record,
-            apart: None,
+            separate: None,
             marks: stored.marks,
         });
     };
-    let values = store.read_value(key, apart.value_bytes)?;
-    let missing = || StoreError::Damaged("the values of a stored record are missing".into());
+    let values = store.read_value(key, separate.value_bytes)?;
+    let missing = || StoreError::Corrupt("the values of a stored record are missing".into());
     let values = values.ok_or_else(missing)?;
-    let record = layout::decode_values(values, apart).map_err(StoreError::Damaged)?;
+    let record = layout::decode_values(values, separate).map_err(StoreError::Corrupt)?;
     Ok(Held {
         record,
-        apart: Some(apart),
+        separate: Some(separate),
         marks: stored.marks,
     })
 }
@@ -558,7 +586,7 @@ pub(super) fn answer_read(
     let answered = entry.and_then(|entry| {
         let bare_will_do = read.head_only && hint.is_none();
         if let (Some(entry), true) = (&entry, bare_will_do) {
-            let mut stored = layout::decode(entry.clone()).map_err(StoreError::Damaged)?;
+            let mut stored = layout::decode(entry.clone()).map_err(StoreError::Corrupt)?;
             stored.record.raise(floor);
             return Ok((stored.record.bare(), true));
         }
@@ -584,7 +612,7 @@ pub(super) fn answer_read(
 
 /// The key as a scan page lists it.
 pub(super) fn page_key(key: Bytes, entry: Bytes) -> Result<PageKey, StoreError> {
-    let record = layout::decode(entry).map_err(StoreError::Damaged)?.record;
+    let record = layout::decode(entry).map_err(StoreError::Corrupt)?.record;
     let absent = (record.iter().len() == 0).then(|| record.fingerprint());
     Ok(PageKey { key, absent })
 }
@@ -599,11 +627,11 @@ fn load_again(
     /// To exhaust these, a writer would have to replace the record during every attempt.
     const ATTEMPTS: usize = 8;
     let mut entry = entry;
-    let mut last = StoreError::Damaged(String::new());
+    let mut last = StoreError::Corrupt(String::new());
     for _ in 0..ATTEMPTS {
         match load(store, key, entry) {
             Ok(held) => return Ok(held.record),
-            Err(StoreError::Damaged(why)) => last = StoreError::Damaged(why),
+            Err(StoreError::Corrupt(why)) => last = StoreError::Corrupt(why),
             Err(error) => return Err(error),
         }
         let again = store.read(Family::Records, std::slice::from_ref(key)).pop();

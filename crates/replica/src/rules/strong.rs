@@ -10,7 +10,8 @@
 
 use super::draft::Draft;
 use super::{
-    AHEAD_MS_MAX, Admitted, KeyLocation, Moment, Mutation, ReadAnswers, Replica, is_damage, refusal,
+    AHEAD_MS_MAX, Admitted, KeyLocation, Mutation, ReadAnswers, Replica, RequestContext,
+    is_corruption, refusal,
 };
 use crate::acceptor::{Accepted, Acceptor, Rejection};
 use crate::repair::digest::register_dead_at;
@@ -19,15 +20,15 @@ use crate::storage::layout::{INLINE_VALUE_BYTES_MAX, StoredValue};
 use crate::storage::{Family, Store, StoreError};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{parse_storage_key, storage_key};
 use annulet_protocol::message::{Answer, Lacking, Refusal, RefusalKind, Source, Written};
 use annulet_protocol::record::Kind;
 use annulet_protocol::register::message::{
-    Accept, Learn, Outbid, Prepare, Promise, ReadRegister, Shown,
+    Accept, Learn, Preempted, Prepare, Promise, ReadRegister, Shown,
 };
-use annulet_protocol::register::{Damage, Register};
+use annulet_protocol::register::{Corruption, Register};
 use annulet_protocol::scan::PageKey;
+use annulet_protocol::timestamp::Stamp;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -36,25 +37,27 @@ impl Replica {
     pub fn read_registers<'a>(
         &self,
         store: &impl Store,
-        moment: Moment<'a>,
+        context: RequestContext<'a>,
         reads: impl IntoIterator<Item = (u64, &'a ReadRegister)>,
     ) -> ReadAnswers {
         let mut read = ReadAnswers {
             answers: Vec::new(),
             touched: Vec::new(),
-            damaged: Vec::new(),
+            corrupt: Vec::new(),
         };
         let mut found = Vec::new();
         let mut keys = Vec::new();
         for (epoch, asked) in reads {
-            match self.place(moment, (epoch, &[Mode::Strong]), asked.bucket, &asked.key) {
+            match self.place(context, (epoch, &[Mode::Strong]), asked.bucket, &asked.key) {
                 Err(refusal) => read.answers.push(Answer::Refused(refusal)),
-                Ok(KeyLocation { hash, standing, .. }) => {
+                Ok(KeyLocation {
+                    hash, range_state, ..
+                }) => {
                     if !fault!(self, AckBeforeSync) && !fault!(self, ReadsPassTheGate) {
                         read.touched.push(hash);
                     }
                     keys.push(storage_key(hash, asked.bucket, &asked.key));
-                    found.push((read.answers.len(), asked, standing.floor()));
+                    found.push((read.answers.len(), asked, range_state.floor()));
                     read.answers.push(Answer::Unknown);
                 }
             }
@@ -64,8 +67,8 @@ impl Replica {
             let wanted = (asked.value_bytes_max, asked.with_log);
             let answer = show(store, (wanted, floor), key.clone(), entry);
             read.answers[at] = answer.unwrap_or_else(|error| Answer::Refused(refusal(error)));
-            if is_damage(&read.answers[at]) {
-                read.damaged.push(key);
+            if is_corruption(&read.answers[at]) {
+                read.corrupt.push(key);
             }
         }
         read
@@ -74,11 +77,11 @@ impl Replica {
     /// Validates an accept without reading the store.
     pub(super) fn admit_accept<'a>(
         &self,
-        moment: Moment<'a>,
+        context: RequestContext<'a>,
         asked: (u64, &[Mode]),
         accept: &Accept,
     ) -> Result<KeyLocation<'a>, Refusal> {
-        let place = self.place(moment, asked, accept.bucket, &accept.key)?;
+        let place = self.place(context, asked, accept.bucket, &accept.key)?;
         let Accept {
             ballot, next, head, ..
         } = accept;
@@ -90,7 +93,7 @@ impl Replica {
             None => Some(&accept.value),
             Some(_) => None,
         };
-        admit_register(moment, (accept.bucket, &accept.key), &register, value)?;
+        admit_register(context, (accept.bucket, &accept.key), &register, value)?;
         let later = next.is_none_or(|next| next > *ballot);
         let agrees = is_made_by(*ballot, &register);
         if !agrees || !later || accept.held.is_some() && !accept.value.is_empty() {
@@ -104,17 +107,17 @@ impl Replica {
     /// Validates a register that another replica accepted.
     pub(super) fn admit_learn<'a>(
         &self,
-        moment: Moment<'a>,
+        context: RequestContext<'a>,
         asked: (u64, &[Mode]),
         learn: &Learn,
     ) -> Result<KeyLocation<'a>, Refusal> {
-        let place = self.place(moment, asked, learn.bucket, &learn.key)?;
+        let place = self.place(context, asked, learn.bucket, &learn.key)?;
         let register = Register {
             head: learn.head,
             log: learn.log.clone(),
         };
         let at = (learn.bucket, &learn.key[..]);
-        admit_register(moment, at, &register, Some(&learn.value))?;
+        admit_register(context, at, &register, Some(&learn.value))?;
         if is_made_by(learn.ballot, &register) {
             Ok(place)
         } else {
@@ -130,7 +133,7 @@ impl Replica {
     /// [`StoreError::Failed`].
     pub(super) fn decide_register(
         &self,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         admitted: &Admitted<'_>,
         found: Result<Option<Bytes>, StoreError>,
         draft: &mut Draft,
@@ -145,28 +148,28 @@ impl Replica {
             Err(error) => return Ok(Answer::Refused(refusal(error))),
             Ok(current) => current,
         };
-        let standing = admitted.standing(self, moment);
+        let range_state = admitted.range_state(self, context);
         // Ballots have to exceed the mark, however far in the future it is.
-        let now_ms = moment.now_ms.max(standing.marks.closed.millis());
-        let moment = Moment { now_ms, ..moment };
-        let before = unless_dead(current.clone(), standing.floor());
+        let now_ms = context.now_ms.max(range_state.marks.closed.millis());
+        let context = RequestContext { now_ms, ..context };
+        let before = unless_dead(current.clone(), range_state.floor());
         let mut acceptor = before.clone();
         let is_late =
-            |ballot: Ballot| self.is_late(standing, Source::FirstHand, Stamp(ballot.number));
-        let outbid = || {
-            let promised = Ballot::last_of(standing.marks.closed.0).max(before.promised());
-            Answer::Outbid(Outbid { promised })
+            |ballot: Ballot| self.is_late(range_state, Source::FirstHand, Stamp(ballot.number));
+        let preempted = || {
+            let promised = Ballot::last_of(range_state.marks.closed.0).max(before.promised());
+            Answer::Preempted(Preempted { promised })
         };
         let answer = match admitted.mutation {
-            Mutation::Prepare(prepare) if is_late(prepare.ballot) => outbid(),
-            Mutation::Accept(accept) if is_late(accept.ballot) => outbid(),
+            Mutation::Prepare(prepare) if is_late(prepare.ballot) => preempted(),
+            Mutation::Accept(accept) if is_late(accept.ballot) => preempted(),
             // A majority that accepted it would have passed it on before it closed the ballot.
             Mutation::Learn(learn) if is_late(learn.ballot) => Answer::Written(Written::default()),
             Mutation::Prepare(prepare) => {
-                self.promise(moment, (prepare, standing.floor()), &mut acceptor)
+                self.promise(context, (prepare, range_state.floor()), &mut acceptor)
             }
-            Mutation::Accept(accept) => self.accept(moment, accept, &mut acceptor),
-            Mutation::Learn(learn) => match refuse_ballot(moment, learn.ballot, &acceptor) {
+            Mutation::Accept(accept) => self.accept(context, accept, &mut acceptor),
+            Mutation::Learn(learn) => match refuse_ballot(context, learn.ballot, &acceptor) {
                 Some(refusal) => Answer::Refused(refusal),
                 None => {
                     let Learn { head, log, .. } = Learn::clone(learn);
@@ -197,12 +200,13 @@ impl Replica {
 
     fn promise(
         &self,
-        moment: Moment<'_>,
+        context: RequestContext<'_>,
         (prepare, floor): (&Prepare, Stamp),
         acceptor: &mut Stored,
     ) -> Answer {
-        let over_quota = || super::quota::refuse_prepare(moment, prepare, acceptor);
-        if let Some(refusal) = refuse_ballot(moment, prepare.ballot, acceptor).or_else(over_quota) {
+        let over_quota = || super::quota::refuse_prepare(context, prepare, acceptor);
+        if let Some(refusal) = refuse_ballot(context, prepare.ballot, acceptor).or_else(over_quota)
+        {
             return Answer::Refused(refusal);
         }
         match acceptor.prepare(prepare.ballot) {
@@ -220,9 +224,14 @@ impl Replica {
         }
     }
 
-    fn accept(&self, moment: Moment<'_>, accept: &Accept, acceptor: &mut Stored) -> Answer {
+    fn accept(
+        &self,
+        context: RequestContext<'_>,
+        accept: &Accept,
+        acceptor: &mut Stored,
+    ) -> Answer {
         let highest = accept.next.unwrap_or(accept.ballot);
-        if let Some(refusal) = refuse_ballot(moment, highest, acceptor) {
+        if let Some(refusal) = refuse_ballot(context, highest, acceptor) {
             return Answer::Refused(refusal);
         }
         let register = Register {
@@ -238,11 +247,11 @@ impl Replica {
         };
         // A round that only confirms an existing value is a repair, so it passes on a full disk.
         let is_new = accept.head.kind == Kind::Value && accept.head.version == accept.ballot;
-        if moment.disk_full && is_new && !fault!(self, FullDiskIgnored) {
+        if context.disk_full && is_new && !fault!(self, FullDiskIgnored) {
             let why = "this node's disk is full: it accepts only deletes until space is freed";
             return Answer::Refused(Refusal::new(RefusalKind::Full, why));
         }
-        if is_new && let Some(refusal) = super::quota::refuse_accept(moment, accept, acceptor) {
+        if is_new && let Some(refusal) = super::quota::refuse_accept(context, accept, acceptor) {
             return Answer::Refused(refusal);
         }
         if fault!(self, AcceptUnpromised) {
@@ -305,7 +314,7 @@ fn is_made_by(ballot: Ballot, register: &Register) -> bool {
 
 fn rejected(rejection: Rejection) -> Answer {
     match rejection {
-        Rejection::Promised(promised) => Answer::Outbid(Outbid { promised }),
+        Rejection::Promised(promised) => Answer::Preempted(Preempted { promised }),
         Rejection::Contradiction(ballot) => {
             let why = format!("a different register was already accepted at ballot {ballot}");
             Answer::Refused(Refusal::new(RefusalKind::Contradiction, why))
@@ -315,9 +324,13 @@ fn rejected(rejection: Rejection) -> Answer {
 
 /// Refuses a ballot far ahead of this node's clock, unless one as high was promised. Safety needs
 /// no clock, but a client with a wrong one could exhaust the ballots and make the key unwritable.
-fn refuse_ballot(moment: Moment<'_>, ballot: Ballot, acceptor: &Stored) -> Option<Refusal> {
+fn refuse_ballot(
+    context: RequestContext<'_>,
+    ballot: Ballot,
+    acceptor: &Stored,
+) -> Option<Refusal> {
     let ahead_ms = Stamp(ballot.number).millis();
-    let limit_ms = moment.now_ms.saturating_add(AHEAD_MS_MAX);
+    let limit_ms = context.now_ms.saturating_add(AHEAD_MS_MAX);
     let known_ms = Stamp(acceptor.promised().number).millis();
     (ahead_ms > limit_ms.max(known_ms)).then(|| {
         let why =
@@ -328,18 +341,18 @@ fn refuse_ballot(moment: Moment<'_>, ballot: Ballot, acceptor: &Stored) -> Optio
 
 /// Checks a register's size and checksums, and those of its value if one is given.
 fn admit_register(
-    moment: Moment<'_>,
+    context: RequestContext<'_>,
     (bucket, key): (u32, &[u8]),
     register: &Register,
     value: Option<&Bytes>,
 ) -> Result<(), Refusal> {
-    let most = moment.view.value_bytes_max;
+    let most = context.view.value_bytes_max;
     let length = register.head.length;
     if u64::from(length) > u64::from(most) {
         let why = format!("the value has {length} bytes; the limit is {most}");
         return Err(Refusal::new(RefusalKind::TooLarge, why));
     }
-    let bad = |damage: Damage| unsound(&damage.to_string());
+    let bad = |corruption: Corruption| unsound(&corruption.to_string());
     register.verify(bucket, key).map_err(bad)?;
     match value {
         Some(value) => register.head.verify_value(bucket, key, value).map_err(bad),
@@ -359,14 +372,14 @@ pub(super) fn decode_register(
     let Some(bytes) = entry? else {
         return Ok(Acceptor::default());
     };
-    let damaged = |why: String| StoreError::Damaged(why);
+    let corrupt = |why: String| StoreError::Corrupt(why);
     let (_, bucket, key) =
-        parse_storage_key(storage_key).ok_or_else(|| damaged("invalid storage key".into()))?;
-    let stored = register::decode(bytes).map_err(damaged)?;
+        parse_storage_key(storage_key).ok_or_else(|| corrupt("invalid storage key".into()))?;
+    let stored = register::decode(bytes).map_err(corrupt)?;
     if let Some(accepted) = stored.accepted() {
         // Decoding computed the log's checksum, so verifying the header covers the log.
         let sound = accepted.value.register.head.verify(bucket, key);
-        sound.map_err(|why| damaged(why.to_string()))?;
+        sound.map_err(|why| corrupt(why.to_string()))?;
     }
     Ok(stored)
 }
@@ -413,7 +426,7 @@ fn shown(
             let wanted = value_bytes_max.is_none_or(|most| value.len() as u64 <= most);
             wanted.then(|| value.clone())
         }
-        StoredValue::Apart(_) | StoredValue::Gone => None,
+        StoredValue::Separate(_) | StoredValue::Gone => None,
     };
     Shown {
         ballot: accepted.ballot,
@@ -461,12 +474,10 @@ fn show(
             promised,
             accepted: accepted.map(|accepted| shown(accepted, most, with_log)),
         };
-        let apart = accepted.is_some_and(|accepted| accepted.value.is_apart());
-        let Some(shown) = promise
-            .accepted
-            .as_mut()
-            .filter(|shown| apart && most.is_none_or(|most| u64::from(shown.head.length) <= most))
-        else {
+        let separate = accepted.is_some_and(|accepted| accepted.value.is_separate());
+        let Some(shown) = promise.accepted.as_mut().filter(|shown| {
+            separate && most.is_none_or(|most| u64::from(shown.head.length) <= most)
+        }) else {
             return Ok(Answer::Promise(Box::new(promise)));
         };
         let value = store.read_value(&keys[0], shown.head.length.into())?;
@@ -480,5 +491,5 @@ fn show(
         }
         entry = store.read(Family::Records, &keys).pop().unwrap_or(Ok(None));
     }
-    Err(StoreError::Damaged(why))
+    Err(StoreError::Corrupt(why))
 }

@@ -14,21 +14,21 @@ use super::*;
 use crate::storage::Change;
 use crate::storage::memory::MemoryStore;
 use annulet_protocol::bucket::Bucket;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{ClusterId, Incarnation, OpId};
 use annulet_protocol::limits::KEY_BYTES_MAX;
 use annulet_protocol::message::{Hint, Source, Touch, Written};
 use annulet_protocol::placement::{Joint, RegionTable, Table};
 use annulet_protocol::record::{Kind, Origin, Version};
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::{Member, MemberState, Tip};
 use annulet_ring::placement::replicas::ReplicaSet;
 
-mod arcs;
 mod hinted;
+mod replication;
 mod siblings;
-mod spread;
 mod strong;
 mod times;
+mod token_ranges;
 
 const NOW_MS: u64 = 1_000_000;
 const EPOCH: u64 = 7;
@@ -67,8 +67,8 @@ impl Rig {
         }
     }
 
-    fn moment(&self) -> Moment<'_> {
-        Moment {
+    fn context(&self) -> RequestContext<'_> {
+        RequestContext {
             now_ms: self.now_ms,
             safe_ms: self.now_ms,
             started_ms: 0,
@@ -93,7 +93,7 @@ impl Rig {
     fn mutate_all(&mut self, epoch: u64, mutations: &[Mutation]) -> (Vec<Answer>, SyncPoint) {
         self.stamp = Stamp(self.stamp.0 + 1_000).max(Stamp::at(self.now_ms));
         let with_epoch = mutations.iter().map(|mutation| (epoch, mutation));
-        let decided = self.replica.decide(&self.store, self.moment(), with_epoch);
+        let decided = self.replica.decide(&self.store, self.context(), with_epoch);
         let decided = decided.expect("the in-memory store failed");
         let point = decided.enter(&mut self.gate);
         self.store
@@ -123,7 +123,7 @@ impl Rig {
     fn answer(&self, epoch: u64, read: &Read) -> Answer {
         let mut answers = self
             .replica
-            .read(&self.store, self.moment(), [(epoch, read)]);
+            .read(&self.store, self.context(), [(epoch, read)]);
         answers.answers.pop().expect("the answer is missing")
     }
 
@@ -160,7 +160,7 @@ fn view() -> View {
         ..Bucket::new(number, &format!("b{number}"))
     };
     // Two partitions, whose preference lists start with different nodes.
-    let owners = [0, 1, 1, 0];
+    let replica_nodes = [0, 1, 1, 0];
     let view = View {
         cluster: ClusterId::default(),
         name: "test".into(),
@@ -172,7 +172,7 @@ fn view() -> View {
             partitions: 2,
             epoch: 5,
             list_length: 2,
-            regions: vec![RegionTable::new("", 2, 2, owners)],
+            regions: vec![RegionTable::new("", 2, 2, replica_nodes)],
             ..Table::default()
         },
         buckets: vec![
@@ -254,7 +254,7 @@ fn each_invalid_request_gets_its_own_refusal_kind() {
         (7, LAZY, "k", RefusalKind::UnknownBucket),
         (7, 99, "k", RefusalKind::Behind),
         (7, STRONG, "k", RefusalKind::WrongMode),
-        (7, NARROW, &foreign, RefusalKind::NotOwner),
+        (7, NARROW, &foreign, RefusalKind::NotReplica),
     ] {
         let answer = rig.read(epoch, bucket, key, false);
         assert_eq!(refused(&answer), Some(kind), "reading {key:.9}");
@@ -315,7 +315,7 @@ fn future_replica_accepts_writes_until_the_move_is_aborted() {
     let key = key.expect("no key belongs to the other node");
     let write = [put(NARROW, &key, NOW_MS, text("v"))];
     let (answers, _) = rig.write_all(EPOCH, &write);
-    assert_eq!(refused(&answers[0]), Some(RefusalKind::NotOwner));
+    assert_eq!(refused(&answers[0]), Some(RefusalKind::NotReplica));
     let partition = rig.view.hash(NARROW, key.as_bytes()).partition(2);
     let next = Joint {
         partition,
@@ -327,16 +327,16 @@ fn future_replica_accepts_writes_until_the_move_is_aborted() {
     assert_eq!(answers, [WRITTEN]);
     rig.view.table.settle(partition, false, EPOCH);
     let (answers, _) = rig.write_all(EPOCH, &write);
-    assert_eq!(refused(&answers[0]), Some(RefusalKind::NotOwner));
+    assert_eq!(refused(&answers[0]), Some(RefusalKind::NotReplica));
 }
 
 #[test]
 fn oversized_record_or_one_with_a_bad_checksum_is_refused() {
     let mut rig = Rig::new();
-    let mut damaged = put(GROUP, "k", NOW_MS, text("v"));
-    damaged.record.value = Bytes::from_static(b"w");
+    let mut corrupt = put(GROUP, "k", NOW_MS, text("v"));
+    corrupt.record.value = Bytes::from_static(b"w");
     assert_eq!(
-        refused(&rig.write(&damaged)),
+        refused(&rig.write(&corrupt)),
         Some(RefusalKind::BadChecksum)
     );
     let long = put(GROUP, "k", NOW_MS, Some(vec![0; 10_001].into()));
@@ -405,9 +405,9 @@ fn client_timestamp_too_far_ahead_is_refused_unless_superseded() {
     );
     let ahead = put(GROUP, "k", limit_ms + 2, text("v"));
     assert_eq!(refused(&rig.write(&ahead)), Some(RefusalKind::SkewedClock));
-    let brought = repair(put(GROUP, "k", limit_ms + 3, text("brought")));
-    assert_eq!(rig.write(&brought), WRITTEN, "repairs skip the skew check");
-    let superseded = Some(version(&brought));
+    let incoming = repair(put(GROUP, "k", limit_ms + 3, text("brought")));
+    assert_eq!(rig.write(&incoming), WRITTEN, "repairs skip the skew check");
+    let superseded = Some(version(&incoming));
     assert_eq!(rig.write(&ahead), Answer::Written(Written { superseded }));
     let further = put(GROUP, "k", limit_ms + 5, text("v"));
     assert_eq!(
@@ -436,12 +436,15 @@ fn batch_has_the_same_effect_as_sequential_writes() {
         put(GROUP, "k", NOW_MS + 4, text("last")),
     ];
     let mut together = Rig::new();
-    let mut apart = Rig::new();
+    let mut unbatched = Rig::new();
     let (answers, _) = together.write_all(EPOCH, &writes);
-    let one_by_one: Vec<_> = writes.iter().map(|write| apart.write(write)).collect();
+    let one_by_one: Vec<_> = writes.iter().map(|write| unbatched.write(write)).collect();
     assert_eq!(answers, one_by_one);
     for family in [Family::Records, Family::Values] {
-        assert_eq!(together.store.entries(family), apart.store.entries(family));
+        assert_eq!(
+            together.store.entries(family),
+            unbatched.store.entries(family)
+        );
     }
     assert_eq!(
         together.store.entries(Family::Values),
@@ -468,13 +471,13 @@ fn corrupt_record_refuses_reads_and_writes() {
     let key = rig.storage_key(GROUP, "k");
     // Corrupt the timestamp, which decides which version wins.
     rig.store
-        .damage(Family::Records, &key, |bytes| bytes[2] ^= 0x40);
+        .corrupt(Family::Records, &key, |bytes| bytes[2] ^= 0x40);
     for head_only in [false, true] {
         let answer = rig.read(EPOCH, GROUP, "k", head_only);
-        assert_eq!(refused(&answer), Some(RefusalKind::Damaged));
+        assert_eq!(refused(&answer), Some(RefusalKind::Corrupt));
     }
     let newer = put(GROUP, "k", NOW_MS + 1, text("newer"));
-    assert_eq!(refused(&rig.write(&newer)), Some(RefusalKind::Damaged));
+    assert_eq!(refused(&rig.write(&newer)), Some(RefusalKind::Corrupt));
 }
 
 #[test]
@@ -484,13 +487,13 @@ fn missing_or_mismatched_large_value_is_corruption() {
     rig.write(&write);
     let key = rig.storage_key(GROUP, "k");
     rig.store
-        .damage(Family::Values, &key, |bytes| bytes[0] ^= 1);
+        .corrupt(Family::Values, &key, |bytes| bytes[0] ^= 1);
     let answer = rig.read(EPOCH, GROUP, "k", false);
-    assert_eq!(refused(&answer), Some(RefusalKind::Damaged));
+    assert_eq!(refused(&answer), Some(RefusalKind::Corrupt));
     let gone = vec![Change::Delete(Family::Values, key)];
     rig.store.write(gone).expect("the in-memory store failed");
     let answer = rig.read(EPOCH, GROUP, "k", false);
-    assert_eq!(refused(&answer), Some(RefusalKind::Damaged));
+    assert_eq!(refused(&answer), Some(RefusalKind::Corrupt));
     let head = rig.read(EPOCH, GROUP, "k", true);
     assert_eq!(
         head,
@@ -511,7 +514,9 @@ fn answers_wait_for_the_sync_of_the_writes_they_depend_on() {
     let (_, again) = rig.write_all(EPOCH, std::slice::from_ref(&write));
     assert_eq!(again, first, "a retry should wait for the same sync");
     let read = Read::new(GROUP, write.key.clone());
-    let seen = rig.replica.read(&rig.store, rig.moment(), [(EPOCH, &read)]);
+    let seen = rig
+        .replica
+        .read(&rig.store, rig.context(), [(EPOCH, &read)]);
     assert_eq!(
         rig.gate.rests_on(seen.touched),
         first,

@@ -23,9 +23,9 @@
 pub mod register;
 pub mod siblings;
 
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{Incarnation, OpId};
 use annulet_protocol::record::{Expiry, Head, Kind, Record, Version};
+use annulet_protocol::timestamp::Stamp;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -37,9 +37,9 @@ const FORMAT_LWW: u8 = 1;
 const TOMBSTONE: u8 = 1;
 const HAS_EXPIRY: u8 = 1 << 1;
 const OTHER_CLIENT: u8 = 1 << 2;
-const VALUE_APART: u8 = 1 << 3;
+const VALUE_SEPARATE: u8 = 1 << 3;
 const VALUE_GONE: u8 = 1 << 4;
-const KNOWN_FLAGS: u8 = TOMBSTONE | HAS_EXPIRY | OTHER_CLIENT | VALUE_APART | VALUE_GONE;
+const KNOWN_FLAGS: u8 = TOMBSTONE | HAS_EXPIRY | OTHER_CLIENT | VALUE_SEPARATE | VALUE_GONE;
 /// Checksum at the end of an entry.
 const CHECKSUM_BYTES: usize = 4;
 /// The length of the version that precedes a separate value.
@@ -51,10 +51,13 @@ pub fn encode(record: &Record) -> (Bytes, Option<Bytes>) {
     if value.len() <= INLINE_VALUE_BYTES_MAX {
         return (encode_whole(record), None);
     }
-    let mut apart = BytesMut::with_capacity(VERSION_BYTES + value.len());
-    put_version(&mut apart, &head.version);
-    apart.put_slice(value);
-    (encode_apart(head, value.len() as u64), Some(apart.freeze()))
+    let mut separate = BytesMut::with_capacity(VERSION_BYTES + value.len());
+    put_version(&mut separate, &head.version);
+    separate.put_slice(value);
+    (
+        encode_separate(head, value.len() as u64),
+        Some(separate.freeze()),
+    )
 }
 
 /// Encodes a record as one entry, whatever the size of its value.
@@ -65,8 +68,8 @@ pub fn encode_whole(record: &Record) -> Bytes {
 }
 
 /// Encodes the entry of a record whose value is stored separately.
-pub fn encode_apart(head: &Head, length: u64) -> Bytes {
-    let mut bytes = encode_head(head, VALUE_APART, 8);
+pub fn encode_separate(head: &Head, length: u64) -> Bytes {
+    let mut bytes = encode_head(head, VALUE_SEPARATE, 8);
     bytes.put_u64(length);
     seal(bytes)
 }
@@ -131,16 +134,16 @@ pub enum StoredValue {
     /// In [`Family::Values`], with this length.
     ///
     /// [`Family::Values`]: crate::storage::Family::Values
-    Apart(u64),
+    Separate(u64),
     /// Removed after it expired.
     Gone,
 }
 
 impl StoredValue {
     /// The size of the value if it is stored separately, or else 0.
-    pub(crate) fn apart_bytes(&self) -> u64 {
+    pub(crate) fn separate_bytes(&self) -> u64 {
         match self {
-            Self::Apart(length) => *length,
+            Self::Separate(length) => *length,
             Self::Inline(_) | Self::Gone => 0,
         }
     }
@@ -151,7 +154,7 @@ impl Stored {
     pub fn value_bytes(&self) -> u64 {
         match &self.value {
             StoredValue::Inline(value) => value.len() as u64,
-            StoredValue::Apart(length) => *length,
+            StoredValue::Separate(length) => *length,
             StoredValue::Gone => 0,
         }
     }
@@ -218,14 +221,14 @@ pub fn decode(mut bytes: Bytes) -> Result<Stored, String> {
         kind,
         expiry,
     };
-    let value = match flags & (VALUE_APART | VALUE_GONE) {
+    let value = match flags & (VALUE_SEPARATE | VALUE_GONE) {
         0 => {
             return Ok(Stored {
                 head,
                 value: StoredValue::Inline(bytes),
             });
         }
-        VALUE_APART => StoredValue::Apart(bytes.try_get_u64().map_err(read)?),
+        VALUE_SEPARATE => StoredValue::Separate(bytes.try_get_u64().map_err(read)?),
         VALUE_GONE => StoredValue::Gone,
         _ => return Err("a stored record marks its value as both separate and removed".into()),
     };
@@ -301,13 +304,13 @@ mod tests {
     }
 
     fn round_trip(record: &Record) -> Record {
-        let (entry, apart) = encode(record);
+        let (entry, separate) = encode(record);
         let stored = decode(entry).expect("just encoded");
         let value = match stored.value {
             StoredValue::Inline(value) => value,
-            StoredValue::Apart(length) => {
-                let apart = apart.expect("flagged as apart");
-                decode_value(apart, &stored.head.version, length).expect("just encoded")
+            StoredValue::Separate(length) => {
+                let separate = separate.expect("flagged as apart");
+                decode_value(separate, &stored.head.version, length).expect("just encoded")
             }
             StoredValue::Gone => panic!("the encoded value is missing"),
         };
@@ -319,9 +322,9 @@ mod tests {
 
     #[test]
     fn the_disk_format_never_changes() {
-        let (entry, apart) = encode(&record(Some("v".into()), Some(77)));
+        let (entry, separate) = encode(&record(Some("v".into()), Some(77)));
         let hex: String = entry.iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(apart, None);
+        assert_eq!(separate, None);
         assert_eq!(
             hex,
             "0102000000000000000305050505050505050505050505050505\
@@ -347,9 +350,9 @@ mod tests {
     fn any_flipped_bit_of_an_entry_is_detected() {
         let (entry, _) = encode(&record(Some("v".into()), Some(77)));
         for bit in 0..entry.len() * 8 {
-            let mut damaged = entry.to_vec();
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            assert!(decode(damaged.into()).is_err(), "bit {bit}");
+            let mut corrupt = entry.to_vec();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            assert!(decode(corrupt.into()).is_err(), "bit {bit}");
         }
     }
 

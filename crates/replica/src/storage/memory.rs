@@ -76,11 +76,11 @@ impl MemoryStore {
     }
 
     /// Corrupts a stored value in place, as a failing disk does.
-    pub fn damage(&self, family: Family, key: &Bytes, damage: impl FnOnce(&mut Vec<u8>)) {
+    pub fn corrupt(&self, family: Family, key: &Bytes, corruption: impl FnOnce(&mut Vec<u8>)) {
         let mut inner = self.lock();
         if let Some(value) = inner.entries.get_mut(&(family, key.clone())) {
             let mut bytes = value.to_vec();
-            damage(&mut bytes);
+            corruption(&mut bytes);
             *value = bytes.into();
         }
     }

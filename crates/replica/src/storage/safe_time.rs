@@ -37,7 +37,7 @@ mod tests {
         assert_eq!(load(&store).unwrap(), None);
         store.write(vec![save(7)]).unwrap();
         assert_eq!(load(&store).unwrap(), Some(7));
-        store.damage(Family::Notes, &KEY, |value| value[0] ^= 1);
+        store.corrupt(Family::Notes, &KEY, |value| value[0] ^= 1);
         assert_eq!(load(&store).unwrap(), Some(0));
     }
 }

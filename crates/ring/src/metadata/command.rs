@@ -106,11 +106,11 @@ fn with_voters(
         }
     }
     // Change the voters only if one of them is affected. Reconciliation adds more later.
-    let is_active = |keeper: &NodeId| {
-        let active = |member: &Member| member.id == *keeper && member.state == MemberState::Active;
+    let is_active = |voter: &NodeId| {
+        let active = |member: &Member| member.id == *voter && member.state == MemberState::Active;
         members.iter().any(active)
     };
-    let keepers = if view.tip.keepers.iter().all(is_active) {
+    let voters = if view.tip.keepers.iter().all(is_active) {
         view.tip.keepers.clone()
     } else {
         voters::follow(&members, &view.tip.keepers, lost)
@@ -118,7 +118,7 @@ fn with_voters(
     check(
         view,
         EpochRecord {
-            keepers: voters::if_others(&keepers, view),
+            voters: voters::if_others(&voters, view),
             ..record
         },
     )

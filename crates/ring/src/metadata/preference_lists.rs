@@ -56,8 +56,8 @@ pub(super) fn change(
     for change in changes {
         match change {
             ListChange::Opened(next) => open(view, next, before, epoch)?,
-            ListChange::Closed(place) => emptied |= settle(view, *place, true, epoch)?,
-            ListChange::Aborted(place) => emptied |= settle(view, *place, false, epoch)?,
+            ListChange::Closed(place) => emptied |= close_move(view, *place, true, epoch)?,
+            ListChange::Aborted(place) => emptied |= close_move(view, *place, false, epoch)?,
         }
     }
     if emptied {
@@ -111,7 +111,7 @@ fn open(view: &mut View, next: &NextList, before: &[NodeId], epoch: u64) -> Resu
 }
 
 /// Completes or aborts a partition's move. Returns whether its list is now empty.
-fn settle(view: &mut View, place: ListPlace, takes: bool, epoch: u64) -> Result<bool, String> {
+fn close_move(view: &mut View, place: ListPlace, takes: bool, epoch: u64) -> Result<bool, String> {
     let ListPlace { partition, since } = place;
     let set = view.table.lists_epoch(partition);
     if view.table.joint(partition).is_none() || set != since {
@@ -129,15 +129,18 @@ fn settle(view: &mut View, place: ListPlace, takes: bool, epoch: u64) -> Result<
 /// member.
 fn renamed(view: &View, step: Step, before: &[NodeId]) -> Option<Step> {
     // The cast is safe: there are at most `MEMBERS_MAX` members.
-    let index = |owner: u32| view.place(*before.get(owner as usize)?).map(|at| at as u32);
+    let index = |replica: u32| {
+        view.place(*before.get(replica as usize)?)
+            .map(|at| at as u32)
+    };
     Some(match step {
-        Step::Replaced { position, owner } => Step::Replaced {
+        Step::Replaced { position, replica } => Step::Replaced {
             position,
-            owner: index(owner)?,
+            replica: index(replica)?,
         },
-        Step::Inserted { position, owner } => Step::Inserted {
+        Step::Inserted { position, replica } => Step::Inserted {
             position,
-            owner: index(owner)?,
+            replica: index(replica)?,
         },
         Step::Removed { .. } | Step::Swapped { .. } => step,
     })

@@ -15,7 +15,8 @@
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::metadata::{
-    Accept, ChainAnswer, ChainQuestion, Decided, EpochId, EpochRecord, Offer, Prepare, Promised,
+    Accept, Decided, EpochId, EpochRecord, MetadataAnswer, MetadataQuestion, Offer, Prepare,
+    Promised,
 };
 use annulet_protocol::view::View;
 use bytes::Bytes;
@@ -27,7 +28,7 @@ const CATCH_UPS_MAX: usize = 3;
 #[derive(Clone, Debug)]
 pub struct Proposer {
     of: EpochId,
-    keepers: Vec<NodeId>,
+    voters: Vec<NodeId>,
     /// The voters of the proposed record.
     next_voters: Vec<NodeId>,
     /// The record to propose if none was accepted earlier.
@@ -78,7 +79,7 @@ enum VoterReply {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
     /// Send a request to a node, which may be this one.
-    Ask(Question, ChainQuestion),
+    Ask(Question, MetadataQuestion),
     /// Offer a node the local records that follow this epoch.
     Bring(Question, EpochId),
     /// Store this decided record durably, then call [`Proposer::handle_taken`].
@@ -117,16 +118,16 @@ impl Proposer {
     /// An attempt to decide `own` as the successor of the view's epoch.
     pub fn new(view: &View, own: Bytes, ballot: Ballot) -> Self {
         // The voters refuse an undecodable record, so it does not matter which are asked.
-        let named = EpochRecord::decode(&own).map_or_else(|_| Vec::new(), |record| record.keepers);
-        let keepers = view.tip.keepers.clone();
+        let named = EpochRecord::decode(&own).map_or_else(|_| Vec::new(), |record| record.voters);
+        let voters = view.tip.keepers.clone();
         Self {
             of: view.point(),
             next_voters: if named.is_empty() {
-                keepers.clone()
+                voters.clone()
             } else {
                 named
             },
-            keepers,
+            voters,
             own,
             ballot,
             stage: Stage::Receipts,
@@ -161,17 +162,17 @@ impl Proposer {
     }
 
     /// Handles a node's reply.
-    pub fn handle_answer(&mut self, from: Question, answer: ChainAnswer) -> Vec<Effect> {
+    pub fn handle_answer(&mut self, from: Question, answer: MetadataAnswer) -> Vec<Effect> {
         let Some(at) = self.expected(from) else {
             return Vec::new();
         };
         match answer {
-            ChainAnswer::Decided(Decided { record }) if !self.is_spreading() => {
+            MetadataAnswer::Decided(Decided { record }) if !self.is_spreading() => {
                 return self.take(record);
             }
-            ChainAnswer::Holds(point) => return self.holds(at, point),
-            ChainAnswer::Lacks(point) => return self.catch_up(at, point),
-            ChainAnswer::Promised(Promised { ballot, record }) => {
+            MetadataAnswer::Holds(point) => return self.holds(at, point),
+            MetadataAnswer::Lacks(point) => return self.catch_up(at, point),
+            MetadataAnswer::Promised(Promised { ballot, record }) => {
                 if let Stage::Preparing(best) = &mut self.stage {
                     self.asked[at].reply = VoterReply::Yes;
                     let higher = best.as_ref().is_none_or(|(known, _)| ballot > *known);
@@ -180,23 +181,23 @@ impl Proposer {
                     }
                 }
             }
-            ChainAnswer::Accepted(_) if matches!(self.stage, Stage::Accepting(_)) => {
+            MetadataAnswer::Accepted(_) if matches!(self.stage, Stage::Accepting(_)) => {
                 self.asked[at].reply = VoterReply::Yes;
             }
-            ChainAnswer::Rejected(ballot) => {
+            MetadataAnswer::Rejected(ballot) => {
                 self.asked[at].reply = VoterReply::Rejected;
                 self.preempted_by = self.preempted_by.max(ballot);
             }
-            ChainAnswer::Refused(why) => {
+            MetadataAnswer::Refused(why) => {
                 self.asked[at].reply = VoterReply::Failed;
                 self.refusal = Some(why);
             }
-            ChainAnswer::Accepted(_)
-            | ChainAnswer::Decided(_)
-            | ChainAnswer::Copied(_)
-            | ChainAnswer::Stands(_)
-            | ChainAnswer::SealedAbove(_)
-            | ChainAnswer::Unknown => {
+            MetadataAnswer::Accepted(_)
+            | MetadataAnswer::Decided(_)
+            | MetadataAnswer::Copied(_)
+            | MetadataAnswer::Stands(_)
+            | MetadataAnswer::SealedAbove(_)
+            | MetadataAnswer::Unknown => {
                 self.asked[at].reply = VoterReply::Failed;
             }
         }
@@ -220,8 +221,8 @@ impl Proposer {
         let record = record.clone();
         match EpochRecord::decode(&record) {
             Ok(decoded) => {
-                if !decoded.keepers.is_empty() {
-                    self.keepers.clone_from(&decoded.keepers);
+                if !decoded.voters.is_empty() {
+                    self.voters.clone_from(&decoded.voters);
                 }
                 self.enter(Stage::Spreading(record, decoded.point()))
             }
@@ -315,7 +316,7 @@ impl Proposer {
         }
         let of = match stage {
             Stage::Receipts => &self.next_voters,
-            _ => &self.keepers,
+            _ => &self.voters,
         };
         self.stage = stage;
         let first = self.last_id + 1;
@@ -338,17 +339,17 @@ impl Proposer {
         let of = self.of;
         let ballot = self.ballot;
         let question = match &self.stage {
-            Stage::Preparing(_) => ChainQuestion::Prepare(Prepare { of, ballot }),
-            Stage::Accepting(record) => ChainQuestion::Accept(Accept {
+            Stage::Preparing(_) => MetadataQuestion::Prepare(Prepare { of, ballot }),
+            Stage::Accepting(record) => MetadataQuestion::Accept(Accept {
                 of,
                 ballot,
                 record: record.clone(),
             }),
             Stage::Spreading(record, target) => {
-                ChainQuestion::Offer(Offer::new(vec![record.clone()], of, *target))
+                MetadataQuestion::Offer(Offer::new(vec![record.clone()], of, *target))
             }
             Stage::Receipts | Stage::Taking(_) | Stage::Over => {
-                ChainQuestion::Offer(Offer::new(Vec::new(), of, of))
+                MetadataQuestion::Offer(Offer::new(Vec::new(), of, of))
             }
         };
         let VoterRequest { node, name, .. } = self.asked[at];

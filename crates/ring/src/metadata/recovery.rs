@@ -26,7 +26,7 @@ use super::{Relation, apply, voters};
 use annulet_protocol::ids::{ChangeId, EpochHash, NodeId};
 use annulet_protocol::limits::GENERATION_MAX;
 use annulet_protocol::metadata::recovery::{ForcedReconfiguration, MemberFound, Seal, Stands};
-use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, EpochId, EpochRecord};
+use annulet_protocol::metadata::{EpochId, EpochRecord, MetadataAnswer, MetadataQuestion};
 use annulet_protocol::view::View;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,7 +82,7 @@ enum MemberReply {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
     /// Send a request to a member, which may be this node.
-    Ask(Question, ChainQuestion),
+    Ask(Question, MetadataQuestion),
     /// Store these records durably, then call [`Recovery::handle_taken`].
     Take(Vec<Bytes>),
     /// The recovery is finished.
@@ -97,7 +97,7 @@ pub struct Report {
     /// The newest epoch that was found.
     pub newest: EpochId,
     /// That epoch's voters.
-    pub keepers: Vec<NodeId>,
+    pub voters: Vec<NodeId>,
     /// The result.
     pub outcome: Outcome,
 }
@@ -174,7 +174,7 @@ impl Recovery {
         let ask = |asked: &MemberRequest| {
             let MemberRequest { node, name, .. } = *asked;
             let seal = Seal { generation, after };
-            Effect::Ask(Question { node, name }, ChainQuestion::Seal(seal))
+            Effect::Ask(Question { node, name }, MetadataQuestion::Seal(seal))
         };
         self.asked.iter().map(ask).collect()
     }
@@ -184,13 +184,13 @@ impl Recovery {
     pub fn handle_answer(
         &mut self,
         from: Question,
-        answer: ChainAnswer,
+        answer: MetadataAnswer,
         relation: Relation,
     ) -> Vec<Effect> {
         let reply = match answer {
-            ChainAnswer::Stands(stands) => MemberReply::Stands(stands, relation),
-            ChainAnswer::SealedAbove(generation) => MemberReply::Above(generation),
-            ChainAnswer::Refused(why) => MemberReply::Failed(why),
+            MetadataAnswer::Stands(stands) => MemberReply::Stands(stands, relation),
+            MetadataAnswer::SealedAbove(generation) => MemberReply::Above(generation),
+            MetadataAnswer::Refused(why) => MemberReply::Failed(why),
             _ => MemberReply::Failed("unexpected reply: the node may run another version".into()),
         };
         self.record_reply(from, reply)
@@ -249,15 +249,15 @@ impl Recovery {
         };
         let sealed = |(_, stands, _): (NodeId, &Stands, Relation)| stands.sealed;
         let begun = self.stands().map(sealed).max() > Some(found.view.tip.generation);
-        let keepers = &found.view.tip.keepers;
-        let there = keepers.iter().filter(|keeper| self.answers(**keeper));
+        let voters = &found.view.tip.keepers;
+        let there = voters.iter().filter(|voter| self.answers(**voter));
         let there = there.count();
-        let all = keepers.len();
+        let all = voters.len();
         // A recovering voter votes again only after it has heard from enough of the others.
         let can_recover = there == all || there > all.div_ceil(2);
-        let stuck = self.stands().filter(|(node, stands, _)| {
-            stands.recovering && !can_recover && keepers.contains(node)
-        });
+        let stuck = self
+            .stands()
+            .filter(|(node, stands, _)| stands.recovering && !can_recover && voters.contains(node));
         if there - stuck.count() > all / 2 && !begun {
             return self.finish(Outcome::Refused(format!(
                 "nothing to recover: {there} of the {all} metadata voters are reachable, which is \
@@ -441,8 +441,8 @@ impl Recovery {
             .stands()
             .filter(|(_, stands, _)| stands.newest.number >= self.first);
         let answer: Vec<_> = reached.map(|(node, ..)| node).collect();
-        let keepers = voters::after_recovery(&view.members, &view.tip.keepers, &answer);
-        if keepers.is_empty() {
+        let voters = voters::after_recovery(&view.members, &view.tip.keepers, &answer);
+        if voters.is_empty() {
             let why = "no reachable node is active, and only active nodes can be metadata voters: \
                        bring an active node back";
             return Err(why.into());
@@ -451,14 +451,20 @@ impl Recovery {
             generation: self.generation,
             number: view.epoch.saturating_add(1),
             before: view.tip.hash,
-            keepers: keepers.clone(),
+            voters: voters.clone(),
             change: self.id,
             ..EpochRecord::default()
         };
         apply(&view, &record).map_err(|error| error.to_string())?;
         records.push(record.encode());
         let epoch = record.point();
-        Ok((records, ForcedReconfiguration { epoch, keepers }))
+        Ok((
+            records,
+            ForcedReconfiguration {
+                epoch,
+                keepers: voters,
+            },
+        ))
     }
 
     fn finish(&mut self, outcome: Outcome) -> Vec<Effect> {
@@ -492,7 +498,7 @@ impl Recovery {
         let report = Report {
             members: members.collect(),
             newest: view.point(),
-            keepers: view.tip.keepers.clone(),
+            voters: view.tip.keepers.clone(),
             outcome,
         };
         vec![Effect::Done(Box::new(report))]

@@ -7,7 +7,7 @@ use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::{Durability, Mode};
 use annulet_protocol::ids::{ChangeId, ClusterId, NodeId};
 use annulet_protocol::level::Level;
-use annulet_protocol::metadata::{BucketCommand, ChainAnswer, DeleteBucket, SetBucket};
+use annulet_protocol::metadata::{BucketCommand, DeleteBucket, MetadataAnswer, SetBucket};
 use annulet_protocol::view::{Member, MemberState};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
@@ -191,14 +191,14 @@ fn forked_out_of_order_or_invalid_epoch_record_is_rejected() {
         other => panic!("{other:?}"),
     };
     let same = EpochRecord {
-        keepers: Vec::new(),
+        voters: Vec::new(),
         ..sound.clone()
     };
     assert_eq!(apply(&view, &same).unwrap().tip.keepers, view.tip.keepers);
-    for keepers in [vec![1, 2], vec![1, 1, 2], vec![9]] {
-        let keepers = keepers.into_iter().map(NodeId).collect();
+    for voters in [vec![1, 2], vec![1, 1, 2], vec![9]] {
+        let voters = voters.into_iter().map(NodeId).collect();
         let record = EpochRecord {
-            keepers,
+            voters,
             ..sound.clone()
         };
         assert!(unsound(record).contains("metadata voter"));
@@ -303,11 +303,11 @@ proptest! {
 fn new_voters_confirm_the_view_before_the_old_ones_vote() {
     let view = first(5);
     let heir = NodeId(5);
-    let proposer = |keepers| {
+    let proposer = |voters| {
         let own = EpochRecord {
             number: view.epoch + 1,
             before: view.tip.hash,
-            keepers,
+            voters,
             ..EpochRecord::default()
         };
         Proposer::new(&view, own.encode(), Ballot::default())
@@ -329,6 +329,6 @@ fn new_voters_confirm_the_view_before_the_old_ones_vote() {
     let mut proposer = proposer(vec![heir]);
     let receipts = asked(proposer.start());
     assert_eq!(nodes(&receipts), [heir]);
-    let votes = asked(proposer.handle_answer(receipts[0], ChainAnswer::Holds(view.point())));
+    let votes = asked(proposer.handle_answer(receipts[0], MetadataAnswer::Holds(view.point())));
     assert_eq!(nodes(&votes), view.tip.keepers);
 }

@@ -21,7 +21,7 @@ pub(crate) fn follow(members: &[Member], before: &[NodeId], lost: &[NodeId]) -> 
     let may = |member: &Member| before.contains(&member.id) || !is_lost(member);
     let may: Vec<_> = members.iter().filter(|m| may(m)).cloned().collect();
     let active = || may.iter().filter(|m| m.state == MemberState::Active);
-    let is_active = |keeper: &NodeId| active().any(|member| member.id == *keeper);
+    let is_active = |voter: &NodeId| active().any(|member| member.id == *voter);
     let others = choose_from(&may, before);
     let stay = before.len() == count(active().count())
         && before.iter().all(is_active)
@@ -30,15 +30,15 @@ pub(crate) fn follow(members: &[Member], before: &[NodeId], lost: &[NodeId]) -> 
 }
 
 /// The most voters in one region, and in one zone: how many can fail together.
-fn crowding(members: &[Member], keepers: &[NodeId]) -> (usize, usize) {
-    let keepers = members.iter().filter(|m| keepers.contains(&m.id));
-    let keepers: Vec<_> = keepers.collect();
+fn crowding(members: &[Member], voters: &[NodeId]) -> (usize, usize) {
+    let voters = members.iter().filter(|m| voters.contains(&m.id));
+    let voters: Vec<_> = voters.collect();
     let most = |are_together: fn(&Member, &Member) -> bool| {
         let neighbours = |one: &&Member| {
-            let others = keepers.iter().filter(|other| are_together(one, other));
+            let others = voters.iter().filter(|other| are_together(one, other));
             others.count()
         };
-        keepers.iter().map(neighbours).max().unwrap_or_default()
+        voters.iter().map(neighbours).max().unwrap_or_default()
     };
     (
         most(|one, other| one.region == other.region),
@@ -59,11 +59,11 @@ pub(super) fn after_recovery(
 }
 
 /// The voters as a record lists them: empty if they are unchanged.
-pub(crate) fn if_others(keepers: &[NodeId], before: &View) -> Vec<NodeId> {
-    if *keepers == before.tip.keepers {
+pub(crate) fn if_others(voters: &[NodeId], before: &View) -> Vec<NodeId> {
+    if *voters == before.tip.keepers {
         Vec::new()
     } else {
-        keepers.to_vec()
+        voters.to_vec()
     }
 }
 
@@ -92,9 +92,9 @@ fn choose_from(members: &[Member], before: &[NodeId]) -> Vec<NodeId> {
         let Some(least) = least else { break };
         chosen.push(left.remove(least));
     }
-    let mut keepers: Vec<_> = chosen.into_iter().map(|member| member.id).collect();
-    keepers.sort_unstable();
-    keepers
+    let mut voters: Vec<_> = chosen.into_iter().map(|member| member.id).collect();
+    voters.sort_unstable();
+    voters
 }
 
 #[cfg(test)]
@@ -114,9 +114,9 @@ mod tests {
     }
 
     fn check(places: &[(&str, &str)], expected: &[u64]) {
-        let keepers = choose(&members(places));
-        let keepers: Vec<_> = keepers.into_iter().map(|keeper| keeper.0).collect();
-        assert_eq!(keepers, expected, "{places:?}");
+        let voters = choose(&members(places));
+        let voters: Vec<_> = voters.into_iter().map(|voter| voter.0).collect();
+        assert_eq!(voters, expected, "{places:?}");
     }
 
     #[test]

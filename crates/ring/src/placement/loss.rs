@@ -78,8 +78,8 @@ fn affected(view: &View, gone: &[bool], layout: Layout<'_>) -> Affected {
         let mut left_in_all = 0;
         let tables = view.table.regions.iter();
         for table in tables.filter(|table| layout.covers(&table.region)) {
-            let owners = table.list(partition).take(layout.replicas.into());
-            let gone: Vec<_> = owners.map(|at| gone.get(at) == Some(&true)).collect();
+            let replicas = table.list(partition).take(layout.replicas.into());
+            let gone: Vec<_> = replicas.map(|at| gone.get(at) == Some(&true)).collect();
             let left = gone.iter().filter(|gone| !**gone).count();
             all += gone.len();
             left_in_all += left;

@@ -101,7 +101,7 @@ pub struct RegionPlan {
     pub length: usize,
     /// One list per partition: `owners[p * length + i]` is the member index of replica `i` of
     /// partition `p`.
-    pub owners: Vec<u32>,
+    pub replicas: Vec<u32>,
     /// The members whose capacity the constraints leave partly idle, in member order.
     pub unused: Vec<Unused>,
 }
@@ -114,7 +114,7 @@ impl RegionPlan {
     #[must_use]
     pub fn list(&self, partition: u32) -> &[u32] {
         let start = partition as usize * self.length;
-        &self.owners[start..start + self.length]
+        &self.replicas[start..start + self.length]
     }
 }
 
@@ -307,14 +307,14 @@ fn build_region(
     let counts = positions::count(&shares.quotas, &region.zones_in_turn(), region.length);
     let mut lists = zones::spread(&region, &counts);
     prefix_zones::improve(&region, &mut lists);
-    let owners = lists
+    let replicas = lists
         .into_iter()
         .map(|node| region.nodes[node as usize].member)
         .collect();
     RegionPlan {
         region: name.to_owned(),
         length: region.length,
-        owners,
+        replicas,
         unused: shares.unused,
     }
 }

@@ -61,7 +61,7 @@ impl ReplicaSet {
         let table = &view.table;
         let most = usize::from(layout.replicas);
         // Built in place, to avoid copies.
-        let mut owners = Self {
+        let mut replicas = Self {
             regions: Lists::new(),
             next: None,
             epoch: table.lists_epoch(partition),
@@ -70,18 +70,18 @@ impl ReplicaSet {
         let regions = table.regions.iter().enumerate();
         for (region, lists) in regions.filter(|(_, lists)| layout.covers(&lists.region)) {
             let nodes = Nodes::new();
-            owners.regions.push(RegionReplicas { region, nodes });
-            if let Some(list) = owners.regions.last_mut() {
+            replicas.regions.push(RegionReplicas { region, nodes });
+            if let Some(list) = replicas.regions.last_mut() {
                 take(view, most, lists.list(partition), &mut list.nodes);
             }
-            if owners.regions.last().is_some_and(|l| l.nodes.is_empty()) {
-                owners.regions.pop();
+            if replicas.regions.last().is_some_and(|l| l.nodes.is_empty()) {
+                replicas.regions.pop();
             }
         }
         if let Some(joint) = table.joint(partition) {
-            owners.next = next(view, layout, joint, &owners.regions);
+            replicas.next = next(view, layout, joint, &replicas.regions);
         }
-        owners
+        replicas
     }
 
     /// The replica set of a partition that is not moving.
@@ -97,7 +97,7 @@ impl ReplicaSet {
     /// All distinct replicas: the current ones by region, then the incoming ones.
     pub fn all(&self) -> impl Iterator<Item = NodeId> + '_ {
         let current = nodes_of(&self.regions);
-        let owns = |node: &NodeId| nodes_of(&self.regions).any(|owner| owner == *node);
+        let owns = |node: &NodeId| nodes_of(&self.regions).any(|replica| replica == *node);
         let next = self.next.as_deref().into_iter().flat_map(nodes_of);
         current.chain(next.filter(move |node| !owns(node)))
     }
@@ -109,7 +109,7 @@ impl ReplicaSet {
 
     /// Whether this node is a current or incoming replica.
     pub fn contains(&self, node: NodeId) -> bool {
-        self.all().any(|owner| owner == node)
+        self.all().any(|replica| replica == node)
     }
 
     /// The index of the region in which this node is a replica.
@@ -200,7 +200,7 @@ pub fn next_lists(view: &View, joint: &Joint) -> Vec<Nodes> {
             nodes(
                 view,
                 usize::MAX,
-                joint.next.iter().map(|owner| *owner as usize),
+                joint.next.iter().map(|replica| *replica as usize),
             )
         } else {
             nodes(view, usize::MAX, table.list(joint.partition))
@@ -263,7 +263,7 @@ fn nodes_of(lists: &Lists) -> impl Iterator<Item = NodeId> + '_ {
 
 /// Whether both have the same nodes, in any order.
 fn have_same_nodes(one: &Lists, other: &Lists) -> bool {
-    let holds = |lists: &Lists, node| nodes_of(lists).any(|owner| owner == node);
+    let holds = |lists: &Lists, node| nodes_of(lists).any(|replica| replica == node);
     nodes_of(one).count() == nodes_of(other).count() && nodes_of(one).all(|node| holds(other, node))
 }
 
@@ -318,7 +318,7 @@ mod tests {
                 replicas,
                 ..Bucket::new(1, "default")
             };
-            let short = ReplicaSet::of(&view, &bucket, KeyHash::arc(partition, 16).0);
+            let short = ReplicaSet::of(&view, &bucket, KeyHash::token_range(partition, 16).0);
             assert_eq!(
                 short,
                 ReplicaSet::of_any(&view, Layout::everywhere(replicas), partition)

@@ -31,7 +31,7 @@ use annulet_protocol::features::SURVEY;
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::limits::{JOINT_MAX, LIST_CHANGES_MAX};
 use annulet_protocol::metadata::{
-    ChainAnswer, ChainQuestion, Copies, CopiesOver, EpochRecord, ListChange, Offer, Step,
+    Copies, CopiesOver, EpochRecord, ListChange, MetadataAnswer, MetadataQuestion, Offer, Step,
 };
 use annulet_protocol::placement::Joint;
 use annulet_protocol::view::{Member, MemberState, View};
@@ -60,7 +60,7 @@ const HANDING_MS: u64 = 600_000;
 const RETRIED_MAX: usize = 64;
 /// A survey of thousands of nodes misses some by chance, so a node is asked in every pass until it
 /// has been missed this many times in a row.
-const MISSES_UNTIL_AWAY: u32 = 3;
+const MISSES_UNTIL_DOWN: u32 = 3;
 /// Unreachable nodes are retried after this multiple of the time spent waiting for them.
 const RETRY_BACKOFF: u64 = 4;
 
@@ -113,7 +113,7 @@ pub struct Look {
     /// The time of that request.
     asked_ms: u64,
     /// The replicas of the planned moves that have been asked so far.
-    owners: BTreeSet<NodeId>,
+    replicas: BTreeSet<NodeId>,
     /// See [`Findings::done`].
     done: Vec<u32>,
     /// See [`Findings::handed`]. Until the replies arrive, it holds all candidates.
@@ -128,14 +128,14 @@ enum Stage {
     /// What the nodes have streamed or drained.
     Copies,
     /// Whether the replicas that this record affects are up.
-    Owners(EpochRecord),
+    Replicas(EpochRecord),
 }
 
 /// An action that the caller must perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
     /// Ask these nodes concurrently, then call [`Look::handle_answers`], even if there are none.
-    Ask(Vec<NodeId>, ChainQuestion),
+    Ask(Vec<NodeId>, MetadataQuestion),
     /// Plan the next step with [`reconcile::follow`], then call [`Look::handle_plan`]. Planning
     /// takes a few hundred milliseconds with tens of thousands of nodes.
     Plan(Findings),
@@ -187,8 +187,8 @@ pub fn limits(view: &View) -> Limits {
 
 /// Whether a node is the controller: the first reachable metadata voter.
 pub fn leads(view: &View, own: NodeId, is_heard: impl Fn(NodeId) -> bool) -> bool {
-    let mut keepers = view.tip.keepers.iter().copied();
-    keepers.find(|keeper| *keeper == own || is_heard(*keeper)) == Some(own)
+    let mut voters = view.tip.keepers.iter().copied();
+    voters.find(|voter| *voter == own || is_heard(*voter)) == Some(own)
 }
 
 /// Whether the controller asks for streaming progress with a survey, and not each node directly.
@@ -257,7 +257,7 @@ impl Controller {
             return pause_ms;
         }
         // An unreachable node may return, and the view may then need a change.
-        if self.silent.is_empty() && !reconcile::lacks_keepers(view) {
+        if self.silent.is_empty() && !reconcile::lacks_voters(view) {
             let filling = self.filling.keys().copied().collect();
             self.still = Some((view.ordinal(), filling));
         }
@@ -276,16 +276,16 @@ impl Controller {
     }
 
     /// The unreachable nodes to retry now, so that one that returns gets its share.
-    fn away(&self, now_ms: u64) -> Vec<NodeId> {
+    fn down(&self, now_ms: u64) -> Vec<NodeId> {
         if now_ms < self.retry_at_ms {
             return Vec::new();
         }
-        let away = self.silent.iter();
-        least_recently_asked(away.map(|(node, silence)| (*node, silence.until_ms)))
+        let down = self.silent.iter();
+        least_recently_asked(down.map(|(node, silence)| (*node, silence.until_ms)))
     }
 
     /// Records which of the `asked` nodes answered, and which are short of disk space.
-    fn note(&mut self, asked: &[NodeId], answers: &[(NodeId, ChainAnswer)], now_ms: u64) {
+    fn record(&mut self, asked: &[NodeId], answers: &[(NodeId, MetadataAnswer)], now_ms: u64) {
         self.last_pass_ms = now_ms;
         let there: BTreeSet<_> = answers.iter().map(|(from, _)| from).collect();
         for node in asked {
@@ -302,22 +302,21 @@ impl Controller {
                 silence.misses = silence.misses.saturating_add(1);
             }
         }
-        let fills_up =
-            |answer: &ChainAnswer| matches!(answer, ChainAnswer::Copied(said) if said.fills_up);
+        let fills_up = |answer: &MetadataAnswer| matches!(answer, MetadataAnswer::Copied(said) if said.fills_up);
         let filling = answers.iter().filter(|(_, answer)| fills_up(answer));
         self.filling
             .extend(filling.map(|(node, _)| (*node, now_ms)));
     }
 
     fn findings(&self, look: &Look) -> Findings {
-        let is_given_up = |node: NodeId| {
+        let is_loss_accepted = |node: NodeId| {
             let member = look.view.member(node);
             member.is_some_and(|member| member.state == MemberState::Lost)
         };
         // An unreachable node that still has partitions blocks moves. One that only has to drain
         // blocks nothing, so it gets longer.
         let mut handing: Vec<_> = self.silent.keys().copied().collect();
-        handing.retain(|node| self.handing.contains(node) && !is_given_up(*node));
+        handing.retain(|node| self.handing.contains(node) && !is_loss_accepted(*node));
         if !handing.is_empty() {
             let emptied = reconcile::emptied(&look.view);
             handing.retain(|node| emptied.contains(node));
@@ -364,7 +363,7 @@ impl Look {
             stage: Stage::Joining,
             asked: joining.clone(),
             asked_ms: now_ms,
-            owners: BTreeSet::new(),
+            replicas: BTreeSet::new(),
             done: Vec::new(),
             handed: Vec::new(),
         };
@@ -373,7 +372,7 @@ impl Look {
             let record = controller.split(EpochRecord { change, ..rest });
             return (look, Effect::Done(Some(record)));
         }
-        let question = ChainQuestion::Offer(Offer::question());
+        let question = MetadataQuestion::Offer(Offer::question());
         (look, Effect::Ask(joining, question))
     }
 
@@ -381,11 +380,11 @@ impl Look {
     pub fn handle_answers(
         &mut self,
         controller: &mut Controller,
-        answers: Vec<(NodeId, ChainAnswer)>,
+        answers: Vec<(NodeId, MetadataAnswer)>,
         now_ms: u64,
     ) -> Effect {
         let filling = controller.filling.clone();
-        controller.note(&self.asked, &answers, now_ms);
+        controller.record(&self.asked, &answers, now_ms);
         if matches!(self.stage, Stage::Joining) {
             let ready = ready(&self.view, &answers);
             return match activate(&self.view, self.change, &ready) {
@@ -393,7 +392,7 @@ impl Look {
                 None => self.ask_for_copies(controller, now_ms),
             };
         }
-        if let Stage::Owners(record) = &self.stage {
+        if let Stage::Replicas(record) = &self.stage {
             let is_silent = |node: &NodeId| controller.silent.contains_key(node);
             let is_known = |node: &NodeId| filling.contains_key(node);
             if controller.filling.keys().all(is_known) && !self.asked.iter().any(is_silent) {
@@ -419,15 +418,15 @@ impl Look {
         let Some(record) = record else {
             return Effect::Done(None);
         };
-        let mut owners = owners_moved(&self.view, &record);
-        owners.retain(|node| self.owners.insert(*node));
+        let mut replicas = replicas_moved(&self.view, &record);
+        replicas.retain(|node| self.replicas.insert(*node));
         // A long step is split when the answers are handled, even if there are none.
-        if owners.is_empty() && record.lists.len() <= LIST_CHANGES_MAX {
+        if replicas.is_empty() && record.lists.len() <= LIST_CHANGES_MAX {
             return Effect::Done(Some(record));
         }
-        self.stage = Stage::Owners(record);
-        self.asked = owners.into_iter().collect();
-        Effect::Ask(self.asked.clone(), ChainQuestion::Copies(Copies {}))
+        self.stage = Stage::Replicas(record);
+        self.asked = replicas.into_iter().collect();
+        Effect::Ask(self.asked.clone(), MetadataQuestion::Copies(Copies {}))
     }
 
     fn ask_for_copies(&mut self, controller: &mut Controller, now_ms: u64) -> Effect {
@@ -450,10 +449,10 @@ impl Look {
         // An unreachable draining node has minutes to return, and must not delay every pass.
         let rests = |node: &NodeId| silent.contains_key(node) && controller.handing.contains(node);
         asked.extend(self.handed.iter().copied().filter(|node| !rests(node)));
-        asked.extend(controller.away(now_ms));
+        asked.extend(controller.down(now_ms));
         if is_surveyed(view) {
             let missed = controller.silent.iter();
-            let missed = missed.filter(|(_, silence)| silence.misses < MISSES_UNTIL_AWAY);
+            let missed = missed.filter(|(_, silence)| silence.misses < MISSES_UNTIL_DOWN);
             asked.extend(missed.map(|(node, _)| *node));
         }
         // Poll nodes that are short of space, so that their moves start soon after it is freed.
@@ -463,14 +462,14 @@ impl Look {
         self.stage = Stage::Copies;
         self.asked = asked.into_iter().collect();
         self.asked_ms = now_ms;
-        Effect::Ask(self.asked.clone(), ChainQuestion::Copies(Copies {}))
+        Effect::Ask(self.asked.clone(), MetadataQuestion::Copies(Copies {}))
     }
 
-    fn take_copies(&mut self, controller: &mut Controller, answers: Vec<(NodeId, ChainAnswer)>) {
+    fn take_copies(&mut self, controller: &mut Controller, answers: Vec<(NodeId, MetadataAnswer)>) {
         let said = answers
             .into_iter()
             .filter_map(|(node, answer)| match answer {
-                ChainAnswer::Copied(said) => Some((node, said)),
+                MetadataAnswer::Copied(said) => Some((node, said)),
                 _ => None,
             });
         let said: BTreeMap<_, _> = said.collect();
@@ -523,11 +522,11 @@ fn is_under_way(view: &View) -> bool {
 }
 
 /// The nodes that report having this view or a later one.
-fn ready(view: &View, answers: &[(NodeId, ChainAnswer)]) -> Vec<NodeId> {
-    let holds = |answer: &ChainAnswer| match answer {
-        ChainAnswer::Holds(point) => point.ordinal() >= view.ordinal(),
+fn ready(view: &View, answers: &[(NodeId, MetadataAnswer)]) -> Vec<NodeId> {
+    let holds = |answer: &MetadataAnswer| match answer {
+        MetadataAnswer::Holds(point) => point.ordinal() >= view.ordinal(),
         // It was asked through another region.
-        ChainAnswer::Copied(copies) => copies.epoch >= view.ordinal(),
+        MetadataAnswer::Copied(copies) => copies.epoch >= view.ordinal(),
         _ => false,
     };
     let ready = answers.iter().filter(|(_, answer)| holds(answer));
@@ -535,24 +534,24 @@ fn ready(view: &View, answers: &[(NodeId, ChainAnswer)]) -> Vec<NodeId> {
 }
 
 /// The current and incoming replicas of the partitions that a record starts moving.
-fn owners_moved(view: &View, record: &EpochRecord) -> BTreeSet<NodeId> {
-    let mut owners = BTreeSet::new();
+fn replicas_moved(view: &View, record: &EpochRecord) -> BTreeSet<NodeId> {
+    let mut replicas = BTreeSet::new();
     for change in &record.lists {
         let ListChange::Opened(next) = change else {
             continue;
         };
-        owners.extend(current_lists(view, next.partition).into_iter().flatten());
-        if let Step::Replaced { owner, .. } | Step::Inserted { owner, .. } = next.step {
-            let comes = view.members.get(owner as usize);
-            owners.extend(comes.map(|member| member.id));
+        replicas.extend(current_lists(view, next.partition).into_iter().flatten());
+        if let Step::Replaced { replica, .. } | Step::Inserted { replica, .. } = next.step {
+            let comes = view.members.get(replica as usize);
+            replicas.extend(comes.map(|member| member.id));
         }
     }
     // No move waits for a node that was given up, so neither does its start.
-    owners.retain(|node| {
+    replicas.retain(|node| {
         view.member(*node)
             .is_none_or(|m| m.state != MemberState::Lost)
     });
-    owners
+    replicas
 }
 
 #[cfg(test)]

@@ -238,7 +238,7 @@ impl RebalancePlan {
             partitions_before: view.table.partitions,
             partitions: spec.partitions,
             under_way: under_way.len(),
-            replicas: wanted.iter().map(|plan| plan.owners.len() as u64).sum(),
+            replicas: wanted.iter().map(|plan| plan.replicas.len() as u64).sum(),
             moving: tally.moving,
             moving_bytes: tally.moving_bytes(),
             dropped: tally.dropped,

@@ -68,11 +68,11 @@ pub fn follow(
     limits: Limits,
 ) -> Result<Option<EpochRecord>, PlanError> {
     if should_double(view) {
-        let keepers = voters::follow(&view.members, &view.tip.keepers, missing.absent);
+        let voters = voters::follow(&view.members, &view.tip.keepers, missing.absent);
         let doubles = true;
         return Ok(Some(EpochRecord {
             doubles,
-            ..base_record(view, change, &keepers)
+            ..base_record(view, change, &voters)
         }));
     }
     follow_uncut(view, change, over, missing, limits)
@@ -91,17 +91,17 @@ pub fn follow_uncut(
 ) -> Result<Option<EpochRecord>, PlanError> {
     debug_assert!(missing.lost.is_sorted() && missing.silent.is_sorted());
     debug_assert!(missing.filling.is_sorted());
-    let keepers = voters::follow(&view.members, &view.tip.keepers, missing.absent);
-    let mut record = base_record(view, change, &keepers);
+    let voters = voters::follow(&view.members, &view.tip.keepers, missing.absent);
+    let mut record = base_record(view, change, &voters);
     let mut after = view.clone();
     let changes_max = if limits.is_raised() {
         2 * JOINT_MAX
     } else {
         LIST_CHANGES_MAX
     };
-    record.lists = settle(&mut after, done, missing, record.number, changes_max);
+    record.lists = close_moves(&mut after, done, missing, record.number, changes_max);
     // Membership changes apply before list changes, so they use the old view.
-    record.members = gone(view, &keepers, |node| {
+    record.members = gone(view, &voters, |node| {
         handed.contains(&node) || missing.is_lost(node)
     });
     let opened = open(&after, missing, limits)?;
@@ -110,16 +110,16 @@ pub fn follow_uncut(
     let room = room.min(changes_max - record.lists.len());
     record.lists.extend(opened.into_iter().take(room));
     let changes = !record.lists.is_empty() || !record.members.is_empty();
-    Ok((changes || !record.keepers.is_empty()).then_some(record))
+    Ok((changes || !record.voters.is_empty()).then_some(record))
 }
 
 /// A record on top of a view that changes only the voters.
-fn base_record(view: &View, change: ChangeId, keepers: &[NodeId]) -> EpochRecord {
+fn base_record(view: &View, change: ChangeId, voters: &[NodeId]) -> EpochRecord {
     EpochRecord {
         generation: view.tip.generation,
         number: view.epoch.saturating_add(1),
         before: view.tip.hash,
-        keepers: voters::if_others(keepers, view),
+        voters: voters::if_others(voters, view),
         change,
         ..EpochRecord::default()
     }
@@ -127,9 +127,9 @@ fn base_record(view: &View, change: ChangeId, keepers: &[NodeId]) -> EpochRecord
 
 /// Whether the voters would change if all nodes were reachable, because there are too few or too
 /// many share a failure domain.
-pub fn lacks_keepers(view: &View) -> bool {
-    let keepers = &view.tip.keepers;
-    voters::follow(&view.members, keepers, &[]) != *keepers
+pub fn lacks_voters(view: &View) -> bool {
+    let voters = &view.tip.keepers;
+    voters::follow(&view.members, voters, &[]) != *voters
 }
 
 /// Whether the active nodes of some region hold too few partition replicas each.
@@ -156,7 +156,7 @@ pub(crate) fn list_length(view: &View) -> usize {
 /// - its incoming node is lost or no longer active,
 /// - it would shorten a list below the current target length, or
 /// - it waits for a lost node that could be replaced first, even in another region's list.
-fn settle(
+fn close_moves(
     view: &mut View,
     done: &[u32],
     missing: Missing<'_>,
@@ -169,8 +169,8 @@ fn settle(
     };
     let arrives = |joint: &Joint, index: &u32| {
         let table = view.table.regions.iter().find(|t| t.region == joint.region);
-        let mut owners = table.into_iter().flat_map(|t| t.list(joint.partition));
-        !owners.any(|owner| owner == *index as usize)
+        let mut replicas = table.into_iter().flat_map(|t| t.list(joint.partition));
+        !replicas.any(|replica| replica == *index as usize)
     };
     let length = list_length(view);
     let mut due = BTreeMap::<&str, usize>::new();
@@ -191,8 +191,11 @@ fn settle(
         let mut go = 0;
         for table in &view.table.regions {
             let is_here = table.region == joint.region;
-            for owner in table.list(joint.partition).filter(|owner| is_lost(*owner)) {
-                if is_here && !joint.next.contains(&(owner as u32)) {
+            for replica in table
+                .list(joint.partition)
+                .filter(|replica| is_lost(*replica))
+            {
+                if is_here && !joint.next.contains(&(replica as u32)) {
                     go += 1;
                 } else {
                     stay += 1;
@@ -202,7 +205,7 @@ fn settle(
         // A move replaces one replica, so if two are lost, one stays in either case.
         let is_silent = |index: &u32| {
             let status = node_status(view, missing, *index as usize);
-            !status.answers() && status != NodeStatus::GivenUp
+            !status.answers() && status != NodeStatus::LossAccepted
         };
         go == 0 && stay > 0 && (!is_local(view, joint) || joint.next.iter().any(is_silent))
     };
@@ -288,13 +291,13 @@ fn lacking(
     silent: &BTreeSet<NodeId>,
 ) -> BTreeSet<NodeId> {
     let answers = |node: NodeId| !silent.contains(&node);
-    let is_given_up = |node: NodeId| is_in(view, node, MemberState::Lost);
+    let is_loss_accepted = |node: NodeId| is_in(view, node, MemberState::Lost);
     let lists = named_lists(view, joint.partition);
     let is_local = is_local(view, joint);
     let mut lacking = BTreeSet::new();
     for layout in &rules.layouts {
         let lacks =
-            |sources: Sources<'_>| !sources.are_enough(*layout, &lists, answers, is_given_up);
+            |sources: Sources<'_>| !sources.are_enough(*layout, &lists, answers, is_loss_accepted);
         for (region, list) in &lists {
             let is_needed = if is_local && *region != joint.region {
                 !lacks(Sources::Region(&joint.region))
@@ -349,9 +352,9 @@ pub fn emptied(view: &View) -> Vec<NodeId> {
 }
 
 /// Removes the decommissioning nodes that have no partitions, are not voters, and are `done`.
-fn gone(view: &View, keepers: &[NodeId], done: impl Fn(NodeId) -> bool) -> Vec<MemberChange> {
+fn gone(view: &View, voters: &[NodeId], done: impl Fn(NodeId) -> bool) -> Vec<MemberChange> {
     let emptied = emptied(view).into_iter();
-    let gone = emptied.filter(|node| !keepers.contains(node) && done(*node));
+    let gone = emptied.filter(|node| !voters.contains(node) && done(*node));
     let gone = gone.map(|id| MemberChange::Left(MemberGone { id }));
     gone.take(MEMBER_CHANGES_MAX).collect()
 }
@@ -361,10 +364,10 @@ fn node_status(view: &View, missing: Missing<'_>, index: usize) -> NodeStatus {
         return NodeStatus::Leaves;
     };
     match *state {
-        MemberState::Active if missing.is_silent(*id) => NodeStatus::Away,
+        MemberState::Active if missing.is_silent(*id) => NodeStatus::Down,
         MemberState::Active if missing.fills_up(*id) => NodeStatus::Filling,
         MemberState::Active => NodeStatus::Stays,
-        MemberState::Lost => NodeStatus::GivenUp,
+        MemberState::Lost => NodeStatus::LossAccepted,
         _ if missing.is_lost(*id) => NodeStatus::Lost,
         MemberState::Joining | MemberState::Leaving => NodeStatus::Leaves,
     }
@@ -444,7 +447,7 @@ pub(crate) fn present(table: &RegionTable) -> Present {
     Present {
         region: table.region.clone(),
         length: usize::from(table.length),
-        owners: table.unpacked(),
+        replicas: table.unpacked(),
     }
 }
 

@@ -21,7 +21,7 @@ use crate::placement::layout::Layout;
 use crate::placement::replicas::{Nodes, current_lists, next_lists};
 use crate::quorum::majority;
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::message::{DiskState, Hello};
+use annulet_protocol::message::{DiskState, Heartbeat};
 use annulet_protocol::metadata::{number_of, ordinal};
 use annulet_protocol::repair::status::RepairLag;
 use annulet_protocol::view::View;
@@ -43,7 +43,7 @@ pub struct StopInput<'a> {
     /// The number of hints that it holds for each replica.
     pub hints: &'a BTreeMap<NodeId, u64>,
     /// The number of `siblings` writes that it coordinated and that other replicas may lack.
-    pub unspread: u64,
+    pub unreplicated: u64,
     /// The number of token ranges that it has yet to drain.
     pub handing_over: usize,
     /// Whether it does not know the outcome of a vote on the next epoch.
@@ -66,11 +66,11 @@ pub enum WriteBlock {
 impl WriteBlock {
     /// The reason that a heartbeat reports, if any.
     #[must_use]
-    pub fn of(hello: &Hello) -> Option<Self> {
-        let disk = (hello.disk == DiskState::Full).then_some(Self::Disk);
-        let clock = hello.clock_off.then_some(Self::Clock);
+    pub fn of(heartbeat: &Heartbeat) -> Option<Self> {
+        let disk = (heartbeat.disk == DiskState::Full).then_some(Self::Disk);
+        let clock = heartbeat.clock_off.then_some(Self::Clock);
         disk.or(clock)
-            .or(hello.recovering.then_some(Self::Recovery))
+            .or(heartbeat.recovering.then_some(Self::Recovery))
     }
 }
 
@@ -94,21 +94,21 @@ pub enum Reason {
     /// Writes would lose their quorum, because this other replica rejects them.
     Hindered(NodeId, WriteBlock),
     /// The metadata voters would lose their majority.
-    Keepers {
+    Voters {
         /// The number of other voters that are reachable and up to date.
         others: usize,
         /// The total number of voters.
-        keepers: usize,
+        voters: usize,
     },
     /// The node holds undelivered hints.
     Hints {
         /// The replica that they are for.
-        owner: NodeId,
+        replica: NodeId,
         /// The number of hints.
         records: u64,
     },
     /// Other replicas may lack this many `siblings` writes that the node coordinated.
-    Unspread(u64),
+    Unreplicated(u64),
     /// This peer has not pulled this node's writes for so many milliseconds, or since it started.
     RepairLag(NodeId, Option<u64>),
     /// This many token ranges have yet to be drained to their new replicas.
@@ -155,12 +155,12 @@ pub fn reasons(input: &StopInput<'_>) -> Vec<Reason> {
     reasons.extend(lost_writes(input));
     reasons.extend(lost_voter_majority(input.view, input.own, input.peers));
     let hints = input.hints.iter().filter(|(_, records)| **records > 0);
-    reasons.extend(hints.map(|(owner, records)| Reason::Hints {
-        owner: *owner,
+    reasons.extend(hints.map(|(replica, records)| Reason::Hints {
+        replica: *replica,
         records: *records,
     }));
-    if input.unspread > 0 {
-        reasons.push(Reason::Unspread(input.unspread));
+    if input.unreplicated > 0 {
+        reasons.push(Reason::Unreplicated(input.unreplicated));
     }
     let lagging = input.lags.iter();
     let lagging = lagging.filter(|(_, lag)| !lag.compared || lag.is_overdue());
@@ -201,11 +201,11 @@ fn lost_quorums(view: &View, own: NodeId, peers: &BTreeMap<NodeId, u64>) -> BTre
         for layout in &layouts {
             let regions = view.table.regions.iter().zip(lists);
             let prefixes = regions.map(|(table, list)| layout.prefix(&table.region, list).into());
-            let owners = needing(&prefixes.collect::<Vec<_>>(), own, answers);
-            if !owners.is_empty() {
+            let replicas = needing(&prefixes.collect::<Vec<_>>(), own, answers);
+            if !replicas.is_empty() {
                 let (partitions, missing) = lost.entry(layout.replicas).or_default();
                 partitions.insert(partition);
-                let others = owners.into_iter().filter(|node| *node != own);
+                let others = replicas.into_iter().filter(|node| *node != own);
                 missing.extend(others.filter(|node| !answers(node)));
             }
         }
@@ -235,8 +235,8 @@ fn needing(regions: &[Nodes], own: NodeId, answers: impl Fn(&NodeId) -> bool) ->
     let Some(region) = regions.iter().find(|region| region.contains(&own)) else {
         return Nodes::new();
     };
-    let others = |owners: &Nodes| {
-        let others = owners.iter().filter(|node| **node != own);
+    let others = |replicas: &Nodes| {
+        let others = replicas.iter().filter(|node| **node != own);
         others.filter(|node| answers(node)).count()
     };
     let all: Nodes = regions.iter().flatten().copied().collect();
@@ -251,8 +251,8 @@ fn needing(regions: &[Nodes], own: NodeId, answers: impl Fn(&NodeId) -> bool) ->
 }
 
 fn lost_voter_majority(view: &View, own: NodeId, peers: &BTreeMap<NodeId, u64>) -> Option<Reason> {
-    let keepers = &view.tip.keepers;
-    if !keepers.contains(&own) {
+    let voters = &view.tip.keepers;
+    if !voters.contains(&own) {
         return None;
     }
     let knows = |node: &NodeId| {
@@ -261,10 +261,10 @@ fn lost_voter_majority(view: &View, own: NodeId, peers: &BTreeMap<NodeId, u64>) 
                 .get(node)
                 .is_some_and(|epoch| *epoch >= view.ordinal())
     };
-    let others = keepers.iter().filter(|node| knows(node)).count();
-    (others < majority(keepers.len())).then_some(Reason::Keepers {
+    let others = voters.iter().filter(|node| knows(node)).count();
+    (others < majority(voters.len())).then_some(Reason::Voters {
         others,
-        keepers: keepers.len(),
+        voters: voters.len(),
     })
 }
 
@@ -301,24 +301,24 @@ impl Reason {
                     format!("{of}: wait for {names} to be up and at the newest epoch")
                 }
             }
-            Self::Hindered(owner, block) => format!(
+            Self::Hindered(replica, block) => format!(
                 "writes would lose quorum because {} rejects writes: {}",
-                place(owner),
+                place(replica),
                 match block {
                     WriteBlock::Disk => "free space on its disk first",
                     WriteBlock::Clock => "correct its clock first",
                     WriteBlock::Recovery => "wait until it has recovered from its crash",
                 }
             ),
-            Self::Keepers { others, keepers } => format!(
-                "the node is one of {keepers} metadata voters, and only {others} of the others \
+            Self::Voters { others, voters } => format!(
+                "the node is one of {voters} metadata voters, and only {others} of the others \
                  would be up and at the newest epoch: too few to change buckets or membership"
             ),
-            Self::Hints { owner, records } => format!(
+            Self::Hints { replica, records } => format!(
                 "{records} hints on the node are waiting for {}: bring that node back first",
-                place(owner)
+                place(replica)
             ),
-            Self::Unspread(records) => format!(
+            Self::Unreplicated(records) => format!(
                 "{records} siblings writes that the node coordinated may not have reached all \
                  replicas: background replication sends them shortly"
             ),
@@ -333,8 +333,8 @@ impl Reason {
                 place(peer),
                 lag_ms / 1_000
             ),
-            Self::HandingOver(arcs) => format!(
-                "the node has yet to drain {arcs} token ranges that it no longer replicates: this \
+            Self::HandingOver(token_ranges) => format!(
+                "the node has yet to drain {token_ranges} token ranges that it no longer replicates: this \
                  proceeds automatically while their replicas are up"
             ),
             Self::Undecided => "the node does not yet know the outcome of a metadata change: try \

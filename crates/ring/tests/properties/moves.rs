@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::rebalance::fewest;
-use crate::support::{any_members, mixed, moved, node, present, some, wish};
+use crate::support::{any_members, mixed, moved, node, present, some, spec};
 use annulet_ring::placement::planner::{
     Candidate, Limits, MAX_LIST_LENGTH, Move, NodeStatus, Present, RegionPlan, TableSpec, build,
     moves, partitions_for, rebalance,
@@ -23,17 +23,17 @@ fn list(present: &[Present], one: &Move) -> Vec<u32> {
         return Vec::new();
     };
     let start = one.partition as usize * lists.length;
-    let list = &lists.owners[start..start + lists.length];
+    let list = &lists.replicas[start..start + lists.length];
     list.iter()
         .copied()
-        .filter(|owner| *owner != u32::MAX)
+        .filter(|replica| *replica != u32::MAX)
         .collect()
 }
 
 /// The largest number of a list's replicas that share a zone.
 fn most_in_a_zone<Z: PartialEq>(list: &[u32], zone: impl Fn(u32) -> Z) -> usize {
-    let beside = |owner: &u32| {
-        let others = list.iter().filter(|other| zone(**other) == zone(*owner));
+    let beside = |replica: &u32| {
+        let others = list.iter().filter(|other| zone(**other) == zone(*replica));
         others.count()
     };
     list.iter().map(beside).max().unwrap_or(0)
@@ -49,7 +49,7 @@ fn check_move(have: &[u32], next: &[u32]) {
         let old: BTreeSet<_> = have.iter().take(k).collect();
         let new = next[..k]
             .iter()
-            .filter(|owner| !old.contains(owner))
+            .filter(|replica| !old.contains(replica))
             .count();
         assert!(new <= 1, "{have:?} to {next:?} at {k}");
     }
@@ -67,13 +67,13 @@ fn check_limits(present: &[Present], under_way: &[Move]) {
         let new: Vec<_> = one
             .next
             .iter()
-            .filter(|owner| !have.contains(owner))
+            .filter(|replica| !have.contains(replica))
             .collect();
         new.iter()
-            .for_each(|owner| *arriving.entry(**owner).or_insert(0) += 1);
+            .for_each(|replica| *arriving.entry(**replica).or_insert(0) += 1);
         if !new.is_empty() {
             have.iter()
-                .for_each(|owner| *giving.entry(*owner).or_insert(0) += 1);
+                .for_each(|replica| *giving.entry(*replica).or_insert(0) += 1);
         }
     }
     assert!(arriving.values().all(|count| *count <= LIMITS.arriving));
@@ -97,7 +97,7 @@ fn lists(present: &[Present], partitions: u32) -> BTreeMap<String, Vec<Vec<u32>>
 
 fn planned(plans: &[RegionPlan]) -> BTreeMap<String, Vec<Vec<u32>>> {
     let lists = |plan: &RegionPlan| {
-        plan.owners
+        plan.replicas
             .chunks(plan.length)
             .map(<[u32]>::to_vec)
             .collect()
@@ -114,11 +114,11 @@ fn planned(plans: &[RegionPlan]) -> BTreeMap<String, Vec<Vec<u32>>> {
 fn run_moves(
     mut present: Vec<Present>,
     (everybody, members): (&[Candidate], &[Option<Candidate>]),
-    wish: &TableSpec,
+    spec: &TableSpec,
     mut over: impl FnMut(usize) -> usize,
 ) -> (Vec<Present>, usize) {
     let zone = |member: u32| &everybody[member as usize].zone;
-    let standing = |member: u32| match members[member as usize] {
+    let status = |member: u32| match members[member as usize] {
         Some(_) => NodeStatus::Stays,
         None => NodeStatus::Leaves,
     };
@@ -130,10 +130,8 @@ fn run_moves(
             .iter()
             .map(|lists| lists.after(&under_way))
             .collect();
-        let plan = rebalance(&done, members, wish).unwrap();
-        let new = moves(
-            &present, &plan, &under_way, LIMITS, &replicas, standing, zone,
-        );
+        let plan = rebalance(&done, members, spec).unwrap();
+        let new = moves(&present, &plan, &under_way, LIMITS, &replicas, status, zone);
         for one in &new {
             let have = list(&present, one);
             check_move(&have, &one.next);
@@ -145,14 +143,14 @@ fn run_moves(
             copied += one
                 .next
                 .iter()
-                .filter(|owner| !have.contains(owner))
+                .filter(|replica| !have.contains(replica))
                 .count();
         }
         under_way.extend(new);
         check_limits(&present, &under_way);
         if under_way.is_empty() {
             assert_eq!(
-                lists(&present, wish.partitions),
+                lists(&present, spec.partitions),
                 planned(&plan),
                 "the moves did not reach the planned table"
             );
@@ -179,7 +177,7 @@ proptest! {
         lengths in (1..=MAX_LIST_LENGTH, 1..=MAX_LIST_LENGTH),
         some_over in prop::collection::vec(1..40usize, 8),
     ) {
-        let before = build(&candidates, &wish(64, lengths.0)).unwrap();
+        let before = build(&candidates, &spec(64, lengths.0)).unwrap();
         let everybody = [&candidates[..], &joins].concat();
         let mut members = some(&everybody);
         for leave in leaves {
@@ -193,13 +191,13 @@ proptest! {
         lists.retain(|lists| regions.contains(&lists.region));
         for region in regions {
             if !lists.iter().any(|lists| lists.region == region) {
-                lists.push(Present { region, length: 1, owners: vec![u32::MAX; 64] });
+                lists.push(Present { region, length: 1, replicas: vec![u32::MAX; 64] });
             }
         }
         lists.sort_by(|a, b| a.region.cmp(&b.region));
         let mut over = some_over.into_iter().cycle();
         let members = (&everybody[..], &members[..]);
-        run_moves(lists, members, &wish(64, lengths.1), |_| over.next().unwrap());
+        run_moves(lists, members, &spec(64, lengths.1), |_| over.next().unwrap());
     }
 
     #[test]
@@ -210,17 +208,17 @@ proptest! {
         leave in prop::option::of(0..30usize),
     ) {
         let mut everybody = mixed(count, zones);
-        let before = build(&everybody, &wish(256, 3)).unwrap();
+        let before = build(&everybody, &spec(256, 3)).unwrap();
         let new = |(capacity, zone)| node(capacity, &format!("z{}", zone % zones));
         everybody.extend(joins.into_iter().map(new));
         let mut members = some(&everybody);
         if let Some(leave) = leave {
             members[leave % count as usize] = None;
         }
-        let at_once = rebalance(&present(&before), &members, &wish(256, 3)).unwrap();
+        let at_once = rebalance(&present(&before), &members, &spec(256, 3)).unwrap();
         let least = moved(&before[0], &at_once[0]);
         let members = (&everybody[..], &members[..]);
-        let (_, copied) = run_moves(present(&before), members, &wish(256, 3), |count| count / 3);
+        let (_, copied) = run_moves(present(&before), members, &spec(256, 3), |count| count / 3);
         prop_assert!(copied as f64 <= 1.05 * least as f64 + 2.0, "{copied} of {least}");
     }
 }
@@ -247,7 +245,7 @@ proptest! {
         is_lost in any::<bool>(),
     ) {
         let zone = |member: u32| member % zones;
-        let standing = |member: u32| match (planned.contains(&member), is_lost) {
+        let status = |member: u32| match (planned.contains(&member), is_lost) {
             (true, _) => NodeStatus::Stays,
             (false, true) => NodeStatus::Lost,
             (false, false) => NodeStatus::Leaves,
@@ -255,20 +253,20 @@ proptest! {
         let plan = RegionPlan {
             region: "here".into(),
             length: planned.len(),
-            owners: planned.clone(),
+            replicas: planned.clone(),
             unused: Vec::new(),
         };
         let most = most_in_a_zone(&old, zone).max(most_in_a_zone(&planned, zone));
         let mut lists = [Present {
             region: "here".into(),
             length: old.len(),
-            owners: old.clone(),
+            replicas: old.clone(),
         }];
         let wanted = [plan];
         let replicas = CopyRules::everywhere([3]);
         let mut have = old.clone();
         while have != planned {
-            let new = moves(&lists, &wanted, &[], LIMITS, &replicas, standing, zone);
+            let new = moves(&lists, &wanted, &[], LIMITS, &replicas, status, zone);
             prop_assert!(new.len() == 1, "no single move from {have:?} towards {planned:?}");
             let next = &new[0].next;
             check_move(&have, next);
@@ -283,20 +281,20 @@ proptest! {
 /// The bound applies to the sum over all changes, since one copy is a large share of a small one.
 #[test]
 fn rebalance_copies_at_most_five_percent_more_than_the_minimum() {
-    let wish = wish(256, 3);
+    let spec = spec(256, 3);
     let mut all_copied = 0;
     let mut all_fewest = 0;
     for (count, zones) in [(9, 3), (14, 4), (20, 3), (29, 6)] {
         let candidates = mixed(count, zones);
-        let before = build(&candidates, &wish).unwrap();
+        let before = build(&candidates, &spec).unwrap();
         for (joins, leaves) in [(1, 0), (3, 0), (0, 1), (2, 2)] {
             let mut everybody = candidates.clone();
             everybody.extend((0..joins).map(|new| node(1 + new, &format!("z{new}"))));
             let mut members = some(&everybody);
             members[6..6 + leaves].fill(None);
-            let at_once = rebalance(&present(&before), &members, &wish).unwrap();
+            let at_once = rebalance(&present(&before), &members, &spec).unwrap();
             let both = (&everybody[..], &members[..]);
-            let (_, copied) = run_moves(present(&before), both, &wish, |count| count / 3);
+            let (_, copied) = run_moves(present(&before), both, &spec, |count| count / 3);
             all_copied += copied;
             all_fewest += fewest(&before[0], &at_once[0], &members);
         }
@@ -311,12 +309,12 @@ fn under_replicated_partitions_move_before_those_of_a_leaving_node() {
     let lists = Present {
         region: "here".into(),
         length: 3,
-        owners: [[0, 1, 2], [0, 1, 3], [0, 1, u32::MAX], [2, 1, 0]].concat(),
+        replicas: [[0, 1, 2], [0, 1, 3], [0, 1, u32::MAX], [2, 1, 0]].concat(),
     };
     let wanted = RegionPlan {
         region: "here".into(),
         length: 3,
-        owners: [[0, 1, 4], [0, 1, 4], [0, 1, 2], [0, 1, 2]].concat(),
+        replicas: [[0, 1, 4], [0, 1, 4], [0, 1, 2], [0, 1, 2]].concat(),
         unused: Vec::new(),
     };
     let limits = |total| Limits { total, ..LIMITS };
@@ -350,12 +348,12 @@ fn move_blocked_by_a_lost_node_is_deferred_and_holds_no_receiver_slot() {
     let present = [Present {
         region: "here".into(),
         length: 3,
-        owners: lists(0),
+        replicas: lists(0),
     }];
     let wanted = [RegionPlan {
         region: "here".into(),
         length: 3,
-        owners: lists(3),
+        replicas: lists(3),
         unused: Vec::new(),
     }];
     let planned = |replicas, gone, begun: &[u32], arriving| {
@@ -371,13 +369,13 @@ fn move_blocked_by_a_lost_node_is_deferred_and_holds_no_receiver_slot() {
             ..LIMITS
         };
         let replicas = CopyRules::everywhere([replicas]);
-        let standing = |member| match member {
+        let status = |member| match member {
             0 => gone,
             _ => NodeStatus::Stays,
         };
         let zone = |member: u32| member;
         let moves = moves(
-            &present, &wanted, &under_way, limits, &replicas, standing, zone,
+            &present, &wanted, &under_way, limits, &replicas, status, zone,
         );
         let moves = moves.into_iter().map(|one| one.partition);
         moves.collect::<Vec<_>>()
@@ -389,9 +387,9 @@ fn move_blocked_by_a_lost_node_is_deferred_and_holds_no_receiver_slot() {
         "two of three replicas survive"
     );
     assert_eq!(planned(1, lost, &[], 3), [1, 0, 2]);
-    assert_eq!(planned(1, NodeStatus::GivenUp, &[], 3), [0, 1, 2]);
+    assert_eq!(planned(1, NodeStatus::LossAccepted, &[], 3), [0, 1, 2]);
     assert_eq!(
-        planned(1, NodeStatus::Away, &[], 3),
+        planned(1, NodeStatus::Down, &[], 3),
         [1],
         "a node that is down may return"
     );
@@ -407,36 +405,36 @@ fn move_blocked_by_a_lost_node_is_deferred_and_holds_no_receiver_slot() {
 #[test]
 fn down_node_blocks_only_the_moves_of_its_own_partitions() {
     let count = |lists: &[Present], member: u32| {
-        let owners = lists.iter().flat_map(|lists| &lists.owners);
-        owners.filter(|owner| **owner == member).count()
+        let replica_nodes = lists.iter().flat_map(|lists| &lists.replicas);
+        replica_nodes.filter(|replica| **replica == member).count()
     };
     let four = mixed(4, 4);
     let mut members = some(&four);
     members.push(Some(node(1, "z9")));
-    let wish = wish(64, 3);
-    let mut lists = present(&build(&four, &wish).unwrap());
+    let spec = spec(64, 3);
+    let mut lists = present(&build(&four, &spec).unwrap());
     // The first moves start before node 0 is known to be down.
     let mut under_way = Vec::new();
-    let mut is_away = false;
+    let mut is_down = false;
     loop {
         let after: Vec<_> = lists.iter().map(|lists| lists.after(&under_way)).collect();
-        let plan = rebalance(&after, &members, &wish).unwrap();
-        let standing = |member| match member {
-            0 if is_away => NodeStatus::Away,
+        let plan = rebalance(&after, &members, &spec).unwrap();
+        let status = |member| match member {
+            0 if is_down => NodeStatus::Down,
             _ => NodeStatus::Stays,
         };
         let replicas = CopyRules::everywhere([3]);
         let zone = |member: u32| member;
-        let new = moves(&lists, &plan, &under_way, LIMITS, &replicas, standing, zone);
+        let new = moves(&lists, &plan, &under_way, LIMITS, &replicas, status, zone);
         let waits = |one: &Move| one.next.contains(&0);
-        if is_away {
+        if is_down {
             assert!(
                 !new.iter().any(waits),
                 "a move started that needs the node that is down"
             );
         }
         under_way.extend(new);
-        is_away = true;
+        is_down = true;
         let (stuck, over): (Vec<_>, Vec<_>) = under_way.into_iter().partition(waits);
         if over.is_empty() {
             break;
@@ -445,7 +443,7 @@ fn down_node_blocks_only_the_moves_of_its_own_partitions() {
         under_way = stuck;
     }
     assert!(count(&lists, 4) > 0, "the joining node received no replica");
-    let left = lists[0].owners.chunks(3);
+    let left = lists[0].replicas.chunks(3);
     let left = left.filter(|list| !list.contains(&0) && !list.contains(&4));
     assert!(
         left.count() <= LIMITS.arriving,
@@ -473,12 +471,12 @@ fn started(have: Vec<u32>, want: Vec<u32>, replicas: u8, total: usize) -> Vec<u3
     let present = [Present {
         region: "here".into(),
         length: 3,
-        owners: have,
+        replicas: have,
     }];
     let wanted = [RegionPlan {
         region: "here".into(),
         length: 3,
-        owners: want,
+        replicas: want,
         unused: Vec::new(),
     }];
     let limits = Limits {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::support::{
-    any_members, check_lists, check_shares, loads, members, node, wish, zones_of,
+    any_members, check_lists, check_shares, loads, members, node, spec, zones_of,
 };
 use annulet_ring::placement::planner::{
     Candidate, MAX_LIST_LENGTH, MAX_PARTITIONS, PlanError, RegionPlan, TableSpec, build, zone_limit,
@@ -11,8 +11,8 @@ use annulet_ring::placement::planner::{
 use proptest::prelude::*;
 
 /// Builds a table, checks its invariants, and returns the plans.
-fn build_checked(candidates: &[Candidate], wish: &TableSpec) -> Vec<RegionPlan> {
-    let plans = build(candidates, wish).expect("valid input has a table");
+fn build_checked(candidates: &[Candidate], spec: &TableSpec) -> Vec<RegionPlan> {
+    let plans = build(candidates, spec).expect("valid input has a table");
     let names: BTreeSet<&str> = candidates
         .iter()
         .map(|candidate| candidate.region.as_str())
@@ -25,26 +25,26 @@ fn build_checked(candidates: &[Candidate], wish: &TableSpec) -> Vec<RegionPlan> 
         Vec::from_iter(names)
     );
     for plan in &plans {
-        check_region(candidates, wish, plan);
+        check_region(candidates, spec, plan);
     }
     plans
 }
 
 /// Builds a table of a single region.
-fn build_one(candidates: &[Candidate], wish: &TableSpec) -> RegionPlan {
-    let mut plans = build_checked(candidates, wish);
+fn build_one(candidates: &[Candidate], spec: &TableSpec) -> RegionPlan {
+    let mut plans = build_checked(candidates, spec);
     assert_eq!(plans.len(), 1);
     plans.remove(0)
 }
 
-fn check_region(candidates: &[Candidate], wish: &TableSpec, plan: &RegionPlan) {
+fn check_region(candidates: &[Candidate], spec: &TableSpec, plan: &RegionPlan) {
     let zones = zones_of(candidates, &plan.region);
     let size: usize = zones.iter().map(Vec::len).sum();
-    assert_eq!(plan.length, size.min(wish.list_length));
-    assert_eq!(plan.owners.len(), plan.length * wish.partitions as usize);
+    assert_eq!(plan.length, size.min(spec.list_length));
+    assert_eq!(plan.replicas.len(), plan.length * spec.partitions as usize);
     check_lists(candidates, plan, &zones);
     check_prefixes(candidates, plan);
-    check_shares(candidates, wish, plan, &zones);
+    check_shares(candidates, spec, plan, &zones);
     if zones.len() >= plan.length {
         check_ranges(candidates, plan);
     }
@@ -70,16 +70,18 @@ fn check_prefixes(candidates: &[Candidate], plan: &RegionPlan) {
 
 /// Each half, quarter and so on of the table holds its part of each node's quota.
 fn check_ranges(candidates: &[Candidate], plan: &RegionPlan) {
-    let partitions = plan.owners.len() / plan.length;
+    let partitions = plan.replicas.len() / plan.length;
     let quotas = loads(candidates, plan, plan.length);
     for size in [partitions / 2, partitions / 4]
         .into_iter()
         .filter(|&size| size > 0)
     {
         let parts = (partitions / size) as u64;
-        for range in plan.owners.chunks(size * plan.length) {
+        for range in plan.replicas.chunks(size * plan.length) {
             let mut held = vec![0; candidates.len()];
-            range.iter().for_each(|&owner| held[owner as usize] += 1);
+            range
+                .iter()
+                .for_each(|&replica| held[replica as usize] += 1);
             for (member, &held) in held.iter().enumerate() {
                 let fair = (quotas[member] / parts)..=quotas[member].div_ceil(parts);
                 assert!(
@@ -103,7 +105,7 @@ fn zone_by_zone(zones: &[(&str, &[u32])]) -> Vec<Candidate> {
 /// How many other nodes each node shares a partition with.
 fn peers(candidates: &[Candidate], plan: &RegionPlan) -> Vec<usize> {
     let mut peers = vec![BTreeSet::<u32>::new(); candidates.len()];
-    for list in plan.owners.chunks(plan.length) {
+    for list in plan.replicas.chunks(plan.length) {
         for &a in list {
             peers[a as usize].extend(list.iter().filter(|&&b| b != a));
         }
@@ -124,7 +126,7 @@ proptest! {
         exponent in 0..=9u32,
         list_length in 1..=MAX_LIST_LENGTH,
     ) {
-        build_checked(&candidates, &wish(1 << exponent, list_length));
+        build_checked(&candidates, &spec(1 << exponent, list_length));
     }
 
     #[test]
@@ -132,8 +134,8 @@ proptest! {
         candidates in any_members(),
         list_length in 1..=MAX_LIST_LENGTH,
     ) {
-        let wish = wish(64, list_length);
-        prop_assert_eq!(build(&candidates, &wish), build(&candidates, &wish));
+        let spec = spec(64, list_length);
+        prop_assert_eq!(build(&candidates, &spec), build(&candidates, &spec));
     }
 
     #[test]
@@ -141,11 +143,11 @@ proptest! {
         candidates in members(30, 4, 1),
         others in members(30, 4, 1),
     ) {
-        let alone = build_one(&candidates, &wish(64, 3));
+        let alone = build_one(&candidates, &spec(64, 3));
         let region = || "s".to_owned();
         let elsewhere = others.into_iter().map(|other| Candidate { region: region(), ..other });
         let both: Vec<Candidate> = candidates.into_iter().chain(elsewhere).collect();
-        prop_assert_eq!(&build_checked(&both, &wish(64, 3))[0], &alone);
+        prop_assert_eq!(&build_checked(&both, &spec(64, 3))[0], &alone);
     }
 }
 
@@ -155,7 +157,7 @@ fn mixed_capacities_are_balanced_within_two_percent() {
     let candidates: Vec<Candidate> = (0..60u32)
         .map(|i| node([1, 1, 2, 4][i as usize % 4], &format!("z{}", i / 4 % 5)))
         .collect();
-    let plan = build_one(&candidates, &wish(4096, 3));
+    let plan = build_one(&candidates, &spec(4096, 3));
     let fair = 3.0 * 4096.0
         / candidates
             .iter()
@@ -175,7 +177,7 @@ fn one_huge_node_takes_each_partition_once_and_the_rest_is_reported() {
         .enumerate()
         .map(|(i, &capacity)| node(capacity, &format!("z{i}")))
         .collect();
-    let plan = build_one(&candidates, &wish(256, 3));
+    let plan = build_one(&candidates, &spec(256, 3));
     assert_eq!(loads(&candidates, &plan, 3), [256, 128, 128, 128, 128]);
     let [huge] = plan.unused[..] else {
         panic!("only the huge node is limited: {:?}", plan.unused)
@@ -192,7 +194,7 @@ fn two_zones_with_three_replicas_never_put_all_in_one_zone() {
     let candidates: Vec<Candidate> = (0..8)
         .map(|i| node(1, if i < 4 { "a" } else { "b" }))
         .collect();
-    let plan = build_one(&candidates, &wish(256, 3));
+    let plan = build_one(&candidates, &spec(256, 3));
     assert_eq!(loads(&candidates, &plan, 3), [96; 8]);
     assert!(plan.unused.is_empty());
 }
@@ -203,11 +205,11 @@ fn with_fewer_zones_than_replicas_most_short_prefixes_span_the_zones() {
         let candidates: Vec<Candidate> = (0..12)
             .map(|i| node(1, ["a", "b", "c"][i % zones]))
             .collect();
-        let plan = build_one(&candidates, &wish(512, length));
-        let crowded = plan.owners.chunks(length).filter(|list| {
+        let plan = build_one(&candidates, &spec(512, length));
+        let crowded = plan.replicas.chunks(length).filter(|list| {
             let prefix = list[..zones]
                 .iter()
-                .map(|&owner| &candidates[owner as usize].zone);
+                .map(|&replica| &candidates[replica as usize].zone);
             prefix.collect::<BTreeSet<_>>().len() < zones
         });
         // Random lists would be crowded in a quarter of the cases or more.
@@ -223,7 +225,7 @@ fn with_fewer_zones_than_replicas_most_short_prefixes_span_the_zones() {
 fn a_zone_with_most_of_the_capacity_is_held_to_its_share() {
     let mut candidates = vec![node(8, "big"); 4];
     candidates.extend((0..4).map(|i| node(1, ["b", "c", "d", "e"][i])));
-    let plan = build_one(&candidates, &wish(256, 3));
+    let plan = build_one(&candidates, &spec(256, 3));
     assert_eq!(
         loads(&candidates, &plan, 3),
         [64, 64, 64, 64, 128, 128, 128, 128]
@@ -248,7 +250,7 @@ fn zone_capacity_beyond_a_third_of_the_total_is_unused() {
         ("d", &[8]),
         ("e", &[5, 3]),
     ]);
-    let plan = build_one(&candidates, &wish(256, 3));
+    let plan = build_one(&candidates, &spec(256, 3));
     // 768 replicas over 48 units are 16 a unit: 256 in the zone, one of each list.
     assert_eq!(
         loads(&candidates, &plan, 3),
@@ -258,7 +260,7 @@ fn zone_capacity_beyond_a_third_of_the_total_is_unused() {
     // With twice the capacity the zone holds no more, 8 a unit, and the others are unchanged. By
     // capacity alone all would hold 768 / 64 = 12 a unit.
     candidates.push(node(16, "big"));
-    let plan = build_one(&candidates, &wish(256, 3));
+    let plan = build_one(&candidates, &spec(256, 3));
     assert_eq!(
         loads(&candidates, &plan, 3),
         [64, 32, 16, 16, 64, 64, 96, 32, 128, 80, 48, 128]
@@ -276,7 +278,7 @@ fn zone_capacity_beyond_a_third_of_the_total_is_unused() {
 #[test]
 fn smallest_of_three_zones_limits_the_usable_capacity_of_the_others() {
     let candidates = zone_by_zone(&[("a", &[2, 2]), ("b", &[6, 3, 3]), ("c", &[9, 3])]);
-    let plan = build_one(&candidates, &wish(256, 3));
+    let plan = build_one(&candidates, &spec(256, 3));
     // Each zone holds one of each list: 256 over 4 units, and over 12.
     assert_eq!(
         loads(&candidates, &plan, 3),
@@ -295,7 +297,7 @@ fn smallest_of_three_zones_limits_the_usable_capacity_of_the_others() {
 fn capacity_one_beside_sixty_four_gets_one_sixty_fourth() {
     let mut candidates = vec![node(1, "a"), node(1, "b"), node(1, "c")];
     candidates.extend((0..9).map(|i| node(64, ["a", "b", "c"][i % 3])));
-    let plan = build_one(&candidates, &wish(4096, 3));
+    let plan = build_one(&candidates, &spec(4096, 3));
     let loads = loads(&candidates, &plan, 3);
     // 12,288 replicas over 579 units are 21.2 a unit.
     assert!(
@@ -310,16 +312,16 @@ fn capacity_one_beside_sixty_four_gets_one_sixty_fourth() {
 
 #[test]
 fn single_node_holds_every_partition_in_lists_of_one() {
-    let plan = build_one(&[node(5, "a")], &wish(256, 3));
+    let plan = build_one(&[node(5, "a")], &spec(256, 3));
     assert_eq!(plan.length, 1);
-    assert_eq!(plan.owners, vec![0; 256]);
+    assert_eq!(plan.replicas, vec![0; 256]);
     assert!(plan.unused.is_empty());
 }
 
 #[test]
 fn two_nodes_with_length_three_have_lists_of_two_in_either_order() {
     let candidates = [node(64, "a"), node(1, "b")];
-    let plan = build_one(&candidates, &wish(256, 3));
+    let plan = build_one(&candidates, &spec(256, 3));
     assert_eq!(plan.length, 2);
     assert_eq!(loads(&candidates, &plan, 1), [128, 128]);
     assert_eq!(
@@ -344,7 +346,7 @@ fn two_regions_have_a_list_each_in_the_order_of_their_names() {
         member("west", "b"),
         member("west", "c"),
     ];
-    let plans = build_checked(&candidates, &wish(16, 3));
+    let plans = build_checked(&candidates, &spec(16, 3));
     assert_eq!(
         plans
             .iter()
@@ -352,13 +354,13 @@ fn two_regions_have_a_list_each_in_the_order_of_their_names() {
             .collect::<Vec<_>>(),
         [("east", 1), ("west", 3)]
     );
-    assert_eq!(plans[0].owners, vec![1; 16]);
+    assert_eq!(plans[0].replicas, vec![1; 16]);
 }
 
 #[test]
 fn three_equal_nodes_share_every_prefix_evenly_to_within_one() {
     let candidates = [node(1, "a"), node(1, "b"), node(1, "c")];
-    let plan = build_one(&candidates, &wish(256, 3));
+    let plan = build_one(&candidates, &spec(256, 3));
     for k in 1..=3 {
         let loads = loads(&candidates, &plan, k);
         let least = loads.iter().min().unwrap();
@@ -370,7 +372,7 @@ fn three_equal_nodes_share_every_prefix_evenly_to_within_one() {
 #[test]
 fn twelve_equal_nodes_share_partitions_with_many_others() {
     let candidates: Vec<Candidate> = (0..12).map(|i| node(1, ["a", "b", "c"][i % 3])).collect();
-    let plan = build_one(&candidates, &wish(256, 3));
+    let plan = build_one(&candidates, &spec(256, 3));
     // The minimum is 2, the other replicas of one list. The maximum is 8, all nodes of other zones.
     assert_eq!(peers(&candidates, &plan), [8; 12]);
 }
@@ -387,14 +389,14 @@ fn zones_with_too_few_nodes_raise_the_limit_of_the_others() {
         node(1, "b"),
     ];
     assert_eq!(zone_limit(&[1, 4], 5), 4);
-    let plan = build_one(&candidates, &wish(64, 5));
+    let plan = build_one(&candidates, &spec(64, 5));
     assert_eq!(loads(&candidates, &plan, 5), [64; 5]);
 }
 
 #[test]
 fn more_nodes_than_replicas_leave_some_with_nothing() {
     let candidates = vec![node(1, "a"); 40];
-    let plan = build_one(&candidates, &wish(4, 3));
+    let plan = build_one(&candidates, &spec(4, 3));
     assert_eq!(loads(&candidates, &plan, 3).iter().sum::<u64>(), 12);
 }
 
@@ -403,7 +405,7 @@ fn table_of_a_thousand_nodes_satisfies_the_invariants() {
     let candidates: Vec<Candidate> = (0..1000u32)
         .map(|i| node([1, 1, 2, 4][i as usize % 4], &format!("z{}", i % 7)))
         .collect();
-    build_one(&candidates, &wish(1 << 16, 3));
+    build_one(&candidates, &spec(1 << 16, 3));
 }
 
 #[test]
@@ -411,9 +413,9 @@ fn the_table_of_a_known_cluster_never_changes() {
     let candidates: Vec<Candidate> = (0..5)
         .map(|i| node(i + 1, ["a", "b", "c"][i as usize % 3]))
         .collect();
-    let plan = build_one(&candidates, &wish(8, 3));
+    let plan = build_one(&candidates, &spec(8, 3));
     assert_eq!(
-        plan.owners, GOLDEN,
+        plan.replicas, GOLDEN,
         "every node of every version must build the same initial table"
     );
 }
@@ -425,20 +427,20 @@ const GOLDEN: [u32; 24] = [
 #[test]
 fn invalid_input_is_refused_with_its_reason() {
     let one = [node(1, "a")];
-    assert_eq!(build(&[], &wish(1, 1)), Err(PlanError::NoCandidates));
+    assert_eq!(build(&[], &spec(1, 1)), Err(PlanError::NoCandidates));
     assert_eq!(
-        build(&[node(1, "a"), node(0, "a")], &wish(1, 1)),
+        build(&[node(1, "a"), node(0, "a")], &spec(1, 1)),
         Err(PlanError::NoCapacity(1))
     );
     for partitions in [0, 3, MAX_PARTITIONS + 1, MAX_PARTITIONS * 2] {
         assert_eq!(
-            build(&one, &wish(partitions, 1)),
+            build(&one, &spec(partitions, 1)),
             Err(PlanError::Partitions(partitions))
         );
     }
     for length in [0, MAX_LIST_LENGTH + 1] {
         assert_eq!(
-            build(&one, &wish(1, length)),
+            build(&one, &spec(1, length)),
             Err(PlanError::ListLength(length))
         );
     }

@@ -3,7 +3,7 @@
 use crate::support::cheapest::cheapest;
 use crate::support::{
     any_members, check_lists, check_shares, limit_of, loads, members, mixed, moved, node, present,
-    some, wish, zones_of,
+    some, spec, zones_of,
 };
 use annulet_ring::placement::planner::{
     Candidate, MAX_LIST_LENGTH, PlanError, RegionPlan, TableSpec, build, rebalance,
@@ -22,7 +22,7 @@ fn staying(members: &[Option<Candidate>]) -> (Vec<Candidate>, Vec<usize>) {
 fn among_staying(plan: &RegionPlan, indices: &[usize]) -> RegionPlan {
     let index = |member: &u32| indices.binary_search(&(*member as usize)).unwrap() as u32;
     let mut plan = plan.clone();
-    plan.owners = plan.owners.iter().map(index).collect();
+    plan.replicas = plan.replicas.iter().map(index).collect();
     for unused in &mut plan.unused {
         unused.member = index(&unused.member);
     }
@@ -30,17 +30,17 @@ fn among_staying(plan: &RegionPlan, indices: &[usize]) -> RegionPlan {
 }
 
 /// Plans the next table and checks the invariants of every table.
-fn next(before: &[RegionPlan], members: &[Option<Candidate>], wish: &TableSpec) -> Vec<RegionPlan> {
-    let plans = rebalance(&present(before), members, wish).expect("valid input has a table");
+fn next(before: &[RegionPlan], members: &[Option<Candidate>], spec: &TableSpec) -> Vec<RegionPlan> {
+    let plans = rebalance(&present(before), members, spec).expect("valid input has a table");
     let (candidates, indices) = staying(members);
     for plan in &plans {
         let zones = zones_of(&candidates, &plan.region);
         let size: usize = zones.iter().map(Vec::len).sum();
-        assert_eq!(plan.length, size.min(wish.list_length));
-        assert_eq!(plan.owners.len(), plan.length * wish.partitions as usize);
+        assert_eq!(plan.length, size.min(spec.list_length));
+        assert_eq!(plan.replicas.len(), plan.length * spec.partitions as usize);
         let plan = among_staying(plan, &indices);
         check_lists(&candidates, &plan, &zones);
-        check_shares(&candidates, wish, &plan, &zones);
+        check_shares(&candidates, spec, &plan, &zones);
         check_prefixes(&candidates, &plan);
     }
     plans
@@ -76,10 +76,10 @@ pub(crate) fn fewest(
     };
     let zone_of: Vec<_> = members.iter().map(zone).collect();
     let mut quotas = vec![0; members.len()];
-    for owner in &after.owners {
-        quotas[*owner as usize] += 1;
+    for replica in &after.replicas {
+        quotas[*replica as usize] += 1;
     }
-    let lists: Vec<_> = before.owners.chunks(before.length).collect();
+    let lists: Vec<_> = before.replicas.chunks(before.length).collect();
     let zones = (&zone_of[..], names.len(), limit);
     cheapest(&lists, after.length, &quotas, zones) as usize
 }
@@ -138,14 +138,14 @@ fn node_with_few_replicas_gets_its_share_of_every_prefix() {
     };
     let candidates = capacities.map(candidate);
     let mut members = some(&candidates);
-    let mut wish = wish(16, 3);
-    let mut plans = build(&candidates, &wish).unwrap();
+    let mut spec = spec(16, 3);
+    let mut plans = build(&candidates, &spec).unwrap();
     members[9] = None;
-    plans = next(&plans, &members, &wish);
+    plans = next(&plans, &members, &spec);
     members[10] = Some(candidate(63));
-    plans = next(&plans, &members, &wish);
-    wish.list_length = 7;
-    next(&plans, &members, &wish);
+    plans = next(&plans, &members, &spec);
+    spec.list_length = 7;
+    next(&plans, &members, &spec);
 }
 
 /// Builds nodes from pairs of capacity and zone number.
@@ -173,13 +173,13 @@ fn overloaded_node_sheds_replicas_despite_zone_constraints() {
     }
     let candidates = of_zones(&capacities);
     let mut members = some(&candidates);
-    let mut plans = build(&candidates, &wish(16, 1)).unwrap();
-    plans = next(&plans, &members, &wish(32, 1));
+    let mut plans = build(&candidates, &spec(16, 1)).unwrap();
+    plans = next(&plans, &members, &spec(32, 1));
     members.push(Some(node(1, "z0")));
-    plans = next(&plans, &members, &wish(32, 1));
+    plans = next(&plans, &members, &spec(32, 1));
     members[7] = Some(node(16, "z1"));
-    plans = next(&plans, &members, &wish(32, 1));
-    next(&plans, &members, &wish(32, 7));
+    plans = next(&plans, &members, &spec(32, 1));
+    next(&plans, &members, &spec(32, 7));
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn rounding_errors_in_two_prefixes_are_corrected() {
         let candidates = of_zones(members);
         let mut plans = Vec::new();
         for &(partitions, length) in wishes {
-            plans = next(&plans, &some(&candidates), &wish(partitions, length));
+            plans = next(&plans, &some(&candidates), &spec(partitions, length));
         }
     };
     grow(&alike, &[(8, 7), (16, 7), (32, 7)]);
@@ -232,8 +232,8 @@ proptest! {
         list_length in 1..=MAX_LIST_LENGTH,
     ) {
         let mut members = some(&candidates);
-        let mut wish = wish(1 << exponent, list_length);
-        let mut plans = build(&candidates, &wish).unwrap();
+        let mut spec = spec(1 << exponent, list_length);
+        let mut plans = build(&candidates, &spec).unwrap();
         for step in steps {
             let count = members.len();
             match step {
@@ -244,14 +244,14 @@ proptest! {
                         candidate.capacity = capacity;
                     }
                 }
-                Step::Double => wish.partitions *= 2,
-                Step::Length(length) => wish.list_length = length,
+                Step::Double => spec.partitions *= 2,
+                Step::Length(length) => spec.list_length = length,
             }
             if members.iter().flatten().count() == 0 {
                 break;
             }
-            plans = next(&plans, &members, &wish);
-            let again = rebalance(&present(&plans), &members, &wish).unwrap();
+            plans = next(&plans, &members, &spec);
+            let again = rebalance(&present(&plans), &members, &spec).unwrap();
             prop_assert_eq!(&again, &plans, "replanning changed a balanced table");
         }
     }
@@ -265,9 +265,9 @@ fn reordered(before: &RegionPlan, after: &RegionPlan) -> usize {
         list
     };
     let lists = before
-        .owners
+        .replicas
         .chunks(before.length)
-        .zip(after.owners.chunks(after.length));
+        .zip(after.replicas.chunks(after.length));
     let same = |(old, new): &(&[u32], &[u32])| old != new && sorted(old) == sorted(new);
     lists.filter(same).count()
 }
@@ -276,13 +276,13 @@ fn reordered(before: &RegionPlan, after: &RegionPlan) -> usize {
 /// the number of lists that were only reordered.
 fn change(
     candidates: &[Candidate],
-    wish: &TableSpec,
+    spec: &TableSpec,
     change: impl FnOnce(&mut Vec<Option<Candidate>>),
 ) -> (usize, usize, usize) {
-    let before = &build(candidates, wish).unwrap()[0];
+    let before = &build(candidates, spec).unwrap()[0];
     let mut members = some(candidates);
     change(&mut members);
-    let after = &next(std::slice::from_ref(before), &members, wish)[0];
+    let after = &next(std::slice::from_ref(before), &members, spec)[0];
     let fewest = fewest(before, after, &members);
     (moved(before, after), fewest, reordered(before, after))
 }
@@ -320,7 +320,7 @@ proptest! {
         let mut all_moved = 0;
         let mut all_fewest = 0;
         for Case { count, zones, joins, leaves } in cases {
-            let (moved, fewest, reordered) = change(&mixed(count, zones), &wish(128, 3), |members| {
+            let (moved, fewest, reordered) = change(&mixed(count, zones), &spec(128, 3), |members| {
                 for leave in leaves {
                     members[leave % count as usize] = None;
                 }
@@ -339,7 +339,7 @@ proptest! {
 #[test]
 fn single_join_moves_the_minimum_number_of_replicas() {
     for count in [60, 6, 5, 4, 3, 2] {
-        let (moved, fewest, _) = change(&mixed(count, 3), &wish(256, 3), |members| {
+        let (moved, fewest, _) = change(&mixed(count, 3), &spec(256, 3), |members| {
             members.push(Some(node(2, "z1")));
         });
         assert_eq!(moved, fewest, "{count} nodes");
@@ -349,10 +349,10 @@ fn single_join_moves_the_minimum_number_of_replicas() {
 #[test]
 fn invalid_input_is_refused_with_its_reason() {
     let candidates = mixed(4, 3);
-    let plans = present(&build(&candidates, &wish(16, 3)).unwrap());
+    let plans = present(&build(&candidates, &spec(16, 3)).unwrap());
     let gone = vec![None; 4];
-    let none = rebalance(&plans, &gone, &wish(16, 3));
+    let none = rebalance(&plans, &gone, &spec(16, 3));
     assert_eq!(none, Err(PlanError::NoCandidates));
-    let fewer = rebalance(&plans, &some(&candidates), &wish(8, 3));
+    let fewer = rebalance(&plans, &some(&candidates), &spec(8, 3));
     assert_eq!(fewer, Err(PlanError::Partitions(8)));
 }

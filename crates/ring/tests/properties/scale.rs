@@ -1,7 +1,7 @@
 //! The machine-independent checks of `make scale`, which uses 50,000 nodes, on a cluster that is
 //! small enough for a test.
 
-use crate::support::large::{Join, fullest, moved, present, server, view, wish};
+use crate::support::large::{Join, fullest, moved, present, server, spec, view};
 use annulet_protocol::codec::encode;
 use annulet_ring::metadata::apply;
 use annulet_ring::placement::planner::{build, rebalance};
@@ -11,10 +11,10 @@ const SERVERS: u32 = 10_000;
 #[test]
 fn join_of_a_large_cluster_is_balanced_with_near_minimal_movement() {
     let servers: Vec<_> = (0..SERVERS).map(server).collect();
-    let wish = wish(SERVERS);
-    let before = &build(&servers, &wish).unwrap()[0];
+    let spec = spec(SERVERS);
+    let before = &build(&servers, &spec).unwrap()[0];
     let members: Vec<_> = (0..=SERVERS).map(server).map(Some).collect();
-    let after = &rebalance(&[present(before)], &members, &wish).unwrap()[0];
+    let after = &rebalance(&[present(before)], &members, &spec).unwrap()[0];
     let fullest = fullest(after, &members);
     assert!(fullest <= 1.02, "{fullest}");
     let (moved, must) = moved(before, after, members.len());
@@ -31,11 +31,11 @@ fn large_cluster_view_and_join_records_encode_compactly() {
     let bytes = encode(&view).len();
     assert!(bytes < 16_000_000 / 5, "{bytes}");
     let mut join = Join::begin(view);
-    let mut told = 0;
+    let mut reported = 0;
     while let Some(record) = join.plan() {
-        told += record.encode().len();
+        reported += record.encode().len();
         join.view = apply(&join.view, &record).unwrap();
     }
     assert_eq!(join.view.members.len(), SERVERS as usize + 1);
-    assert!(told < 2_000, "{told}");
+    assert!(reported < 2_000, "{reported}");
 }

@@ -155,8 +155,8 @@ impl Reader<'_> {
                 Some(Ok(responses)) = sent.join_next() => self.with_core(|core, now| {
                     for (at, from, response) in responses {
                         match &response {
-                            Ok(_) => core.peers.note_answer(from.0, now.mono_ms, Load::default()),
-                            Err(_) => core.note_failure(from.0),
+                            Ok(_) => core.peers.record_answer(from.0, now.mono_ms, Load::default()),
+                            Err(_) => core.record_failure(from.0),
                         }
                         if let Some(read) = reads.get_mut(&at) {
                             let more = read.handle_response(core, now, from, None, response);

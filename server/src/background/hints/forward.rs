@@ -1,7 +1,7 @@
 //! Delivers forwarding hints. `annulet_replica::hints::forward` makes the decisions.
 
 use crate::background::request::ask;
-use crate::background::{in_store, note};
+use crate::background::{apply_background, in_store};
 use crate::clock;
 use crate::state::State;
 use crate::storage::wrap::Plain;
@@ -81,7 +81,10 @@ pub(crate) fn backlogs(state: &State) -> Vec<RegionBacklog> {
 /// Updates the gauges for a scrape.
 pub(crate) fn sample_metrics(state: &State) {
     let hint_bytes = state.pipeline.forwarder().bytes();
-    state.metrics.forwarding.note(hint_bytes, &backlogs(state));
+    state
+        .metrics
+        .forwarding
+        .update(hint_bytes, &backlogs(state));
 }
 
 async fn read(state: Arc<State>, turn: Turn) -> Option<Vec<ForwardRequest>> {
@@ -108,6 +111,6 @@ async fn deliver(state: Arc<State>, request: ForwardRequest) {
     let metrics = &state.metrics.forwarding;
     metrics.delivered.inc_by(outcome.delivered());
     metrics.dropped.inc_by(outcome.dropped());
-    note(&state, Vec::from_iter(outcome.task().map(Mutation::Task))).await;
+    apply_background(&state, Vec::from_iter(outcome.task().map(Mutation::Task))).await;
     state.pipeline.forwarder().finish(outcome, clock::mono_ms());
 }

@@ -1,7 +1,7 @@
 //! Reviews quarantined hints, and drops those that are harmless or that an operator discards.
 
 use crate::background::rebalance::compare;
-use crate::background::{in_store, note};
+use crate::background::{apply_background, in_store};
 use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::hints::quarantine::{QuarantineReply, QuarantineRequest};
@@ -43,7 +43,7 @@ pub(crate) async fn run(state: &Arc<State>) {
                 if !tasks.is_empty() {
                     pause = every;
                 }
-                note(state, tasks.into_iter().map(Mutation::Task).collect()).await;
+                apply_background(state, tasks.into_iter().map(Mutation::Task).collect()).await;
             }
             Err(error) => tracing::error!(%error, "failed to read quarantined hints"),
         }
@@ -64,7 +64,12 @@ pub(crate) async fn answer(
     let (tasks, changed) = read(state, move |store| operator::discard(store, &discard)).await?;
     if !tasks.is_empty() {
         let mutations = tasks.into_iter().map(Mutation::Task).collect();
-        let answers = state.pipeline.note(mutations).await.ok().flatten();
+        let answers = state
+            .pipeline
+            .apply_background(mutations)
+            .await
+            .ok()
+            .flatten();
         let is_written = |answer: &Answer| matches!(answer, Answer::Written(_));
         if !answers.is_some_and(|answers| answers.iter().all(is_written)) {
             return Err(StoreError::Busy(

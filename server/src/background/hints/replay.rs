@@ -1,7 +1,7 @@
 //! Delivers hints to their target nodes.
 
 use crate::background::request::ask;
-use crate::background::{in_store, note};
+use crate::background::{apply_background, in_store};
 use crate::clock;
 use crate::random;
 use crate::state::State;
@@ -51,9 +51,9 @@ pub(crate) async fn run(state: &Arc<State>) {
             }
             None => return,
         };
-        state.metrics.note_hints(&tally);
-        for owner in due.into_iter().take(room) {
-            if let Some(batch) = pack(state, owner).await {
+        state.metrics.record_hints(&tally);
+        for target in due.into_iter().take(room) {
+            if let Some(batch) = pack(state, target).await {
                 let state = state.clone();
                 in_flight.spawn(async move { deliver(&state, batch).await });
             }
@@ -68,19 +68,19 @@ async fn deliver(state: &Arc<State>, mut batch: HintBatch) {
         let answers = match send(state, &batch).await {
             Ok(answers) => Some(answers),
             Err(why) => {
-                tracing::debug!(owner = %batch.owner, %why, "hint delivery failed");
+                tracing::debug!(owner = %batch.target, %why, "hint delivery failed");
                 None
             }
         };
-        let owner = batch.owner;
-        settle(state, &batch, answers.as_deref()).await;
+        let target = batch.target;
+        store_outcome(state, &batch, answers.as_deref()).await;
         let more = in_store(state, move |state| {
             let tally = Tally::of(&Plain(state.pipeline.engine())).ok()?;
             let due = state.background.replayer().due(&tally, clock::mono_ms());
-            due.contains(&owner).then_some(())
+            due.contains(&target).then_some(())
         });
         let Some(Some(())) = more.await else { return };
-        batch = match pack(state, owner).await {
+        batch = match pack(state, target).await {
             Some(batch) => batch,
             None => return,
         };
@@ -88,20 +88,20 @@ async fn deliver(state: &Arc<State>, mut batch: HintBatch) {
 }
 
 /// The next batch for a replica. `None` if one is in flight, or after a logged error.
-async fn pack(state: &Arc<State>, owner: NodeId) -> Option<HintBatch> {
+async fn pack(state: &Arc<State>, target: NodeId) -> Option<HintBatch> {
     let packed = in_store(state, move |state| {
         let store = Plain(state.pipeline.engine());
         let view = &state.view();
         // Request handlers also take this lock, so it is not held during disk reads.
-        let mut part = state.background.replayer().part(owner)?;
-        let packed = part.parcel(&store, view, state.node, owner);
+        let mut part = state.background.replayer().part(target)?;
+        let packed = part.next_batch(&store, view, state.node, target);
         state.background.replayer().join(part);
         Some(packed)
     });
     match packed.await?? {
         Ok(batch) => Some(batch),
         Err(error) => {
-            tracing::error!(%owner, %error, "failed to read the hints for a replica");
+            tracing::error!(owner = %target, %error, "failed to read the hints for a replica");
             None
         }
     }
@@ -112,13 +112,13 @@ async fn send(state: &State, batch: &HintBatch) -> Result<Vec<Answer>, String> {
     let items = batch.items.iter();
     let operations = items.map(|item| item.operation.clone()).collect();
     let limits = (BATCH_TIMEOUT, ANSWER_BYTES_MAX);
-    ask(state, batch.owner, operations, limits).await
+    ask(state, batch.target, operations, limits).await
 }
 
 /// Stores the outcome of a batch, and the changes that were found necessary while packing it.
-async fn settle(state: &State, batch: &HintBatch, answers: Option<&[Answer]>) {
+async fn store_outcome(state: &State, batch: &HintBatch, answers: Option<&[Answer]>) {
     let metrics = &state.metrics;
-    metrics.hints_damaged.inc_by(batch.damaged as u64);
+    metrics.hints_corrupt.inc_by(batch.corrupt as u64);
     let taken = answers.unwrap_or_default().iter();
     let taken = taken
         .filter(|answer| matches!(answer, Answer::Written(_)))
@@ -130,5 +130,5 @@ async fn settle(state: &State, batch: &HintBatch, answers: Option<&[Answer]>) {
     };
     let own = batch.own.iter().cloned();
     let tasks = batch.tasks.iter().cloned().chain(tasks).map(Mutation::Task);
-    note(state, own.chain(tasks).collect()).await;
+    apply_background(state, own.chain(tasks).collect()).await;
 }

@@ -5,15 +5,15 @@ use crate::background::request::ask;
 use crate::clock;
 use crate::state::State;
 use crate::storage::wrap::Plain;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec::request_bytes_max;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::PAGE_BYTES_MAX;
 use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::repair::status::{FullRepair, LISTED_MAX, RepairLag, RepairReport};
+use annulet_protocol::timestamp::Stamp;
 use annulet_replica::repair::anti_entropy::{Action, AntiEntropy, Local, Scope, Timing};
 use annulet_replica::repair::maintenance::{Maintenance, Progress, STEP_BYTES};
-use annulet_replica::rules::{Moment, Mutation};
+use annulet_replica::rules::{Mutation, RequestContext};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
@@ -73,7 +73,7 @@ impl Shared {
     }
 
     /// The lag behind a peer, and whether this node is recovering.
-    pub(crate) fn standing_with(&self, peer: NodeId) -> (Option<RepairLag>, bool) {
+    pub(crate) fn lag_behind(&self, peer: NodeId) -> (Option<RepairLag>, bool) {
         let report = self.report();
         let lag = report.lags.iter().find(|lag| lag.peer == peer);
         (lag.copied(), report.recovering_ranges > 0)
@@ -116,7 +116,7 @@ pub(in crate::background) fn with_local<T>(
     let ranges = state.pipeline.ranges();
     let time = state.pipeline.clock().time();
     let now = clock::read();
-    let moment = Moment {
+    let context = RequestContext {
         now_ms: time.now_ms(now),
         safe_ms: time.safe_ms(now),
         started_ms: state.pipeline.clock().started_ms(&time, now),
@@ -132,7 +132,7 @@ pub(in crate::background) fn with_local<T>(
     work(&Local {
         replica: state.pipeline.replica(),
         store: &Plain(state.pipeline.engine()),
-        moment,
+        context,
         fingerprints: &ranges.fingerprints,
         takes_values: state.pipeline.disk().takes_repairs(),
         mono_ms,
@@ -232,7 +232,7 @@ impl Loop<'_> {
                 let mutations = tasks.into_iter().map(Mutation::Task).collect();
                 let has_clients = state.background.throttle.has_clients();
                 let turn = state.background.written.turn(has_clients).await;
-                let answers = state.pipeline.note(mutations).await.ok()?;
+                let answers = state.pipeline.apply_background(mutations).await.ok()?;
                 drop(turn);
                 let merged = self.decide(move |runner, state, _| {
                     let merged = runner.logic.handle_merged(scope, answers.as_deref());
@@ -386,6 +386,6 @@ pub(in crate::background) async fn maintain(state: &State, work: Maintenance) ->
              node's disk"
         );
     }
-    state.pipeline.note_damaged(&progress.damaged);
+    state.pipeline.record_corrupt(&progress.corrupt);
     Some(progress)
 }

@@ -1,6 +1,6 @@
 //! Restores corrupt records from the other replicas.
 
-use crate::background::{in_store, note};
+use crate::background::{apply_background, in_store};
 use crate::clock;
 use crate::state::State;
 use crate::storage::wrap::Plain;
@@ -35,10 +35,10 @@ pub(crate) async fn run(state: &Arc<State>) {
     let mut looked = start;
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        for key in state.pipeline.take_damaged() {
-            if repair.note(key.clone(), now_ms()) {
-                state.pipeline.ranges().fingerprints.note_corrupt(&key);
-                state.metrics.damaged.inc();
+        for key in state.pipeline.take_corrupt() {
+            if repair.record(key.clone(), now_ms()) {
+                state.pipeline.ranges().fingerprints.record_corrupt(&key);
+                state.metrics.corrupt.inc();
                 let wait_ms = repair.wait_ms;
                 tracing::error!(
                     ?key,
@@ -55,7 +55,7 @@ pub(crate) async fn run(state: &Arc<State>) {
             let answers = ask(state, &inquiry).await;
             match repair.handle_answers(view, state.node, &inquiry, answers) {
                 Some(task) => {
-                    note(state, vec![Mutation::Task(task)]).await;
+                    apply_background(state, vec![Mutation::Task(task)]).await;
                     state.metrics.restored.inc();
                     tracing::info!(key = ?inquiry.key, "repaired a corrupt record");
                 }
@@ -76,21 +76,21 @@ pub(crate) async fn run(state: &Arc<State>) {
                 None => return,
             };
         }
-        state.metrics.damaged_waiting.set(repair.count() as i64);
+        state.metrics.corrupt_waiting.set(repair.count() as i64);
     }
 }
 
 /// Reads the record from the other replicas, and omits those that fail.
 async fn ask(state: &Arc<State>, inquiry: &Inquiry) -> Vec<(NodeId, Answer)> {
     let mut asked = JoinSet::new();
-    for owner in inquiry.owners.iter().copied() {
+    for replica in inquiry.replicas.iter().copied() {
         let state = state.clone();
         let read = inquiry.read.clone();
         asked.spawn(async move {
-            match ask_one(&state, owner, read).await {
-                Ok(answer) => Some((owner, answer)),
+            match ask_one(&state, replica, read).await {
+                Ok(answer) => Some((replica, answer)),
                 Err(why) => {
-                    tracing::debug!(%owner, %why, "failed to read a replica's copy for repair");
+                    tracing::debug!(owner = %replica, %why, "failed to read a replica's copy for repair");
                     None
                 }
             }
@@ -100,10 +100,10 @@ async fn ask(state: &Arc<State>, inquiry: &Inquiry) -> Vec<(NodeId, Answer)> {
     said.into_iter().flatten().collect()
 }
 
-async fn ask_one(state: &State, owner: NodeId, read: Read) -> Result<Answer, String> {
+async fn ask_one(state: &State, replica: NodeId, read: Read) -> Result<Answer, String> {
     let most = request_bytes_max(state.view().value_bytes_max as usize);
     let operations = vec![Operation::Read(read)];
     let mut answers =
-        crate::background::request::ask(state, owner, operations, (READ_TIMEOUT, most)).await?;
+        crate::background::request::ask(state, replica, operations, (READ_TIMEOUT, most)).await?;
     answers.pop().ok_or_else(|| "the reply is empty".into())
 }

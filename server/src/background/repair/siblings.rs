@@ -1,7 +1,7 @@
 //! Background replication of the `siblings` writes that this node coordinated.
 
 use crate::background::request::ask;
-use crate::background::{in_store, note};
+use crate::background::{apply_background, in_store};
 use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::ids::NodeId;
@@ -47,7 +47,7 @@ pub(crate) async fn run(state: &Arc<State>) {
         };
         match round {
             Ok((round, tasks)) => {
-                settle(state, tasks).await;
+                store_outcome(state, tasks).await;
                 more = work(state, &mut repair, round).await;
             }
             Err(error) => {
@@ -62,12 +62,12 @@ pub(crate) async fn run(state: &Arc<State>) {
 /// the next round at once.
 async fn work(state: &Arc<State>, repair: &mut SiblingRepair, mut round: Round) -> bool {
     while !round.is_empty() {
-        for (owner, answers) in ask_all(state, &round).await {
-            round.take(owner, &answers);
+        for (replica, answers) in ask_all(state, &round).await {
+            round.take(replica, &answers);
         }
         repair.handle_answers(&round, state.pipeline.clock().now_ms());
         let (tasks, next) = round.end();
-        settle(state, tasks).await;
+        store_outcome(state, tasks).await;
         round = next;
     }
     round.has_more()
@@ -76,19 +76,19 @@ async fn work(state: &Arc<State>, repair: &mut SiblingRepair, mut round: Round) 
 /// Sends a round's requests, and omits the replicas that fail.
 async fn ask_all(state: &Arc<State>, round: &Round) -> Vec<(NodeId, Vec<Answer>)> {
     let mut asked = JoinSet::new();
-    for (owner, operations) in round.questions() {
+    for (replica, operations) in round.questions() {
         let sent = matches!(operations.first(), Some(Operation::Merge(_)));
         let count = operations.len() as u64;
         let state = state.clone();
         asked.spawn(async move {
             let limits = (REQUEST_TIMEOUT, ANSWER_BYTES_MAX);
-            match ask(&state, owner, operations, limits).await {
+            match ask(&state, replica, operations, limits).await {
                 Ok(answers) => {
-                    state.metrics.spread.inc_by(if sent { count } else { 0 });
-                    Some((owner, answers))
+                    state.metrics.background_replications.inc_by(if sent { count } else { 0 });
+                    Some((replica, answers))
                 }
                 Err(why) => {
-                    tracing::debug!(%owner, %why, "background replication to a replica failed");
+                    tracing::debug!(owner = %replica, %why, "background replication to a replica failed");
                     None
                 }
             }
@@ -97,6 +97,6 @@ async fn ask_all(state: &Arc<State>, round: &Round) -> Vec<(NodeId, Vec<Answer>)
     asked.join_all().await.into_iter().flatten().collect()
 }
 
-async fn settle(state: &State, tasks: Vec<Task>) {
-    note(state, tasks.into_iter().map(Mutation::Task).collect()).await;
+async fn store_outcome(state: &State, tasks: Vec<Task>) {
+    apply_background(state, tasks.into_iter().map(Mutation::Task).collect()).await;
 }

@@ -4,7 +4,7 @@
 use crate::http::accept::{KEEP_ALIVE, Service};
 use crate::http::body::{Collector, Source};
 use crate::http::respond::Refused;
-use crate::http::room::UnderWay;
+use crate::http::slots::UnderWay;
 use crate::http::unread::Waiting;
 use annulet_protocol::codec;
 use annulet_protocol::frame::{Decoder, HEADER_BYTES, Header, Kind, PART_BYTES_MAX, Piece};

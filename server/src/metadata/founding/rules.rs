@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// What a node that does not serve yet reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "standing", rename_all = "snake_case")]
-pub(crate) enum Standing {
+pub(crate) enum StartupReport {
     /// It has no view and is not fetching one.
     Empty(Candidate),
     /// It may have a view.
@@ -45,7 +45,7 @@ pub(crate) struct Candidate {
 /// The result of asking one address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
-    Stands(Standing),
+    Stands(StartupReport),
     /// A node serves there, so it has a view.
     Running,
     Unreachable(String),
@@ -118,7 +118,7 @@ impl Founding {
     fn check_own_address(&self, answers: &BTreeMap<String, Answer>) -> Result<(), String> {
         let MemberEntry { id, address, .. } = &self.own.member;
         match answers.get(address) {
-            Some(Answer::Stands(Standing::Empty(found))) if found.member.id == *id => Ok(()),
+            Some(Answer::Stands(StartupReport::Empty(found))) if found.member.id == *id => Ok(()),
             Some(Answer::Unreachable(why)) => Err(format!(
                 "it cannot reach its own address `{address}` ({why}); check `advertise`, `listen` \
                  and name resolution"
@@ -160,9 +160,9 @@ impl Founding {
         answer: Option<&'a Answer>,
     ) -> Result<&'a Candidate, String> {
         let peer = match answer {
-            Some(Answer::Stands(Standing::Empty(peer))) => peer,
+            Some(Answer::Stands(StartupReport::Empty(peer))) => peer,
             Some(Answer::Unreachable(why)) => return Err(format!("is unreachable ({why})")),
-            Some(Answer::Stands(Standing::Starting) | Answer::Running) | None => {
+            Some(Answer::Stands(StartupReport::Starting) | Answer::Running) | None => {
                 return Err("is starting".into());
             }
         };

@@ -83,7 +83,7 @@ async fn assert_peak_reads(
     family: Family,
     peak: usize,
 ) {
-    let deadline = clock::now() + PATIENCE;
+    let deadline = clock::now() + TIMEOUT;
     while bench.probe.disk.peak(family) < peak && clock::now() < deadline {
         let asked = requests.iter().map(|request| bench.ask(request.clone()));
         for answers in futures_util::future::join_all(asked).await {
@@ -208,7 +208,7 @@ async fn repairs_and_scans_prefetch_and_still_see_intervening_writes() {
     let repairing = async {
         eventually(|| pipeline.shards.jobs() == 2).await;
         pipeline
-            .note(vec![repair(&view, "hot", 2), repair(&view, "0", 2)])
+            .apply_background(vec![repair(&view, "hot", 2), repair(&view, "0", 2)])
             .await
     };
     let releasing = async {

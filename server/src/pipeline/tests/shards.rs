@@ -31,7 +31,7 @@ async fn held_in_commit(
         let pipeline = bench.pipeline.clone();
         tokio::spawn(async move {
             let now = clock::now();
-            let answered = pipeline.answer(1, put_to(shard), now, now + PATIENCE).await;
+            let answered = pipeline.answer(1, put_to(shard), now, now + TIMEOUT).await;
             answered.map(|answered| answered.answers)
         })
     };

@@ -11,7 +11,7 @@ fn key(number: u64) -> Bytes {
 #[test]
 fn prefetched_reads_equal_the_store_after_any_writes() {
     let keys: Vec<_> = (0..16).map(key).collect();
-    let whole = Span::arc(KeyHash(1), KeyHash(6), usize::MAX, usize::MAX).in_bucket(1);
+    let whole = Span::token_range(KeyHash(1), KeyHash(6), usize::MAX, usize::MAX).in_bucket(1);
     for seed in 0..2_000 {
         let store = MemoryStore::default();
         let aheads = ReadAheads::default();

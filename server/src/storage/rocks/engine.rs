@@ -146,7 +146,7 @@ impl Engine for RocksStore {
         reclaim::run(self, urgency, room)
     }
 
-    fn settle(&self) -> Result<(), StoreError> {
+    fn flush_memtables(&self) -> Result<(), StoreError> {
         for family in Family::ALL {
             self.db.flush_cf(self.family(family)).map_err(failed)?;
         }

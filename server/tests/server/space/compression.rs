@@ -15,7 +15,7 @@ fn text(number: u64) -> Bytes {
 impl Bench {
     fn put_text(&self, family: Family, numbers: Range<u64>) {
         self.write(numbers.map(|number| Change::Put(family, key(number), text(number))));
-        self.store.settle().unwrap();
+        self.store.flush_memtables().unwrap();
     }
 
     fn check_text(&self, family: Family, numbers: impl Iterator<Item = u64>) {

@@ -21,7 +21,7 @@ fn a_pass_does_not_read_every_file_when_few_can_stay_open() {
     for number in 0..FILES {
         let put = Change::Put(Family::Values, vec![number].into(), "value".into());
         bench.store.write(vec![put]).unwrap();
-        bench.store.settle().unwrap();
+        bench.store.flush_memtables().unwrap();
     }
     assert!(bench.files(".sst").len() > sizes.open_files as usize);
     let before = reads();

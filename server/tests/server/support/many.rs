@@ -16,13 +16,13 @@ pub(crate) struct Many {
     pub(crate) servers: Vec<Option<Running>>,
     configs: Vec<Config>,
     ports: Vec<Option<TcpListener>>,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Many {
     /// Writes the files of `count` nodes, and applies `change` to the configuration of each.
     pub(crate) fn prepare(count: usize, change: impl Fn(Config) -> Config) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let authority = Authority::new();
         let ports: Vec<_> = (0..count).map(|_| Some(listener())).collect();
         let address = |at: usize| {
@@ -33,7 +33,7 @@ impl Many {
             .map(|at| member(NodeId(at as u64), &address(at)))
             .collect();
         let config = |at: usize| {
-            let own = folder.path().join(at.to_string());
+            let own = directory.path().join(at.to_string());
             std::fs::create_dir(&own).unwrap();
             let mut config = write_files(&own, &authority, members.clone());
             config.limits.hello_ms = 20;
@@ -48,7 +48,7 @@ impl Many {
             servers: (0..count).map(|_| None).collect(),
             configs,
             ports,
-            folder,
+            directory,
         }
     }
 
@@ -71,7 +71,7 @@ impl Many {
     pub(crate) async fn join_by(&mut self, mut seeds: Vec<String>) -> usize {
         seeds.push(self.configs[0].advertised().to_owned());
         let at = self.servers.len();
-        let own = self.folder.path().join(at.to_string());
+        let own = self.directory.path().join(at.to_string());
         std::fs::create_dir(&own).unwrap();
         let port = listener();
         let address = format!("localhost:{}", port.local_addr().unwrap().port());

@@ -2,13 +2,13 @@
 
 pub(crate) mod many;
 
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec;
 use annulet_protocol::ids::{ClusterId, EpochHash, Incarnation, NodeId, OpId};
 use annulet_protocol::message::{
-    Answer, DiskState, Failure, Hello, Operation, Read, Reply, Request, Source, Write,
+    Answer, DiskState, Failure, Heartbeat, Operation, Read, Reply, Request, Source, Write,
 };
 use annulet_protocol::record::{Origin, Record};
+use annulet_protocol::timestamp::Stamp;
 use annulet_server::cluster_file::{ClusterFile, MemberEntry};
 use annulet_server::{Config, Server, ServerError, TlsFiles};
 use bytes::Bytes;
@@ -34,11 +34,11 @@ pub(crate) const BUCKET: u32 = 1;
 /// The largest value that the test cluster accepts.
 pub(crate) const VALUE_BYTES_MAX: usize = 1 << 20;
 /// Longer than any of these tests should take.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A heartbeat from this node, without a metadata log.
-pub(crate) fn hello(node: NodeId) -> Hello {
-    Hello {
+pub(crate) fn heartbeat(node: NodeId) -> Heartbeat {
+    Heartbeat {
         cluster: CLUSTER,
         node,
         epoch: 1,
@@ -138,30 +138,30 @@ impl Authority {
 
 /// Writes a node's cluster file and certificates into a directory.
 pub(crate) fn write_files(
-    folder: &Path,
+    directory: &Path,
     authority: &Authority,
     members: Vec<MemberEntry>,
 ) -> Config {
     let mut file = ClusterFile::new(CLUSTER, "test", members);
     file.value_bytes_max = VALUE_BYTES_MAX as u32;
-    std::fs::write(folder.join("cluster.toml"), file.to_text().unwrap()).unwrap();
-    write_certificates(folder, authority, &authority.issue(CLUSTER, "peer"));
+    std::fs::write(directory.join("cluster.toml"), file.to_text().unwrap()).unwrap();
+    write_certificates(directory, authority, &authority.issue(CLUSTER, "peer"));
     let tls = TlsFiles {
-        ca: folder.join("ca.pem"),
-        cert: folder.join("node.pem"),
-        key: folder.join("node.key"),
+        ca: directory.join("ca.pem"),
+        cert: directory.join("node.pem"),
+        key: directory.join("node.key"),
     };
-    let mut config = Config::new(folder.join("data"), "127.0.0.1:0", tls);
-    config.cluster = Some(folder.join("cluster.toml"));
+    let mut config = Config::new(directory.join("data"), "127.0.0.1:0", tls);
+    config.cluster = Some(directory.join("cluster.toml"));
     // The test machine's disk usage must not block rebalancing.
     config.limits.disk_soft_percent = 100;
     config
 }
 
-pub(crate) fn write_certificates(folder: &Path, authority: &Authority, identity: &Identity) {
-    std::fs::write(folder.join("ca.pem"), &authority.pem).unwrap();
-    std::fs::write(folder.join("node.pem"), &identity.cert).unwrap();
-    std::fs::write(folder.join("node.key"), &identity.key).unwrap();
+pub(crate) fn write_certificates(directory: &Path, authority: &Authority, identity: &Identity) {
+    std::fs::write(directory.join("ca.pem"), &authority.pem).unwrap();
+    std::fs::write(directory.join("node.pem"), &identity.cert).unwrap();
+    std::fs::write(directory.join("node.key"), &identity.key).unwrap();
 }
 
 pub(crate) fn member(id: NodeId, address: &str) -> MemberEntry {
@@ -175,8 +175,8 @@ pub(crate) fn member(id: NodeId, address: &str) -> MemberEntry {
 }
 
 /// The configuration of a single-node cluster.
-pub(crate) fn alone(folder: &Path, authority: &Authority) -> Config {
-    let config = write_files(folder, authority, vec![member(NODE, "localhost:1")]);
+pub(crate) fn alone(directory: &Path, authority: &Authority) -> Config {
+    let config = write_files(directory, authority, vec![member(NODE, "localhost:1")]);
     Config {
         advertise: Some("localhost:1".into()),
         ..config
@@ -209,7 +209,7 @@ impl Running {
     /// Asks the node to stop, and waits until it has exited.
     pub(crate) async fn stop(mut self) -> Result<(), ServerError> {
         self.begin_stop();
-        tokio::time::timeout(PATIENCE, self.task)
+        tokio::time::timeout(TIMEOUT, self.task)
             .await
             .expect("the node did not stop in time")
             .unwrap()
@@ -217,7 +217,7 @@ impl Running {
 
     /// Waits until the node exits by itself.
     pub(crate) async fn ended(self) -> Result<(), ServerError> {
-        tokio::time::timeout(PATIENCE, self.task)
+        tokio::time::timeout(TIMEOUT, self.task)
             .await
             .expect("the node did not exit in time")
             .unwrap()
@@ -417,14 +417,14 @@ pub(crate) fn value(answer: &Answer) -> Option<Bytes> {
     }
 }
 
-/// Polls until a condition holds, and panics after `PATIENCE`.
+/// Polls until a condition holds, and panics after `TIMEOUT`.
 pub(crate) async fn eventually(mut condition: impl AsyncFnMut() -> bool) {
     let waiting = async {
         while !condition().await {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, waiting)
+    tokio::time::timeout(TIMEOUT, waiting)
         .await
         .expect("timed out waiting for the condition");
 }

@@ -361,16 +361,17 @@ fn words(text: &str) -> Vec<&str> {
 /// The public methods of the Rust client's types: class and name, as the façade names them.
 fn methods_of_rust() -> BTreeSet<(String, String)> {
     let mut methods = BTreeSet::new();
-    let mut folders = vec![String::from("client-core/src")];
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(root().join(&folder)).expect("cannot open the directory") {
+    let mut directories = vec![String::from("client-core/src")];
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(root().join(&directory)).expect("cannot open the directory")
+        {
             let entry = entry.expect("cannot list the directory");
-            let path = format!("{folder}/{}", entry.file_name().to_string_lossy());
+            let path = format!("{directory}/{}", entry.file_name().to_string_lossy());
             // Skip the facade, which these methods are compared with.
             if path.ends_with(".rs") {
                 methods.extend(methods_in(&read(&path)));
             } else if !path.ends_with("/facade") {
-                folders.push(path);
+                directories.push(path);
             }
         }
     }

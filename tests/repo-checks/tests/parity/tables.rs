@@ -53,16 +53,17 @@ fn readmes_list_exactly_the_calls_and_options_of_each_package() {
 #[test]
 fn readmes_have_the_required_sections_and_error_kinds_are_documented() {
     let mut lacking = Vec::new();
-    let folders = LANGUAGES.map(|language| format!("bindings/{}", language.name.to_lowercase()));
-    for folder in folders.into_iter().chain(["client-core".to_owned()]) {
-        let text = read(&format!("{folder}/README.md"));
+    let directories =
+        LANGUAGES.map(|language| format!("bindings/{}", language.name.to_lowercase()));
+    for directory in directories.into_iter().chain(["client-core".to_owned()]) {
+        let text = read(&format!("{directory}/README.md"));
         let headings = SECTIONS.map(|title| format!("\n## {title}"));
         let missing = headings.into_iter().filter(|title| !text.contains(title));
-        lacking.extend(missing.map(|title| format!("{folder}: {}", title.trim())));
+        lacking.extend(missing.map(|title| format!("{directory}: {}", title.trim())));
         let errors = text.split("\n## Errors\n").nth(1).unwrap_or_default();
         let errors = errors.split("\n## ").next().unwrap_or_default();
         if !errors.contains("docs/reference/options.md#errors") {
-            lacking.push(format!("{folder}: a link to the error kinds"));
+            lacking.push(format!("{directory}: a link to the error kinds"));
         }
     }
     let reference = read("docs/reference/options.md");

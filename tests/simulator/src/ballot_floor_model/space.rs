@@ -10,12 +10,12 @@ use annulet_coordinator::client::{Core, Home};
 use annulet_coordinator::strong::round::{Basis, Proposal, SHIPPED_BYTES_MAX, Tried};
 use annulet_coordinator::strong::votes::Votes;
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{Incarnation, NodeId, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::register::message::{Prepare, Promise, ReadRegister};
 use annulet_protocol::register::{Change, Condition, Fate, Register, Turn, Verdict};
+use annulet_protocol::timestamp::Stamp;
 use annulet_ring::placement::replicas::{RegionReplicas, ReplicaSet};
 use annulet_ring::quorum::{Quorum, Side};
 use bytes::Bytes;
@@ -99,14 +99,15 @@ impl<'a> Strong<'a> {
         assert!(calls.len() <= CALLS_MAX);
         let nodes = (0..REPLICAS as u64).map(NodeId).collect();
         let lists = std::iter::once(RegionReplicas { region: 0, nodes });
-        let owners = ReplicaSet::stable(lists.collect(), 1);
+        let replica_nodes = ReplicaSet::stable(lists.collect(), 1);
         let view = Arc::new(replicas.view().clone());
         Self {
             replicas,
             scenario,
             calls,
             core: Core::new(Incarnation([9; 16]), view, Home::default()),
-            quorum: Quorum::of(Level::Quorum, Side::Write, &owners, None).expect("three replicas"),
+            quorum: Quorum::of(Level::Quorum, Side::Write, &replica_nodes, None)
+                .expect("three replicas"),
             answers: Vec::new(),
             proposals: Vec::new(),
             sent: Memo::default(),
@@ -260,7 +261,7 @@ impl<'a> Strong<'a> {
         let (after, answer) = self.replicas.send(node, operation);
         let is_expected = matches!(
             answer,
-            Answer::Promise(_) | Answer::Accepted(_) | Answer::Outbid(_)
+            Answer::Promise(_) | Answer::Accepted(_) | Answer::Preempted(_)
         );
         assert!(is_expected || self.replicas.is_faulty(), "{answer:?}");
         let known = self.answers.iter().position(|known| *known == answer);
@@ -272,7 +273,7 @@ impl<'a> Strong<'a> {
         let mut votes = Votes::default();
         for (node, id) in (0..).map(NodeId).zip(answers) {
             if let Some(Answer::Promise(promise)) = id.map(|id| &self.answers[usize::from(id)]) {
-                votes.note(node, Promise::clone(promise));
+                votes.record(node, Promise::clone(promise));
             }
         }
         votes

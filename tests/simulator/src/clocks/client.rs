@@ -3,12 +3,12 @@
 use super::Fault;
 use super::cluster::{Cluster, key_bytes};
 use annulet_coordinator::client::{Call, Core, Heard, Home, Now, OpContext};
-use annulet_coordinator::clock::check::{self, TimeCheck};
 use annulet_coordinator::lww::write::WriteOperation;
 use annulet_coordinator::read::ReadOperation;
 use annulet_coordinator::siblings::put::SiblingsPut;
 use annulet_coordinator::siblings::{delete, read::SiblingsRead};
 use annulet_coordinator::strong::{StrongOperation, Task};
+use annulet_coordinator::time::check::{self, TimeCheck};
 use annulet_coordinator::{Coordinator, Effect, Outgoing, Response, Result, SendFailure};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::ids::Incarnation;
@@ -122,7 +122,7 @@ impl Client {
         let expires_at_ms = ttl_ms.map(|ttl_ms| self.core.clock.corrected_ms(now) + ttl_ms);
         match (start.bucket().mode, value) {
             (Mode::Lww, value) => {
-                let stamp = self.core.mint_after(&start, None, now);
+                let stamp = self.core.next_stamp_after(&start, None, now);
                 let write = WriteOperation::new(start, Origin { stamp, op }, value, expires_at_ms)?;
                 self.drive(cluster, write).map(drop)
             }
@@ -220,7 +220,7 @@ impl Client {
             compared: None,
         };
         self.core
-            .note_reply(outgoing.node, self.now(cluster), heard);
+            .record_reply(outgoing.node, self.now(cluster), heard);
         match (&mut answer, cluster.fault) {
             (Answer::Written(written), Some(Fault::FutureVersionWins)) => written.superseded = None,
             (Answer::Refused(refusal), Some(Fault::FutureMarkRefuses)) => refusal.closed = None,

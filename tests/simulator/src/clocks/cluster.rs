@@ -2,7 +2,6 @@
 
 use super::{DAY_MS, Fault, MINUTE_MS, MODES};
 use annulet_protocol::bucket::{Bucket, Mode};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::features;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId};
@@ -10,12 +9,13 @@ use annulet_protocol::limits::GRACE_MS_MIN;
 use annulet_protocol::message::{Answer, Operation, Written};
 use annulet_protocol::time::node::NodeClock;
 use annulet_protocol::time::{Now, Sample};
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use annulet_replica::repair::anti_entropy::{Action, AntiEntropy, Local, Scope};
 use annulet_replica::repair::fingerprints::Fingerprints;
 use annulet_replica::repair::marks::RangeMarks;
 use annulet_replica::repair::sweep::{Found, Sweep};
-use annulet_replica::rules::{Demand, Moment, Mutation, Replica, Task};
+use annulet_replica::rules::{Demand, Mutation, Replica, RequestContext, Task};
 use annulet_replica::storage::memory::MemoryStore;
 use annulet_replica::storage::{Family, Store};
 use annulet_ring::cluster::Plan;
@@ -130,30 +130,30 @@ impl Cluster {
     pub(super) fn reported_ms(&self, node: usize) -> u64 {
         match self.fault {
             Some(Fault::OwnClockReported) => self.now(node).wall_ms,
-            _ => self.moment(node).now_ms,
+            _ => self.context(node).now_ms,
         }
     }
 
     pub(super) fn safe_ms(&self, node: usize) -> u64 {
-        self.moment(node).safe_ms
+        self.context(node).safe_ms
     }
 
     /// A node's answer. `None`: it is down.
     pub(super) fn answer(&self, id: NodeId, operation: Operation) -> Option<Answer> {
         let node = self.index(id);
         let at = &self.nodes[node];
-        let moment = self.moment(node);
+        let context = self.context(node);
         let epoch = self.view.ordinal();
         let rules = &at.replica;
         let store = &at.store;
         at.started_ms?;
         let mut read = match Demand::from(operation) {
             Demand::Change(mutation) => return self.decide(node, &[mutation]).pop(),
-            Demand::Spread(_) => return Some(Answer::Written(Written::default())),
-            Demand::Read(read) => rules.read(store, moment, [(epoch, &read)]),
-            Demand::ReadRegister(read) => rules.read_registers(store, moment, [(epoch, &read)]),
+            Demand::Replicated(_) => return Some(Answer::Written(Written::default())),
+            Demand::Read(read) => rules.read(store, context, [(epoch, &read)]),
+            Demand::ReadRegister(read) => rules.read_registers(store, context, [(epoch, &read)]),
             Demand::Repair(asked) => {
-                rules.answer_repairs(store, moment, &at.fingerprints, [(epoch, &asked)])
+                rules.answer_repairs(store, context, &at.fingerprints, [(epoch, &asked)])
             }
             other => unreachable!("nothing sends {other:?}"),
         };
@@ -197,12 +197,12 @@ impl Cluster {
         )
     }
 
-    fn moment(&self, node: usize) -> Moment<'_> {
+    fn context(&self, node: usize) -> RequestContext<'_> {
         let time = self.nodes[node].clock.time();
         let now = self.now(node);
         let follows = self.fault == Some(Fault::PurgeFollowsJump) && time.is_confirmed;
         let now_ms = time.now_ms(now);
-        Moment {
+        RequestContext {
             now_ms,
             safe_ms: if follows { now_ms } else { time.safe_ms(now) },
             started_ms: 0,
@@ -239,7 +239,7 @@ impl Cluster {
             }
         }
         let at = &mut self.nodes[node];
-        at.clock.judge(count - 1, now);
+        at.clock.evaluate(count - 1, now);
         at.stored_safe_ms = at.clock.time().stored_safe_ms(now);
     }
 
@@ -258,7 +258,7 @@ impl Cluster {
         };
         let found = self.swept(node, safe_ms);
         for key in &found.dropped_early {
-            self.nodes[node].fingerprints.note_corrupt(key);
+            self.nodes[node].fingerprints.record_corrupt(key);
         }
         self.apply(node, found.tasks);
     }
@@ -271,7 +271,7 @@ impl Cluster {
         let at = &self.nodes[node];
         let epoch = self.view.ordinal();
         let mutations = mutations.iter().map(|mutation| (epoch, mutation));
-        let decided = at.replica.decide(&at.store, self.moment(node), mutations);
+        let decided = at.replica.decide(&at.store, self.context(node), mutations);
         let mut decided = decided.expect(IN_MEMORY);
         decided.index(&at.fingerprints, &self.view);
         at.store.write(decided.batch).expect(IN_MEMORY);
@@ -283,11 +283,11 @@ impl Cluster {
         let mut logic = std::mem::take(&mut self.nodes[node].anti_entropy);
         loop {
             let at = &self.nodes[node];
-            let moment = self.moment(node);
+            let context = self.context(node);
             let local = Local {
                 replica: &at.replica,
                 store: &at.store,
-                moment,
+                context,
                 fingerprints: &at.fingerprints,
                 takes_values: true,
                 mono_ms: self.now(node).mono_ms,
@@ -307,7 +307,7 @@ impl Cluster {
                 Action::Maintain(work) => {
                     let done = at
                         .replica
-                        .maintain(&at.store, moment, &at.fingerprints, work);
+                        .maintain(&at.store, context, &at.fingerprints, work);
                     let mut done = done.expect(IN_MEMORY);
                     at.store.write(done.batch).expect(IN_MEMORY);
                     if let Some(marks) = done.marks {

@@ -9,8 +9,8 @@ use super::cluster::bucket_of;
 use super::world::{Step, Violation, World};
 use super::{Fault, MINUTE_MS, MODES};
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::KeyHash;
+use annulet_protocol::timestamp::Stamp;
 use annulet_replica::repair::marks::Marks;
 
 /// How many of `closed`, `merged` and `floor` each replica has raised.
@@ -92,8 +92,12 @@ impl World {
                 floor,
                 ..Marks::default()
             };
-            node.marks
-                .set(bucket_of(mode), KeyHash::arc(0, 1), marks, &mut Vec::new());
+            node.marks.set(
+                bucket_of(mode),
+                KeyHash::token_range(0, 1),
+                marks,
+                &mut Vec::new(),
+            );
         }
     }
 }

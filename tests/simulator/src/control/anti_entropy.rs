@@ -3,10 +3,10 @@
 
 use super::network::{CONNECTION_BYTES, wire_bytes};
 use super::{Spread, id};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec;
 use annulet_protocol::message::{Answer, Load, Operation, Reply, Request};
 use annulet_protocol::repair::{RangeId, RangeState, Ranges, RepairAnswer, RepairQuestion, States};
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use annulet_replica::repair::anti_entropy::Timing;
 

@@ -18,7 +18,7 @@ const MINUTE_MS: u64 = 60_000;
 /// The step in which time advances while a result is awaited, in milliseconds.
 const STEP_MS: u64 = 250;
 /// Nothing may take longer than this, in milliseconds.
-const PATIENCE_MS: u64 = 300_000;
+const TIMEOUT_MS: u64 = 300_000;
 
 /// The figures of one cluster. Times are in seconds.
 #[derive(Clone, Copy, Debug)]
@@ -67,7 +67,7 @@ fn spread_epoch(world: &mut World, proposer: usize) -> f64 {
     let began_ms = world.now_ms;
     world.commit(proposer, &record.expect("a new bucket"));
     while world.nodes.iter().any(|node| node.epoch < world.view.epoch) {
-        assert!(world.now_ms < began_ms + PATIENCE_MS, "an epoch is stuck");
+        assert!(world.now_ms < began_ms + TIMEOUT_MS, "an epoch is stuck");
         world.run_for(STEP_MS);
     }
     let last_ms = world.nodes.iter().map(|node| node.learned_ms).max();
@@ -82,7 +82,7 @@ fn detect_deaths(world: &mut World) -> Vec<f64> {
     let began_ms = world.now_ms;
     let mut times = Vec::new();
     while !dead.is_empty() {
-        assert!(world.now_ms < began_ms + PATIENCE_MS, "a death is missed");
+        assert!(world.now_ms < began_ms + TIMEOUT_MS, "a death is missed");
         world.run_for(STEP_MS);
         dead.retain(|at| {
             let reports = |neighbor: usize| {

@@ -6,7 +6,7 @@ use super::world::STORED_BYTES;
 use super::{Costs, id, index};
 use annulet_protocol::auto_remove::REMOVALS_MAX;
 use annulet_protocol::ids::{ChangeId, NodeId};
-use annulet_protocol::metadata::{ChainAnswer, CopiesOver, EpochRecord, ListChange, ListPlace};
+use annulet_protocol::metadata::{CopiesOver, EpochRecord, ListChange, ListPlace, MetadataAnswer};
 use annulet_protocol::survey::{NodeCopies, NodeList, SurveyReply, Topic};
 use annulet_protocol::view::View;
 use annulet_ring::metadata::{apply, propose_removals};
@@ -165,7 +165,7 @@ impl Rebuild {
         }
     }
 
-    fn ask(&mut self, nodes: Vec<NodeId>) -> Vec<(NodeId, ChainAnswer)> {
+    fn ask(&mut self, nodes: Vec<NodeId>) -> Vec<(NodeId, MetadataAnswer)> {
         let view = &*self.view;
         let mut over = HashMap::<NodeId, Vec<ListPlace>>::new();
         let joints = view.table.joint.iter();
@@ -197,7 +197,7 @@ impl Rebuild {
         let topic = Topic::Copies(NodeList { nodes });
         let (reply, took_ms) = surveyor.run(self.controller, topic, BUDGET_MS);
         self.now_ms += took_ms;
-        let answer = |one: NodeCopies| (one.node, ChainAnswer::Copied(one.copies));
+        let answer = |one: NodeCopies| (one.node, MetadataAnswer::Copied(one.copies));
         reply.copies.into_iter().map(answer).collect()
     }
 

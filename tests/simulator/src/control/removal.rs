@@ -149,9 +149,9 @@ impl Run {
         if self.is_outage(at) {
             controller.outage_ms = Some(self.world.now_ms);
         }
-        let (view, told) = self.as_told(at, &summary);
+        let (view, reported) = self.as_reported(at, &summary);
         let remover = &mut controller.remover;
-        let decision = remover.decide(&view, &self.world.overlay, &told, clock_ms);
+        let decision = remover.decide(&view, &self.world.overlay, &reported, clock_ms);
         let holds = decision.held.iter().map(|(_, hold)| hold.as_str());
         self.seen.extend(holds);
         controller.held = decision.held;

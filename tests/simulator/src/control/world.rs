@@ -6,9 +6,9 @@ use super::{id, index};
 use annulet_protocol::codec;
 use annulet_protocol::features::SUPPORTED;
 use annulet_protocol::ids::Incarnation;
-use annulet_protocol::message::{DiskState, Hello, KnownStore, StoreMark};
+use annulet_protocol::message::{DiskState, Heartbeat, KnownStore, StoreMark};
 use annulet_protocol::metadata::{
-    ChainAnswer, ChainQuestion, ChainReply, ChainRequest, EpochRecord, Offer,
+    EpochRecord, MetadataAnswer, MetadataQuestion, MetadataReply, MetadataRequest, Offer,
 };
 use annulet_protocol::survey::{ClusterSummary, SurveyReply, ZoneSummary};
 use annulet_protocol::view::View;
@@ -40,7 +40,7 @@ pub(super) struct World {
     /// If it is set: when each pair of nodes last had contact, the lower index first.
     pub(super) contacts: Option<HashMap<(usize, usize), u64>>,
     apply_ms: u64,
-    hello_bytes: usize,
+    heartbeat_bytes: usize,
     /// The size of an offer of the latest epoch, and of its reply.
     offer_bytes: [usize; 2],
     events: BinaryHeap<Reverse<(u64, usize, Event)>>,
@@ -90,7 +90,7 @@ impl World {
         };
         Self {
             nodes: (0..view.members.len()).map(node).collect(),
-            hello_bytes: codec::encode(&hello(&view)).len(),
+            heartbeat_bytes: codec::encode(&heartbeat(&view)).len(),
             offer_bytes: [0; 2],
             spare_bytes: STORED_BYTES,
             contacts: None,
@@ -135,14 +135,14 @@ impl World {
         }
         let cluster = self.view.cluster;
         let node = id(proposer);
-        let question = ChainQuestion::Offer(Offer::new(vec![record.encode()], point, point));
-        let answer = ChainAnswer::Holds(point);
-        let reply = ChainReply {
+        let question = MetadataQuestion::Offer(Offer::new(vec![record.encode()], point, point));
+        let answer = MetadataAnswer::Holds(point);
+        let reply = MetadataReply {
             cluster,
             node,
             answer,
         };
-        let request = codec::encode(&ChainRequest { cluster, question });
+        let request = codec::encode(&MetadataRequest { cluster, question });
         self.offer_bytes = [request.len(), codec::encode(&reply).len()];
         let announced = gossip::announced_to(members, &self.view.tip.keepers, node);
         self.learn(proposer, point.number);
@@ -203,7 +203,7 @@ impl World {
         let call = Call {
             from,
             to,
-            bytes: [self.hello_bytes; 2],
+            bytes: [self.heartbeat_bytes; 2],
             service_ms: 0,
             timeout_ms: TIMEOUT_MS,
             is_lasting,
@@ -300,13 +300,13 @@ impl World {
 }
 
 /// A heartbeat with the usual fields.
-fn hello(view: &View) -> Hello {
+fn heartbeat(view: &View) -> Heartbeat {
     let mark = StoreMark {
         store: Incarnation([1; 16]),
         age: 1_000_000,
     };
     let peer = &view.members[view.members.len() - 1];
-    Hello {
+    Heartbeat {
         cluster: view.cluster,
         node: id(0),
         epoch: 100_000,

@@ -1,8 +1,8 @@
 //! Three replicas and their background work: anti-entropy, the proof, and purging.
 
 use super::replicas::{Node, Replicas};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::repair::RangeState;
+use annulet_protocol::timestamp::Stamp;
 use annulet_replica::repair::marks::Marks;
 use annulet_replica::repair::proof::{Closing, Report};
 

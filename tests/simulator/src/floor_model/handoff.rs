@@ -16,10 +16,10 @@ use super::replicas::{BUCKET, KEY, Node, Replicas};
 use super::{Counterexample, Violation};
 use crate::search::{self, Explored, Space, Successors};
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::OpId;
 use annulet_protocol::message::{Answer, Operation, Source, Write};
 use annulet_protocol::record::{Origin, Record};
+use annulet_protocol::timestamp::Stamp;
 use annulet_replica::repair::inheritance::inherited_marks;
 use annulet_replica::repair::marks::Marks;
 

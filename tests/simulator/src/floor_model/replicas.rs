@@ -5,19 +5,19 @@
 
 use crate::mixed::Mixed;
 use annulet_protocol::bucket::{Bucket, Mode};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::features;
 use annulet_protocol::hash::{KeyHash, storage_key};
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId};
 use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::repair::{RangeId, RangeState, Ranges, RepairAnswer, RepairQuestion};
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::{Member, MemberState, View};
 use annulet_replica::repair::anti_entropy::{Action, AntiEntropy, Local, Scope};
 use annulet_replica::repair::corruption::CorruptionRepair;
 use annulet_replica::repair::fingerprints::Fingerprints;
 use annulet_replica::repair::maintenance::{Maintenance, Progress};
 use annulet_replica::repair::marks::{Marks, RangeMarks};
-use annulet_replica::rules::{Demand, Moment, Mutation, Replica};
+use annulet_replica::rules::{Demand, Mutation, Replica, RequestContext};
 use annulet_replica::storage::memory::MemoryStore;
 use annulet_replica::storage::{Change, Family, Store};
 use annulet_ring::cluster::Plan;
@@ -171,7 +171,7 @@ impl Replicas {
             return *after;
         }
         let running = self.start(self.stored(node));
-        running.fingerprints.note_corrupt(&self.key);
+        running.fingerprints.record_corrupt(&self.key);
         let after = self.stop(node, &running);
         *self.detected.entry(node).or_insert(after)
     }
@@ -179,9 +179,9 @@ impl Replicas {
     /// Replaces a corrupt record, given the two other replicas' answers to a read.
     pub(super) fn restore(&mut self, node: Node, answers: [Answer; 2]) -> Node {
         let mut repair = CorruptionRepair::new(0);
-        repair.note(self.key.clone(), 0);
+        repair.record(self.key.clone(), 0);
         let inquiry = repair.due(&self.view, OWN, 0).expect("it is due at once");
-        let answers = inquiry.owners.iter().copied().zip(answers).collect();
+        let answers = inquiry.replicas.iter().copied().zip(answers).collect();
         let task = repair.handle_answers(&self.view, OWN, &inquiry, answers);
         let task = task.expect("both other replicas have answered");
         let running = self.start(self.stored(node));
@@ -226,9 +226,11 @@ impl Replicas {
         put(&running.store, &stored.indexed);
         self.run_scan(&running);
         put(&running.store, &stored.entry);
-        let arc = KeyHash::arc(0, 1);
+        let token_range = KeyHash::token_range(0, 1);
         let marks = stored.marks;
-        running.marks.set(BUCKET, arc, marks, &mut Vec::new());
+        running
+            .marks
+            .set(BUCKET, token_range, marks, &mut Vec::new());
         running
     }
 
@@ -251,8 +253,8 @@ impl Replicas {
         })
     }
 
-    fn moment<'a>(&'a self, running: &'a Running) -> Moment<'a> {
-        Moment {
+    fn context<'a>(&'a self, running: &'a Running) -> RequestContext<'a> {
+        RequestContext {
             now_ms: NOW_MS,
             safe_ms: NOW_MS,
             started_ms: 0,
@@ -269,26 +271,26 @@ impl Replicas {
 
     fn answer(&self, running: &Running, demand: Demand) -> Answer {
         let rules = &self.rules;
-        let moment = self.moment(running);
+        let context = self.context(running);
         let epoch = self.view.ordinal();
         let store = &running.store;
         let fingerprints = &running.fingerprints;
         let mut answers = match demand {
             Demand::Change(mutation) => {
-                let decided = rules.decide(store, moment, [(epoch, &mutation)]);
+                let decided = rules.decide(store, context, [(epoch, &mutation)]);
                 let mut decided = decided.expect(RELIABLE);
-                decided.index(fingerprints, moment.view);
+                decided.index(fingerprints, context.view);
                 store.write(decided.batch).expect(RELIABLE);
                 decided.answers
             }
-            Demand::Read(read) => rules.read(store, moment, [(epoch, &read)]).answers,
+            Demand::Read(read) => rules.read(store, context, [(epoch, &read)]).answers,
             Demand::ReadRegister(read) => {
                 let reads = [(epoch, &read)];
-                rules.read_registers(store, moment, reads).answers
+                rules.read_registers(store, context, reads).answers
             }
             Demand::Repair(question) => {
                 let asked = [(epoch, &question)];
-                let read = rules.answer_repairs(store, moment, fingerprints, asked);
+                let read = rules.answer_repairs(store, context, fingerprints, asked);
                 read.answers
             }
             other => unreachable!("the models do not send {other:?}"),
@@ -303,8 +305,8 @@ impl Replicas {
         };
         let store = &running.store;
         let fingerprints = &running.fingerprints;
-        let moment = self.moment(running);
-        let done = self.rules.maintain(store, moment, fingerprints, scan);
+        let context = self.context(running);
+        let done = self.rules.maintain(store, context, fingerprints, scan);
         store.write(done.expect(RELIABLE).batch).expect(RELIABLE);
     }
 
@@ -314,7 +316,7 @@ impl Replicas {
         let local = Local {
             replica: &self.rules,
             store: &own.store,
-            moment: self.moment(own),
+            context: self.context(own),
             fingerprints: &own.fingerprints,
             takes_values: true,
             mono_ms: 0,

@@ -5,10 +5,10 @@ use super::cluster::{Background, Cluster, REPLICAS, peers};
 use super::replicas::{BUCKET, KEY, Memo, NOW_MS, Node, Replicas};
 use super::{Expires, Scenario, Write};
 use crate::search::{Space, Successors};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::OpId;
 use annulet_protocol::message::{self, Absent, Answer, Operation, Read, Source, Touch};
 use annulet_protocol::record::{Expiry, Head, Origin, Record};
+use annulet_protocol::timestamp::Stamp;
 use bytes::Bytes;
 
 /// A write's position in the scenario, from 1. Zero is below all writes.

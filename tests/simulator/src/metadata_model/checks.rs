@@ -1,6 +1,6 @@
 //! The invariants that hold in every state.
 
-use super::records::{RECOVERED, Standing};
+use super::records::{Fit, RECOVERED};
 use super::state::{Life, Phase, State};
 use super::steps::own_record;
 use super::{Broken, Search, has, is_majority};
@@ -9,7 +9,7 @@ const TWO_DECIDED: &str = "two records were decided to follow one epoch";
 const UNDECIDED: &str = "a node holds a record that was not decided";
 const TOO_FEW: &str = "a server acts under an epoch that too few of its keepers hold";
 const STUCK: &str = "a majority of the keepers is alive, and nothing can be decided";
-const APART: &str = "two nodes continue with diverged metadata logs";
+const DISJOINT: &str = "two nodes continue with diverged metadata logs";
 
 impl Search<'_> {
     /// The invariant that is violated, if any.
@@ -32,8 +32,8 @@ impl Search<'_> {
         if !recovers && !self.may_go_on(state, self.newest(state)?) {
             return Some(STUCK);
         }
-        if recovers && self.all_asked(state) && self.is_apart(state) {
-            return Some(APART);
+        if recovers && self.all_asked(state) && self.is_disjoint(state) {
+            return Some(DISJOINT);
         }
         None
     }
@@ -70,14 +70,14 @@ impl Search<'_> {
         nodes.any(|node| !self.decides(state, node.acts, self.holders(state, node.acts)))
     }
 
-    fn is_apart(&self, state: &State) -> bool {
+    fn is_disjoint(&self, state: &State) -> bool {
         let up = self.up(state);
         let nodes = (0..self.nodes).filter(|node| has(up, *node));
         let mut newest: Vec<_> = nodes.map(|node| state.nodes[node].newest).collect();
         newest.sort_unstable();
         newest.dedup();
-        let apart = |one: u8, other: u8| self.standing(state, one, other) == Standing::Fork;
-        (1..newest.len()).any(|at| newest[..at].iter().any(|one| apart(*one, newest[at])))
+        let disjoint = |one: u8, other: u8| self.fit(state, one, other) == Fit::Fork;
+        (1..newest.len()).any(|at| newest[..at].iter().any(|one| disjoint(*one, newest[at])))
     }
 
     /// The newest record that a running node holds.
@@ -91,12 +91,12 @@ impl Search<'_> {
     /// Whether a successor of `newest` can be decided. Some majority of its voters must be up, and
     /// the record with the highest ballot among their votes must allow progress too.
     fn may_go_on(&self, state: &State, newest: u8) -> bool {
-        let keepers = self.keepers(state, newest);
-        let live = keepers & self.up(state);
+        let voters = self.voters(state, newest);
+        let live = voters & self.up(state);
         // Every subset of the live voters.
         let mut sets = (0..=live).filter(|set| set & !live == 0);
         sets.any(|set| {
-            if !is_majority(keepers, set) {
+            if !is_majority(voters, set) {
                 return false;
             }
             let votes = state.nodes.iter().enumerate();
@@ -113,7 +113,7 @@ impl Search<'_> {
     /// epoch that any node serves under, and of each epoch proposed beyond it.
     pub(super) fn enough_live(&self, state: &State) -> bool {
         let up = self.up(state);
-        let enough = |record| is_majority(self.keepers(state, record), up);
+        let enough = |record| is_majority(self.voters(state, record), up);
         let acts = state.nodes.iter().map(|node| node.acts);
         let acts = acts.max_by_key(|record| self.number(state, *record));
         let acts = acts.unwrap_or(0);

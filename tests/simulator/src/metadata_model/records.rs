@@ -17,12 +17,12 @@ pub(super) const UNDONE: &str = "a server that was alive holds what a recovery u
 pub(super) struct Record {
     pub(super) before: u8,
     pub(super) number: u8,
-    pub(super) keepers: u8,
+    pub(super) voters: u8,
 }
 
 /// The relation of a record to a node's log head.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum Fit {
     /// The node's log contains the record.
     Known,
     /// The record extends the node's log.
@@ -41,20 +41,20 @@ pub(super) enum Taking {
 
 impl Record {
     /// The first epoch.
-    pub(super) fn first(keepers: u8) -> Self {
+    pub(super) fn first(voters: u8) -> Self {
         Self {
             before: 0,
             number: 0,
-            keepers,
+            voters,
         }
     }
 
     /// A successor of this record, whose own index is `before`.
-    pub(super) fn followed_by(self, before: u8, keepers: u8) -> Self {
+    pub(super) fn followed_by(self, before: u8, voters: u8) -> Self {
         Self {
             before,
             number: self.number + 1,
-            keepers,
+            voters,
         }
     }
 }
@@ -81,10 +81,10 @@ impl Search<'_> {
         }
     }
 
-    pub(super) fn keepers(&self, state: &State, record: u8) -> u8 {
+    pub(super) fn voters(&self, state: &State, record: u8) -> u8 {
         match record.checked_sub(RECOVERED) {
-            Some(recovery) => state.recoveries[usize::from(recovery)].keepers,
-            None => self.scenario.records[usize::from(record)].keepers,
+            Some(recovery) => state.recoveries[usize::from(recovery)].voters,
+            None => self.scenario.records[usize::from(record)].voters,
         }
     }
 
@@ -112,7 +112,7 @@ impl Search<'_> {
     }
 
     /// The relation of a record to the log head `newest`.
-    pub(super) fn standing(&self, state: &State, newest: u8, record: u8) -> Standing {
+    pub(super) fn fit(&self, state: &State, newest: u8, record: u8) -> Fit {
         let relation = |ours, theirs| {
             let [here, there] = [ours, theirs].map(|record| self.point(state, record));
             metadata::relation(here, 0, there, |number| {
@@ -124,11 +124,11 @@ impl Search<'_> {
             })
         };
         if let Relation::Same | Relation::Behind = relation(newest, record) {
-            return Standing::Known;
+            return Fit::Known;
         }
         match relation(record, newest) {
-            Relation::Same | Relation::Behind => Standing::GoesOn,
-            Relation::Ahead | Relation::Fork | Relation::Abandoned => Standing::Fork,
+            Relation::Same | Relation::Behind => Fit::GoesOn,
+            Relation::Ahead | Relation::Fork | Relation::Abandoned => Fit::Fork,
         }
     }
 
@@ -155,17 +155,17 @@ impl Search<'_> {
 
     /// Whether a set of nodes counts as a majority of a record's voters.
     pub(super) fn decides(&self, state: &State, record: u8, set: u8) -> bool {
-        let keepers = self.keepers(state, record);
-        let one = self.breaks(Broken::OneDecides) && set & keepers != 0;
-        one || is_majority(keepers, set)
+        let voters = self.voters(state, record);
+        let one = self.breaks(Broken::OneDecides) && set & voters != 0;
+        one || is_majority(voters, set)
     }
 
     /// Offers a node a record with all its predecessors. Returns whether the node then holds it.
     pub(super) fn take(&self, state: &mut State, node: usize, record: u8, how: Taking) -> bool {
         let here = state.nodes[node];
         let generation = self.generation(state, record);
-        let standing = self.standing(state, here.newest, record);
-        if standing == Standing::Known {
+        let fit = self.fit(state, here.newest, record);
+        if fit == Fit::Known {
             return true;
         }
         if here.sealed > generation && !self.breaks(Broken::VotesSealed) {
@@ -174,7 +174,7 @@ impl Search<'_> {
         let order = |record| (self.generation(state, record), self.number(state, record));
         let higher = order(record) > order(here.newest);
         let passes = self.breaks(Broken::NumbersCompared) && higher;
-        if standing == Standing::Fork && !passes {
+        if fit == Fit::Fork && !passes {
             if generation < self.generation(state, here.newest) {
                 return false;
             }

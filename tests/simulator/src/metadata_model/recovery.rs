@@ -1,6 +1,6 @@
 //! The steps of recoveries (forced reconfigurations) and of returning nodes.
 
-use super::records::{RECOVERED, Standing, Taking};
+use super::records::{Fit, RECOVERED, Taking};
 use super::state::{Course, Life, Recovery, State};
 use super::steps::{Step, Steps};
 use super::{Broken, Search, has};
@@ -33,7 +33,7 @@ impl Search<'_> {
             let written = &mut after.recoveries[recovery];
             written.course = Course::Written;
             written.full = full;
-            written.keepers = keepers(running.asked);
+            written.voters = voters(running.asked);
             out.push((Step::Write(recovery as u8), after));
         }
     }
@@ -70,22 +70,22 @@ impl Search<'_> {
         }
         let first = running.asked == 0;
         running.asked |= 1 << node;
-        let standing = if first {
-            Standing::GoesOn
+        let fit = if first {
+            Fit::GoesOn
         } else {
-            self.standing(state, running.newest, here.newest)
+            self.fit(state, running.newest, here.newest)
         };
-        match standing {
-            Standing::Fork => {
+        match fit {
+            Fit::Fork => {
                 running.course = Course::Shown;
                 return Some(after);
             }
-            Standing::GoesOn => {
+            Fit::GoesOn => {
                 running.newest = here.newest;
                 running.ballot = 0;
                 running.value = 0;
             }
-            Standing::Known => {}
+            Fit::Known => {}
         }
         if here.newest == running.newest && here.accepted > running.ballot {
             running.ballot = here.accepted;
@@ -108,8 +108,8 @@ impl Search<'_> {
             out.push((Step::Return(node as u8, None), after));
             return;
         };
-        let told_by = self.up(state) & self.holders(state, newest);
-        for by in (0..self.nodes).filter(|by| has(told_by, *by)) {
+        let reported_by = self.up(state) & self.holders(state, newest);
+        for by in (0..self.nodes).filter(|by| has(reported_by, *by)) {
             let mut after = *state;
             let record = state.nodes[by].newest;
             if self.take(&mut after, node, record, Taking::Returning) {
@@ -123,7 +123,7 @@ impl Search<'_> {
 }
 
 /// The voters of a recovered record: three of the nodes that replied, or one if there are fewer.
-fn keepers(asked: u8) -> u8 {
+fn voters(asked: u8) -> u8 {
     let count = if asked.count_ones() < 3 { 1 } else { 3 };
     let nodes = (0..u8::BITS as usize).filter(|node| has(asked, *node));
     nodes.take(count).fold(0, |set, node| set | 1 << node)

@@ -88,7 +88,7 @@ pub(super) struct Recovery {
     pub(super) ballot: u8,
     pub(super) value: u8,
     /// The voters of its record.
-    pub(super) keepers: u8,
+    pub(super) voters: u8,
     /// Every live node has replied.
     pub(super) full: bool,
 }
@@ -172,7 +172,7 @@ impl State {
         for recovery in &self.recoveries {
             push(&[recovery.course as u8, recovery.generation, recovery.asked]);
             push(&[recovery.newest, recovery.ballot, recovery.value]);
-            push(&[recovery.keepers, u8::from(recovery.full)]);
+            push(&[recovery.voters, u8::from(recovery.full)]);
         }
         push(&[self.decided, self.deaths, u8::from(self.forgotten)]);
         push(&[u8::from(self.broken.is_some())]);

@@ -100,13 +100,13 @@ impl Search<'_> {
     /// must receive it first.
     fn deliver(&self, state: &State, proposal: usize, out: &mut Steps) {
         let by = self.scenario.proposals[proposal];
-        let keepers = self.keepers(state, by.base) & self.up(state);
+        let voters = self.voters(state, by.base) & self.up(state);
         let driven = self.is_driven(state, proposal);
-        for node in (0..self.nodes).filter(|node| has(keepers, *node)) {
+        for node in (0..self.nodes).filter(|node| has(voters, *node)) {
             let newest = state.nodes[node].newest;
             if newest != by.base {
                 if driven && self.holds(state, newest, by.base) {
-                    self.tell(state, (proposal, node), out);
+                    self.send_decided(state, (proposal, node), out);
                 }
                 continue;
             }
@@ -122,7 +122,7 @@ impl Search<'_> {
     }
 
     /// A voter replies with the decided record, and the proposer stores it.
-    fn tell(&self, state: &State, (proposal, node): (usize, usize), out: &mut Steps) {
+    fn send_decided(&self, state: &State, (proposal, node): (usize, usize), out: &mut Steps) {
         let by = self.scenario.proposals[proposal];
         let mut next = state.nodes[node].newest;
         while self.before(state, next) != by.base {
@@ -225,9 +225,9 @@ impl Search<'_> {
     fn learn(&self, state: &State, node: usize, out: &mut Steps) {
         let here = state.nodes[node];
         for record in self.records(state) {
-            let told = self.is_written(record) || self.holders(state, record) != 0;
+            let reported = self.is_written(record) || self.holders(state, record) != 0;
             let mut after = *state;
-            if !told || self.holds(state, here.newest, record) {
+            if !reported || self.holds(state, here.newest, record) {
                 continue;
             }
             let taken = self.take(&mut after, node, record, Taking::Offered);
@@ -256,7 +256,7 @@ impl Search<'_> {
         } else {
             here.acts
         };
-        let keeps = |record: u8| has(self.keepers(state, record), node);
+        let keeps = |record: u8| has(self.voters(state, record), node);
         let records = || self.records(state).filter(|record| keeps(*record));
         let was = records().any(|record| self.holds(state, last, record));
         let stays = records().any(|record| self.holds(state, record, last));

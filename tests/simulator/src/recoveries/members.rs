@@ -95,18 +95,18 @@ impl World {
         if full || !self.members || self.servers[by].state != State::Up {
             return;
         }
-        let view = View::clone(self.servers[by].chain.view());
+        let view = View::clone(self.servers[by].log.view());
         let node = NodeId(self.servers.len() as u64 + 1);
         let store = MemoryStore::default();
-        let chain = self.open(&store, node, Some(view));
+        let log = self.open(&store, node, Some(view));
         self.seen.came += 1;
         self.servers.push(Server {
             node,
             store,
-            chain,
+            log,
             state: State::Up,
             was_member: false,
-            keepers: self.servers[by].chain.view().tip.keepers.clone(),
+            voters: self.servers[by].log.view().tip.keepers.clone(),
             acted: Vec::new(),
         });
     }
@@ -128,7 +128,7 @@ impl World {
     /// the voter that decided it.
     pub(super) fn leave_early(&mut self, at: usize) {
         let server = &mut self.servers[at];
-        let member = server.chain.newest_view().member(server.node);
+        let member = server.log.newest_view().member(server.node);
         if member.is_some_and(|member| member.state == MemberState::Leaving) {
             server.state = State::Left;
             self.drop_courses(at);
@@ -153,14 +153,14 @@ impl World {
                 }
             }
         }
-        let keepers = |server: &Server| server.chain.newest_view().tip.keepers.clone();
+        let voters = |server: &Server| server.log.newest_view().tip.keepers.clone();
         let states = self.servers.iter().map(|server| {
-            let newest = server.chain.newest().number;
+            let newest = server.log.newest().number;
             format!(
                 "{} {:?} {newest} {:?}",
                 server.node,
                 server.state,
-                keepers(server)
+                voters(server)
             )
         });
         let states: Vec<_> = states.collect();

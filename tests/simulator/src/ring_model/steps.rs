@@ -101,13 +101,13 @@ impl Search<'_> {
                 0
             };
             let gains = self.copies(new, node) && !has(after.current, node);
-            let loses = !has(after.owners(), node);
+            let loses = !has(after.replicas(), node);
             let empties = if self.keeps_what_it_loses() {
                 gains && self.breaks(Broken::EmptiedEarly)
             } else {
                 gains || loses
             };
-            if empties && !self.breaks(Broken::ArcKept) {
+            if empties && !self.breaks(Broken::RangeKept) {
                 at.empty();
             }
         }
@@ -126,12 +126,12 @@ impl Search<'_> {
             return;
         }
         for (node, at) in state.nodes.iter().enumerate() {
-            let owners = self.epochs[usize::from(at.known)].owners();
-            if has(owners, node) || at.accepted == 0 {
+            let replicas = self.epochs[usize::from(at.known)].replicas();
+            if has(replicas, node) || at.accepted == 0 {
                 continue;
             }
             let others = state.nodes.iter().enumerate();
-            let mut others = others.filter(|(other, _)| has(owners, *other));
+            let mut others = others.filter(|(other, _)| has(replicas, *other));
             let have =
                 others.all(|(_, other)| other.known == at.known && other.accepted >= at.accepted);
             if have || self.breaks(Broken::DroppedEarly) {
@@ -148,18 +148,18 @@ impl Search<'_> {
     /// The replicas purge a tombstone that they all hold, under one epoch with stable lists.
     fn forget(&self, state: &State, out: &mut Steps) {
         let epoch = &self.epochs[usize::from(state.decided)];
-        let owners = (0..self.nodes).filter(|node| has(epoch.current, *node));
+        let replicas = (0..self.nodes).filter(|node| has(epoch.current, *node));
         let is_deleted = |node: usize| {
             let at = &state.nodes[node];
             let deletes = |act: &Act| act.deletes && act.ballot == at.shown();
             at.known == state.decided && self.acts.iter().any(deletes)
         };
-        let held = owners.clone().any(|node| state.nodes[node].accepted > 0);
-        if epoch.next.is_some() || !held || !owners.clone().all(is_deleted) {
+        let held = replicas.clone().any(|node| state.nodes[node].accepted > 0);
+        if epoch.next.is_some() || !held || !replicas.clone().all(is_deleted) {
             return;
         }
         let mut after = *state;
-        for node in owners {
+        for node in replicas {
             let at = &mut after.nodes[node];
             at.floor = at.shown();
             at.accepted = 0;
@@ -281,8 +281,8 @@ impl Search<'_> {
             // It sent nothing.
             return;
         }
-        let owners = self.epochs[usize::from(running.epoch)].owners();
-        for node in (0..self.nodes).filter(|node| has(owners, *node)) {
+        let replicas = self.epochs[usize::from(running.epoch)].replicas();
+        for node in (0..self.nodes).filter(|node| has(replicas, *node)) {
             let answer = state.nodes[node].answers[op];
             let answered = if asking {
                 answer & !TOOK
@@ -529,8 +529,8 @@ impl Search<'_> {
 
     fn push(&self, state: &State, out: &mut Steps) {
         for (from, source) in state.nodes.iter().enumerate() {
-            let owners = self.epochs[usize::from(source.known)].owners();
-            for to in (0..self.nodes).filter(|to| has(owners, *to)) {
+            let replicas = self.epochs[usize::from(source.known)].replicas();
+            for to in (0..self.nodes).filter(|to| has(replicas, *to)) {
                 let newer = source.accepted > state.nodes[to].shown();
                 let mut after = *state;
                 if newer && self.admits(&mut after.nodes[to], to, source.known) {

@@ -35,7 +35,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_128;
 
-const OWNERS: usize = 3;
+const REPLICAS: usize = 3;
 /// The maximum number of writes in a model.
 const WRITES_MAX: usize = 4;
 const AT: (u32, &[u8]) = (1, b"k");
@@ -111,7 +111,7 @@ struct Client {
     /// Replicas that replied in this phase.
     answered: u8,
     accepted: u8,
-    outbid: bool,
+    preempted: bool,
     exposed: bool,
     since: Option<Ballot>,
     highest: u64,
@@ -122,7 +122,7 @@ struct Client {
 
 #[derive(Clone, Debug)]
 pub(crate) struct State {
-    owners: Vec<ReplicaState>,
+    replicas: Vec<ReplicaState>,
     clients: Vec<Client>,
     /// By ballot.
     kept: BTreeMap<Ballot, InFlight>,
@@ -152,10 +152,10 @@ struct Step {
 impl Model {
     /// A model of clients that run these operations, with the rule `broken` broken.
     pub fn new(clients: Vec<Vec<Act>>, broken: Broken) -> Self {
-        let nodes = (0..OWNERS as u64).map(NodeId).collect();
+        let nodes = (0..REPLICAS as u64).map(NodeId).collect();
         let lists = std::iter::once(RegionReplicas { region: 0, nodes });
-        let owners = ReplicaSet::stable(lists.collect(), EPOCH);
-        let quorum = Quorum::of(Level::Quorum, Side::Write, &owners, None);
+        let replicas = ReplicaSet::stable(lists.collect(), EPOCH);
+        let quorum = Quorum::of(Level::Quorum, Side::Write, &replicas, None);
         Self {
             clients,
             rounds: 2,
@@ -194,7 +194,7 @@ impl Model {
             votes: Votes::default(),
             answered: 0,
             accepted: 0,
-            outbid: false,
+            preempted: false,
             exposed: false,
             since: None,
             highest: 0,
@@ -202,7 +202,7 @@ impl Model {
             must_see: 0,
         };
         State {
-            owners: vec![ReplicaState::default(); OWNERS],
+            replicas: vec![ReplicaState::default(); REPLICAS],
             clients: vec![client; self.clients.len()],
             kept: BTreeMap::new(),
             agreed: None,
@@ -225,30 +225,30 @@ impl Model {
         let mut next = Vec::new();
         // The first steps are explored last. A promise matters only once others depend on it.
         if self.broken == Broken::PromisesForgotten && !state.crashed {
-            next.extend((0..OWNERS).filter_map(|owner| crash(state, owner)));
+            next.extend((0..REPLICAS).filter_map(|replica| crash(state, replica)));
         }
         for client in 0..state.clients.len() {
             self.client_steps(state, client, &mut next);
         }
         for ballot in state.kept.keys() {
-            for owner in 0..OWNERS {
+            for replica in 0..REPLICAS {
                 let mut after = state.clone();
-                self.ask(&mut after, owner, *ballot);
-                if after.owners[owner] != state.owners[owner] {
-                    after.note(format!("owner {owner} gets {ballot:?} late"));
+                self.ask(&mut after, replica, *ballot);
+                if after.replicas[replica] != state.replicas[replica] {
+                    after.record(format!("owner {replica} gets {ballot:?} late"));
                     next.push(after);
                 }
             }
         }
         if state.learns < self.learns {
             for (from, to) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)] {
-                let Some(Accepted { ballot, value, .. }) = state.owners[from].accepted() else {
+                let Some(Accepted { ballot, value, .. }) = state.replicas[from].accepted() else {
                     continue;
                 };
                 let mut after = state.clone();
                 after.learns += 1;
-                if after.owners[to].learn(*ballot, Arc::clone(value)) {
-                    after.note(format!("owner {to} learns from {from}"));
+                if after.replicas[to].learn(*ballot, Arc::clone(value)) {
+                    after.record(format!("owner {to} learns from {from}"));
                     next.push(after);
                 }
             }
@@ -279,7 +279,7 @@ impl Model {
             if matches!(act, Act::Resolve(_)) && began.since.is_none() {
                 return;
             }
-            after.note(format!("client {client} begins {act:?}"));
+            after.record(format!("client {client} begins {act:?}"));
             match act {
                 Act::Read => self.begin(&mut after, client, Phase::Look),
                 Act::Write(..) | Act::Resolve(_) => self.begin_round(&mut after, client),
@@ -287,22 +287,22 @@ impl Model {
             next.push(after);
             return;
         }
-        for owner in (0..OWNERS).filter(|owner| at.answered >> owner & 1 == 0) {
+        for replica in (0..REPLICAS).filter(|replica| at.answered >> replica & 1 == 0) {
             let mut after = state.clone();
-            self.exchange(&mut after, client, owner);
-            after.note(format!("owner {owner} answers client {client}"));
+            self.exchange(&mut after, client, replica);
+            after.record(format!("owner {replica} answers client {client}"));
             next.push(after);
         }
         if let (Act::Write(number, _), true) = (act, at.act + 1 < self.clients[client].len()) {
             let mut after = state.clone();
             self.give_up(&mut after, client, *number);
-            after.note(format!("client {client} gives {act:?} up"));
+            after.record(format!("client {client} gives {act:?} up"));
             next.push(after);
         }
-        if at.outbid && at.rounds < self.rounds {
+        if at.preempted && at.rounds < self.rounds {
             let mut after = state.clone();
             self.leave(&mut after, client);
-            after.note(format!("client {client} tries again"));
+            after.record(format!("client {client} tries again"));
             self.begin_round(&mut after, client);
             next.push(after);
         }
@@ -314,7 +314,7 @@ impl Model {
         at.votes.clear();
         at.answered = 0;
         at.accepted = 0;
-        at.outbid = false;
+        at.preempted = false;
     }
 
     fn begin_round(&self, state: &mut State, client: usize) {
@@ -375,24 +375,24 @@ impl Model {
     }
 
     /// A replica receives the request of a client's current phase, and the client its reply.
-    fn exchange(&self, state: &mut State, client: usize, owner: usize) {
-        let node = NodeId(owner as u64);
+    fn exchange(&self, state: &mut State, client: usize, replica: usize) {
+        let node = NodeId(replica as u64);
         let ballot = state.clients[client].ballot;
-        state.clients[client].answered |= 1 << owner;
+        state.clients[client].answered |= 1 << replica;
         match state.clients[client].phase {
             Phase::Look => {
-                let promise = promise(&state.owners[owner]);
-                state.clients[client].votes.note(node, promise);
-                self.judge_look(state, client);
+                let promise = promise(&state.replicas[replica]);
+                state.clients[client].votes.record(node, promise);
+                self.evaluate_look(state, client);
             }
             Phase::Prepare => {
-                let granted = state.owners[owner].prepare(ballot).is_ok();
-                let promise = promise(&state.owners[owner]);
+                let granted = state.replicas[replica].prepare(ballot).is_ok();
+                let promise = promise(&state.replicas[replica]);
                 let at = &mut state.clients[client];
                 if granted {
-                    at.votes.note(node, promise)
+                    at.votes.record(node, promise)
                 } else {
-                    at.outbid = true;
+                    at.preempted = true;
                     at.highest = at.highest.max(promise.promised.number);
                 }
                 if granted && self.quorum.is_met(|node| at.votes.has(node)) {
@@ -405,15 +405,15 @@ impl Model {
                 let taken = state
                     .kept
                     .get(&ballot)
-                    .is_some_and(|k| k.taken >> owner & 1 == 1);
+                    .is_some_and(|k| k.taken >> replica & 1 == 1);
                 state.clients[client].exposed |= taken;
-                let accepted = self.ask(state, owner, ballot);
-                let promised = state.owners[owner].promised().number;
+                let accepted = self.ask(state, replica, ballot);
+                let promised = state.replicas[replica].promised().number;
                 let at = &mut state.clients[client];
                 if accepted {
-                    at.accepted |= 1 << owner;
+                    at.accepted |= 1 << replica;
                 } else {
-                    at.outbid = true;
+                    at.preempted = true;
                     at.highest = at.highest.max(promised);
                 }
                 let accepted = at.accepted;
@@ -426,11 +426,11 @@ impl Model {
     }
 
     /// Delivers a proposal to a replica. Returns whether the replica accepted it.
-    fn ask(&self, state: &mut State, owner: usize, ballot: Ballot) -> bool {
+    fn ask(&self, state: &mut State, replica: usize, ballot: Ballot) -> bool {
         let Some(kept) = state.kept.get_mut(&ballot) else {
             return false;
         };
-        let at = &mut state.owners[owner];
+        let at = &mut state.replicas[replica];
         let held = at.accepted().is_some_and(|held| held.ballot == ballot);
         if self.broken == Broken::LearnedAcknowledged && held {
             return true;
@@ -447,14 +447,14 @@ impl Model {
         if accepted.is_err() {
             return false;
         }
-        kept.taken |= 1 << owner;
+        kept.taken |= 1 << replica;
         if kept.taken.count_ones() == 2 {
             state.agree(ballot, register);
         }
         true
     }
 
-    fn judge_look(&self, state: &mut State, client: usize) {
+    fn evaluate_look(&self, state: &mut State, client: usize) {
         let votes = &state.clients[client].votes;
         if !self.quorum.is_met(|node| votes.has(node)) {
             return;
@@ -475,7 +475,7 @@ impl Model {
             .kept
             .get(&at.ballot)
             .is_some_and(|k| k.proposal.carries);
-        let all_refused = at.accepted == 0 && at.answered == (1 << OWNERS) - 1;
+        let all_refused = at.accepted == 0 && at.answered == (1 << REPLICAS) - 1;
         at.exposed |= at.phase == Phase::Accept && carries && !all_refused;
         // A duplicate may still arrive, but a ballot that was refused once is always refused.
         if !at.exposed && !matches!(self.clients[client][at.act], Act::Resolve(_)) {
@@ -505,7 +505,7 @@ impl Model {
             state.denied |= 1 << number;
         }
         state.clients[client].next_act();
-        state.judge_denied();
+        state.evaluate_denied();
     }
 
     /// Finishes an operation that has seen this register.
@@ -518,7 +518,7 @@ impl Model {
         if missing != 0 {
             state.broken = Some(format!("client {client} misses {missing:b}"));
         }
-        state.judge_denied();
+        state.evaluate_denied();
     }
 }
 
@@ -530,7 +530,7 @@ impl Client {
         self.votes.clear();
         self.answered = 0;
         self.accepted = 0;
-        self.outbid = false;
+        self.preempted = false;
         self.exposed = false;
         self.since = None;
         self.must_see = 0;
@@ -585,11 +585,11 @@ impl State {
         {
             self.agreed = Some((ballot, register));
         }
-        self.judge_denied();
+        self.evaluate_denied();
     }
 
     /// Checks that no write reported as not applied was applied.
-    fn judge_denied(&mut self) {
+    fn evaluate_denied(&mut self) {
         if let Some((_, agreed)) = &self.agreed
             && applied(agreed) & self.denied != 0
         {
@@ -603,7 +603,7 @@ impl State {
     /// Drops the messages that can no longer have an effect.
     fn tidy(&mut self) {
         let Self {
-            owners,
+            replicas,
             clients,
             kept,
             ..
@@ -612,12 +612,12 @@ impl State {
             let in_use = clients
                 .iter()
                 .any(|client| client.phase == Phase::Accept && client.ballot == *ballot);
-            let open = owners.iter().any(|owner| owner.promised() <= *ballot);
+            let open = replicas.iter().any(|replica| replica.promised() <= *ballot);
             in_use || open
         });
     }
 
-    fn note(&mut self, what: String) {
+    fn record(&mut self, what: String) {
         let before = self.course.take();
         self.course = Some(Arc::new(Step { what, before }));
     }
@@ -635,7 +635,7 @@ impl State {
 
     /// A hash that identifies the state up to a permutation of the replicas.
     fn key(&self) -> u128 {
-        const ORDERS: [[usize; OWNERS]; 6] = [
+        const ORDERS: [[usize; REPLICAS]; 6] = [
             [0, 1, 2],
             [0, 2, 1],
             [1, 0, 2],
@@ -647,16 +647,16 @@ impl State {
         keys.min().unwrap_or_default()
     }
 
-    fn key_in(&self, order: &[usize; OWNERS]) -> u128 {
+    fn key_in(&self, order: &[usize; REPLICAS]) -> u128 {
         let mut words = Vec::with_capacity(96);
         let short = |ballot: &Ballot| ballot.number << 8 | u64::from(ballot.proposer.0[0]);
         let mask = |bits: u8| {
             let bit = |(to, from): (usize, &usize)| u64::from(bits >> from & 1) << to;
             order.iter().enumerate().map(bit).sum::<u64>()
         };
-        for owner in order.iter().map(|index| &self.owners[*index]) {
-            words.push(short(&owner.promised()));
-            let accepted = owner.accepted();
+        for replica in order.iter().map(|index| &self.replicas[*index]) {
+            words.push(short(&replica.promised()));
+            let accepted = replica.accepted();
             words.push(accepted.map_or(0, |a| short(&a.ballot)));
             words.push(accepted.and_then(|a| a.next).map_or(0, |next| short(&next)));
             words.push(accepted.map_or(0, |a| u64::from(a.value.head.seal)));
@@ -666,7 +666,7 @@ impl State {
             words.push(u64::from(client.rounds) << 8 | u64::from(client.must_see));
             words.push(short(&client.ballot));
             words.push(mask(client.answered) << 8 | mask(client.accepted));
-            words.push(u64::from(client.outbid) | u64::from(client.exposed) << 1);
+            words.push(u64::from(client.preempted) | u64::from(client.exposed) << 1);
             words.push(client.since.as_ref().map_or(0, short));
             words.push(client.highest);
             let reserved = client.reserved.as_ref();
@@ -675,8 +675,8 @@ impl State {
             words.push(short(&client.votes.accepted()) << 32 | short(&client.votes.promised()));
             let holders = client.votes.holders();
             words.push(mask(holders.iter().map(|node| 1 << node.0).sum()));
-            let voted = (0..OWNERS).filter(|owner| client.votes.has(NodeId(*owner as u64)));
-            words.push(mask(voted.map(|owner| 1 << owner).sum()));
+            let voted = (0..REPLICAS).filter(|replica| client.votes.has(NodeId(*replica as u64)));
+            words.push(mask(voted.map(|replica| 1 << replica).sum()));
             let highest = client.votes.highest();
             words.push(
                 highest
@@ -700,8 +700,8 @@ impl State {
 }
 
 /// A replica forgets the promises since its last accept. Returns `None` if it has none.
-fn crash(state: &State, owner: usize) -> Option<State> {
-    let before = &state.owners[owner];
+fn crash(state: &State, replica: usize) -> Option<State> {
+    let before = &state.replicas[replica];
     let accepted = before.accepted().cloned();
     let promised = accepted.as_ref().map(|a| a.next.unwrap_or(a.ballot));
     let forgetful = Acceptor::new(promised.unwrap_or_default(), accepted);
@@ -709,8 +709,8 @@ fn crash(state: &State, owner: usize) -> Option<State> {
         return None;
     }
     let mut after = state.clone();
-    (after.owners[owner], after.crashed) = (forgetful, true);
-    after.note(format!("owner {owner} crashes"));
+    (after.replicas[replica], after.crashed) = (forgetful, true);
+    after.record(format!("owner {replica} crashes"));
     Some(after)
 }
 
@@ -731,10 +731,10 @@ fn applied(register: &Register) -> u8 {
         .fold(0, |a, b: u8| a | b)
 }
 
-fn promise(owner: &ReplicaState) -> Promise {
+fn promise(replica: &ReplicaState) -> Promise {
     Promise {
-        promised: owner.promised(),
-        accepted: owner.accepted().map(|accepted| Shown {
+        promised: replica.promised(),
+        accepted: replica.accepted().map(|accepted| Shown {
             ballot: accepted.ballot,
             next: accepted.next,
             head: accepted.value.head,

@@ -4,9 +4,9 @@
 //! small, and the product code runs only once for each input.
 
 use crate::mixed::Mixed;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{Incarnation, NodeId, OpId};
 use annulet_protocol::siblings::{Actor, Dot, Put, Siblings, Write};
+use annulet_protocol::timestamp::Stamp;
 use bytes::Bytes;
 use std::collections::HashMap;
 use std::num::NonZeroU8;
@@ -42,7 +42,7 @@ pub(super) fn now_ms(later: bool) -> u64 {
 
 /// A put that a node coordinates.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct Mint {
+pub(super) struct AssignDot {
     /// The node's record.
     pub(super) record: Id,
     /// The writer's context.
@@ -71,7 +71,7 @@ pub(super) struct Records {
     forgotten: HashMap<u64, Id, Mixed>,
     contexts: HashMap<u64, Id, Mixed>,
     raised: HashMap<u64, Id, Mixed>,
-    puts: HashMap<Mint, Option<(Id, Option<DotId>)>>,
+    puts: HashMap<AssignDot, Option<(Id, Option<DotId>)>>,
     dots: Vec<Dot>,
     /// The merge law that was violated.
     pub(super) broken_law: Option<String>,
@@ -175,30 +175,35 @@ impl Records {
     }
 
     /// Returns the node's new record and the dot that it assigned, if any; `None` if it refused.
-    pub(super) fn put(&mut self, mint: Mint) -> Option<(Id, Option<DotId>)> {
-        if let Some(done) = self.puts.get(&mint) {
+    pub(super) fn put(&mut self, assign: AssignDot) -> Option<(Id, Option<DotId>)> {
+        if let Some(done) = self.puts.get(&assign) {
             return *done;
         }
         let op = OpId {
             client: Incarnation([9; 16]),
-            sequence: mint.op,
-            first_sent_ms: now_ms(mint.sent_later),
+            sequence: assign.op,
+            first_sent_ms: now_ms(assign.sent_later),
         };
         let write = Write::seal(1, b"k", op, Bytes::new(), None);
         let actor = Actor {
-            node: NodeId(u64::from(mint.node)),
-            incarnation: Incarnation([mint.tenure; 16]),
-            tenure: u64::from(mint.tenure),
+            node: NodeId(u64::from(assign.node)),
+            incarnation: Incarnation([assign.tenure; 16]),
+            tenure: u64::from(assign.tenure),
         };
-        let mut record = self.get(mint.record).clone();
-        let context = self.get(mint.context);
-        let put = record.put(context, (write, mint.again), (actor, mint.stamp), BYTES_MAX);
+        let mut record = self.get(assign.record).clone();
+        let context = self.get(assign.context);
+        let put = record.put(
+            context,
+            (write, assign.again),
+            (actor, assign.stamp),
+            BYTES_MAX,
+        );
         let done = put.ok().map(|put| match put {
-            Put::Minted(dot) => (record, Some(dot)),
+            Put::Assigned(dot) => (record, Some(dot)),
             Put::Known => (record, None),
         });
         let done = done.map(|(record, dot)| (self.id(record), dot.map(|dot| self.dot_id(dot))));
-        self.puts.insert(mint, done);
+        self.puts.insert(assign, done);
         done
     }
 

@@ -4,9 +4,9 @@ use super::records::{DotId, Id, NOTHING};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// The number of replicas of the key.
-pub(super) const OWNERS: usize = 3;
+pub(super) const REPLICAS: usize = 3;
 /// The node that stores a hint for unreachable replicas.
-pub(super) const FALLBACK: usize = OWNERS;
+pub(super) const FALLBACK: usize = REPLICAS;
 /// The replica that may crash.
 pub(super) const CRASHER: usize = 0;
 /// The maximum number of operations in a scenario.
@@ -54,7 +54,7 @@ pub(super) struct Attempt {
 #[derive(Clone, Copy, Default)]
 pub(super) struct State {
     /// The records of the replicas, followed by the fallback node's hint.
-    pub(super) records: [Id; OWNERS + 1],
+    pub(super) records: [Id; REPLICAS + 1],
     /// The synced record of the replica that may crash.
     pub(super) durable: Id,
     /// A delayed record.
@@ -85,15 +85,15 @@ impl State {
         self.records[node] == NOTHING
             && marks >> node & 1 == 0
             && !self.attempts.iter().any(took)
-            && !self.has_minted(node)
+            && !self.has_assigned(node)
     }
 
-    fn has_minted(&self, node: usize) -> bool {
-        self.minted(node) > 0
+    fn has_assigned(&self, node: usize) -> bool {
+        self.assigned(node) > 0
     }
 
     /// How many dots this node has assigned.
-    pub(super) fn minted(&self, node: usize) -> u64 {
+    pub(super) fn assigned(&self, node: usize) -> u64 {
         let by = |attempt: &&Attempt| attempt.dot.is_some() && usize::from(attempt.node) == node;
         self.attempts.iter().filter(by).count() as u64
     }

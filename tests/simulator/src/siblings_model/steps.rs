@@ -1,9 +1,9 @@
 //! The possible steps and their effects.
 
-use super::records::{Id, Mint, NOTHING, OPS, floor, now_ms};
-use super::state::{ATTEMPTS_MAX, CRASHER, FALLBACK, OWNERS, State};
+use super::records::{AssignDot, Id, NOTHING, OPS, floor, now_ms};
+use super::state::{ATTEMPTS_MAX, CRASHER, FALLBACK, REPLICAS, State};
 use super::{Act, Broken, Durability, Kind, Search, Source};
-use annulet_protocol::clock::Stamp;
+use annulet_protocol::timestamp::Stamp;
 
 const PAIRS: [(usize, usize); 6] = [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)];
 
@@ -15,7 +15,7 @@ pub(super) enum Step {
     /// A client takes its context from an acknowledgement.
     FromAck { op: u8, attempt: u8 },
     /// A node coordinates a put.
-    Mint { attempt: u8, at: u8 },
+    AssignDot { attempt: u8, at: u8 },
     /// A client sends a delete.
     Delete { attempt: u8 },
     /// The record of an attempt reaches a node.
@@ -64,7 +64,7 @@ impl Search<'_> {
         match act.source {
             Source::Blind => {}
             Source::Read => {
-                let servers = OWNERS + usize::from(self.scenario.hints);
+                let servers = REPLICAS + usize::from(self.scenario.hints);
                 let sets = 1u8..1 << servers;
                 let few = sets.filter(|set| set.count_ones() <= 2);
                 let few = few.filter(|set| !(state.recovering && set >> CRASHER & 1 == 1));
@@ -89,14 +89,14 @@ impl Search<'_> {
             match (at.made, act.kind) {
                 (false, Kind::Delete) => next.push(Step::Delete { attempt }),
                 (false, Kind::Put) if act.at_fallback && index + 1 == last => {
-                    next.push(Step::Mint {
+                    next.push(Step::AssignDot {
                         attempt,
                         at: FALLBACK as u8,
                     });
                 }
                 (false, Kind::Put) => {
                     let to = self.targets(state);
-                    next.extend(to.map(|at| Step::Mint {
+                    next.extend(to.map(|at| Step::AssignDot {
                         attempt,
                         at: at as u8,
                     }));
@@ -123,9 +123,9 @@ impl Search<'_> {
     fn targets<'a>(&self, state: &'a State) -> impl Iterator<Item = usize> + use<'a> {
         // The replica that may crash is not interchangeable with the others.
         let first = usize::from(self.scenario.crash.is_some());
-        let untouched = (first..OWNERS).filter(|at| state.is_untouched(*at));
+        let untouched = (first..REPLICAS).filter(|at| state.is_untouched(*at));
         let spare = untouched.skip(1).map(|at| 1u8 << at).sum::<u8>();
-        (0..OWNERS).filter(move |at| spare >> at & 1 == 0)
+        (0..REPLICAS).filter(move |at| spare >> at & 1 == 0)
     }
 
     fn transfer_steps(&self, state: &State, next: &mut Vec<Step>) {
@@ -138,8 +138,8 @@ impl Search<'_> {
         }
         if self.scenario.holds {
             match state.held {
-                NOTHING => next.extend((0..OWNERS as u8).map(|from| Step::Hold { from })),
-                _ => next.extend((0..OWNERS as u8).map(|to| Step::Late { to })),
+                NOTHING => next.extend((0..REPLICAS as u8).map(|from| Step::Hold { from })),
+                _ => next.extend((0..REPLICAS as u8).map(|to| Step::Late { to })),
             }
         }
         if self.scenario.hints && state.records[FALLBACK] != NOTHING {
@@ -171,8 +171,8 @@ impl Search<'_> {
         if !(self.scenario.floors && state.later) {
             return;
         }
-        for at in 0..OWNERS as u8 {
-            let all = (1 << OWNERS) - 1;
+        for at in 0..REPLICAS as u8 {
+            let all = (1 << REPLICAS) - 1;
             let has = |set: u8| set >> at & 1 == 1;
             let ready = match self.broken {
                 Some(Broken::GatheredEarly) => has(state.closed),
@@ -198,8 +198,8 @@ impl Search<'_> {
             Step::FromAck { op, attempt } => {
                 self.chain(&mut state, usize::from(op), usize::from(attempt))?;
             }
-            Step::Mint { attempt, at } => {
-                self.mint(&mut state, usize::from(attempt), usize::from(at))?;
+            Step::AssignDot { attempt, at } => {
+                self.assign_dot(&mut state, usize::from(attempt), usize::from(at))?;
             }
             Step::Delete { attempt } => {
                 let context = state.ops[self.op_of(usize::from(attempt))].context;
@@ -220,15 +220,15 @@ impl Search<'_> {
             Step::Crash => self.crash(&mut state),
             Step::Compare => {
                 state.recovering = false;
-                for from in 1..OWNERS {
+                for from in 1..REPLICAS {
                     self.take(&mut state, CRASHER, before.records[from]);
                 }
             }
             Step::Wait => {
                 state.later = true;
                 // A hint that is older than half of the grace period is quarantined.
-                if self.broken != Some(Broken::AsideMerged) {
-                    self.begin_anew(&mut state);
+                if self.broken != Some(Broken::QuarantinedMerged) {
+                    self.reset_fallback(&mut state);
                 }
             }
             Step::Close { at } => state.closed |= 1 << at,
@@ -271,7 +271,7 @@ impl Search<'_> {
         Some(())
     }
 
-    fn mint(&mut self, state: &mut State, attempt: usize, at: usize) -> Option<()> {
+    fn assign_dot(&mut self, state: &mut State, attempt: usize, at: usize) -> Option<()> {
         let op = self.op_of(attempt);
         let first = self.attempts(op).start;
         if state.ops[op].sent == 0 {
@@ -286,26 +286,26 @@ impl Search<'_> {
         };
         let held = state.records[at];
         let raised = state.raised >> at & 1 == 1;
-        let early = raised && self.broken == Some(Broken::MintedBelowFloor);
+        let early = raised && self.broken == Some(Broken::DotBelowFloor);
         let from = Stamp::at(now_ms(state.later && !early)).0;
-        let apart = self.broken == Some(Broken::RetriedAsAnother);
-        let mut mint = Mint {
+        let separate = self.broken == Some(Broken::RetriedAsAnother);
+        let mut assign = AssignDot {
             record: held,
             context: state.ops[op].context,
-            op: op as u64 + if apart { OPS * attempt as u64 } else { 0 },
+            op: op as u64 + if separate { OPS * attempt as u64 } else { 0 },
             sent_later: state.ops[op].sent == 2,
             again: attempt > first || at == FALLBACK,
             node: at as u8,
             tenure,
-            stamp: Stamp(from + 1 + state.minted(at)),
+            stamp: Stamp(from + 1 + state.assigned(at)),
         };
         if early {
             // Model a slow clock, and a record that does not have the floor as its base.
-            mint.record = NOTHING;
-            mint.tenure = u8::MAX;
-            mint.sent_later = false;
+            assign.record = NOTHING;
+            assign.tenure = u8::MAX;
+            assign.sent_later = false;
         }
-        let (mut record, dot) = self.records.put(mint)?;
+        let (mut record, dot) = self.records.put(assign)?;
         if early {
             record = self.records.merge(held, record);
         }
@@ -318,9 +318,9 @@ impl Search<'_> {
         made.reached = at != FALLBACK;
         made.record = record;
         if dot.is_some() && self.broken == Some(Broken::DottedAlone) {
-            let alone = Mint {
+            let alone = AssignDot {
                 record: NOTHING,
-                ..mint
+                ..assign
             };
             made.record = self.records.put(alone)?.0;
         }
@@ -386,16 +386,17 @@ impl Search<'_> {
         let op = self.op_of(attempt) as u64;
         let mut one = self.records.get(record).iter();
         let own = one.find(|one| one.write.op.sequence % OPS == op);
-        let own = own.is_some_and(|one| one.minted.iter().any(|m| m.dot.stamp <= floor()));
+        let own = own.is_some_and(|one| one.dots.iter().any(|m| m.dot.stamp <= floor()));
         Attempted { record, own }
     }
 
     fn push(&mut self, state: &mut State, from: usize, to: usize) -> Option<()> {
         let record = state.records[from];
         if from == FALLBACK {
-            let old = |minted: &annulet_protocol::siblings::Minting| minted.dot.stamp <= floor();
+            let old =
+                |assigned: &annulet_protocol::siblings::SiblingDot| assigned.dot.stamp <= floor();
             let kept = self.records.get(record);
-            let old = kept.iter().any(|one| one.minted.iter().any(old));
+            let old = kept.iter().any(|one| one.dots.iter().any(old));
             if old && state.closed >> to & 1 == 1 && self.broken != Some(Broken::LateTaken) {
                 return None;
             }
@@ -410,18 +411,18 @@ impl Search<'_> {
     /// Drops the hint once one replica has it, since replicas exchange their records.
     fn drop_kept(&mut self, state: &mut State) -> Option<()> {
         let kept = state.records[FALLBACK];
-        let has = (0..OWNERS).any(|at| {
+        let has = (0..REPLICAS).any(|at| {
             let record = state.records[at];
             self.records.merge(record, kept) == record
         });
-        self.begin_anew(state);
+        self.reset_fallback(state);
         has.then_some(())
     }
 
     /// Clears the fallback node's hint and makes the node a new actor.
-    fn begin_anew(&self, state: &mut State) {
+    fn reset_fallback(&self, state: &mut State) {
         state.records[FALLBACK] = NOTHING;
-        state.tenure = state.minted(FALLBACK) as u8;
+        state.tenure = state.assigned(FALLBACK) as u8;
         for attempt in &mut state.attempts {
             attempt.holders &= !(1 << FALLBACK);
         }
@@ -448,7 +449,7 @@ impl Search<'_> {
     }
 
     fn gather(&mut self, state: &mut State, at: usize) {
-        for from in (0..OWNERS).filter(|from| *from != at) {
+        for from in (0..REPLICAS).filter(|from| *from != at) {
             let record = state.records[from];
             self.take(state, at, record);
         }

@@ -14,7 +14,7 @@ use annulet_protocol::codec;
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, Request};
-use annulet_protocol::siblings::message::Spread;
+use annulet_protocol::siblings::message::Replicated;
 use annulet_replica::hints::forward::{ForwardRequest, Forwarder};
 use annulet_replica::hints::replay::{HintBatch, Replayer};
 use annulet_replica::hints::store::{Tally, waiting_for};
@@ -40,12 +40,12 @@ const PEER_TIMEOUT_US: Micros = 300_000;
 /// The delay before a corrupt record is repaired. It is longer than any operation.
 const CORRUPTION_WAIT_MS: u64 = 2_500;
 /// How long a client has to replicate its put before background replication starts.
-const SPREAD_AFTER_MS: u64 = 500;
+const REPLICATE_AFTER_MS: u64 = 500;
 
 /// The state of a node's background tasks. It is held only in memory.
 #[derive(Debug)]
-pub(crate) struct Upkeep {
-    pub(crate) courier: Replayer,
+pub(crate) struct Background {
+    pub(crate) replayer: Replayer,
     pub(crate) forwarder: Forwarder,
     sweep: Sweep,
     remover: BucketRemover,
@@ -62,7 +62,7 @@ pub(crate) struct Upkeep {
     /// When the replies on a thin link arrive. Their requests do not time out earlier.
     arriving_us: BTreeMap<u64, Micros>,
     /// The storage keys of the records that were found corrupt.
-    pub(crate) damaged: Vec<Bytes>,
+    pub(crate) corrupt: Vec<Bytes>,
 }
 
 /// A node's outstanding request to its peers.
@@ -80,13 +80,15 @@ pub(crate) enum Asked {
 
 impl Server {
     /// A client confirms that every replica has a write that this node coordinated.
-    pub(crate) fn confirm(&mut self, epoch: u64, spread: &Spread) {
+    pub(crate) fn confirm(&mut self, epoch: u64, replicated: &Replicated) {
         let own = self.replica.incarnation;
-        self.upkeep.confirmed.note(&self.view, own, epoch, spread);
+        self.background
+            .confirmed
+            .note(&self.view, own, epoch, replicated);
     }
 }
 
-impl Upkeep {
+impl Background {
     pub(crate) fn new(expired_kept_ms: u64, fault: Fault) -> Self {
         #[allow(unused_mut)]
         let (mut copier, mut handover) = (Streamer::default(), Drain::default());
@@ -104,7 +106,7 @@ impl Upkeep {
             emptier: RangeClearer::default(),
             handover,
             has_lost_nothing: None,
-            courier: Replayer::default(),
+            replayer: Replayer::default(),
             forwarder: Forwarder::default(),
             sweep: Sweep::new(expired_kept_ms),
             remover: BucketRemover::default(),
@@ -113,42 +115,42 @@ impl Upkeep {
             } else {
                 CORRUPTION_WAIT_MS
             }),
-            spreader: SiblingRepair::new(SPREAD_AFTER_MS),
+            spreader: SiblingRepair::new(REPLICATE_AFTER_MS),
             confirmed: Confirmed::default(),
             asked: BTreeMap::new(),
             arriving_us: BTreeMap::new(),
-            damaged: Vec::new(),
+            corrupt: Vec::new(),
         }
     }
 }
 
 impl World {
     /// Starts the background tasks of a node that has just started.
-    pub(crate) fn begin_upkeep(&mut self, server: usize) {
+    pub(crate) fn start_background(&mut self, server: usize) {
         let kept_ms = self.scenario.expired_kept_ms;
-        self.servers[server].upkeep = Upkeep::new(kept_ms, self.options.fault);
+        self.servers[server].background = Background::new(kept_ms, self.options.fault);
         self.servers[server].replica.siblings_tidied = self.scenario.siblings_tidied;
         self.begin_forwarding(server);
         self.begin_copying(server);
         self.begin_repair(server);
         let life = self.servers[server].life;
         let delay_us = self.rng.random_range(0..EVERY_US);
-        self.schedule(delay_us, Event::Upkeep { server, life });
+        self.schedule(delay_us, Event::Background { server, life });
         // Its heartbeats tell the other nodes that it is back.
         let node = self.servers[server].replica.node;
         for other in &mut self.servers {
-            other.upkeep.courier.handle_sign_of_life(node);
-            other.upkeep.forwarder.handle_sign_of_life(node);
+            other.background.replayer.handle_sign_of_life(node);
+            other.background.forwarder.handle_sign_of_life(node);
         }
     }
 
-    pub(crate) fn upkeep(&mut self, server: usize, life: u32) {
+    pub(crate) fn background(&mut self, server: usize, life: u32) {
         let at = &self.servers[server];
         if at.life != life || at.state != State::Up {
             return;
         }
         let rests = at.stalled_until_us > self.now_us;
-        self.schedule(EVERY_US, Event::Upkeep { server, life });
+        self.schedule(EVERY_US, Event::Background { server, life });
         if rests {
             return;
         }
@@ -162,24 +164,24 @@ impl World {
         self.sweep(server);
         self.enforce_limits(server);
         self.restore(server);
-        self.spread(server);
+        self.replicate(server);
         self.copy(server);
-        self.greet_one(server);
-        self.greet_members(server);
-        self.finish_chain(server);
+        self.heartbeat_one(server);
+        self.heartbeat_members(server);
+        self.finish_proposal(server);
     }
 
     /// Background replication: compares the writes coordinated here with the other replicas.
-    fn spread(&mut self, server: usize) {
+    fn replicate(&mut self, server: usize) {
         let now_ms = self.server_ms(server);
         let at = &mut self.servers[server];
         let own = at.replica.node;
         let view = std::sync::Arc::clone(&at.view);
-        let Upkeep {
+        let Background {
             spreader,
             confirmed,
             ..
-        } = &mut at.upkeep;
+        } = &mut at.background;
         let mut by_clients = false;
         let round = spreader.round(&at.store, &view, own, now_ms, |note| {
             let any = confirmed.take_from(note);
@@ -190,7 +192,7 @@ impl World {
             self.coverage.hit("upkeep", "confirmed");
         }
         let (round, tasks) = round.expect("notes are never corrupted here");
-        self.note_tasks(server, tasks);
+        self.record_tasks(server, tasks);
         self.begin_round(server, round);
     }
 
@@ -200,45 +202,45 @@ impl World {
         }
         let number = self.next_number();
         let questions: Vec<_> = round.questions().collect();
-        for (owner, operations) in questions {
+        for (replica, operations) in questions {
             let sends = matches!(operations.first(), Some(Operation::Merge(_)));
             let name = if sends { "sent_on" } else { "compared" };
             self.coverage.hit("upkeep", name);
-            self.ask_peer(server, number, owner, operations);
+            self.ask_peer(server, number, replica, operations);
         }
         let asked = Asked::Round(round);
-        self.servers[server].upkeep.asked.insert(number, asked);
+        self.servers[server].background.asked.insert(number, asked);
     }
 
-    pub(crate) fn note_tasks(&mut self, server: usize, tasks: Vec<Task>) {
+    pub(crate) fn record_tasks(&mut self, server: usize, tasks: Vec<Task>) {
         for task in &tasks {
-            self.note_task(task);
+            self.record_task(task);
         }
         let tasks: Vec<_> = tasks.into_iter().map(Mutation::Task).collect();
-        self.note(server, &tasks);
+        self.apply_background(server, &tasks);
     }
 
     fn deliver(&mut self, server: usize) {
         let now_ms = self.server_ms(server);
         let at = &mut self.servers[server];
         let tally = Tally::of(&at.store).expect("notes are never corrupted here");
-        for owner in at.upkeep.courier.due(&tally, now_ms) {
+        for replica in at.background.replayer.due(&tally, now_ms) {
             let at = &mut self.servers[server];
-            let courier = &mut at.upkeep.courier;
+            let replayer = &mut at.background.replayer;
             let own = at.replica.node;
-            let parcel = courier.parcel(&at.store, &at.view, own, owner);
-            let parcel = parcel.expect("hints are never corrupted here");
-            let items = parcel.items.iter();
+            let batch = replayer.next_batch(&at.store, &at.view, own, replica);
+            let batch = batch.expect("hints are never corrupted here");
+            let items = batch.items.iter();
             let operations: Vec<_> = items.map(|item| item.operation.clone()).collect();
             let number = self.next_number();
-            let asked = Asked::HintBatch(parcel);
-            self.servers[server].upkeep.asked.insert(number, asked);
+            let asked = Asked::HintBatch(batch);
+            self.servers[server].background.asked.insert(number, asked);
             if operations.is_empty() {
                 let life = self.servers[server].life;
                 self.peer_over(server, life, number);
             } else {
                 self.coverage.hit("upkeep", "parcel");
-                self.ask_peer(server, number, owner, operations);
+                self.ask_peer(server, number, replica, operations);
             }
         }
     }
@@ -246,39 +248,43 @@ impl World {
     fn sweep(&mut self, server: usize) {
         let now_ms = self.server_ms(server);
         let at = &mut self.servers[server];
-        let safe_ms = at.moment(now_ms).safe_ms;
+        let safe_ms = at.context(now_ms).safe_ms;
         let view = std::sync::Arc::clone(&at.view);
-        let found = at.upkeep.sweep.step(&at.store, &view, safe_ms);
+        let found = at.background.sweep.step(&at.store, &view, safe_ms);
         let found = found.expect("a store in memory does not fail");
-        at.upkeep.damaged.extend(found.damaged);
-        let removals = at.upkeep.remover.step(&at.store, &view);
+        at.background.corrupt.extend(found.corrupt);
+        let removals = at.background.remover.step(&at.store, &view);
         let removals = removals.expect("a store in memory does not fail");
         let mut tasks = found.tasks;
         tasks.extend(removals.into_iter().flatten());
-        self.note_tasks(server, tasks);
+        self.record_tasks(server, tasks);
     }
 
     fn restore(&mut self, server: usize) {
         let now_ms = self.server_ms(server);
         let at = &mut self.servers[server];
-        let Upkeep {
-            restorer, damaged, ..
-        } = &mut at.upkeep;
-        for key in damaged.drain(..) {
-            if restorer.note(key.clone(), now_ms) {
-                at.fingerprints.note_corrupt(&key);
+        let Background {
+            restorer, corrupt, ..
+        } = &mut at.background;
+        for key in corrupt.drain(..) {
+            if restorer.record(key.clone(), now_ms) {
+                at.fingerprints.record_corrupt(&key);
             }
         }
         let view = std::sync::Arc::clone(&at.view);
         let own = at.replica.node;
-        while let Some(inquiry) = self.servers[server].upkeep.restorer.due(&view, own, now_ms) {
+        while let Some(inquiry) = self.servers[server]
+            .background
+            .restorer
+            .due(&view, own, now_ms)
+        {
             let number = self.next_number();
-            for owner in inquiry.owners.clone() {
+            for replica in inquiry.replicas.clone() {
                 let read = Operation::Read(inquiry.read.clone());
-                self.ask_peer(server, number, owner, vec![read]);
+                self.ask_peer(server, number, replica, vec![read]);
             }
             let asked = Asked::Inquiry(inquiry, Vec::new());
-            self.servers[server].upkeep.asked.insert(number, asked);
+            self.servers[server].background.asked.insert(number, asked);
         }
     }
 
@@ -294,7 +300,7 @@ impl World {
 
     pub(crate) fn ask_peer_within(
         &mut self,
-        patience_us: Micros,
+        timeout_us: Micros,
         (server, number): (usize, u64),
         to: NodeId,
         operations: Vec<Operation>,
@@ -325,7 +331,7 @@ impl World {
             life,
             number,
         };
-        self.schedule(patience_us + transfer_us, event);
+        self.schedule(timeout_us + transfer_us, event);
     }
 
     /// Sends a node's reply to the request with this number.
@@ -340,9 +346,11 @@ impl World {
         let link = Link::Peer(from, server);
         let (copies, transfer_us) = self.network.transfer(link, bytes.len(), self.now_us);
         for delay_us in copies {
-            let upkeep = &mut self.servers[server].upkeep;
-            if transfer_us > 0 && upkeep.asked.contains_key(&number) {
-                upkeep.arriving_us.insert(number, self.now_us + delay_us);
+            let background = &mut self.servers[server].background;
+            if transfer_us > 0 && background.asked.contains_key(&number) {
+                background
+                    .arriving_us
+                    .insert(number, self.now_us + delay_us);
             }
             let event = Event::PeerAnswers {
                 server,
@@ -360,13 +368,17 @@ impl World {
             return;
         }
         let reply = codec::decode_reply(bytes).expect("a node's reply is well-formed");
-        let Some(asked) = self.servers[server].upkeep.asked.get_mut(&number) else {
+        let Some(asked) = self.servers[server].background.asked.get_mut(&number) else {
             return;
         };
         if let Asked::Inquiry(_, answers) = asked {
-            let told = answers.iter().any(|(node, _)| *node == reply.node);
+            let reported = answers.iter().any(|(node, _)| *node == reply.node);
             let answer = reply.results.into_iter().next();
-            answers.extend(answer.filter(|_| !told).map(|answer| (reply.node, answer)));
+            answers.extend(
+                answer
+                    .filter(|_| !reported)
+                    .map(|answer| (reply.node, answer)),
+            );
             return;
         }
         match asked {
@@ -374,14 +386,14 @@ impl World {
             Asked::Drain(round) => return round.take(reply.node, &reply.results),
             _ => {}
         }
-        if let Asked::Page(errand) = asked {
-            let errand = errand.clone();
-            self.servers[server].upkeep.asked.remove(&number);
-            return self.page_comes(server, &errand, reply.results);
+        if let Asked::Page(app_call) = asked {
+            let app_call = app_call.clone();
+            self.servers[server].background.asked.remove(&number);
+            return self.page_comes(server, &app_call, reply.results);
         }
-        match self.servers[server].upkeep.asked.remove(&number) {
-            Some(Asked::HintBatch(parcel)) => {
-                self.settle_parcel(server, &parcel, Some(&reply.results));
+        match self.servers[server].background.asked.remove(&number) {
+            Some(Asked::HintBatch(batch)) => {
+                self.finish_hint_batch(server, &batch, Some(&reply.results));
             }
             Some(Asked::Forward(request)) => self.forward_ends(server, request, &reply.results),
             Some(Asked::Comparison(scope, peer)) => {
@@ -399,7 +411,7 @@ impl World {
         if at.life != life || at.state != State::Up {
             return;
         }
-        let arriving_us = at.upkeep.arriving_us.remove(&number);
+        let arriving_us = at.background.arriving_us.remove(&number);
         if let Some(at_us) = arriving_us.filter(|at_us| *at_us >= self.now_us) {
             self.coverage.hit("regions", "slow_transfer");
             return self.schedule_at(
@@ -411,55 +423,55 @@ impl World {
                 },
             );
         }
-        match at.upkeep.asked.remove(&number) {
+        match at.background.asked.remove(&number) {
             None => {}
             Some(Asked::Forward(request)) => self.forward_ends(server, request, &[]),
-            Some(Asked::HintBatch(parcel)) => self.settle_parcel(server, &parcel, None),
+            Some(Asked::HintBatch(batch)) => self.finish_hint_batch(server, &batch, None),
             Some(Asked::Comparison(scope, peer)) => self.compared(server, scope, peer, None),
             Some(Asked::Marks(peer)) => self.marks_arrive(server, peer, &[]),
-            Some(Asked::Page(errand)) => at.upkeep.copier.handle_failure(&errand),
+            Some(Asked::Page(app_call)) => at.background.copier.handle_failure(&app_call),
             Some(Asked::Drain(round)) => self.handover_ends(server, round),
             Some(Asked::Round(round)) => {
-                at.upkeep.spreader.handle_answers(&round, now_ms);
+                at.background.spreader.handle_answers(&round, now_ms);
                 let (tasks, next) = round.end();
-                self.note_tasks(server, tasks);
+                self.record_tasks(server, tasks);
                 self.begin_round(server, next);
             }
             Some(Asked::Inquiry(inquiry, mut answers)) => {
                 self.options.fault.misreport(&inquiry, &mut answers);
                 let view = std::sync::Arc::clone(&at.view);
                 let own = at.replica.node;
-                let restorer = &mut at.upkeep.restorer;
+                let restorer = &mut at.background.restorer;
                 if let Some(task) = restorer.handle_answers(&view, own, &inquiry, answers) {
-                    self.note_task(&task);
+                    self.record_task(&task);
                     // Data that only the corrupt copy held is gone.
                     self.oracle.moved();
-                    self.note(server, &[Mutation::Task(task)]);
+                    self.apply_background(server, &[Mutation::Task(task)]);
                 }
             }
         }
     }
 
-    fn settle_parcel(&mut self, server: usize, parcel: &HintBatch, answers: Option<&[Answer]>) {
+    fn finish_hint_batch(&mut self, server: usize, batch: &HintBatch, answers: Option<&[Answer]>) {
         let now_ms = self.server_ms(server);
         let random = self.rng.random();
-        let courier = &mut self.servers[server].upkeep.courier;
+        let replayer = &mut self.servers[server].background.replayer;
         // Without writes there is nothing to answer.
-        let answers = answers.or(parcel.items.is_empty().then_some(&[]));
-        let tasks = courier.handle_answers(parcel, answers, now_ms, random);
-        let tasks: Vec<_> = parcel.tasks.iter().cloned().chain(tasks).collect();
+        let answers = answers.or(batch.items.is_empty().then_some(&[]));
+        let tasks = replayer.handle_answers(batch, answers, now_ms, random);
+        let tasks: Vec<_> = batch.tasks.iter().cloned().chain(tasks).collect();
         for task in &tasks {
-            self.note_task(task);
+            self.record_task(task);
         }
-        let own = parcel.own.iter().cloned();
+        let own = batch.own.iter().cloned();
         let mutations: Vec<_> = own.chain(tasks.into_iter().map(Mutation::Task)).collect();
-        self.note(server, &mutations);
+        self.apply_background(server, &mutations);
     }
 
-    pub(crate) fn note_task(&mut self, task: &Task) {
+    pub(crate) fn record_task(&mut self, task: &Task) {
         let name = match task {
             Task::Delivered { .. } => "delivered",
-            Task::SetAside { .. } => "set_aside",
+            Task::QuarantineHint { .. } => "set_aside",
             Task::Reroute { .. } => "rerouted",
             Task::Discard { .. } => "discarded",
             Task::Remove { .. } | Task::RemoveBucket { .. } => "removed",
@@ -467,7 +479,7 @@ impl World {
             Task::Restore { .. } => "restored",
             Task::RestoreSiblings { .. } => "siblings_restored",
             Task::ExpireSiblings { .. } => "siblings_expired",
-            Task::Spread { .. } => "spread",
+            Task::Replicated { .. } => "spread",
             Task::Copied { .. } => "copied",
             Task::Repaired { .. } => "repaired",
             Task::Quarantine { .. } => "quarantined",
@@ -490,29 +502,29 @@ impl World {
     /// Checks at the end that no hint is waiting for a node that is up.
     pub(crate) fn check_hints(&mut self) {
         // A corrupt record is not overwritten if too few other replicas have it.
-        let takes_nothing = |at: &&Server| at.state == State::Perished || self.any_damaged(at);
+        let takes_nothing = |at: &&Server| at.state == State::Perished || self.any_corrupt(at);
         let perished = self.servers.iter().filter(takes_nothing);
         let perished: Vec<_> = perished.map(|at| at.replica.node).collect();
         let view = &self.operator.view;
         for (server, at) in self.servers.iter().enumerate() {
             let tally = Tally::of(&at.store).expect("notes are never corrupted here");
-            let here = |owner: &&NodeId| !perished.contains(owner);
-            for owner in tally.waiting.keys().filter(here) {
-                let waiting = waiting_for(&at.store, *owner, b"", usize::MAX);
+            let here = |replica: &&NodeId| !perished.contains(replica);
+            for replica in tally.waiting.keys().filter(here) {
+                let waiting = waiting_for(&at.store, *replica, b"", usize::MAX);
                 let waiting = waiting.expect("notes are never corrupted here");
                 // A deleted bucket with the highest number may be mistaken for a future one. A
                 // record that was corrupt for a long time may have been restored only just now.
-                let given_up = &self.given_up;
+                let unrecoverable = &self.unrecoverable;
                 let known = waiting.iter().find(|waiting| {
                     let parsed = parse_storage_key(&waiting.key);
                     parsed.is_some_and(|(_, bucket, name)| {
                         let was = |(b, key): &KeyId| *b == bucket && key_bytes(*key) == name;
-                        view.bucket(bucket).is_some() && !given_up.iter().any(was)
+                        view.bucket(bucket).is_some() && !unrecoverable.iter().any(was)
                     })
                 });
                 if let Some(waits) = known.filter(|_| at.state != State::Perished) {
                     let why = format!(
-                        "s{server} still holds the hint {waits:?} for {owner}, which is up"
+                        "s{server} still holds the hint {waits:?} for {replica}, which is up"
                     );
                     return self.oracle.fail("hints", why);
                 }

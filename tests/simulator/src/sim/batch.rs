@@ -8,11 +8,11 @@
 use super::client::Machine;
 use super::levels::{Needs, PerRegion, Side};
 use super::oracle::KeyId;
-use super::workload::{Errand, value_of};
+use super::workload::{AppCall, value_of};
 use super::world::{World, key_bytes};
 use annulet_coordinator::batch::read::BatchRead;
 use annulet_coordinator::batch::write::BatchWrite;
-use annulet_coordinator::batch::{Parts, Tell};
+use annulet_coordinator::batch::{Callback, Parts};
 use annulet_coordinator::client::{Call, Core, Now, OpContext};
 use annulet_coordinator::lww::write::{WriteDone, WriteOperation};
 use annulet_coordinator::read::ReadDone;
@@ -38,7 +38,7 @@ pub(crate) type BatchedWrite = Batched<BatchWrite, WriteDone>;
 #[derive(Debug)]
 pub(crate) struct Batched<C, T> {
     batch: C,
-    told: Receiver<(usize, Result<T, Error>)>,
+    results: Receiver<(usize, Result<T, Error>)>,
     /// The index of the workload's operation.
     own: usize,
     /// A companion that is cancelled after the first response.
@@ -66,13 +66,13 @@ impl World {
     pub(crate) fn make_batched_get(
         &mut self,
         client: usize,
-        errand: &Errand,
+        app_call: &AppCall,
         alone: &OpContext,
     ) -> Result<Machine, Error> {
         let (count, own, to_cancel) = self.draw_members();
         let key = |index| {
             if index == own {
-                errand.key
+                app_call.key
             } else {
                 self.rng.random_range(0..self.scenario.keys)
             }
@@ -83,9 +83,11 @@ impl World {
         let core = &mut self.clients[client].core;
         // Otherwise one large value would suspend shared messages for the rest of so short a run.
         core.batch_backoff.retain(|_| !forgets);
-        let of = (errand.bucket.name.as_str(), count);
-        let start = core.begin_reads(now, of, Some(alone.level), errand.timeout_ms)?;
-        let batch = Batched::new(own, to_cancel, |tell| BatchRead::new(start, keys, tell));
+        let of = (app_call.bucket.name.as_str(), count);
+        let start = core.begin_reads(now, of, Some(alone.level), app_call.timeout_ms)?;
+        let batch = Batched::new(own, to_cancel, |callback| {
+            BatchRead::new(start, keys, callback)
+        });
         Ok(Machine::BatchedGet(batch))
     }
 
@@ -93,14 +95,14 @@ impl World {
     pub(crate) fn make_batched_write(
         &mut self,
         client: usize,
-        errand: &Errand,
+        app_call: &AppCall,
         (write, level): (WriteOperation, Level),
     ) -> Result<Machine, Error> {
         let (count, own, to_cancel) = self.draw_members();
         let mut writes = Vec::new();
         let mut companions = BTreeMap::new();
         for index in (0..count).filter(|index| *index != own) {
-            let (write, companion) = self.make_companion(client, errand, level)?;
+            let (write, companion) = self.make_companion(client, app_call, level)?;
             writes.push(write);
             companions.insert(index, companion);
         }
@@ -108,18 +110,18 @@ impl World {
         let writes = writes.into_iter().map(|write| Ok(Box::new(write)));
         Ok(Machine::BatchedWrite(Batched {
             companions,
-            ..Batched::new(own, to_cancel, |tell| BatchWrite::new(writes, tell))
+            ..Batched::new(own, to_cancel, |callback| BatchWrite::new(writes, callback))
         }))
     }
 
     /// Shows the oracle the records in a message of the batched write `op`.
-    pub(crate) fn note_batched_records(&mut self, client: usize, op: u64, sent: &Operation) {
+    pub(crate) fn record_batched_records(&mut self, client: usize, op: u64, sent: &Operation) {
         let Machine::BatchedWrite(batch) = &self.clients[client].operations[&op].machine else {
             return;
         };
         for record in records(sent) {
             let companion = batch.companions.values().find(|c| c.id == record.head.op);
-            self.oracle.minted(companion.map_or(op, |c| c.op), &record);
+            self.oracle.begun(companion.map_or(op, |c| c.op), &record);
         }
     }
 
@@ -179,7 +181,7 @@ impl World {
     fn make_companion(
         &mut self,
         client: usize,
-        errand: &Errand,
+        app_call: &AppCall,
         level: Level,
     ) -> Result<(WriteOperation, Companion), Error> {
         let op = self.next_number();
@@ -187,19 +189,19 @@ impl World {
         let key = self.rng.random_range(0..self.scenario.keys);
         let value = self.rng.random_bool(0.9).then(|| value_of(op, 20));
         let call = Call {
-            bucket: &errand.bucket.name,
+            bucket: &app_call.bucket.name,
             key: key_bytes(key),
             level: Some(level),
-            timeout_ms: errand.timeout_ms,
+            timeout_ms: app_call.timeout_ms,
         };
         let core = &mut self.clients[client].core;
         let start = core.begin(now, quorum::Side::Write, call)?;
         let id = start.op;
-        let stamp = core.mint(start.hash, now);
+        let stamp = core.next_stamp(start.hash, now);
         let write = WriteOperation::new(start, Origin { stamp, op: id }, value, None)?;
-        let key = (errand.bucket.number, key);
+        let key = (app_call.bucket.number, key);
         let home = client % self.scenario.regions;
-        if let Some(needs) = Needs::of(level, Side::Write, self.oracle.owners(key), home) {
+        if let Some(needs) = Needs::of(level, Side::Write, self.oracle.replica_count(key), home) {
             let lags = self.somebody_lags();
             self.oracle.lags(lags);
             self.oracle.begin(op, key, needs);
@@ -219,13 +221,13 @@ pub(crate) fn records(operation: &Operation) -> Vec<Record> {
 }
 
 impl<C, T: Send + 'static> Batched<C, T> {
-    fn new(own: usize, to_cancel: Option<usize>, batch: impl FnOnce(Tell<T>) -> C) -> Self {
-        let (sender, told) = channel();
-        let tell =
+    fn new(own: usize, to_cancel: Option<usize>, batch: impl FnOnce(Callback<T>) -> C) -> Self {
+        let (sender, results) = channel();
+        let callback =
             move |index, result| sender.send((index, result)).expect("it outlives the batch");
         Self {
-            batch: batch(Box::new(tell)),
-            told,
+            batch: batch(Box::new(callback)),
+            results,
             own,
             to_cancel,
             companions: BTreeMap::new(),
@@ -240,7 +242,7 @@ impl<C, T> Batched<C, T> {
     /// The effects of all members, with the result of the workload's operation as the completion.
     fn own(&mut self, effects: Effects<()>) -> Effects<T> {
         let mut own = Effects::new();
-        for (index, result) in self.told.try_iter() {
+        for (index, result) in self.results.try_iter() {
             if index == self.own {
                 own.push(Effect::Complete(result));
             } else if self.companions.contains_key(&index) {
@@ -263,7 +265,7 @@ impl<C, T> Batched<C, T> {
         own
     }
 
-    fn note_acknowledgements(&mut self, from: (NodeId, Attempt), answer: &Answer) {
+    fn record_acknowledgements(&mut self, from: (NodeId, Attempt), answer: &Answer) {
         let ids = self.carried.get(&from).map_or(&[][..], Vec::as_slice);
         let answers = match answer {
             Answer::WrittenMany(many) => many.clone().read(ids.len()).unwrap_or_default(),
@@ -295,7 +297,7 @@ impl<C: Parts<Done = ()>, T> Coordinator for Batched<C, T> {
         response: Response,
     ) -> Effects<T> {
         if let Ok(answer) = &response {
-            self.note_acknowledgements(from, answer);
+            self.record_acknowledgements(from, answer);
         }
         let mut effects = self.batch.handle_response(core, now, from, epoch, response);
         if let Some(index) = self.to_cancel.take() {

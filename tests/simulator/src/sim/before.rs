@@ -8,12 +8,11 @@ use super::scenario::Micros;
 use super::server::Return;
 use super::strong::Ask;
 use super::views::learned;
-use super::workload::{Action, Errand};
+use super::workload::{Action, AppCall};
 use super::world::{Event, SIBLINGS, STRONG, VALUE_BYTES_MAX, World, key_bytes};
 use annulet_history::{Condition as Wanted, Op};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Bucket;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec;
 use annulet_protocol::hash::storage_key;
 use annulet_protocol::ids::{Incarnation, OpId};
@@ -23,8 +22,9 @@ use annulet_protocol::message::{Operation, Request};
 use annulet_protocol::register::message::{Accept, Prepare};
 use annulet_protocol::register::{Change, Condition, Register, Turn};
 use annulet_protocol::siblings::{Actor, Siblings, Write};
+use annulet_protocol::timestamp::Stamp;
 use annulet_replica::repair::marks::RangeMarks;
-use annulet_replica::rules::{Moment, Mutation};
+use annulet_replica::rules::{Mutation, RequestContext};
 use annulet_replica::storage::layout::siblings::{self as layout, Marks};
 use annulet_replica::storage::{self, Family, Store};
 use annulet_ring::placement::replicas::ReplicaSet;
@@ -75,8 +75,8 @@ impl World {
     /// Its ballot is below the one that the first client reserved. A reader that mistook the
     /// promise for that reservation would read a value that was never chosen, and later the other.
     fn leave_proposals(&mut self, late_us: Micros) {
-        let (owners, place) = self.owners_of_first(STRONG[0]);
-        let Ok([first, second, third]) = <[usize; 3]>::try_from(owners) else {
+        let (replicas, place) = self.replicas_of_first(STRONG[0]);
+        let Ok([first, second, third]) = <[usize; 3]>::try_from(replicas) else {
             return;
         };
         let [accepted, late] = [1, 2].map(|client| self.propose(client));
@@ -100,7 +100,7 @@ impl World {
             budget_ms: 10_000,
             operations: vec![Operation::Accept(Box::new(late))],
         };
-        let read = Errand {
+        let read = AppCall {
             bucket: Bucket::clone(view.bucket(STRONG[0]).expect("the strong bucket exists")),
             key: 0,
             level: None,
@@ -122,8 +122,14 @@ impl World {
             self.schedule(late_us, event);
         }
         for delay_us in [0, 2 * late_us] {
-            let errand = Box::new(read.clone());
-            self.schedule(delay_us, Event::Follow { client: 0, errand });
+            let app_call = Box::new(read.clone());
+            self.schedule(
+                delay_us,
+                Event::Follow {
+                    client: 0,
+                    app_call,
+                },
+            );
         }
     }
 
@@ -183,14 +189,14 @@ impl World {
     /// bases rose above it. Only the base shows that an overwrite has seen that value. The newer
     /// value keeps its entry in the vector, or the record would disappear with its last value.
     fn leave_raised_base(&mut self) {
-        let (owners, place) = self.owners_of_first(SIBLINGS);
+        let (replicas, place) = self.replicas_of_first(SIBLINGS);
         let now_ms = self.true_ms();
         let mut record = Siblings::default();
-        self.mint_before(&mut record, (1, now_ms - GRACE_MS - HOUR_MS));
+        self.assign_dot_before(&mut record, (1, now_ms - GRACE_MS - HOUR_MS));
         record.raise(record.newest());
-        self.mint_before(&mut record, (2, now_ms - HOUR_MS));
+        self.assign_dot_before(&mut record, (2, now_ms - HOUR_MS));
         let (entry, _) = layout::encode(&record, Marks::default());
-        for server in owners {
+        for server in replicas {
             let entry = storage::Change::Put(Family::Records, place.clone(), entry.clone());
             self.keeps(server, vec![entry]);
         }
@@ -198,7 +204,7 @@ impl World {
     }
 
     /// Adds a short value that every replica holds, coordinated by incarnation `start` at `at_ms`.
-    fn mint_before(&mut self, record: &mut Siblings, (start, at_ms): (u8, u64)) {
+    fn assign_dot_before(&mut self, record: &mut Siblings, (start, at_ms): (u8, u64)) {
         let op = self.next_number();
         let key = (SIBLINGS, 0);
         let start = Incarnation([start; 16]);
@@ -214,11 +220,11 @@ impl World {
             incarnation: start,
             tenure: 1,
         };
-        let minted = (actor, Stamp::at(at_ms));
+        let assigned = (actor, Stamp::at(at_ms));
         let most = VALUE_BYTES_MAX as usize;
-        let put = record.put(&Siblings::default(), (write.clone(), false), minted, most);
+        let put = record.put(&Siblings::default(), (write.clone(), false), assigned, most);
         put.expect("two values fit in the record");
-        let needs = Needs::of(Level::All, Side::Write, self.oracle.owners(key), 0);
+        let needs = Needs::of(Level::All, Side::Write, self.oracle.replica_count(key), 0);
         let causal = &mut self.oracle.causal;
         causal.begin(op, key, needs.expect("level `all` is always possible"));
         causal.put(op, &write, BTreeSet::new());
@@ -226,20 +232,20 @@ impl World {
     }
 
     /// The replicas of a bucket's first key, and its storage key.
-    pub(crate) fn owners_of_first(&self, bucket: u32) -> (Vec<usize>, Bytes) {
+    pub(crate) fn replicas_of_first(&self, bucket: u32) -> (Vec<usize>, Bytes) {
         let view = &self.operator.view;
         let key = key_bytes(0);
         let hash = view.hash(bucket, &key);
-        let owners = ReplicaSet::of(view, view.bucket(bucket).expect("the bucket exists"), hash);
-        let owners = owners.all().map(|node| self.server_of(node)).collect();
-        (owners, storage_key(hash, bucket, &key))
+        let replicas = ReplicaSet::of(view, view.bucket(bucket).expect("the bucket exists"), hash);
+        let replicas = replicas.all().map(|node| self.server_of(node)).collect();
+        (replicas, storage_key(hash, bucket, &key))
     }
 
     /// Applies mutations on a node through the replica's rules, durably.
     fn has_taken(&self, server: usize, mutations: &[Mutation]) {
         let now_ms = self.server_ms(server);
         let at = &self.servers[server];
-        let moment = Moment {
+        let context = RequestContext {
             now_ms,
             safe_ms: now_ms,
             started_ms: 0,
@@ -254,7 +260,7 @@ impl World {
         };
         let epoch = at.view.epoch;
         let mutations = mutations.iter().map(|mutation| (epoch, mutation));
-        let decided = at.replica.decide(&at.store, moment, mutations);
+        let decided = at.replica.decide(&at.store, context, mutations);
         let decided = decided.expect("a store in memory does not fail");
         self.keeps(server, decided.batch);
     }

@@ -103,15 +103,15 @@ impl World {
         );
         if is_read {
             let reads = request.operations.len() as u64;
-            self.clients[client].core.peers.note_sent(node, reads);
+            self.clients[client].core.peers.record_sent(node, reads);
         }
-        let patience_ms = self.scenario.patience_ms.min(u64::from(budget_ms) + 1);
-        self.schedule(patience_ms * 1_000, Event::CallFails { client, life, call });
+        let timeout_ms = self.scenario.timeout_ms.min(u64::from(budget_ms) + 1);
+        self.schedule(timeout_ms * 1_000, Event::CallFails { client, life, call });
         let link = Link::Request(client, server);
         let unreachable = self.network.is_cut(link) && self.rng.random_bool(0.5)
             || matches!(self.servers[server].state, State::Down | State::Perished);
         if unreachable {
-            self.note_unreachable(server);
+            self.record_unreachable(server);
             let delay_us = self.rng.random_range(100..3_000);
             return self.schedule(delay_us, Event::CallNotSent { client, life, call });
         }
@@ -120,7 +120,7 @@ impl World {
         match fate.copies.len() {
             0 => self.coverage.hit("network", "request_lost"),
             1 => {}
-            _ => self.note_doubled(&request, (client, call)),
+            _ => self.record_doubled(&request, (client, call)),
         }
         if fate.spike {
             self.coverage.hit("network", "delay_spike");
@@ -137,7 +137,7 @@ impl World {
         }
     }
 
-    fn note_doubled(&mut self, request: &Request, (client, call): (usize, u64)) {
+    fn record_doubled(&mut self, request: &Request, (client, call): (usize, u64)) {
         self.coverage.hit("network", "request_duplicated");
         let messages = &self.clients[client].calls[&call].messages;
         for (operation, (op, ..)) in request.operations.iter().zip(messages) {
@@ -153,8 +153,8 @@ impl World {
                 let touches = &mut self.oracle.touches;
                 touches.doubled(touch.version, Some(touch.expiry));
             }
-            if let Operation::Mint(mint) = operation {
-                self.oracle.causal.doubled(&mint.write.value);
+            if let Operation::AssignDot(assign) = operation {
+                self.oracle.causal.doubled(&assign.write.value);
             }
         }
     }
@@ -174,9 +174,9 @@ impl World {
         let node = messages[0].1;
         let is_read = open.is_read;
         if is_read {
-            at.core.peers.note_over(node, messages.len() as u64);
+            at.core.peers.record_over(node, messages.len() as u64);
         }
-        at.core.note_failure(node);
+        at.core.record_failure(node);
         let name = if sent { "unanswered" } else { "not_sent" };
         self.coverage.hit("network", name);
         for (op, node, attempt) in messages {
@@ -187,7 +187,7 @@ impl World {
             };
             self.respond(client, op, (node, attempt), None, Err(failure));
         }
-        self.settle(client);
+        self.reap_operations(client);
     }
 
     pub(crate) fn reply_arrives(
@@ -216,7 +216,10 @@ impl World {
         if in_time && !matches!(reply.results[..], [Answer::Queued(_)]) {
             if known_read {
                 let reads = messages.len() as u64;
-                self.clients[client].core.peers.note_over(reply.node, reads);
+                self.clients[client]
+                    .core
+                    .peers
+                    .record_over(reply.node, reads);
             }
             let heard = Heard {
                 round_trip_us: took_us,
@@ -227,8 +230,8 @@ impl World {
             let core = &mut self.clients[client].core;
             // These clients never wait for a second node, so that wrong timestamps stay common.
             core.clock.time.stop_waiting(now);
-            core.note_reply(reply.node, now, heard);
-            core.peers.note_epoch(reply.node, reply.epoch);
+            core.record_reply(reply.node, now, heard);
+            core.peers.record_epoch(reply.node, reply.epoch);
             let class = if known_read {
                 Class::Read
             } else {
@@ -238,7 +241,7 @@ impl World {
             let refused: u64 = refused.sum();
             let taken = reply.results.len() as u64 - refused;
             core.peers
-                .note_taken((reply.node, class), (taken, refused), now.mono_ms);
+                .record_taken((reply.node, class), (taken, refused), now.mono_ms);
             // The node may have read its clock at any time during the round trip.
             let back_us = self.now_us - sent_us;
             let off_us = back_us.max(took_us - back_us);
@@ -247,7 +250,7 @@ impl World {
         }
         let knows_less = reply.epoch < self.clients[client].core.view().ordinal();
         for ((op, node, attempt), answer) in messages.into_iter().zip(reply.results) {
-            self.note_answer(&answer);
+            self.record_answer(&answer);
             if knows_less && !matches!(answer, Answer::Refused(_)) {
                 self.coverage.hit("path", "answered_behind");
             }
@@ -256,10 +259,10 @@ impl World {
         if reply.epoch > self.clients[client].core.view().ordinal() && self.rng.random_bool(0.2) {
             self.want_view(client, reply.epoch);
         }
-        self.settle(client);
+        self.reap_operations(client);
     }
 
-    fn note_answer(&mut self, answer: &Answer) {
+    fn record_answer(&mut self, answer: &Answer) {
         let name = match answer {
             Answer::Found(_) => "found",
             Answer::FoundHead(_) => "found_head",
@@ -272,14 +275,14 @@ impl World {
             Answer::WrittenMany(_) => "written_some",
             Answer::Siblings(found) if found.bare => "bare_siblings",
             Answer::Siblings(_) => "siblings",
-            Answer::Minted(_) => "minted",
+            Answer::DotAssigned(_) => "minted",
             Answer::Lacking(_) => "lacking",
             Answer::Page(_) => "page",
             Answer::Copied(_) => "copied",
             Answer::Repair(_) => "repair",
             Answer::Promise(_) => "promise",
             Answer::Accepted(_) => "accepted",
-            Answer::Outbid(_) => "outbid",
+            Answer::Preempted(_) => "outbid",
             Answer::Settled(_) => "settled",
             Answer::Queued(queued) if queued.rivals > 0 => "turn_passed_on",
             Answer::Queued(_) => "queued",
@@ -304,7 +307,7 @@ impl World {
             let rejected = SendFailure::Rejected(error, failure.retry_after_ms);
             self.respond(client, op, (node, attempt), None, Err(rejected));
         }
-        self.settle(client);
+        self.reap_operations(client);
     }
 
     pub(crate) fn want_view(&mut self, client: usize, epoch: u64) {
@@ -357,6 +360,6 @@ impl World {
         if self.clients[client].core.install(Arc::clone(&view)) {
             self.coverage.hit("view", "fetched");
         }
-        self.tell_view(client, &view);
+        self.deliver_view(client, &view);
     }
 }

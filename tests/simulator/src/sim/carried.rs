@@ -1,7 +1,7 @@
 //! The data that a rebalance must preserve: promises that a majority has given, and records that
 //! only a former replica held.
 
-use super::corruption::{damaged, held};
+use super::corruption::{corrupt, held};
 use super::oracle::{KeyId, freshness};
 use super::strong::stored;
 use super::world::{STRONG, World, key_bytes};
@@ -38,7 +38,7 @@ impl Carried {
 impl World {
     /// Records a node's promises when it begins to serve under a view. They were given under the
     /// previous lists.
-    pub(crate) fn note_promises(&mut self, server: usize, view: &View) {
+    pub(crate) fn record_promises(&mut self, server: usize, view: &View) {
         for (bucket, key) in strong_keys(self.scenario.keys) {
             let bytes = key_bytes(key);
             let hash = view.hash(bucket, &bytes);
@@ -71,13 +71,13 @@ impl World {
             let of = view
                 .bucket(bucket)
                 .expect("strong buckets are never deleted");
-            let owners = ReplicaSet::of(view, of, hash);
-            let Some(next) = &owners.next else { continue };
+            let replicas = ReplicaSet::of(view, of, hash);
+            let Some(next) = &replicas.next else { continue };
             let nodes = |lists: &Lists| -> Vec<NodeId> {
                 let nodes = lists.iter().flat_map(|list| &list.nodes);
                 nodes.copied().collect()
             };
-            let current = nodes(&owners.regions).into_iter();
+            let current = nodes(&replicas.regions).into_iter();
             let mut before: Vec<_> = current
                 .map(|node| noted.get(&node).copied().unwrap_or_default())
                 .collect();
@@ -108,7 +108,7 @@ impl World {
     }
 
     /// Records the data that a node must drain to the new replicas of the ranges that it lost.
-    pub(crate) fn note_owed(&mut self, server: usize, view: &View, lost: &[OwnershipChange]) {
+    pub(crate) fn record_owed(&mut self, server: usize, view: &View, lost: &[OwnershipChange]) {
         if lost.is_empty() {
             return;
         }
@@ -122,7 +122,7 @@ impl World {
                     let place = storage_key(hash, number, &bytes);
                     let store = &self.servers[server].store;
                     // A copy that fails its checksum cannot be handed off.
-                    if damaged(store, number, &bytes, &place) {
+                    if corrupt(store, number, &bytes, &place) {
                         self.coverage.hit("exemption", "corrupt_copy_not_drained");
                         continue;
                     }

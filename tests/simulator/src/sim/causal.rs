@@ -50,7 +50,7 @@ pub(crate) struct Causal {
 
 #[derive(Debug, Default)]
 struct Key {
-    owners: PerRegion,
+    replicas: PerRegion,
     group: bool,
     facts: BTreeSet<Fact>,
 }
@@ -110,9 +110,9 @@ pub(crate) struct Shown<'a> {
 pub(crate) type Wrong = Result<(), (&'static str, String)>;
 
 impl Causal {
-    pub(crate) fn know(&mut self, key: KeyId, owners: PerRegion, group: bool) {
+    pub(crate) fn know(&mut self, key: KeyId, replicas: PerRegion, group: bool) {
         let key = self.keys.entry(key).or_default();
-        (key.owners, key.group) = (owners, group);
+        (key.replicas, key.group) = (replicas, group);
     }
 
     /// A read or a write begins.
@@ -294,7 +294,7 @@ impl Causal {
     }
 
     /// A read returned. Checks it against what was known when it began.
-    pub(crate) fn read(&mut self, op: u64, shown: &Shown<'_>, owners: PerRegion) -> Wrong {
+    pub(crate) fn read(&mut self, op: u64, shown: &Shown<'_>, replicas: PerRegion) -> Wrong {
         let Some(pending) = self.pending.remove(&op) else {
             return Ok(());
         };
@@ -304,13 +304,13 @@ impl Causal {
             return Ok(());
         };
         let exempt = !key.group && pending.losses != self.losses;
-        let held = pending.needs.held_after_read(owners);
+        let held = pending.needs.held_after_read(replicas);
         // There may be many facts about one write.
         let mut found = BTreeSet::new();
         for fact in &pending.floor {
-            let kept = pending.moves == self.moves || fact.needs.is_majority(owners);
+            let kept = pending.moves == self.moves || fact.needs.is_majority(replicas);
             let behind = pending.needs.may_miss(pending.since, fact.since);
-            if exempt || behind || !kept || !fact.needs.meets(pending.needs, owners) {
+            if exempt || behind || !kept || !fact.needs.meets(pending.needs, replicas) {
                 continue;
             }
             self.check_fact(op, *fact, &lasting, shown)?;
@@ -389,12 +389,15 @@ impl Causal {
                 let why = format!("read {op} returns put {}, reported not applied", put.number);
                 return Err(("not-applied", why));
             }
-            let given = shown.live.contains(&value);
+            let returned = shown.live.contains(&value);
             let ends = put.expires_at_ms.unwrap_or(u64::MAX);
             let over = ends < shown.at_ms.saturating_sub(shown.margin_ms);
             let alive = ends > shown.at_ms + shown.margin_ms;
-            if given && over || !given && alive {
-                let why = format!("read {op} at {} has live={given} for {put:?}", shown.at_ms);
+            if returned && over || !returned && alive {
+                let why = format!(
+                    "read {op} at {} has live={returned} for {put:?}",
+                    shown.at_ms
+                );
                 return Err(("expired", why));
             }
         }
@@ -406,7 +409,7 @@ impl Causal {
             return;
         };
         // A fact established during a data loss or a move may not survive that event.
-        let known = !pending.lags || needs.is_majority(key.owners);
+        let known = !pending.lags || needs.is_majority(key.replicas);
         let same = pending.moves == self.moves && known;
         if (key.group || pending.losses == self.losses) && same {
             let since = pending.since;
@@ -417,17 +420,17 @@ impl Causal {
     pub(crate) fn lost_unsynced(&mut self, alone: bool) {
         self.losses += 1;
         for key in self.keys.values_mut().filter(|key| !key.group) {
-            let owners = key.owners;
+            let replicas = key.replicas;
             key.facts
-                .retain(|fact| alone && fact.needs.outlasts_one(owners));
+                .retain(|fact| alone && fact.needs.outlasts_one(replicas));
         }
     }
 
-    pub(crate) fn moved(&mut self, owners: impl Fn(KeyId) -> PerRegion) {
+    pub(crate) fn moved(&mut self, replicas: impl Fn(KeyId) -> PerRegion) {
         self.moves += 1;
         for (id, key) in &mut self.keys {
-            let owners = owners(*id);
-            key.facts.retain(|fact| fact.needs.is_majority(owners));
+            let replicas = replicas(*id);
+            key.facts.retain(|fact| fact.needs.is_majority(replicas));
         }
     }
 
@@ -446,10 +449,10 @@ mod tests {
     /// replica under the lists of epoch 5 has acknowledged a put.
     fn shows_nothing(level: Level, since: u64) -> Option<&'static str> {
         let key = (5, 0);
-        let owners = [1, 0, 0];
-        let needs = |level, side| Needs::of(level, side, owners, 0).unwrap();
+        let replicas = [1, 0, 0];
+        let needs = |level, side| Needs::of(level, side, replicas, 0).unwrap();
         let mut causal = Causal::default();
-        causal.know(key, owners, true);
+        causal.know(key, replicas, true);
         let value = Bytes::from_static(b"1");
         let write = Write::seal(key.0, b"key", OpId::default(), value, None);
         causal.begin(1, key, needs(Level::Quorum, Side::Write));
@@ -465,7 +468,7 @@ mod tests {
             margin_ms: 0,
             forgets: false,
         };
-        let read = causal.read(2, &nothing, owners);
+        let read = causal.read(2, &nothing, replicas);
         read.err().map(|(oracle, _)| oracle)
     }
 
@@ -481,10 +484,10 @@ mod tests {
     /// Nodes have coordinated the overwritten put `times` times.
     fn shows_again(times: usize, forgets: bool) -> Option<&'static str> {
         let key = (5, 0);
-        let owners = [3, 0, 0];
-        let needs = |side| Needs::of(Level::Quorum, side, owners, 0).unwrap();
+        let replicas = [3, 0, 0];
+        let needs = |side| Needs::of(Level::Quorum, side, replicas, 0).unwrap();
         let mut causal = Causal::default();
-        causal.know(key, owners, true);
+        causal.know(key, replicas, true);
         let values = [1, 2].map(|op: u64| Bytes::from(op.to_string()));
         for (op, value) in (1..).zip(&values) {
             let name = OpId {
@@ -507,7 +510,7 @@ mod tests {
             margin_ms: 0,
             forgets,
         };
-        let read = causal.read(3, &shown, owners);
+        let read = causal.read(3, &shown, replicas);
         read.err().map(|(oracle, _)| oracle)
     }
 

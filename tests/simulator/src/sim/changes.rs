@@ -1,7 +1,7 @@
 //! Bucket changes under load. Administrators send commands to nodes, which propose them to the
 //! metadata voters, crash midway, and finish the proposals of other nodes.
 
-use super::metadata::{ChainEvent, Message, Then};
+use super::metadata::{Message, MetadataEvent, Then};
 use super::scenario::Micros;
 use super::server::State;
 use super::world::{Event, World};
@@ -9,7 +9,7 @@ use annulet_protocol::bucket::{Bucket, Durability};
 use annulet_protocol::ids::{ChangeId, Incarnation};
 use annulet_protocol::level::Level;
 use annulet_protocol::metadata::{
-    BucketCommand, ChainAnswer, ChainQuestion, DeleteBucket, EpochRecord, Offer, SetBucket,
+    BucketCommand, DeleteBucket, EpochRecord, MetadataAnswer, MetadataQuestion, Offer, SetBucket,
 };
 use annulet_replica::metadata::Unfinished;
 use annulet_ring::metadata::proposer::{Effect, Outcome, Proposer, Question};
@@ -18,7 +18,7 @@ use bytes::Bytes;
 use rand::Rng;
 
 /// Timeout for one answer.
-pub(crate) const PATIENCE_US: Micros = 200_000;
+pub(crate) const TIMEOUT_US: Micros = 200_000;
 /// How long a node retries a change.
 const CHANGE_US: Micros = 1_500_000;
 /// How long a node waits before it finishes another node's proposal.
@@ -108,17 +108,17 @@ impl World {
         if at.state != State::Up || part.attempt.is_some() || self.now_us > change.until_us {
             return self.coverage.hit("chain", "change_given_up");
         }
-        if self.chain_is_busy(server) {
+        if self.metadata_is_busy(server) {
             let life = at.life;
             let change = Box::new(change);
-            let event = ChainEvent::Again {
+            let event = MetadataEvent::Again {
                 server,
                 life,
                 change,
             };
-            return self.schedule(1_000, Event::Chain(event));
+            return self.schedule(1_000, Event::Metadata(event));
         }
-        let made = part.chain.made(&at.store, change.id);
+        let made = part.log.made(&at.store, change.id);
         if let Some(record) = made.expect("metadata is never corrupt here") {
             return self.acknowledge(server, &change, &record);
         }
@@ -135,7 +135,7 @@ impl World {
         let incarnation = Incarnation((u128::from(life) << 64 | server as u128).to_be_bytes());
         let at = &mut self.servers[server];
         let Some(part) = &mut at.part else { return };
-        let mut proposer = match part.chain.unfinished() {
+        let mut proposer = match part.log.unfinished() {
             Some(Unfinished::Held(record)) => Proposer::spreading(&at.view, record),
             Some(Unfinished::Accepted(_)) | None => {
                 part.turn = part.turn.next(incarnation);
@@ -161,17 +161,17 @@ impl World {
     fn carry_out_attempt(&mut self, server: usize, number: u64, effects: Vec<Effect>) {
         for effect in effects {
             match effect {
-                Effect::Ask(question, asked) => self.ask_keeper(server, number, question, asked),
+                Effect::Ask(question, asked) => self.ask_voter(server, number, question, asked),
                 Effect::Bring(question, after) => {
                     let at = &self.servers[server];
                     let Some(part) = &at.part else { return };
-                    let offer = part.chain.offer_after(&at.store, after);
+                    let offer = part.log.offer_after(&at.store, after);
                     let offer = offer.expect("metadata is never corrupt here");
                     self.coverage.hit("chain", "brought");
                     match offer {
                         Some(offer) => {
-                            let asked = ChainQuestion::Offer(offer);
-                            self.ask_keeper(server, number, question, asked);
+                            let asked = MetadataQuestion::Offer(offer);
+                            self.ask_voter(server, number, question, asked);
                         }
                         None => self.attempt_fails(server, number, question),
                     }
@@ -179,30 +179,30 @@ impl World {
                 Effect::Take(record) => {
                     let settled = self.servers[server].view.point();
                     let offer = Offer::new(vec![record], settled, settled);
-                    let offer = ChainQuestion::Offer(offer);
-                    self.ask_chain(server, &offer, Then::Taken(number));
+                    let offer = MetadataQuestion::Offer(offer);
+                    self.ask_metadata(server, &offer, Then::Taken(number));
                 }
                 Effect::Done(outcome) => self.attempt_over(server, number, outcome),
             }
         }
     }
 
-    fn ask_keeper(
+    fn ask_voter(
         &mut self,
         server: usize,
         attempt: u64,
         question: Question,
-        asked: ChainQuestion,
+        asked: MetadataQuestion,
     ) {
         let life = self.servers[server].life;
         let to = self.server_of(question.node);
-        let event = ChainEvent::Over {
+        let event = MetadataEvent::Over {
             server,
             life,
             attempt,
             question,
         };
-        self.schedule(PATIENCE_US, Event::Chain(event));
+        self.schedule(TIMEOUT_US, Event::Metadata(event));
         if to == server {
             let then = Then::Answer {
                 to,
@@ -210,7 +210,7 @@ impl World {
                 attempt,
                 question,
             };
-            return self.ask_chain(server, &asked, then);
+            return self.ask_metadata(server, &asked, then);
         }
         let message = Message::Ask {
             life,
@@ -218,19 +218,19 @@ impl World {
             question,
             asked,
         };
-        self.tell(server, to, message);
+        self.send_metadata(server, to, message);
     }
 
     pub(crate) fn attempt_answered(
         &mut self,
         (server, life, attempt): (usize, u32, u64),
         question: Question,
-        answer: ChainAnswer,
+        answer: MetadataAnswer,
     ) {
         if self.servers[server].life != life {
             return;
         }
-        if matches!(answer, ChainAnswer::Decided(_)) {
+        if matches!(answer, MetadataAnswer::Decided(_)) {
             self.coverage.hit("chain", "decided_already");
         }
         let Some(under_way) = self.attempt_of(server, attempt) else {
@@ -268,7 +268,10 @@ impl World {
             let server = self.rng.random_range(0..self.servers.len());
             let delay_us = self.rng.random_range(10_000..800_000);
             let change = Box::new(change.clone());
-            self.schedule(delay_us, Event::Chain(ChainEvent::Asked { server, change }));
+            self.schedule(
+                delay_us,
+                Event::Metadata(MetadataEvent::Asked { server, change }),
+            );
         }
     }
 
@@ -282,8 +285,8 @@ impl World {
 
     /// The node has stored the decided record, or refused it because it is recovering. A refusal
     /// ends the attempt, as it does on a real node.
-    pub(crate) fn attempt_taken(&mut self, server: usize, attempt: u64, answer: &ChainAnswer) {
-        if !matches!(answer, ChainAnswer::Holds(_)) {
+    pub(crate) fn attempt_taken(&mut self, server: usize, attempt: u64, answer: &MetadataAnswer) {
+        if !matches!(answer, MetadataAnswer::Holds(_)) {
             return self.attempt_over(server, attempt, Outcome::Unsettled(Bytes::new()));
         }
         if let Some(under_way) = self.attempt_of(server, attempt) {
@@ -317,7 +320,7 @@ impl World {
                 let point = decoded.point();
                 let offer = Offer::new(vec![record], point, point);
                 let then = Then::Concluded(Box::new(decoded));
-                self.ask_chain(server, &ChainQuestion::Offer(offer), then);
+                self.ask_metadata(server, &MetadataQuestion::Offer(offer), then);
                 1_000
             }
             Outcome::Unsettled(_) => {
@@ -338,19 +341,19 @@ impl World {
             let delay_us = self.rng.random_range(again_us..2 * again_us);
             let life = self.servers[server].life;
             let change = Box::new(change);
-            let event = ChainEvent::Again {
+            let event = MetadataEvent::Again {
                 server,
                 life,
                 change,
             };
-            self.schedule(delay_us, Event::Chain(event));
+            self.schedule(delay_us, Event::Metadata(event));
         }
     }
 
     /// Broadcasts a settled record that this node has installed.
     pub(crate) fn attempt_concluded(&mut self, server: usize, record: EpochRecord) {
         let point = record.point();
-        let offer = ChainQuestion::Offer(Offer::new(vec![record.encode()], point, point));
+        let offer = MetadataQuestion::Offer(Offer::new(vec![record.encode()], point, point));
         for other in (0..self.servers.len()).filter(|other| *other != server) {
             // The answer is ignored.
             let question = Question {
@@ -363,7 +366,7 @@ impl World {
                 question,
                 asked: offer.clone(),
             };
-            self.tell(server, other, message);
+            self.send_metadata(server, other, message);
         }
     }
 
@@ -385,19 +388,19 @@ impl World {
     }
 
     /// Finishes a proposal that has been left unfinished for some time.
-    pub(crate) fn finish_chain(&mut self, server: usize) {
+    pub(crate) fn finish_proposal(&mut self, server: usize) {
         let now_us = self.now_us;
         let Some(part) = &mut self.servers[server].part else {
             return;
         };
-        let Some(unfinished) = part.chain.unfinished() else {
+        let Some(unfinished) = part.log.unfinished() else {
             part.unfinished_us = None;
             return;
         };
         let since_us = *part.unfinished_us.get_or_insert(now_us);
-        let patience_us = self.rng.random_range(FINISH_AFTER_US..2 * FINISH_AFTER_US);
-        let busy = part.attempt.is_some() || self.chain_is_busy(server);
-        if busy || now_us < since_us + patience_us {
+        let timeout_us = self.rng.random_range(FINISH_AFTER_US..2 * FINISH_AFTER_US);
+        let busy = part.attempt.is_some() || self.metadata_is_busy(server);
+        if busy || now_us < since_us + timeout_us {
             return;
         }
         if let Some(part) = &mut self.servers[server].part {

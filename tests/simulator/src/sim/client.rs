@@ -5,7 +5,7 @@ use super::batch::{BatchedGet, BatchedWrite};
 use super::deaths::Sent;
 use super::scenario::Micros;
 use super::sessions::Floor;
-use super::workload::Errand;
+use super::workload::AppCall;
 use super::world::{Event, World};
 use annulet_coordinator::Error;
 #[cfg(feature = "faults")]
@@ -74,7 +74,7 @@ pub(crate) struct Call {
 pub(crate) struct Running {
     pub(crate) machine: Machine,
     /// The application's call.
-    pub(crate) errand: Errand,
+    pub(crate) app_call: AppCall,
     pub(crate) deadline_us: Micros,
     pub(crate) completed: bool,
     pub(crate) cancelled: bool,
@@ -245,10 +245,10 @@ impl Machine {
 }
 
 impl Running {
-    pub(crate) fn new(machine: Machine, errand: Errand, deadline_us: Micros) -> Self {
+    pub(crate) fn new(machine: Machine, app_call: AppCall, deadline_us: Micros) -> Self {
         Self {
             machine,
-            errand,
+            app_call,
             deadline_us,
             completed: false,
             cancelled: false,
@@ -269,7 +269,7 @@ impl Running {
     /// Whether a response may count towards the operation's quorum.
     fn counts(&self, response: &Response) -> bool {
         match response {
-            Ok(Answer::Minted(_) | Answer::WrittenMany(_)) => true,
+            Ok(Answer::DotAssigned(_) | Answer::WrittenMany(_)) => true,
             Ok(Answer::Written(_)) => matches!(
                 self.machine,
                 Machine::Write(_)
@@ -411,7 +411,7 @@ impl World {
         let running = operations.entry(op).or_insert(Box::new(running));
         let steps = with!(&mut running.machine, it => it.start(core, now));
         self.carry_out(client, op, Cause::Start, steps);
-        self.settle(client);
+        self.reap_operations(client);
     }
 
     pub(crate) fn respond(
@@ -478,11 +478,11 @@ impl World {
             }
             self.carry_out(client, op, Cause::Timer, steps);
         }
-        self.settle(client);
+        self.reap_operations(client);
     }
 
     /// Passes a new view to every operation of a client.
-    pub(crate) fn tell_view(&mut self, client: usize, view: &Arc<View>) {
+    pub(crate) fn deliver_view(&mut self, client: usize, view: &Arc<View>) {
         let now = self.client_now(client);
         let all: Vec<_> = self.clients[client].operations.keys().copied().collect();
         for op in all {
@@ -495,7 +495,7 @@ impl World {
             let steps = with!(&mut running.machine, it => it.handle_view(core, now, view));
             self.carry_out(client, op, Cause::View, steps);
         }
-        self.settle(client);
+        self.reap_operations(client);
     }
 
     /// Carries out a coordinator's effects.
@@ -527,7 +527,7 @@ impl World {
             self.coverage.hit("path", name);
         }
         for step in steps {
-            self.note_step(client, op, cause, &step);
+            self.record_step(client, op, cause, &step);
             self.check_newcomers(client, op, &step);
             match step {
                 Step::Send(send) => {
@@ -564,9 +564,9 @@ impl World {
     }
 
     /// Checks a step against the rules that hold for every operation, and counts it.
-    fn note_step(&mut self, client: usize, op: u64, cause: Cause, step: &Step) {
+    fn record_step(&mut self, client: usize, op: u64, cause: Cause, step: &Step) {
         let now_us = self.now_us;
-        self.trace.note(&[now_us, op, cause as u64]);
+        self.trace.mix(&[now_us, op, cause as u64]);
         self.trace
             .line(now_us, || format!("c{client} op{op} {cause:?} -> {step:?}"));
         let Some(running) = self.clients[client].operations.get_mut(&op) else {
@@ -595,13 +595,13 @@ impl World {
         let is_write = matches!(send.operation, Operation::Write(_) | Operation::Hint(_));
         running.writes += usize::from(is_write);
         if matches!(running.machine, Machine::Strong(_)) {
-            return self.note_round(op, send);
+            return self.record_round(op, send);
         }
         let path = path_of(running, send, cause);
         if let Operation::Write(write) = &send.operation
             && let Machine::Write(_) = running.machine
         {
-            self.oracle.minted(op, &write.record);
+            self.oracle.begun(op, &write.record);
         }
         if let Operation::Touch(touch) = &send.operation {
             self.oracle.touching(op, touch.version, touch.expiry);
@@ -612,14 +612,14 @@ impl World {
         {
             self.oracle.causal.deletes(op, merge);
         }
-        self.note_batched_records(client, op, &send.operation);
+        self.record_batched_records(client, op, &send.operation);
         if let Some(name) = path {
             self.coverage.hit("path", name);
         }
     }
 
     /// Removes finished operations, and sets the timer for the rest.
-    pub(crate) fn settle(&mut self, client: usize) {
+    pub(crate) fn reap_operations(&mut self, client: usize) {
         let at = &mut self.clients[client];
         for op in at.called.drain(..) {
             let Entry::Occupied(running) = at.operations.entry(op) else {
@@ -703,13 +703,13 @@ fn path_of(running: &mut Running, send: &Outgoing, cause: Cause) -> Option<&'sta
         },
         Operation::Hint(_) if completed => Some("hint_after_ack"),
         Operation::Hint(_) => Some("hint_for_ack"),
-        Operation::Mint(mint) if !mint.owners.is_empty() => Some("minted_by_fallback"),
-        Operation::Mint(mint) => match (again(), mint.again) {
+        Operation::AssignDot(assign) if !assign.replicas.is_empty() => Some("minted_by_fallback"),
+        Operation::AssignDot(assign) => match (again(), assign.again) {
             (true, _) => Some("mint_retry"),
             (false, true) => Some("mint_elsewhere"),
             (false, false) => None,
         },
-        Operation::Merge(merge) if !merge.owners.is_empty() => Some("siblings_hint"),
+        Operation::Merge(merge) if !merge.replicas.is_empty() => Some("siblings_hint"),
         Operation::Merge(merge) if merge.source == Source::Repair => {
             if completed {
                 Some("background_merge")

@@ -1,7 +1,7 @@
 //! Corruption in simulated stores: what a store holds for a key, and whether it is intact.
 
 use super::server::Server;
-use super::strong::{is_strong, stored, value_apart};
+use super::strong::{is_strong, stored, value_separate};
 use super::world::{HASTY, SIBLINGS, World};
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::record::Record;
@@ -27,7 +27,7 @@ pub(crate) fn held(store: &MemoryStore, storage_key: &Bytes) -> Option<Copy> {
                 value: None,
             });
         }
-        StoredValue::Apart(length) => {
+        StoredValue::Separate(length) => {
             let value = store.read(Family::Values, &keys).pop()?.ok()??;
             layout::decode_value(value, &stored.head.version, length).ok()?
         }
@@ -43,25 +43,25 @@ pub(crate) fn held_siblings(store: &MemoryStore, storage_key: &Bytes) -> Option<
     let keys = [storage_key.clone()];
     let entry = store.read(Family::Records, &keys).pop()?.ok()??;
     let mut stored = layout::siblings::decode(entry).ok()?;
-    if let Some(apart) = stored.apart {
+    if let Some(separate) = stored.separate {
         let values = store.read(Family::Values, &keys).pop()?.ok()??;
-        stored.record = layout::siblings::decode_values(values, apart).ok()?;
+        stored.record = layout::siblings::decode_values(values, separate).ok()?;
     }
     Some(stored)
 }
 
 /// Whether a store's record for a key is unreadable or fails its checksum.
-pub(crate) fn damaged(store: &MemoryStore, bucket: u32, key: &[u8], storage_key: &Bytes) -> bool {
+pub(crate) fn corrupt(store: &MemoryStore, bucket: u32, key: &[u8], storage_key: &Bytes) -> bool {
     let entry = store
         .read(Family::Records, std::slice::from_ref(storage_key))
         .pop();
     let there = matches!(entry, Some(Ok(Some(_))));
     if is_strong(bucket) {
         let sound = |stored: &Stored| {
-            let apart = value_apart(store, storage_key, stored);
+            let separate = value_separate(store, storage_key, stored);
             stored.accepted().is_none_or(|accepted| {
                 let Register { head, .. } = &accepted.value.register;
-                let value = apart.is_ok_and(|value| {
+                let value = separate.is_ok_and(|value| {
                     value.is_none_or(|value| head.verify_value(bucket, key, &value).is_ok())
                 });
                 value && accepted.value.register.verify(bucket, key).is_ok()
@@ -87,14 +87,14 @@ pub(crate) fn damaged(store: &MemoryStore, bucket: u32, key: &[u8], storage_key:
 impl World {
     /// Whether a node holds any corrupt record. The full scan is slow, so it is skipped in the
     /// many runs in which no bit has flipped.
-    pub(crate) fn any_damaged(&self, at: &Server) -> bool {
-        if !self.operator.has_damaged {
+    pub(crate) fn any_corrupt(&self, at: &Server) -> bool {
+        if !self.operator.has_corrupted {
             return false;
         }
         let mut entries = at.store.entries(Family::Records).into_iter();
         entries.any(|(storage_key, _)| {
             parse_storage_key(&storage_key)
-                .is_some_and(|(_, bucket, key)| damaged(&at.store, bucket, key, &storage_key))
+                .is_some_and(|(_, bucket, key)| corrupt(&at.store, bucket, key, &storage_key))
         })
     }
 }

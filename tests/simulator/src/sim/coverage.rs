@@ -504,7 +504,7 @@ impl Coverage {
     }
 
     /// Counts a finished run and its kind.
-    pub(crate) fn note_run(&mut self, servers: usize, operations: u32) {
+    pub(crate) fn record_run(&mut self, servers: usize, operations: u32) {
         self.hit("run", "any");
         if self.count("view", "joint") + self.count("members", "opened") > 0 {
             self.hit("run", "ring_changed");

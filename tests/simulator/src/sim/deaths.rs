@@ -25,9 +25,9 @@ enum Purpose {
     Page,
     Write,
     Touch,
-    Mint,
+    AssignDot,
     /// Replicates a coordinated write to the other replicas.
-    Spread,
+    Replicated,
     /// Tells the coordinating replica that the others have the write.
     Confirm,
     Repair,
@@ -53,7 +53,7 @@ impl Sent {
         let refused = |answer: &Answer| {
             matches!(
                 answer,
-                Answer::Refused(_) | Answer::Outbid(_) | Answer::Lacking(_) | Answer::Unknown
+                Answer::Refused(_) | Answer::Preempted(_) | Answer::Lacking(_) | Answer::Unknown
             )
         };
         self.is_done |= response.as_ref().is_ok_and(|answer| !refused(answer));
@@ -66,11 +66,11 @@ impl Purpose {
             Operation::Read(_) | Operation::ReadMany(_) => Self::Read,
             Operation::Scan(_) => Self::Page,
             Operation::Touch(_) => Self::Touch,
-            Operation::Mint(_) => Self::Mint,
+            Operation::AssignDot(_) => Self::AssignDot,
             Operation::Hint(_) => Self::Hint,
-            Operation::Merge(merge) if !merge.owners.is_empty() => Self::Hint,
+            Operation::Merge(merge) if !merge.replicas.is_empty() => Self::Hint,
             Operation::Merge(merge) if merge.source == Source::FirstHand => match machine {
-                Machine::PutSiblings(_) => Self::Spread,
+                Machine::PutSiblings(_) => Self::Replicated,
                 // A delete is a write like any other.
                 _ => Self::Write,
             },
@@ -98,10 +98,10 @@ impl Purpose {
             (Self::Touch, false, false) => "touch_sent",
             (Self::Touch, true, false) => "touch_between_answers",
             (Self::Touch, _, true) => "touch_after_result",
-            (Self::Mint, ..) => "mint_sent",
-            (Self::Spread, false, false) => "minted_not_spread",
-            (Self::Spread, true, false) => "spread_between_answers",
-            (Self::Spread, _, true) => "spread_after_result",
+            (Self::AssignDot, ..) => "mint_sent",
+            (Self::Replicated, false, false) => "minted_not_spread",
+            (Self::Replicated, true, false) => "spread_between_answers",
+            (Self::Replicated, _, true) => "spread_after_result",
             (Self::Confirm, ..) => "spread_confirmed",
             (Self::Repair, _, false) => "blocking_repair",
             (Self::Repair, _, true) => "background_repair",
@@ -139,7 +139,7 @@ impl Running {
 
 impl World {
     /// Records coverage for an operation whose client has crashed.
-    pub(crate) fn note_death(&mut self, running: &Running) {
+    pub(crate) fn record_death(&mut self, running: &Running) {
         for step in running.steps() {
             self.coverage.hit("client dies", step);
         }

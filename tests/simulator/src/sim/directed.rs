@@ -12,15 +12,15 @@ pub mod recovery;
 
 use super::network::Link;
 use super::scenario::Scenario;
-use super::workload::{Action, Errand, value_of};
+use super::workload::{Action, AppCall, value_of};
 use super::world::{Event, GROUP, World, key_bytes};
 use super::{Fault, Options, Report, Violation};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{Incarnation, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Source, Write};
 use annulet_protocol::placement::Joint;
 use annulet_protocol::record::{Expiry, Origin, Record};
+use annulet_protocol::timestamp::Stamp;
 use annulet_replica::repair::marks::Marks;
 use annulet_replica::rules::Mutation;
 use annulet_replica::storage::{Family, Store};
@@ -67,7 +67,7 @@ pub struct Stage {
 impl Stage {
     fn new(scenario: Scenario, options: Options) -> Self {
         let world = World::of(0, scenario, options);
-        let (replicas, storage_key) = world.owners_of_first(GROUP);
+        let (replicas, storage_key) = world.replicas_of_first(GROUP);
         let spare = (0..4).find(|server| !replicas.contains(server));
         Self {
             spare: spare.expect("there are four nodes"),
@@ -132,7 +132,7 @@ impl Stage {
     }
 
     /// A new value or tombstone of a key, which no node has yet.
-    fn mint(&mut self, key: usize, has_value: bool, ttl_ms: Option<u64>) -> Write {
+    fn new_record(&mut self, key: usize, has_value: bool, ttl_ms: Option<u64>) -> Write {
         let sequence = self.world.next_number();
         let now_ms = self.world.true_ms();
         let op = OpId {
@@ -145,7 +145,7 @@ impl Stage {
         let key = key_bytes(key);
         let ends_ms = ttl_ms.map(|ttl_ms| now_ms + ttl_ms);
         let record = Record::seal(GROUP, &key, Origin { stamp, op }, value, ends_ms);
-        self.world.oracle.minted(sequence, &record);
+        self.world.oracle.begun(sequence, &record);
         Write {
             bucket: GROUP,
             key,
@@ -157,11 +157,11 @@ impl Stage {
     }
 
     fn value(&mut self) -> Write {
-        self.mint(0, true, None)
+        self.new_record(0, true, None)
     }
 
     fn tombstone(&mut self) -> Write {
-        self.mint(0, false, None)
+        self.new_record(0, false, None)
     }
 
     /// The expiry that a touch sets now, to keep a value permanently.
@@ -181,7 +181,8 @@ impl Stage {
                 source,
                 ..write.clone()
             };
-            self.world.note(*server, &[Mutation::Write(write)]);
+            self.world
+                .apply_background(*server, &[Mutation::Write(write)]);
         }
     }
 
@@ -191,14 +192,14 @@ impl Stage {
 
     /// Deletes another key, so that a proof begins which covers every write minted so far.
     fn demand_proof(&mut self) {
-        let tombstone = self.mint(1, false, None);
+        let tombstone = self.new_record(1, false, None);
         self.send_to_all(&tombstone);
     }
 
     /// The client begins an operation.
     fn call(&mut self, level: Level, action: Action) {
         let bucket = self.world.operator.view.bucket(GROUP).cloned();
-        let errand = Errand {
+        let app_call = AppCall {
             bucket: bucket.expect("the bucket is never deleted"),
             key: 0,
             level: Some(level),
@@ -206,7 +207,7 @@ impl Stage {
             action,
             must_succeed: false,
         };
-        self.world.call(0, errand);
+        self.world.call(0, app_call);
     }
 
     /// The client runs an operation, and sends nothing for it afterwards.
@@ -219,9 +220,10 @@ impl Stage {
     fn corrupt(&mut self, server: usize) {
         let at = &mut self.world.servers[server];
         let key = &self.storage_key;
-        at.store.damage(Family::Records, key, |all| all.truncate(3));
-        at.upkeep.damaged.push(key.clone());
-        self.world.operator.has_damaged = true;
+        at.store
+            .corrupt(Family::Records, key, |all| all.truncate(3));
+        at.background.corrupt.push(key.clone());
+        self.world.operator.has_corrupted = true;
     }
 
     /// Begins to move the range from its last replica to the spare node.

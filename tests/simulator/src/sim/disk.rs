@@ -51,7 +51,7 @@ impl World {
         at.gate.synced(point);
         at.syncing = false;
         let again = std::mem::take(&mut at.sync_again);
-        self.chain_synced(server, mark);
+        self.metadata_synced(server, mark);
         if self.servers[server].life != life {
             return;
         }
@@ -88,7 +88,7 @@ impl World {
     }
 
     /// Records coverage of whether the answers to a request wait for a sync.
-    pub(crate) fn note_waiting(&mut self, server: usize, parked: &Parked) {
+    pub(crate) fn record_waiting(&mut self, server: usize, parked: &Parked) {
         let at = &self.servers[server];
         let wrote = parked.results.iter().any(has_written);
         let name = match (at.gate.is_open(parked.point), wrote) {
@@ -104,7 +104,7 @@ impl World {
 /// Whether an answer reports that something was stored.
 fn has_written(answer: &Answer) -> bool {
     match answer {
-        Answer::Written(_) | Answer::Minted(_) | Answer::Accepted(_) => true,
+        Answer::Written(_) | Answer::DotAssigned(_) | Answer::Accepted(_) => true,
         // Only a promise to a prepare counts. A register read is answered without the log.
         Answer::Promise(promise) => {
             let accepted = promise.accepted.as_ref();

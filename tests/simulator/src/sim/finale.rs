@@ -1,10 +1,10 @@
 //! The end of a run: all faults heal, every key is read, and then the replicas must agree.
 
-use super::corruption::{damaged, held, held_siblings};
+use super::corruption::{corrupt, held, held_siblings};
 use super::oracle::{KeyId, freshness};
 use super::scenario::Micros;
 use super::server::{QUEUE_MAX, State};
-use super::workload::{Action, Errand};
+use super::workload::{Action, AppCall};
 use super::world::{Event, World, key_bytes};
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
 use annulet_protocol::hash::storage_key;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 /// Longer than any timeout and any time to live.
 const QUIET_US: Micros = 4_000_000;
 /// Minimum time that a client waits for an answer in the quiet phase.
-const QUIET_PATIENCE_MS: u64 = 300;
+const QUIET_TIMEOUT_MS: u64 = 300;
 /// Time allowed for the final reads and their repairs.
 const READ_US: Micros = 2_500_000;
 pub(crate) const READ_TIMEOUT_MS: u64 = 2_000;
@@ -33,7 +33,7 @@ impl World {
         self.network.calm();
         self.scenario.from_the_future = 0.0;
         // A client that times out on every answer that needs a sync would make no progress.
-        self.scenario.patience_ms = self.scenario.patience_ms.max(QUIET_PATIENCE_MS);
+        self.scenario.timeout_ms = self.scenario.timeout_ms.max(QUIET_TIMEOUT_MS);
         for at in &mut self.servers {
             at.queue_max = QUEUE_MAX;
             at.disk_full = false;
@@ -53,16 +53,16 @@ impl World {
         if !self.scenario.decides_views {
             self.install_everywhere();
         }
-        self.greet_all();
+        self.heartbeat_all();
         self.schedule(QUIET_US, Event::ReadEverything);
     }
 
     /// Delivers a heartbeat from every node to every other, as a real cluster does continuously.
-    fn greet_all(&mut self) {
+    fn heartbeat_all(&mut self) {
         let nodes: Vec<_> = self.servers.iter().map(|at| at.replica.node).collect();
         for at in &mut self.servers {
             for node in &nodes {
-                at.upkeep.courier.handle_sign_of_life(*node);
+                at.background.replayer.handle_sign_of_life(*node);
             }
         }
     }
@@ -72,58 +72,58 @@ impl World {
         if !self.members_are_done() || !self.replicas_have_settled() {
             return;
         }
-        self.greet_all();
+        self.heartbeat_all();
         let view = Arc::clone(&self.operator.view);
-        let owners = view.table.regions.iter().map(|table| table.length);
-        if self.scenario.nodes == 1 && owners.max() > Some(1) {
+        let replicas = view.table.regions.iter().map(|table| table.length);
+        if self.scenario.nodes == 1 && replicas.max() > Some(1) {
             self.coverage.hit("members", "grown_from_one");
         }
         let client = self.clients.len();
         let born = self.new_client(client, 0, &view);
         self.clients.push(born);
         self.hints_at_read = self.waiting_hints();
-        self.check_spread();
+        self.check_replicated();
         for bucket in &view.buckets {
             for key in 0..self.scenario.keys {
-                if self.given_up.contains(&(bucket.number, key)) {
+                if self.unrecoverable.contains(&(bucket.number, key)) {
                     continue;
                 }
                 if self.is_stuck_recovering(bucket, key) {
                     self.coverage.hit("recovery", "blocked_to_the_end");
-                    self.given_up.insert((bucket.number, key));
+                    self.unrecoverable.insert((bucket.number, key));
                     continue;
                 }
                 if bucket.mode == Mode::Strong {
                     self.call_at_the_end(client, bucket, key);
                     continue;
                 }
-                let healthy = self.healthy_owners(bucket.number, key).len();
+                let healthy = self.healthy_replicas(bucket.number, key).len();
                 // A replica with a corrupt copy still returns its record header, so a read may use
                 // it in place of another replica, and the replicas need not agree.
-                if healthy < self.owners_there(bucket.number, key) {
+                if healthy < self.surviving_replicas(bucket.number, key) {
                     self.coverage.hit("upkeep", "damaged_to_the_end");
-                    self.given_up.insert((bucket.number, key));
+                    self.unrecoverable.insert((bucket.number, key));
                 }
                 if healthy == 0 {
                     continue;
                 }
                 let read = healthy as u8;
-                let owners: u8 = self.oracle.owners((bucket.number, key)).iter().sum();
+                let replicas: u8 = self.oracle.replica_count((bucket.number, key)).iter().sum();
                 let level = if self.scenario.grows {
                     Level::All
                 } else {
                     Level::Explicit { read, write: 1 }
                 };
-                let errand = Errand {
+                let app_call = AppCall {
                     bucket: bucket.clone(),
                     key,
                     level: Some(level),
                     timeout_ms: READ_TIMEOUT_MS,
                     action: Action::Get,
                     // All but `read - 1` replicas must hold the result before it is returned.
-                    must_succeed: owners < 2 * read,
+                    must_succeed: replicas < 2 * read,
                 };
-                self.call(client, errand);
+                self.call(client, app_call);
             }
         }
         self.schedule(READ_US, Event::Compare);
@@ -132,40 +132,42 @@ impl World {
     /// Whether a replica of a key cannot recover it, because another one is lost or corrupt.
     fn is_stuck_recovering(&self, bucket: &Bucket, key: usize) -> bool {
         let hash = self.operator.view.hash(bucket.number, &key_bytes(key));
-        let owners = ReplicaSet::of(&self.operator.view, bucket, hash);
-        let mut owners = owners.all().map(|node| &self.servers[self.server_of(node)]);
-        owners.any(|at| {
+        let replicas = ReplicaSet::of(&self.operator.view, bucket, hash);
+        let mut replicas = replicas
+            .all()
+            .map(|node| &self.servers[self.server_of(node)]);
+        replicas.any(|at| {
             let loss = at.marks.loss_in(bucket, at.marks.at(bucket.number, hash));
             at.state != State::Perished && loss.is_some()
         })
     }
 
     /// The replicas of a key that are neither lost nor corrupt.
-    pub(crate) fn healthy_owners(&self, bucket: u32, key: usize) -> Vec<usize> {
+    pub(crate) fn healthy_replicas(&self, bucket: u32, key: usize) -> Vec<usize> {
         let view = &self.operator.view;
         let key = key_bytes(key);
         let hash = view.hash(bucket, &key);
         let bucket = view.bucket(bucket).expect("a bucket of this view");
         let storage_key = storage_key(hash, bucket.number, &key);
-        let owners = ReplicaSet::of(view, bucket, hash);
-        let servers = owners.all().map(|node| self.server_of(node));
+        let replicas = ReplicaSet::of(view, bucket, hash);
+        let servers = replicas.all().map(|node| self.server_of(node));
         servers
             .filter(|server| {
                 let at = &self.servers[*server];
                 at.state != State::Perished
-                    && !(self.operator.has_damaged
-                        && damaged(&at.store, bucket.number, &key, &storage_key))
+                    && !(self.operator.has_corrupted
+                        && corrupt(&at.store, bucket.number, &key, &storage_key))
             })
             .collect()
     }
 
     /// How many replicas of a key are not permanently lost.
-    fn owners_there(&self, bucket: u32, key: usize) -> usize {
+    fn surviving_replicas(&self, bucket: u32, key: usize) -> usize {
         let view = &self.operator.view;
         let hash = view.hash(bucket, &key_bytes(key));
         let bucket = view.bucket(bucket).expect("a bucket of this view");
-        let owners = ReplicaSet::of(view, bucket, hash);
-        let servers = owners.all().map(|node| self.server_of(node));
+        let replicas = ReplicaSet::of(view, bucket, hash);
+        let servers = replicas.all().map(|node| self.server_of(node));
         servers
             .filter(|server| self.servers[*server].state != State::Perished)
             .count()
@@ -173,7 +175,7 @@ impl World {
 
     /// Checks that background replication has delivered every write that a replica coordinated in
     /// its current incarnation to the other replicas, unless one of them is corrupt or lost.
-    fn check_spread(&mut self) {
+    fn check_replicated(&mut self) {
         let view = Arc::clone(&self.operator.view);
         // In `async` buckets, a crash can lose writes that were already replicated.
         let lasting = |b: &&Bucket| b.durability == Durability::Group;
@@ -183,8 +185,8 @@ impl World {
             let bytes = key_bytes(key);
             let hash = view.hash(bucket.number, &bytes);
             let storage_key = storage_key(hash, bucket.number, &bytes);
-            let healthy = self.healthy_owners(bucket.number, key);
-            if healthy.len() < self.owners_there(bucket.number, key) {
+            let healthy = self.healthy_replicas(bucket.number, key);
+            if healthy.len() < self.surviving_replicas(bucket.number, key) {
                 continue;
             }
             let record = |server: &usize| {
@@ -196,8 +198,8 @@ impl World {
             let all: Vec<_> = healthy.iter().map(record).collect();
             for (server, record) in healthy.iter().zip(&all) {
                 let own = &self.servers[*server].replica;
-                let minted = record.iter().flat_map(|one| &one.minted).map(|m| m.dot);
-                let mut own = minted.filter(|dot| {
+                let assigned = record.iter().flat_map(|one| &one.dots).map(|m| m.dot);
+                let mut own = assigned.filter(|dot| {
                     dot.actor.node == own.node && dot.actor.incarnation == own.incarnation
                 });
                 if let Some(dot) = own.find(|dot| !all.iter().all(|other| other.knows(dot))) {
@@ -239,8 +241,8 @@ impl World {
                 let bytes = key_bytes(key);
                 let hash = view.hash(bucket.number, &bytes);
                 let storage_key = storage_key(hash, bucket.number, &bytes);
-                let healthy = self.healthy_owners(bucket.number, key);
-                if self.given_up.contains(&(bucket.number, key)) {
+                let healthy = self.healthy_replicas(bucket.number, key);
+                if self.unrecoverable.contains(&(bucket.number, key)) {
                     continue;
                 }
                 if bucket.mode == Mode::Siblings {
@@ -281,7 +283,7 @@ impl World {
         self.check_hints();
         self.check_forwarded();
         self.check_lists();
-        self.check_chain();
+        self.check_metadata();
         if let Some((op, _)) = self.clients.iter().flat_map(|c| &c.operations).next() {
             let why = format!("operation {op} never finishes");
             self.oracle.fail("deadline", why);

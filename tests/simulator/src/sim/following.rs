@@ -8,7 +8,7 @@ use super::server::State;
 use super::world::{Event, World};
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::metadata::{
-    ChainAnswer, ChainQuestion, CopiesOver, EpochRecord, ListChange, MemberChange,
+    CopiesOver, EpochRecord, ListChange, MemberChange, MetadataAnswer, MetadataQuestion,
 };
 use annulet_protocol::record::Head;
 use annulet_protocol::view::{Member, MemberState, View};
@@ -33,23 +33,23 @@ const RECHECKS_MAX: u32 = 60;
 const PARTITIONS_MAX: u32 = 16;
 
 impl World {
-    /// The next automatic step after a view, based on its members' reports. `keeper` is the node
+    /// The next automatic step after a view, based on its members' reports. `voter` is the node
     /// that acts as controller, or `None` for the operator.
     pub(crate) fn following(
         &mut self,
-        keeper: Option<usize>,
+        voter: Option<usize>,
         view: &Arc<View>,
         change: ChangeId,
     ) -> Option<EpochRecord> {
         let now_ms = self.now_us / 1_000;
-        let controller = self.controller(keeper);
+        let controller = self.controller(voter);
         let (mut look, mut next) = Look::begin(controller, Arc::clone(view), change, now_ms);
         loop {
             next = match next {
                 Effect::Ask(members, question) => {
-                    let question = self.question_heard(keeper.unwrap_or_default(), question);
+                    let question = self.question_heard(voter.unwrap_or_default(), question);
                     let answers = self.answers(members, &question);
-                    look.handle_answers(self.controller(keeper), answers, now_ms)
+                    look.handle_answers(self.controller(voter), answers, now_ms)
                 }
                 Effect::Plan(found) => look.handle_plan(self.planned(view, change, found)),
                 Effect::Done(record) => return record,
@@ -58,14 +58,18 @@ impl World {
     }
 
     /// The answers of the members that are up.
-    fn answers(&self, members: Vec<NodeId>, asked: &ChainQuestion) -> Vec<(NodeId, ChainAnswer)> {
+    fn answers(
+        &self,
+        members: Vec<NodeId>,
+        asked: &MetadataQuestion,
+    ) -> Vec<(NodeId, MetadataAnswer)> {
         let there = members.into_iter().filter(|id| self.is_up(*id));
         let answer = |id| match asked {
-            ChainQuestion::Copies(_) => ChainAnswer::Copied(CopiesOver {
+            MetadataQuestion::Copies(_) => MetadataAnswer::Copied(CopiesOver {
                 hands_over: !self.has_nothing(id) && !self.options.fault.forgets_leavers(),
                 ..self.copies_of(id)
             }),
-            _ => ChainAnswer::Holds(self.servers[self.server_of(id)].view.point()),
+            _ => MetadataAnswer::Holds(self.servers[self.server_of(id)].view.point()),
         };
         let heard = |id| self.answer_heard(self.server_of(id), answer(id));
         there.map(|id| (id, heard(id))).collect()
@@ -131,7 +135,7 @@ impl World {
     }
 
     /// Records coverage of membership changes.
-    pub(crate) fn note_members(&mut self, view: &View, record: &EpochRecord) {
+    pub(crate) fn record_members(&mut self, view: &View, record: &EpochRecord) {
         for change in &record.members {
             let name = match change {
                 MemberChange::Joined(_) => "joined",
@@ -154,7 +158,7 @@ impl World {
         }
     }
 
-    pub(crate) fn note_lists(&mut self, view: &View, record: &EpochRecord) {
+    pub(crate) fn record_lists(&mut self, view: &View, record: &EpochRecord) {
         let mut closing = Vec::new();
         for change in &record.lists {
             let name = match change {
@@ -225,8 +229,8 @@ impl World {
     fn check_kept(&mut self, server: usize) {
         let store = &self.servers[server].store;
         let tally = Tally::of(store).expect("metadata is never corrupt here");
-        let waiting = tally.waiting.keys().map(|owner| {
-            let waiting = store::waiting_for(store, *owner, b"", usize::MAX);
+        let waiting = tally.waiting.keys().map(|replica| {
+            let waiting = store::waiting_for(store, *replica, b"", usize::MAX);
             waiting.expect("metadata is never corrupt here")
         });
         let keys: BTreeSet<_> = waiting.flatten().map(|waiting| waiting.key).collect();

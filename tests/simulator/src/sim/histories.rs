@@ -17,11 +17,11 @@ use annulet_coordinator::strong::{Resolved, StrongDone};
 use annulet_coordinator::{OpId, Outcome};
 use annulet_history::{Answer, Op, Operation, STEPS_MAX, check, check_versions};
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids;
 use annulet_protocol::record::Kind;
 use annulet_protocol::register::message::Accept;
 use annulet_protocol::register::{Fate, Head, Log};
+use annulet_protocol::timestamp::Stamp;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -98,7 +98,7 @@ struct Proposed {
 
 /// When a read returned, and how far its client's clock may be off then.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Moment {
+pub(crate) struct ReadTime {
     pub(crate) now_us: Micros,
     /// The true time, in milliseconds since the Unix epoch.
     pub(crate) at_ms: u64,
@@ -207,17 +207,17 @@ impl Histories {
     }
 
     /// A read returned.
-    pub(crate) fn read(&mut self, op: u64, done: &StrongDone, moment: Moment) -> Wrong {
+    pub(crate) fn read(&mut self, op: u64, done: &StrongDone, read_time: ReadTime) -> Wrong {
         let Some(asked) = self.under_way.remove(&op) else {
             return Ok(());
         };
         let head = done.head.filter(|head| head.version != Ballot::default());
         let Some(head) = head else {
-            return self.found_nothing(op, &asked, moment);
+            return self.found_nothing(op, &asked, read_time);
         };
         let is_floor = head.version == Ballot::last_of(head.version.number);
-        if is_floor && head.kind == Kind::Tombstone && head.version.number <= moment.floor.0 {
-            self.found_nothing(op, &asked, moment)?;
+        if is_floor && head.kind == Kind::Tombstone && head.version.number <= read_time.floor.0 {
+            self.found_nothing(op, &asked, read_time)?;
             return match asked.what {
                 What::Read { stale: true } => Ok(()),
                 _ => self.sees(op, &asked, head.version, false),
@@ -236,7 +236,7 @@ impl Histories {
                 format!("read {op} shows {head:?} with {value:?}, but {proposed:?} was written");
             return wrong("phantom", why);
         }
-        self.check_end(op, &asked, (&head, done.live), moment)?;
+        self.check_end(op, &asked, (&head, done.live), read_time)?;
         if matches!(asked.what, What::Read { stale: true }) {
             return Ok(());
         }
@@ -257,7 +257,7 @@ impl Histories {
             },
             None => Answer::Absent,
         };
-        self.answered(op, &asked, answer, moment.now_us);
+        self.answered(op, &asked, answer, read_time.now_us);
         Ok(())
     }
 
@@ -268,23 +268,23 @@ impl Histories {
         }
     }
 
-    fn found_nothing(&mut self, op: u64, asked: &Asked, moment: Moment) -> Wrong {
+    fn found_nothing(&mut self, op: u64, asked: &Asked, read_time: ReadTime) -> Wrong {
         if !matches!(asked.what, What::Read { stale: true }) {
-            if !self.may_be_purged(asked, moment) {
+            if !self.may_be_purged(asked, read_time) {
                 self.sees(op, asked, Ballot::default(), false)?;
             }
-            self.answered(op, asked, Answer::Absent, moment.now_us);
+            self.answered(op, asked, Answer::Absent, read_time.now_us);
         }
         Ok(())
     }
 
     /// Whether a floor covers a version without a value that the operation could have seen.
-    fn may_be_purged(&self, asked: &Asked, moment: Moment) -> bool {
+    fn may_be_purged(&self, asked: &Asked, read_time: ReadTime) -> bool {
         let key = asked.key;
-        let floor = Ballot::last_of(moment.floor.0);
+        let floor = Ballot::last_of(read_time.floor.0);
         let is_covered = |of: KeyId, version| of == key && (asked.floor..=floor).contains(version);
         let is_over =
-            |end: &Option<u64>| end.is_some_and(|ms| ms <= moment.at_ms + moment.margin_ms);
+            |end: &Option<u64>| end.is_some_and(|ms| ms <= read_time.at_ms + read_time.margin_ms);
         let mut proposed = self.proposed.iter();
         let mut ends = self.ends.iter();
         let was_purged = asked.floor == Ballot::last_of(asked.floor.number);
@@ -299,7 +299,7 @@ impl Histories {
         op: u64,
         asked: &Asked,
         (head, live): (&Head, bool),
-        moment: Moment,
+        read_time: ReadTime,
     ) -> Wrong {
         if !self
             .ends
@@ -310,9 +310,9 @@ impl Histories {
                 format!("read {op} shows an expiry that was never set: {head:?}"),
             );
         }
-        let Moment {
+        let ReadTime {
             at_ms, margin_ms, ..
-        } = moment;
+        } = read_time;
         let over = head
             .expires_at_ms
             .is_some_and(|end| end + margin_ms < at_ms);
@@ -529,9 +529,11 @@ impl Histories {
             if !applied.insert(entry.op) {
                 return wrong("twin", format!("{key:?}: {:?} was applied twice", entry.op));
             }
-            let told = self.applied.get(&entry.op);
-            if self.not_applied.contains(&entry.op) || told.is_some_and(|told| *told != entry.at) {
-                let why = format!("{key:?}: {entry:?} was applied, but reported as {told:?}");
+            let reported = self.applied.get(&entry.op);
+            if self.not_applied.contains(&entry.op)
+                || reported.is_some_and(|reported| *reported != entry.at)
+            {
+                let why = format!("{key:?}: {entry:?} was applied, but reported as {reported:?}");
                 return wrong("not-applied", why);
             }
         }

@@ -17,7 +17,7 @@ use super::world::{Event, World};
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::message::StoreMark;
 use annulet_protocol::view::View;
-use annulet_replica::metadata::incarnation::{self, Greetings, Objection, StoreIncarnations};
+use annulet_replica::metadata::incarnation::{self, HeartbeatRound, Objection, StoreIncarnations};
 use annulet_replica::storage::memory::MemoryStore;
 use annulet_replica::storage::{Change, Family, Store};
 use rand::Rng;
@@ -75,7 +75,7 @@ impl Server {
     }
 
     /// Durably records a member's store incarnation.
-    fn note_mark(&mut self, node: NodeId, mark: StoreMark) {
+    fn record_mark(&mut self, node: NodeId, mark: StoreMark) {
         let written = self.store.write(vec![incarnation::note(node, mark)]);
         let noted = written.and_then(|()| self.store.sync());
         noted.expect("a store in memory does not fail");
@@ -85,7 +85,7 @@ impl Server {
     /// Increments the age of this node's store, to record that it is in use.
     fn age(&mut self) {
         if let Some(own) = self.own_mark() {
-            self.note_mark(self.replica.node, incarnation::aged(own));
+            self.record_mark(self.replica.node, incarnation::aged(own));
         }
     }
 
@@ -109,11 +109,11 @@ impl World {
         let at = &mut self.servers[server];
         let (marks, own) = at.mark_at_start(&at.store);
         at.known.marks = marks;
-        at.note_mark(at.replica.node, own);
+        at.record_mark(at.replica.node, own);
     }
 
     /// Begins the heartbeats that a starting node sends before it serves any request.
-    pub(crate) fn begin_greetings(&mut self, server: usize) {
+    pub(crate) fn begin_heartbeat_round(&mut self, server: usize) {
         let now_us = self.now_us;
         let at = &mut self.servers[server];
         if at.known.greets.is_some() {
@@ -155,22 +155,22 @@ impl World {
             }
         };
         let awaited = |other: &&usize| !heard.contains(*other) && may_come(**other);
-        let greetings = Greetings {
+        let heartbeats = HeartbeatRound {
             others: others.len(),
             answered: heard.len(),
             awaited: others.iter().filter(awaited).count(),
         };
         let waited_ms = (self.now_us - since_us) / 1_000;
-        if incarnation::may_answer(is_new, greetings, waited_ms) {
+        if incarnation::may_answer(is_new, heartbeats, waited_ms) {
             self.servers[server].known.greets = None;
-            return self.end_greetings(server, greetings);
+            return self.end_heartbeat_round(server, heartbeats);
         }
         self.servers[server].known.greets = Some((since_us, heard));
         self.schedule(HEARTBEAT_RETRY_US, Event::ServerGreets { server, life });
     }
 
     /// Finishes the startup heartbeats after no peer has objected.
-    fn end_greetings(&mut self, server: usize, greetings: Greetings) {
+    fn end_heartbeat_round(&mut self, server: usize, heartbeats: HeartbeatRound) {
         let is_old = std::mem::take(&mut self.servers[server].known.is_old);
         if is_old && !self.options.fault.takes_old_copies() {
             self.log(|| format!("s{server} answers without what it had"));
@@ -178,14 +178,14 @@ impl World {
             self.over = true;
             return;
         }
-        if incarnation::ages_at_start(greetings) {
+        if incarnation::ages_at_start(heartbeats) {
             self.servers[server].age();
         }
         self.come_up(server);
     }
 
     /// Sends a node's periodic heartbeats to the other members.
-    pub(crate) fn greet_members(&mut self, server: usize) {
+    pub(crate) fn heartbeat_members(&mut self, server: usize) {
         if !self.scenario.returns_disks {
             return;
         }
@@ -239,11 +239,11 @@ impl World {
             && is_member
             && at.known.marks.is_news(node, mark)
         {
-            at.note_mark(node, mark);
+            at.record_mark(node, mark);
         }
-        let told = at.own_mark().zip(known);
+        let reported = at.own_mark().zip(known);
         let refused_before = at.known.refused_by == Some(speaker);
-        match told.and_then(|(own, known)| incarnation::objection(own, known)) {
+        match reported.and_then(|(own, known)| incarnation::objection(own, known)) {
             Some(why) if !self.options.fault.takes_old_copies() => {
                 self.end_for(server, speaker, why);
                 false

@@ -32,8 +32,8 @@ const STRANDED_AFTER: u32 = 40;
 impl World {
     /// Opens, retargets or aborts the moves of some partitions.
     pub(crate) fn change_lists(&mut self) {
-        let owners = self.scenario.list_length * self.scenario.regions;
-        if self.servers.len() <= owners {
+        let replicas = self.scenario.list_length * self.scenario.regions;
+        if self.servers.len() <= replicas {
             return;
         }
         let mut aborted = false;
@@ -67,7 +67,7 @@ impl World {
     /// Moves a partition away from its first replica, and cuts that replica off from all other
     /// nodes for a while. In a single-replica bucket it holds the only copy. In half of the cases
     /// clients are cut off too, because their reads and writes would soon fill the new replica.
-    pub(crate) fn strand_owner(&mut self) {
+    pub(crate) fn strand_replica(&mut self) {
         let before = Arc::clone(&self.operator.view);
         if self.operations_begun < STRANDED_AFTER || !before.table.joint.is_empty() {
             return;
@@ -147,15 +147,15 @@ impl World {
         let counts =
             |at: &&Server| !self.scenario.elastic || view.member(at.replica.node).is_some();
         let mut servers = self.servers.iter().filter(counts);
-        servers.any(|at| at.state == State::Perished || self.any_damaged(at))
+        servers.any(|at| at.state == State::Perished || self.any_corrupt(at))
     }
 
     /// Joint partitions that can be closed, according to the reports of their new replicas.
     pub(crate) fn copied(&self, view: &View) -> Vec<u32> {
         let joint = &view.table.joint;
-        let owners = joint.iter().flat_map(|joint| next_lists(view, joint));
-        let owners: BTreeSet<_> = owners.flatten().filter(|id| self.is_up(*id)).collect();
-        let said = owners.into_iter().map(|id| (id, self.copies_of(id)));
+        let replicas = joint.iter().flat_map(|joint| next_lists(view, joint));
+        let replicas: BTreeSet<_> = replicas.flatten().filter(|id| self.is_up(*id)).collect();
+        let said = replicas.into_iter().map(|id| (id, self.copies_of(id)));
         let said: BTreeMap<_, _> = said.collect();
         if !self.options.fault.closes_early() {
             return controller::copied(view, &said);
@@ -176,7 +176,7 @@ impl World {
     pub(crate) fn copies_of(&self, id: NodeId) -> CopiesOver {
         let at = &self.servers[self.server_of(id)];
         CopiesOver {
-            over: at.upkeep.copier.done(&at.view, id),
+            over: at.background.copier.done(&at.view, id),
             epoch: at.view.ordinal(),
             partitions: at.view.table.partitions,
             hands_over: false,
@@ -197,14 +197,14 @@ impl World {
         let fault = self.options.fault;
         let at = &self.servers[server];
         let noted = RangeOwnership::load(&at.store).expect("metadata is never corrupt here");
-        let damaged = ownership::damaged(&at.store).expect("metadata is never corrupt here");
+        let corrupt = ownership::corrupt(&at.store).expect("metadata is never corrupt here");
         let mut changed = RangeOwnership::between(&at.view, view, at.replica.node);
         if !fault.empties_early() {
-            changed.keep(&[&noted], &damaged);
+            changed.keep(&[&noted], &corrupt);
         }
         self.make_ghosts(server, view, &changed.unready);
         let at = &mut self.servers[server];
-        if fault.keeps_arcs() {
+        if fault.keeps_gained_ranges() {
             changed.unready.clear();
         }
         let mut notes = changed.notes();
@@ -218,8 +218,8 @@ impl World {
         at.store.pin();
         let gained = changed.unready.len();
         at.unready.extend(changed.unready);
-        self.note_promises(server, view);
-        self.note_owed(server, view, &changed.lost);
+        self.record_promises(server, view);
+        self.record_owed(server, view, &changed.lost);
         if gained > 0 {
             self.coverage.hit("view", "arc_gained");
         }
@@ -262,15 +262,15 @@ impl World {
             }
             let sizes: Vec<_> = zones.into_values().collect();
             for partition in 0..view.table.partitions {
-                let owners = table.list(partition).map(|index| &view.members[index]);
-                let owners: Vec<_> = owners.collect();
-                let most = zone_limit(&sizes, owners.len());
-                let is_placed = |owner: &&Member| {
-                    let beside = owners.iter().filter(|other| other.zone == owner.zone);
-                    owner.region == table.region && beside.count() <= most
+                let replicas = table.list(partition).map(|index| &view.members[index]);
+                let replicas: Vec<_> = replicas.collect();
+                let most = zone_limit(&sizes, replicas.len());
+                let is_placed = |replica: &&Member| {
+                    let beside = replicas.iter().filter(|other| other.zone == replica.zone);
+                    replica.region == table.region && beside.count() <= most
                 };
-                if !owners.iter().all(is_placed) {
-                    let why = format!("partition {partition} is badly placed: {owners:?}");
+                if !replicas.iter().all(is_placed) {
+                    let why = format!("partition {partition} is badly placed: {replicas:?}");
                     return self.oracle.fail("lists", why);
                 }
             }
@@ -289,7 +289,7 @@ impl World {
 /// A move of the first partition that replaces its first replica.
 fn without_first(view: &View, rng: &mut ChaCha8Rng) -> Option<Joint> {
     let region = view.table.regions.first()?;
-    let mut next: Vec<_> = region.list(0).map(|owner| owner as u32).collect();
+    let mut next: Vec<_> = region.list(0).map(|replica| replica as u32).collect();
     let others = (0..view.members.len() as u32).filter(|other| !next.contains(other));
     let others: Vec<_> = others.collect();
     *next.first_mut()? = *others.choose(rng)?;

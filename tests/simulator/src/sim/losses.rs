@@ -4,7 +4,7 @@
 //! last synced record. The protocol tolerates the loss of one copy, so no second node loses a
 //! synced record or a disk until the first has recovered.
 
-use super::members::Wish;
+use super::members::Command;
 use super::operator::Trouble;
 use super::server::{Server, State};
 use super::world::World;
@@ -47,7 +47,7 @@ impl World {
     /// Whether majorities of `async` buckets survive a crash of this node: no other copy is at
     /// risk, and the node recovers before it counts in a read.
     pub(crate) fn crashes_alone(&self, server: usize) -> bool {
-        let risks = [Trouble::Joint, Trouble::Strand, Trouble::Damage];
+        let risks = [Trouble::Joint, Trouble::Strand, Trouble::Corruption];
         let scenario = &self.scenario;
         let is_stable = !scenario.elastic && !risks.iter().any(|t| scenario.troubles.contains(t));
         let mut others = self.servers.iter().enumerate();
@@ -101,13 +101,13 @@ impl World {
         let lost = members.lost.and_then(|id| self.operator.view.member(id));
         let lost = lost.filter(|member| member.state != MemberState::Lost);
         if let Some(lost) = lost.filter(|_| self.servers.iter().any(is_blocked)) {
-            members.wishes.push_back(Wish::AcceptLoss(lost.id));
+            members.wishes.push_back(Command::AcceptLoss(lost.id));
             self.coverage.hit("recovery", "loss_accepted");
         }
     }
 
     /// A node that starts records what it has to recover, before it serves anything.
-    pub(crate) fn note_losses(&mut self, server: usize) {
+    pub(crate) fn record_losses(&mut self, server: usize) {
         self.check_stored_fingerprints(server);
         if self.scenario.repair.is_none() {
             return self.servers[server].open_ranges(None);

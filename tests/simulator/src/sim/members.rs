@@ -40,7 +40,7 @@ const HANDOFF_MS: u64 = 300;
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     /// Pending membership commands.
-    pub(crate) wishes: VecDeque<Wish>,
+    pub(crate) wishes: VecDeque<Command>,
     /// Drives the automatic steps in runs without voters.
     pub(crate) controller: Controller,
     /// The member whose disk is lost, until it is removed.
@@ -58,7 +58,7 @@ pub(crate) struct Members {
 
 /// A membership command.
 #[derive(Clone, Debug)]
-pub(crate) enum Wish {
+pub(crate) enum Command {
     Join {
         server: usize,
         replaces: Option<NodeId>,
@@ -93,7 +93,8 @@ impl World {
         let view = &self.operator.view;
         let wishes = &self.operator.members.wishes;
         let leaves = |id: NodeId| {
-            let leave = |wish: &Wish| matches!(wish, Wish::Leave(other) if *other == id);
+            let leave =
+                |command: &Command| matches!(command, Command::Leave(other) if *other == id);
             wishes.iter().any(leave)
         };
         let stays = |member: &&Member| {
@@ -147,15 +148,15 @@ impl World {
         }
         self.servers.push(born);
         self.begin_marks(server);
-        self.begin_upkeep(server);
+        self.start_background(server);
         if self.scenario.decides_views {
-            self.begin_chain(server);
+            self.open_log(server);
         } else {
             let epoch = self.operator.view.epoch;
             self.schedule(1_000, Event::ViewInstalls { server, epoch });
         }
-        let wish = Wish::Join { server, replaces };
-        self.operator.members.wishes.push_back(wish);
+        let command = Command::Join { server, replaces };
+        self.operator.members.wishes.push_back(command);
         self.log(|| format!("s{server} arrives, in the place of {replaces:?}"));
     }
 
@@ -164,7 +165,7 @@ impl World {
         let spare = self.spare();
         let one = spare.choose(&mut self.operator.rng);
         let wishes = &mut self.operator.members.wishes;
-        wishes.extend(one.map(|id| Wish::Leave(*id)));
+        wishes.extend(one.map(|id| Command::Leave(*id)));
     }
 
     /// Changes a member's capacity.
@@ -174,7 +175,7 @@ impl World {
         let capacity = rng.random_range(1..=3);
         let one = staying.choose(rng);
         let wishes = &mut self.operator.members.wishes;
-        wishes.extend(one.map(|id| Wish::Set(*id, capacity)));
+        wishes.extend(one.map(|id| Command::Set(*id, capacity)));
     }
 
     /// Whether a member's disk is lost, or was replaced by an old copy.
@@ -269,7 +270,7 @@ impl World {
         if self.operator.rng.random_bool(0.8) {
             self.start_server(Some(lost));
         }
-        self.operator.members.wishes.push_back(Wish::Leave(lost));
+        self.operator.members.wishes.push_back(Command::Leave(lost));
     }
 
     /// Applies the next command or automatic step to the newest view.
@@ -277,7 +278,7 @@ impl World {
         let delay_us = self.operator.rng.random_range(TURN_US);
         self.schedule(delay_us, Event::MembersTurn);
         if self.scenario.decides_views {
-            return self.keepers_turn();
+            return self.run_controllers();
         }
         if !self.may_follow() {
             return;
@@ -291,7 +292,7 @@ impl World {
             return;
         }
         let Some(record) = self.record_after(None, &view, change) else {
-            return self.note_rest(&view);
+            return self.record_rest(&view);
         };
         let next = metadata::apply(&view, &record);
         let next = next.expect("a record that was made for this view");
@@ -301,13 +302,13 @@ impl World {
                 next.epoch, record.members, record.lists
             )
         });
-        self.note_members(&view, &record);
-        self.note_lists(&view, &record);
+        self.record_members(&view, &record);
+        self.record_lists(&view, &record);
         self.spread_view("planned", next);
     }
 
     /// Called when a view has no next step. If nothing is in progress, the controller goes idle.
-    fn note_rest(&mut self, view: &View) {
+    fn record_rest(&mut self, view: &View) {
         let is_active = |member: &Member| member.state == MemberState::Active;
         if view.table.joint.is_empty() && view.members.iter().all(is_active) {
             // The simulator draws the time of the next check at random.
@@ -318,7 +319,7 @@ impl World {
 
     pub(crate) fn record_after(
         &mut self,
-        keeper: Option<usize>,
+        voter: Option<usize>,
         view: &Arc<View>,
         change: ChangeId,
     ) -> Option<EpochRecord> {
@@ -329,18 +330,18 @@ impl World {
                 return wished;
             }
         }
-        self.following(keeper, view, change)
+        self.following(voter, view, change)
     }
 
     /// The epoch record for the next pending command, if that command can be applied.
     fn wished(&mut self, view: &View, change: ChangeId) -> Option<EpochRecord> {
-        let wish = self.operator.members.wishes.pop_front()?;
+        let command = self.operator.members.wishes.pop_front()?;
         let absent = self.absent(view);
-        let made = match wish.clone() {
-            Wish::Join { server, .. } if self.servers[server].state == State::Perished => {
+        let made = match command.clone() {
+            Command::Join { server, .. } if self.servers[server].state == State::Perished => {
                 return None;
             }
-            Wish::Join { server, replaces } => {
+            Command::Join { server, replaces } => {
                 let replaces = replaces.filter(|id| view.member(*id).is_some());
                 let mut joins = self.scenario.member(server);
                 if let Some(before) = replaces.and_then(|id| view.member(id)) {
@@ -349,15 +350,15 @@ impl World {
                 }
                 metadata::propose_join(view, change, &joins, replaces)
             }
-            Wish::Leave(id) => {
+            Command::Leave(id) => {
                 let leave = MemberCommand::Leave(LeaveMember { id });
                 metadata::propose_member(view, change, &leave, &absent)
             }
-            Wish::AcceptLoss(id) => {
+            Command::AcceptLoss(id) => {
                 let lost = MemberCommand::AcceptLoss(LeaveMember { id });
                 metadata::propose_member(view, change, &lost, &absent)
             }
-            Wish::Set(id, capacity) => {
+            Command::Set(id, capacity) => {
                 let set = MemberCommand::Set(SetMember {
                     id,
                     address: None,
@@ -371,7 +372,7 @@ impl World {
             Ok(record) => {
                 if self.scenario.decides_views {
                     // The proposal may not be decided, so the command stays queued until it is.
-                    self.operator.members.wishes.push_back(wish);
+                    self.operator.members.wishes.push_back(command);
                 }
                 Some(record)
             }
@@ -380,14 +381,14 @@ impl World {
             // No reachable node could replace the member as a voter, so the command is retried.
             Err(Rejection::Invalid(_)) => {
                 self.coverage.hit("members", "asked_again");
-                self.operator.members.wishes.push_back(wish);
+                self.operator.members.wishes.push_back(command);
                 None
             }
         }
     }
 
     /// Records coverage when data is streamed to a node.
-    pub(crate) fn note_copied(&mut self, server: usize) {
+    pub(crate) fn record_copied(&mut self, server: usize) {
         let first = self.scenario.nodes * self.scenario.regions;
         if server >= first && self.scenario.elastic {
             self.coverage.hit("members", "newcomer_copied");
@@ -395,14 +396,14 @@ impl World {
     }
 
     /// Records coverage when a node crashes.
-    pub(crate) fn note_crash(&mut self) {
+    pub(crate) fn record_crash(&mut self) {
         if self.scenario.elastic && !self.operator.view.table.joint.is_empty() {
             self.coverage.hit("members", "crash_while_moving");
         }
     }
 
     /// Records coverage when a client starts with this view.
-    pub(crate) fn note_old_client(&mut self, view: &View) {
+    pub(crate) fn record_old_client(&mut self, view: &View) {
         if view.epoch + MANY <= self.operator.view.epoch {
             self.coverage.hit("view", "client_far_behind");
         }
@@ -416,7 +417,7 @@ impl World {
     }
 
     /// Records coverage when a client sends a request to an unreachable node.
-    pub(crate) fn note_unreachable(&mut self, server: usize) {
+    pub(crate) fn record_unreachable(&mut self, server: usize) {
         let id = self.servers[server].replica.node;
         if self.operator.view.member(id).is_none() {
             self.coverage.hit("members", "asked_one_that_left");
@@ -436,9 +437,9 @@ fn is_gaining_a_partition(view: &View, id: NodeId) -> bool {
     };
     let comes = |joint: &Joint| {
         let table = view.table.regions.iter().find(|t| t.region == joint.region);
-        let mut owners = table.into_iter().flat_map(|t| t.list(joint.partition));
-        let to_own = joint.next.iter().any(|owner| *owner as usize == place);
-        to_own && !owners.any(|owner| owner == place)
+        let mut replicas = table.into_iter().flat_map(|t| t.list(joint.partition));
+        let to_own = joint.next.iter().any(|replica| *replica as usize == place);
+        to_own && !replicas.any(|replica| replica == place)
     };
     view.table.joint.iter().any(comes)
 }

@@ -13,7 +13,9 @@ use super::world::{Event, World};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::ids::{ChangeId, EpochHash, NodeId};
-use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, Deltas, EpochId, EpochRecord, Offer};
+use annulet_protocol::metadata::{
+    Deltas, EpochId, EpochRecord, MetadataAnswer, MetadataQuestion, Offer,
+};
 use annulet_protocol::view::View;
 use annulet_replica::metadata::open::{earlier, open};
 use annulet_replica::metadata::{LOOKED_BACK, MetadataLog, Step};
@@ -34,7 +36,7 @@ const CHECKPOINT_EPOCHS: u64 = 4;
 /// A node's metadata log and the related state.
 #[derive(Debug)]
 pub(crate) struct Part {
-    pub(crate) chain: MetadataLog,
+    pub(crate) log: MetadataLog,
     /// Drives the automatic steps while this node is the controller.
     pub(crate) controller: Controller,
     /// The view of the cluster file.
@@ -67,7 +69,7 @@ struct Pending {
     newest: EpochId,
     /// For a vote: the epoch whose successor is voted on, and the ballot.
     vote: Option<(EpochHash, Ballot)>,
-    answer: ChainAnswer,
+    answer: MetadataAnswer,
     then: Then,
 }
 
@@ -94,7 +96,7 @@ pub(crate) enum Then {
 
 /// A scheduled event of the metadata protocol.
 #[derive(Debug)]
-pub(crate) enum ChainEvent {
+pub(crate) enum MetadataEvent {
     Arrives {
         server: usize,
         from: usize,
@@ -132,22 +134,22 @@ pub(crate) enum Message {
         life: u32,
         attempt: u64,
         question: Question,
-        asked: ChainQuestion,
+        asked: MetadataQuestion,
     },
     Answer {
         life: u32,
         attempt: u64,
         question: Question,
-        answer: ChainAnswer,
+        answer: MetadataAnswer,
     },
-    Hello {
+    Heartbeat {
         newest: EpochId,
         first: u64,
     },
     Want(EpochId),
     Deltas(Deltas),
-    Probe(QuestionId, ChainQuestion),
-    Report(QuestionId, ChainAnswer),
+    Probe(QuestionId, MetadataQuestion),
+    Report(QuestionId, MetadataAnswer),
 }
 
 /// The decisions that any node has seen.
@@ -159,7 +161,7 @@ pub(crate) struct Decided {
     pub(crate) numbers: BTreeMap<u32, u64>,
     /// The highest ballots that a node has reported as promised and accepted, by the epoch whose
     /// successor was voted on.
-    told: BTreeMap<(usize, EpochHash), (Ballot, Ballot)>,
+    reported: BTreeMap<(usize, EpochHash), (Ballot, Ballot)>,
     /// Changes that were acknowledged, by the epochs that made them.
     pub(crate) acknowledged: BTreeMap<u64, ChangeId>,
 }
@@ -167,7 +169,7 @@ pub(crate) struct Decided {
 impl Decided {
     /// A node has lost a synced write. Only the votes that a majority shares are recovered.
     pub(crate) fn forget_votes(&mut self, server: usize) {
-        self.told.retain(|(of, _), _| *of != server);
+        self.reported.retain(|(of, _), _| *of != server);
     }
 }
 
@@ -182,13 +184,13 @@ impl Part {
         if is_first {
             store.pin();
         }
-        let mut chain = opened.chain;
-        chain.checkpoint_epochs = CHECKPOINT_EPOCHS;
+        let mut log = opened.log;
+        log.checkpoint_epochs = CHECKPOINT_EPOCHS;
         let mut part = Self {
-            durable: chain.newest().number,
-            recovers: chain.is_recovering(),
+            durable: log.newest().number,
+            recovers: log.is_recovering(),
             resync: None,
-            chain,
+            log,
             controller: members::controller(),
             file,
             fault,
@@ -207,8 +209,11 @@ impl Part {
 
     /// The changes before `view`, as stored by a node that joins through this one.
     pub(crate) fn earlier(&self, store: &MemoryStore, view: &View) -> Batch {
-        let told = self.chain.deltas(store, EpochId::default());
-        earlier(view, &told.expect("metadata is never corrupt here").records)
+        let reported = self.log.deltas(store, EpochId::default());
+        earlier(
+            view,
+            &reported.expect("metadata is never corrupt here").records,
+        )
     }
 
     /// Reloads the durable state after a stop of any kind.
@@ -225,21 +230,21 @@ impl Part {
 
     fn break_a_rule(&mut self) {
         #[cfg(feature = "faults")]
-        if let Fault::Chain(fault) = self.fault {
-            self.chain.fault = Some(fault);
+        if let Fault::Metadata(fault) = self.fault {
+            self.log.fault = Some(fault);
         }
     }
 }
 
 impl World {
-    pub(crate) fn chain_happens(&mut self, event: ChainEvent) {
+    pub(crate) fn on_metadata_event(&mut self, event: MetadataEvent) {
         match event {
-            ChainEvent::Arrives {
+            MetadataEvent::Arrives {
                 server,
                 from,
                 message,
-            } => self.chain_arrives(server, from, *message),
-            ChainEvent::Over {
+            } => self.on_metadata_message(server, from, *message),
+            MetadataEvent::Over {
                 server,
                 life,
                 attempt,
@@ -247,44 +252,44 @@ impl World {
             } if self.servers[server].life == life => {
                 self.attempt_fails(server, attempt, question);
             }
-            ChainEvent::Again {
+            MetadataEvent::Again {
                 server,
                 life,
                 change,
             } if self.servers[server].life == life => self.begin_change(server, *change),
-            ChainEvent::Asked { server, change } if !self.quiet => {
+            MetadataEvent::Asked { server, change } if !self.quiet => {
                 self.begin_change(server, *change);
             }
-            ChainEvent::Begins { server, life } => self.chain_begins(server, life),
-            ChainEvent::Resync { server, life } if self.servers[server].life == life => {
+            MetadataEvent::Begins { server, life } => self.finish_startup_query(server, life),
+            MetadataEvent::Resync { server, life } if self.servers[server].life == life => {
                 self.resync(server);
             }
-            ChainEvent::Over { .. }
-            | ChainEvent::Again { .. }
-            | ChainEvent::Asked { .. }
-            | ChainEvent::Resync { .. } => {}
+            MetadataEvent::Over { .. }
+            | MetadataEvent::Again { .. }
+            | MetadataEvent::Asked { .. }
+            | MetadataEvent::Resync { .. } => {}
         }
     }
 
     /// Sends a request to a node, which answers once all state behind its answer is durable.
-    pub(crate) fn ask_chain(&mut self, server: usize, asked: &ChainQuestion, then: Then) {
+    pub(crate) fn ask_metadata(&mut self, server: usize, asked: &MetadataQuestion, then: Then) {
         let at = &mut self.servers[server];
         let Some(part) = &mut at.part else { return };
-        let step = part.chain.handle(&at.store, asked);
+        let step = part.log.handle(&at.store, asked);
         let step = step.expect("metadata is never corrupt here");
         let vote = match asked {
-            ChainQuestion::Prepare(prepare) => Some((prepare.of.hash, prepare.ballot)),
-            ChainQuestion::Accept(accept) => Some((accept.of.hash, accept.ballot)),
-            ChainQuestion::Offer(_)
-            | ChainQuestion::Seal(_)
-            | ChainQuestion::Copies(_)
-            | ChainQuestion::Unknown => None,
+            MetadataQuestion::Prepare(prepare) => Some((prepare.of.hash, prepare.ballot)),
+            MetadataQuestion::Accept(accept) => Some((accept.of.hash, accept.ballot)),
+            MetadataQuestion::Offer(_)
+            | MetadataQuestion::Seal(_)
+            | MetadataQuestion::Copies(_)
+            | MetadataQuestion::Unknown => None,
         };
-        self.take_chain_step(server, step, vote, then);
+        self.take_metadata_step(server, step, vote, then);
     }
 
     /// Writes a step's batch, and continues once the batch is durable.
-    pub(crate) fn take_chain_step(
+    pub(crate) fn take_metadata_step(
         &mut self,
         server: usize,
         step: Step,
@@ -316,7 +321,7 @@ impl World {
         part.pending.push_back(Pending {
             mark: part.written,
             installed,
-            newest: part.chain.newest(),
+            newest: part.log.newest(),
             vote,
             answer,
             then,
@@ -328,26 +333,26 @@ impl World {
         if writes && !at_once {
             self.begin_sync(server)
         } else {
-            self.release_chain(server)
+            self.release_metadata(server)
         }
     }
 
     /// Called when the writes up to `mark` have become durable.
-    pub(crate) fn chain_synced(&mut self, server: usize, mark: Mark) {
+    pub(crate) fn metadata_synced(&mut self, server: usize, mark: Mark) {
         if let Some(part) = &mut self.servers[server].part {
             part.synced = part.synced.max(mark);
-            self.release_chain(server);
+            self.release_metadata(server);
         }
     }
 
     /// Whether a write to the metadata log is not durable yet.
-    pub(crate) fn chain_is_busy(&self, server: usize) -> bool {
+    pub(crate) fn metadata_is_busy(&self, server: usize) -> bool {
         let part = self.servers[server].part.as_ref();
         part.is_some_and(|part| !part.pending.is_empty())
     }
 
     /// Runs the deferred effects of the steps that are now durable.
-    fn release_chain(&mut self, server: usize) {
+    fn release_metadata(&mut self, server: usize) {
         loop {
             let Some(part) = &mut self.servers[server].part else {
                 return;
@@ -372,18 +377,18 @@ impl World {
                 ..
             } = pending;
             part.durable = part.durable.max(newest.number);
-            self.note_decided(server, newest);
+            self.record_decided(server, newest);
             if let Some(vote) = vote {
-                self.note_vote(server, vote, &answer);
+                self.record_vote(server, vote, &answer);
             }
             if let Some(view) = installed {
-                self.chain_installs(server, view);
+                self.install_view_on(server, view);
             }
-            self.chain_goes_on(server, answer, then);
+            self.continue_metadata_step(server, answer, then);
         }
     }
 
-    fn chain_goes_on(&mut self, server: usize, answer: ChainAnswer, then: Then) {
+    fn continue_metadata_step(&mut self, server: usize, answer: MetadataAnswer, then: Then) {
         match then {
             Then::Nothing => {}
             Then::Answer {
@@ -404,9 +409,9 @@ impl World {
                     question,
                     answer,
                 };
-                self.tell(server, to, message);
+                self.send_metadata(server, to, message);
             }
-            Then::Report(to, id) => self.tell(server, to, Message::Report(id, answer)),
+            Then::Report(to, id) => self.send_metadata(server, to, Message::Report(id, answer)),
             Then::Recovered => {
                 self.coverage.hit("recovery", "metadata_recovered");
                 if let Some(part) = &mut self.servers[server].part {
@@ -419,17 +424,17 @@ impl World {
     }
 
     /// Installs a view on a node.
-    fn chain_installs(&mut self, server: usize, view: Arc<View>) {
+    fn install_view_on(&mut self, server: usize, view: Arc<View>) {
         let epoch = view.epoch;
         let now_us = self.now_us;
         self.trace
             .line(now_us, || format!("s{server} acts under epoch {epoch}"));
-        let keepers = &view.tip.keepers;
+        let voters = &view.tip.keepers;
         let holds = |node: &&NodeId| {
             let part = &self.servers[self.server_of(**node)].part;
             part.as_ref().is_some_and(|part| part.durable >= epoch)
         };
-        if keepers.iter().filter(holds).count() <= keepers.len() / 2 {
+        if voters.iter().filter(holds).count() <= voters.len() / 2 {
             let why = format!("node {server} installs epoch {epoch}, which too few voters hold");
             self.oracle.fail("settled", why);
         }
@@ -473,7 +478,7 @@ impl World {
     }
 
     /// Checks that all nodes hold the same epoch for each number.
-    fn note_decided(&mut self, server: usize, newest: EpochId) {
+    fn record_decided(&mut self, server: usize, newest: EpochId) {
         let known = self.decided.epochs.entry(newest.number);
         let known = *known.or_insert(newest.hash);
         if known != newest.hash {
@@ -483,16 +488,16 @@ impl World {
     }
 
     /// Checks that a voter never contradicts a vote that it has reported, even after a crash.
-    fn note_vote(&mut self, server: usize, vote: (EpochHash, Ballot), answer: &ChainAnswer) {
+    fn record_vote(&mut self, server: usize, vote: (EpochHash, Ballot), answer: &MetadataAnswer) {
         let (of, ballot) = vote;
-        let (promised, accepted) = self.decided.told.entry((server, of)).or_default();
+        let (promised, accepted) = self.decided.reported.entry((server, of)).or_default();
         let broken = match answer {
-            ChainAnswer::Promised(answer) => ballot <= *promised || answer.ballot < *accepted,
-            ChainAnswer::Accepted(_) => ballot < *promised,
+            MetadataAnswer::Promised(answer) => ballot <= *promised || answer.ballot < *accepted,
+            MetadataAnswer::Accepted(_) => ballot < *promised,
             _ => return,
         };
         *promised = ballot.max(*promised);
-        if matches!(answer, ChainAnswer::Accepted(_)) {
+        if matches!(answer, MetadataAnswer::Accepted(_)) {
             *accepted = ballot.max(*accepted);
         }
         if broken {
@@ -502,34 +507,34 @@ impl World {
     }
 
     /// Sends a message from one node to another.
-    pub(crate) fn tell(&mut self, from: usize, to: usize, message: Message) {
+    pub(crate) fn send_metadata(&mut self, from: usize, to: usize, message: Message) {
         let message = self.heard(from, message);
         for delay_us in self.network.fate(Link::Peer(from, to)).copies {
-            let event = ChainEvent::Arrives {
+            let event = MetadataEvent::Arrives {
                 server: to,
                 from,
                 message: Box::new(message.clone()),
             };
-            self.schedule(delay_us, Event::Chain(event));
+            self.schedule(delay_us, Event::Metadata(event));
         }
     }
 
-    fn chain_arrives(&mut self, server: usize, from: usize, message: Message) {
+    fn on_metadata_message(&mut self, server: usize, from: usize, message: Message) {
         let at = &self.servers[server];
         if matches!(at.state, State::Down | State::Perished) {
             return;
         }
         // Lookups wait until earlier writes are durable.
-        let looks = matches!(message, Message::Hello { .. } | Message::Want(_));
-        let busy = looks && self.chain_is_busy(server);
+        let looks = matches!(message, Message::Heartbeat { .. } | Message::Want(_));
+        let busy = looks && self.metadata_is_busy(server);
         let wake_us = at.stalled_until_us.max(self.now_us + u64::from(busy) * 500);
         if wake_us > self.now_us {
-            let event = ChainEvent::Arrives {
+            let event = MetadataEvent::Arrives {
                 server,
                 from,
                 message: Box::new(message),
             };
-            return self.schedule_at(wake_us, Event::Chain(event));
+            return self.schedule_at(wake_us, Event::Metadata(event));
         }
         match message {
             Message::Ask {
@@ -544,7 +549,7 @@ impl World {
                     attempt,
                     question,
                 };
-                self.ask_chain(server, &asked, then);
+                self.ask_metadata(server, &asked, then);
             }
             Message::Answer {
                 life,
@@ -552,28 +557,28 @@ impl World {
                 question,
                 answer,
             } => self.attempt_answered((server, life, attempt), question, answer),
-            Message::Hello { newest, first } => self.chain_heard(server, from, newest, first),
+            Message::Heartbeat { newest, first } => self.on_heartbeat(server, from, newest, first),
             Message::Want(after) => {
                 let Some(part) = &at.part else { return };
-                let deltas = part.chain.deltas(&at.store, after);
+                let deltas = part.log.deltas(&at.store, after);
                 let deltas = deltas.expect("metadata is never corrupt here");
-                self.tell(server, from, Message::Deltas(deltas));
+                self.send_metadata(server, from, Message::Deltas(deltas));
             }
             Message::Deltas(deltas) => self.deltas_arrive(server, deltas),
-            Message::Probe(id, asked) => self.ask_chain(server, &asked, Then::Report(from, id)),
+            Message::Probe(id, asked) => self.ask_metadata(server, &asked, Then::Report(from, id)),
             Message::Report(id, answer) => self.probe_reply_arrives((server, from), id, answer),
         }
     }
 
     /// Handles a heartbeat with another node's log head.
-    fn chain_heard(&mut self, server: usize, from: usize, newest: EpochId, first: u64) {
+    fn on_heartbeat(&mut self, server: usize, from: usize, newest: EpochId, first: u64) {
         let at = &self.servers[server];
         let Some(part) = &at.part else { return };
-        let relation = part.chain.relation(&at.store, newest);
+        let relation = part.log.relation(&at.store, newest);
         match relation.expect("metadata is never corrupt here") {
             Relation::Ahead => {
-                let after = part.chain.newest();
-                self.tell(server, from, Message::Want(after));
+                let after = part.log.newest();
+                self.send_metadata(server, from, Message::Want(after));
             }
             Relation::Same => self.settle_up_to(server, newest),
             Relation::Behind | Relation::Abandoned => {}
@@ -586,8 +591,8 @@ impl World {
     }
 
     fn settle_up_to(&mut self, server: usize, settled: EpochId) {
-        let offer = ChainQuestion::Offer(Offer::new(Vec::new(), settled, settled));
-        self.ask_chain(server, &offer, Then::Nothing);
+        let offer = MetadataQuestion::Offer(Offer::new(Vec::new(), settled, settled));
+        self.ask_metadata(server, &offer, Then::Nothing);
     }
 
     fn deltas_arrive(&mut self, server: usize, deltas: Deltas) {
@@ -596,55 +601,55 @@ impl World {
         } = deltas;
         if let Some(part) = &mut self.servers[server].part {
             part.answered += 1;
-            let keepers = part.chain.view().tip.keepers.len();
-            part.begun |= part.answered > keepers / 2;
+            let voters = part.log.view().tip.keepers.len();
+            part.begun |= part.answered > voters / 2;
         }
         if !records.is_empty() {
             self.coverage.hit("chain", "caught_up");
-            let offer = ChainQuestion::Offer(Offer::new(records, newest, newest));
-            self.ask_chain(server, &offer, Then::Nothing);
+            let offer = MetadataQuestion::Offer(Offer::new(records, newest, newest));
+            self.ask_metadata(server, &offer, Then::Nothing);
         }
     }
 
     /// Makes a starting node ask the voters for newer epochs before it serves.
-    pub(crate) fn begin_chain(&mut self, server: usize) {
+    pub(crate) fn open_log(&mut self, server: usize) {
         let at = &mut self.servers[server];
         let Some(part) = &mut at.part else { return };
         part.reopen(&at.store, at.replica.node);
-        at.view = Arc::clone(part.chain.view());
-        let newest = part.chain.newest();
+        at.view = Arc::clone(part.log.view());
+        let newest = part.log.newest();
         let life = at.life;
         let view = Arc::clone(&at.view);
-        self.note_decided(server, newest);
+        self.record_decided(server, newest);
         // The view may have become durable before the crash without being installed.
         if view.epoch > self.operator.view.epoch {
             self.know_view(&view);
         }
-        self.ask_keepers(server, Message::Want(newest));
+        self.ask_voters(server, Message::Want(newest));
         self.schedule(
             STARTUP_TIMEOUT_US,
-            Event::Chain(ChainEvent::Begins { server, life }),
+            Event::Metadata(MetadataEvent::Begins { server, life }),
         );
         self.begin_resync(server);
     }
 
     /// Ends the startup query for newer epochs after its timeout.
-    fn chain_begins(&mut self, server: usize, life: u32) {
+    fn finish_startup_query(&mut self, server: usize, life: u32) {
         let at = &mut self.servers[server];
         if at.life == life
             && let Some(part) = &mut at.part
         {
             part.begun = true;
-            self.note_begun(server);
+            self.record_begun(server);
         }
     }
 
-    fn ask_keepers(&mut self, server: usize, message: Message) {
-        let keepers = self.servers[server].view.tip.keepers.clone();
-        for keeper in keepers {
-            let keeper = self.server_of(keeper);
-            if keeper != server {
-                self.tell(server, keeper, message.clone());
+    fn ask_voters(&mut self, server: usize, message: Message) {
+        let voters = self.servers[server].view.tip.keepers.clone();
+        for voter in voters {
+            let voter = self.server_of(voter);
+            if voter != server {
+                self.send_metadata(server, voter, message.clone());
             }
         }
     }
@@ -652,32 +657,32 @@ impl World {
     /// Fetches newer epochs after a request has named one that the node does not know.
     pub(crate) fn look_up(&mut self, server: usize) {
         if let Some(part) = &self.servers[server].part {
-            let after = part.chain.newest();
+            let after = part.log.newest();
             self.coverage.hit("chain", "looked_up");
-            self.ask_keepers(server, Message::Want(after));
+            self.ask_voters(server, Message::Want(after));
         }
     }
 
     /// Sends a node's periodic heartbeat, with its log head, to a random peer.
-    pub(crate) fn greet_one(&mut self, server: usize) {
+    pub(crate) fn heartbeat_one(&mut self, server: usize) {
         let Some(part) = &self.servers[server].part else {
             return;
         };
         let newest = self.servers[server].view.point();
-        let first = part.chain.first();
+        let first = part.log.first();
         let other = self.rng.random_range(0..self.servers.len());
         if other != server {
-            self.tell(server, other, Message::Hello { newest, first });
+            self.send_metadata(server, other, Message::Heartbeat { newest, first });
         }
     }
 
     /// Checks at the end that all nodes have the same epoch and every acknowledged change.
-    pub(crate) fn check_chain(&mut self) {
+    pub(crate) fn check_metadata(&mut self) {
         let view = Arc::clone(&self.operator.view);
-        let keepers = &view.tip.keepers;
+        let voters = &view.tip.keepers;
         let there = |node: &&NodeId| self.servers[self.server_of(**node)].state != State::Perished;
         // Epochs that only permanently lost voters knew cannot be learned any more.
-        if keepers.iter().filter(there).count() <= keepers.len() / 2 {
+        if voters.iter().filter(there).count() <= voters.len() / 2 {
             return self.coverage.hit("chain", "keepers_lost");
         }
         for (server, at) in self.servers.iter().enumerate() {
@@ -685,11 +690,11 @@ impl World {
             if at.state == State::Perished {
                 continue;
             }
-            if at.view.point() != view.point() || part.chain.newest() != view.point() {
+            if at.view.point() != view.point() || part.log.newest() != view.point() {
                 let why = format!("node {server} has not converged: {:?}", at.view.point());
                 return self.oracle.fail("chain", why);
             }
-            let made = |change| part.chain.made(&at.store, change);
+            let made = |change| part.log.made(&at.store, change);
             // Nodes that joined later must know these changes too.
             let known = view.epoch.saturating_sub(LOOKED_BACK)..;
             for (number, change) in self.decided.acknowledged.range(known) {
@@ -703,7 +708,7 @@ impl World {
             let gone = entries.iter().find(|(key, _)| {
                 parse_storage_key(key).is_some_and(|(_, bucket, _)| view.had_bucket(bucket))
             });
-            if let Some((key, _)) = gone.filter(|_| !self.any_damaged(at)) {
+            if let Some((key, _)) = gone.filter(|_| !self.any_corrupt(at)) {
                 let why = format!("node {server} still holds {key:?}");
                 return self.oracle.fail("deleted", why);
             }

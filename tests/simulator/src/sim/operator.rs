@@ -1,6 +1,6 @@
 //! Fault injection and operator actions.
 
-use super::corruption::damaged;
+use super::corruption::corrupt;
 use super::coverage::MINUTE_MS;
 use super::members::Members;
 use super::network::Link;
@@ -33,7 +33,7 @@ pub(crate) enum Trouble {
     Overload,
     ClientDies,
     Cancel,
-    Damage,
+    Corruption,
     Perish,
     ServerClock,
     BumpTable,
@@ -65,7 +65,7 @@ impl Trouble {
         Self::Overload,
         Self::ClientDies,
         Self::Cancel,
-        Self::Damage,
+        Self::Corruption,
         Self::Perish,
         Self::ServerClock,
         Self::BumpTable,
@@ -89,7 +89,7 @@ pub(crate) struct Operator {
     clock: Option<(usize, i64)>,
     pub(crate) buckets_made: u32,
     /// Whether a bit has flipped on any disk.
-    pub(crate) has_damaged: bool,
+    pub(crate) has_corrupted: bool,
     /// The node that last lost a synced write.
     pub(crate) torn: Option<usize>,
     pub(crate) members: Members,
@@ -104,7 +104,7 @@ impl Operator {
             afflicted: BTreeMap::new(),
             clock: None,
             buckets_made: 10,
-            has_damaged: false,
+            has_corrupted: false,
             torn: None,
             members: Members::default(),
         }
@@ -158,7 +158,7 @@ impl World {
             }
             Trouble::ClientDies => self.client_dies(),
             Trouble::Cancel => self.cancel_one(),
-            Trouble::Damage => self.damage_one(server),
+            Trouble::Corruption => self.corrupt_one(server),
             Trouble::Perish => self.perish(server),
             Trouble::ServerClock => self.set_clock_off(server),
             Trouble::BumpTable => self.change_view("table_bumped", |view, _| {
@@ -170,7 +170,7 @@ impl World {
             Trouble::AddBucket => self.add_bucket(),
             Trouble::DeleteBucket => self.delete_bucket(),
             Trouble::Joint => self.change_lists(),
-            Trouble::Strand => self.strand_owner(),
+            Trouble::Strand => self.strand_replica(),
             Trouble::Arrive => self.arrive(),
             Trouble::Depart => self.depart(),
             Trouble::LoseDisk => self.lose_disk(),
@@ -222,7 +222,7 @@ impl World {
         }
         let life = at.life;
         self.coverage.hit("fault", "crash");
-        self.note_crash();
+        self.record_crash();
         if keep < unsynced {
             self.coverage.hit("fault", "crash_lost_writes");
             self.oracle.lost_unsynced(self.crashes_alone(server));
@@ -288,7 +288,7 @@ impl World {
             return;
         }
         if self.scenario.returns_disks {
-            self.begin_greetings(server)
+            self.begin_heartbeat_round(server)
         } else {
             self.come_up(server)
         }
@@ -302,9 +302,9 @@ impl World {
         }
         let now_us = self.now_us;
         self.trace.line(now_us, || format!("s{server} is up"));
-        self.note_losses(server);
-        self.begin_chain(server);
-        self.begin_upkeep(server);
+        self.record_losses(server);
+        self.open_log(server);
+        self.start_background(server);
         self.ask_for_view(server);
     }
 
@@ -367,7 +367,7 @@ impl World {
         } else {
             old_view
         };
-        self.note_old_client(&view);
+        self.record_old_client(&view);
         let life = self.clients[client].life + 1;
         self.session_moves(client);
         let born = self.new_client(client, life, &view);
@@ -376,7 +376,7 @@ impl World {
         for (op, running) in dead.operations {
             self.oracle.forget(op);
             self.histories.forget(op);
-            self.note_death(&running);
+            self.record_death(&running);
         }
     }
 
@@ -390,12 +390,12 @@ impl World {
             self.oracle.forget(op);
             self.histories.forget(op);
             self.coverage.hit("fault", "cancel");
-            self.settle(client);
+            self.reap_operations(client);
         }
     }
 
     /// Flips a bit on a disk. At most one replica of a key is corrupt at a time.
-    fn damage_one(&mut self, server: usize) {
+    fn corrupt_one(&mut self, server: usize) {
         let family = if self.operator.rng.random_bool(0.5) {
             Family::Records
         } else {
@@ -411,14 +411,16 @@ impl World {
         if self
             .servers
             .iter()
-            .any(|at| damaged(&at.store, bucket, key, storage_key))
+            .any(|at| corrupt(&at.store, bucket, key, storage_key))
         {
             return;
         }
         let bit = self.operator.rng.random_range(0..value.len() * 8);
         let flip = |bytes: &mut Vec<u8>| bytes[bit / 8] ^= 1 << (bit % 8);
-        self.servers[server].store.damage(family, storage_key, flip);
-        self.operator.has_damaged = true;
+        self.servers[server]
+            .store
+            .corrupt(family, storage_key, flip);
+        self.operator.has_corrupted = true;
         self.oracle.promises_end();
         self.carried.forgive(None);
         self.coverage.hit("fault", "damage");

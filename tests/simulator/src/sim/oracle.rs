@@ -17,8 +17,8 @@ use super::causal::Causal;
 use super::levels::{Needs, PerRegion};
 use super::touches::Touches;
 use annulet_coordinator::read::ReadDone;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::record::{Expiry, Head, Kind, Record, Version};
+use annulet_protocol::timestamp::Stamp;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A key: the number of its bucket, and its index in that bucket.
@@ -34,7 +34,7 @@ pub(crate) struct Oracle {
     /// Reads and writes in progress, by number.
     pending: BTreeMap<u64, Pending>,
     /// The record of every write that was begun.
-    minted: BTreeMap<Version, (u64, Record)>,
+    begun: BTreeMap<Version, (u64, Record)>,
     /// Every expiry that a touch was to set.
     expiries: BTreeSet<(Version, Stamp, u64)>,
     /// Versions that a node holds or held.
@@ -68,7 +68,7 @@ pub(crate) struct Oracle {
 
 #[derive(Clone, Debug)]
 struct Key {
-    owners: PerRegion,
+    replica_count: PerRegion,
     /// Whether its writes are durable before they are acknowledged.
     group: bool,
     facts: BTreeMap<Needs, Fact>,
@@ -124,11 +124,11 @@ impl Oracle {
     }
 
     /// Registers a key with its number of replicas in each region.
-    pub(crate) fn know(&mut self, key: KeyId, owners: PerRegion, group: bool) {
-        self.causal.know(key, owners, group);
+    pub(crate) fn know(&mut self, key: KeyId, replica_count: PerRegion, group: bool) {
+        self.causal.know(key, replica_count, group);
         let facts = BTreeMap::new();
         self.keys.entry(key).or_insert(Key {
-            owners,
+            replica_count,
             group,
             facts,
             promise: None,
@@ -138,8 +138,8 @@ impl Oracle {
         });
     }
 
-    pub(crate) fn owners(&self, key: KeyId) -> PerRegion {
-        self.keys.get(&key).map_or([0; 3], |key| key.owners)
+    pub(crate) fn replica_count(&self, key: KeyId) -> PerRegion {
+        self.keys.get(&key).map_or([0; 3], |key| key.replica_count)
     }
 
     /// An operation begins.
@@ -172,12 +172,12 @@ impl Oracle {
     }
 
     /// A write's record, as it is first sent.
-    pub(crate) fn minted(&mut self, op: u64, record: &Record) {
+    pub(crate) fn begun(&mut self, op: u64, record: &Record) {
         let version = record.head.version;
-        match self.minted.get(&version) {
+        match self.begun.get(&version) {
             None => {
                 self.check_restamp(op, &record.head);
-                self.minted.insert(version, (op, record.clone()));
+                self.begun.insert(version, (op, record.clone()));
             }
             Some((first, sent)) if *first == op && sent == record => {}
             Some((first, sent)) => {
@@ -202,19 +202,19 @@ impl Oracle {
         let Some(pending) = self.pending.remove(&op) else {
             return;
         };
-        let Some((_, record)) = self.minted.get(&version) else {
+        let Some((_, record)) = self.begun.get(&version) else {
             return self.fail(
                 "phantom",
                 format!("operation {op} wrote unknown {version:?}"),
             );
         };
         let head = record.head;
-        self.settle(op, &pending, pending.needs, &head, false);
+        self.record_held(op, &pending, pending.needs, &head, false);
     }
 
     /// A touch sends this expiry.
     pub(crate) fn touching(&mut self, op: u64, version: Version, expiry: Expiry) {
-        if !self.minted.contains_key(&version) {
+        if !self.begun.contains_key(&version) {
             self.fail("phantom", format!("touch {op} of unknown {version:?}"));
         }
         self.expiries.insert((version, expiry.stamp, expiry.at_ms));
@@ -232,14 +232,14 @@ impl Oracle {
         let Some(pending) = self.pending.remove(&op) else {
             return;
         };
-        let Some((_, record)) = self.minted.get(&version) else {
+        let Some((_, record)) = self.begun.get(&version) else {
             return self.fail("phantom", format!("touch {op} of unknown {version:?}"));
         };
         let head = Head {
             expiry,
             ..record.head
         };
-        self.settle(op, &pending, pending.needs, &head, false);
+        self.record_held(op, &pending, pending.needs, &head, false);
     }
 
     /// A write was acknowledged as a hint, and no replica has it yet.
@@ -248,7 +248,7 @@ impl Oracle {
             return;
         };
         self.kept.insert(version);
-        let fresh = self.minted.get(&version).map(|(_, r)| freshness(&r.head));
+        let fresh = self.begun.get(&version).map(|(_, r)| freshness(&r.head));
         let Some(key) = self.keys.get_mut(&pending.key) else {
             return;
         };
@@ -289,8 +289,8 @@ impl Oracle {
     /// A write failed, and was reported as not applied.
     pub(crate) fn not_applied(&mut self, op: u64) {
         self.pending.remove(&op);
-        let minted = self.minted.iter().find(|(_, (by, _))| *by == op);
-        let Some(version) = minted.map(|(version, _)| *version) else {
+        let begun = self.begun.iter().find(|(_, (by, _))| *by == op);
+        let Some(version) = begun.map(|(version, _)| *version) else {
             return;
         };
         if self.stored.contains(&version) && !self.doubled.contains(&version) {
@@ -332,13 +332,13 @@ impl Oracle {
         };
         let shown = head.map(freshness);
         let exempt = !key.group && pending.losses != self.losses;
-        let owners = key.owners;
+        let replica_count = key.replica_count;
         for (needs, fact) in &pending.floor {
-            let kept = pending.moves == self.moves || needs.is_majority(owners);
+            let kept = pending.moves == self.moves || needs.is_majority(replica_count);
             let seen = shown >= Some(fact.fresh)
                 || !live && self.may_be_purged(pending.key, fact.fresh, at_ms);
             let behind = pending.needs.may_miss(pending.since, fact.since);
-            if seen || exempt || behind || !kept || !needs.meets(pending.needs, owners) {
+            if seen || exempt || behind || !kept || !needs.meets(pending.needs, replica_count) {
                 continue;
             }
             let oracle = match (fact.tombstone, fact.by_read) {
@@ -364,7 +364,7 @@ impl Oracle {
         };
         self.check_head(op, head, at_ms, live);
         let value = self
-            .minted
+            .begun
             .get(&head.version)
             .map(|(_, record)| &record.value);
         let due = value.filter(|_| live && !exists);
@@ -374,8 +374,8 @@ impl Oracle {
                 format!("read {op} returned a value that differs from the written one"),
             );
         }
-        let held = pending.needs.held_after_read(owners);
-        self.settle(op, &pending, held, head, true);
+        let held = pending.needs.held_after_read(replica_count);
+        self.record_held(op, &pending, held, head, true);
     }
 
     /// Checks that a returned record was written, and that its expiry is judged correctly.
@@ -384,7 +384,7 @@ impl Oracle {
         let touched = |expiry: Option<Expiry>| {
             expiry.is_some_and(|e| self.expiries.contains(&(version, e.stamp, e.at_ms)))
         };
-        let known = self.minted.get(&version).is_some_and(|(_, r)| {
+        let known = self.begun.get(&version).is_some_and(|(_, r)| {
             let own = Head {
                 expiry: head.expiry,
                 ..r.head
@@ -423,12 +423,20 @@ impl Oracle {
     }
 
     /// Records the fact that at least `needs` replicas hold a record.
-    fn settle(&mut self, op: u64, pending: &Pending, needs: Needs, head: &Head, by_read: bool) {
+    fn record_held(
+        &mut self,
+        op: u64,
+        pending: &Pending,
+        needs: Needs,
+        head: &Head,
+        by_read: bool,
+    ) {
         let Some(key) = self.keys.get_mut(&pending.key) else {
             return;
         };
         let lasts = (key.group || pending.losses == self.losses)
-            && (pending.moves == self.moves && !pending.lags || needs.is_majority(key.owners));
+            && (pending.moves == self.moves && !pending.lags
+                || needs.is_majority(key.replica_count));
         if !lasts {
             return;
         }
@@ -480,8 +488,8 @@ impl Oracle {
     pub(crate) fn may_be_purged(&self, id: KeyId, fresh: Freshness, at_ms: u64) -> bool {
         let (version, expiry) = fresh;
         let purged = self.keys.get(&id).and_then(|key| key.purged);
-        let minted = self.minted.get(&version);
-        let is_delete = minted.is_some_and(|(_, record)| record.head.kind == Kind::Tombstone);
+        let begun = self.begun.get(&version);
+        let is_delete = begun.is_some_and(|(_, record)| record.head.kind == Kind::Tombstone);
         let until_ms = at_ms + self.expiry_margin_ms();
         let is_over = expiry.is_some_and(|(_, end_ms)| (1..=until_ms).contains(&end_ms));
         let is_closed = self.marks.get(&id.0).is_some_and(|m| version.stamp <= m.0);
@@ -494,9 +502,9 @@ impl Oracle {
         self.losses += 1;
         self.causal.lost_unsynced(alone);
         for key in self.keys.values_mut().filter(|key| !key.group) {
-            let owners = key.owners;
+            let replica_count = key.replica_count;
             key.facts
-                .retain(|needs, _| alone && needs.outlasts_one(owners));
+                .retain(|needs, _| alone && needs.outlasts_one(replica_count));
             key.promise = None;
         }
     }
@@ -512,11 +520,13 @@ impl Oracle {
     pub(crate) fn moved(&mut self) {
         self.moves += 1;
         self.promises_end();
-        let owners = |key: KeyId| self.keys.get(&key).map_or([0; 3], |key| key.owners);
-        self.causal.moved(owners);
+        let replica_count =
+            |key: KeyId| self.keys.get(&key).map_or([0; 3], |key| key.replica_count);
+        self.causal.moved(replica_count);
         for key in self.keys.values_mut() {
-            let owners = key.owners;
-            key.facts.retain(|needs, _| needs.is_majority(owners));
+            let replica_count = key.replica_count;
+            key.facts
+                .retain(|needs, _| needs.is_majority(replica_count));
         }
     }
 
@@ -559,10 +569,10 @@ mod tests {
     /// after the only replica under the lists of epoch 5 has accepted a write.
     fn shows_nothing(level: Level, since: u64) -> Option<&'static str> {
         let key = (4, 0);
-        let owners = [1, 0, 0];
-        let needs = |level, side| Needs::of(level, side, owners, 0).unwrap();
+        let replica_count = [1, 0, 0];
+        let needs = |level, side| Needs::of(level, side, replica_count, 0).unwrap();
         let mut oracle = Oracle::default();
-        oracle.know(key, owners, true);
+        oracle.know(key, replica_count, true);
         let op = OpId {
             client: Incarnation([1; 16]),
             sequence: 1,
@@ -572,7 +582,7 @@ mod tests {
         let origin = Origin { stamp, op };
         let record = Record::seal(key.0, b"key", origin, Some(Bytes::new()), None);
         oracle.begin(1, key, needs(Level::Quorum, Side::Write));
-        oracle.minted(1, &record);
+        oracle.begun(1, &record);
         oracle.went_by(1, 5);
         oracle.written(1, record.head.version);
         oracle.begin(2, key, needs(level, Side::Read));

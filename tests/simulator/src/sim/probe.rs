@@ -3,7 +3,6 @@
 use super::server::{Return, State};
 use super::world::{Event, GROUP, NARROW, SIBLINGS, STRONG, VALUE_BYTES_MAX, World};
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec;
 use annulet_protocol::ids::{ClusterId, Incarnation, OpId};
 use annulet_protocol::limits::{KEY_BYTES_MAX, OPERATIONS_MAX};
@@ -13,6 +12,7 @@ use annulet_protocol::message::{
 use annulet_protocol::record::{Origin, Record};
 use annulet_protocol::register::message::Accept;
 use annulet_protocol::register::{Change, Condition, Register, Turn};
+use annulet_protocol::timestamp::Stamp;
 use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::Bytes;
 use rand::Rng;
@@ -93,7 +93,7 @@ impl World {
             }
             6 => {
                 let foreign = key_owned(&view, self.servers[server].replica.node, NARROW, false)?;
-                (read(NARROW, &foreign), RefusalKind::NotOwner)
+                (read(NARROW, &foreign), RefusalKind::NotReplica)
             }
             // Bucket numbers that are no longer in use, or not in use yet.
             7 => (read(0, b"k"), RefusalKind::UnknownBucket),
@@ -237,7 +237,7 @@ impl World {
                     Some(Answer::Refused(refusal)) => Expected::Refusal(refusal.kind),
                     // The node answers as a newer version would, or its clock was set back
                     // and it has already promised a higher ballot.
-                    Some(Answer::Unknown | Answer::Outbid(_)) => return,
+                    Some(Answer::Unknown | Answer::Preempted(_)) => return,
                     other => {
                         let why = format!("s{server} answered {other:?} instead of {expected:?}");
                         return self.oracle.fail("probe", why);
@@ -254,8 +254,8 @@ impl World {
             self.coverage.hit("refusal", kind.as_str());
         }
         // A record that a probe has stored may be found corrupt later.
-        let damaged = got == Expected::Refusal(RefusalKind::Damaged);
-        if damaged && expected == Expected::Refusal(RefusalKind::Contradiction) {
+        let corrupt = got == Expected::Refusal(RefusalKind::Corrupt);
+        if corrupt && expected == Expected::Refusal(RefusalKind::Contradiction) {
             return;
         }
         if unready && got == Expected::Refusal(RefusalKind::Behind) {

@@ -8,10 +8,10 @@ use super::server::{Server, State};
 use super::strong::stored;
 use super::world::{Event, World, key_bytes};
 use annulet_protocol::bucket::{Bucket, Mode};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{KeyHash, parse_storage_key, storage_key};
 use annulet_protocol::message::{Answer, Read, Source};
 use annulet_protocol::record::{Head, Kind, Version};
+use annulet_protocol::timestamp::Stamp;
 use annulet_replica::hints;
 use annulet_replica::rebalance::ownership::RangeOwnership;
 use annulet_replica::repair::maintenance::{Maintained, Maintenance};
@@ -85,7 +85,7 @@ impl Server {
 
 impl World {
     /// Checks and counts a step of maintenance, before its batch is written.
-    pub(crate) fn note_maintenance(
+    pub(crate) fn record_maintenance(
         &mut self,
         server: usize,
         work: &Maintenance,
@@ -94,12 +94,12 @@ impl World {
         for change in &done.batch {
             match (change, work) {
                 (Change::Delete(Family::Records, key), Maintenance::Scan { .. }) => {
-                    self.note_purge(server, key);
+                    self.record_purge(server, key);
                 }
                 (Change::Put(Family::Records, ..), Maintenance::Scan { .. }) => {
                     self.coverage.hit("purge", "siblings_trimmed");
                 }
-                (Change::Delete(Family::Records, key), _) => self.note_discard(server, key),
+                (Change::Delete(Family::Records, key), _) => self.record_discard(server, key),
                 _ => {}
             }
         }
@@ -116,7 +116,7 @@ impl World {
             return;
         };
         for range in changes.iter().map(|change| change.range) {
-            let (from, _) = KeyHash::arc(range.partition % partitions, partitions);
+            let (from, _) = KeyHash::token_range(range.partition % partitions, partitions);
             let old = before.at(range.bucket, from);
             let new = after.at(range.bucket, from);
             if old == new {
@@ -141,13 +141,13 @@ impl World {
     }
 
     /// A node discards an old record of a range that it regains. It may keep it as a hint.
-    fn note_discard(&mut self, server: usize, key: &Bytes) {
+    fn record_discard(&mut self, server: usize, key: &Bytes) {
         self.coverage.hit("purge", "old_record_discarded");
         self.log(|| format!("s{server} discards {key:?}"));
         self.oracle.moved();
     }
 
-    fn note_purge(&mut self, server: usize, key: &Bytes) {
+    fn record_purge(&mut self, server: usize, key: &Bytes) {
         let at = &self.servers[server];
         let view = std::sync::Arc::clone(&at.view);
         let Some((hash, bucket)) =
@@ -157,8 +157,8 @@ impl World {
         };
         let latest_ms = self.true_ms() + self.scenario.server_skew_ms_max.unsigned_abs();
         let state = at.state_of(bucket, key);
-        let is_damaged = self.any_damaged(at);
-        if at.dead_since(bucket, key, latest_ms).is_none() && !is_damaged {
+        let is_corrupt = self.any_corrupt(at);
+        if at.dead_since(bucket, key, latest_ms).is_none() && !is_corrupt {
             let why = format!("s{server} purges the live record {key:?}: {state}");
             return self.oracle.fail("lost", why);
         }
@@ -195,13 +195,13 @@ impl World {
         if at.state != State::Up || !at.has_begun() {
             return;
         }
-        let moment = at.moment(self.server_ms(server));
+        let context = at.context(self.server_ms(server));
         let table = &at.view.table;
         let returned = self.oracle.buried().find_map(|((bucket, key), dead)| {
             let read = Read::new(bucket, key_bytes(key));
             let hash = at.view.hash(bucket, &read.key);
             let asked = [(at.view.ordinal(), &read)];
-            let answer = at.replica.read(&at.store, moment, asked).answers.pop()?;
+            let answer = at.replica.read(&at.store, context, asked).answers.pop()?;
             let Answer::Found(record) = answer else {
                 return None;
             };
@@ -219,7 +219,7 @@ impl World {
 
     /// Notes a client's write that is older than the simulated grace period on arrival. The rules
     /// see only the bucket's real grace period, so they do not refuse it.
-    pub(crate) fn note_overdue(&mut self, mutation: &Mutation) {
+    pub(crate) fn record_overdue(&mut self, mutation: &Mutation) {
         let (version, renewed) = match mutation {
             Mutation::Hint(hint) if hint.source == Source::FirstHand => {
                 (hint.record.head.version, None)
@@ -246,7 +246,7 @@ impl World {
     pub(crate) fn quarantined_overdue(&self, key: &Bytes) -> Option<Head> {
         let of = |at: &Server| {
             let hint = hints::store::read(&at.store, std::slice::from_ref(key)).pop()?;
-            let hint = hint.ok()?.filter(|hint| hint.aside)?;
+            let hint = hint.ok()?.filter(|hint| hint.quarantined)?;
             let head = hint.record.lww()?.head;
             self.settling
                 .overdue
@@ -287,12 +287,13 @@ impl World {
             let number = bucket.number;
             let name = key_bytes(key);
             let place = storage_key(view.hash(number, &name), number, &name);
-            let healthy = self.healthy_owners(number, key);
+            let healthy = self.healthy_replicas(number, key);
             let state = |server: &usize| self.servers[*server].state_of(bucket, &place);
             let states: Vec<_> = healthy.iter().map(state).collect();
             let differs = states.windows(2).any(|pair| pair[0] != pair[1]);
             let why = || format!("key {number}/{key} at {healthy:?}: {states:?}");
-            (differs && !self.given_up.contains(&(number, key))).then(|| ("anti-entropy", why()))
+            (differs && !self.unrecoverable.contains(&(number, key)))
+                .then(|| ("anti-entropy", why()))
         })
     }
 

@@ -4,11 +4,11 @@
 use super::background::Asked;
 use super::server::State;
 use super::world::{GROUP, World};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{parse_storage_key, storage_key};
 use annulet_protocol::ids::{Incarnation, OpId};
 use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::record::{Origin, Record};
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use annulet_replica::rebalance::drain::Round;
 use annulet_replica::rebalance::ownership::{OwnershipChange, RangeOwnership};
@@ -25,14 +25,14 @@ impl World {
     pub(crate) fn begin_copying(&mut self, server: usize) {
         let at = &mut self.servers[server];
         #[cfg(feature = "faults")]
-        let fault = at.upkeep.copier.fault;
+        let fault = at.background.copier.fault;
         let mut copier = Streamer::load(&at.store).expect("metadata is never corrupt here");
         // Moves are short here, so streaming would otherwise rarely fall back to a majority.
         copier.pause_ms = 20;
         copier.failures_max = 1;
-        at.upkeep.copier = copier;
+        at.background.copier = copier;
         #[cfg(feature = "faults")]
-        (at.upkeep.copier.fault = fault);
+        (at.background.copier.fault = fault);
         let noted = RangeOwnership::load(&at.store).expect("metadata is never corrupt here");
         at.unready = noted.unready;
     }
@@ -42,11 +42,11 @@ impl World {
         let at = &mut self.servers[server];
         let view = Arc::clone(&at.view);
         let own = at.replica.node;
-        let emptied = at.upkeep.emptier.step(&at.store, &view, &at.unready);
+        let emptied = at.background.emptier.step(&at.store, &view, &at.unready);
         let emptied = emptied.expect("a store in memory does not fail");
-        let stale = at.upkeep.copier.follow(&view, own);
-        self.note_tasks(server, emptied);
-        self.note_tasks(server, stale);
+        let stale = at.background.copier.follow(&view, own);
+        self.record_tasks(server, emptied);
+        self.record_tasks(server, stale);
         self.inherit(server);
         self.ask_for_pages(server);
         self.hand_over(server);
@@ -59,37 +59,48 @@ impl World {
             let at = &mut self.servers[server];
             let view = Arc::clone(&at.view);
             let own = at.replica.node;
-            let copier = &mut at.upkeep.copier;
-            let Some(mut errand) = copier.next(own, &unready, now_ms) else {
+            let copier = &mut at.background.copier;
+            let Some(mut app_call) = copier.next(own, &unready, now_ms) else {
                 return;
             };
-            if errand.compare(&at.store, &at.fingerprints, &view).is_err() {
+            if app_call
+                .compare(&at.store, &at.fingerprints, &view)
+                .is_err()
+            {
                 // Corrupt local records are repaired first.
-                copier.put_off(&errand, now_ms);
+                copier.put_off(&app_call, now_ms);
                 continue;
             }
             let number = self.next_number();
-            let asked = vec![Operation::CopyArc(errand.asked.clone())];
-            self.ask_peer(server, number, errand.owner, asked);
-            let asked = Asked::Page(errand);
-            self.servers[server].upkeep.asked.insert(number, asked);
+            let asked = vec![Operation::StreamRange(app_call.asked.clone())];
+            self.ask_peer(server, number, app_call.source, asked);
+            let asked = Asked::Page(app_call);
+            self.servers[server].background.asked.insert(number, asked);
         }
     }
 
     /// Handles a replica's answer to a page request: the page, or a refusal.
-    pub(crate) fn page_comes(&mut self, server: usize, errand: &PageRequest, answers: Vec<Answer>) {
+    pub(crate) fn page_comes(
+        &mut self,
+        server: usize,
+        app_call: &PageRequest,
+        answers: Vec<Answer>,
+    ) {
         let Some(Answer::Copied(page)) = answers.into_iter().next() else {
-            return self.servers[server].upkeep.copier.handle_failure(errand);
+            return self.servers[server]
+                .background
+                .copier
+                .handle_failure(app_call);
         };
         let tasks = self.servers[server]
-            .upkeep
+            .background
             .copier
-            .handle_answer(errand, page);
+            .handle_answer(app_call, page);
         for task in &tasks {
-            self.note_task(task);
+            self.record_task(task);
         }
         if tasks.iter().any(|task| matches!(task, Task::Copied { .. })) {
-            self.note_copied(server);
+            self.record_copied(server);
         }
         let epoch = self.servers[server].view.ordinal();
         let mutations = tasks.iter().cloned().map(Mutation::Task);
@@ -100,7 +111,7 @@ impl World {
         if tasks.last().is_some_and(durable) {
             at.store.sync().expect("a store in memory does not fail");
         }
-        at.upkeep.copier.handle_done(errand, &tasks, &answers);
+        at.background.copier.handle_done(app_call, &tasks, &answers);
         self.ask_for_pages(server);
     }
 
@@ -108,14 +119,14 @@ impl World {
         let now_ms = self.server_ms(server);
         let at = &mut self.servers[server];
         let written = at.store.mark();
-        if at.upkeep.has_lost_nothing == Some(written) {
+        if at.background.has_lost_nothing == Some(written) {
             return;
         }
         let view = Arc::clone(&at.view);
         let own = at.replica.node;
         let noted = RangeOwnership::load(&at.store).expect("metadata is never corrupt here");
-        at.upkeep.has_lost_nothing = noted.lost.is_empty().then_some(written);
-        let handover = &mut at.upkeep.handover;
+        at.background.has_lost_nothing = noted.lost.is_empty().then_some(written);
+        let handover = &mut at.background.handover;
         let round = handover.round(&at.store, &view, own, &noted, now_ms);
         // Corrupt records are not drained.
         if let Ok(Some(round)) = round {
@@ -129,12 +140,12 @@ impl World {
         }
         let number = self.next_number();
         let questions: Vec<_> = round.questions().collect();
-        for (owner, operations) in questions {
+        for (replica, operations) in questions {
             self.coverage.hit("upkeep", "handed_over");
-            self.ask_peer(server, number, owner, operations);
+            self.ask_peer(server, number, replica, operations);
         }
         let asked = Asked::Drain(round);
-        self.servers[server].upkeep.asked.insert(number, asked);
+        self.servers[server].background.asked.insert(number, asked);
     }
 
     pub(crate) fn handover_ends(&mut self, server: usize, round: Round) {
@@ -143,9 +154,9 @@ impl World {
             Ok(next) => self.handover_goes_on(server, next),
             Err(ended) => {
                 let now_ms = self.server_ms(server);
-                let handover = &mut self.servers[server].upkeep.handover;
+                let handover = &mut self.servers[server].background.handover;
                 let tasks = handover.handle_end(ended, now_ms);
-                self.note_tasks(server, tasks);
+                self.record_tasks(server, tasks);
             }
         }
     }

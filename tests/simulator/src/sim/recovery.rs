@@ -8,7 +8,7 @@
 //!
 //! No other fault is injected meanwhile. `recoveries` covers faults during a recovery.
 
-use super::members::Wish;
+use super::members::Command;
 use super::metadata::Then;
 use super::scenario::Micros;
 use super::server::State;
@@ -16,7 +16,7 @@ use super::world::{Event, GROUP, World, key_bytes};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::message::{Answer, Read, RefusalKind};
-use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, Offer};
+use annulet_protocol::metadata::{MetadataAnswer, MetadataQuestion, Offer};
 use annulet_protocol::view::View;
 use annulet_replica::storage::Store;
 use annulet_ring::metadata::Relation;
@@ -38,34 +38,34 @@ const MOVES: usize = 16;
 impl World {
     /// Permanently fails a majority of the voters, and possibly other members, if voters decide
     /// views and enough nodes remain to hold every replica. Returns whether it did.
-    pub(crate) fn lose_keepers(&mut self) -> bool {
+    pub(crate) fn lose_voters(&mut self) -> bool {
         let view = Arc::clone(&self.operator.view);
-        let mut keepers = view.tip.keepers.clone();
+        let mut voters = view.tip.keepers.clone();
         // Together with the voter that is down, the lost voters are a majority.
-        let least = keepers.len() / 2;
+        let least = voters.len() / 2;
         let spare = view.members.len().saturating_sub(self.scenario.list_length);
-        let by_keepers = self.scenario.elastic && self.scenario.decides_views;
+        let by_voters = self.scenario.elastic && self.scenario.decides_views;
         let is_plain = self.scenario.regions == 1 && !self.scenario.returns_disks;
         let is_first = view.tip.generation == 0;
-        if !by_keepers || !is_plain || !is_first || keepers.len() < 3 || least > spare {
+        if !by_voters || !is_plain || !is_first || voters.len() < 3 || least > spare {
             return false;
         }
         let rng = &mut self.operator.rng;
-        keepers.shuffle(rng);
+        voters.shuffle(rng);
         let mut others = view.members.ids().to_vec();
-        others.retain(|id| !keepers.contains(id));
+        others.retain(|id| !voters.contains(id));
         others.shuffle(rng);
         others.truncate(rng.random_range(0..=spare - least));
-        let (lost, left) = keepers.split_at(least);
-        let [away, by, ..] = *left else { return false };
+        let (lost, left) = voters.split_at(least);
+        let [down, by, ..] = *left else { return false };
         others.extend(lost);
-        self.log(|| format!("{others:?} are lost, {away} is away"));
+        self.log(|| format!("{others:?} are lost, {down} is away"));
         for id in others {
             let server = self.server_of(id);
             self.servers[server].go_down(State::Perished);
         }
-        let away = self.server_of(away);
-        let at = &mut self.servers[away];
+        let down = self.server_of(down);
+        let at = &mut self.servers[down];
         at.store.sync().expect("a store in memory does not fail");
         at.go_down(State::Down);
         self.give_keys_up(&view);
@@ -83,15 +83,15 @@ impl World {
             for key in 0..self.scenario.keys {
                 let is_lost = match bucket.mode {
                     Mode::Lww | Mode::Siblings => {
-                        self.healthy_owners(bucket.number, key).is_empty()
+                        self.healthy_replicas(bucket.number, key).is_empty()
                     }
                     Mode::Strong => {
-                        let (there, owners) = self.acceptors(bucket, key);
-                        there.len() < majority(owners)
+                        let (there, replicas) = self.acceptors(bucket, key);
+                        there.len() < majority(replicas)
                     }
                 };
                 if is_lost {
-                    self.given_up.insert((bucket.number, key));
+                    self.unrecoverable.insert((bucket.number, key));
                     self.coverage.hit("members", "key_lost");
                 }
             }
@@ -103,7 +103,7 @@ impl World {
         let change = ChangeId(u128::from(self.next_number()).to_be_bytes());
         let at = &self.servers[by];
         let Some(part) = &at.part else { return };
-        let base = (View::clone(part.chain.newest_view()), part.chain.first());
+        let base = (View::clone(part.log.newest_view()), part.log.first());
         let mut recovery = Recovery::new(at.replica.node, change, base, true, true);
         let mut effects = VecDeque::from(recovery.start());
         while let Some(effect) = effects.pop_front() {
@@ -114,8 +114,8 @@ impl World {
                 },
                 Effect::Take(records) => {
                     let point = self.servers[by].view.point();
-                    let offer = ChainQuestion::Offer(Offer::new(records, point, point));
-                    self.ask_chain(by, &offer, Then::Nothing);
+                    let offer = MetadataQuestion::Offer(Offer::new(records, point, point));
+                    self.ask_metadata(by, &offer, Then::Nothing);
                     recovery.handle_taken()
                 }
                 Effect::Done(report) => {
@@ -136,23 +136,23 @@ impl World {
         &mut self,
         by: usize,
         node: NodeId,
-        asked: ChainQuestion,
-    ) -> Option<(ChainAnswer, Relation)> {
+        asked: MetadataQuestion,
+    ) -> Option<(MetadataAnswer, Relation)> {
         let asked = self.question_heard(by, asked);
         let server = self.server_of(node);
         let at = &mut self.servers[server];
         if at.state != State::Up {
             return None;
         }
-        let step = at.part.as_mut()?.chain.handle(&at.store, &asked);
+        let step = at.part.as_mut()?.log.handle(&at.store, &asked);
         let step = step.expect("metadata is never corrupt here");
         let written = at.store.write(step.batch).and_then(|()| at.store.sync());
         written.expect("a store in memory does not fail");
         let answer = self.answer_heard(server, step.answer);
         let at = &self.servers[by];
         let relation = match &answer {
-            ChainAnswer::Stands(stands) => {
-                let relation = at.part.as_ref()?.chain.relation(&at.store, stands.newest);
+            MetadataAnswer::Stands(stands) => {
+                let relation = at.part.as_ref()?.log.relation(&at.store, stands.newest);
                 relation.expect("metadata is never corrupt here")
             }
             _ => Relation::Same,
@@ -161,7 +161,7 @@ impl World {
     }
 
     /// Restarts the nodes that were down, once the forced reconfiguration has succeeded.
-    pub(crate) fn go_on_anew(&mut self) {
+    pub(crate) fn resume_after_recovery(&mut self) {
         self.coverage.hit("members", "begun_anew");
         for server in 0..self.servers.len() {
             let at = &self.servers[server];
@@ -175,7 +175,7 @@ impl World {
 
     /// Called when a node starts serving. If it was down during the forced reconfiguration, the
     /// operator now accepts the loss of the lost members and of the data that only they held.
-    pub(crate) fn note_begun(&mut self, server: usize) {
+    pub(crate) fn record_begun(&mut self, server: usize) {
         let view = Arc::clone(&self.operator.view);
         if view.tip.generation == 0 {
             return;
@@ -187,16 +187,16 @@ impl World {
         }
         let is_lost = |id: &&NodeId| self.servers[self.server_of(**id)].state == State::Perished;
         let lost = view.members.ids().iter().filter(is_lost);
-        let lost: Vec<_> = lost.map(|id| Wish::AcceptLoss(*id)).collect();
+        let lost: Vec<_> = lost.map(|id| Command::AcceptLoss(*id)).collect();
         self.operator.members.wishes.extend(lost);
     }
 
     /// Whether a node accepts a request of the given epoch.
     fn takes(&self, server: usize, epoch: u64) -> bool {
         let at = &self.servers[server];
-        let moment = at.moment(self.server_ms(server));
+        let context = at.context(self.server_ms(server));
         let read = Read::new(GROUP, key_bytes(0));
-        let read = at.replica.read(&at.store, moment, [(epoch, &read)]);
+        let read = at.replica.read(&at.store, context, [(epoch, &read)]);
         let is_of_another = |answer: &Answer| match answer {
             Answer::Refused(refusal) => {
                 matches!(refusal.kind, RefusalKind::Behind | RefusalKind::StaleEpoch)

@@ -88,7 +88,7 @@ impl World {
         let at = &mut self.servers[server];
         let hints = queue::backlog(&at.store, at.replica.incarnation);
         let hints = hints.expect("metadata is never corrupt here");
-        at.upkeep.forwarder.handle_backlog(&hints);
+        at.background.forwarder.handle_backlog(&hints);
     }
 
     /// Sends the batches that are due.
@@ -96,13 +96,13 @@ impl World {
         let bytes_max = [u64::MAX, SMALL_QUEUE_BYTES][server % 2];
         let now_ms = self.now_us / 1_000;
         while let Some(turn) = self.servers[server]
-            .upkeep
+            .background
             .forwarder
             .next(bytes_max, now_ms)
         {
             let at = &mut self.servers[server];
             let batch = turn.read(&at.store, &at.view);
-            for request in at.upkeep.forwarder.start(batch, now_ms) {
+            for request in at.background.forwarder.start(batch, now_ms) {
                 self.send_forwarded(server, request);
             }
         }
@@ -118,7 +118,7 @@ impl World {
         let name = if is_near { "spread" } else { "forwarded" };
         self.coverage.hit("regions", name);
         self.ask_peer(server, number, node, request.operations.clone());
-        let asked = &mut self.servers[server].upkeep.asked;
+        let asked = &mut self.servers[server].background.asked;
         asked.insert(number, Asked::Forward(request));
     }
 
@@ -133,8 +133,8 @@ impl World {
         if outcome.dropped() > 0 {
             self.coverage.hit("regions", "dropped");
         }
-        self.note_tasks(server, Vec::from_iter(outcome.task()));
-        let forwarder = &mut self.servers[server].upkeep.forwarder;
+        self.record_tasks(server, Vec::from_iter(outcome.task()));
+        let forwarder = &mut self.servers[server].background.forwarder;
         forwarder.finish(outcome, self.now_us / 1_000);
     }
 
@@ -156,7 +156,7 @@ impl World {
         let foreign = view
             .buckets
             .iter()
-            .filter(|b| self.owners_of(b)[region] == 0);
+            .filter(|b| self.replicas_of(b)[region] == 0);
         let keys = foreign.flat_map(|b| (0..self.scenario.keys).map(move |key| (b.number, key)));
         let is_stored = |&(bucket, key): &(u32, usize)| {
             let name = key_bytes(key);
@@ -174,7 +174,7 @@ impl World {
     /// In the end every forwarding hint has been delivered.
     pub(crate) fn check_forwarded(&mut self) {
         let is_gone = |at: &Server| at.state == State::Perished;
-        if self.operator.has_damaged || self.servers.iter().any(is_gone) {
+        if self.operator.has_corrupted || self.servers.iter().any(is_gone) {
             return;
         }
         let left = |at: &Server| -> Vec<Queued> {

@@ -5,7 +5,7 @@
 
 use super::client::Machine;
 use super::scenario::Micros;
-use super::workload::{Action, Errand, value_of};
+use super::workload::{Action, AppCall, value_of};
 use super::world::{Event, World};
 use annulet_coordinator::Error;
 use annulet_coordinator::client::OpContext;
@@ -35,7 +35,7 @@ impl World {
     pub(crate) fn begin_renewal(
         &mut self,
         (client, op): (usize, u64),
-        errand: &Errand,
+        app_call: &AppCall,
         (read, seen): (SiblingsDone, BTreeSet<u64>),
     ) {
         let (_, level) = self.floor_of(client, op);
@@ -52,21 +52,21 @@ impl World {
             seen,
         };
         self.renewals.insert(op, renewing);
-        self.renew_next(client, errand, op);
+        self.renew_next(client, app_call, op);
     }
 
-    fn renew_next(&mut self, client: usize, errand: &Errand, touch: u64) {
+    fn renew_next(&mut self, client: usize, app_call: &AppCall, touch: u64) {
         let deadline_us = self.renewals[&touch].deadline_us;
         let timeout_ms = deadline_us.saturating_sub(self.now_us) / 1_000;
         if timeout_ms == 0 {
             return;
         }
-        let errand = Box::new(Errand {
+        let app_call = Box::new(AppCall {
             action: Action::Renew { touch },
             timeout_ms,
-            ..errand.clone()
+            ..app_call.clone()
         });
-        self.schedule(0, Event::Follow { client, errand });
+        self.schedule(0, Event::Follow { client, app_call });
     }
 
     /// The next write of a touch.
@@ -101,13 +101,18 @@ impl World {
     }
 
     /// Continues the touch that a successful put belongs to, if there is one.
-    pub(crate) fn continue_renewal(&mut self, client: usize, errand: &Errand, record: &Siblings) {
-        let Action::Renew { touch } = errand.action else {
+    pub(crate) fn continue_renewal(
+        &mut self,
+        client: usize,
+        app_call: &AppCall,
+        record: &Siblings,
+    ) {
+        let Action::Renew { touch } = app_call.action else {
             return;
         };
         if let Some(renewing) = self.renewals.get_mut(&touch).filter(|r| r.closes) {
             renewing.renewal.handle_put(record);
-            self.renew_next(client, errand, touch);
+            self.renew_next(client, app_call, touch);
         }
     }
 }

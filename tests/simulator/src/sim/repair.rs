@@ -134,7 +134,7 @@ impl World {
         let scope = match step {
             RepairStep::Decide(scope) => scope,
             RepairStep::Merge(scope, tasks) => {
-                tasks.iter().for_each(|task| self.note_task(task));
+                tasks.iter().for_each(|task| self.record_task(task));
                 let epoch = self.servers[server].view.ordinal();
                 let tasks = tasks.into_iter().map(|task| (epoch, Mutation::Task(task)));
                 let tasks: Vec<_> = tasks.collect();
@@ -194,7 +194,7 @@ impl World {
         let local = Local {
             replica: &at.replica,
             store: &at.store,
-            moment: at.moment(now_ms),
+            context: at.context(now_ms),
             fingerprints: &at.fingerprints,
             takes_values: !at.disk_full,
             mono_ms: (self.now_us - at.tasks.started_us) / 1_000,
@@ -210,12 +210,12 @@ impl World {
         requests: Vec<(NodeId, Vec<Operation>)>,
         asked: impl Fn(NodeId) -> Asked,
     ) {
-        let patience_us = self.scenario.repair.map_or(0, |repair| repair.patience_us);
+        let timeout_us = self.scenario.repair.map_or(0, |repair| repair.timeout_us);
         for (peer, operations) in requests {
             let number = self.next_number();
-            self.ask_peer_within(patience_us, (server, number), peer, operations);
-            let upkeep = &mut self.servers[server].upkeep;
-            upkeep.asked.insert(number, asked(peer));
+            self.ask_peer_within(timeout_us, (server, number), peer, operations);
+            let background = &mut self.servers[server].background;
+            background.asked.insert(number, asked(peer));
         }
     }
 
@@ -262,7 +262,7 @@ impl World {
             at.tasks.inheritance = Some((inheritance, unanswered - 1));
             return;
         }
-        let asked = &mut at.upkeep.asked;
+        let asked = &mut at.background.asked;
         asked.retain(|_, asked| !matches!(asked, Asked::Marks(_)));
         match inheritance.end(&at.replica, &at.view) {
             Some(work) => self.step_after(0, server, RepairStep::Inherit(work)),
@@ -273,13 +273,13 @@ impl World {
     /// Does one step of maintenance. New marks are synced before they take effect.
     fn maintain(&mut self, server: usize, work: Maintenance) -> Progress {
         let at = &self.servers[server];
-        let moment = at.moment(self.server_ms(server));
+        let context = at.context(self.server_ms(server));
         let submitted = work.clone();
         let done = at
             .replica
-            .maintain(&at.store, moment, &at.fingerprints, work);
+            .maintain(&at.store, context, &at.fingerprints, work);
         let done = done.expect("a store in memory does not fail");
-        self.note_maintenance(server, &submitted, &done);
+        self.record_maintenance(server, &submitted, &done);
         let at = &mut self.servers[server];
         if !done.batch.is_empty() {
             let written = at.store.write(done.batch);
@@ -289,8 +289,8 @@ impl World {
             at.store.sync().expect("a store in memory does not fail");
             at.marks = marks;
         }
-        let damaged = done.progress.damaged.iter().cloned();
-        at.upkeep.damaged.extend(damaged);
+        let corrupt = done.progress.corrupt.iter().cloned();
+        at.background.corrupt.extend(corrupt);
         done.progress
     }
 }

@@ -54,7 +54,7 @@ impl Fault {
     pub(crate) fn hide_corruption(self, answers: &mut [Answer]) {
         for answer in answers {
             let is_corrupt =
-                matches!(answer, Answer::Refused(no) if no.kind == RefusalKind::Damaged);
+                matches!(answer, Answer::Refused(no) if no.kind == RefusalKind::Corrupt);
             if is_corrupt && self.is(RepairFault::CorruptCounted) {
                 *answer = Answer::Absent(Default::default());
             }
@@ -66,8 +66,8 @@ impl Fault {
         if let Some((_, first)) = answers.first()
             && self.is(RepairFault::RestoredFromOne)
         {
-            let owners = inquiry.owners.iter();
-            *answers = owners.map(|owner| (*owner, first.clone())).collect();
+            let replicas = inquiry.replicas.iter();
+            *answers = replicas.map(|replica| (*replica, first.clone())).collect();
         }
         for (_, answer) in answers {
             if matches!(answer, Answer::Absent(_)) && self.is(RepairFault::RestoredBesideAbsent) {

@@ -16,7 +16,7 @@ use rand_chacha::ChaCha8Rng;
 pub(crate) struct Repair {
     pub(crate) timing: Timing,
     /// The timeout of a comparison.
-    pub(crate) patience_us: Micros,
+    pub(crate) timeout_us: Micros,
     /// The chance that a crash tears the write-ahead log.
     pub(crate) tears: f64,
     /// No hint is delivered until anti-entropy alone has made the replicas converge.
@@ -44,7 +44,7 @@ impl Scenario {
                 skips_from_buckets: [0, usize::MAX][self.keys % 2],
                 forwarding_ms: 300,
             },
-            patience_us: one_of(rng, &[100_000, 400_000]),
+            timeout_us: one_of(rng, &[100_000, 400_000]),
             tears: 0.0,
             holds_hints: !self.elastic && rng.random_bool(0.3),
             has_counters: false,
@@ -129,7 +129,7 @@ impl Scenario {
                 skips_from_buckets: 0,
                 forwarding_ms: 300,
             },
-            patience_us: 100_000,
+            timeout_us: 100_000,
             tears: 1.0,
             holds_hints: true,
             has_counters: false,
@@ -145,14 +145,14 @@ impl Scenario {
             keys: 2,
             operations: 0,
             timeout_ms_max: 100,
-            patience_ms: 50,
+            timeout_ms: 50,
             network: Rates {
                 delay_us_max: 500,
                 ..Rates::default()
             },
             service_us_max: 200,
             sync_us_max: 300,
-            hurry: 1.0,
+            start_early: 1.0,
             expired_kept_ms: 10_000,
             siblings_tidied: 2,
             replicas_min: 2,
@@ -164,7 +164,7 @@ impl Scenario {
     /// A torn log loses one copy, so there must be another, and nothing else may lose that.
     fn tear_logs(&mut self, rng: &mut ChaCha8Rng) {
         self.replicas_min = self.replicas_min.max(2);
-        let losses = [Trouble::Damage, Trouble::Perish];
+        let losses = [Trouble::Corruption, Trouble::Perish];
         self.troubles.retain(|trouble| !losses.contains(trouble));
         self.troubles.extend([Trouble::Crash; 2]);
         self.crash_after_ack = one_of(rng, &[0.0, 0.01, 0.03]);

@@ -3,7 +3,7 @@
 use super::client::Machine;
 use super::levels::PerRegion;
 use super::oracle::KeyId;
-use super::workload::Errand;
+use super::workload::AppCall;
 use super::world::{World, key_bytes};
 use annulet_coordinator::lww::touch::TouchDone;
 use annulet_coordinator::lww::write::WriteDone;
@@ -13,12 +13,12 @@ use annulet_protocol::level::Level;
 
 impl World {
     pub(crate) fn read_ends(&mut self, client: usize, op: u64, result: Result<ReadDone, Error>) {
-        let Some((exists, errand)) = self.note_end(client, op) else {
+        let Some((exists, app_call)) = self.record_end(client, op) else {
             return;
         };
         let at = &self.clients[client];
         let may_miss =
-            at.operations[&op].met_recovery && at.core.view().evicts(errand.bucket.number);
+            at.operations[&op].met_recovery && at.core.view().evicts(app_call.bucket.number);
         match result {
             // A cache may lose any value.
             Ok(ReadDone { head: None, .. }) if may_miss => {
@@ -28,7 +28,7 @@ impl World {
             }
             Ok(done) => {
                 self.oracle.counted(op, self.answered(client, op));
-                self.follow(&errand);
+                self.follow(&app_call);
                 let name = match &done.head {
                     None => "absent",
                     Some(_) if done.live => "found",
@@ -39,46 +39,46 @@ impl World {
                 let at_ms = self.true_ms();
                 let (floor, level) = self.floor_of(client, op);
                 let shown = done.head.map(|head| head.version);
-                let checked = floor.check(op, shown, self.oracle.floor(errand.bucket.number));
+                let checked = floor.check(op, shown, self.oracle.floor(app_call.bucket.number));
                 self.check(checked);
                 if let Some(version) = shown {
-                    let key = (errand.bucket.number, errand.key);
+                    let key = (app_call.bucket.number, app_call.key);
                     self.session_saw(client, key, (version, level));
                 }
                 self.oracle.read(op, &done, exists, at_ms);
             }
             Err(error) => {
                 self.coverage.hit("outcome", "read_failed");
-                self.note_error(op, &error, errand.must_succeed);
+                self.record_error(op, &error, app_call.must_succeed);
                 self.oracle.forget(op);
             }
         }
     }
 
     pub(crate) fn write_ends(&mut self, client: usize, op: u64, result: Result<WriteDone, Error>) {
-        let Some((_, errand)) = self.note_end(client, op) else {
+        let Some((_, app_call)) = self.record_end(client, op) else {
             return;
         };
         match result {
             Ok(done) => {
                 self.oracle.counted(op, self.answered(client, op));
-                self.follow(&errand);
+                self.follow(&app_call);
                 let superseded = done.superseded.is_some();
                 let name = if superseded { "superseded" } else { "written" };
                 self.coverage.hit("outcome", name);
-                if errand.level == Some(Level::Available) && done.owners == 0 {
+                if app_call.level == Some(Level::Available) && done.replicas == 0 {
                     self.coverage.hit("outcome", "written_by_hints_alone");
                     self.oracle.promised(op, done.version);
                 }
                 let (_, level) = self.floor_of(client, op);
                 let newest = done.superseded.unwrap_or(done.version).max(done.version);
-                let key = (errand.bucket.number, errand.key);
+                let key = (app_call.bucket.number, app_call.key);
                 self.session_saw(client, key, (newest, level));
                 self.check_order(client, op, &done);
                 self.oracle.written(op, done.version);
             }
             Err(error) => {
-                self.note_error(op, &error, errand.must_succeed);
+                self.record_error(op, &error, app_call.must_succeed);
                 match error.outcome() {
                     Some(Outcome::NotApplied) => {
                         self.coverage.hit("outcome", "not_applied");
@@ -97,7 +97,7 @@ impl World {
     }
 
     pub(crate) fn touch_ends(&mut self, client: usize, op: u64, result: Result<TouchDone, Error>) {
-        let Some((_, errand)) = self.note_end(client, op) else {
+        let Some((_, app_call)) = self.record_end(client, op) else {
             return;
         };
         let expiry = match &self.clients[client].operations[&op].machine {
@@ -111,13 +111,13 @@ impl World {
                 ..
             }) => {
                 self.oracle.counted(op, self.answered(client, op));
-                self.follow(&errand);
+                self.follow(&app_call);
                 let name = match superseded {
                     Some(_) => "touch_superseded",
                     None => "touched",
                 };
                 self.coverage.hit("outcome", name);
-                if version.stamp <= self.oracle.floor(errand.bucket.number) {
+                if version.stamp <= self.oracle.floor(app_call.bucket.number) {
                     self.coverage.hit("purge", "renewed_below_the_floor");
                 }
                 self.oracle.touched(op, version, expiry);
@@ -128,7 +128,7 @@ impl World {
             }
             Err(error) => {
                 self.coverage.hit("outcome", "touch_failed");
-                self.note_error(op, &error, errand.must_succeed);
+                self.record_error(op, &error, app_call.must_succeed);
                 match error.outcome() {
                     Some(Outcome::NotApplied) => {
                         let checked = self.oracle.touches.not_applied(op);
@@ -146,7 +146,7 @@ impl World {
     }
 
     /// Marks an operation as completed. Returns whether it is an `exists`, and the call.
-    pub(crate) fn note_end(&mut self, client: usize, op: u64) -> Option<(bool, Errand)> {
+    pub(crate) fn record_end(&mut self, client: usize, op: u64) -> Option<(bool, AppCall)> {
         let running = self.clients[client].operations.get_mut(&op)?;
         running.completed = true;
         if self.now_us > running.deadline_us {
@@ -160,10 +160,10 @@ impl World {
             running.machine,
             Machine::Exists(_) | Machine::ExistsSiblings(_)
         );
-        let errand = running.errand.clone();
-        let since = self.lists_epoch(client, (errand.bucket.number, errand.key));
+        let app_call = running.app_call.clone();
+        let since = self.lists_epoch(client, (app_call.bucket.number, app_call.key));
         self.oracle.went_by(op, since);
-        Some((exists, errand))
+        Some((exists, app_call))
     }
 
     /// The epoch that set a key's preference lists in a client's view.
@@ -184,7 +184,7 @@ impl World {
         counts
     }
 
-    pub(crate) fn note_error(&mut self, op: u64, error: &Error, must_succeed: bool) {
+    pub(crate) fn record_error(&mut self, op: u64, error: &Error, must_succeed: bool) {
         if must_succeed {
             self.oracle.fail(
                 "liveness",

@@ -1,15 +1,15 @@
 //! Recovery of the metadata log on a simulated node whose write-ahead log was torn.
 
-use super::changes::PATIENCE_US;
-use super::metadata::{ChainEvent, Message, Then};
+use super::changes::TIMEOUT_US;
+use super::metadata::{Message, MetadataEvent, Then};
 use super::scenario::Micros;
 use super::world::{Event, World};
-use annulet_protocol::metadata::ChainAnswer;
+use annulet_protocol::metadata::MetadataAnswer;
 use annulet_replica::metadata::resync::{Probe, Report};
 use std::collections::BTreeMap;
 
 /// Time until no proposer still waits for replies from before the crash.
-const PROPOSERS_DONE_US: Micros = PATIENCE_US + PATIENCE_US / 4;
+const PROPOSERS_DONE_US: Micros = TIMEOUT_US + TIMEOUT_US / 4;
 /// Time after which a round is abandoned for a new one.
 const ROUND_US: Micros = 200_000;
 
@@ -19,7 +19,7 @@ pub(crate) struct Round {
     number: u64,
     probe: Probe,
     /// Each peer's answers so far.
-    answers: BTreeMap<usize, Vec<ChainAnswer>>,
+    answers: BTreeMap<usize, Vec<MetadataAnswer>>,
 }
 
 /// Names one question: its round, and its index in the probe.
@@ -36,7 +36,10 @@ impl World {
 
     fn resync_after(&mut self, delay_us: Micros, server: usize) {
         let life = self.servers[server].life;
-        self.schedule(delay_us, Event::Chain(ChainEvent::Resync { server, life }));
+        self.schedule(
+            delay_us,
+            Event::Metadata(MetadataEvent::Resync { server, life }),
+        );
     }
 
     /// Begins a round.
@@ -45,7 +48,7 @@ impl World {
         let Some(part) = &mut self.servers[server].part else {
             return;
         };
-        let Some(probe) = part.chain.probe() else {
+        let Some(probe) = part.log.probe() else {
             return;
         };
         let peers = probe.peers.clone();
@@ -57,7 +60,7 @@ impl World {
         });
         for peer in peers {
             let message = Message::Probe((number, 0), asked.clone());
-            self.tell(server, self.server_of(peer), message);
+            self.send_metadata(server, self.server_of(peer), message);
         }
         self.resync_after(ROUND_US, server);
         self.merge_reports(server);
@@ -68,7 +71,7 @@ impl World {
         &mut self,
         (server, peer): (usize, usize),
         (number, index): QuestionId,
-        answer: ChainAnswer,
+        answer: MetadataAnswer,
     ) {
         let part = self.servers[server].part.as_mut();
         let round = part.and_then(|part| part.resync.as_mut());
@@ -81,7 +84,9 @@ impl World {
         }
         answers.push(answer);
         match round.probe.questions.get(index + 1).cloned() {
-            Some(asked) => self.tell(server, peer, Message::Probe((number, index + 1), asked)),
+            Some(asked) => {
+                self.send_metadata(server, peer, Message::Probe((number, index + 1), asked))
+            }
             None => self.merge_reports(server),
         }
     }
@@ -100,14 +105,14 @@ impl World {
             answers: answers.clone(),
         };
         let reports: Vec<_> = whole.map(report).collect();
-        let step = part.chain.handle_reports(&at.store, probe.of, &reports);
+        let step = part.log.handle_reports(&at.store, probe.of, &reports);
         let step = step.expect("metadata is never corrupt here");
-        let then = if part.chain.is_recovering() {
+        let then = if part.log.is_recovering() {
             Then::Nothing
         } else {
             part.resync = None;
             Then::Recovered
         };
-        self.take_chain_step(server, step, None, then);
+        self.take_metadata_step(server, step, None, then);
     }
 }

@@ -9,7 +9,7 @@ use super::client::{Machine, Running};
 use super::histories::{Asked, What};
 use super::levels::Needs;
 use super::strong::Ask;
-use super::workload::{Action, Errand};
+use super::workload::{Action, AppCall};
 use super::world::{Event, World, key_bytes};
 use annulet_coordinator::Error;
 use annulet_coordinator::client::OpContext;
@@ -28,7 +28,7 @@ use std::sync::Arc;
 
 /// The cursor at the start of a partition.
 fn start_cursor(view: &View, partition: u32) -> Bytes {
-    let (from, _) = KeyHash::arc(partition, view.table.partitions);
+    let (from, _) = KeyHash::token_range(partition, view.table.partitions);
     match from.0 {
         0 => Bytes::new(),
         first => Bytes::copy_from_slice(&first.to_be_bytes()),
@@ -113,16 +113,16 @@ impl World {
     pub(crate) fn begin_scanned(
         &mut self,
         client: usize,
-        errand: &Errand,
+        app_call: &AppCall,
         needs: Needs,
     ) -> Vec<(u64, usize)> {
-        let Action::Scan { partition, .. } = errand.action else {
+        let Action::Scan { partition, .. } = app_call.action else {
             return Vec::new();
         };
-        let scanned = self.scanned(client, &errand.bucket, partition);
+        let scanned = self.scanned(client, &app_call.bucket, partition);
         for (number, key) in &scanned {
-            let key = (errand.bucket.number, *key);
-            match errand.bucket.mode {
+            let key = (app_call.bucket.number, *key);
+            match app_call.bucket.mode {
                 Mode::Siblings => self.oracle.causal.begin(*number, key, needs),
                 Mode::Lww | Mode::Strong => self.oracle.begin(*number, key, needs),
             }
@@ -131,17 +131,17 @@ impl World {
     }
 
     /// Begins a scan of a strong bucket as the real client does.
-    pub(crate) fn scan_strong(&mut self, client: usize, errand: Errand) {
-        let Action::Scan { partition, entries } = errand.action else {
+    pub(crate) fn scan_strong(&mut self, client: usize, app_call: AppCall) {
+        let Action::Scan { partition, entries } = app_call.action else {
             return;
         };
         let op = self.next_number();
         let now_us = self.now_us;
         self.trace
-            .line(now_us, || format!("c{client} op{op} calls {errand:?}"));
+            .line(now_us, || format!("c{client} op{op} calls {app_call:?}"));
         let now = self.client_now(client);
         let core = &mut self.clients[client].core;
-        let started = core.begin_scan(now, &errand.bucket.name, None, errand.timeout_ms);
+        let started = core.begin_scan(now, &app_call.bucket.name, None, app_call.timeout_ms);
         let made = started.and_then(|start| {
             let name = start.op;
             let deadline_ms = start.deadline_ms;
@@ -151,15 +151,15 @@ impl World {
         let (machine, name, deadline_ms) = match made {
             Ok(made) => made,
             Err(error) => {
-                let why = format!("{errand:?} was refused: {error}");
+                let why = format!("{app_call:?} was refused: {error}");
                 return self.oracle.fail("level", why);
             }
         };
         self.coverage.hit("strong call", "scan");
-        let scanned = self.scanned(client, &errand.bucket, partition);
+        let scanned = self.scanned(client, &app_call.bucket, partition);
         let process = (client as u64) << 32 | u64::from(self.clients[client].life);
         for (number, key) in &scanned {
-            let key = (errand.bucket.number, *key);
+            let key = (app_call.bucket.number, *key);
             let what = What::Read { stale: false };
             let asked = Asked::new((key, self.has_ends(key.0)), name, what, (process, now_us));
             self.histories.begin(*number, asked);
@@ -167,13 +167,13 @@ impl World {
         let deadline_us = self.at_mono(client, deadline_ms);
         let running = Running {
             scanned,
-            ..Running::new(machine, errand, deadline_us)
+            ..Running::new(machine, app_call, deadline_us)
         };
         self.start(client, op, running);
     }
 
     pub(crate) fn scan_ends(&mut self, client: usize, op: u64, result: Result<ScanDone, Error>) {
-        let Some((_, errand)) = self.note_end(client, op) else {
+        let Some((_, app_call)) = self.record_end(client, op) else {
             return;
         };
         let scanned = self.clients[client].operations[&op].scanned.clone();
@@ -181,7 +181,7 @@ impl World {
             Ok(done) => done,
             Err(error) => {
                 self.coverage.hit("outcome", "scan_failed");
-                self.note_error(op, &error, errand.must_succeed);
+                self.record_error(op, &error, app_call.must_succeed);
                 let numbers = scanned.iter().map(|(number, _)| *number).chain([op]);
                 return numbers.for_each(|number| self.forget_scanned(number));
             }
@@ -189,7 +189,7 @@ impl World {
         self.oracle.counted(op, self.answered(client, op));
         self.forget_scanned(op);
         self.coverage.hit("outcome", "scanned");
-        let bucket = errand.bucket.number;
+        let bucket = app_call.bucket.number;
         let view = Arc::clone(self.clients[client].core.view());
         let mut reached = Vec::new();
         for (number, key) in scanned {
@@ -200,7 +200,7 @@ impl World {
             reached.extend(covered.then_some(key));
             let since = self.lists_epoch(client, (bucket, key));
             self.oracle.went_by(number, since);
-            let name = match errand.bucket.mode {
+            let name = match app_call.bucket.mode {
                 _ if !covered => "scan_cut",
                 _ if done.unsettled.contains(&bytes) => "scan_unsettled",
                 Mode::Lww => {
@@ -220,7 +220,7 @@ impl World {
             self.forget_scanned(number);
         }
         if self.scans_in_session(client) {
-            self.give_out((client, op), &errand, done, &reached);
+            self.give_out((client, op), &app_call, done, &reached);
         }
     }
 
@@ -228,11 +228,11 @@ impl World {
     fn give_out(
         &mut self,
         (client, op): (usize, u64),
-        errand: &Errand,
+        app_call: &AppCall,
         done: ScanDone,
         keys: &[usize],
     ) {
-        let Action::Scan { partition, .. } = errand.action else {
+        let Action::Scan { partition, .. } = app_call.action else {
             return;
         };
         let now = self.client_now(client);
@@ -243,7 +243,7 @@ impl World {
         let unread = |found: &&Found| matches!(found, Found::Unread(_));
         let before = part.iter().filter(unread).count();
         if heeds {
-            part.heed(&self.steps.entry(client).or_default().memory);
+            part.apply_session(&self.steps.entry(client).or_default().memory);
         }
         self.coverage.hit("scan", "in_session");
         if part.iter().filter(unread).count() > before {
@@ -252,7 +252,7 @@ impl World {
         for key in keys.iter().copied() {
             let name = key_bytes(key);
             let found = part.iter().find(|found| *key_of(found) == name);
-            self.give_out_key((client, op), errand, key, found);
+            self.give_out_key((client, op), app_call, key, found);
         }
         let steps = self.steps.entry(client).or_default();
         while !part.is_empty() {
@@ -265,18 +265,18 @@ impl World {
     fn give_out_key(
         &mut self,
         (client, op): (usize, u64),
-        errand: &Errand,
+        app_call: &AppCall,
         key: usize,
         found: Option<&Found>,
     ) {
-        let id = (errand.bucket.number, key);
+        let id = (app_call.bucket.number, key);
         let hash = self.clients[client].core.view().hash(id.0, &key_bytes(key));
         let floor = self.session_floor(client, id, hash);
         if floor.known.is_some() {
             self.coverage.hit("scan", "known_key");
         }
         let version = match found {
-            Some(Found::Unread(_)) => return self.read_scanned(client, errand, key),
+            Some(Found::Unread(_)) => return self.read_scanned(client, app_call, key),
             Some(Found::Whole(scanned)) => Some(scanned.head.version),
             Some(Found::Gone(_, version)) => *version,
             None => None,
@@ -286,7 +286,7 @@ impl World {
         let is_over = |put| causal.may_be_gone(put, until_ms);
         let nothing = BTreeSet::new();
         let purged = self.oracle.floor(id.0);
-        let checked = match errand.bucket.mode {
+        let checked = match app_call.bucket.mode {
             Mode::Lww => floor.check(op, version, purged),
             Mode::Siblings => floor.check_siblings(op, (&nothing, &nothing), is_over),
             // The replicas agree that the key has no value, and do not report the version.
@@ -300,8 +300,8 @@ impl World {
     }
 
     /// Reads separately a key that a scan has found.
-    fn read_scanned(&mut self, client: usize, errand: &Errand, key: usize) {
-        let (level, action) = match errand.bucket.mode {
+    fn read_scanned(&mut self, client: usize, app_call: &AppCall, key: usize) {
+        let (level, action) = match app_call.bucket.mode {
             Mode::Lww | Mode::Siblings => (Some(Level::Quorum), Action::Get),
             Mode::Strong => {
                 let head_only = false;
@@ -309,14 +309,14 @@ impl World {
                 (None, Action::Strong(Ask::Read { head_only, stale }))
             }
         };
-        let errand = Errand {
+        let app_call = AppCall {
             key,
             level,
             action,
-            ..errand.clone()
+            ..app_call.clone()
         };
-        let errand = Box::new(errand);
-        self.schedule(0, Event::Follow { client, errand });
+        let app_call = Box::new(app_call);
+        self.schedule(0, Event::Follow { client, app_call });
     }
 
     fn scan_shows(&mut self, client: usize, number: u64, key: &[u8], done: &ScanDone) {
@@ -341,8 +341,8 @@ impl World {
             margin_ms: self.oracle.expiry_margin_ms(),
             forgets: false,
         };
-        let owners = self.oracle.owners(key);
-        let checked = self.oracle.causal.read(number, &shown, owners);
+        let replicas = self.oracle.replica_count(key);
+        let checked = self.oracle.causal.read(number, &shown, replicas);
         self.check(checked);
     }
 

@@ -47,7 +47,7 @@ pub(crate) struct Scenario {
     /// Longest timeout of an operation, in milliseconds.
     pub(crate) timeout_ms_max: u64,
     /// How long a client waits before it treats a message as unanswered, in milliseconds.
-    pub(crate) patience_ms: u64,
+    pub(crate) timeout_ms: u64,
     pub(crate) network: Rates,
     /// Longest time that a node needs for a request.
     pub(crate) service_us_max: Micros,
@@ -60,7 +60,7 @@ pub(crate) struct Scenario {
     /// Largest skew of a client's clock, in milliseconds.
     pub(crate) client_skew_ms_max: i64,
     /// Chance that the next view is issued before the last one has reached every node.
-    pub(crate) hurry: f64,
+    pub(crate) start_early: f64,
     /// The injected faults, apart from network faults.
     pub(crate) troubles: Vec<Trouble>,
     /// Mean time between two injected faults.
@@ -227,7 +227,7 @@ impl Scenario {
             operations: rng.random_range(OPERATIONS_MIN..=160),
             gap_us: *[2_000, 10_000, 40_000].choose(rng).expect("not empty"),
             timeout_ms_max: *[60, 400, 2_000].choose(rng).expect("not empty"),
-            patience_ms: rng.random_range(30..=600),
+            timeout_ms: rng.random_range(30..=600),
             network,
             service_us_max: *[200, 2_000, 10_000].choose(rng).expect("not empty"),
             sync_us_max: *[300, 3_000, 30_000].choose(rng).expect("not empty"),
@@ -236,7 +236,7 @@ impl Scenario {
             client_skew_ms_max: *[0, 400, CLIENT_SKEW_MS, 3_600_000]
                 .choose(rng)
                 .expect("not empty"),
-            hurry: *[0.0, 0.3, 1.0].choose(rng).expect("not empty"),
+            start_early: *[0.0, 0.3, 1.0].choose(rng).expect("not empty"),
             troubles: troubles.filter(|_| rng.random_bool(likely)).collect(),
             trouble_gap_us: *[40_000, 150_000, 500_000].choose(rng).expect("not empty"),
             decides_views: false,
@@ -429,7 +429,7 @@ impl Scenario {
         self.trouble_gap_us = 40_000;
         self.gap_us = 10_000;
         self.troubles
-            .retain(|t| !matches!(t, Trouble::Damage | Trouble::Perish));
+            .retain(|t| !matches!(t, Trouble::Corruption | Trouble::Perish));
         self.join(rng);
         self
     }
@@ -508,7 +508,7 @@ impl Scenario {
         self.timeout_ms_max = 100;
         self.gap_us = 20_000;
         self.trouble_gap_us = 40_000;
-        self.hurry = 1.0;
+        self.start_early = 1.0;
         let buckets = [Trouble::AddBucket, Trouble::DeleteBucket];
         self.troubles = [buckets, [Trouble::Crash; 2]].concat();
     }
@@ -552,7 +552,7 @@ impl Scenario {
             self.nodes = 4;
         }
         // Corruption could hit the only remaining copy.
-        let ends = [Trouble::Damage, Trouble::Perish, Trouble::Joint];
+        let ends = [Trouble::Corruption, Trouble::Perish, Trouble::Joint];
         self.troubles.retain(|trouble| !ends.contains(trouble));
         if rng.random_bool(0.3) {
             self.troubles.extend([Trouble::Joint; 2]);

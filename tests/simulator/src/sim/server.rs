@@ -2,7 +2,7 @@
 //! that loses unsynced writes.
 
 use super::Fault;
-use super::background::Upkeep;
+use super::background::Background;
 use super::incarnation::Known;
 use super::metadata::Part;
 use super::network::Link;
@@ -12,7 +12,6 @@ use super::siblings::Kept;
 use super::wal::LoggedStore;
 use super::world::{Event, World};
 use annulet_protocol::batch;
-use annulet_protocol::clock::{HybridClock, Stamp};
 use annulet_protocol::codec;
 use annulet_protocol::hash::storage_key;
 use annulet_protocol::ids::{Incarnation, NodeId};
@@ -20,17 +19,18 @@ use annulet_protocol::message::{
     Answer, Failure, FailureKind, Load, Operation, Read, Refusal, RefusalKind, Reply, Request,
     Source,
 };
-use annulet_protocol::rebalance::CopyArc;
+use annulet_protocol::rebalance::StreamRange;
 use annulet_protocol::record::Head;
 use annulet_protocol::register::message::ReadRegister;
 use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::scan::Scan;
+use annulet_protocol::timestamp::{HybridClock, Stamp};
 use annulet_protocol::view::View;
 use annulet_replica::key_queue::KeyQueues;
 use annulet_replica::rebalance::ownership::OwnershipChange;
 use annulet_replica::repair::fingerprints::Fingerprints;
 use annulet_replica::repair::marks::{Loss, RangeMarks};
-use annulet_replica::rules::{Demand, FullQuota, Moment, Mutation, ReadAnswers, Replica};
+use annulet_replica::rules::{Demand, FullQuota, Mutation, ReadAnswers, Replica, RequestContext};
 use annulet_replica::storage::durability::{DurabilityBarrier, SyncPoint};
 use annulet_replica::storage::layout;
 use annulet_replica::storage::{Family, Store};
@@ -86,7 +86,7 @@ pub(crate) struct Server {
     pub(crate) clock_trusted: bool,
     pub(crate) disk_full: bool,
     pub(crate) full_quotas: Vec<FullQuota>,
-    pub(crate) upkeep: Upkeep,
+    pub(crate) background: Background,
     /// Ranges that it has gained in its view and still has to clear.
     pub(crate) unready: Vec<OwnershipChange>,
     /// Its previous view.
@@ -121,7 +121,7 @@ enum Question<'a> {
     Read(&'a Read),
     Register(&'a ReadRegister),
     Scan(&'a Scan),
-    Copy(&'a CopyArc),
+    Copy(&'a StreamRange),
     Repair(&'a RepairQuestion),
 }
 
@@ -177,7 +177,7 @@ impl Server {
             clock_trusted: true,
             disk_full: false,
             full_quotas: Vec::new(),
-            upkeep: Upkeep::new(0, fault),
+            background: Background::new(0, fault),
             unready: Vec::new(),
             queue_max: QUEUE_MAX,
             stalled_until_us: 0,
@@ -204,8 +204,8 @@ impl Server {
     }
 
     /// The context in which the node evaluates a read.
-    pub(crate) fn moment(&self, now_ms: u64) -> Moment<'_> {
-        Moment {
+    pub(crate) fn context(&self, now_ms: u64) -> RequestContext<'_> {
+        RequestContext {
             now_ms,
             safe_ms: now_ms - self.step_ms,
             started_ms: self.started_ms,
@@ -326,7 +326,7 @@ impl World {
         let unfold = |queued: &mut Queued| batch::unfold(&mut queued.request.operations);
         let folds: Vec<_> = batch.iter_mut().map(unfold).collect();
         let (reads, writes) = split(&batch);
-        self.note_operations(&batch);
+        self.record_operations(&batch);
         let reads_first = self.rng.random_bool(0.5);
         let mut read = None;
         if reads_first {
@@ -347,14 +347,14 @@ impl World {
                 Operation::Read(_)
                 | Operation::ReadRegister(_)
                 | Operation::Scan(_)
-                | Operation::CopyArc(_) => {
+                | Operation::StreamRange(_) => {
                     point = point.max(read_point);
                     found.next().expect("one answer for each read")
                 }
                 // The node does not hold these answers back for a sync.
                 Operation::Repair(_) => found.next().expect("one answer for each read"),
-                Operation::Spread(spread) => {
-                    self.servers[server].confirm(request.epoch, spread);
+                Operation::Replicated(replicated) => {
+                    self.servers[server].confirm(request.epoch, replicated);
                     Answer::Written(Default::default())
                 }
                 Operation::ReadMany(_) | Operation::WriteMany(_) | Operation::Unknown => {
@@ -378,7 +378,7 @@ impl World {
                 epoch,
                 results,
             };
-            self.note_waiting(server, &parked);
+            self.record_waiting(server, &parked);
             self.servers[server].parked.push(parked);
         }
         self.release(server);
@@ -413,31 +413,31 @@ impl World {
         let mut all = Vec::new();
         let mut point = SyncPoint::NONE;
         for (epoch, question) in asked {
-            let moment = at.moment(now_ms);
+            let context = at.context(now_ms);
             let ReadAnswers {
                 answers,
                 touched,
-                damaged,
+                corrupt,
             } = match question {
-                Question::Read(read) => at.replica.read(&at.store, moment, [(*epoch, *read)]),
+                Question::Read(read) => at.replica.read(&at.store, context, [(*epoch, *read)]),
                 Question::Register(read) => {
                     let reads = [(*epoch, *read)];
-                    at.replica.read_registers(&at.store, moment, reads)
+                    at.replica.read_registers(&at.store, context, reads)
                 }
-                Question::Scan(scan) => at.replica.scan(&at.store, moment, [(*epoch, *scan)]),
+                Question::Scan(scan) => at.replica.scan(&at.store, context, [(*epoch, *scan)]),
                 Question::Copy(asked) => {
                     let asked = [(*epoch, *asked)];
-                    at.replica.copy(&at.store, moment, &at.fingerprints, asked)
+                    at.replica.copy(&at.store, context, &at.fingerprints, asked)
                 }
                 Question::Repair(asked) => {
                     let fingerprints = &at.fingerprints;
                     let asked = [(*epoch, *asked)];
                     at.replica
-                        .answer_repairs(&at.store, moment, fingerprints, asked)
+                        .answer_repairs(&at.store, context, fingerprints, asked)
                 }
             };
             point = point.max(at.gate.rests_on(touched));
-            at.upkeep.damaged.extend(damaged);
+            at.background.corrupt.extend(corrupt);
             all.extend(answers);
         }
         self.options.fault.hide_corruption(&mut all);
@@ -456,25 +456,27 @@ impl World {
         let at = &mut self.servers[server];
         let view = Arc::clone(&at.view);
         let stamp = at.clock.reserve(now_ms, writes.len() as u64);
-        let moment = Moment {
+        let context = RequestContext {
             stamp,
             marks: if self.options.fault.ignores_marks(at, writes) {
                 RangeMarks::NONE
             } else {
                 &at.marks
             },
-            ..at.moment(now_ms)
+            ..at.context(now_ms)
         };
         let kept = Kept::before(&at.store, &view, writes);
         let decided = at.replica.decide(
             &at.store,
-            moment,
+            context,
             writes.iter().map(|(epoch, m)| (*epoch, m)),
         );
         let mut decided = decided.expect("a store in memory does not fail");
         at.index(&mut decided, now_ms);
-        at.upkeep.damaged.extend(decided.damaged.iter().cloned());
-        at.upkeep.forwarder.handle_queued(&decided.forwarded);
+        at.background
+            .corrupt
+            .extend(decided.corrupt.iter().cloned());
+        at.background.forwarder.handle_queued(&decided.forwarded);
         let ahead = too_far_ahead(at, now_ms, writes, &decided.answers);
         let point = decided.enter(&mut at.gate);
         if decided.needs_sync {
@@ -500,7 +502,7 @@ impl World {
             self.oracle.fail("skew", why);
         }
         for ((_, mutation), answer) in writes.iter().zip(&decided.answers) {
-            self.note_taken(server, mutation, answer);
+            self.record_taken(server, mutation, answer);
         }
         if needs_sync {
             self.begin_sync(server);
@@ -512,23 +514,23 @@ impl World {
     }
 
     /// Records an accepted write, and checks that a node with a full disk accepts no new value.
-    fn note_taken(&mut self, server: usize, mutation: &Mutation, answer: &Answer) {
+    fn record_taken(&mut self, server: usize, mutation: &Mutation, answer: &Answer) {
         if matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Closed) {
             self.coverage.hit("purge", "late_handoff_refused");
         }
         if let Answer::Written(_) = answer {
-            self.note_end_taken(mutation);
-            self.note_overdue(mutation);
+            self.record_end_taken(mutation);
+            self.record_overdue(mutation);
         }
         if let (Mutation::Hint(hint), Answer::Written(_)) = (mutation, answer) {
             self.oracle.stored(hint.record.head.version, true);
         }
-        if let (Mutation::Mint(mint), Answer::Minted(_)) = (mutation, answer) {
+        if let (Mutation::AssignDot(assign), Answer::DotAssigned(_)) = (mutation, answer) {
             if self.servers[server].disk_full {
-                let why = format!("node {server} coordinated {mint:?}");
+                let why = format!("node {server} coordinated {assign:?}");
                 self.oracle.fail("full", why);
             }
-            let checked = self.oracle.causal.stored(&mint.write.value);
+            let checked = self.oracle.causal.stored(&assign.write.value);
             self.check(checked);
         }
         if let (Mutation::Accept(accept), Answer::Accepted(_)) = (mutation, answer) {
@@ -551,7 +553,7 @@ impl World {
     }
 
     /// Records an expiry that a node accepted.
-    fn note_end_taken(&mut self, mutation: &Mutation) {
+    fn record_end_taken(&mut self, mutation: &Mutation) {
         let (version, expiry) = match mutation {
             Mutation::Touch(touch) => (touch.version, Some(touch.expiry)),
             Mutation::Write(write) => (write.record.head.version, write.record.head.expiry),
@@ -563,13 +565,13 @@ impl World {
     }
 
     /// Applies mutations that the node generates itself, or that the simulator injects.
-    pub(crate) fn note(&mut self, server: usize, mutations: &[Mutation]) {
+    pub(crate) fn apply_background(&mut self, server: usize, mutations: &[Mutation]) {
         let epoch = self.servers[server].view.ordinal();
         let mutations: Vec<_> = mutations.iter().map(|m| (epoch, m.clone())).collect();
         self.decide_writes(server, &mutations);
     }
 
-    fn note_operations(&mut self, batch: &[Queued]) {
+    fn record_operations(&mut self, batch: &[Queued]) {
         for operation in batch.iter().flat_map(|queued| &queued.request.operations) {
             let name = match operation {
                 Operation::Read(read) if read.head_only => "read_head",
@@ -583,16 +585,16 @@ impl World {
                     Source::Handoff => "write_handoff",
                 },
                 Operation::Hint(_) => "hint",
-                Operation::Mint(mint) if mint.owners.is_empty() => "mint",
-                Operation::Mint(_) => "mint_hint",
-                Operation::Merge(merge) if !merge.owners.is_empty() => "merge_hint",
+                Operation::AssignDot(assign) if assign.replicas.is_empty() => "mint",
+                Operation::AssignDot(_) => "mint_hint",
+                Operation::Merge(merge) if !merge.replicas.is_empty() => "merge_hint",
                 Operation::Merge(_) => "merge",
                 Operation::Compare(_) => "compare",
-                Operation::Spread(_) => "spread",
+                Operation::Replicated(_) => "spread",
                 Operation::Touch(_) => "touch",
                 Operation::Scan(_) => "scan",
-                Operation::CopyArc(asked) if asked.digest.is_some() => "copy_compared",
-                Operation::CopyArc(_) => "copy",
+                Operation::StreamRange(asked) if asked.digest.is_some() => "copy_compared",
+                Operation::StreamRange(_) => "copy",
                 Operation::ReadRegister(_) => "read_register",
                 Operation::Prepare(_) => "prepare",
                 Operation::Accept(_) => "accept",
@@ -637,7 +639,7 @@ impl World {
     ) {
         let now_us = self.now_us;
         let at = &self.servers[server];
-        at.upkeep
+        at.background
             .forwarder
             .annotate(&mut results, &at.view, now_us / 1_000);
         for answer in &results {
@@ -775,7 +777,7 @@ fn question(operation: &Operation) -> Option<Question<'_>> {
         Operation::Read(read) => Some(Question::Read(read)),
         Operation::ReadRegister(read) => Some(Question::Register(read)),
         Operation::Scan(scan) => Some(Question::Scan(scan)),
-        Operation::CopyArc(asked) => Some(Question::Copy(asked)),
+        Operation::StreamRange(asked) => Some(Question::Copy(asked)),
         Operation::Repair(asked) => Some(Question::Repair(asked)),
         _ => None,
     }

@@ -6,12 +6,12 @@ use super::oracle::KeyId;
 use super::world::{World, key_bytes};
 use annulet_coordinator::session::Session;
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::level::Level;
 use annulet_protocol::record::Version;
 use annulet_protocol::session::{Known, Token};
 use annulet_protocol::siblings::Siblings;
+use annulet_protocol::timestamp::Stamp;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The history of one session, as tracked by both the oracle and the client.
@@ -20,7 +20,7 @@ pub(crate) struct Steps {
     pub(crate) memory: Session,
     versions: BTreeMap<KeyId, Version>,
     /// The puts that the session has seen live, and those that it has seen removed.
-    standing: BTreeMap<KeyId, BTreeSet<u64>>,
+    live: BTreeMap<KeyId, BTreeSet<u64>>,
     gone: BTreeMap<KeyId, BTreeSet<u64>>,
     registers: BTreeMap<KeyId, Registers>,
 }
@@ -39,7 +39,7 @@ struct Registers {
 pub(crate) struct Floor {
     pub(crate) known: Option<Known>,
     version: Option<Version>,
-    pub(crate) standing: BTreeSet<u64>,
+    pub(crate) live: BTreeSet<u64>,
     gone: BTreeSet<u64>,
     register: Registers,
 }
@@ -50,7 +50,7 @@ pub(crate) enum News {
     /// The puts in `standing` are live. All others known at the start of the read are removed.
     Read {
         known: BTreeSet<u64>,
-        standing: BTreeSet<u64>,
+        live: BTreeSet<u64>,
     },
     /// The put `stands`, if any, is live. The puts that the write had seen are removed.
     Written {
@@ -88,7 +88,7 @@ impl World {
         Floor {
             known: steps.memory.floor(hash).cloned(),
             version: steps.versions.get(&key).copied(),
-            standing: of(&steps.standing).unwrap_or_default(),
+            live: of(&steps.live).unwrap_or_default(),
             gone: of(&steps.gone).unwrap_or_default(),
             register: steps.registers.get(&key).copied().unwrap_or_default(),
         }
@@ -118,13 +118,13 @@ impl World {
         let known = Known::Siblings(record.bare());
         if self.session_notes(client, key, known, level) {
             let steps = self.steps.entry(client).or_default();
-            let before = steps.standing.entry(key).or_default();
+            let before = steps.live.entry(key).or_default();
             let gone = steps.gone.entry(key).or_default();
             match news {
-                News::Read { known, standing } => {
-                    let missing: Vec<_> = known.difference(&standing).collect();
+                News::Read { known, live } => {
+                    let missing: Vec<_> = known.difference(&live).collect();
                     gone.extend(missing);
-                    before.extend(standing);
+                    before.extend(live);
                     before.retain(|put| !gone.contains(put));
                 }
                 News::Written { stands, seen } => {
@@ -208,18 +208,18 @@ impl Floor {
         Ok(())
     }
 
-    /// Like `check`, for siblings. `shown` holds the puts in the record, and `given` those returned
+    /// Like `check`, for siblings. `shown` holds the puts in the record, and `returned` those returned
     /// to the application. `is_over` reports whether a value may be gone by now.
     pub(crate) fn check_siblings(
         &self,
         op: u64,
-        (shown, given): (&BTreeSet<u64>, &BTreeSet<u64>),
+        (shown, returned): (&BTreeSet<u64>, &BTreeSet<u64>),
         is_over: impl Fn(u64) -> bool,
     ) -> Wrong {
         // An expired value leaves no trace, so a late duplicate may be assigned a new dot. The
         // value is then in the record, but is never returned.
-        let again = self.gone.intersection(given).next();
-        let lost = self.standing.difference(shown).find(|put| !is_over(**put));
+        let again = self.gone.intersection(returned).next();
+        let lost = self.live.difference(shown).find(|put| !is_over(**put));
         if let Some(put) = again.or(lost) {
             let why = format!("read {op} shows {shown:?}, which contradicts its session on {put}");
             return Err(("session", why));
@@ -233,16 +233,16 @@ mod tests {
     use super::*;
 
     /// The oracle, if any, that rejects a read in a session that saw put 1 removed and put 2 live.
-    fn checked(shown: &[u64], given: &[u64]) -> Option<&'static str> {
+    fn checked(shown: &[u64], returned: &[u64]) -> Option<&'static str> {
         let floor = Floor {
             gone: BTreeSet::from([1]),
-            standing: BTreeSet::from([2]),
+            live: BTreeSet::from([2]),
             ..Floor::default()
         };
         let puts = |numbers: &[u64]| numbers.iter().copied().collect::<BTreeSet<_>>();
         let shown = puts(shown);
-        let given = puts(given);
-        let read = floor.check_siblings(3, (&shown, &given), |_| false);
+        let returned = puts(returned);
+        let read = floor.check_siblings(3, (&shown, &returned), |_| false);
         read.err().map(|(oracle, _)| oracle)
     }
 

@@ -4,7 +4,7 @@ use super::causal::{Shown, Wrong};
 use super::client::Machine;
 use super::corruption::held_siblings;
 use super::sessions::{Floor, News};
-use super::workload::{Action, Errand, value_of};
+use super::workload::{Action, AppCall, value_of};
 use super::world::World;
 use annulet_coordinator::client::OpContext;
 use annulet_coordinator::siblings::delete::{self, SiblingsDelete};
@@ -36,11 +36,11 @@ impl World {
     pub(crate) fn make_of_siblings(
         &mut self,
         (client, floor): (usize, &Floor),
-        errand: &Errand,
+        app_call: &AppCall,
         start: OpContext,
         op: u64,
     ) -> Result<Machine, Error> {
-        let key = (errand.bucket.number, errand.key);
+        let key = (app_call.bucket.number, app_call.key);
         let memory = self.recall(key);
         let now = self.client_now(client);
         let read = |start, head_only| {
@@ -50,7 +50,7 @@ impl World {
                 None => read,
             })
         };
-        match errand.action {
+        match app_call.action {
             Action::Get => read(start, false).map(Machine::GetSiblings),
             Action::Exists => read(start, true).map(Machine::ExistsSiblings),
             Action::Renew { touch } => self.make_renewal(touch, start, op),
@@ -59,7 +59,7 @@ impl World {
                 let core = &self.clients[client].core;
                 let now_ms = core.clock.corrected_ms(now);
                 let ends_ms = ttl_ms
-                    .or(errand.bucket.ttl_ms)
+                    .or(app_call.bucket.ttl_ms)
                     .map(|ttl_ms| now_ms + ttl_ms);
                 let Memory { context, seen } = memory.unwrap_or_default();
                 let write = Write::seal(key.0, &start.key, start.op, value, ends_ms);
@@ -105,19 +105,19 @@ impl World {
         op: u64,
         result: Result<SiblingsDone, Error>,
     ) {
-        let Some((exists, errand)) = self.note_end(client, op) else {
+        let Some((exists, app_call)) = self.record_end(client, op) else {
             return;
         };
         let done = match result {
             Ok(done) => done,
             Err(error) => {
                 self.coverage.hit("outcome", "read_failed");
-                self.note_error(op, &error, errand.must_succeed);
+                self.record_error(op, &error, app_call.must_succeed);
                 return self.oracle.causal.forget(op);
             }
         };
         self.oracle.counted(op, self.answered(client, op));
-        self.follow(&errand);
+        self.follow(&app_call);
         if exists {
             // `exists` judges values as a get does, but returns none.
             self.coverage.hit("outcome", "siblings_exist");
@@ -133,7 +133,7 @@ impl World {
         let causal = &self.oracle.causal;
         // If no value is live, the record may omit values.
         let all: Vec<_> = record.map(|one| causal.value(&one.write)).collect();
-        let key = (errand.bucket.number, errand.key);
+        let key = (app_call.bucket.number, app_call.key);
         let shown = Shown {
             live: done.values.iter().map(|one| &one.write.value).collect(),
             at_ms: self.true_ms(),
@@ -141,42 +141,42 @@ impl World {
             all: all.clone(),
             forgets: done.record.past().len() >= PAST_MAX,
         };
-        let owners = self.oracle.owners(key);
+        let replicas = self.oracle.replica_count(key);
         let (floor, level) = self.floor_of(client, op);
         let causal = &self.oracle.causal;
-        let standing = causal.numbers(&all);
-        let given = causal.numbers(shown.live.iter().copied());
+        let live = causal.numbers(&all);
+        let returned = causal.numbers(shown.live.iter().copied());
         let over = |put| causal.may_be_gone(put, shown.at_ms + shown.margin_ms);
-        let given = causal.without_returned(&given, shown.forgets);
-        let checked = floor.check_siblings(op, (&standing, &given), over);
+        let returned = causal.without_returned(&returned, shown.forgets);
+        let checked = floor.check_siblings(op, (&live, &returned), over);
         self.check(checked);
         let news = News::Read {
-            known: floor.standing,
-            standing,
+            known: floor.live,
+            live,
         };
         self.session_saw_siblings(client, key, (&done.record, level), news);
-        let checked = self.oracle.causal.read(op, &shown, owners);
+        let checked = self.oracle.causal.read(op, &shown, replicas);
         self.check(checked);
         let context = done.context.clone();
         let seen = self.oracle.causal.seen_by(&all);
-        self.begin_renewal((client, op), &errand, (done, seen.clone()));
+        self.begin_renewal((client, op), &app_call, (done, seen.clone()));
         self.remember(key, Memory { context, seen });
     }
 
     pub(crate) fn siblings_put(&mut self, client: usize, op: u64, result: Result<PutDone, Error>) {
-        let Some((_, errand)) = self.note_end(client, op) else {
+        let Some((_, app_call)) = self.record_end(client, op) else {
             return;
         };
         let done = match result {
             Ok(done) => done,
-            Err(error) => return self.siblings_failed(op, &error, &errand),
+            Err(error) => return self.siblings_failed(op, &error, &app_call),
         };
         self.oracle.counted(op, self.answered(client, op));
-        self.follow(&errand);
+        self.follow(&app_call);
         self.coverage.hit("outcome", "minted");
         self.oracle.causal.written(op);
         let (_, level) = self.floor_of(client, op);
-        let key = (errand.bucket.number, errand.key);
+        let key = (app_call.bucket.number, app_call.key);
         let record = done.record.iter();
         let all: Vec<_> = record.map(|one| one.write.value.clone()).collect();
         let news = News::Written {
@@ -185,7 +185,7 @@ impl World {
             seen: self.oracle.causal.seen_before(op),
         };
         self.session_saw_siblings(client, key, (&done.record, level), news);
-        self.continue_renewal(client, &errand, &done.record);
+        self.continue_renewal(client, &app_call, &done.record);
         match done.context {
             Some(context) => {
                 let seen = self.oracle.causal.seen_after(op);
@@ -202,7 +202,7 @@ impl World {
         op: u64,
         result: Result<Bytes, Error>,
     ) {
-        let Some((_, errand)) = self.note_end(client, op) else {
+        let Some((_, app_call)) = self.record_end(client, op) else {
             return;
         };
         match result {
@@ -212,19 +212,19 @@ impl World {
             }
             Ok(context) => {
                 self.oracle.counted(op, self.answered(client, op));
-                self.follow(&errand);
+                self.follow(&app_call);
                 self.coverage.hit("outcome", "siblings_deleted");
                 self.oracle.causal.written(op);
-                self.session_deleted((client, op), &errand, &context);
+                self.session_deleted((client, op), &app_call, &context);
             }
-            Err(error) => self.siblings_failed(op, &error, &errand),
+            Err(error) => self.siblings_failed(op, &error, &app_call),
         }
     }
 
     /// Records that a session has deleted the values that this context covers.
-    fn session_deleted(&mut self, (client, op): (usize, u64), errand: &Errand, context: &Bytes) {
-        let key = (errand.bucket.number, errand.key);
-        let bytes = super::world::key_bytes(errand.key);
+    fn session_deleted(&mut self, (client, op): (usize, u64), app_call: &AppCall, context: &Bytes) {
+        let key = (app_call.bucket.number, app_call.key);
+        let bytes = super::world::key_bytes(app_call.key);
         if let Ok(seen) = Siblings::unseal(key.0, &bytes, context) {
             let (_, level) = self.floor_of(client, op);
             let news = News::Written {
@@ -243,8 +243,8 @@ impl World {
         (floor.unwrap_or_default(), level.unwrap_or(Level::One))
     }
 
-    fn siblings_failed(&mut self, op: u64, error: &Error, errand: &Errand) {
-        self.note_error(op, error, errand.must_succeed);
+    fn siblings_failed(&mut self, op: u64, error: &Error, app_call: &AppCall) {
+        self.record_error(op, error, app_call.must_succeed);
         match error.outcome() {
             Some(Outcome::NotApplied) => {
                 self.coverage.hit("outcome", "not_applied");
@@ -298,7 +298,8 @@ impl Kept {
                 &merge.key,
             );
             // A corrupt record, or a merge that is refused entirely, changes nothing.
-            let Some(stored) = held_siblings(store, &at).filter(|_| merge.owners.is_empty()) else {
+            let Some(stored) = held_siblings(store, &at).filter(|_| merge.replicas.is_empty())
+            else {
                 continue;
             };
             kept.keys.insert(at, values(&stored.record));

@@ -2,11 +2,11 @@
 
 use super::Fault;
 use super::client::{Machine, Running};
-use super::histories::{Asked, Moment, What};
+use super::histories::{Asked, ReadTime, What};
 use super::oracle::KeyId;
 use super::server::State;
 use super::views::learned;
-use super::workload::{Action, Errand, value_of};
+use super::workload::{Action, AppCall, value_of};
 use super::world::{Event, STRONG, VALUE_BYTES_MAX, World, key_bytes};
 use annulet_coordinator::Outgoing;
 use annulet_coordinator::client::{Call, OpContext};
@@ -200,7 +200,7 @@ impl World {
     }
 
     /// Begins an operation on a key of a strong bucket as the client's shell does.
-    pub(crate) fn call_strong(&mut self, client: usize, errand: Errand, ask: &Ask) {
+    pub(crate) fn call_strong(&mut self, client: usize, app_call: AppCall, ask: &Ask) {
         let life = self.clients[client].life;
         if ask.life().is_some_and(|of| of != life) {
             return;
@@ -208,29 +208,29 @@ impl World {
         let op = self.next_number();
         let now_us = self.now_us;
         self.trace
-            .line(now_us, || format!("c{client} op{op} calls {errand:?}"));
+            .line(now_us, || format!("c{client} op{op} calls {app_call:?}"));
         let now = self.client_now(client);
         let call = Call {
-            bucket: &errand.bucket.name,
-            key: key_bytes(errand.key),
+            bucket: &app_call.bucket.name,
+            key: key_bytes(app_call.key),
             level: None,
-            timeout_ms: errand.timeout_ms,
+            timeout_ms: app_call.timeout_ms,
         };
         let started = self.clients[client].core.begin(now, ask.side(), call);
-        let made = started.and_then(|start| self.make_strong(client, &errand, (op, ask), start));
+        let made = started.and_then(|start| self.make_strong(client, &app_call, (op, ask), start));
         match made {
             Ok(running) => {
                 self.coverage.hit("strong call", ask.name());
                 self.start(client, op, running);
             }
-            Err(error) => self.strong_refused(&errand, ask, &error),
+            Err(error) => self.strong_refused(&app_call, ask, &error),
         }
     }
 
     fn make_strong(
         &mut self,
         client: usize,
-        errand: &Errand,
+        app_call: &AppCall,
         (op, ask): (u64, &Ask),
         start: OpContext,
     ) -> Result<Running, Error> {
@@ -245,7 +245,7 @@ impl World {
                 condition,
             })
         };
-        let mut errand = errand.clone();
+        let mut app_call = app_call.clone();
         let name = start.op;
         let task = match ask {
             Ask::Read { head_only, stale } => Task::Read {
@@ -258,7 +258,7 @@ impl World {
                     life: self.clients[client].life,
                 };
                 let update = Some(update.clone().unwrap_or_else(new));
-                errand.action = Action::Strong(Ask::Look { update });
+                app_call.action = Action::Strong(Ask::Look { update });
                 let head_only = false;
                 let stale = false;
                 Task::Read { head_only, stale }
@@ -280,7 +280,7 @@ impl World {
         };
         let what = history_entry(ask, &task);
         let deadline_us = self.at_mono(client, start.deadline_ms);
-        let key = (errand.bucket.number, errand.key);
+        let key = (app_call.bucket.number, app_call.key);
         let floor = self.session_floor(client, key, start.hash);
         let mut machine = self.strong_machine(ask, start, task)?;
         if matches!(ask, Ask::Look { .. } | Ask::Commit { .. }) {
@@ -293,7 +293,7 @@ impl World {
         let who = (process, self.now_us);
         let asked = Asked::new((key, self.has_ends(key.0)), name, what, who);
         self.histories.begin(op, asked);
-        let mut running = Running::new(Machine::Strong(machine), errand, deadline_us);
+        let mut running = Running::new(Machine::Strong(machine), app_call, deadline_us);
         running.floor = floor;
         Ok(running)
     }
@@ -334,17 +334,17 @@ impl World {
     }
 
     /// The core refused before anything was sent.
-    fn strong_refused(&mut self, errand: &Errand, ask: &Ask, error: &Error) {
+    fn strong_refused(&mut self, app_call: &AppCall, ask: &Ask, error: &Error) {
         self.coverage.hit("outcome", "invalid_input");
         let long = matches!(ask, Ask::Set { bytes, .. } if *bytes > VALUE_BYTES_MAX as usize);
         if error.kind() != ErrorKind::InvalidInput || !long {
-            let why = format!("{errand:?} was refused: {error}");
+            let why = format!("{app_call:?} was refused: {error}");
             self.oracle.fail("level", why);
         }
     }
 
     /// Records the Paxos messages that an operation sends.
-    pub(crate) fn note_round(&mut self, op: u64, send: &Outgoing) {
+    pub(crate) fn record_round(&mut self, op: u64, send: &Outgoing) {
         match &send.operation {
             Operation::Prepare(prepare) if self.histories.prepares(op, prepare.ballot) => {
                 self.coverage.hit("strong", "another_round");
@@ -366,40 +366,40 @@ impl World {
         op: u64,
         result: Result<StrongDone, Error>,
     ) {
-        let Some((_, errand)) = self.note_end(client, op) else {
+        let Some((_, app_call)) = self.record_end(client, op) else {
             return;
         };
-        let Action::Strong(ask) = errand.action.clone() else {
+        let Action::Strong(ask) = app_call.action.clone() else {
             return;
         };
-        let moment = Moment {
+        let context = ReadTime {
             now_us: self.now_us,
             at_ms: self.true_ms(),
             margin_ms: self.oracle.expiry_margin_ms(),
-            floor: self.oracle.floor(errand.bucket.number),
+            floor: self.oracle.floor(app_call.bucket.number),
         };
         match result {
             Ok(done) => {
-                self.note_done(op, &ask, &done);
-                self.session_goes_on((client, op), &errand, &ask, &done);
+                self.record_done(op, &ask, &done);
+                self.session_goes_on((client, op), &app_call, &ask, &done);
                 let checked = match (&ask, done.written, &done.resolved) {
                     (Ask::Read { .. } | Ask::Look { .. }, _, _) => {
-                        self.histories.read(op, &done, moment)
+                        self.histories.read(op, &done, context)
                     }
                     (Ask::Increment { .. }, _, _) => {
-                        self.histories.incremented(op, &done, moment.now_us)
+                        self.histories.incremented(op, &done, context.now_us)
                     }
-                    (_, _, Some(said)) => self.histories.resolved(op, said, moment.now_us),
-                    (_, Some(version), None) => self.histories.written(op, version, moment.now_us),
+                    (_, _, Some(said)) => self.histories.resolved(op, said, context.now_us),
+                    (_, Some(version), None) => self.histories.written(op, version, context.now_us),
                     (_, None, None) => {
                         self.histories.forget(op);
                         Ok(())
                     }
                 };
                 self.check(checked);
-                self.go_on(client, &errand, ask, &done);
+                self.go_on(client, &app_call, ask, &done);
             }
-            Err(error) => self.strong_failed((client, op), errand, ask, &error),
+            Err(error) => self.strong_failed((client, op), app_call, ask, &error),
         }
     }
 
@@ -407,7 +407,7 @@ impl World {
     fn session_goes_on(
         &mut self,
         (client, op): (usize, u64),
-        errand: &Errand,
+        app_call: &AppCall,
         ask: &Ask,
         done: &StrongDone,
     ) {
@@ -415,7 +415,7 @@ impl World {
         match ask {
             Ask::Read { .. } | Ask::Look { .. } => {
                 let (floor, _) = self.floor_of(client, op);
-                let purged = Ballot::last_of(self.oracle.floor(errand.bucket.number).0);
+                let purged = Ballot::last_of(self.oracle.floor(app_call.bucket.number).0);
                 let checked = floor.check_register(op, version.unwrap_or(purged), done.stale);
                 self.check(checked);
             }
@@ -427,12 +427,12 @@ impl World {
             | Ask::Increment { .. } => {}
         }
         if let Some(version) = version {
-            let key = (errand.bucket.number, errand.key);
+            let key = (app_call.bucket.number, app_call.key);
             self.session_saw_register(client, key, (version, done.stale));
         }
     }
 
-    fn note_done(&mut self, op: u64, ask: &Ask, done: &StrongDone) {
+    fn record_done(&mut self, op: u64, ask: &Ask, done: &StrongDone) {
         let Some(asked) = self.histories.under_way(op) else {
             return;
         };
@@ -462,14 +462,14 @@ impl World {
     }
 
     /// Continues the update that an operation belongs to, or may schedule a follow-up operation.
-    fn go_on(&mut self, client: usize, errand: &Errand, ask: Ask, done: &StrongDone) {
+    fn go_on(&mut self, client: usize, app_call: &AppCall, ask: Ask, done: &StrongDone) {
         if let Ask::Look {
             update: Some(mut update),
         } = ask
         {
             let seen = done.head.filter(|_| done.live).map(|head| head.version);
             update.state.saw(seen);
-            return self.commit(client, errand, update);
+            return self.commit(client, app_call, update);
         }
         if self.quiet || !self.rng.random_bool(self.scenario.follow) {
             return;
@@ -489,41 +489,41 @@ impl World {
             _ => read(false),
         };
         let ask = self.or_increment(ask, None);
-        let errand = Errand {
+        let app_call = AppCall {
             action: Action::Strong(ask),
-            ..errand.clone()
+            ..app_call.clone()
         };
         let client = self.rng.random_range(0..self.clients.len());
-        let errand = Box::new(errand);
-        self.schedule(1, Event::Follow { client, errand });
+        let app_call = Box::new(app_call);
+        self.schedule(1, Event::Follow { client, app_call });
     }
 
-    fn commit(&mut self, client: usize, errand: &Errand, update: Loop) {
+    fn commit(&mut self, client: usize, app_call: &AppCall, update: Loop) {
         let now_ms = self.client_now(client).mono_ms;
         match update.state.budget_ms(now_ms) {
             Ok(timeout_ms) => {
-                let errand = Errand {
+                let app_call = AppCall {
                     action: Action::Strong(Ask::Commit { update }),
                     timeout_ms,
-                    ..errand.clone()
+                    ..app_call.clone()
                 };
-                let errand = Box::new(errand);
-                self.schedule(0, Event::Follow { client, errand });
+                let app_call = Box::new(app_call);
+                self.schedule(0, Event::Follow { client, app_call });
             }
             Err(_) => self.coverage.hit("strong", "update_late"),
         }
     }
 
-    fn strong_failed(&mut self, at: (usize, u64), errand: Errand, ask: Ask, error: &Error) {
+    fn strong_failed(&mut self, at: (usize, u64), app_call: AppCall, ask: Ask, error: &Error) {
         let (client, op) = at;
         // Simulated grace periods can be shorter than a round. A write that is older than the purge
         // floor then has an unknown outcome, even in a quiet cluster.
-        let floor = self.oracle.floor(errand.bucket.number);
+        let floor = self.oracle.floor(app_call.bucket.number);
         let is_purged = error.op_id().is_some_and(|id| id.since().number <= floor.0);
-        if errand.must_succeed && is_purged {
+        if app_call.must_succeed && is_purged {
             self.coverage.hit("exemption", "write_below_floor_failed");
         }
-        self.note_error(op, error, errand.must_succeed && !is_purged);
+        self.record_error(op, error, app_call.must_succeed && !is_purged);
         let conflict = error.kind() == ErrorKind::Conflict;
         // A conflict can also mean that a `resolve` has aborted the write.
         let not_held = conflict && error.message().contains("the condition does not hold");
@@ -553,13 +553,13 @@ impl World {
                 return self.coverage.hit("strong", "update_late");
             };
             let update = Some(update);
-            let errand = Errand {
+            let app_call = AppCall {
                 action: Action::Strong(Ask::Look { update }),
                 timeout_ms,
-                ..errand
+                ..app_call
             };
-            let errand = Box::new(errand);
-            self.schedule(0, Event::Follow { client, errand });
+            let app_call = Box::new(app_call);
+            self.schedule(0, Event::Follow { client, app_call });
         }
     }
 
@@ -573,8 +573,8 @@ impl World {
         let Some(policy) = at.view.bucket(bucket) else {
             return;
         };
-        let owners = ReplicaSet::of(&at.view, policy, hash);
-        let others = owners.all().filter(|node| *node != at.replica.node);
+        let replicas = ReplicaSet::of(&at.view, policy, hash);
+        let others = replicas.all().filter(|node| *node != at.replica.node);
         let others: Vec<_> = others.collect();
         let learn = learned([&*at.store].iter(), &storage_key(hash, bucket, key));
         if let (Some(learn), Some(other)) = (learn, others.choose(&mut self.rng)) {
@@ -590,24 +590,24 @@ impl World {
         let bytes = key_bytes(key);
         let hash = view.hash(bucket.number, &bytes);
         let storage_key = storage_key(hash, bucket.number, &bytes);
-        let owners: Vec<_> = ReplicaSet::of(view, bucket, hash).all().collect();
-        let servers = owners
+        let replicas: Vec<_> = ReplicaSet::of(view, bucket, hash).all().collect();
+        let servers = replicas
             .iter()
             .map(|node| &self.servers[self.server_of(*node)]);
         let there = servers.filter(|at| at.state != State::Perished);
         let stored = there.filter_map(|at| stored(&at.store, &storage_key).ok());
-        (stored.collect(), owners.len())
+        (stored.collect(), replicas.len())
     }
 
     /// The final calls of a run. If a majority of a key's replicas can answer, the key must be
     /// readable and writable, and its writes must be resolvable.
     pub(crate) fn call_at_the_end(&mut self, client: usize, bucket: &Bucket, key: usize) {
-        let (there, owners) = self.acceptors(bucket, key);
-        if there.len() < majority(owners) {
+        let (there, replicas) = self.acceptors(bucket, key);
+        if there.len() < majority(replicas) {
             return self.coverage.hit("strong", "majority_lost");
         }
         // A corrupt large value may have been the last copy.
-        let readable = self.healthy_owners(bucket.number, key).len() == there.len();
+        let readable = self.healthy_replicas(bucket.number, key).len() == there.len();
         let read = Ask::Read {
             head_only: false,
             stale: false,
@@ -622,7 +622,7 @@ impl World {
         let asks = asks.map(|(write, name)| Ask::Resolve { write, name });
         let asks: Vec<_> = asks.map(|ask| (ask, true)).collect();
         for (ask, must_succeed) in [(read, readable), (put, true)].into_iter().chain(asks) {
-            let errand = Errand {
+            let app_call = AppCall {
                 bucket: bucket.clone(),
                 key,
                 level: None,
@@ -630,7 +630,7 @@ impl World {
                 action: Action::Strong(ask),
                 must_succeed,
             };
-            self.call(client, errand);
+            self.call(client, app_call);
         }
     }
 
@@ -640,10 +640,10 @@ impl World {
         let strong = view.buckets.iter().filter(|b| b.mode == Mode::Strong);
         let keys = self.scenario.keys;
         for (bucket, key) in strong.flat_map(|b| (0..keys).map(move |k| (b, k))) {
-            if self.given_up.contains(&(bucket.number, key)) {
+            if self.unrecoverable.contains(&(bucket.number, key)) {
                 continue;
             }
-            let (there, owners) = self.acceptors(bucket, key);
+            let (there, replicas) = self.acceptors(bucket, key);
             let accepted = there
                 .iter()
                 .filter_map(|stored| stored.as_ref()?.accepted());
@@ -653,7 +653,7 @@ impl World {
             let holders: Vec<_> = holders.collect();
             if let Some(first) = holders
                 .first()
-                .filter(|_| holders.len() >= majority(owners))
+                .filter(|_| holders.len() >= majority(replicas))
             {
                 let log = &first.value.register.log;
                 let checked = self.histories.remembers((bucket.number, key), log);
@@ -707,12 +707,12 @@ pub(crate) fn stored(store: &MemoryStore, storage_key: &Bytes) -> Result<Option<
 }
 
 /// An acceptor's separately stored value, if any, or an error if it is unreadable.
-pub(crate) fn value_apart(
+pub(crate) fn value_separate(
     store: &MemoryStore,
     storage_key: &Bytes,
     stored: &Stored,
 ) -> Result<Option<Bytes>, String> {
-    let Some(accepted) = stored.accepted().filter(|a| a.value.is_apart()) else {
+    let Some(accepted) = stored.accepted().filter(|a| a.value.is_separate()) else {
         return Ok(None);
     };
     let keys = [storage_key.clone()];

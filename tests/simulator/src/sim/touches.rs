@@ -1,8 +1,8 @@
 //! The oracle for touches: a touch reported as not applied must not set an expiry on any node.
 
 use super::causal::Wrong;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::record::{Expiry, Version};
+use annulet_protocol::timestamp::Stamp;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A value's expiry, which identifies the touch that set it.

@@ -21,7 +21,7 @@ impl Trace {
     }
 
     /// Mixes numbers that identify an event into the hash.
-    pub(crate) fn note(&mut self, numbers: &[u64]) {
+    pub(crate) fn mix(&mut self, numbers: &[u64]) {
         for number in numbers {
             let mixed = (self.hash ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15);
             self.hash = mixed ^ (mixed >> 29);

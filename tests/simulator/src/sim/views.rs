@@ -4,7 +4,7 @@
 //! number of epochs behind. A node that is down learns nothing, and catches up when it restarts.
 
 use super::server::State;
-use super::strong::{stored, value_apart};
+use super::strong::{stored, value_separate};
 use super::world::{Event, World};
 use annulet_protocol::bucket::{Bucket, Durability};
 use annulet_protocol::hash::parse_storage_key;
@@ -51,7 +51,7 @@ impl World {
         let epoch = self.operator.view.epoch;
         let mut up = self.servers.iter().filter(|at| at.state == State::Up);
         let known = up.any(|at| at.view.epoch == epoch);
-        let hurries = self.operator.rng.random_bool(self.scenario.hurry);
+        let hurries = self.operator.rng.random_bool(self.scenario.start_early);
         known && (hurries || self.is_spread())
     }
 
@@ -170,7 +170,7 @@ pub(crate) fn learned<'a>(
         log: register.log.clone(),
         value: match value {
             StoredValue::Inline(value) => value.clone(),
-            _ => value_apart(store, storage_key, &newest).ok()??,
+            _ => value_separate(store, storage_key, &newest).ok()??,
         },
     })
 }

@@ -1,7 +1,7 @@
 //! Membership and preference list changes, made through epochs that the metadata voters decide. The
 //! leading voter proposes the next automatic step for its view, and the operator's commands.
 
-use super::members::Wish;
+use super::members::Command;
 use super::metadata::Part;
 use super::server::State;
 use super::world::{World, member};
@@ -12,7 +12,7 @@ use annulet_ring::metadata;
 use annulet_ring::rebalance::controller::{self, Controller};
 use std::sync::Arc;
 
-impl Wish {
+impl Command {
     /// Whether the view already reflects this command.
     fn is_granted(&self, view: &View) -> bool {
         match self {
@@ -28,8 +28,8 @@ impl Wish {
 
 impl World {
     /// The controller of a voter, or the operator's controller that stands in for all voters.
-    pub(crate) fn controller(&mut self, keeper: Option<usize>) -> &mut Controller {
-        if let Some(server) = keeper
+    pub(crate) fn controller(&mut self, voter: Option<usize>) -> &mut Controller {
+        if let Some(server) = voter
             && let Some(part) = &mut self.servers[server].part
         {
             return &mut part.controller;
@@ -39,7 +39,7 @@ impl World {
 
     /// Lets each node that considers itself the leading voter make a proposal. There may be
     /// several, because some have stale views.
-    pub(crate) fn keepers_turn(&mut self) {
+    pub(crate) fn run_controllers(&mut self) {
         for server in 0..self.servers.len() {
             if self.leads(server) {
                 self.propose_next(server);
@@ -52,7 +52,7 @@ impl World {
         let idle = |part: &Part| part.begun && !part.recovers && part.attempt.is_none();
         at.state == State::Up
             && at.part.as_ref().is_some_and(idle)
-            && !self.chain_is_busy(server)
+            && !self.metadata_is_busy(server)
             && controller::leads(&at.view, at.replica.node, |id| self.is_up(id))
     }
 
@@ -76,7 +76,7 @@ impl World {
     pub(crate) fn act_under(&mut self, server: usize, epoch: u64) {
         let at = &self.servers[server];
         let Some(part) = &at.part else { return };
-        let deltas = part.chain.deltas(&at.store, self.operator.view.point());
+        let deltas = part.log.deltas(&at.store, self.operator.view.point());
         let deltas = deltas.expect("metadata is never corrupted here");
         for record in deltas.records {
             let record = EpochRecord::decode(&record).expect("a record that was decided");
@@ -93,8 +93,8 @@ impl World {
             let EpochRecord { members, lists, .. } = record;
             format!("epoch {}: {members:?} {lists:?}", view.epoch)
         });
-        self.note_members(&before, record);
-        self.note_lists(&before, record);
+        self.record_members(&before, record);
+        self.record_lists(&before, record);
         if !record.lists.is_empty() {
             self.coverage.hit("members", "moved_by_keepers");
         }
@@ -106,12 +106,12 @@ impl World {
         });
         let lost = lost.filter(|id| self.servers[self.server_of(*id)].state == State::Perished);
         // A node that lost its disk before its join was decided must be decommissioned.
-        let lost: Vec<_> = lost.map(Wish::Leave).collect();
+        let lost: Vec<_> = lost.map(Command::Leave).collect();
         let wishes = &mut self.operator.members.wishes;
-        wishes.retain(|wish| !wish.is_granted(&view));
+        wishes.retain(|command| !command.is_granted(&view));
         wishes.extend(lost);
         if record.generation > before.tip.generation {
-            self.go_on_anew();
+            self.resume_after_recovery();
         }
     }
 }

@@ -23,7 +23,7 @@ const LAST_US: u64 = 100_000;
 
 /// One call of the application.
 #[derive(Clone, Debug)]
-pub(crate) struct Errand {
+pub(crate) struct AppCall {
     pub(crate) bucket: Bucket,
     pub(crate) key: usize,
     pub(crate) level: Option<Level>,
@@ -64,9 +64,9 @@ impl World {
         if self.operations_left == 0 {
             return;
         }
-        let errand = self.draw(client);
+        let app_call = self.draw(client);
         let begun = self.operations_begun;
-        self.call(client, errand);
+        self.call(client, app_call);
         // An operation that the core rejects immediately does not count.
         if self.operations_begun > begun {
             self.operations_left -= 1;
@@ -79,11 +79,11 @@ impl World {
     }
 
     /// Sometimes schedules an immediate read of the key that an operation has read or written.
-    pub(crate) fn follow(&mut self, first: &Errand) {
+    pub(crate) fn follow(&mut self, first: &AppCall) {
         if self.quiet || !self.rng.random_bool(self.scenario.follow) {
             return;
         }
-        let errand = Errand {
+        let app_call = AppCall {
             level: None,
             action: if self.rng.random_bool(0.8) {
                 Action::Get
@@ -93,23 +93,23 @@ impl World {
             ..first.clone()
         };
         let client = self.rng.random_range(0..self.clients.len());
-        let errand = Box::new(errand);
-        self.schedule(1, Event::Follow { client, errand });
+        let app_call = Box::new(app_call);
+        self.schedule(1, Event::Follow { client, app_call });
     }
 
-    pub(crate) fn follow_now(&mut self, client: usize, errand: Errand) {
+    pub(crate) fn follow_now(&mut self, client: usize, app_call: AppCall) {
         // The client's view may predate the bucket.
         if self.clients[client]
             .core
             .view()
-            .bucket(errand.bucket.number)
+            .bucket(app_call.bucket.number)
             .is_some()
         {
-            self.call(client, errand);
+            self.call(client, app_call);
         }
     }
 
-    fn draw(&mut self, client: usize) -> Errand {
+    fn draw(&mut self, client: usize) -> AppCall {
         let view = std::sync::Arc::clone(self.clients[client].core.view());
         let strong = self.rng.random_bool(self.scenario.strong);
         let buckets = view.buckets.iter();
@@ -125,7 +125,7 @@ impl World {
         let bucket = Bucket::clone(bucket);
         let key = self.rng.random_range(0..self.scenario.keys);
         if strong {
-            return Errand {
+            return AppCall {
                 action: if self.rng.random_bool(self.scenario.scans) {
                     self.draw_scan(&view, &bucket, key)
                 } else {
@@ -165,7 +165,7 @@ impl World {
             Action::Touch { .. } if bucket.mode == Mode::Siblings => Action::Get,
             action => action,
         };
-        Errand {
+        AppCall {
             bucket,
             key,
             level,
@@ -200,59 +200,59 @@ impl World {
     }
 
     /// Begins an operation as the client's shell does.
-    pub(crate) fn call(&mut self, client: usize, errand: Errand) {
-        if let Action::Strong(ask) = errand.action.clone() {
-            return self.call_strong(client, errand, &ask);
+    pub(crate) fn call(&mut self, client: usize, app_call: AppCall) {
+        if let Action::Strong(ask) = app_call.action.clone() {
+            return self.call_strong(client, app_call, &ask);
         }
-        if let (Action::Scan { .. }, Mode::Strong) = (&errand.action, errand.bucket.mode) {
-            return self.scan_strong(client, errand);
+        if let (Action::Scan { .. }, Mode::Strong) = (&app_call.action, app_call.bucket.mode) {
+            return self.scan_strong(client, app_call);
         }
         let op = self.next_number();
         let now_us = self.now_us;
         self.trace
-            .line(now_us, || format!("c{client} op{op} calls {errand:?}"));
+            .line(now_us, || format!("c{client} op{op} calls {app_call:?}"));
         let now = self.client_now(client);
-        let (side, needs_side) = match errand.action {
+        let (side, needs_side) = match app_call.action {
             Action::Get | Action::Exists | Action::Scan { .. } => (quorum::Side::Read, Side::Read),
             _ => (quorum::Side::Write, Side::Write),
         };
         let call = Call {
-            bucket: &errand.bucket.name,
-            key: key_bytes(errand.key),
-            level: errand.level,
-            timeout_ms: errand.timeout_ms,
+            bucket: &app_call.bucket.name,
+            key: key_bytes(app_call.key),
+            level: app_call.level,
+            timeout_ms: app_call.timeout_ms,
         };
         let core = &mut self.clients[client].core;
-        let started = match errand.action {
+        let started = match app_call.action {
             Action::Scan { .. } => {
-                core.begin_scan(now, call.bucket, errand.level, errand.timeout_ms)
+                core.begin_scan(now, call.bucket, app_call.level, app_call.timeout_ms)
             }
             _ => core.begin(now, side, call),
         };
         let level = started.as_ref().ok().map(|start| start.level);
-        let key = (errand.bucket.number, errand.key);
+        let key = (app_call.bucket.number, app_call.key);
         let mut floor = Floor::default();
         let made = started.and_then(|start| {
             floor = self.session_floor(client, key, start.hash);
             let deadline_us = self.at_mono(client, start.deadline_ms);
-            let machine = self.make((client, &floor), &errand, start, op)?;
+            let machine = self.make((client, &floor), &app_call, start, op)?;
             Ok((machine, deadline_us))
         });
         let home = client % self.scenario.regions;
-        let owners = self.oracle.owners(key);
+        let replicas = self.oracle.replica_count(key);
         let (machine, deadline_us) = match made {
             Ok(made) => made,
-            Err(error) => return self.refused(&errand, &error),
+            Err(error) => return self.refused(&app_call, &error),
         };
-        let siblings = errand.bucket.mode == Mode::Siblings;
-        let asked = level.map(|level| self.level_in_session(client, &errand.action, level));
-        let needs = asked.and_then(|level| Needs::of(level, needs_side, owners, home));
-        self.note_call(&errand, level);
-        let mut running = Running::new(machine, errand, deadline_us);
+        let siblings = app_call.bucket.mode == Mode::Siblings;
+        let asked = level.map(|level| self.level_in_session(client, &app_call.action, level));
+        let needs = asked.and_then(|level| Needs::of(level, needs_side, replicas, home));
+        self.record_call(&app_call, level);
+        let mut running = Running::new(machine, app_call, deadline_us);
         running.floor = floor;
         running.level = level;
         if let Some(needs) = needs {
-            running.scanned = self.begin_scanned(client, &running.errand, needs);
+            running.scanned = self.begin_scanned(client, &running.app_call, needs);
         }
         let lags = self.somebody_lags();
         self.oracle.lags(lags);
@@ -263,10 +263,10 @@ impl World {
             }
             Some(needs) => self.oracle.begin(op, key, needs),
             // The bucket was deleted, and the client does not know yet.
-            None if owners == [0; 3] => {}
+            None if replicas == [0; 3] => {}
             None => self.oracle.fail(
                 "level",
-                format!("operation {op} was not refused: {:?}", running.errand),
+                format!("operation {op} was not refused: {:?}", running.app_call),
             ),
         }
         self.start(client, op, running);
@@ -275,22 +275,22 @@ impl World {
     fn make(
         &mut self,
         (client, floor): (usize, &Floor),
-        errand: &Errand,
+        app_call: &AppCall,
         start: annulet_coordinator::client::OpContext,
         op: u64,
     ) -> Result<Machine, Error> {
-        if let Action::Scan { partition, entries } = errand.action {
+        if let Action::Scan { partition, entries } = app_call.action {
             return self.make_scan(client, start, (partition, entries));
         }
-        if errand.bucket.mode == Mode::Siblings {
-            return self.make_of_siblings((client, floor), errand, start, op);
+        if app_call.bucket.mode == Mode::Siblings {
+            return self.make_of_siblings((client, floor), app_call, start, op);
         }
         // As in the client, the calls of a session are not batched.
         let is_batched = self.options.batches && floor.known.is_none();
-        if is_batched && matches!(errand.action, Action::Get) {
+        if is_batched && matches!(app_call.action, Action::Get) {
             // A get that would be rejected on its own is also rejected in a batch.
             ReadOperation::new(start.clone(), false)?;
-            return self.make_batched_get(client, errand, &start);
+            return self.make_batched_get(client, app_call, &start);
         }
         let read = |start, head_only| {
             let read = ReadOperation::new(start, head_only)?;
@@ -303,14 +303,14 @@ impl World {
         let core = &mut self.clients[client].core;
         let mut write = |value: Option<Bytes>, ttl_ms: Option<u64>| {
             let origin = Origin {
-                stamp: core.mint_after(&start, floor.known.as_ref(), now),
+                stamp: core.next_stamp_after(&start, floor.known.as_ref(), now),
                 op: start.op,
             };
             let expires = ttl_ms.map(|ttl| core.clock.corrected_ms(now) + ttl);
             WriteOperation::new(start.clone(), origin, value, expires).map(Machine::Write)
         };
         let level = start.level;
-        let machine = match errand.action {
+        let machine = match app_call.action {
             Action::Get => read(start, false).map(Machine::Get),
             Action::Exists => read(start, true).map(Machine::Exists),
             Action::Delete | Action::Scan { .. } | Action::Strong(_) | Action::Renew { .. } => {
@@ -328,40 +328,39 @@ impl World {
             }
             Action::Put { bytes, ttl_ms } => {
                 let value = value_of(op, bytes);
-                write(Some(value), ttl_ms.or(errand.bucket.ttl_ms))
+                write(Some(value), ttl_ms.or(app_call.bucket.ttl_ms))
             }
         };
         match machine? {
             Machine::Write(write) if is_batched => {
-                self.make_batched_write(client, errand, (write, level))
+                self.make_batched_write(client, app_call, (write, level))
             }
             machine => Ok(machine),
         }
     }
 
     /// The core refused before anything was sent.
-    fn refused(&mut self, errand: &Errand, error: &Error) {
+    fn refused(&mut self, app_call: &AppCall, error: &Error) {
         self.coverage.hit("outcome", "invalid_input");
-        let owners = self
+        let replicas = self
             .oracle
-            .owners((errand.bucket.number, errand.key))
+            .replica_count((app_call.bucket.number, app_call.key))
             .iter()
             .sum::<u8>();
-        let most = match errand.level {
+        let most = match app_call.level {
             Some(Level::Explicit { read, write }) => read.max(write),
             _ => 0,
         };
-        let long =
-            matches!(errand.action, Action::Put { bytes, .. } if bytes > VALUE_BYTES_MAX as usize);
-        let due = long || most > owners;
+        let long = matches!(app_call.action, Action::Put { bytes, .. } if bytes > VALUE_BYTES_MAX as usize);
+        let due = long || most > replicas;
         if error.kind() != ErrorKind::InvalidInput || !due {
             self.oracle
-                .fail("level", format!("{errand:?} was refused: {error}"));
+                .fail("level", format!("{app_call:?} was refused: {error}"));
         }
     }
 
-    fn note_call(&mut self, errand: &Errand, level: Option<Level>) {
-        let name = match errand.action {
+    fn record_call(&mut self, app_call: &AppCall, level: Option<Level>) {
+        let name = match app_call.action {
             Action::Get => "get",
             Action::Exists => "exists",
             Action::Delete => "delete",

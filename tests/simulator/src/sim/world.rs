@@ -5,7 +5,7 @@ use super::client::Client;
 use super::coverage::{Coverage, MINUTE_MS};
 use super::histories::Histories;
 use super::levels::{PerRegion, REGIONS_MAX};
-use super::metadata::{ChainEvent, Decided, Part};
+use super::metadata::{Decided, MetadataEvent, Part};
 use super::network::Network;
 use super::operator::{Operator, Trouble};
 use super::oracle::{KeyId, Oracle};
@@ -19,7 +19,7 @@ use super::server::{Return, Server};
 use super::sessions::Steps;
 use super::siblings::Memory;
 use super::trace::Trace;
-use super::workload::Errand;
+use super::workload::AppCall;
 use super::{Options, Report, Violation};
 use annulet_coordinator::client::IN_A_ROW;
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
@@ -135,7 +135,7 @@ pub(crate) enum Event {
     },
     Follow {
         client: usize,
-        errand: Box<Errand>,
+        app_call: Box<AppCall>,
     },
     Trouble,
     TroubleEnds {
@@ -151,7 +151,7 @@ pub(crate) enum Event {
     Replace {
         server: usize,
     },
-    Upkeep {
+    Background {
         server: usize,
         life: u32,
     },
@@ -171,7 +171,7 @@ pub(crate) enum Event {
         life: u32,
         step: Box<RepairStep>,
     },
-    Chain(ChainEvent),
+    Metadata(MetadataEvent),
     Probes,
     Quiet,
     ReadEverything,
@@ -199,7 +199,7 @@ pub(crate) struct World {
     pub(crate) operations_begun: u32,
     /// Keys with a replica that is still corrupt at the final reads, or that lost too many
     /// replicas.
-    pub(crate) given_up: BTreeSet<KeyId>,
+    pub(crate) unrecoverable: BTreeSet<KeyId>,
     /// The contexts that applications remember for `siblings` keys.
     pub(crate) remembered: BTreeMap<KeyId, Vec<Memory>>,
     /// Touches of siblings, by the number of their read.
@@ -263,7 +263,7 @@ impl World {
             decided: Decided::default(),
             operations_left: scenario.operations,
             operations_begun: 0,
-            given_up: BTreeSet::new(),
+            unrecoverable: BTreeSet::new(),
             remembered: BTreeMap::new(),
             renewals: BTreeMap::new(),
             histories: Histories::default(),
@@ -288,7 +288,7 @@ impl World {
         }
         for server in 0..world.servers.len() {
             world.begin_marks(server);
-            world.begin_upkeep(server);
+            world.start_background(server);
         }
         world.know_keys(&view);
         world
@@ -306,7 +306,7 @@ impl World {
             self.step()?;
         }
         let servers = self.scenario.nodes * self.scenario.regions;
-        self.coverage.note_run(servers, self.operations_begun);
+        self.coverage.record_run(servers, self.operations_begun);
         Ok(Report {
             hash: self.trace.hash(),
             coverage: self.coverage,
@@ -319,7 +319,7 @@ impl World {
         match self.queue.pop() {
             Some(((at_us, number), event)) => {
                 self.now_us = at_us;
-                self.trace.note(&[at_us, number]);
+                self.trace.mix(&[at_us, number]);
                 self.happen(event);
             }
             None => self.over = true,
@@ -373,14 +373,14 @@ impl World {
             } => self.view_arrives(client, life, &bytes),
             Event::DeadlineOver { client, life, op } => self.deadline_over(client, life, op),
             Event::Invoke { client } => self.invoke(client),
-            Event::Follow { client, errand } => self.follow_now(client, *errand),
+            Event::Follow { client, app_call } => self.follow_now(client, *app_call),
             Event::Trouble => self.trouble(),
             Event::TroubleEnds { trouble, number } => self.trouble_ends(trouble, number),
             Event::ViewInstalls { server, epoch } => self.view_installs(server, epoch),
             Event::ListsClose => self.close_lists(),
             Event::MembersTurn => self.members_turn(),
             Event::Replace { server } => self.replace(server),
-            Event::Upkeep { server, life } => self.upkeep(server, life),
+            Event::Background { server, life } => self.background(server, life),
             Event::PeerAnswers {
                 server,
                 life,
@@ -393,7 +393,7 @@ impl World {
                 number,
             } => self.peer_over(server, life, number),
             Event::Repair { server, life, step } => self.repair_step(server, life, *step),
-            Event::Chain(event) => self.chain_happens(event),
+            Event::Metadata(event) => self.on_metadata_event(event),
             Event::Probes => self.send_probe(),
             Event::Quiet => self.become_quiet(),
             Event::ReadEverything => self.read_everything(),
@@ -401,7 +401,7 @@ impl World {
             Event::Compare if self.waiting_hints() < self.hints_at_read => self.read_everything(),
             Event::Compare => {
                 self.compare();
-                self.over = !self.lose_keepers();
+                self.over = !self.lose_voters();
             }
         }
     }
@@ -464,8 +464,8 @@ impl World {
     }
 
     /// The number of replicas of a bucket's keys in each region.
-    pub(crate) fn owners_of(&self, bucket: &Bucket) -> PerRegion {
-        let mut owners = [0; REGIONS_MAX];
+    pub(crate) fn replicas_of(&self, bucket: &Bucket) -> PerRegion {
+        let mut replicas = [0; REGIONS_MAX];
         let count = if self.scenario.grows {
             // The number that exists from the start. Requests always go to a majority of all
             // replicas, which is at least one, and two majorities intersect at any size.
@@ -474,19 +474,19 @@ impl World {
             usize::from(bucket.replicas).min(self.scenario.list_length)
         };
         let homes = self.operator.view.bucket_regions(bucket.number);
-        for (region, owners) in owners.iter_mut().enumerate().take(self.scenario.regions) {
-            *owners = count as u8 * u8::from(includes(homes, &format!("r{region}")));
+        for (region, replicas) in replicas.iter_mut().enumerate().take(self.scenario.regions) {
+            *replicas = count as u8 * u8::from(includes(homes, &format!("r{region}")));
         }
-        owners
+        replicas
     }
 
     /// Registers the keys of a view's buckets with the oracle.
     pub(crate) fn know_keys(&mut self, view: &View) {
         for bucket in &view.buckets {
-            let owners = self.owners_of(bucket);
+            let replicas = self.replicas_of(bucket);
             let group = bucket.durability == Durability::Group;
             for key in 0..self.scenario.keys {
-                self.oracle.know((bucket.number, key), owners, group);
+                self.oracle.know((bucket.number, key), replicas, group);
             }
         }
     }
@@ -620,7 +620,7 @@ fn first_view(scenario: &Scenario, options: Options, rng: &mut ChaCha8Rng) -> Vi
     }
     view.tip.features.set_level(features::PURGE);
     if options.size_limits {
-        super::size_limits::set_limits(&mut view);
+        super::size_limit::set_limits(&mut view);
     }
     if options.regions {
         super::regions::set_homes(&mut view, rng);

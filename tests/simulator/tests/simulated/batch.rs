@@ -27,5 +27,5 @@ fn batches_keep_every_promise() {
 
 #[test]
 fn seed_with_batches_replays_exactly() {
-    SEEDS.tell_twice(&[1, 17, 400]);
+    SEEDS.check_determinism(&[1, 17, 400]);
 }

@@ -50,5 +50,5 @@ fn mixed_versions_do_not_change_an_elastic_run() {
 
 #[test]
 fn seed_with_membership_changes_replays_exactly() {
-    SEEDS.tell_twice(&[1, 17, 400]);
+    SEEDS.check_determinism(&[1, 17, 400]);
 }

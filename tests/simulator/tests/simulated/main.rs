@@ -16,7 +16,7 @@ mod repair;
 mod ring_model;
 mod siblings_model;
 mod simulator;
-mod size_limits;
+mod size_limit;
 mod strong_model;
 mod strong_rounds;
 

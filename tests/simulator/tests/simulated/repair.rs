@@ -69,7 +69,7 @@ fn long_tier_a_touch_of_many_siblings_ends_before_replicas_are_compared() {
 
 #[test]
 fn a_seed_with_repair_replays_exactly() {
-    SEEDS.tell_twice(&[1, 17]);
+    SEEDS.check_determinism(&[1, 17]);
 }
 
 #[cfg(feature = "faults")]

@@ -146,7 +146,7 @@ fn replica_that_regains_a_key_before_draining_keeps_its_data() {
         Act::change(2, 2).under(2),
         Act::fast_read().under(4),
     ];
-    let kept = Scenario::new(BACK_SOON, &acts).check(Some(Broken::ArcKept));
+    let kept = Scenario::new(BACK_SOON, &acts).check(Some(Broken::RangeKept));
     let tried = kept.unwrap_or_else(|why| panic!("{why}"));
     assert!(tried.goals > 0, "no trace reached a goal state");
 }
@@ -221,7 +221,7 @@ fn long_tier_weakened_streaming_rules_are_detected() {
 #[test]
 fn keeping_stale_data_or_dropping_undrained_data_is_detected() {
     assert_detected(
-        Broken::ArcKept,
+        Broken::RangeKept,
         &Scenario::new(REGAINED, &deleted()).pushing(),
     );
     let alone = Scenario::new(REPLACED, &[Act::write_to_one(1)]).pushing();

@@ -333,7 +333,7 @@ fn counting_a_crashed_replica_before_it_recovers_is_detected() {
 #[test]
 fn assigning_a_dot_below_the_floor_is_detected() {
     let scenario = floored(&[put(), put()]);
-    assert_detected(Broken::MintedBelowFloor, &scenario, "lost");
+    assert_detected(Broken::DotBelowFloor, &scenario, "lost");
 }
 
 #[test]
@@ -368,7 +368,7 @@ fn reporting_an_absent_record_without_its_floor_is_detected() {
 #[test]
 fn merging_a_quarantined_hint_is_detected() {
     let scenario = hinting(floored(&[put().at_fallback(), read_put()]));
-    assert_detected(Broken::AsideMerged, &scenario, "lost");
+    assert_detected(Broken::QuarantinedMerged, &scenario, "lost");
 }
 
 #[test]

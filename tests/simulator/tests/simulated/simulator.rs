@@ -36,7 +36,7 @@ fn a_former_replica_need_not_hand_off_a_corrupt_value() {
 
 #[test]
 fn seed_replays_exactly() {
-    SEEDS.tell_twice(&[1, 17, 400, 1_234]);
+    SEEDS.check_determinism(&[1, 17, 400, 1_234]);
 }
 
 #[test]

@@ -91,6 +91,6 @@ mod faults {
     #[test]
     fn replica_that_breaks_its_promises_is_detected() {
         let fault = OwnerFault::AcceptUnpromised;
-        assert!(is_noticed(0, |setup| setup.owner_fault = Some(fault)));
+        assert!(is_noticed(0, |setup| setup.replica_fault = Some(fault)));
     }
 }

@@ -1,6 +1,6 @@
 //! Common requests and waits of the cluster tests.
 
-use super::PATIENCE;
+use super::TIMEOUT;
 use annulet::{Bucket, Level, ReadOptions, WriteOptions};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::view::View;
@@ -30,7 +30,7 @@ pub const MOVES: Duration = Duration::from_secs(240);
 
 /// Waits until `done` returns true.
 pub async fn until(what: &str, done: impl AsyncFnMut() -> bool) {
-    until_within(PATIENCE, what, done).await;
+    until_within(TIMEOUT, what, done).await;
 }
 
 /// Waits until `done` returns true, for at most `limit`.
@@ -46,22 +46,22 @@ pub async fn until_within(limit: Duration, what: &str, mut done: impl AsyncFnMut
 }
 
 /// The indices in [`super::Cluster`] of a key's replicas.
-pub fn owners(view: &View, bucket: &Bucket, key: &str) -> Vec<usize> {
-    owners_of(view, bucket, key).all().map(index).collect()
+pub fn replicas(view: &View, bucket: &Bucket, key: &str) -> Vec<usize> {
+    replicas_of(view, bucket, key).all().map(index).collect()
 }
 
-/// Like `owners`, grouped by replica set. A quorum needs a majority of each set. The current set
+/// Like `replicas`, grouped by replica set. A quorum needs a majority of each set. The current set
 /// comes first, followed by the new set while the partition moves.
 pub fn lists(view: &View, bucket: &Bucket, key: &str) -> Vec<Vec<usize>> {
-    let owners = owners_of(view, bucket, key);
-    let next = owners.next.iter().flat_map(|next| next.iter());
-    let lists = owners.regions.iter().chain(next);
+    let replicas = replicas_of(view, bucket, key);
+    let next = replicas.next.iter().flat_map(|next| next.iter());
+    let lists = replicas.regions.iter().chain(next);
     lists
         .map(|list| list.nodes.iter().copied().map(index).collect())
         .collect()
 }
 
-fn owners_of(view: &View, bucket: &Bucket, key: &str) -> ReplicaSet {
+fn replicas_of(view: &View, bucket: &Bucket, key: &str) -> ReplicaSet {
     let bucket = view.bucket_named(bucket.name()).expect("a bucket");
     let hash = view.hash(bucket.number, key.as_bytes());
     ReplicaSet::of(view, bucket, hash)

@@ -27,20 +27,20 @@ pub struct Recorded {
 impl Checks {
     /// Starts one process with each command, which has no arguments of `annulet` yet. Each makes up
     /// to `rate` calls a second, at most 1,000, until [`Checks::stop`].
-    pub fn start(commands: Vec<Command>, folder: &Path, rate: u64) -> Self {
+    pub fn start(commands: Vec<Command>, directory: &Path, rate: u64) -> Self {
         let mut checks = Self {
             running: Vec::new(),
             histories: Vec::new(),
         };
         for (index, mut command) in commands.into_iter().enumerate() {
-            let history = folder.join(format!("history-{index}.jsonl"));
+            let history = directory.join(format!("history-{index}.jsonl"));
             let child = command
                 .args(["check", "--bucket", "strong", "--name", "checked"])
                 .args(["--clients", "3", "--keys", "3", "--timeout", "1s"])
                 .args(["--operations", &(rate * SECONDS_MAX).to_string()])
                 .args(["--seconds", &SECONDS_MAX.to_string()])
                 .arg("--profile")
-                .arg(folder.join("profile.toml"))
+                .arg(directory.join("profile.toml"))
                 .arg("--history")
                 .arg(&history)
                 .stdin(Stdio::null())

@@ -4,7 +4,7 @@
 //! Each number is therefore written once, and has one version for all readers. An increment of
 //! unknown outcome was applied if its number was reached and no other one was acknowledged for it.
 
-use super::PATIENCE;
+use super::TIMEOUT;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::Value;
@@ -44,13 +44,13 @@ struct Counter {
 impl Counting {
     /// Starts counting from zero. Each command invokes `annulet`, and is run repeatedly, one
     /// process at a time.
-    pub fn start(commands: Vec<Command>, folder: &Path) -> Self {
+    pub fn start(commands: Vec<Command>, directory: &Path) -> Self {
         let over = Arc::new(AtomicBool::new(false));
         let acknowledged = Arc::default();
         let start = |command| {
             let counter = Counter {
                 command,
-                profile: folder.join("profile.toml"),
+                profile: directory.join("profile.toml"),
                 acknowledged: Arc::clone(&acknowledged),
             };
             let over = Arc::clone(&over);
@@ -73,7 +73,7 @@ impl Counting {
         self.over.store(true, Ordering::Relaxed);
         let mut all = Counted::default();
         for running in self.running.drain(..) {
-            let ended = tokio::time::timeout(PATIENCE, running).await;
+            let ended = tokio::time::timeout(TIMEOUT, running).await;
             all.join(ended.expect("ends in time").expect("no panic"));
         }
         all
@@ -111,10 +111,10 @@ impl Counter {
             _ => return,
         };
         if let Some(version) = written["version"].as_str() {
-            counted.note_done(next, version);
+            counted.record_done(next, version);
             self.acknowledged.fetch_add(1, Ordering::Relaxed);
         } else if written["error"]["outcome"] == "unknown" {
-            counted.note_unknown(next);
+            counted.record_unknown(next);
         }
     }
 
@@ -140,13 +140,13 @@ impl Counter {
 
 impl Counted {
     /// Records that this number was written with this version.
-    pub fn note_done(&mut self, number: u64, version: &str) {
+    pub fn record_done(&mut self, number: u64, version: &str) {
         self.done.insert(number);
         self.see(number, version);
     }
 
     /// Records that this number may have been written.
-    pub fn note_unknown(&mut self, number: u64) {
+    pub fn record_unknown(&mut self, number: u64) {
         self.unknown.insert(number);
     }
 

@@ -41,7 +41,7 @@ impl Cluster {
         let membership = format!("join = [\"{seed}\"]\n{what}\nzone = \"z{index}\"");
         let is_relayed = self.nodes[by].relay.is_some();
         self.nodes.push(new_node(index, &membership, is_relayed));
-        let certs = self.folder().join("certs");
+        let certs = self.directory().join("certs");
         let certs = certs.to_str().expect("a UTF-8 path");
         let name = format!("node-{index}");
         annulet(&["cert", "peer", &name, "--dir", certs, "--host", "127.0.0.1"]);
@@ -66,7 +66,7 @@ impl Cluster {
     }
 
     fn configure(&self, index: usize) {
-        self.nodes[index].write_config(self.folder(), index, &self.joining);
+        self.nodes[index].write_config(self.directory(), index, &self.joining);
     }
 }
 

@@ -52,7 +52,7 @@ impl Default for Figures {
 }
 
 impl Figures {
-    fn note(&mut self, took: Duration, done: Result<(), ErrorKind>) {
+    fn record(&mut self, took: Duration, done: Result<(), ErrorKind>) {
         match done {
             Ok(()) => record(&mut self.times, took),
             Err(kind) => *self.errors.entry(kind.as_str()).or_default() += 1,
@@ -157,7 +157,7 @@ where
             let mut figures = figures.lock().unwrap_or_else(PoisonError::into_inner);
             let (figures, done_ones) = &mut *figures;
             done_ones.extend(done.is_ok().then_some((due_at, over_at)));
-            figures.note(over_at - due_at, done);
+            figures.record(over_at - due_at, done);
         });
     }
     while under_way.join_next().await.is_some() {}
@@ -220,7 +220,7 @@ where
             while !over.load(Ordering::Relaxed) {
                 let at = Instant::now();
                 let done = operation(number).await.map_err(|error| error.kind());
-                figures.note(at.elapsed(), done);
+                figures.record(at.elapsed(), done);
                 figures.offered += 1;
                 number += callers;
             }

@@ -27,12 +27,12 @@ mod node;
 #[cfg(target_os = "linux")]
 pub mod power;
 #[cfg(target_os = "linux")]
+pub mod probe;
+#[cfg(target_os = "linux")]
 pub mod regions;
 pub mod relay;
 #[cfg(target_os = "linux")]
 pub mod root;
-#[cfg(target_os = "linux")]
-pub mod scene;
 #[cfg(target_os = "linux")]
 pub mod space;
 pub mod standstill;
@@ -49,7 +49,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 /// The timeout for any wait in a test.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How a cluster is set up.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -94,7 +94,7 @@ impl Options {
 pub struct Cluster {
     // Drop order: the processes exit before their directory is removed.
     nodes: Vec<Node>,
-    folder: TempDir,
+    directory: TempDir,
     /// The options for nodes that join later.
     joining: Options,
 }
@@ -165,25 +165,25 @@ impl Cluster {
 
     /// Writes the certificates, the cluster file, the node configurations and a client profile.
     fn prepare(nodes: Vec<Node>, options: &Options) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary directory");
+        let directory = tempfile::tempdir().expect("a temporary directory");
         let cluster = Self {
             nodes,
-            folder,
+            directory,
             joining: Options::default(),
         };
-        let certs = cluster.folder().join("certs");
+        let certs = cluster.directory().join("certs");
         let certs = certs.to_str().expect("a UTF-8 path");
         annulet(&["cert", "ca", "--dir", certs, "--cluster", CLUSTER]);
         annulet(&["cert", "client", "tester", "--dir", certs]);
         for (index, node) in cluster.nodes.iter().enumerate() {
             let name = format!("node-{index}");
             annulet(&["cert", "peer", &name, "--dir", certs, "--host", node.host()]);
-            node.write_config(cluster.folder(), index, options);
+            node.write_config(cluster.directory(), index, options);
         }
         cluster.write_cluster_file(1, "");
         let profile = cluster.profile();
         profile
-            .save(&cluster.folder().join("profile.toml"))
+            .save(&cluster.directory().join("profile.toml"))
             .expect("writes a file");
         cluster
     }
@@ -197,22 +197,22 @@ impl Cluster {
         }
         file += BUCKETS;
         file += more;
-        std::fs::write(self.folder.path().join("cluster.toml"), file).expect("writes a file");
+        std::fs::write(self.directory.path().join("cluster.toml"), file).expect("writes a file");
     }
 
     /// A node's data directory.
     pub fn data(&self, node: usize) -> PathBuf {
-        self.folder().join(format!("data-{node}"))
+        self.directory().join(format!("data-{node}"))
     }
 
     /// The cluster's directory.
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn directory(&self) -> &Path {
+        self.directory.path()
     }
 
     /// A client profile with every node as a seed.
     pub fn profile(&self) -> Profile {
-        let certs = self.folder.path().join("certs");
+        let certs = self.directory.path().join("certs");
         Profile {
             seeds: self.nodes.iter().map(|node| node.address.clone()).collect(),
             ca: certs.join("ca.pem"),
@@ -252,7 +252,7 @@ impl Cluster {
             .map(|node| Relay::to(&node.address))
             .collect();
         let options = ConnectOptions {
-            profile: Some(self.folder().join("profile.toml")),
+            profile: Some(self.directory().join("profile.toml")),
             address_map: Some(self.address_map(&relays)),
             ..ConnectOptions::default()
         };
@@ -275,7 +275,7 @@ impl Cluster {
         command.args(["cluster", "status", "--check"]).args(args);
         let command = command
             .arg("--profile")
-            .arg(self.folder().join("profile.toml"));
+            .arg(self.directory().join("profile.toml"));
         let output = command.output().expect("runs the CLI");
         (
             output.status.code(),
@@ -285,7 +285,7 @@ impl Cluster {
 
     /// A profile with the `admin` role.
     pub fn admin_profile(&self) -> Profile {
-        let certs = self.folder().join("certs");
+        let certs = self.directory().join("certs");
         if !certs.join("boss.pem").exists() {
             let dir = certs.to_str().expect("a UTF-8 path");
             annulet(&["cert", "admin", "boss", "--dir", dir]);
@@ -316,8 +316,8 @@ impl Cluster {
 
     /// Restarts a node and returns its first line of output, which is empty if startup fails.
     pub async fn try_restart(&mut self, node: usize) -> String {
-        let folder = self.folder.path().to_owned();
-        self.nodes[node].start(&folder, node).await
+        let directory = self.directory.path().to_owned();
+        self.nodes[node].start(&directory, node).await
     }
 
     /// The process id of a running node.
@@ -328,7 +328,7 @@ impl Cluster {
 
     /// A node's log output.
     pub fn log(&self, node: usize) -> String {
-        let path = self.folder.path().join(format!("log-{node}"));
+        let path = self.directory.path().join(format!("log-{node}"));
         std::fs::read_to_string(path).unwrap_or_default()
     }
 
@@ -352,7 +352,7 @@ impl Cluster {
         // `wait` would close stdin, and the node stops at the end of its input.
         let input = process.stdin.take();
         let ends = tokio::task::spawn_blocking(move || process.wait());
-        let ended = tokio::time::timeout(PATIENCE, ends).await;
+        let ended = tokio::time::timeout(TIMEOUT, ends).await;
         drop(input);
         let status = ended.expect("the node exits in time").expect("no panic");
         status.expect("ends")
@@ -406,10 +406,10 @@ pub fn annulet(args: &[&str]) {
 /// The `annulet` binary, built with the same profile as this test.
 pub fn binary() -> PathBuf {
     let test = std::env::current_exe().expect("this program has a path");
-    let folder = test
+    let directory = test
         .ancestors()
-        .find(|folder| folder.join("annulet").is_file());
-    folder
+        .find(|directory| directory.join("annulet").is_file());
+    directory
         .expect("annulet is built beside the tests: use `make test-cluster`")
         .join("annulet")
 }

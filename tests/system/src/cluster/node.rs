@@ -1,7 +1,7 @@
 //! One node of a cluster, and its process.
 
 use super::relay::Relay;
-use super::{Options, PATIENCE, Place, binary};
+use super::{Options, Place, TIMEOUT, binary};
 use std::fmt::Write;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -99,7 +99,7 @@ impl Node {
     }
 
     /// Writes the configuration that it starts with.
-    pub(super) fn write_config(&self, folder: &Path, index: usize, options: &Options) {
+    pub(super) fn write_config(&self, directory: &Path, index: usize, options: &Options) {
         let Self {
             listen,
             address,
@@ -127,20 +127,20 @@ impl Node {
              key = \"certs/node-{index}.key\"\n\
              {settings}\n[limits]\n{soft}\nwrite_shards = {shards}\n{limits}\n"
         );
-        std::fs::write(folder.join(config(index)), text).expect("writes a file");
+        std::fs::write(directory.join(config(index)), text).expect("writes a file");
     }
 
     /// Starts the process and returns its first line of output.
-    pub(super) async fn start(&mut self, folder: &Path, index: usize) -> String {
+    pub(super) async fn start(&mut self, directory: &Path, index: usize) -> String {
         let log = std::fs::File::options()
             .create(true)
             .append(true)
-            .open(folder.join(format!("log-{index}")))
+            .open(directory.join(format!("log-{index}")))
             .expect("opens a log");
         let mut process = self
             .command()
             .args(["serve", "--exit-with-stdin", "--config"])
-            .arg(folder.join(config(index)))
+            .arg(directory.join(config(index)))
             .envs(self.environment.clone())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -155,7 +155,7 @@ impl Node {
             let _ = BufReader::new(stdout).read_line(&mut line);
             let _ = said.send(line);
         });
-        let line = tokio::time::timeout(PATIENCE, first)
+        let line = tokio::time::timeout(TIMEOUT, first)
             .await
             .expect("starts in time");
         line.expect("a line")

@@ -23,8 +23,8 @@ pub enum Cut {
 impl Cluster {
     /// Simulates the disks of the nodes that start from now on.
     pub fn simulate_disks(&mut self) {
-        let source = self.folder().join("power.c");
-        let library = self.folder().join("power.so");
+        let source = self.directory().join("power.c");
+        let library = self.directory().join("power.so");
         fs::write(&source, include_str!("power.c")).expect("writes a file");
         let mut cc = Command::new("cc");
         cc.args(["-shared", "-fPIC", "-Wall", "-Werror", "-o"]);
@@ -96,7 +96,7 @@ impl Cluster {
     }
 
     fn disk_state(&self, node: usize, suffix: &str) -> PathBuf {
-        let prefix = self.folder().join(format!("disk-{node}"));
+        let prefix = self.directory().join(format!("disk-{node}"));
         prefix.with_extension(suffix)
     }
 }

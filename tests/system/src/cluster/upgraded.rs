@@ -1,6 +1,6 @@
 //! A connection that is upgraded to frames, independent of the client library.
 
-use super::{Cluster, PATIENCE, wire};
+use super::{Cluster, TIMEOUT, wire};
 use annulet_protocol::frame::{HEADER_BYTES, Header, Kind, PATH, PROTOCOL};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -48,7 +48,7 @@ impl Upgraded {
             self.0.read_exact(&mut payload).await.ok()?;
             Some((header, payload))
         };
-        timeout(PATIENCE, read).await.expect("a frame in time")
+        timeout(TIMEOUT, read).await.expect("a frame in time")
     }
 
     /// Sends a request whose reply must come next, and returns its status and body.

@@ -1,6 +1,6 @@
 //! Raw requests to a node, with the tests' own TLS settings and without the client library.
 
-use super::{Cluster, PATIENCE, connect_tcp};
+use super::{Cluster, TIMEOUT, connect_tcp};
 use annulet_protocol::repair::status::RepairReport;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
@@ -15,7 +15,7 @@ use tokio_rustls::client::TlsStream;
 
 /// TLS with `name`'s certificate, or none.
 pub fn tls(cluster: &Cluster, name: Option<&str>) -> Arc<ClientConfig> {
-    let certs = cluster.folder().join("certs");
+    let certs = cluster.directory().join("certs");
     let chain = |file: &Path| -> Vec<_> {
         let read = CertificateDer::pem_file_iter(file).expect("a certificate");
         read.map(|one| one.expect("a certificate")).collect()
@@ -63,9 +63,7 @@ pub async fn say(mut stream: impl AsyncRead + AsyncWrite + Unpin, bytes: &[u8]) 
         let _ = stream.shutdown().await;
         let _ = stream.read_to_end(&mut answer).await;
     };
-    timeout(PATIENCE, exchange)
-        .await
-        .expect("an answer in time");
+    timeout(TIMEOUT, exchange).await.expect("an answer in time");
     answer
 }
 

@@ -3,8 +3,8 @@
 //! the same file.
 //!
 //! # Layout
-//! - [`Scene`]: the clusters and profiles of a run; programs in any language find them through the
-//!   file that [`SCENE_VARIABLE`] names
+//! - [`Fixture`]: the clusters and profiles of a run; programs in any language find them through the
+//!   file that [`FIXTURE_VARIABLE`] names
 //! - [`run`]: runs all cases through the façade; [`shown`]: results and their expected values
 
 mod runner;
@@ -19,9 +19,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// The variable that names the file which locates the clusters, profiles and cases.
-pub const SCENE_VARIABLE: &str = "ANNULET_SCENE";
+pub const FIXTURE_VARIABLE: &str = "ANNULET_SCENE";
 /// The variable that lists the clusters' directories, colon-separated, for sandboxed toolchains.
-pub const FOLDERS_VARIABLE: &str = "ANNULET_SCENE_FOLDERS";
+pub const DIRECTORIES_VARIABLE: &str = "ANNULET_SCENE_FOLDERS";
 
 /// Buckets in addition to those of every test cluster.
 const BUCKETS: &str = r#"
@@ -54,7 +54,7 @@ replicas = 1
 
 /// A three-node cluster, single nodes that cases pause or kill, a cluster that rebalances, and
 /// their client profiles.
-pub struct Scene {
+pub struct Fixture {
     /// The three-node cluster.
     pub main: Cluster,
     /// A node that cases may pause.
@@ -69,7 +69,7 @@ pub struct Scene {
     pub moving: Cluster,
 }
 
-impl Scene {
+impl Fixture {
     /// Starts the clusters and writes the profiles.
     pub async fn start() -> Self {
         let one = || start(Options::servers(1));
@@ -83,7 +83,7 @@ impl Scene {
         let moving = start(Options::servers(4));
         let (main, lonely, doomed, spare, full, moving) =
             tokio::join!(main, one(), one(), one(), start(full), moving);
-        let scene = Self {
+        let fixture = Self {
             main,
             lonely,
             doomed,
@@ -91,17 +91,17 @@ impl Scene {
             full,
             moving,
         };
-        scene.write_profiles();
-        scene
+        fixture.write_profiles();
+        fixture
     }
 
     /// The file that locates the clusters, profiles and cases.
     pub fn file(&self) -> PathBuf {
-        self.main.folder().join("scene.json")
+        self.main.directory().join("scene.json")
     }
 
     /// The clusters' directories.
-    pub fn folders(&self) -> [&Path; 6] {
+    pub fn directories(&self) -> [&Path; 6] {
         [
             &self.main,
             &self.lonely,
@@ -110,12 +110,12 @@ impl Scene {
             &self.full,
             &self.moving,
         ]
-        .map(Cluster::folder)
+        .map(Cluster::directory)
     }
 
     /// A profile's file.
     pub fn profile(&self, name: &str) -> PathBuf {
-        self.main.folder().join(format!("{name}.toml"))
+        self.main.directory().join(format!("{name}.toml"))
     }
 
     /// The values of `{NAME}` in the strings of a `connect` step, which reach the main cluster
@@ -161,7 +161,7 @@ impl Scene {
         ];
         let mut files = serde_json::Map::new();
         for (name, mut profile) in profiles {
-            profile.view_cache = Some(self.main.folder().join(format!("{name}.cache")));
+            profile.view_cache = Some(self.main.directory().join(format!("{name}.cache")));
             let file = self.profile(name);
             profile.save(&file).expect("writes a file");
             files.insert(name.into(), json!(file));
@@ -170,7 +170,7 @@ impl Scene {
         std::fs::write(&malformed, "misspelt = 1\n").expect("writes a file");
         files.insert("malformed".into(), json!(malformed));
         files.insert("missing".into(), json!(self.profile("missing")));
-        let scene = json!({
+        let fixture = json!({
             "cases": cases_file(),
             "profiles": files,
             "settings": self.settings(),
@@ -185,7 +185,7 @@ impl Scene {
                 "--wait", "--json", "--profile", self.profile("moving"),
             ],
         });
-        std::fs::write(self.file(), scene.to_string()).expect("writes a file");
+        std::fs::write(self.file(), fixture.to_string()).expect("writes a file");
     }
 }
 

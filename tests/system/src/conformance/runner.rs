@@ -4,7 +4,7 @@ mod caching;
 mod primitives;
 
 use super::shown::{Item, Items, Shown, bytes, expect, short};
-use super::{Scene, cases};
+use super::{Fixture, cases};
 use annulet::facade::{
     self, Bucket, BucketChanges, BucketOptions, Client, Committed, ConnectOptions, ReadOptions,
     ScanOptions, Session, WriteOptions,
@@ -24,9 +24,9 @@ pub struct Failed {
 }
 
 /// Runs all cases and returns the failures.
-pub fn run(scene: &Scene) -> Vec<Failed> {
+pub fn run(fixture: &Fixture) -> Vec<Failed> {
     let mut runner = Runner {
-        scene,
+        fixture,
         main: None,
         clients: BTreeMap::new(),
         sessions: BTreeMap::new(),
@@ -59,7 +59,7 @@ pub fn run(scene: &Scene) -> Vec<Failed> {
 }
 
 struct Runner<'a> {
-    scene: &'a Scene,
+    fixture: &'a Fixture,
     /// The client of steps that name none.
     main: Option<Client>,
     clients: BTreeMap<String, Client>,
@@ -149,8 +149,8 @@ impl Runner<'_> {
             "statistics" => Ok(self.client(step)?.statistics()?.into()),
             "signal" => {
                 let server = match text(step, "server") {
-                    Some("doomed") => &self.scene.doomed,
-                    _ => &self.scene.lonely,
+                    Some("doomed") => &self.fixture.doomed,
+                    _ => &self.fixture.lonely,
                 };
                 server.signal(0, text(step, "signal").unwrap_or_default());
                 Ok(Shown::None)
@@ -170,7 +170,7 @@ impl Runner<'_> {
     }
 
     fn connect(&mut self, step: &Value) -> Done {
-        let settings = self.scene.settings();
+        let settings = self.fixture.settings();
         let expand = |written: &Value| {
             let text = written.as_str().unwrap_or_default().to_owned();
             settings.iter().fold(text, |text, (name, value)| {
@@ -190,7 +190,7 @@ impl Runner<'_> {
             address_map: list("address_map").map(|map| map.iter().map(pair).collect()),
             lazy: flag(step, "lazy"),
             connect_timeout_ms: float(step, "connect_timeout_ms"),
-            profile: text(step, "profile").map(|name| self.scene.profile(name)),
+            profile: text(step, "profile").map(|name| self.fixture.profile(name)),
             timeout_ms: float(step, "timeout_ms"),
             level: owned("level"),
             zone: owned("zone"),
@@ -221,7 +221,7 @@ impl Runner<'_> {
             return Ok(client.clone());
         }
         let options = ConnectOptions {
-            profile: Some(self.scene.profile("main")),
+            profile: Some(self.fixture.profile("main")),
             ..ConnectOptions::default()
         };
         let client = wait(Client::connect(options))?;
@@ -280,7 +280,7 @@ impl Runner<'_> {
     }
 
     /// The saved item that the field refers to with `$name`, or else the field's own text.
-    fn given(&self, step: &Value, field: &str) -> Option<Item> {
+    fn resolve(&self, step: &Value, field: &str) -> Option<Item> {
         let text = text(step, field)?;
         match text.strip_prefix('$') {
             Some(name) => Some(self.saved[name].clone()),
@@ -288,15 +288,15 @@ impl Runner<'_> {
         }
     }
 
-    fn given_text(&self, step: &Value, field: &str) -> Option<String> {
-        match self.given(step, field)? {
+    fn resolve_text(&self, step: &Value, field: &str) -> Option<String> {
+        match self.resolve(step, field)? {
             Item::Text(text) => Some(text),
             other => panic!("{field} is {other:?}"),
         }
     }
 
-    fn given_bytes(&self, step: &Value, field: &str) -> Option<Bytes> {
-        match self.given(step, field)? {
+    fn resolve_bytes(&self, step: &Value, field: &str) -> Option<Bytes> {
+        match self.resolve(step, field)? {
             Item::Bytes(bytes) => Some(bytes),
             Item::Text(text) => Some(text.into()),
             other => panic!("{field} is {other:?}"),
@@ -306,7 +306,7 @@ impl Runner<'_> {
     /// A value or a token, or the one that an earlier step has saved.
     fn stored(&self, step: &Value, field: &str) -> Option<Bytes> {
         match step.get(field)? {
-            Value::String(_) => self.given_bytes(step, field),
+            Value::String(_) => self.resolve_bytes(step, field),
             written => bytes(written),
         }
     }
@@ -339,7 +339,7 @@ impl Runner<'_> {
             timeout_ms: float(step, "timeout_ms"),
             ttl_ms: float(step, "ttl_ms"),
             expires_at_ms: float(step, "expires_at_ms"),
-            context: self.given_bytes(step, "context"),
+            context: self.resolve_bytes(step, "context"),
         }
     }
 
@@ -364,7 +364,7 @@ impl Runner<'_> {
         let options = self.writing(step);
         let key = self.key(step, &step["key"]);
         let value = self.stored(step, "value").unwrap_or_default();
-        let version = self.given_text(step, "version").unwrap_or_default();
+        let version = self.resolve_text(step, "version").unwrap_or_default();
         match text(step, "do").unwrap_or_default() {
             "put" => shown(bucket.put(key, value, options)),
             "delete" => shown(bucket.delete(key, options)),
@@ -375,7 +375,7 @@ impl Runner<'_> {
             "delete_if_version" => shown(bucket.delete_if_version(key, version, options)),
             "update" => update(&bucket, key, step, options),
             "resolve" => {
-                let op_id = self.given_text(step, "op_id").unwrap_or_default();
+                let op_id = self.resolve_text(step, "op_id").unwrap_or_default();
                 shown(bucket.resolve(key, facade::op_id(&op_id)))
             }
             other => panic!("no step `{other}`"),
@@ -398,7 +398,7 @@ impl Runner<'_> {
         let scan = bucket.scan(ScanOptions {
             keys_only: !flag(step, "values"),
             page_entries: step["page_entries"].as_i64(),
-            cursor: self.given_text(step, "cursor"),
+            cursor: self.resolve_text(step, "cursor"),
             level: text(step, "level"),
             timeout_ms: float(step, "timeout_ms"),
             prefix: step.get("prefix").map(|prefix| self.key(step, prefix)),

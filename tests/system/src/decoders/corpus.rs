@@ -14,7 +14,7 @@ pub struct Entry {
 }
 
 /// The root directory of the corpus.
-pub fn folder() -> PathBuf {
+pub fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus")
 }
 
@@ -23,12 +23,12 @@ pub fn folder() -> PathBuf {
 /// # Errors
 /// If a file cannot be read.
 pub fn of(decoder: &str) -> io::Result<Vec<Entry>> {
-    let folder = folder().join(decoder);
-    if !folder.is_dir() {
+    let directory = directory().join(decoder);
+    if !directory.is_dir() {
         return Ok(Vec::new());
     }
     let mut entries = Vec::new();
-    for file in fs::read_dir(folder)? {
+    for file in fs::read_dir(directory)? {
         let file = file?;
         entries.push(Entry {
             name: file.file_name().to_string_lossy().into_owned(),
@@ -43,9 +43,9 @@ pub fn of(decoder: &str) -> io::Result<Vec<Entry>> {
 ///
 /// # Errors
 /// If the root directory cannot be read.
-pub fn folders() -> io::Result<Vec<String>> {
+pub fn directories() -> io::Result<Vec<String>> {
     let mut names = Vec::new();
-    for file in fs::read_dir(folder())? {
+    for file in fs::read_dir(directory())? {
         names.push(file?.file_name().to_string_lossy().into_owned());
     }
     names.sort();
@@ -57,7 +57,7 @@ pub fn folders() -> io::Result<Vec<String>> {
 /// # Errors
 /// If the file cannot be written.
 pub fn keep(decoder: &str, name: &str, bytes: &[u8]) -> io::Result<()> {
-    let folder = folder().join(decoder);
-    fs::create_dir_all(&folder)?;
-    fs::write(folder.join(name), bytes)
+    let directory = directory().join(decoder);
+    fs::create_dir_all(&directory)?;
+    fs::write(directory.join(name), bytes)
 }

@@ -2,21 +2,21 @@
 
 use super::messages::round_trip;
 use annulet_protocol::codec::{
-    CHAIN_BYTES_MAX, decode_bucket_reply, decode_bucket_request, decode_chain_reply,
-    decode_chain_request, decode_deltas, decode_member_reply, decode_member_request,
+    METADATA_BYTES_MAX, decode_bucket_reply, decode_bucket_request, decode_deltas,
+    decode_member_reply, decode_member_request, decode_metadata_reply, decode_metadata_request,
     decode_recover_reply, decode_recover_request,
 };
 use annulet_protocol::limits::{
-    BUCKET_CHANGES_MAX, EPOCH_BYTES_MAX, EPOCHS_MAX, KEEPERS_MAX, MEMBERS_MAX,
+    BUCKET_CHANGES_MAX, EPOCH_BYTES_MAX, EPOCHS_MAX, MEMBERS_MAX, VOTERS_MAX,
 };
-use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, EpochRecord};
+use annulet_protocol::metadata::{EpochRecord, MetadataAnswer, MetadataQuestion};
 
 pub(super) fn record(bytes: &[u8]) -> bool {
     let Ok(record) = EpochRecord::decode(bytes) else {
         return false;
     };
     assert!(bytes.len() <= EPOCH_BYTES_MAX);
-    assert!(record.keepers.len() <= KEEPERS_MAX);
+    assert!(record.voters.len() <= VOTERS_MAX);
     assert!(record.buckets.len() <= BUCKET_CHANGES_MAX);
     assert_eq!(record.encode(), bytes, "the encoding must be canonical");
     assert_eq!(record.point().number, record.number);
@@ -24,45 +24,45 @@ pub(super) fn record(bytes: &[u8]) -> bool {
 }
 
 pub(super) fn request(bytes: &[u8]) -> bool {
-    let Some(request) = round_trip(bytes, decode_chain_request) else {
+    let Some(request) = round_trip(bytes, decode_metadata_request) else {
         return false;
     };
-    assert!(bytes.len() <= CHAIN_BYTES_MAX);
+    assert!(bytes.len() <= METADATA_BYTES_MAX);
     let content = match &request.question {
-        ChainQuestion::Offer(offer) => {
+        MetadataQuestion::Offer(offer) => {
             assert!(offer.records.len() <= EPOCHS_MAX);
             offer.records.iter().map(|record| record.len()).sum()
         }
-        ChainQuestion::Accept(accept) => accept.record.len(),
-        ChainQuestion::Prepare(_)
-        | ChainQuestion::Copies(_)
-        | ChainQuestion::Seal(_)
-        | ChainQuestion::Unknown => 0,
+        MetadataQuestion::Accept(accept) => accept.record.len(),
+        MetadataQuestion::Prepare(_)
+        | MetadataQuestion::Copies(_)
+        | MetadataQuestion::Seal(_)
+        | MetadataQuestion::Unknown => 0,
     };
     assert!(content <= bytes.len(), "{content} bytes exceed the input");
     true
 }
 
 pub(super) fn reply(bytes: &[u8]) -> bool {
-    let Some(reply) = round_trip(bytes, decode_chain_reply) else {
+    let Some(reply) = round_trip(bytes, decode_metadata_reply) else {
         return false;
     };
     let content = match &reply.answer {
-        ChainAnswer::Promised(promised) => promised.record.as_ref().map_or(0, |r| r.len()),
-        ChainAnswer::Decided(decided) => decided.record.len(),
-        ChainAnswer::Refused(why) => why.len(),
-        ChainAnswer::Stands(stands) => {
+        MetadataAnswer::Promised(promised) => promised.record.as_ref().map_or(0, |r| r.len()),
+        MetadataAnswer::Decided(decided) => decided.record.len(),
+        MetadataAnswer::Refused(why) => why.len(),
+        MetadataAnswer::Stands(stands) => {
             assert!(stands.records.len() <= EPOCHS_MAX);
             let accepted = stands.accepted.as_ref().map_or(0, |record| record.len());
             stands.records.iter().map(|r| r.len()).sum::<usize>() + accepted
         }
-        ChainAnswer::Holds(_)
-        | ChainAnswer::Accepted(_)
-        | ChainAnswer::Rejected(_)
-        | ChainAnswer::Lacks(_)
-        | ChainAnswer::Copied(_)
-        | ChainAnswer::SealedAbove(_)
-        | ChainAnswer::Unknown => 0,
+        MetadataAnswer::Holds(_)
+        | MetadataAnswer::Accepted(_)
+        | MetadataAnswer::Rejected(_)
+        | MetadataAnswer::Lacks(_)
+        | MetadataAnswer::Copied(_)
+        | MetadataAnswer::SealedAbove(_)
+        | MetadataAnswer::Unknown => 0,
     };
     assert!(content <= bytes.len(), "{content} bytes exceed the input");
     true
@@ -103,6 +103,6 @@ pub(super) fn recover_reply(bytes: &[u8]) -> bool {
         return false;
     };
     assert!(reply.members.len() <= MEMBERS_MAX);
-    assert!(reply.keepers.len() <= KEEPERS_MAX);
+    assert!(reply.keepers.len() <= VOTERS_MAX);
     true
 }

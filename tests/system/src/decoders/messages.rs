@@ -4,7 +4,7 @@ use annulet_protocol::ballot::Ballot;
 use annulet_protocol::batch::{FoundMany, WrittenMany};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::codec::{
-    DecodeError, decode_failure, decode_hello, decode_hints, decode_reply, decode_request,
+    DecodeError, decode_failure, decode_heartbeat, decode_hints, decode_reply, decode_request,
     decode_view, encode, request_bytes_max,
 };
 use annulet_protocol::limits::{OPERATIONS_MAX, REQUEST_OVERHEAD_BYTES};
@@ -16,7 +16,7 @@ use annulet_protocol::repair::{RepairAnswer, RepairQuestion};
 use annulet_protocol::session::{Known, SESSION_KEYS_MAX, Seen, TOKEN_BYTES_MAX, Token};
 use annulet_protocol::siblings::Siblings;
 use annulet_protocol::siblings::merges::{Counter, Set};
-use annulet_protocol::siblings::message::{Found, Minted};
+use annulet_protocol::siblings::message::{DotAssigned, Found};
 use annulet_replica::rebalance::entry::StreamedEntry;
 use annulet_replica::repair::digest::Digest;
 use serde::Serialize;
@@ -59,7 +59,7 @@ fn operation_bytes(operation: &Operation) -> usize {
         }
         Operation::Hint(hint) => {
             check_record(hint.bucket, &hint.key, &hint.record);
-            hint.key.len() + hint.record.value.len() + hint.owners.len()
+            hint.key.len() + hint.record.value.len() + hint.targets.len()
         }
         Operation::Touch(touch) => {
             let _ = touch
@@ -68,22 +68,22 @@ fn operation_bytes(operation: &Operation) -> usize {
             touch.key.len()
         }
         Operation::Scan(scan) => scan.after.len(),
-        Operation::CopyArc(asked) => asked.after.len() + asked.last.len(),
-        Operation::Mint(mint) => {
-            let write = &mint.write;
-            let _ = write.is_sound(mint.bucket, &mint.key);
-            let _ = Siblings::unseal(mint.bucket, &mint.key, &mint.context);
-            mint.key.len() + mint.context.len() + write.value.len() + mint.owners.len()
+        Operation::StreamRange(asked) => asked.after.len() + asked.last.len(),
+        Operation::AssignDot(assign) => {
+            let write = &assign.write;
+            let _ = write.is_sound(assign.bucket, &assign.key);
+            let _ = Siblings::unseal(assign.bucket, &assign.key, &assign.context);
+            assign.key.len() + assign.context.len() + write.value.len() + assign.replicas.len()
         }
         Operation::Merge(merge) => {
             let _ = Siblings::unseal(merge.bucket, &merge.key, &merge.record);
-            merge.key.len() + merge.record.len() + merge.owners.len()
+            merge.key.len() + merge.record.len() + merge.replicas.len()
         }
         Operation::Pull(pull) => pull.key.len() + pull.from.len(),
         Operation::Queue(queue) => queue.key.len(),
         Operation::Settle(settle) => settle.key.len(),
         Operation::Compare(compare) => compare.key.len(),
-        Operation::Spread(spread) => spread.key.len(),
+        Operation::Replicated(replicated) => replicated.key.len(),
         Operation::ReadRegister(read) => read.key.len(),
         Operation::Prepare(prepare) => prepare.key.len(),
         Operation::Accept(accept) => {
@@ -167,7 +167,7 @@ fn answer_bytes(answer: &Answer) -> usize {
             let keys: usize = page.keys.iter().map(|key| key.key.len()).sum();
             entries + keys + page.reached.as_ref().map_or(0, |reached| reached.len())
         }
-        Answer::Siblings(Found { record, .. }) | Answer::Minted(Minted { record }) => {
+        Answer::Siblings(Found { record, .. }) | Answer::DotAssigned(DotAssigned { record }) => {
             let _ = Siblings::unseal(1, b"key", record);
             record.len()
         }
@@ -177,7 +177,7 @@ fn answer_bytes(answer: &Answer) -> usize {
             check_register(&shown.head, &log, value);
             log.bytes().len() + value.len()
         }),
-        Answer::Accepted(_) | Answer::Outbid(_) | Answer::Queued(_) => 0,
+        Answer::Accepted(_) | Answer::Preempted(_) | Answer::Queued(_) => 0,
         Answer::Refused(refusal) => refusal.message.len(),
         Answer::Absent(_) | Answer::Written(_) | Answer::Lacking(_) | Answer::Unknown => 0,
     }
@@ -224,8 +224,8 @@ pub(super) fn failure(bytes: &[u8]) -> bool {
     })
 }
 
-pub(super) fn hello(bytes: &[u8]) -> bool {
-    round_trip(bytes, decode_hello).is_some()
+pub(super) fn heartbeat(bytes: &[u8]) -> bool {
+    round_trip(bytes, decode_heartbeat).is_some()
 }
 
 pub(super) fn hints_report(bytes: &[u8]) -> bool {
@@ -259,9 +259,9 @@ pub(super) fn siblings(bytes: &[u8]) -> bool {
         assert!(record.has_done(&sibling.write.op));
         assert!(
             sibling
-                .minted
+                .dots
                 .iter()
-                .all(|minting| record.knows(&minting.dot))
+                .all(|sibling_dot| record.knows(&sibling_dot.dot))
         );
     }
     true
@@ -312,10 +312,10 @@ pub(super) fn view(bytes: &[u8]) -> bool {
     let partition = view.hash(1, bytes).partition(view.table.partitions);
     for table in &view.table.regions {
         for partition in [0, partition, view.table.partitions - 1] {
-            let owners: Vec<_> = table.list(partition).collect();
-            assert!(owners.len() <= usize::from(table.length));
-            for owner in owners {
-                assert_eq!(view.members[owner].region, table.region);
+            let replicas: Vec<_> = table.list(partition).collect();
+            assert!(replicas.len() <= usize::from(table.length));
+            for replica in replicas {
+                assert_eq!(view.members[replica].region, table.region);
             }
         }
     }

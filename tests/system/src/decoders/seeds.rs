@@ -4,7 +4,6 @@
 //! They are files in `tests/system/corpus` like those that were found, so that a fuzzer can read
 //! them and a change of the format is seen as a change of files.
 
-mod changes;
 mod epochs;
 mod examples;
 mod fixtures;
@@ -18,6 +17,7 @@ mod stored;
 mod strong;
 mod survey;
 mod texts;
+mod watch;
 
 /// Bytes to begin with.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,20 +43,20 @@ pub fn all() -> Vec<Seed> {
     strong::add(&mut seeds);
     texts::add(&mut seeds);
     frames::add(&mut seeds);
-    changes::add(&mut seeds);
+    watch::add(&mut seeds);
     redis::add(&mut seeds);
     seeds.list
 }
 
 /// Bytes that are too many to keep: each is one list of as many entries as fit. They show what an
 /// entry takes in memory, which must not be much more than it has on the wire.
-pub fn crowded() -> Vec<Seed> {
+pub fn oversized() -> Vec<Seed> {
     let mut seeds = Seeds::default();
-    messages::add_crowded(&mut seeds);
-    epochs::add_crowded(&mut seeds);
-    status::add_crowded(&mut seeds);
-    repair::add_crowded(&mut seeds);
-    survey::add_crowded(&mut seeds);
+    messages::add_oversized(&mut seeds);
+    epochs::add_oversized(&mut seeds);
+    status::add_oversized(&mut seeds);
+    repair::add_oversized(&mut seeds);
+    survey::add_oversized(&mut seeds);
     seeds.list
 }
 

@@ -5,7 +5,7 @@ use annulet_protocol::codec::{decode_status, decode_stop_reply};
 use annulet_protocol::hints::quarantine::{HINTS_MAX, QuarantineReply, QuarantineRequest};
 use annulet_protocol::limits::JOINT_MAX;
 use annulet_protocol::repair::status::{FullRepair, LISTED_MAX, RepairReport, RepairRequest};
-use annulet_protocol::status::{CompactReply, DAMAGED_MAX, STOP_REASONS_MAX};
+use annulet_protocol::status::{CORRUPT_MAX, CompactReply, STOP_REASONS_MAX};
 use annulet_protocol::survey::{
     ClusterSummary, SILENCES_MAX, SurveyReply, SurveyRequest, ZONES_MAX,
 };
@@ -16,7 +16,7 @@ pub(super) fn report(bytes: &[u8]) -> bool {
         return false;
     };
     assert!(report.copies.len() <= JOINT_MAX && report.copies.len() <= bytes.len());
-    assert!(report.damaged.len() <= DAMAGED_MAX);
+    assert!(report.damaged.len() <= CORRUPT_MAX);
     true
 }
 

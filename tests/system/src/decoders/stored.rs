@@ -3,12 +3,12 @@
 //! An entry ends with a checksum, which almost no mutation matches. Each input is therefore decoded
 //! twice: unchanged, and with corrected checksums, to reach the code behind the checksum test.
 
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{parse_storage_key, storage_key};
 use annulet_protocol::ids::{Incarnation, OpId};
-use annulet_protocol::limits::OWNERS_MAX;
+use annulet_protocol::limits::KEY_REPLICAS_MAX;
 use annulet_protocol::record::{Head, Kind, Record, Version};
 use annulet_protocol::register::{Entry, LOG_MAX, Log};
+use annulet_protocol::timestamp::Stamp;
 use annulet_replica::hints::store::{HintRecord, StoredHint, Tally};
 use annulet_replica::storage::layout::register;
 use annulet_replica::storage::layout::siblings as siblings_layout;
@@ -35,10 +35,10 @@ pub(super) fn record(bytes: &[u8]) -> bool {
     if let Ok(as_it_is) = as_it_is {
         assert_eq!(as_it_is, stored);
     }
-    assert!(stored.value_bytes() <= bytes.len() as u64 || is_apart(&stored));
+    assert!(stored.value_bytes() <= bytes.len() as u64 || is_separate(&stored));
     let again = match &stored.value {
         StoredValue::Inline(value) => whole(&stored, value.clone()),
-        StoredValue::Apart(length) => layout::encode_apart(&stored.head, *length),
+        StoredValue::Separate(length) => layout::encode_separate(&stored.head, *length),
         StoredValue::Gone => layout::encode_gone(&stored.head),
     };
     check_same_bytes(bytes, &again, &stored.head);
@@ -55,8 +55,8 @@ fn check_same_bytes(bytes: &[u8], again: &[u8], head: &Head) {
     );
 }
 
-fn is_apart(stored: &Stored) -> bool {
-    matches!(stored.value, StoredValue::Apart(_))
+fn is_separate(stored: &Stored) -> bool {
+    matches!(stored.value, StoredValue::Separate(_))
 }
 
 fn whole(stored: &Stored, value: Bytes) -> Bytes {
@@ -113,8 +113,8 @@ fn check_own_value(stored: &[u8]) {
         kind: Kind::Value,
         expiry: None,
     };
-    let (entry, apart) = layout::encode(&Record { head, value });
-    assert_eq!(apart.is_some(), rest.len() > INLINE_VALUE_BYTES_MAX);
+    let (entry, separate) = layout::encode(&Record { head, value });
+    assert_eq!(separate.is_some(), rest.len() > INLINE_VALUE_BYTES_MAX);
     assert!(layout::decode(entry).is_ok_and(|stored| stored.head == head));
 }
 
@@ -142,12 +142,12 @@ pub(super) fn siblings(bytes: &[u8]) -> bool {
     for now_ms in [1, u64::MAX] {
         let mut values = stored.record.iter();
         let expired = values.any(|one| one.write.is_expired(now_ms));
-        let told = siblings_layout::first_expiry_ms(with_checksum(bytes));
-        let told = told.map(|ms| ms.is_some_and(|ms| ms <= now_ms));
-        assert_eq!(told, Ok(expired), "at {now_ms}");
+        let reported = siblings_layout::first_expiry_ms(with_checksum(bytes));
+        let reported = reported.map(|ms| ms.is_some_and(|ms| ms <= now_ms));
+        assert_eq!(reported, Ok(expired), "at {now_ms}");
     }
-    let again = match stored.apart {
-        Some(apart) => siblings_layout::encode_apart(&stored.record, apart, stored.marks),
+    let again = match stored.separate {
+        Some(separate) => siblings_layout::encode_separate(&stored.record, separate, stored.marks),
         None => siblings_layout::encode_whole(&stored.record, stored.marks),
     };
     assert_eq!(siblings_layout::decode(again), Ok(stored), "round trip");
@@ -170,7 +170,7 @@ pub(super) fn register(bytes: &[u8]) -> bool {
         let _ = accepted.value.register.verify(1, b"key");
         let inline = match &accepted.value.value {
             StoredValue::Inline(value) => value.len(),
-            StoredValue::Apart(_) | StoredValue::Gone => 0,
+            StoredValue::Separate(_) | StoredValue::Gone => 0,
         };
         assert!(inline <= bytes.len());
     }
@@ -208,19 +208,19 @@ pub(super) fn kept(bytes: &[u8]) -> bool {
     let Ok(kept) = StoredHint::decode(with_checksum(&with_inner_checksum(bytes))) else {
         return false;
     };
-    assert!(kept.owners.len() <= OWNERS_MAX);
+    assert!(kept.targets.len() <= KEY_REPLICAS_MAX);
     let values = match &kept.record {
         HintRecord::Lww(record) => record.value.len(),
         HintRecord::Siblings { record, .. } => record.value_bytes(),
     };
-    assert!(kept.owners.len() * 8 + values <= bytes.len());
-    assert_eq!(kept.notes(b"key").count(), kept.owners.len());
+    assert!(kept.targets.len() * 8 + values <= bytes.len());
+    assert_eq!(kept.notes(b"key").count(), kept.targets.len());
     let mut tally = Tally::default();
     tally.add(b"key", &kept);
     tally.remove(b"key", &kept);
     assert_eq!(tally, Tally::default(), "remove must undo add");
     let again = kept.encode();
-    let record = KEPT_HEAD_BYTES + 8 * kept.owners.len();
+    let record = KEPT_HEAD_BYTES + 8 * kept.targets.len();
     assert_eq!(again[..record], bytes[..record], "encoding differs");
     let record = |bytes: &[u8]| bytes[record..bytes.len() - CHECKSUM_BYTES].to_vec();
     if let HintRecord::Lww(of) = &kept.record {
@@ -233,10 +233,10 @@ pub(super) fn kept(bytes: &[u8]) -> bool {
 /// Returns the stored hint with the checksum of its inner record corrected.
 fn with_inner_checksum(bytes: &[u8]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
-    let Some(owners) = bytes.get(KEPT_HEAD_BYTES - 2..KEPT_HEAD_BYTES) else {
+    let Some(replicas) = bytes.get(KEPT_HEAD_BYTES - 2..KEPT_HEAD_BYTES) else {
         return bytes;
     };
-    let start = KEPT_HEAD_BYTES + 8 * usize::from(u16::from_be_bytes([owners[0], owners[1]]));
+    let start = KEPT_HEAD_BYTES + 8 * usize::from(u16::from_be_bytes([replicas[0], replicas[1]]));
     let end = bytes.len().saturating_sub(CHECKSUM_BYTES);
     if let Some(record) = bytes.get_mut(start..end) {
         let right = with_checksum(record);

@@ -27,7 +27,7 @@ use annulet_protocol::frame::Kind;
 use annulet_protocol::message::{Operation, Reply, Request};
 use annulet_tests::cluster::calls::until;
 use annulet_tests::cluster::upgraded::Upgraded;
-use annulet_tests::cluster::{CLUSTER, Cluster, Options, PATIENCE, annulet, wire};
+use annulet_tests::cluster::{CLUSTER, Cluster, Options, TIMEOUT, annulet, wire};
 use tokio::io::AsyncReadExt;
 
 const SIBLINGS: &str = "[[bucket]]\nnumber = 7\nname = \"carts\"\nmode = \"siblings\"\n";
@@ -50,21 +50,21 @@ async fn start(frames: bool) -> Cluster {
 }
 
 fn as_admin(cluster: &Cluster, command: &[&str]) {
-    let admin = cluster.folder().join("admin.toml");
+    let admin = cluster.directory().join("admin.toml");
     cluster.admin_profile().save(&admin).unwrap();
     annulet(&[&["--profile", admin.to_str().unwrap()], command].concat());
 }
 
 /// Issues the certificate `name` with these arguments of `annulet cert`.
 pub(crate) fn issue(cluster: &Cluster, name: &str, arguments: &str) {
-    let certs = cluster.folder().join("certs");
+    let certs = cluster.directory().join("certs");
     let rest = [name, "--dir", certs.to_str().unwrap()];
     let command = ["cert"].into_iter().chain(arguments.split(' ')).chain(rest);
     annulet(&command.collect::<Vec<_>>());
 }
 
 fn profile(cluster: &Cluster, name: &str) -> Profile {
-    let certs = cluster.folder().join("certs");
+    let certs = cluster.directory().join("certs");
     Profile {
         cert: certs.join(format!("{name}.pem")),
         key: certs.join(format!("{name}.key")),
@@ -79,7 +79,7 @@ async fn client(cluster: &Cluster, name: &str, arguments: &str) -> Client {
 }
 
 fn revoke(cluster: &Cluster, name: &str) {
-    let file = cluster.folder().join(format!("certs/{name}.pem"));
+    let file = cluster.directory().join(format!("certs/{name}.pem"));
     as_admin(cluster, &["cert", "revoke", file.to_str().unwrap()]);
 }
 
@@ -132,8 +132,8 @@ async fn send(at: (&Cluster, usize), name: &str, operations: Vec<Operation>) -> 
 
 async fn a_scoped_client_uses_its_buckets_and_no_others(frames: bool) {
     let cluster = start(frames).await;
-    let owner = cluster.client().await;
-    owner.bucket("async").put("k", "price").await.unwrap();
+    let replica = cluster.client().await;
+    replica.bucket("async").put("k", "price").await.unwrap();
     let scope = "client --write default --write strong --read async";
     let shop = client(&cluster, "shop", scope).await;
     shop.bucket("default").put("k", "cart").await.unwrap();
@@ -148,7 +148,7 @@ async fn a_scoped_client_uses_its_buckets_and_no_others(frames: bool) {
     }
     let error = shop.bucket("single").get("k").await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unauthorized, "{error}");
-    let price = owner.bucket("async").get("k").await.unwrap().unwrap();
+    let price = replica.bucket("async").get("k").await.unwrap().unwrap();
     assert_eq!(price.value, "price");
 }
 
@@ -171,7 +171,7 @@ async fn a_revoked_certificate_loses_its_connections_on_every_node(frames: bool)
     }
     // An idle connection would otherwise stay open for 30 seconds.
     for mut stream in open {
-        let _ = tokio::time::timeout(PATIENCE / 2, stream.read(&mut [0]))
+        let _ = tokio::time::timeout(TIMEOUT / 2, stream.read(&mut [0]))
             .await
             .unwrap();
     }

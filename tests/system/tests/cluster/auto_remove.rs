@@ -4,7 +4,7 @@ use annulet::Level;
 use annulet::admin::{MemberState, NodeId};
 use annulet_replica::storage::{Family, Span, Store};
 use annulet_server::storage::rocks::{RocksStore, Sizes};
-use annulet_tests::cluster::calls::{MOVES, owners, read_at, until, until_within, write_at};
+use annulet_tests::cluster::calls::{MOVES, read_at, replicas, until, until_within, write_at};
 use annulet_tests::cluster::{Cluster, Options, Place, binary};
 use serde_json::Value;
 use std::process::Command;
@@ -13,7 +13,7 @@ const NODES: usize = 9;
 
 /// Runs the CLI with the admin profile, and returns its output.
 fn cli(cluster: &Cluster, line: &str) -> String {
-    let profile = cluster.folder().join("admin.toml");
+    let profile = cluster.directory().join("admin.toml");
     cluster.admin_profile().save(&profile).unwrap();
     let mut command = Command::new(binary());
     let output = command.arg("--profile").arg(profile).args(line.split(' '));
@@ -100,7 +100,7 @@ async fn long_tier_a_node_that_returns_after_its_removal_exits_and_keeps_its_dat
             .put_with(&key, "v", &write_at(Level::All))
             .await
             .unwrap();
-        held += usize::from(owners(&admin.view(), &bucket, &key).contains(&3));
+        held += usize::from(replicas(&admin.view(), &bucket, &key).contains(&3));
     }
     cluster.signal(3, "STOP");
     admin.remove_member(NodeId(4)).await.unwrap();

@@ -412,7 +412,7 @@ async fn node_reports_starting_while_it_waits_to_catch_up() {
 /// Rewrites the cluster file, and makes the nodes that start with it report the base level.
 pub(crate) fn write_file_at_base_level(cluster: &Cluster, epoch: u64, more: &str) {
     cluster.write_cluster_file(epoch, more);
-    let path = cluster.folder().join("cluster.toml");
+    let path = cluster.directory().join("cluster.toml");
     let text = std::fs::read_to_string(&path).unwrap();
     std::fs::write(path, format!("feature_level_max = 1\n{text}")).unwrap();
 }

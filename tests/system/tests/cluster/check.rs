@@ -43,9 +43,9 @@ async fn long_tier_history_is_linearizable_under_node_crashes_and_pauses() {
     let bucket = client.bucket("strong");
     progress(&bucket, 1).await;
     let commands = (0..3).map(|_| Command::new(binary())).collect();
-    let checks = Checks::start(commands, cluster.folder(), 1_000);
+    let checks = Checks::start(commands, cluster.directory(), 1_000);
     let commands = (0..2).map(|_| Command::new(binary())).collect();
-    let counting = Counting::start(commands, cluster.folder());
+    let counting = Counting::start(commands, cluster.directory());
     for node in [0, 1, 2, 0] {
         progress(&bucket, 20).await;
         cluster.kill(node);
@@ -80,9 +80,9 @@ async fn long_tier_history_is_linearizable_across_a_network_partition() {
     let alone = other.bucket("strong");
     progress(&bucket, 1).await;
     let commands = [0, 1, 0, 1].map(|region| regions.command(region));
-    let checks = Checks::start(commands.into(), regions.cluster.folder(), 1_000);
+    let checks = Checks::start(commands.into(), regions.cluster.directory(), 1_000);
     let commands = [0, 1].map(|region| regions.command(region));
-    let counting = Counting::start(commands.into(), regions.cluster.folder());
+    let counting = Counting::start(commands.into(), regions.cluster.directory());
     // Equal to the timeout of the other clients on the minority side, so some of theirs fail too.
     let quick = ReadOptions {
         timeout: Some(Duration::from_secs(1)),

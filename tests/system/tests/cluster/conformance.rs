@@ -1,12 +1,12 @@
 //! Runs the conformance cases of all client languages against the facade that the bindings wrap.
 
-use annulet_tests::conformance::{Scene, run};
+use annulet_tests::conformance::{Fixture, run};
 
 #[test]
 fn facade_passes_the_conformance_cases() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let scene = runtime.block_on(Scene::start());
-    let failed: Vec<_> = run(&scene)
+    let fixture = runtime.block_on(Fixture::start());
+    let failed: Vec<_> = run(&fixture)
         .into_iter()
         .map(|failed| format!("{}\n  {}", failed.case, failed.why))
         .collect();

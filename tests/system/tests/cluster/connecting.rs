@@ -4,7 +4,7 @@
 use annulet::{BucketOptions, ConnectOptions, ErrorKind, Level, Mode, Outcome, ScanOptions};
 use annulet_tests::cluster::calls::{until, write_at};
 use annulet_tests::cluster::relay::{Passage, Relay};
-use annulet_tests::cluster::{CLUSTER, Cluster, Options, PATIENCE, annulet, binary, frames, wire};
+use annulet_tests::cluster::{CLUSTER, Cluster, Options, TIMEOUT, annulet, binary, frames, wire};
 use rcgen::{CertificateParams, Issuer, KeyPair, SanType};
 use std::process::Command;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 fn lazy(options: ConnectOptions) -> ConnectOptions {
     ConnectOptions {
         lazy: true,
-        timeout: Some(PATIENCE),
+        timeout: Some(TIMEOUT),
         ..options
     }
 }
@@ -38,7 +38,7 @@ async fn clients_started_before_the_cluster_work_once_it_is_up() {
     let waiting = lazy(options.clone()).connect().await.unwrap();
     let waiting = waiting.bucket("single");
     let patient = ConnectOptions {
-        connect_timeout: Some(PATIENCE),
+        connect_timeout: Some(TIMEOUT),
         ..options
     };
     let (got, connected, ()) =
@@ -84,7 +84,7 @@ async fn error_behind_a_tunnel_suggests_the_address_map_which_fixes_it() {
         ..Options::servers(1)
     };
     let cluster = Cluster::start_with(options).await;
-    let config = std::fs::read_to_string(cluster.folder().join("server-0.toml")).unwrap();
+    let config = std::fs::read_to_string(cluster.directory().join("server-0.toml")).unwrap();
     let config: toml::Table = config.parse().unwrap();
     let tunnel = Relay::to(config["listen"].as_str().unwrap());
     let tunnelled = ConnectOptions {
@@ -171,7 +171,7 @@ async fn long_tier_a_renewed_certificate_is_used_without_a_restart_or_a_failed_c
     let fixed = fixed.connect().await.unwrap().bucket("default");
     let renewed = cluster.client().await.bucket("default");
     renewed.put("k", "v").await.unwrap();
-    let certs = cluster.folder().join("certs");
+    let certs = cluster.directory().join("certs");
     annulet(&[
         "cert",
         "client",

@@ -1,6 +1,6 @@
 //! Nodes with full disks reject new data, keep serving reads and deletes, and lose nothing.
 
-use crate::capacity::expiring;
+use crate::size_limit::expiring;
 use annulet::admin::BucketSpec;
 use annulet::{Bucket, Client, ErrorKind, Level, Mode, Ttl};
 use annulet_tests::cluster::calls::{read_at, until, until_within, write_at};

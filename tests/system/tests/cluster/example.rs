@@ -2,7 +2,7 @@
 
 use annulet::tower_sessions::Store;
 use annulet::{Bucket, BucketOptions, Mode, ScanEntry, ScanOptions, Ttl};
-use annulet_tests::cluster::{Cluster, PATIENCE, binary, connect_tcp};
+use annulet_tests::cluster::{Cluster, TIMEOUT, binary, connect_tcp};
 use std::process::Stdio;
 use std::sync::Arc;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
@@ -104,13 +104,13 @@ impl App {
     async fn start(cluster: &Cluster, bucket: &str) -> Self {
         let mut process = Command::new(binary().with_file_name("annulet-example-sessions"))
             .args(["0", bucket])
-            .env("ANNULET_PROFILE", cluster.folder().join("profile.toml"))
+            .env("ANNULET_PROFILE", cluster.directory().join("profile.toml"))
             .stdout(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
             .expect("`make test-cluster` builds the examples");
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
-        let line = timeout(PATIENCE, lines.next_line()).await.unwrap();
+        let line = timeout(TIMEOUT, lines.next_line()).await.unwrap();
         let line = line.unwrap().expect("the example printed no address");
         let address = line.strip_prefix("listening on http://");
         let address = address.unwrap_or_else(|| panic!("{line}")).to_owned();
@@ -125,7 +125,7 @@ impl App {
         let id = self.process.id().unwrap().to_string();
         let asked = Command::new("kill").arg(id).status();
         assert!(asked.await.unwrap().success());
-        let ended = timeout(PATIENCE, self.process.wait()).await;
+        let ended = timeout(TIMEOUT, self.process.wait()).await;
         assert!(ended.unwrap().unwrap().success());
         let said = self.lines.next_line().await.unwrap();
         assert_eq!(said.as_deref(), Some("goodbye"));
@@ -159,7 +159,7 @@ impl Visitor {
         let mut stream = connect_tcp(&app.address).await;
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut answer = String::new();
-        let read = timeout(PATIENCE, stream.read_to_string(&mut answer));
+        let read = timeout(TIMEOUT, stream.read_to_string(&mut answer));
         read.await.unwrap().unwrap();
         let (head, text) = answer.split_once("\r\n\r\n").expect("an HTTP response");
         if let Some((_, changed)) = head.split_once("set-cookie: ") {

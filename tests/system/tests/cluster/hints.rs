@@ -1,7 +1,7 @@
 //! Hinted handoff: nodes deliver missed writes to returning replicas without help from a client.
 
 use annulet::{Bucket, Client, ErrorKind, Level};
-use annulet_tests::cluster::calls::{owners, read_at, until, write_at};
+use annulet_tests::cluster::calls::{read_at, replicas, until, write_at};
 use annulet_tests::cluster::relay::Passage;
 use annulet_tests::cluster::{Cluster, Options};
 use bytes::Bytes;
@@ -131,9 +131,9 @@ async fn six(key: &str) -> (Cluster, [Vec<usize>; 2]) {
     let client = cluster.client().await;
     let bucket = client.bucket("default");
     warm_up(&bucket).await;
-    let owners = owners(&client.view(), &bucket, key);
-    let others = (0..6).filter(|node| !owners.contains(node)).collect();
-    (cluster, [owners, others])
+    let targets = replicas(&client.view(), &bucket, key);
+    let others = (0..6).filter(|node| !targets.contains(node)).collect();
+    (cluster, [targets, others])
 }
 
 fn cut(cluster: &Cluster, nodes: &[usize], passage: Passage) {
@@ -144,14 +144,14 @@ fn cut(cluster: &Cluster, nodes: &[usize], passage: Passage) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_tier_write_with_all_replicas_unreachable_is_delivered_later() {
-    let (mut cluster, [owners, others]) = six("k").await;
+    let (mut cluster, [targets, others]) = six("k").await;
     let client = cluster.client().await;
     let bucket = client.bucket("default");
     bucket
         .put_with("k", "old", &write_at(Level::All))
         .await
         .unwrap();
-    cut(&cluster, &owners, Passage::Refused);
+    cut(&cluster, &targets, Passage::Refused);
 
     bucket
         .put_with("k", "new", &write_at(Level::Available))
@@ -193,7 +193,7 @@ async fn long_tier_write_with_all_replicas_unreachable_is_delivered_later() {
     })
     .await;
     client.close().await;
-    cut(&cluster, &owners, Passage::Open);
+    cut(&cluster, &targets, Passage::Open);
     let looker = cluster.client().await;
     until_hints_delivered(&looker).await;
     for node in &others {
@@ -210,20 +210,20 @@ async fn long_tier_write_with_all_replicas_unreachable_is_delivered_later() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn delete_at_available_reaches_the_replicas_later() {
-    let (cluster, [owners, others]) = six("k").await;
+    let (cluster, [targets, others]) = six("k").await;
     let client = cluster.client().await;
     let bucket = client.bucket("default");
     bucket
         .put_with("k", "old", &write_at(Level::All))
         .await
         .unwrap();
-    cut(&cluster, &owners, Passage::Cut);
+    cut(&cluster, &targets, Passage::Cut);
     let mut options = write_at(Level::Available);
     options.timeout = Some(std::time::Duration::from_secs(10));
     bucket.delete_with("k", &options).await.unwrap();
     assert_eq!(value(&bucket, "k", Level::Available).await, None);
     client.close().await;
-    cut(&cluster, &owners, Passage::Open);
+    cut(&cluster, &targets, Passage::Open);
     let looker = cluster.client().await;
     until_hints_delivered(&looker).await;
     cut(&cluster, &others, Passage::Refused);

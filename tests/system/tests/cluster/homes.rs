@@ -192,7 +192,7 @@ async fn a_client_with_a_cached_view_downloads_only_what_has_changed() {
         admin.create_bucket_with(name(number), &spec).await.unwrap();
     }
     let mut profile = cluster.profile();
-    let cache = cluster.folder().join("view.cache");
+    let cache = cluster.directory().join("view.cache");
     profile.view_cache = Some(cache.clone());
     let connect = async || {
         let before = cluster.relay(0).counts().bytes_back;

@@ -3,9 +3,9 @@
 
 use annulet_tests::cluster::frames::{self, NEWEST};
 use annulet_tests::cluster::machine::allow_open_files;
-use annulet_tests::cluster::scene::{MIB, Scene};
+use annulet_tests::cluster::probe::{MIB, Probe};
 use annulet_tests::cluster::wire::{self, say};
-use annulet_tests::cluster::{PATIENCE, connect_tcp};
+use annulet_tests::cluster::{TIMEOUT, connect_tcp};
 use rustls::ClientConfig;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::client::TlsStream;
 
 async fn within<T>(what: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, what).await.expect("timed out")
+    timeout(TIMEOUT, what).await.expect("timed out")
 }
 
 /// Reads until the node closes the connection, and returns the bytes received.
@@ -62,11 +62,11 @@ async fn long_tier_idle_connections_use_bounded_memory_and_block_no_client() {
     const CONNECTIONS: u64 = 10_000;
     const AT_ONCE: u64 = 50;
     allow_open_files(CONNECTIONS + 1_000);
-    let scene = Scene::begin("").await;
-    let tls = scene.tls(false, "h2");
+    let probe = Probe::begin("").await;
+    let tls = probe.tls(false, "h2");
     let mut opening = JoinSet::new();
     for _ in 0..AT_ONCE {
-        let address = scene.address();
+        let address = probe.address();
         let tls = Arc::clone(&tls);
         opening.spawn(async move {
             let mut open = Vec::new();
@@ -77,26 +77,26 @@ async fn long_tier_idle_connections_use_bounded_memory_and_block_no_client() {
         });
     }
     let open = within(opening.join_all()).await;
-    assert!(scene.metric("annulet_connections").await >= CONNECTIONS);
+    assert!(probe.metric("annulet_connections").await >= CONNECTIONS);
     // A new client is still served.
-    let newcomer = scene.cluster.client().await;
+    let newcomer = probe.cluster.client().await;
     newcomer.bucket("default").get("k1").await.unwrap();
-    let grown = scene.grown();
+    let grown = probe.grown();
     eprintln!("{} bytes a connection", grown / CONNECTIONS);
     drop(open);
-    within(async { while scene.metric("annulet_connections").await > 20 {} }).await;
-    scene.end(400 * MIB).await;
+    within(async { while probe.metric("annulet_connections").await > 20 {} }).await;
+    probe.end(400 * MIB).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_tier_connection_churn_leaks_no_memory() {
     const ROUND: usize = 1_500;
-    let scene = Scene::begin("").await;
-    let tls = scene.tls(false, "h2");
+    let probe = Probe::begin("").await;
+    let tls = probe.tls(false, "h2");
     let churn = async |count: usize| {
         let mut coming = JoinSet::new();
         for _ in 0..10 {
-            let address = scene.address();
+            let address = probe.address();
             let tls = Arc::clone(&tls);
             coming.spawn(async move {
                 for _ in 0..count / 10 {
@@ -106,12 +106,12 @@ async fn long_tier_connection_churn_leaks_no_memory() {
             });
         }
         within(coming.join_all()).await;
-        within(async { while scene.metric("annulet_connections").await > 20 {} }).await;
+        within(async { while probe.metric("annulet_connections").await > 20 {} }).await;
     };
     churn(ROUND).await;
-    let settled = scene.grown();
+    let settled = probe.grown();
     churn(2 * ROUND).await;
-    let more = scene.grown().saturating_sub(settled);
+    let more = probe.grown().saturating_sub(settled);
     eprintln!(
         "{} KiB after the first, {} KiB more",
         settled >> 10,
@@ -123,16 +123,16 @@ async fn long_tier_connection_churn_leaks_no_memory() {
         more >> 10,
         4 * ROUND
     );
-    scene.end(64 * MIB).await;
+    probe.end(64 * MIB).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_tier_anonymous_connections_are_evicted_at_the_connection_limit() {
     const PLACES: u64 = 50;
-    let scene = Scene::begin(&format!("connections = {PLACES}")).await;
-    let address = scene.address();
-    let tls = scene.tls(false, "h2");
-    let opened_before = scene.client.statistics().connections;
+    let probe = Probe::begin(&format!("connections = {PLACES}")).await;
+    let address = probe.address();
+    let tls = probe.tls(false, "h2");
+    let opened_before = probe.client.statistics().connections;
     let mut first = idle(&address, &tls).await;
     let mut open = Vec::new();
     for _ in 0..4 * PLACES {
@@ -144,13 +144,13 @@ async fn long_tier_anonymous_connections_are_evicted_at_the_connection_limit() {
     // One byte was read before.
     let said = [vec![0], read_until_closed(&mut first).await].concat();
     assert_eq!(goaway(&said), Some(NO_ERROR), "{said:?}");
-    assert!(scene.metric("annulet_connections").await <= PLACES);
+    assert!(probe.metric("annulet_connections").await <= PLACES);
     let closed = "annulet_connections_closed_total{why=\"room\"}";
-    assert!(scene.metric(closed).await > 2 * PLACES);
+    assert!(probe.metric(closed).await > 2 * PLACES);
     // The client has a cluster certificate, so its connection was not evicted.
-    let opened = scene.client.statistics().connections;
+    let opened = probe.client.statistics().connections;
     assert_eq!(opened, opened_before);
-    scene.end(64 * MIB).await;
+    probe.end(64 * MIB).await;
 }
 
 /// Sends one byte at a time until the node responds or closes. Returns the response.
@@ -178,19 +178,19 @@ async fn long_tier_slow_senders_are_disconnected() {
     const EACH: usize = 20;
     /// Far more bytes than can be sent before the deadline.
     const LENGTH: usize = 2_000;
-    let scene = Scene::begin("handshake_ms = 1000\nrequest_ms = 1000\nidle_ms = 1500").await;
+    let probe = Probe::begin("handshake_ms = 1000\nrequest_ms = 1000\nidle_ms = 1500").await;
     let mut slow: JoinSet<(&str, Vec<u8>, &[u8])> = JoinSet::new();
     for _ in 0..EACH {
         // The beginning of a handshake that announces 16 KiB.
         let hello = [&[0x16, 3, 1, 0x3f, 0xff][..], &[1; LENGTH]].concat();
-        let stream = connect_tcp(&scene.address()).await;
+        let stream = connect_tcp(&probe.address()).await;
         slow.spawn(async { ("handshake", trickle(stream, hello).await, &b""[..]) });
 
         let head = [&b"GET /healthz HTTP/1.1\r\nx: "[..], &[b'x'; LENGTH]].concat();
-        let stream = scene.connect(true, "http/1.1").await;
+        let stream = probe.connect(true, "http/1.1").await;
         slow.spawn(async { ("headers", trickle(stream, head).await, &b""[..]) });
 
-        let mut stream = scene.connect(true, "http/1.1").await;
+        let mut stream = probe.connect(true, "http/1.1").await;
         let kind = "application/vnd.msgpack";
         let head = wire::http("POST", "/v1/ops", kind, LENGTH, b"");
         stream.write_all(&head).await.unwrap();
@@ -205,7 +205,7 @@ async fn long_tier_slow_senders_are_disconnected() {
     // An HTTP/2 node sends frames unprompted, so only check that the connection closes.
     let mut slow = JoinSet::new();
     for _ in 0..EACH {
-        let mut stream = scene.connect(true, "h2").await;
+        let mut stream = probe.connect(true, "h2").await;
         stream.write_all(&frames::preface()).await.unwrap();
         slow.spawn(async move {
             let block = frames::header("x", &"x".repeat(LENGTH), false);
@@ -219,7 +219,7 @@ async fn long_tier_slow_senders_are_disconnected() {
         });
     }
     within(slow.join_all()).await;
-    scene.end(64 * MIB).await;
+    probe.end(64 * MIB).await;
 }
 
 /// Sends `first`, then repeats `again` up to `most` bytes or until the node closes. Returns the
@@ -252,13 +252,13 @@ async fn flood(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_tier_oversized_headers_are_rejected_without_being_buffered() {
     const MOST: usize = 32 << 20;
-    let scene = Scene::begin("idle_ms = 2000").await;
+    let probe = Probe::begin("idle_ms = 2000").await;
     for round in 0..5 {
         let known = round % 2 == 0;
         // One endless header, then an endless list of headers.
         for again in ["x".repeat(1_000), format!("x: {}\r\n", "x".repeat(1_000))] {
             let first = b"GET /healthz HTTP/1.1\r\nhost: test\r\ny: ".to_vec();
-            let stream = scene.connect(known, "http/1.1").await;
+            let stream = probe.connect(known, "http/1.1").await;
             let (sent, said) = flood(stream, first, again.into_bytes(), MOST).await;
             assert!(sent < MOST, "the node accepted all bytes");
             let shown = String::from_utf8_lossy(&said);
@@ -274,7 +274,7 @@ async fn long_tier_oversized_headers_are_rejected_without_being_buffered() {
                 frames::headers(1, &frames::get("/healthz"), false),
             ];
             let again = frames::continuation(1, &block);
-            let stream = scene.connect(known, "h2").await;
+            let stream = probe.connect(known, "h2").await;
             let (sent, said) = flood(stream, first.concat(), again, MOST).await;
             assert!(sent < MOST, "the node accepted all bytes");
             // The GOAWAY frame can be lost if the node closes with unread input.
@@ -292,17 +292,17 @@ async fn long_tier_oversized_headers_are_rejected_without_being_buffered() {
             frames::headers(1, &bomb.concat(), true),
             frames::ping(),
         ];
-        let mut stream = scene.connect(known, "h2").await;
+        let mut stream = probe.connect(known, "h2").await;
         stream.write_all(&first.concat()).await.unwrap();
         let said = say(stream, b"").await;
         assert_eq!(goaway(&said), Some(ENHANCE_YOUR_CALM), "{said:?}");
     }
-    scene.end(64 * MIB).await;
+    probe.end(64 * MIB).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_tier_garbage_after_the_handshake_closes_only_its_connection() {
-    let scene = Scene::begin("request_ms = 2000\nidle_ms = 2000").await;
+    let probe = Probe::begin("request_ms = 2000\nidle_ms = 2000").await;
     // Deterministic pseudo-random bytes.
     let noise = |length: usize, seed: usize| -> Vec<u8> {
         let next = |n: usize| (n.wrapping_mul(2_654_435_761) >> 13) as u8;
@@ -318,22 +318,22 @@ async fn long_tier_garbage_after_the_handshake_closes_only_its_connection() {
                 [frames::preface(), frames::frame(0xee, 0xff, 3, b"?")].concat(),
             ),
         ] {
-            let stream = scene.connect(round % 2 == 0, alpn).await;
+            let stream = probe.connect(round % 2 == 0, alpn).await;
             let all = [first, noise(10_000 + round, round)].concat();
             say(stream, &all).await;
         }
         // Bytes that are not valid TLS records.
-        let stream = scene.connect(false, "h2").await;
+        let stream = probe.connect(false, "h2").await;
         let (tcp, _) = stream.into_inner();
         say(tcp, &noise(10_000, round)).await;
     }
-    scene.end(64 * MIB).await;
+    probe.end(64 * MIB).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_tier_frame_floods_are_cut_off_or_tolerated() {
     const MOST: usize = 8 << 20;
-    let scene = Scene::begin("idle_ms = 1000").await;
+    let probe = Probe::begin("idle_ms = 1000").await;
     // HTTP/2 rapid reset: each request is cancelled immediately.
     for path in ["/healthz", "/metrics"] {
         let mut burst = frames::preface();
@@ -341,7 +341,7 @@ async fn long_tier_frame_floods_are_cut_off_or_tolerated() {
             burst.extend(frames::headers(stream, &frames::get(path), true));
             burst.extend(frames::reset(stream));
         }
-        let stream = scene.connect(true, "h2").await;
+        let stream = probe.connect(true, "h2").await;
         let (_, said) = flood(stream, burst, Vec::new(), 0).await;
         assert_eq!(goaway(&said), Some(ENHANCE_YOUR_CALM), "{path}");
     }
@@ -354,14 +354,14 @@ async fn long_tier_frame_floods_are_cut_off_or_tolerated() {
         ("unknown frames", frames::frame(0xee, 0, 0, &[0; 100])),
     ] {
         let again = again.repeat(1_000);
-        let stream = scene.connect(true, "h2").await;
+        let stream = probe.connect(true, "h2").await;
         floods.spawn(async move {
             let (sent, said) = flood(stream, frames::preface(), again, MOST).await;
             eprintln!("{what}: {sent} bytes taken, {} answered", said.len());
         });
     }
     // The node stops reading from a peer that reads no replies, then closes it as idle.
-    let mut deaf = idle(&scene.address(), &scene.tls(true, "h2")).await;
+    let mut deaf = idle(&probe.address(), &probe.tls(true, "h2")).await;
     let pings = frames::ping().repeat(1_000);
     let talk = async {
         for _ in 0..3 * MOST / pings.len() {
@@ -372,5 +372,5 @@ async fn long_tier_frame_floods_are_cut_off_or_tolerated() {
     let talked = within(talk).await;
     assert!(talked.is_err(), "the node accepted all bytes");
     within(floods.join_all()).await;
-    scene.end(64 * MIB).await;
+    probe.end(64 * MIB).await;
 }

@@ -3,7 +3,7 @@
 
 use annulet::admin::{MemberState, NodeId, View};
 use annulet::{BucketOptions, Client, Level, Mode};
-use annulet_tests::cluster::calls::{MOVES, owners, read_at, until, until_within};
+use annulet_tests::cluster::calls::{MOVES, read_at, replicas, until, until_within};
 use annulet_tests::cluster::{Cluster, binary};
 use std::process::{Command, Stdio};
 
@@ -13,7 +13,7 @@ const BUCKETS: [(&str, u8); 3] = [("one", 1), ("two", 2), ("three", 3)];
 
 /// Runs `annulet cluster` without a terminal. Returns the exit code and all output.
 fn run(cluster: &Cluster, args: &[&str]) -> (i32, String) {
-    let path = cluster.folder().join("boss.toml");
+    let path = cluster.directory().join("boss.toml");
     cluster.admin_profile().save(&path).unwrap();
     let output = Command::new(binary())
         .arg("cluster")
@@ -49,7 +49,7 @@ fn owned(client: &Client, node: usize) -> Vec<String> {
     let view = client.view();
     let bucket = client.bucket("one");
     let keys = (0..KEYS).map(|key| format!("key {key}"));
-    keys.filter(|key| owners(&view, &bucket, key) == [node])
+    keys.filter(|key| replicas(&view, &bucket, key) == [node])
         .collect()
 }
 

@@ -172,12 +172,12 @@ async fn capacity_change_makes_progress_while_another_node_is_down() {
 }
 
 /// Waits until every partition has this many replicas and none is moving.
-async fn until_lists_have(client: &Client, owners: usize) {
+async fn until_lists_have(client: &Client, replicas: usize) {
     let is = |view: &View| {
-        let places = owners * view.table.partitions as usize;
+        let places = replicas * view.table.partitions as usize;
         view.table.joint.is_empty() && owned(view).values().sum::<usize>() == places
     };
-    until_view(client, &format!("each list has {owners} replicas"), is).await;
+    until_view(client, &format!("each list has {replicas} replicas"), is).await;
 }
 
 const SOME_KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -493,7 +493,7 @@ async fn long_tier_scaling_from_one_to_nine_to_four_nodes_loses_no_data() {
     until_balanced(&client, 3).await;
     fill(&client).await;
     let commands = (0..2).map(|_| Command::new(binary())).collect();
-    let checks = Checks::start(commands, cluster.folder(), 170);
+    let checks = Checks::start(commands, cluster.directory(), 170);
     grow_to_nine(&mut cluster, &client).await;
     shrink_to_four(&mut cluster, &client).await;
     until_balanced(&client, 4).await;

@@ -5,9 +5,9 @@ use annulet::{
     Bucket, Client, ConnectOptions, Error, ErrorKind, Level, Outcome, ReadOptions, Result,
     ScanOptions, Ttl,
 };
-use annulet_tests::cluster::calls::{owners, read_at, until, write_at};
+use annulet_tests::cluster::calls::{read_at, replicas, until, write_at};
 use annulet_tests::cluster::relay::{Passage, Relay};
-use annulet_tests::cluster::{Cluster, PATIENCE};
+use annulet_tests::cluster::{Cluster, TIMEOUT};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -15,7 +15,7 @@ use std::time::Duration;
 use tower_sessions_core::SessionStore;
 use tower_sessions_core::session::Id;
 
-const TIMEOUT: Duration = Duration::from_secs(1);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Options for a client that reaches each node through a relay of its own.
 fn relayed(cluster: &Cluster, nodes: usize) -> (ConnectOptions, Vec<Relay>) {
@@ -24,7 +24,7 @@ fn relayed(cluster: &Cluster, nodes: usize) -> (ConnectOptions, Vec<Relay>) {
     let dialled = relays.iter().map(|relay| relay.address().to_string());
     let options = ConnectOptions {
         address_map: Some(addresses.zip(dialled).collect()),
-        timeout: Some(TIMEOUT),
+        timeout: Some(SHORT_TIMEOUT),
         ..cluster.profile().into()
     };
     (options, relays)
@@ -68,7 +68,7 @@ async fn every_call_is_rejected(client: &Client) {
         rejected(strong.increment("unsent", 1)),
         rejected(strong.put_if_absent("unsent", "v")),
         rejected(strong.update("unsent", |_| None)),
-        rejected(strong.lock("unsent", PATIENCE)),
+        rejected(strong.lock("unsent", TIMEOUT)),
     ];
     rejected(client.buckets());
     for bucket in [
@@ -140,7 +140,7 @@ async fn other_keys_and_lower_levels_are_served_by_the_last_node() {
     let [lww, single, strong] = ["default", "single", "strong"].map(|name| client.bucket(name));
     let [alive, dead] = [0, 1].map(|node| {
         let mut keys = (0..).map(|number| format!("k{number}"));
-        keys.find(|key| owners(&client.view(), &single, key) == [node])
+        keys.find(|key| replicas(&client.view(), &single, key) == [node])
             .unwrap()
     });
     until_served(&lww, "k", Level::All).await;
@@ -224,7 +224,7 @@ async fn queued_writes_fail_unsent_when_the_cluster_stops() {
 async fn long_tier_a_session_store_has_the_breaker_although_its_client_does_not() {
     let mut cluster = Cluster::start(1).await;
     let bucket = cluster
-        .client_with(|config| config.timeout = TIMEOUT)
+        .client_with(|config| config.timeout = SHORT_TIMEOUT)
         .await
         .bucket("single");
     let store = Store::new(bucket.clone());

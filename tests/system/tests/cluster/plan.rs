@@ -27,8 +27,8 @@ fn id_of(client: &Client, address: &str) -> NodeId {
 /// Checks that the client's view is at least as new as every epoch that a node reports.
 async fn check_view_covers_reported_epochs(client: &Client) {
     let reports = client.members().await.into_iter().flat_map(|m| m.report);
-    let told_of = reports.map(|report| report.epoch).max();
-    assert!(told_of <= Some(client.view().ordinal()));
+    let reported_of = reports.map(|report| report.epoch).max();
+    assert!(reported_of <= Some(client.view().ordinal()));
 }
 
 /// Returns the kinds of reasons why a node is not safe to stop.
@@ -76,14 +76,14 @@ async fn rebalance_matches_its_plan_and_reports_progress() {
     ]);
     let mut left = f64::INFINITY;
     let began = now();
-    let (mut told, mut timed) = (false, false);
+    let (mut reported, mut timed) = (false, false);
     until_within(MOVES, "the rebalance finishes", async || {
         check_view_covers_reported_epochs(&admin).await;
         let progress = admin.progress().await.unwrap();
         let copies = progress.moves.iter().flat_map(|one| &one.owners);
-        told |= copies
-            .filter(|owner| owner.is_new)
-            .any(|owner| owner.copied.is_some());
+        reported |= copies
+            .filter(|replica| replica.is_new)
+            .any(|replica| replica.copied.is_some());
         timed |= progress.seconds_left.is_some_and(|seconds| seconds > 0);
         // An abandoned transfer restarts, which undoes at most a few replicas of progress.
         assert!(
@@ -95,7 +95,7 @@ async fn rebalance_matches_its_plan_and_reports_progress() {
         progress.is_still() && admin.view().member(larger).unwrap().capacity == 2
     })
     .await;
-    assert!(told, "no new replica reported its progress");
+    assert!(reported, "no new replica reported its progress");
     assert!(
         timed || now() - began < NO_ESTIMATE_MAX,
         "no time estimate was reported"
@@ -142,9 +142,12 @@ async fn zone_change_leaves_one_replica_per_partition_in_the_new_zone() {
     assert_eq!(view.member(moved).unwrap().zone, "z0");
     let both = [0, 3].map(|node| at(&cluster.address(node)).unwrap());
     for partition in 0..view.table.partitions {
-        let owners: Vec<_> = view.table.regions[0].list(partition).collect();
-        let in_zone = owners.iter().filter(|owner| both.contains(owner)).count();
-        assert_eq!(in_zone, 1, "partition {partition} is at {owners:?}");
+        let replicas: Vec<_> = view.table.regions[0].list(partition).collect();
+        let in_zone = replicas
+            .iter()
+            .filter(|replica| both.contains(replica))
+            .count();
+        assert_eq!(in_zone, 1, "partition {partition} is at {replicas:?}");
     }
     for key in 0..50 {
         assert!(bucket.get(format!("key {key}")).await.unwrap().is_some());
@@ -153,7 +156,7 @@ async fn zone_change_leaves_one_replica_per_partition_in_the_new_zone() {
 
 /// Saves an admin profile and returns its path.
 fn profile_of(cluster: &Cluster) -> std::path::PathBuf {
-    let path = cluster.folder().join("boss.toml");
+    let path = cluster.directory().join("boss.toml");
     cluster.admin_profile().save(&path).unwrap();
     path
 }
@@ -185,9 +188,9 @@ async fn node_is_safe_to_stop_only_while_no_quorum_needs_it() {
     }
 
     cluster.kill(2);
-    let away = [StopReasonKind::Quorum, StopReasonKind::Keepers].into();
+    let down = [StopReasonKind::Quorum, StopReasonKind::Keepers].into();
     until_within(MOVES, "the dead node is detected", async || {
-        reasons(&admin, ids[0]).await == away
+        reasons(&admin, ids[0]).await == down
     })
     .await;
     let answer = wire::ask(&cluster, 0, Some("tester"), &request).await;

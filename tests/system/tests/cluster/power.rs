@@ -30,7 +30,7 @@ async fn start(options: Options) -> (Cluster, Bucket) {
 /// Runs a full repair, which scans every range, and checks that all fingerprints were correct.
 /// Returns the number of ranges that have had none since the nodes started.
 pub(crate) async fn verify_fingerprints(cluster: &Cluster) -> f64 {
-    let profile = cluster.folder().join("admin.toml");
+    let profile = cluster.directory().join("admin.toml");
     cluster.admin_profile().save(&profile).unwrap();
     let profile = profile.to_str().unwrap();
     annulet(&["cluster", "repair", "--wait", "--profile", profile]);

@@ -14,9 +14,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const WAIT: LockOptions = LockOptions {
-    timeout: Some(PATIENCE),
+    timeout: Some(TIMEOUT),
 };
 const ONCE: LockOptions = LockOptions {
     timeout: Some(Duration::ZERO),
@@ -25,7 +25,7 @@ const ONCE: LockOptions = LockOptions {
 /// Increments one key `times` times. Returns the counts, and the number of unknown outcomes.
 async fn count(client: Client, times: usize) -> (Vec<i64>, usize) {
     let options = IncrementOptions {
-        timeout: Some(PATIENCE),
+        timeout: Some(TIMEOUT),
         ..IncrementOptions::default()
     };
     let mut counts = Vec::new();
@@ -95,13 +95,13 @@ async fn a_lock_has_one_holder_at_a_time_and_rising_tokens() {
     let newest = Arc::new(AtomicU64::new(0));
     let mut tasks = JoinSet::new();
     for _ in 0..4 {
-        let client = cluster.client_with(|config| config.timeout = PATIENCE);
+        let client = cluster.client_with(|config| config.timeout = TIMEOUT);
         let bucket = client.await.bucket("strong");
         let inside = Arc::clone(&inside);
         let newest = Arc::clone(&newest);
         tasks.spawn(async move {
             for _ in 0..10 {
-                let lock = bucket.lock("job", PATIENCE).await.unwrap();
+                let lock = bucket.lock("job", TIMEOUT).await.unwrap();
                 assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0);
                 assert!(newest.swap(lock.token(), Ordering::SeqCst) < lock.token());
                 bucket.put("work", "done").await.unwrap();
@@ -129,7 +129,7 @@ async fn a_lock_is_renewed_until_its_holder_is_gone() {
     assert_eq!(busy.kind(), ErrorKind::Conflict);
 
     holder.close().await;
-    let next = bucket.lock_with("job", PATIENCE, &WAIT).await.unwrap();
+    let next = bucket.lock_with("job", TIMEOUT, &WAIT).await.unwrap();
     assert!(!lock.is_held() && next.token() > lock.token());
     drop(next);
     until("the release", async || !bucket.exists("job").await.unwrap()).await;
@@ -142,7 +142,7 @@ async fn one_of_many_concurrent_removers_gets_the_value() {
     bucket.put("token", "once").await.unwrap();
     let mut tasks = JoinSet::new();
     for _ in 0..6 {
-        let client = cluster.client_with(|config| config.timeout = PATIENCE);
+        let client = cluster.client_with(|config| config.timeout = TIMEOUT);
         let bucket = client.await.bucket("strong");
         tasks.spawn(async move { bucket.remove("token").await.unwrap() });
     }
@@ -153,9 +153,7 @@ async fn one_of_many_concurrent_removers_gets_the_value() {
 #[tokio::test]
 async fn a_client_role_deletes_by_prefix_in_every_mode_and_in_a_session() {
     let cluster = Cluster::start(3).await;
-    let client = cluster
-        .client_with(|config| config.timeout = PATIENCE)
-        .await;
+    let client = cluster.client_with(|config| config.timeout = TIMEOUT).await;
     let admin = cluster.admin().await;
     let siblings = BucketOptions::new(Mode::Siblings);
     admin.create_bucket("siblings", &siblings).await.unwrap();

@@ -4,7 +4,7 @@ use crate::buckets::write_file_at_base_level;
 use annulet::{Client, ErrorKind, Level, Outcome, ReadOptions, WriteOptions};
 use annulet_tests::cluster::calls::{read_at, until, write_at};
 use annulet_tests::cluster::relay::Passage;
-use annulet_tests::cluster::{Cluster, Options, PATIENCE};
+use annulet_tests::cluster::{Cluster, Options, TIMEOUT};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -117,18 +117,18 @@ async fn no_acknowledged_write_is_lost_when_nodes_are_killed_and_restarted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deadlines_hold_while_nodes_are_paused() {
     let cluster = Cluster::start(3).await;
-    // A call that waits for a stopped node, or ignores its own timeout, outlasts `PATIENCE`.
+    // A call that waits for a stopped node, or ignores its own timeout, outlasts `TIMEOUT`.
     let mut profile = cluster.profile();
-    profile.timeout_ms = Some(4 * PATIENCE.as_secs() * 1_000);
+    profile.timeout_ms = Some(4 * TIMEOUT.as_secs() * 1_000);
     let client = Client::connect(profile).await.unwrap();
     let bucket = client.bucket("default");
     bucket.put("k", "v").await.unwrap();
     cluster.signal(0, "STOP");
     for round in 0..20 {
-        let put = timeout(PATIENCE, bucket.put(format!("k{round}"), "v")).await;
+        let put = timeout(TIMEOUT, bucket.put(format!("k{round}"), "v")).await;
         put.expect("the put hung")
             .expect("two of three are a quorum");
-        let entry = timeout(PATIENCE, bucket.get("k")).await;
+        let entry = timeout(TIMEOUT, bucket.get("k")).await;
         let entry = entry
             .expect("the get hung")
             .expect("two of three are a quorum");
@@ -143,7 +143,7 @@ async fn deadlines_hold_while_nodes_are_paused() {
         timeout: Some(limit),
         ..write_at(Level::All)
     };
-    let error = timeout(PATIENCE, bucket.put_with("k", "w", &all))
+    let error = timeout(TIMEOUT, bucket.put_with("k", "w", &all))
         .await
         .expect("the put hung");
     let error = error.unwrap_err();
@@ -153,7 +153,7 @@ async fn deadlines_hold_while_nodes_are_paused() {
     );
     cluster.signal(1, "STOP");
     for _ in 0..3 {
-        let get = timeout(PATIENCE, bucket.get_with("k", &reads)).await;
+        let get = timeout(TIMEOUT, bucket.get_with("k", &reads)).await;
         let error = get.expect("the get hung").unwrap_err();
         assert!(error.is_retryable(), "{error}");
     }
@@ -350,7 +350,7 @@ async fn idle_connection_is_evicted_at_the_client_connection_limit() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cached_view_replaces_dead_seeds_unless_the_seed_list_changed() {
     let mut cluster = Cluster::start(3).await;
-    let cache = cluster.folder().join("view.cache");
+    let cache = cluster.directory().join("view.cache");
     let mut profile = cluster.profile();
     profile.view_cache = Some(cache.clone());
     profile.seeds = vec![cluster.address(0), "127.0.0.1:1".into()];

@@ -5,20 +5,20 @@ mod holders;
 use super::members::until_balanced;
 use annulet::{Bucket, BucketChanges, BucketOptions, Client, Level, Mode, Resolved};
 use annulet::{Ttl, WriteOptions};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec;
 use annulet_protocol::ids::OpId;
 use annulet_protocol::message::{Hint, Operation, Request, Source};
 use annulet_protocol::record::{Origin, Record};
 use annulet_protocol::repair::status::PurgeDelayCause;
-use annulet_tests::cluster::calls::{owners, read_at, until, until_within, write_at};
-use annulet_tests::cluster::{Cluster, Options, PATIENCE, wire};
+use annulet_protocol::timestamp::Stamp;
+use annulet_tests::cluster::calls::{read_at, replicas, until, until_within, write_at};
+use annulet_tests::cluster::{Cluster, Options, TIMEOUT, wire};
 use bytes::Bytes;
 use std::ops::Range;
 use std::time::Duration;
 
 const GRACE: Duration = Duration::from_secs(10);
-const PURGE_PATIENCE: Duration = Duration::from_secs(120);
+const PURGE_TIMEOUT: Duration = Duration::from_secs(120);
 const LIMITS: &str = "repair_ms = 500";
 
 fn keys(numbers: Range<usize>) -> impl Iterator<Item = Bytes> {
@@ -52,7 +52,7 @@ async fn create(admin: &Client, name: &str, mode: Mode) -> Bucket {
 async fn put(bucket: &Bucket, numbers: Range<usize>, options: &WriteOptions) {
     let rows = keys(numbers.clone()).zip(keys(numbers));
     let options = WriteOptions {
-        timeout: Some(PATIENCE),
+        timeout: Some(TIMEOUT),
         ..options.clone()
     };
     for written in bucket.multi_put_with(rows, &options).await {
@@ -83,7 +83,7 @@ async fn purged(cluster: &Cluster, node: usize) -> usize {
 async fn until_purged(cluster: &Cluster, count: usize) {
     for node in 0..3 {
         let done = async || purged(cluster, node).await >= count;
-        until_within(PURGE_PATIENCE, "the purge", done).await;
+        until_within(PURGE_TIMEOUT, "the purge", done).await;
     }
 }
 
@@ -127,7 +127,7 @@ async fn long_tier_purging_expired_keys_frees_their_disk_space() {
             .sum()
     };
     let is_small = async || data_bytes() < 10 * KEYS as u64;
-    until_within(PURGE_PATIENCE, "the space is freed", is_small).await;
+    until_within(PURGE_TIMEOUT, "the space is freed", is_small).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -137,9 +137,9 @@ async fn long_tier_down_replica_delays_the_purge_and_resurrects_nothing() {
     put(&bucket, 0..100, &write_at(Level::All)).await;
     assert!(cluster.stop(2));
     delete(&bucket, 50..100).await;
-    let away = admin.view().members[2].id;
+    let down = admin.view().members[2].id;
     until_within(
-        PURGE_PATIENCE,
+        PURGE_TIMEOUT,
         "the status names the stopped node",
         async || {
             let mut delays = wire::repair_report(&cluster, 0)
@@ -147,7 +147,7 @@ async fn long_tier_down_replica_delays_the_purge_and_resurrects_nothing() {
                 .purge_delays
                 .into_iter();
             delays.any(|delay| {
-                (delay.cause, delay.node) == (PurgeDelayCause::Unreachable, Some(away))
+                (delay.cause, delay.node) == (PurgeDelayCause::Unreachable, Some(down))
             })
         },
     )
@@ -172,11 +172,11 @@ async fn long_tier_late_hint_is_quarantined_and_resurrects_no_deleted_value() {
     let created = admin.create_bucket_with_grace("brief", &options, GRACE);
     created.await.unwrap();
     let bucket = admin.bucket("brief");
-    let is_on_last = |key: &String| owners(&admin.view(), &bucket, key) == [2];
+    let is_on_last = |key: &String| replicas(&admin.view(), &bucket, key) == [2];
     let key = (0..).map(|n| format!("k{n}")).find(is_on_last).unwrap();
     bucket.put(&key, "first").await.unwrap();
     bucket.delete(&key).await.unwrap();
-    until_within(PURGE_PATIENCE, "the purge", async || {
+    until_within(PURGE_TIMEOUT, "the purge", async || {
         purged(&cluster, 2).await == 1
     })
     .await;
@@ -189,7 +189,7 @@ async fn long_tier_late_hint_is_quarantined_and_resurrects_no_deleted_value() {
     let hint = Hint {
         bucket: number,
         key: key.clone().into(),
-        owners: vec![view.members[2].id],
+        targets: vec![view.members[2].id],
         source: Source::Repair,
         record: Record::seal(
             number,
@@ -248,7 +248,7 @@ async fn long_tier_a_session_outlives_the_grace_and_reaches_a_new_replica() {
             assert!(bucket.touch(key, ttl).await.unwrap().is_some());
         }
     };
-    until_within(PURGE_PATIENCE, "the purge", async || {
+    until_within(PURGE_TIMEOUT, "the purge", async || {
         renew(Ttl::After(GRACE)).await;
         purged(&cluster, 0).await >= 2 * 2_990
     })

@@ -4,13 +4,13 @@
 
 use annulet::admin::NodeId;
 use annulet::{BucketOptions, Client, Level, Mode};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec;
 use annulet_protocol::ids::{Incarnation, OpId};
 use annulet_protocol::message::{Answer, Hint, Operation, Read, Request, Source, Write};
 use annulet_protocol::record::{Origin, Record};
 use annulet_protocol::siblings::message::Merge;
 use annulet_protocol::siblings::{self, Actor, Siblings};
+use annulet_protocol::timestamp::Stamp;
 use annulet_tests::cluster::calls::{MOVES, read_at, until, until_within, write_at};
 use annulet_tests::cluster::{Cluster, Options, binary, connect_tcp, wire};
 use bytes::Bytes;
@@ -48,7 +48,9 @@ impl Fixture {
         let cluster = Cluster::start_with(options).await;
         let mut profile = cluster.admin_profile();
         profile.timeout_ms = Some(10_000);
-        profile.save(&cluster.folder().join("admin.toml")).unwrap();
+        profile
+            .save(&cluster.directory().join("admin.toml"))
+            .unwrap();
         let admin = cluster.admin().await;
         for (name, mode) in [(LWW, Mode::Lww), (SIBLINGS, Mode::Siblings)] {
             let options = BucketOptions::new(mode);
@@ -143,7 +145,7 @@ impl Fixture {
         Operation::Hint(Hint {
             bucket: self.number(LWW),
             key: key.to_owned().into(),
-            owners: vec![NodeId(3)],
+            targets: vec![NodeId(3)],
             source: Source::Repair,
             record: self.record(key, ms, value, expiry),
         })
@@ -166,14 +168,14 @@ impl Fixture {
         record
     }
 
-    fn merge(&self, key: &str, record: &Siblings, owners: &[NodeId]) -> Operation {
+    fn merge(&self, key: &str, record: &Siblings, replicas: &[NodeId]) -> Operation {
         let bucket = self.number(SIBLINGS);
         Operation::Merge(Merge {
             bucket,
             key: key.to_owned().into(),
             record: record.seal(bucket, key.as_bytes()),
             source: Source::Repair,
-            owners: owners.to_vec(),
+            replicas: replicas.to_vec(),
             forward: false,
         })
     }
@@ -215,7 +217,7 @@ impl Fixture {
     fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new(program);
         command
-            .current_dir(self.cluster.folder())
+            .current_dir(self.cluster.directory())
             .env("ANNULET_PROFILE", "admin.toml");
         command
             .stdin(Stdio::piped())
@@ -237,7 +239,7 @@ impl Fixture {
     }
 
     fn exported(&self, file: &str) -> Vec<Value> {
-        let text = std::fs::read_to_string(self.cluster.folder().join(file)).unwrap();
+        let text = std::fs::read_to_string(self.cluster.directory().join(file)).unwrap();
         text.lines()
             .map(|line| serde_json::from_str(line).unwrap())
             .collect()
@@ -407,7 +409,7 @@ async fn late_siblings_are_applied_once_beside_newer_values_and_harmless_ones_ar
     bucket.put_with(&cart, "newer", &all).await.unwrap();
     // A replica mints this value, and its delete is purged.
     bucket.put_with(&overwritten, "gone", &all).await.unwrap();
-    let minted = it.stored(&overwritten).await;
+    let assigned = it.stored(&overwritten).await;
     bucket.delete_with(&overwritten, &all).await.unwrap();
     it.close(SIBLINGS).await;
     let is_purged = async || it.stored(&overwritten).await.is_nothing();
@@ -418,7 +420,11 @@ async fn late_siblings_are_applied_once_beside_newer_values_and_harmless_ones_ar
     late.absorb(&it.sibling(&cart, 6_000, "b", None));
     let brief = it.sibling(&expired, 5_000, "brief", Some(6_000));
     for node in 0..2 {
-        let hints = [(&cart, &late), (&expired, &brief), (&overwritten, &minted)];
+        let hints = [
+            (&cart, &late),
+            (&expired, &brief),
+            (&overwritten, &assigned),
+        ];
         let hints = hints.map(|(key, record)| it.merge(key, record, &[NodeId(3)]));
         it.send(node, hints.into()).await;
     }

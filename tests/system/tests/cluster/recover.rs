@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 /// Runs `annulet cluster recover` without a terminal. Returns the exit code, stdout and stderr.
 fn recover(cluster: &Cluster, profile: &Profile, args: &[&str]) -> (i32, String, String) {
-    let path = cluster.folder().join("boss.toml");
+    let path = cluster.directory().join("boss.toml");
     profile.save(&path).unwrap();
     let output = Command::new(binary())
         .args(["cluster", "recover", "--profile"])
@@ -46,7 +46,7 @@ async fn check(client: &Client) -> Result<(), String> {
     let mut quorums = 0;
     for key in (0..KEYS).map(|key| format!("key {key}")) {
         let lists = lists(&client.view(), &bucket, &key);
-        let left = |list: &Vec<usize>| list.iter().filter(|owner| **owner >= 3).count();
+        let left = |list: &Vec<usize>| list.iter().filter(|replica| **replica >= 3).count();
         let has_quorum = lists.iter().all(|list| left(list) == 2);
         let level = match left(&lists[0]) {
             _ if has_quorum => Level::Quorum,

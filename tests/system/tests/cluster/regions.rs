@@ -6,7 +6,7 @@ use annulet::{
     Bucket, Client, Config, ErrorKind, Level, Mode, Outcome, Profile, ReadOptions, WriteOptions,
 };
 use annulet_protocol::features::REGIONS;
-use annulet_tests::cluster::PATIENCE;
+use annulet_tests::cluster::TIMEOUT;
 use annulet_tests::cluster::calls::{read_at, until};
 use annulet_tests::cluster::regions::{NAMES, Outage, Regions, zone};
 use bytes::Bytes;
@@ -245,7 +245,7 @@ async fn check_isolated_region(bucket: &Bucket, region: usize) {
     }
     for level in [Level::Quorum, Level::EachQuorum] {
         let key = format!("both/{region}/{level}");
-        let failed = timeout(PATIENCE, put(bucket, &key, "v", level, LIMIT)).await;
+        let failed = timeout(TIMEOUT, put(bucket, &key, "v", level, LIMIT)).await;
         let error = failed.expect("the put hung").unwrap_err();
         assert!(
             matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Timeout),
@@ -257,7 +257,7 @@ async fn check_isolated_region(bucket: &Bucket, region: usize) {
             timeout: Some(LIMIT),
             ..read_at(level)
         };
-        let failed = timeout(PATIENCE, bucket.get_with(&key, &reads)).await;
+        let failed = timeout(TIMEOUT, bucket.get_with(&key, &reads)).await;
         let error = failed.expect("the get hung").unwrap_err();
         assert!(
             matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Timeout),

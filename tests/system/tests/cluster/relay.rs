@@ -3,7 +3,7 @@
 use annulet::{Bucket, ErrorKind, Level, WriteOptions};
 use annulet_tests::cluster::calls::{until, write_at};
 use annulet_tests::cluster::relay::{Passage, Relay};
-use annulet_tests::cluster::{Cluster, Options, PATIENCE, connect_tcp};
+use annulet_tests::cluster::{Cluster, Options, TIMEOUT, connect_tcp};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -37,7 +37,7 @@ async fn ends(listener: &TcpListener, relay: &Relay) -> (TcpStream, TcpStream) {
 }
 
 async fn within<T>(what: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, what).await.expect("timed out")
+    timeout(TIMEOUT, what).await.expect("timed out")
 }
 
 async fn read(end: &mut TcpStream, length: usize) -> Vec<u8> {

@@ -2,7 +2,7 @@
 
 use annulet::{BucketOptions, Client, Level, Mode, ReadOptions, WriteOptions};
 use annulet_tests::cluster::calls::{read_at, until, until_within};
-use annulet_tests::cluster::{Cluster, Options, PATIENCE, wire};
+use annulet_tests::cluster::{Cluster, Options, TIMEOUT, wire};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ fn keys(count: usize) -> impl Iterator<Item = Bytes> {
 /// Options for thousands of writes at once.
 fn patient(level: Option<Level>) -> WriteOptions {
     WriteOptions {
-        timeout: Some(PATIENCE),
+        timeout: Some(TIMEOUT),
         level,
         ..WriteOptions::default()
     }

@@ -3,11 +3,11 @@
 //! Commands block the test's thread, so the relays need a worker thread.
 
 use annulet::{BucketOptions, Level, Mode};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::features::SUPPORTED;
 use annulet_protocol::hash::storage_key;
 use annulet_protocol::ids::{Incarnation, NodeId, OpId};
 use annulet_protocol::record::{Origin, Record};
+use annulet_protocol::timestamp::Stamp;
 use annulet_replica::hints::store::{HintRecord, StoredHint, Tally};
 use annulet_replica::storage::{Change, Family, Store};
 use annulet_server::storage::rocks::{RocksStore, Sizes};
@@ -20,7 +20,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 const KEYS: u64 = 100;
 
 /// Starts three nodes, and saves `admin.toml` next to the client's `profile.toml`.
@@ -31,7 +31,7 @@ async fn start(limits: &str) -> Cluster {
         ..Options::servers(3)
     };
     let cluster = Cluster::start_with(options).await;
-    let path = cluster.folder().join("admin.toml");
+    let path = cluster.directory().join("admin.toml");
     cluster.admin_profile().save(&path).unwrap();
     cluster
 }
@@ -39,7 +39,7 @@ async fn start(limits: &str) -> Cluster {
 fn spawn(cluster: &Cluster, profile: &str, line: &str) -> Child {
     let mut command = Command::new(binary());
     command.args(line.split(' ')).arg("--profile");
-    command.arg(cluster.folder().join(profile));
+    command.arg(cluster.directory().join(profile));
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     command.spawn().unwrap()
 }
@@ -70,10 +70,7 @@ fn expect(text: &str, part: &str) {
 }
 
 async fn until_shown(cluster: &Cluster, line: &str, part: &str) {
-    until_within(PATIENCE, part, async || {
-        run(cluster, line, 0).contains(part)
-    })
-    .await;
+    until_within(TIMEOUT, part, async || run(cluster, line, 0).contains(part)).await;
 }
 
 /// Writes [`KEYS`] records of 3 + 5 bytes.
@@ -221,8 +218,8 @@ fn plant_hint(cluster: &Cluster, key: &Bytes, name: &[u8]) {
     let hint = StoredHint {
         since_ms: 1_000,
         epoch: 1,
-        aside: true,
-        owners: vec![NodeId(2)],
+        quarantined: true,
+        targets: vec![NodeId(2)],
         record: HintRecord::Lww(record),
     };
     let mut tally = Tally::default();
@@ -252,7 +249,7 @@ async fn long_tier_quarantined_hint_is_dropped_when_its_key_is_deleted() {
     until_shown(&cluster, "cluster hints", "bucket default, key k,").await;
     expect(&run(&cluster, "cluster hints", 0), "--export FILE");
     run(&cluster, "delete k", 0);
-    until_within(PATIENCE, "the hint is dropped", async || {
+    until_within(TIMEOUT, "the hint is dropped", async || {
         run_json(&cluster, "cluster hints", 0)["members"][0]["aside"] == 0
     })
     .await;

@@ -46,7 +46,7 @@ struct CallerReport {
 
 impl CallerReport {
     /// Counts an operation and returns its value, or records its failure and returns `None`.
-    fn note<T>(&mut self, course: &LoadState, what: &str, done: Result<T, Error>) -> Option<T> {
+    fn record<T>(&mut self, course: &LoadState, what: &str, done: Result<T, Error>) -> Option<T> {
         course.done.fetch_add(1, Ordering::Relaxed);
         let stops = course.ended.load(Ordering::Relaxed);
         let failed = |error| {
@@ -79,14 +79,14 @@ async fn put_and_get(bucket: Bucket, caller: usize, course: LoadState) -> Caller
         let (key, value, what) = write_of_round(&bucket, caller, round);
         round += 1;
         let put = bucket.put(&key, value.clone()).await;
-        if did.note(&course, &format!("put {what}"), put).is_none() {
+        if did.record(&course, &format!("put {what}"), put).is_none() {
             // The outcome of the write is unknown.
             did.written.remove(&key);
             continue;
         }
         did.written.insert(key.clone(), value.clone());
         let got = bucket.get(&key).await;
-        if let Some(entry) = did.note(&course, &format!("get {what}"), got) {
+        if let Some(entry) = did.record(&course, &format!("get {what}"), got) {
             did.expect(
                 &format!("get {what}"),
                 entry.is_some_and(|e| e.value == value),
@@ -104,7 +104,7 @@ async fn replace(bucket: Bucket, caller: usize, course: LoadState) -> CallerRepo
         let (key, value, what) = write_of_round(&bucket, caller, round);
         round += 1;
         let got = bucket.get(&key).await;
-        let Some(seen) = did.note(&course, &format!("get {what}"), got) else {
+        let Some(seen) = did.record(&course, &format!("get {what}"), got) else {
             continue;
         };
         if let Some(last) = did.written.get(&key) {
@@ -116,7 +116,7 @@ async fn replace(bucket: Bucket, caller: usize, course: LoadState) -> CallerRepo
             ..WriteOptions::default()
         };
         let put = bucket.put_with(&key, value.clone(), &under).await;
-        match did.note(&course, &format!("put {what}"), put) {
+        match did.record(&course, &format!("put {what}"), put) {
             Some(_) => did.written.insert(key, value),
             None => did.written.remove(&key),
         };
@@ -133,7 +133,7 @@ async fn add(bucket: Bucket, caller: usize, course: LoadState) -> CallerReport {
     while !course.over.load(Ordering::Relaxed) {
         let add = |value: Option<&Bytes>| Some((number(value) + 1).to_string().into());
         let added = bucket.update(&key, add).await;
-        let noted = did.note(&course, &format!("update {key} from {sum}"), added);
+        let noted = did.record(&course, &format!("update {key} from {sum}"), added);
         sum += u64::from(noted.is_some());
     }
     did.written.insert(key, sum.to_string().into());
@@ -153,10 +153,10 @@ async fn connect(profile: Profile, course: LoadState) -> CallerReport {
     let mut round = 0;
     while !course.over.load(Ordering::Relaxed) {
         let connected = Client::connect_with(profile.clone(), Config::default()).await;
-        let connected = did.note(&course, &format!("connect, round {round}"), connected);
+        let connected = did.record(&course, &format!("connect, round {round}"), connected);
         if let Some(client) = connected {
             let got = client.bucket("default").get("fixed").await;
-            if let Some(entry) = did.note(&course, &format!("get fixed, round {round}"), got) {
+            if let Some(entry) = did.record(&course, &format!("get fixed, round {round}"), got) {
                 did.expect("get fixed", entry.is_some());
             }
         }

@@ -5,7 +5,7 @@ use annulet::{Bucket, Client, Context, Counter, ErrorKind, Level, Outcome, ReadO
 use annulet::{Entry, WriteOptions};
 use annulet_protocol::ids::Incarnation;
 use annulet_protocol::limits::{SIBLINGS_MAX, SIBLINGS_WARNED};
-use annulet_tests::cluster::calls::{owners, read_at, until, write_at};
+use annulet_tests::cluster::calls::{read_at, replicas, until, write_at};
 use annulet_tests::cluster::{Cluster, Options, binary, wire};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -221,8 +221,11 @@ async fn sibling_explosion_is_logged_and_then_rejected() {
     for node in 0..3 {
         counted += wire::metric(&cluster.address(node), &tls, "annulet_crowded_total").await;
     }
-    let crowded = (SIBLINGS_MAX - SIBLINGS_WARNED) as f64;
-    assert!(counted >= crowded, "{counted} of {crowded} puts or more");
+    let sibling_explosions = (SIBLINGS_MAX - SIBLINGS_WARNED) as f64;
+    assert!(
+        counted >= sibling_explosions,
+        "{counted} of {sibling_explosions} puts or more"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -264,7 +267,7 @@ async fn read_with_a_merge_function_returns_one_value() {
 async fn write_on_a_single_replica_is_replicated_without_the_client() {
     let mut cluster = start("spread_after_ms = 500\nrepair_ms = 3600000\n").await;
     let client = cluster.client().await;
-    let own = owners(&client.view(), &client.bucket("carts"), "k");
+    let own = replicas(&client.view(), &client.bucket("carts"), "k");
     // Two replicas are paused while the third accepts the value. The client then exits at once,
     // before it can replicate the write.
     for node in &own[1..] {
@@ -356,7 +359,7 @@ async fn rebalance_preserves_siblings_and_their_contexts() {
 fn cli_shows_siblings_and_accepts_contexts() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let cluster = runtime.block_on(start(""));
-    let profile = cluster.folder().join("profile.toml");
+    let profile = cluster.directory().join("profile.toml");
     let call = |arguments: &[&str]| {
         let mut command = Command::new(binary());
         command.args(arguments).args(["--bucket", "carts"]);

@@ -68,7 +68,7 @@ async fn increment(bucket: &Bucket, key: &str, times: usize) -> Counted {
         let (next, added) = add(bucket, key, &mut counted).await;
         let error = match added {
             Ok(version) => {
-                counted.note_done(next, &version);
+                counted.record_done(next, &version);
                 left -= 1;
                 continue;
             }
@@ -79,10 +79,10 @@ async fn increment(bucket: &Bucket, key: &str, times: usize) -> Counted {
             continue;
         };
         match bucket.resolve(key, &op).await.unwrap() {
-            Resolved::Applied { version } => counted.note_done(next, &version),
+            Resolved::Applied { version } => counted.record_done(next, &version),
             Resolved::NotApplied => continue,
             // More than 32 other writes have happened since.
-            Resolved::Forgotten => counted.note_unknown(next),
+            Resolved::Forgotten => counted.record_unknown(next),
         }
         left -= 1;
     }

@@ -164,7 +164,7 @@ async fn a_forced_reconfiguration_ends_a_recovery_that_lacks_a_voter() {
     wal::append_torn_record(&cluster.data(2));
     cluster.restart(2).await;
     until_says(&cluster, 2, "recovering").await;
-    let profile = cluster.folder().join("admin.toml");
+    let profile = cluster.directory().join("admin.toml");
     cluster.admin_profile().save(&profile).unwrap();
     let output = Command::new(binary())
         .args(["cluster", "recover", "--yes", "--accept-loss"])

@@ -5,7 +5,7 @@ use annulet_protocol::frame::Kind;
 use annulet_protocol::message::{Operation, Read, Request};
 use annulet_tests::cluster::calls::until;
 use annulet_tests::cluster::upgraded::{Upgraded, frame};
-use annulet_tests::cluster::{CLUSTER, Cluster, Options, PATIENCE, wire};
+use annulet_tests::cluster::{CLUSTER, Cluster, Options, TIMEOUT, wire};
 use std::time::Duration;
 
 const MIB: usize = 1 << 20;
@@ -25,7 +25,7 @@ async fn open(cluster: &Cluster) -> Upgraded {
 }
 
 async fn store_long(cluster: &Cluster) {
-    let client = cluster.client_with(|c| c.timeout = PATIENCE).await;
+    let client = cluster.client_with(|c| c.timeout = TIMEOUT).await;
     client
         .bucket("default")
         .put("long", vec![7; MIB])
@@ -69,7 +69,7 @@ async fn reads_writes_and_views_share_one_connection_with_or_without_frames() {
         store_long(&cluster).await;
         let before = requests(&cluster, "frames", status).await;
         let client = cluster.client_with(|config| {
-            config.timeout = PATIENCE;
+            config.timeout = TIMEOUT;
             config.connections_max = 1;
         });
         let client = client.await;
@@ -164,7 +164,7 @@ async fn a_stopping_node_answers_exactly_the_requests_that_it_names() {
 #[tokio::test]
 async fn calls_that_meet_an_idle_close_succeed() {
     let cluster = start("idle_ms = 100").await;
-    let client = cluster.client_with(|c| c.timeout = PATIENCE).await;
+    let client = cluster.client_with(|c| c.timeout = TIMEOUT).await;
     let bucket = client.bucket("strong");
     for count in 1..=10 {
         assert_eq!(bucket.increment("n", 1).await, Ok(count));

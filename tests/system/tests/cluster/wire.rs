@@ -130,8 +130,14 @@ fn anonymous_case(what: &'static str, bytes: Vec<u8>, status: u16, part: &'stati
 fn cases_of_http() -> Vec<Case> {
     let get = |path| http("GET", path, MSGPACK, 0, b"");
     let body = request(read(b"k"));
-    let hello = map(&[("cluster", bin(&[0; 16]))]);
-    let to_peers = http("POST", "/v1/peer/hello", MSGPACK, hello.len(), &hello);
+    let heartbeat = map(&[("cluster", bin(&[0; 16]))]);
+    let to_peers = http(
+        "POST",
+        "/v1/peer/hello",
+        MSGPACK,
+        heartbeat.len(),
+        &heartbeat,
+    );
     let as_text = http("POST", "/v1/ops", "text/plain", body.len(), &body);
     let huge = http("POST", "/v1/ops", MSGPACK, 128 << 20, b"");
     let cut = http("POST", "/v1/ops", MSGPACK, body.len(), &body[..20]);

@@ -34,8 +34,8 @@ fn view() -> View {
     }
 }
 
-fn aside(bucket: u32, key: &'static [u8], since_ms: u64) -> HintAside {
-    HintAside {
+fn quarantined(bucket: u32, key: &'static [u8], since_ms: u64) -> ListedHint {
+    ListedHint {
         bucket,
         key: key.into(),
         version: Version::default(),
@@ -61,7 +61,10 @@ fn members() -> Vec<Member> {
             },
         ],
         aside: 1_002,
-        aside_listed: vec![aside(1, b"user\n1", 0), aside(8, b"\xff", u64::MAX)],
+        aside_listed: vec![
+            quarantined(1, b"user\n1", 0),
+            quarantined(8, b"\xff", u64::MAX),
+        ],
     };
     let member = |id: u64, report| Member {
         id: NodeId(id),

@@ -114,7 +114,7 @@ pub(in crate::commands::cluster) fn described(loss: &BucketLoss, partitions: u32
         bucket,
         replicas,
         without_majority: lost,
-        without_owner,
+        without_owner: without_replica,
         write_level: level,
         ..
     } = loss;
@@ -130,7 +130,7 @@ pub(in crate::commands::cluster) fn described(loss: &BucketLoss, partitions: u32
             loss.partitions.len()
         );
     }
-    let all_gone = match without_owner.len() {
+    let all_gone = match without_replica.len() {
         0 => String::new(),
         count => format!("; {count} of them have NO REPLICA left"),
     };

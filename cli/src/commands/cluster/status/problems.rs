@@ -1,8 +1,8 @@
 //! The problems that the status prints, as lines for the dashboard.
 
-use super::held_up::HeldUp;
+use super::blocked::HeldUp;
 use super::unavailable::Unavailable;
-use super::{Lacking, damaged, health, repair, under_replicated, unreadable, waits_for};
+use super::{Lacking, corrupt, health, repair, under_replicated, unreadable, waits_for};
 use crate::failure::Failure;
 use annulet::Client;
 use annulet::admin::{MemberStatus, Progress, RepairStatus, View};
@@ -30,9 +30,9 @@ pub(crate) fn warnings(
     repairs: &RepairStatus,
     progress: &Progress,
 ) -> Vec<String> {
-    let damaged = damaged(members).into_iter();
-    let damaged = damaged.filter_map(|id| view.member(id));
-    let mut lines: Vec<_> = damaged.map(unreadable).collect();
+    let corrupt = corrupt(members).into_iter();
+    let corrupt = corrupt.filter_map(|id| view.member(id));
+    let mut lines: Vec<_> = corrupt.map(unreadable).collect();
     lines.extend(repair::problems(view, repairs));
     lines.extend(waits_for(view, progress));
     lines.extend(under_replicated(view).iter().map(Lacking::text));

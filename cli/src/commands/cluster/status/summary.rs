@@ -1,6 +1,6 @@
 //! The status of a large cluster: totals by zone and the nodes with problems, from one request.
 
-use super::held_up::HeldUp;
+use super::blocked::HeldUp;
 use super::unavailable::Unavailable;
 use super::{
     Condition, Lacking, addresses, auto_remove, counted, heading, named, regions, repair,

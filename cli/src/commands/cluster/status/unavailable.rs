@@ -20,7 +20,7 @@ pub(super) struct Unavailable<'a> {
     /// The groups of buckets in which some partitions have no quorum.
     buckets: Vec<BucketGroup<'a>>,
     /// The addresses of the unreachable metadata voters; empty while a majority is reachable.
-    keepers: Vec<&'a str>,
+    voters: Vec<&'a str>,
 }
 
 /// Buckets with the same quorum requirements.
@@ -61,21 +61,21 @@ impl<'a> Unavailable<'a> {
             }
         }
         buckets.retain(|group| group.partitions > 0);
-        let keepers = &view.tip.keepers;
-        let unreachable = keepers.iter().filter(|keeper| silent.contains(keeper));
-        let unreachable = unreachable.filter_map(|keeper| view.member(*keeper));
+        let voters = &view.tip.keepers;
+        let unreachable = voters.iter().filter(|voter| silent.contains(voter));
+        let unreachable = unreachable.filter_map(|voter| view.member(*voter));
         let mut unreachable: Vec<_> = unreachable.map(|member| member.address.as_str()).collect();
-        if 2 * unreachable.len() < keepers.len() {
+        if 2 * unreachable.len() < voters.len() {
             unreachable.clear();
         }
         Self {
             buckets,
-            keepers: unreachable,
+            voters: unreachable,
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.buckets.is_empty() && self.keepers.is_empty()
+        self.buckets.is_empty() && self.voters.is_empty()
     }
 
     pub(super) fn show(&self, view: &View) -> Result<(), Failure> {
@@ -85,14 +85,14 @@ impl<'a> Unavailable<'a> {
 
     pub(super) fn lines(&self, view: &View) -> Vec<String> {
         let mut lines: Vec<_> = self.buckets.iter().map(|group| group.line(view)).collect();
-        if !self.keepers.is_empty() {
+        if !self.voters.is_empty() {
             lines.push(format!(
                 "UNAVAILABLE: buckets and nodes cannot be changed, and rebalancing is paused, \
                  because {} of {} metadata voters are unreachable from this client. Restart them: \
                  {}. Only if they are permanently lost, run `annulet cluster recover`",
-                self.keepers.len(),
+                self.voters.len(),
                 view.tip.keepers.len(),
-                self.keepers.join(", ")
+                self.voters.join(", ")
             ));
         }
         lines
@@ -109,7 +109,7 @@ impl<'a> Unavailable<'a> {
         });
         json!({
             "buckets": buckets.collect::<Vec<_>>(),
-            "changes": !self.keepers.is_empty(),
+            "changes": !self.voters.is_empty(),
         })
     }
 }
@@ -175,7 +175,7 @@ impl<'a> Requirements<'a> {
     ) -> usize {
         let partitions = view.table.partitions;
         let lacks = |at: &u32| {
-            let (first, _) = KeyHash::arc(*at, partitions);
+            let (first, _) = KeyHash::token_range(*at, partitions);
             !self.has_quorum(&ReplicaSet::of(view, bucket, first), silent)
         };
         (0..partitions).filter(lacks).count()

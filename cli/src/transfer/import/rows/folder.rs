@@ -53,12 +53,12 @@ impl FolderRows {
 
     pub(super) fn next(&mut self) -> Option<Result<Row, Broken>> {
         loop {
-            let folder = self.open.last_mut()?;
-            let Some(name) = folder.names.next() else {
+            let directory = self.open.last_mut()?;
+            let Some(name) = directory.names.next() else {
                 self.open.pop();
                 continue;
             };
-            let path = [&folder.path, name.as_bytes()].concat();
+            let path = [&directory.path, name.as_bytes()].concat();
             if let Some(row) = self.visit(path.into()) {
                 return Some(row);
             }
@@ -83,11 +83,11 @@ impl FolderRows {
             ));
         }
         if metadata.is_dir() {
-            let mut folder = path.to_vec();
-            folder.push(b'/');
+            let mut directory = path.to_vec();
+            directory.push(b'/');
             match list(&on_disk) {
                 Ok(names) => self.open.push(Listing {
-                    path: folder,
+                    path: directory,
                     names,
                 }),
                 Err(why) => return broken(why),
@@ -107,16 +107,16 @@ impl FolderRows {
 
     /// Whether an earlier run has finished this path. A directory is unfinished if it is or
     /// contains the checkpoint's path.
-    fn is_done(&self, path: &[u8], is_folder: bool) -> bool {
+    fn is_done(&self, path: &[u8], is_directory: bool) -> bool {
         let Some(done) = &self.done else {
             return false;
         };
         match by_parts(path, done) {
             Ordering::Greater => false,
-            Ordering::Equal => !is_folder,
+            Ordering::Equal => !is_directory,
             Ordering::Less => {
                 let is_ancestor = done.strip_prefix(path).is_some_and(|r| r.starts_with(b"/"));
-                !(is_folder && is_ancestor)
+                !(is_directory && is_ancestor)
             }
         }
     }
@@ -168,10 +168,10 @@ pub(super) fn by_parts(one: &[u8], other: &[u8]) -> Ordering {
 }
 
 /// The sorted names in a directory.
-fn list(folder: &Path) -> Result<std::vec::IntoIter<OsString>, String> {
+fn list(directory: &Path) -> Result<std::vec::IntoIter<OsString>, String> {
     let unreadable = |error: io::Error| format!("cannot be listed: {error}");
     let mut names = Vec::new();
-    for entry in std::fs::read_dir(folder).map_err(unreadable)? {
+    for entry in std::fs::read_dir(directory).map_err(unreadable)? {
         if names.len() == NAMES_MAX {
             return Err(format!("the directory has more than {NAMES_MAX} entries"));
         }

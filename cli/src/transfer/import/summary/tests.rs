@@ -52,8 +52,8 @@ fn a_later_run_begins_with_the_first_row_that_may_still_be_stored() {
     };
     check(own(), false, 3, true);
     check(own(), true, 1, false);
-    let away = || vec![stored(1), failed(2, ErrorKind::Unavailable), stored(3)];
-    check(away(), false, 1, false);
+    let down = || vec![stored(1), failed(2, ErrorKind::Unavailable), stored(3)];
+    check(down(), false, 1, false);
     for kind in [
         ErrorKind::Timeout,
         ErrorKind::Unauthorized,

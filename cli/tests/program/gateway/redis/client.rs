@@ -2,7 +2,7 @@
 
 use crate::gateway::caller::{self, Gateway};
 use crate::gateway::{PATIENT, memory};
-use crate::support::{Dev, PATIENCE};
+use crate::support::{Dev, TIMEOUT};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::path::Path;
@@ -46,7 +46,7 @@ pub(super) struct Client<S = TcpStream>(BufReader<S>);
 impl Client {
     pub(super) fn connect(address: &str) -> Self {
         let socket = caller::socket(address);
-        socket.set_write_timeout(Some(PATIENCE)).unwrap();
+        socket.set_write_timeout(Some(TIMEOUT)).unwrap();
         Self(BufReader::new(socket))
     }
 

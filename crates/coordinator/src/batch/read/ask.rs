@@ -1,7 +1,7 @@
 //! Assigns keys to servers: each key goes to the replicas that a single get would ask first.
 
 use super::{BatchRead, KEYS_MAX, State, shared_attempt};
-use crate::attempts::patience_ms;
+use crate::attempts::suspect_after_ms;
 use crate::client::{Core, Now, check_key};
 use crate::error::Result;
 use crate::policy::admission::{ALONE_BYTES, Class};
@@ -30,10 +30,10 @@ pub(super) struct Route {
 
 impl Route {
     /// Whether it has exactly these replicas, and they are not in a joint configuration.
-    fn is_of(&self, owners: &ReplicaSet) -> bool {
-        let lists = owners.regions.iter().map(|region| &region.nodes[..]);
+    fn is_of(&self, replicas: &ReplicaSet) -> bool {
+        let lists = replicas.regions.iter().map(|region| &region.nodes[..]);
         let are_among = |nodes: &[NodeId]| nodes.iter().all(|node| self.order.contains(node));
-        owners.next.is_none()
+        replicas.next.is_none()
             && lists.clone().map(<[_]>::len).sum::<usize>() == self.order.len()
             && lists.into_iter().all(are_among)
     }
@@ -66,7 +66,7 @@ pub(super) struct Question {
     /// The hedging delay; `None`: hedging is off or has been done.
     pub(super) hedge_after_ms: Option<u64>,
     /// How long to wait before suspecting that the node is down.
-    patience_ms: u64,
+    suspect_after_ms: u64,
     /// That time has passed, and its keys were detached.
     pub(super) is_overdue: bool,
     /// It is neither answered nor cancelled.
@@ -83,13 +83,13 @@ impl Question {
     }
 
     pub(super) fn overdue_ms(&self) -> u64 {
-        self.since_ms + self.patience_ms
+        self.since_ms + self.suspect_after_ms
     }
 
     /// When to detach its keys.
     pub(super) fn next_wake_ms(&self) -> Option<u64> {
         let waits = self.is_open && self.makes_results() && !self.is_overdue;
-        waits.then(|| self.since_ms + self.hedge_after_ms.unwrap_or(self.patience_ms))
+        waits.then(|| self.since_ms + self.hedge_after_ms.unwrap_or(self.suspect_after_ms))
     }
 }
 
@@ -114,20 +114,20 @@ impl BatchRead {
             if !self.validate_key(index, effects) {
                 continue;
             }
-            let owners =
+            let replicas =
                 ReplicaSet::of(&self.start.view, self.start.bucket(), self.keys[index].hash);
             if let Some((other, epoch)) = last
-                && epoch == owners.epoch
-                && self.routes[self.keys[other].route].is_of(&owners)
+                && epoch == replicas.epoch
+                && self.routes[self.keys[other].route].is_of(&replicas)
             {
                 self.ask_with(other, index);
                 continue;
             }
             // The replicas' order matters only in a joint configuration.
-            let mut nodes: Nodes = owners.all().collect();
+            let mut nodes: Nodes = replicas.all().collect();
             nodes.sort_unstable();
-            let mut find = || self.add_route(core, now, (index, &owners), &mut unsent);
-            let route = match owners.next {
+            let mut find = || self.add_route(core, now, (index, &replicas), &mut unsent);
+            let route = match replicas.next {
                 None => routes.entry(nodes).or_insert_with(find).clone(),
                 Some(_) => find(),
             };
@@ -148,7 +148,7 @@ impl BatchRead {
                 let number = self.add(core, now, to, (index, nth), &mut unsent);
                 self.keys[index].questions.push(number as u32);
             }
-            last = owners.next.is_none().then_some((index, owners.epoch));
+            last = replicas.next.is_none().then_some((index, replicas.epoch));
         }
         self.send(0, now, effects);
     }
@@ -202,12 +202,13 @@ impl BatchRead {
             let nodes = (question.node, *other);
             core.peers.is_much_slower(Side::Read, nodes, now.mono_ms)
         };
-        let owners = &self.routes[self.keys[*index].route].order;
-        if owners.iter().any(is_quicker) {
+        let replicas = &self.routes[self.keys[*index].route].order;
+        if replicas.iter().any(is_quicker) {
             return;
         }
         let asked_ms = self.start.deadline_ms - self.start.timeout_ms;
-        let latest_ms = asked_ms + (self.start.timeout_ms / 2).saturating_sub(question.patience_ms);
+        let latest_ms =
+            asked_ms + (self.start.timeout_ms / 2).saturating_sub(question.suspect_after_ms);
         let sent_ms = core.peers.waited_until_ms(question.node, asked_ms);
         question.since_ms = question.since_ms.max(sent_ms.min(latest_ms));
     }
@@ -218,19 +219,19 @@ impl BatchRead {
         &mut self,
         core: &mut Core,
         now: Now,
-        (index, owners): (usize, &ReplicaSet),
+        (index, replicas): (usize, &ReplicaSet),
         unsent: &mut Unsent,
     ) -> Result<usize> {
-        let quorum = self.start.quorum(Side::Read, owners)?;
-        core.admit(now, &self.start, Class::Read, (&quorum, owners.all()))?;
-        let (mut order, mut asked): (Nodes, _) = (owners.all().collect(), Nodes::new());
+        let quorum = self.start.quorum(Side::Read, replicas)?;
+        core.admit(now, &self.start, Class::Read, (&quorum, replicas.all()))?;
+        let (mut order, mut asked): (Nodes, _) = (replicas.all().collect(), Nodes::new());
         core.rank(&self.start.op, &quorum, &mut order, now);
         for node in &order {
             if quorum.wants(*node, |other| asked.contains(&other)) {
                 asked.push(*node);
             }
         }
-        if let Some(node) = core.take_try(owners.all(), |node| asked.contains(&node), now) {
+        if let Some(node) = core.take_try(replicas.all(), |node| asked.contains(&node), now) {
             self.add(core, now, (node, Purpose::Trial), (index, 0), unsent);
         }
         self.routes.push(Route { order, asked });
@@ -250,15 +251,15 @@ impl BatchRead {
         let is_ahead = core.peers.is_behind(node, epoch);
         let number = *unsent.entry((node, purpose, is_ahead)).or_insert_with(|| {
             let distance = core.distance(node);
-            let patience_ms = patience_ms(core, &self.start, distance);
+            let suspect_after_ms = suspect_after_ms(core, &self.start, distance);
             self.questions.push(Question {
                 node,
                 purpose,
                 keys: Vec::new(),
                 epoch,
                 since_ms: now.mono_ms,
-                hedge_after_ms: core.hedging.delay_ms(distance, patience_ms),
-                patience_ms,
+                hedge_after_ms: core.hedging.delay_ms(distance, suspect_after_ms),
+                suspect_after_ms,
                 is_overdue: false,
                 is_open: true,
             });

@@ -9,11 +9,11 @@ use crate::read::SLOW_MS;
 use crate::testing::*;
 use crate::{Outgoing, SendFailure};
 use annulet_protocol::batch::{FoundMany, unfold};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::OpId;
 use annulet_protocol::message::{Absent, Operation, Read, RefusalKind};
 use annulet_protocol::placement::Joint;
 use annulet_protocol::record::{Origin, Record};
+use annulet_protocol::timestamp::Stamp;
 use annulet_ring::quorum::Side;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -29,14 +29,15 @@ fn ranked(mut core: Core) -> Core {
     for node in 1..=6 {
         let took_us = 1_000 << (2 * node);
         let peers = &mut core.peers;
-        peers.note_time(Side::Read, NodeId(node), NOW.mono_ms, took_us);
+        peers.record_time(Side::Read, NodeId(node), NOW.mono_ms, took_us);
     }
     core
 }
 
 fn gather(mut core: Core, level: Level, keys: Vec<Bytes>) -> Rig<Reads> {
     let start = core.begin_reads(NOW, ("b", keys.len()), Some(level), TIMEOUT_MS);
-    let gather = Collected::new(|tell| BatchRead::new(start.expect("a valid call"), keys, tell));
+    let gather =
+        Collected::new(|callback| BatchRead::new(start.expect("a valid call"), keys, callback));
     Rig::new(core, gather)
 }
 
@@ -75,7 +76,7 @@ fn answer(has: &[u8], read: &Read) -> Answer {
             value: "damaged".into(),
             ..stored(key, 1, value("first"), None)
         },
-        _ => return refusal(RefusalKind::Damaged),
+        _ => return refusal(RefusalKind::Corrupt),
     };
     let is_long = |most: u32| record.value.len() > most as usize;
     if read.head_only || read.value_bytes_max.is_some_and(is_long) {
@@ -160,7 +161,7 @@ fn replicas_that_agree_get_one_message_for_all_keys() {
         serve(&mut rig, &vec![MockNode::Has(vec![0, 1, 2, 3, 4]); 3]);
         assert_eq!(rig.sent_since(0), sent);
         assert_eq!(values(&rig), ["-", "first", "second", "-", "-", "first"]);
-        let later = rig.core.mint(KeyHash::default(), NOW);
+        let later = rig.core.next_stamp(KeyHash::default(), NOW);
         assert!(
             later > Stamp::at(WALL_MS + 4),
             "the clock is behind a record that was read"
@@ -180,9 +181,9 @@ fn each_node_is_asked_only_for_keys_that_it_replicates() {
         };
         for key in many.keys.iter() {
             let hash = view.hash(BUCKET, &key);
-            let owners =
+            let replicas =
                 annulet_ring::placement::replicas::ReplicaSet::of(&view, &view.buckets[0], hash);
-            assert!(owners.contains(send.node));
+            assert!(replicas.contains(send.node));
         }
     }
     serve(&mut rig, &[HEALTHY; 6]);
@@ -213,7 +214,7 @@ fn keys_of_an_unresponsive_node_are_read_from_another_replica() {
     assert_eq!(rig.sent_since(1), [(2, "read"); 2]);
     assert_eq!(values(&rig), ["first"; 2]);
     assert!(rig.cancelled.contains(&(NodeId(1), rig.sent[0].attempt)));
-    assert!(rig.core.peers.is_away(NodeId(1)));
+    assert!(rig.core.peers.is_down(NodeId(1)));
 }
 
 /// The delay before a second replica is asked, if the first keeps answering earlier requests
@@ -225,7 +226,7 @@ fn asked_again_after_ms(core: Core, answers_ms: u64) -> u64 {
         let waits_ms = rig.now.mono_ms - NOW.mono_ms;
         if waits_ms <= answers_ms {
             let peers = &mut rig.core.peers;
-            peers.note_waiting(first, Class::Read, waits_ms, rig.now.mono_ms);
+            peers.record_waiting(first, Class::Read, waits_ms, rig.now.mono_ms);
         }
         rig.pass(1);
     }
@@ -241,9 +242,9 @@ fn node_draining_a_long_queue_is_not_treated_as_unresponsive() {
     let mut slow = core();
     for (node, took_us) in [(1, 90_000), (2, 300), (3, 300)] {
         let peers = &mut slow.peers;
-        peers.note_time(Side::Read, NodeId(node), NOW.mono_ms, took_us);
+        peers.record_time(Side::Read, NodeId(node), NOW.mono_ms, took_us);
     }
-    (2..=3).for_each(|node| slow.peers.note_failure(NodeId(node)));
+    (2..=3).for_each(|node| slow.peers.record_failure(NodeId(node)));
     assert_eq!(asked_again_after_ms(slow, 150), SLOW_MS);
 }
 
@@ -275,7 +276,7 @@ fn requests_limit_each_response_to_a_megabyte_of_values() {
 #[test]
 fn keys_are_hedged_within_the_budget_and_the_first_response_wins() {
     let mut core = ranked(core());
-    (0..64).for_each(|_| core.hedging.note_answer(0, 4_000));
+    (0..64).for_each(|_| core.hedging.record_answer(0, 4_000));
     (0..40).for_each(|_| core.hedging.earn());
     let mut rig = gather(core, Level::One, keys(9));
     rig.pass(10);
@@ -312,8 +313,8 @@ fn sampled_read_repairs_the_other_replicas_in_the_background() {
             .sum::<usize>(),
         6
     );
-    let brought: Vec<_> = repairs(&rig.sent).into_keys().collect();
-    assert_eq!(brought, [1, 3].map(|node| ("key 1".into(), NodeId(node))));
+    let incoming: Vec<_> = repairs(&rig.sent).into_keys().collect();
+    assert_eq!(incoming, [1, 3].map(|node| ("key 1".into(), NodeId(node))));
 }
 
 #[test]
@@ -355,9 +356,9 @@ fn keys_that_need_an_epoch_the_node_lacks_are_sent_separately() {
     let view = Arc::new(view);
     for (known, epochs) in [(1, &[1, 2][..]), (2, &[2])] {
         let mut core = ranked(core_of(Arc::clone(&view)));
-        (1..=6).for_each(|node| core.peers.note_epoch(NodeId(node), known));
+        (1..=6).for_each(|node| core.peers.record_epoch(NodeId(node), known));
         // Make the client ask the first node for the values of all keys.
-        (2..=6).for_each(|node| core.peers.note_failure(NodeId(node)));
+        (2..=6).for_each(|node| core.peers.record_failure(NodeId(node)));
         let rig = gather(core, Level::Quorum, keys(10));
         let to_first = rig.sent.iter().filter(|send| send.node == NodeId(1));
         let mut sent: Vec<_> = to_first.map(|send| send.epoch).collect();
@@ -439,7 +440,7 @@ fn servers() -> impl Strategy<Value = Vec<MockNode>> {
     // No value is corrupt: among matching records, a single get verifies more than the one that
     // it returns.
     let has = prop::collection::vec(prop_oneof![3 => Just(1), 2 => 0..7u8], 4);
-    let kinds = vec![RefusalKind::NotOwner, RefusalKind::Stopping];
+    let kinds = vec![RefusalKind::NotReplica, RefusalKind::Stopping];
     let failures = vec![unanswered(), not_sent(), too_busy()];
     let server = prop_oneof![
         8 => has.prop_map(MockNode::Has),

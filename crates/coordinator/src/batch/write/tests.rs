@@ -24,7 +24,7 @@ fn writes(core: &mut Core, level: Level, lengths: &[usize]) -> Vec<Result<Box<Wr
         };
         let start = core.begin(NOW, Side::Write, call)?;
         let origin = Origin {
-            stamp: core.mint(start.hash, NOW),
+            stamp: core.next_stamp(start.hash, NOW),
             op: start.op,
         };
         let value = (*length > 0).then(|| vec![1; *length].into());
@@ -48,7 +48,7 @@ fn scatter(
     let writes = writes(&mut core, level, lengths);
     Rig::new(
         core,
-        Collected::new(|tell| BatchWrite::new(writes.into_iter(), tell)),
+        Collected::new(|callback| BatchWrite::new(writes.into_iter(), callback)),
     )
 }
 
@@ -100,7 +100,7 @@ impl MockNode {
 fn serve<C: Coordinator>(rig: &mut Rig<C>, servers: &[MockNode]) -> Vec<String> {
     let mut waiting = Vec::<Outgoing>::new();
     let mut seen = 0;
-    let mut brought = Vec::new();
+    let mut incoming = Vec::new();
     while !rig.machine.is_finished() {
         waiting.extend_from_slice(&rig.sent[seen..]);
         seen = rig.sent.len();
@@ -117,14 +117,14 @@ fn serve<C: Coordinator>(rig: &mut Rig<C>, servers: &[MockNode]) -> Vec<String> 
         let response = servers[send.node.0 as usize - 1].respond(&send);
         let mut operations = vec![send.operation.clone()];
         unfold(&mut operations);
-        let told = |operation| format!("{} {operation:?}", send.node);
-        brought.extend(operations.into_iter().map(told));
+        let results = |operation| format!("{} {operation:?}", send.node);
+        incoming.extend(operations.into_iter().map(results));
         if let Some(response) = response {
             rig.respond_to(send.node.0, send.attempt, 1, response);
         }
     }
-    brought.sort_unstable();
-    brought
+    incoming.sort_unstable();
+    incoming
 }
 
 fn servers() -> impl Strategy<Value = Vec<MockNode>> {
@@ -148,12 +148,12 @@ proptest! {
     ) {
         let view = if is_joint { wide_joint_view() } else { wide_view() };
         let mut core = core_of(Arc::clone(&view));
-        let apart = writes(&mut core, level, &lengths);
-        let apart = Collected::new(|tell| Batch::new(apart.into_iter(), tell));
-        let mut apart = Rig::new(core, apart);
+        let unbatched = writes(&mut core, level, &lengths);
+        let unbatched = Collected::new(|callback| Batch::new(unbatched.into_iter(), callback));
+        let mut unbatched = Rig::new(core, unbatched);
         let mut together = scatter(core_of(view), level, &lengths);
-        prop_assert_eq!(serve(&mut together, &servers), serve(&mut apart, &servers));
-        prop_assert_eq!(together.done, apart.done);
+        prop_assert_eq!(serve(&mut together, &servers), serve(&mut unbatched, &servers));
+        prop_assert_eq!(together.done, unbatched.done);
     }
 }
 
@@ -195,8 +195,8 @@ fn writes_that_need_an_epoch_the_node_lacks_are_sent_separately() {
     };
     view.table.open(next, 2);
     let mut core = core_of(Arc::new(view));
-    core.peers.note_epoch(NodeId(1), 1);
-    core.peers.note_epoch(NodeId(2), 2);
+    core.peers.record_epoch(NodeId(1), 1);
+    core.peers.record_epoch(NodeId(2), 2);
     let rig = scatter(core, Level::Quorum, &[1; 20]);
     let epochs = |node| {
         let sent = rig.sent.iter().filter(|send| send.node == NodeId(node));

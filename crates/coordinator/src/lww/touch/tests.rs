@@ -135,11 +135,11 @@ fn replica_that_lacks_the_version_is_repaired_with_the_new_expiry() {
     assert_eq!(rig.sent_since(5), [(2, "read")]);
     rig.answer(2, Answer::Found(session()));
     assert_eq!(rig.sent_since(6), [(1, "repair")]);
-    let Operation::Write(brought) = &rig.sent[6].operation else {
+    let Operation::Write(incoming) = &rig.sent[6].operation else {
         panic!("expected a repair write");
     };
-    assert_eq!(brought.record.head.expiry, rig.machine.expiry());
-    assert_eq!(brought.record.verify(BUCKET, KEY), Ok(()));
+    assert_eq!(incoming.record.head.expiry, rig.machine.expiry());
+    assert_eq!(incoming.record.verify(BUCKET, KEY), Ok(()));
     rig.answer(1, WRITTEN);
     assert!(matches!(rig.done, Some(Ok(_))));
     rig.answer(3, WRITTEN);
@@ -151,7 +151,7 @@ fn repair_reads_another_replica_if_the_first_is_corrupt() {
     let mut rig = found();
     rig.answer(1, LACKING);
     rig.answer(2, WRITTEN);
-    rig.answer(2, refusal(RefusalKind::Damaged));
+    rig.answer(2, refusal(RefusalKind::Corrupt));
     rig.answer(3, WRITTEN);
     assert!(matches!(rig.done, Some(Ok(_))));
     assert_eq!(rig.sent_since(6), [(3, "read")]);

@@ -1,16 +1,16 @@
 //! The payload of a write: a record, or a new expiry for a record that the replicas already have.
 
 use super::{WriteDone, WriteOperation};
-use crate::attempts::OwnerState;
+use crate::attempts::ReplicaState;
 use crate::client::{Now, OpContext};
 use crate::error::{Error, ErrorKind};
 use crate::policy::admission::Class;
 use crate::{Effects, Response};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Hint, Operation, Read, Source, Touch, Write};
 use annulet_protocol::record::{Expiry, Head, Kind, Origin, Record};
 use annulet_protocol::siblings::message::Merge;
+use annulet_protocol::timestamp::Stamp;
 use annulet_ring::placement::replicas::Nodes;
 use bytes::Bytes;
 
@@ -69,7 +69,7 @@ impl Change {
     pub(super) fn hint(
         &self,
         start: &OpContext,
-        owners: Vec<NodeId>,
+        replicas: Vec<NodeId>,
         source: Source,
     ) -> Option<Operation> {
         let bucket = start.bucket().number;
@@ -78,7 +78,7 @@ impl Change {
             Self::Record(record) => Some(Operation::Hint(Hint {
                 bucket,
                 key,
-                owners,
+                targets: replicas,
                 source,
                 record: record.clone(),
             })),
@@ -87,7 +87,7 @@ impl Change {
                 key,
                 source,
                 record: record.clone(),
-                owners,
+                replicas,
                 forward: false,
             })),
             Self::Touch(_) => None,
@@ -129,7 +129,7 @@ impl Change {
                 key: key.clone(),
                 source: Source::FirstHand,
                 record: record.clone(),
-                owners: Vec::new(),
+                replicas: Vec::new(),
                 forward: false,
             }),
             Self::Touch(touch) => match (&touch.record, touch.head.expiry) {
@@ -194,7 +194,7 @@ impl WriteOperation {
         };
         self.start.view.evicts(self.start.bucket().number)
             && self.taken.is_empty()
-            && !self.owners.any_in_flight()
+            && !self.replicas.any_in_flight()
             && self.quorum.is_met(|node| touch.lacking.contains(&node))
     }
 
@@ -207,7 +207,7 @@ impl WriteOperation {
         };
         touch.asked = None;
         // It acknowledged the touch before the fetch.
-        self.owners.set(node, OwnerState::Done);
+        self.replicas.set(node, ReplicaState::Done);
         match response {
             Ok(Answer::Found(record))
                 if record.head.version == touch.head.version
@@ -223,13 +223,13 @@ impl WriteOperation {
     }
 
     /// Marks a replica as lacking the touched version, so that it is sent the whole record.
-    pub(super) fn note_lacking(&mut self, node: NodeId) {
+    pub(super) fn record_lacking(&mut self, node: NodeId) {
         if let Change::Touch(touch) = &mut self.change
             && !touch.lacking.contains(&node)
         {
             touch.lacking.push(node);
         }
-        self.owners.set(node, OwnerState::Idle);
+        self.replicas.set(node, ReplicaState::Idle);
     }
 
     /// Sends the touched record to the replicas that lack it, fetching it first if necessary.
@@ -237,7 +237,10 @@ impl WriteOperation {
         let Change::Touch(touch) = &mut self.change else {
             return;
         };
-        let idle = |node: &&NodeId| self.owners.is(**node, |state| state == OwnerState::Idle);
+        let idle = |node: &&NodeId| {
+            self.replicas
+                .is(**node, |state| state == ReplicaState::Idle)
+        };
         let lacking: Nodes = touch.lacking.iter().filter(idle).copied().collect();
         if lacking.is_empty() || touch.asked.is_some() {
             return;
@@ -253,10 +256,10 @@ impl WriteOperation {
         if let Some(node) = taken.find(|node| !useless(node)) {
             touch.asked = Some(node);
             self.send(node, now, effects);
-        } else if !self.owners.any_in_flight() && !self.owners.any_waiting() {
+        } else if !self.replicas.any_in_flight() && !self.replicas.any_waiting() {
             for node in lacking {
                 let why = format!("node {node} lacks the version, and no replica sent it");
-                self.owners
+                self.replicas
                     .lose(node, Error::new(ErrorKind::Unavailable, why));
             }
         }

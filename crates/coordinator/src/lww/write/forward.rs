@@ -7,7 +7,7 @@
 
 use super::{WriteDone, WriteOperation};
 use crate::Effects;
-use crate::attempts::{OwnerState, Owners, travel_ms};
+use crate::attempts::{ReplicaState, Replicas, travel_ms};
 use crate::client::{Core, Now};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
@@ -40,23 +40,25 @@ impl WriteOperation {
             self.start.level,
             Level::One | Level::Available | Level::LocalQuorum
         );
-        let local = is_local.then(|| self.start.local_owners()).flatten();
+        let local = is_local.then(|| self.start.local_replicas()).flatten();
         let Some(local) = local.filter(|_| !self.completed) else {
-            self.has_far_owners = self.owners.iter().any(|one| core.is_far(one.node));
+            self.has_far_replicas = self.replicas.iter().any(|one| core.is_far(one.node));
             return;
         };
         let needs_region = self.start.level == Level::LocalQuorum;
-        let is_reachable = needs_region || local.all().any(|node| !core.peers.is_away(node));
-        self.has_far_owners = !is_reachable
+        let is_reachable = needs_region || local.all().any(|node| !core.peers.is_down(node));
+        self.has_far_replicas = !is_reachable
             || !self.quorum.is_met(|node| local.contains(node))
             || self.taken.iter().any(|node| !local.contains(*node));
-        if self.has_far_owners {
+        if self.has_far_replicas {
             return;
         }
-        self.owners.retain(|node| local.contains(node));
+        self.replicas.retain(|node| local.contains(node));
         // A future replica may not be ready, and the minter of a sibling is not sent the record.
         let current = local.regions.iter().flat_map(|list| &list.nodes).copied();
-        let mut asked: Nodes = current.filter(|node| !self.owners.is_done(*node)).collect();
+        let mut asked: Nodes = current
+            .filter(|node| !self.replicas.is_done(*node))
+            .collect();
         core.rank_writers(&self.start.op, &self.quorum, &mut asked, now);
         asked.truncate(1);
         self.forwarding = Some(Forwarding {
@@ -74,7 +76,7 @@ impl WriteOperation {
     }
 
     /// Takes a replica's acknowledgement. Returns whether it repeats an earlier one.
-    pub(super) fn note_forwarded(&mut self, node: NodeId) -> bool {
+    pub(super) fn record_forwarded(&mut self, node: NodeId) -> bool {
         let forwarding = self.forwarding.as_mut();
         let Some(forwarding) = forwarding.filter(|one| one.asked.contains(&node)) else {
             return false;
@@ -91,7 +93,7 @@ impl WriteOperation {
 
     /// Replaces a forwarder that has failed or lags, or sends the write directly.
     pub(super) fn ensure_forwarder(&mut self, now: Now, effects: &mut Effects<WriteDone>) {
-        let owners = &self.owners;
+        let replica_nodes = &self.replicas;
         let timeout_ms = self.start.timeout_ms;
         let pending = self.forwarding.as_mut();
         let Some(forwarding) = pending.filter(|one| !one.is_stored && !self.completed) else {
@@ -100,8 +102,8 @@ impl WriteOperation {
         let is_expected = forwarding
             .asked
             .last()
-            .is_some_and(|node| may_answer(owners, *node));
-        if let Some(node) = forwarding.substitute(owners) {
+            .is_some_and(|node| may_answer(replica_nodes, *node));
+        if let Some(node) = forwarding.substitute(replica_nodes) {
             let took_ms = now.mono_ms.saturating_sub(forwarding.asked_ms);
             let lag_ms = FORWARDER_MS + 2 * took_ms + travel_ms(self.change.value_bytes());
             let until_ms = now.mono_ms + lag_ms.min(timeout_ms / 4);
@@ -110,20 +112,27 @@ impl WriteOperation {
             }
             forwarding.asked.push(node);
             forwarding.asked_ms = now.mono_ms;
-            forwarding.until_ms = forwarding.substitute(owners).map(|_| until_ms);
+            forwarding.until_ms = forwarding.substitute(replica_nodes).map(|_| until_ms);
             return self.send(node, now, effects);
         }
         // A local quorum gains nothing from other regions until it is met.
         let is_hopeless = self.start.level == Level::LocalQuorum
             && !self.quorum.is_met(|node| self.taken.contains(&node));
-        if is_hopeless || owners.iter().any(|one| may_answer(owners, one.node)) {
+        if is_hopeless
+            || replica_nodes
+                .iter()
+                .any(|one| may_answer(replica_nodes, one.node))
+        {
             return;
         }
-        let replicas = self.start.owners();
-        let remote: Nodes = replicas.all().filter(|node| !owners.has(*node)).collect();
+        let replicas = self.start.replicas();
+        let remote: Nodes = replicas
+            .all()
+            .filter(|node| !replica_nodes.has(*node))
+            .collect();
         self.forwarding = None;
-        self.has_far_owners = true;
-        self.owners.add(remote.iter().copied());
+        self.has_far_replicas = true;
+        self.replicas.add(remote.iter().copied());
         for node in remote {
             self.send(node, now, effects);
         }
@@ -133,21 +142,23 @@ impl WriteOperation {
     pub(super) fn forwarder_wake_ms(&self) -> Option<u64> {
         let pending = |one: &&Forwarding| !one.is_stored && !self.completed;
         let forwarding = self.forwarding.as_ref().filter(pending)?;
-        forwarding.substitute(&self.owners).and(forwarding.until_ms)
+        forwarding
+            .substitute(&self.replicas)
+            .and(forwarding.until_ms)
     }
 }
 
 impl Forwarding {
     /// A replica that has acknowledged the write and has not been asked to forward it.
-    fn substitute(&self, owners: &Owners) -> Option<NodeId> {
-        let mut nodes = owners.iter().map(|owner| owner.node);
-        nodes.find(|node| owners.is_done(*node) && !self.asked.contains(node))
+    fn substitute(&self, replicas: &Replicas) -> Option<NodeId> {
+        let mut nodes = replicas.iter().map(|replica| replica.node);
+        nodes.find(|node| replicas.is_done(*node) && !self.asked.contains(node))
     }
 }
 
 /// Whether a replica is expected to answer soon.
-fn may_answer(owners: &Owners, node: NodeId) -> bool {
-    owners.is(node, |state| {
-        matches!(state, OwnerState::InFlight { slow: false, .. })
+fn may_answer(replicas: &Replicas, node: NodeId) -> bool {
+    replicas.is(node, |state| {
+        matches!(state, ReplicaState::InFlight { slow: false, .. })
     })
 }

@@ -11,7 +11,7 @@
 //! down at once.
 
 use crate::Attempt;
-use crate::attempts::Owners;
+use crate::attempts::Replicas;
 use crate::client::{Core, Now, OpContext};
 use annulet_protocol::ids::NodeId;
 use annulet_ring::placement::replicas::Nodes;
@@ -67,14 +67,14 @@ enum CandidateState {
 
 impl Fallbacks {
     /// Whether a hint for this replica is stored or in flight.
-    pub(super) fn covers(&self, owner: NodeId) -> bool {
-        let asked = |c: &Candidate| matches!(c.state, CandidateState::Asked(_, o) if o == owner);
-        self.covered.contains(&owner) || self.candidates.iter().any(asked)
+    pub(super) fn covers(&self, replica: NodeId) -> bool {
+        let asked = |c: &Candidate| matches!(c.state, CandidateState::Asked(_, o) if o == replica);
+        self.covered.contains(&replica) || self.candidates.iter().any(asked)
     }
 
     /// Whether a hint for this replica is stored.
-    pub(super) fn holds_for(&self, owner: NodeId) -> bool {
-        self.covered.contains(&owner)
+    pub(super) fn holds_for(&self, replica: NodeId) -> bool {
+        self.covered.contains(&replica)
     }
 
     /// Whether any hint is stored.
@@ -102,8 +102,8 @@ impl Fallbacks {
         &mut self,
         core: &Core,
         (now, start): (Now, &OpContext),
-        owners: &Owners,
-        (owner, record): (NodeId, Offered),
+        replicas: &Replicas,
+        (replica, record): (NodeId, Offered),
     ) -> Option<NodeId> {
         let any = record == Offered::Alone;
         // A full node may still accept a delete, so refusing one counts as a failure.
@@ -117,8 +117,8 @@ impl Fallbacks {
         loop {
             let fit = |c: &&Candidate| {
                 // Another replica qualifies if it has stored the record itself.
-                let free = !owners.has(c.node) || owners.is_done(c.node);
-                c.node != owner && free && !is_full(c.node)
+                let free = !replicas.has(c.node) || replicas.is_done(c.node);
+                c.node != replica && free && !is_full(c.node)
             };
             let of = |state: CandidateState| {
                 let mut usable = self.candidates.iter().filter(fit);
@@ -130,15 +130,15 @@ impl Fallbacks {
             let holding = of(CandidateState::Holds);
             let further = any || offers && self.candidates.len() < KNOWN_MAX;
             if !further || !self.extend(core, start) {
-                let others = owners.iter().map(|other| other.node);
-                let others = others.filter(|other| *other != owner && owners.is_done(*other));
-                return holding.or_else(|| self.other_owner(others.filter(|o| !is_full(*o))));
+                let others = replicas.iter().map(|other| other.node);
+                let others = others.filter(|other| *other != replica && replicas.is_done(*other));
+                return holding.or_else(|| self.other_replica(others.filter(|o| !is_full(*o))));
             }
         }
     }
 
     /// The first of these replicas that has not yet been asked to store a hint.
-    fn other_owner(&mut self, mut others: impl Iterator<Item = NodeId>) -> Option<NodeId> {
+    fn other_replica(&mut self, mut others: impl Iterator<Item = NodeId>) -> Option<NodeId> {
         let place = |node| self.candidates.iter().position(|c| c.node == node);
         let is_fresh = |at: usize| self.candidates[at].state == CandidateState::Fresh;
         let other = others.find(|other| place(*other).is_none_or(is_fresh))?;
@@ -160,11 +160,11 @@ impl Fallbacks {
         self.wanted = (self.wanted * 4).max(FIRST);
         let home = start.home.unwrap_or(0);
         let found = start
-            .owners()
+            .replicas()
             .fallbacks(&start.view, start.hash, home, self.wanted);
         // Nodes that recently failed come last.
         let mut more: Vec<_> = found.into_iter().skip(known).collect();
-        more.sort_by_key(|node| core.peers.is_away(*node));
+        more.sort_by_key(|node| core.peers.is_down(*node));
         self.candidates
             .extend(more.into_iter().map(|node| Candidate {
                 node,
@@ -174,21 +174,21 @@ impl Fallbacks {
     }
 
     /// Records that `holder` was sent a hint for a replica.
-    pub(super) fn asked(&mut self, holder: NodeId, attempt: Attempt, owner: NodeId) {
-        self.set(holder, CandidateState::Asked(attempt, owner));
+    pub(super) fn asked(&mut self, holder: NodeId, attempt: Attempt, replica: NodeId) {
+        self.set(holder, CandidateState::Asked(attempt, replica));
     }
 
     /// Records that the node stored the hint.
     pub(super) fn holds(&mut self, holder: NodeId) {
         let asked = self.candidates.iter().find(|c| c.node == holder);
-        if let Some(CandidateState::Asked(_, owner)) = asked.map(|c| &c.state) {
-            self.covered.push(*owner);
+        if let Some(CandidateState::Asked(_, replica)) = asked.map(|c| &c.state) {
+            self.covered.push(*replica);
         }
         self.set(holder, CandidateState::Holds);
     }
 
     /// Records that the node has no space for the hint.
-    pub(super) fn note_full(&mut self, holder: NodeId) {
+    pub(super) fn record_full(&mut self, holder: NodeId) {
         self.set(holder, CandidateState::Full);
     }
 

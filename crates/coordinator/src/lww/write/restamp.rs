@@ -9,17 +9,17 @@
 //! not say whether the higher version is a tombstone, so the put may have to read its header.
 
 use super::{Change, Fallbacks, WriteDone, WriteOperation};
-use crate::attempts::OwnerState;
+use crate::attempts::ReplicaState;
 use crate::client::{Core, Now};
 use crate::error::{Error, ErrorKind};
 use crate::{Attempt, Effects, Response};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::SKEW_MS_MAX;
 use annulet_protocol::message::{Answer, Operation, Read};
 use annulet_protocol::record::{Kind, Version};
 use annulet_protocol::time::client::CLOSE_MS;
+use annulet_protocol::timestamp::Stamp;
 use annulet_ring::placement::replicas::Nodes;
 
 /// The most times that one write is stamped again. Each replica may have a different mark.
@@ -99,7 +99,7 @@ impl WriteOperation {
         let may_undo_delete = is_put && may_be_reaction && !fault!(core, RestampedBlindly);
         let found = self.restamps.lookup.as_ref().and_then(|one| one.found);
         let is_value = found == Some((winner, Kind::Value));
-        let is_unread = self.may_be_unread() && !self.owners.any_in_flight();
+        let is_unread = self.may_be_unread() && !self.replicas.any_in_flight();
         if may_undo_delete && !is_value && !is_unread {
             return self.await_lookup(core, now, winner, effects);
         }
@@ -110,8 +110,9 @@ impl WriteOperation {
 
     /// Whether every replica has reported a higher version without storing the write, or still may.
     fn may_be_unread(&self) -> bool {
-        let may_report = |state| matches!(state, OwnerState::Done | OwnerState::InFlight { .. });
-        let mut replicas = self.owners.iter();
+        let may_report =
+            |state| matches!(state, ReplicaState::Done | ReplicaState::InFlight { .. });
+        let mut replicas = self.replicas.iter();
         !self.uncertain && !self.restamps.may_be_readable && replicas.all(|o| may_report(o.state))
     }
 
@@ -129,8 +130,8 @@ impl WriteOperation {
         };
         let is_in_time = now.mono_ms < lookup.until_ms;
         if lookup.found.is_some() {
-            let mut lagging = self.owners.outstanding();
-            let is_prompt = lagging.all(|(node, _)| !core.peers.is_away(node));
+            let mut lagging = self.replicas.outstanding();
+            let is_prompt = lagging.all(|(node, _)| !core.peers.is_down(node));
             return is_in_time && is_prompt && self.may_be_unread();
         }
         if is_in_time && !lookup.unanswered.is_empty() {
@@ -152,8 +153,8 @@ impl WriteOperation {
             ..Read::new(self.start.bucket().number, self.start.key.clone())
         };
         let mut unanswered = Vec::new();
-        for node in Nodes::from_iter(self.owners.iter().map(|owner| owner.node)) {
-            let attempt = self.owners.name();
+        for node in Nodes::from_iter(self.replicas.iter().map(|replica| replica.node)) {
+            let attempt = self.replicas.name();
             unanswered.push((node, attempt));
             self.push(node, attempt, Operation::Read(read.clone()), now, effects);
         }
@@ -203,7 +204,7 @@ impl WriteOperation {
         effects: &mut Effects<WriteDone>,
     ) {
         self.uncertain |=
-            self.is_stored() || self.owners.any_in_flight() || self.fallbacks.any_asked();
+            self.is_stored() || self.replicas.any_in_flight() || self.fallbacks.any_asked();
         let hash = self.start.hash;
         let sequence = self.start.op.sequence;
         core.clock.observe(hash, above, now);
@@ -216,14 +217,14 @@ impl WriteOperation {
         self.restamps.count += 1;
         self.restamps.lookup = None;
         let stamp = match self.change {
-            Change::Touch(_) => core.clock.mint_renewal(hash, sequence, now),
-            Change::Record(_) | Change::Merge(_) => core.clock.mint(hash, sequence, now),
+            Change::Touch(_) => core.clock.next_renewal_stamp(hash, sequence, now),
+            Change::Record(_) | Change::Merge(_) => core.clock.next_stamp(hash, sequence, now),
         };
         self.change.restamp(&self.start, stamp);
         self.fallbacks = Fallbacks::default();
         self.superseded = None;
         self.taken.clear();
-        self.owners.restart(self.start.owners().all());
+        self.replicas.restart(self.start.replicas().all());
         self.send_all(core, now, effects);
     }
 }

@@ -20,7 +20,7 @@ fn put(level: Level) -> Rig<WriteOperation> {
 fn put_by(mut core: Core, level: Level) -> Rig<WriteOperation> {
     let start = begin(&mut core, Side::Write, level);
     let origin = Origin {
-        stamp: core.mint(start.hash, NOW),
+        stamp: core.next_stamp(start.hash, NOW),
         op: start.op,
     };
     let machine = WriteOperation::new(start, origin, Some("v".into()), None);
@@ -78,7 +78,7 @@ fn level_above_the_replication_factor_is_rejected() {
     let level = Level::Explicit { read: 1, write: 4 };
     let start = begin(&mut core, Side::Write, level);
     let origin = Origin {
-        stamp: core.mint(start.hash, NOW),
+        stamp: core.next_stamp(start.hash, NOW),
         op: start.op,
     };
     let error = WriteOperation::new(start, origin, None, None).expect_err("only three replicas");
@@ -263,7 +263,7 @@ fn new_view_resends_the_same_record_and_discards_earlier_responses() {
 #[test]
 fn not_owner_refusal_without_a_newer_view_is_final() {
     let mut rig = put(Level::All);
-    rig.answer(1, refusal(RefusalKind::NotOwner));
+    rig.answer(1, refusal(RefusalKind::NotReplica));
     rig.answer(2, WRITTEN);
     rig.answer(3, WRITTEN);
     assert_eq!((rig.wanted, failure(&rig).is_some()), (None, true));
@@ -306,7 +306,7 @@ fn superseding_version_is_reported_and_advances_the_clock() {
     let done = rig.done.clone().expect("a result").expect("a success");
     assert_eq!(done.superseded, Some(newer));
     let hash = rig.core.view().hash(BUCKET, KEY);
-    assert!(rig.core.mint(hash, rig.now) > newer.stamp);
+    assert!(rig.core.next_stamp(hash, rig.now) > newer.stamp);
 }
 
 #[test]
@@ -357,7 +357,7 @@ fn write_is_shed_if_queue_delays_prevent_a_timely_quorum() {
         let mut core = core();
         for node in nodes {
             core.peers
-                .note_waiting(NodeId(*node), Class::Write, waits_ms, NOW.mono_ms);
+                .record_waiting(NodeId(*node), Class::Write, waits_ms, NOW.mono_ms);
         }
         put_by(core, Level::Quorum)
     };

@@ -104,7 +104,8 @@ fn slow_replicas_make_the_read_ask_fallbacks() {
 /// The replicas are 1, 2 and 3. Node 4 is an incoming replica and has the lowest latency.
 fn joint() -> Rig<ReadOperation> {
     let mut core = core_of(joint_view());
-    core.peers.note_time(Side::Read, NodeId(4), NOW.mono_ms, 1);
+    core.peers
+        .record_time(Side::Read, NodeId(4), NOW.mono_ms, 1);
     read_by(core, Level::Available, false)
 }
 
@@ -113,7 +114,7 @@ fn fail_replicas(rig: &mut Rig<ReadOperation>, count: usize) {
     for _ in 0..count {
         let last = rig.sent[rig.sent.len() - 1].node;
         assert!(last.0 <= 3, "the current replicas must be asked first");
-        rig.answer(last.0, refusal(RefusalKind::Damaged));
+        rig.answer(last.0, refusal(RefusalKind::Corrupt));
     }
 }
 
@@ -141,8 +142,8 @@ fn read_waits_for_the_incoming_replica_when_fallbacks_miss() {
     let mut rig = read_by(core_of(wide_joint_view()), Level::Available, false);
     for _ in 1..=3 {
         let last = rig.sent.iter().rev().find(|send| send.node.0 <= 3);
-        let owner = last.expect("a replica was asked").node;
-        rig.answer(owner.0, refusal(RefusalKind::Damaged));
+        let replica = last.expect("a replica was asked").node;
+        rig.answer(replica.0, refusal(RefusalKind::Corrupt));
     }
     rig.answer(5, ABSENT);
     rig.answer(6, ABSENT);

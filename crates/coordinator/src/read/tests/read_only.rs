@@ -6,7 +6,7 @@ use annulet_protocol::delegate::Pull;
 /// A quorum read whose first replica has a newer record than its second.
 fn divergent() -> (Rig<ReadOperation>, [u64; 3]) {
     let mut core = core();
-    core.note_read_only(&[BUCKET]);
+    core.record_read_only(&[BUCKET]);
     let mut rig = read_by(core, Level::Quorum, false);
     let nodes = asked(&rig);
     let third = third(&rig);

@@ -12,7 +12,7 @@ fn recovering(evicts: bool) -> Rig<ReadOperation> {
     view.tip.features.set_size_limit(BUCKET, Some(limit));
     let mut core = core_of(Arc::new(view));
     for node in [1, 2].map(NodeId) {
-        core.peers.note_time(Side::Read, node, NOW.mono_ms, 1);
+        core.peers.record_time(Side::Read, node, NOW.mono_ms, 1);
     }
     let mut rig = read_by(core, Level::Quorum, false);
     rig.answer(1, found(1));

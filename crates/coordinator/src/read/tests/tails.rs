@@ -15,7 +15,7 @@ fn warmed_up(took_us: u64) -> Core {
             load: Load::default(),
             compared: Some(Side::Read),
         };
-        core.note_reply(NodeId(1 + n % 3), NOW, heard);
+        core.record_reply(NodeId(1 + n % 3), NOW, heard);
         core.hedging.earn();
     }
     core
@@ -76,7 +76,7 @@ fn slow_replica_is_hedged_and_its_request_cancelled() {
     assert_eq!(rig.sent_since(2), [(third, "digest")]);
     assert_eq!(rig.core.counts.hedges, 1);
     assert!(
-        !rig.core.peers.is_away(nodes[1]),
+        !rig.core.peers.is_down(nodes[1]),
         "one slow answer is not a failure"
     );
     rig.answer(third, found(5));
@@ -88,7 +88,7 @@ fn slow_replica_is_hedged_and_its_request_cancelled() {
 #[test]
 fn nothing_is_hedged_without_budget_or_under_overload() {
     let spent = |core: &mut Core| while core.hedging.spend(NOW.mono_ms) {};
-    let overload = |core: &mut Core| core.hedging.note_overload(NOW.mono_ms);
+    let overload = |core: &mut Core| core.hedging.record_overload(NOW.mono_ms);
     let forbids: [fn(&mut Core); 2] = [spent, overload];
     for forbid in forbids {
         let mut core = warmed_up(3_000);
@@ -110,7 +110,7 @@ fn stalled_replica_is_avoided_by_later_reads() {
     let mut rig = get(Level::One);
     let first = asked(&rig)[0];
     rig.pass(SLOW_MS);
-    assert!(rig.core.peers.is_away(first));
+    assert!(rig.core.peers.is_down(first));
     let core = std::mem::replace(&mut rig.core, core());
     let again = read_by(core, Level::Quorum, false);
     assert!(!asked(&again).contains(&first));
@@ -123,7 +123,7 @@ fn stall_timeout_adapts_to_high_latency_replicas() {
     let mut rig = read_by(core, Level::Quorum, false);
     rig.pass(3 * SLOW_MS);
     assert_eq!(rig.sent.len(), 2);
-    assert!(!rig.core.peers.is_away(asked(&rig)[0]));
+    assert!(!rig.core.peers.is_down(asked(&rig)[0]));
     rig.pass(SLOW_MS);
     assert_eq!(rig.sent.len(), 3, "stalled replicas must be replaced");
 }
@@ -230,7 +230,7 @@ fn read_is_shed_when_read_queues_would_exceed_its_deadline() {
         let mut core = core();
         for node in [1, 3] {
             core.peers
-                .note_waiting(NodeId(node), class, TIMEOUT_MS, NOW.mono_ms);
+                .record_waiting(NodeId(node), class, TIMEOUT_MS, NOW.mono_ms);
         }
         let rig = read_by(core, Level::Quorum, false);
         assert_eq!(!rig.sent.is_empty(), begun, "{class:?}");

@@ -1,7 +1,7 @@
 //! Tests of backoff under contention.
 
 use super::*;
-use annulet_protocol::clock::Stamp;
+use annulet_protocol::timestamp::Stamp;
 use std::collections::BTreeSet;
 
 /// The backoff of this client's first write after its round was preempted.
@@ -10,7 +10,7 @@ fn wait_ms(client: u128) -> u64 {
     let core = Core::new(client, strong_view(1), Home::default());
     let mut rig = start_in(core, set("v", Condition::Always));
     for node in asked(&rig) {
-        rig.answer(node, outbid(u64::MAX / 2));
+        rig.answer(node, preempted(u64::MAX / 2));
     }
     let wake_ms = rig.machine.next_wake_ms().expect("a retry is scheduled");
     wake_ms - rig.now.mono_ms
@@ -74,7 +74,7 @@ fn in_doubt_write_reads_promptly_then_backs_off_for_up_to_a_round() {
         // One replica accepts the write. Another client's round preempts it at the others.
         rig.answer(first, ACCEPTED);
         for node in (1..=3).filter(|node| *node != first) {
-            rig.answer(node, outbid(u64::MAX / 2));
+            rig.answer(node, preempted(u64::MAX / 2));
         }
         let sent = rig.sent.len();
         rig.pass(10);
@@ -106,7 +106,7 @@ fn preempted_write_gains_a_bounded_ballot_lead_over_new_writes() {
     for _ in 0..6 {
         let before = rig.ballot();
         for node in asked(&rig) {
-            rig.answer(node, outbid(5));
+            rig.answer(node, preempted(5));
         }
         while rig.ballot() == before {
             rig.pass(1);
@@ -120,12 +120,12 @@ fn preempted_write_gains_a_bounded_ballot_lead_over_new_writes() {
 fn preempted_read_retries_soon_despite_contention() {
     let mut core = core();
     let slot = (BUCKET, Bytes::from_static(KEY));
-    (0..20).for_each(|_| core.proposer.note_round(&slot, true));
+    (0..20).for_each(|_| core.proposer.record_round(&slot, true));
     let mut rig = start_in(core, read());
     look_three_times(&mut rig, &shows(5, &SHORT, Some(ballot(8))));
     let sent = rig.sent.len();
     for node in [1, 2] {
-        rig.answer(node, outbid(9));
+        rig.answer(node, preempted(9));
     }
     rig.pass(10);
     assert_eq!(rig.sent_since(sent)[0].1, "look");

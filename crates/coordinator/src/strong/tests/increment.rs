@@ -55,7 +55,7 @@ fn preempt(rig: &mut StrongRig) -> Accept {
     let accept = rig.accept(1).clone();
     rig.answer(1, ACCEPTED);
     for node in [2, 3] {
-        rig.answer(node, outbid(accept.ballot.number + 10));
+        rig.answer(node, preempted(accept.ballot.number + 10));
     }
     accept
 }
@@ -246,7 +246,7 @@ fn a_write_that_is_always_preempted_reports_contention() {
         let number = rig.ballot().number;
         answered = rig.sent.len();
         for (node, _) in asked {
-            rig.answer(node, outbid(number + 1));
+            rig.answer(node, preempted(number + 1));
         }
         rig.pass(1);
     }

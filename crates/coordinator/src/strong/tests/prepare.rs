@@ -14,7 +14,7 @@ fn prepare_goes_to_a_third_replica_on_refusal_failure_or_delay() {
     rig.promise(3, &Promise::default());
     rig.promise(1, &Promise::default());
     assert_eq!(rig.sent_since(3)[0].1, "accept");
-    for refused in [refusal(RefusalKind::Full), outbid(1 << 40)] {
+    for refused in [refusal(RefusalKind::Full), preempted(1 << 40)] {
         let mut rig = start(set("v", Condition::Always));
         rig.answer(2, refused);
         assert_eq!(rig.sent_since(2), third);
@@ -28,7 +28,8 @@ fn prepare_goes_to_a_third_replica_on_refusal_failure_or_delay() {
 fn prepare_goes_to_the_fastest_replicas_or_to_all_under_contention() {
     let mut core = accepted_by(&[]);
     for (node, took_us) in [(1, 50_000), (2, 900), (3, 900)] {
-        core.peers.note_time(Side::Write, NodeId(node), 0, took_us);
+        core.peers
+            .record_time(Side::Write, NodeId(node), 0, took_us);
     }
     let mut rig = start_in(core, set("w", Condition::Always));
     assert_eq!(rig.sent_since(0), [(2, "prepare"), (3, "prepare")]);
@@ -36,7 +37,7 @@ fn prepare_goes_to_the_fastest_replicas_or_to_all_under_contention() {
         rig.machine.start.bucket().number,
         rig.machine.start.key.clone(),
     );
-    rig.core.proposer.note_round(&slot, true);
+    rig.core.proposer.record_round(&slot, true);
     let rig = start_in(rig.core, set("x", Condition::Always));
     assert_eq!(rig.sent.len(), 3);
 }

@@ -53,10 +53,10 @@ fn grant(rivals: u32) -> Answer {
     })
 }
 
-fn preempted() -> StrongRig {
+fn after_conflict() -> StrongRig {
     let mut rig = put(core());
     for node in asked(&rig) {
-        rig.answer(node, outbid(HIGH));
+        rig.answer(node, preempted(HIGH));
     }
     assert_eq!(last(&rig), (1, "queue"));
     rig
@@ -73,7 +73,7 @@ fn finish_round(rig: &mut StrongRig) {
 }
 
 fn after_a_turn(rivals: u32) -> Core {
-    let mut rig = preempted();
+    let mut rig = after_conflict();
     rig.answer(1, grant(rivals));
     assert!(rig.ballot() > ballot(HIGH + 100));
     finish_round(&mut rig);
@@ -161,7 +161,7 @@ fn updates_that_write_nothing_stop_taking_turns_until_a_write_conflicts() {
 
 #[test]
 fn a_write_succeeds_although_the_replicas_are_old_down_or_silent_when_asked_for_a_turn() {
-    let mut rig = preempted();
+    let mut rig = after_conflict();
     rig.answer(1, refusal(RefusalKind::Unsupported));
     rig.respond(2, 1, Err(not_sent()));
     assert_eq!(last(&rig), (3, "queue"));
@@ -172,7 +172,7 @@ fn a_write_succeeds_although_the_replicas_are_old_down_or_silent_when_asked_for_
 
 #[test]
 fn a_write_that_gets_no_turn_is_not_applied_and_names_contention() {
-    let mut rig = preempted();
+    let mut rig = after_conflict();
     let before = rig.sent.len();
     while rig.done.is_none() {
         rig.answer(1, WAIT);
@@ -193,10 +193,10 @@ fn a_write_that_gets_no_turn_is_not_applied_and_names_contention() {
 fn a_preempted_write_waits_for_the_slow_refusal_that_decides_its_outcome() {
     let mut rig = put(after_a_turn(0));
     for node in [1, 2] {
-        rig.answer(node, outbid(HIGH + 1_000));
+        rig.answer(node, preempted(HIGH + 1_000));
     }
-    rig.pass(5 * OUTBID_MS);
-    rig.answer(3, outbid(HIGH + 1_000));
+    rig.pass(5 * PREEMPTED_MS);
+    rig.answer(3, preempted(HIGH + 1_000));
     assert_eq!(rig.sent_since(3), [(1, "queue")]);
 }
 
@@ -205,7 +205,7 @@ fn a_write_that_one_replica_accepted_asks_all_for_its_outcome_instead_of_queuein
     let mut rig = put(after_a_turn(0));
     rig.answer(1, ACCEPTED);
     for node in [2, 3] {
-        rig.answer(node, outbid(HIGH + 1_000));
+        rig.answer(node, preempted(HIGH + 1_000));
     }
     rig.pass(10);
     assert_eq!(rig.sent_since(3), [1, 2, 3].map(|node| (node, "look")));
@@ -214,7 +214,7 @@ fn a_write_that_one_replica_accepted_asks_all_for_its_outcome_instead_of_queuein
 #[test]
 fn a_write_of_a_lock_does_not_spend_its_lease_on_a_silent_queue() {
     for (until_ms, first) in [(0, "prepare"), (NOW.mono_ms + 30, "queue")] {
-        let mut hot = preempted();
+        let mut hot = after_conflict();
         hot.answer(1, WAIT);
         let call = Call {
             bucket: "b",

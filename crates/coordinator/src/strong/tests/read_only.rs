@@ -6,7 +6,7 @@ use annulet_protocol::delegate::Settled;
 /// A read that has found an expired value, and the replica that it asked to settle the key.
 fn delegating() -> (StrongRig, u64) {
     let mut core = core();
-    core.note_read_only(&[BUCKET]);
+    core.record_read_only(&[BUCKET]);
     let mut rig = start_in(core, read());
     for node in asked(&rig) {
         rig.answer(node, answer(shows_until(1, &SHORT, None)));

@@ -24,7 +24,8 @@ fn stale_read() -> StrongRig {
 #[test]
 fn incoming_replica_is_not_asked_by_a_stale_read() {
     let mut core = Core::new(Incarnation([7; 16]), strong(&joint_view()), Home::default());
-    core.peers.note_time(Side::Read, NodeId(4), NOW.mono_ms, 1);
+    core.peers
+        .record_time(Side::Read, NodeId(4), NOW.mono_ms, 1);
     let read = Task::Read {
         head_only: false,
         stale: true,
@@ -32,7 +33,7 @@ fn incoming_replica_is_not_asked_by_a_stale_read() {
     let mut rig = start_in(core, read);
     for next in 0..3 {
         assert_eq!(rig.done, None);
-        rig.answer(rig.sent[next].node.0, refusal(RefusalKind::Damaged));
+        rig.answer(rig.sent[next].node.0, refusal(RefusalKind::Corrupt));
     }
     assert_eq!(rig.sent_since(0), [1, 2, 3].map(|node| (node, "look")));
     assert_eq!(

@@ -20,7 +20,7 @@ fn touched_before(later: Change) -> StrongDone {
     let own = turn(rig.ballot(), rig.machine.start.op);
     rig.answer(1, ACCEPTED);
     for node in [2, 3] {
-        rig.answer(node, outbid(u64::MAX / 2));
+        rig.answer(node, preempted(u64::MAX / 2));
     }
     let others = turn(ballot(u64::MAX / 2), OpId::default());
     let touched = made(5, &SHORT, None).change(at, &own, &touch).register;

@@ -5,10 +5,10 @@ use crate::read::ReadOperation;
 use crate::siblings::read::SiblingsDone;
 use crate::strong::{StrongOperation, Task};
 use crate::testing::{KEY, Rig, WALL_MS, begin, core, joint_core};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::Incarnation;
 use annulet_protocol::record::Expiry;
 use annulet_protocol::siblings::{Actor, Siblings, Write};
+use annulet_protocol::timestamp::Stamp;
 
 /// A write, its expiry, a renewal that raced it, an eviction and another write.
 fn lww_history() -> Vec<State> {

@@ -54,8 +54,11 @@ fn with(bytes: &[u8]) -> Result<EpochRecord, DecodeError> {
 
 #[test]
 fn list_changes_have_a_compact_pinned_encoding() {
-    let comes = |partition, owner| {
-        let step = Step::Replaced { position: 2, owner };
+    let comes = |partition, replica| {
+        let step = Step::Replaced {
+            position: 2,
+            replica,
+        };
         opened(partition, "", step)
     };
     let lists = [
@@ -77,7 +80,7 @@ fn list_changes_have_a_compact_pinned_encoding() {
             "",
             Step::Inserted {
                 position: 3,
-                owner: 1,
+                replica: 1,
             },
         ),
     ];
@@ -154,11 +157,12 @@ fn is_step(have: &[u32], next: &[u32]) -> bool {
 
 fn steps() -> impl Strategy<Value = Step> {
     let position = 0u8..8;
-    let owner = prop_oneof![0u32..12, any::<u32>()];
+    let replica = prop_oneof![0u32..12, any::<u32>()];
     prop_oneof![
-        (position.clone(), owner.clone())
-            .prop_map(|(position, owner)| Step::Replaced { position, owner }),
-        (position.clone(), owner).prop_map(|(position, owner)| Step::Inserted { position, owner }),
+        (position.clone(), replica.clone())
+            .prop_map(|(position, replica)| Step::Replaced { position, replica }),
+        (position.clone(), replica)
+            .prop_map(|(position, replica)| Step::Inserted { position, replica }),
         position
             .clone()
             .prop_map(|position| Step::Removed { position }),
@@ -195,7 +199,7 @@ proptest! {
         if let Some(next) = step.apply(&have) {
             prop_assert!(next.len() <= REPLICAS_MAX);
             prop_assert!(is_step(&have, &next));
-            let twice = |(at, owner): (usize, &u32)| next[..at].contains(owner);
+            let twice = |(at, replica): (usize, &u32)| next[..at].contains(replica);
             if next[..] != have[..] && !next.iter().enumerate().any(twice) {
                 let found = Step::between(&have, &next).and_then(|step| step.apply(&have));
                 prop_assert_eq!(found, Some(next));

@@ -9,10 +9,10 @@ use crate::rebalance::stream::is_lost;
 use crate::storage::{Family, Slice, Store, StoreError};
 use crate::transfer::Window;
 use annulet_protocol::bucket::Bucket;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Operation, Source};
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::{Nodes, ReplicaSet};
 use bytes::Bytes;
@@ -60,7 +60,7 @@ pub struct ForwardBatch {
     pub(super) destination: Destination,
     pub(super) requests: Vec<ForwardRequest>,
     /// The hints that are not sent now.
-    pub(super) aside: Vec<Hint>,
+    pub(super) deferred: Vec<Hint>,
     /// The number of stored hints that were taken, and the timestamp from which more may follow.
     pub(super) stored: usize,
     pub(super) rest: Option<Stamp>,
@@ -142,7 +142,7 @@ impl Turn {
             batch: ForwardBatch {
                 destination: self.destination,
                 requests: Vec::new(),
-                aside: Vec::new(),
+                deferred: Vec::new(),
                 stored: 0,
                 rest: self.from,
                 drops: self.excess_bytes > 0,
@@ -234,7 +234,7 @@ impl<S: Store> Packer<'_, S> {
                 hints.push((hint, Ok(operation)));
             }
             Err(verdict) if verdict.is_final() => self.unsent.hints.push((hint, Err(verdict))),
-            Err(_) => self.batch.aside.push(hint),
+            Err(_) => self.batch.deferred.push(hint),
         }
     }
 
@@ -247,8 +247,8 @@ impl<S: Store> Packer<'_, S> {
         let target = self.target(hint, bucket, hash)?;
         let found = self.store.read(Family::Records, std::slice::from_ref(key));
         let entry = self.present(found.into_iter().next().unwrap_or(Ok(None)))?;
-        let apart = page::apart_bytes(bucket.mode, &entry).map_err(|_| Verdict::Dropped)?;
-        hint.record_bytes = key.len() + entry.len() + apart as usize;
+        let separate = page::separate_bytes(bucket.mode, &entry).map_err(|_| Verdict::Dropped)?;
+        hint.record_bytes = key.len() + entry.len() + separate as usize;
         let is_oversized = is_oversized(hint.record_bytes, self.turn.window);
         if is_oversized && !self.turn.may_send_oversized {
             return Err(Verdict::Retry);
@@ -269,7 +269,7 @@ impl<S: Store> Packer<'_, S> {
     fn present<T>(&mut self, found: Result<Option<T>, StoreError>) -> Result<T, Verdict> {
         match found {
             Ok(found) => found.ok_or(Verdict::Needless),
-            Err(StoreError::Damaged(_) | StoreError::Unreadable(_)) => Err(Verdict::Dropped),
+            Err(StoreError::Corrupt(_) | StoreError::Unreadable(_)) => Err(Verdict::Dropped),
             Err(error) => {
                 self.batch.error = Some(error);
                 Err(Verdict::Retry)

@@ -101,7 +101,7 @@ impl Verdict {
         match refusal.kind {
             Kind::UnknownBucket => Self::Needless,
             Kind::Closed | Kind::TooLarge | Kind::BadChecksum | Kind::WrongMode => Self::Dropped,
-            Kind::Behind | Kind::NotOwner | Kind::StaleEpoch => Self::Retry,
+            Kind::Behind | Kind::NotReplica | Kind::StaleEpoch => Self::Retry,
             Kind::Overloaded | Kind::Stopping | Kind::TooLate => Self::Retry,
             _ => Self::Refused,
         }

@@ -8,8 +8,8 @@
 
 use crate::repair::digest::Digest;
 use crate::storage::{Family, Slice, Span, Store, StoreError};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{Incarnation, NodeId};
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use bytes::{Buf, Bytes};
 use std::collections::BTreeMap;

@@ -8,8 +8,8 @@ use super::batch::{ForwardBatch, ForwardRequest, Hint, Load, Turn};
 use super::outcome::{Health, Outcome, Verdict};
 use super::queue::{Destination, Queued};
 use crate::transfer::{REQUESTS_MAX, Window};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::timestamp::Stamp;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -39,9 +39,9 @@ pub(super) struct Route {
     /// Set during a turn: the timestamp from which it reads, and the bytes that it may.
     reading: Option<(Option<Stamp>, usize)>,
     /// The hints that have stepped aside, by key, which is oldest first.
-    aside: BTreeMap<Bytes, Hint>,
+    deferred: BTreeMap<Bytes, Hint>,
     /// When the first of them can be sent.
-    aside_due_ms: Option<u64>,
+    deferred_due_ms: Option<u64>,
     /// The timestamp and failed attempts of each hint in a turn or a request.
     taken: BTreeMap<Bytes, (Stamp, u32)>,
     window: Window,
@@ -76,7 +76,7 @@ impl Route {
         let has_room = load.requests < REQUESTS_MAX
             && load.bytes + self.window.request_bytes() <= self.window.bytes();
         let stored_ms = self.unread.filter(|_| self.readable() > 0).map(|_| 0);
-        let first_ms = stored_ms.or(self.aside_due_ms)?;
+        let first_ms = stored_ms.or(self.deferred_due_ms)?;
         (has_room && self.reading.is_none()).then_some(first_ms.max(self.due_ms))
     }
 
@@ -92,7 +92,7 @@ impl Route {
             0 => (HINTS_MAX, self.readable()),
             _ => (PROBE_HINTS, PROBE_HINTS.min(self.readable())),
         };
-        let again = self.due_aside(room, again_max, now_ms);
+        let again = self.due_deferred(room, again_max, now_ms);
         Turn {
             stored_max,
             room,
@@ -103,7 +103,7 @@ impl Route {
 
     /// A turn that drops the oldest hints, up to this size, instead of sending them.
     pub(super) fn drop_oldest(&mut self, to: Destination, excess_bytes: u64) -> Option<Turn> {
-        let is_possible = self.unread.is_some() || !self.aside.is_empty();
+        let is_possible = self.unread.is_some() || !self.deferred.is_empty();
         // Hints that are being deleted still count.
         let taken_bytes = self.bytes / self.count.max(1) * self.taken.len() as i64;
         let excess_bytes = excess_bytes.checked_sub(taken_bytes.max(0) as u64)?;
@@ -111,7 +111,7 @@ impl Route {
             return None;
         }
         let mut bytes = 0;
-        let dropped = self.aside.values().take_while(|hint| {
+        let dropped = self.deferred.values().take_while(|hint| {
             bytes += hint.queued.bytes;
             bytes - hint.queued.bytes < excess_bytes
         });
@@ -128,11 +128,11 @@ impl Route {
         self.reading = Some((from, room));
         let first = from.map(|stamp| destination.first_key(stamp));
         let held = first.iter().flat_map(|first| {
-            let aside = self.aside.range(first.clone()..).map(|(key, _)| key);
-            aside.chain(self.taken.range(first.clone()..).map(|(key, _)| key))
+            let deferred = self.deferred.range(first.clone()..).map(|(key, _)| key);
+            deferred.chain(self.taken.range(first.clone()..).map(|(key, _)| key))
         });
         let held = held.cloned().collect();
-        let again = again.iter().filter_map(|key| self.aside.remove(key));
+        let again = again.iter().filter_map(|key| self.deferred.remove(key));
         let again: Vec<_> = again.collect();
         again.iter().for_each(|hint| self.take(hint));
         Turn {
@@ -152,8 +152,12 @@ impl Route {
     }
 
     /// The hints that have stepped aside and are sent now, least recently tried first.
-    fn due_aside(&self, room: usize, count_max: usize, now_ms: u64) -> Vec<Bytes> {
-        let mut due: Vec<_> = self.aside.values().filter(|h| h.due_ms <= now_ms).collect();
+    fn due_deferred(&self, room: usize, count_max: usize, now_ms: u64) -> Vec<Bytes> {
+        let mut due: Vec<_> = self
+            .deferred
+            .values()
+            .filter(|h| h.due_ms <= now_ms)
+            .collect();
         due.sort_by_key(|hint| hint.due_ms);
         let (large, small): (Vec<_>, Vec<_>) = due
             .into_iter()
@@ -174,7 +178,7 @@ impl Route {
         self.reading = None;
         self.unread = oldest([self.unread, batch.rest]);
         self.last_read = batch.stored;
-        batch.aside.into_iter().for_each(|h| self.step_aside(h));
+        batch.deferred.into_iter().for_each(|h| self.defer(h));
         let mut requests = batch.requests;
         for request in &mut requests {
             request.started_ms = now_ms;
@@ -195,7 +199,7 @@ impl Route {
         if !batch.drops {
             self.due_ms = now_ms + self.pause_ms(batch.rest.is_some());
         }
-        self.review_aside();
+        self.review_deferred();
         requests
     }
 
@@ -222,9 +226,9 @@ impl Route {
             }
             hint.last_target = request.target;
             hint.due_ms = now_ms + backoff_ms(hint.attempts);
-            self.step_aside(hint);
+            self.defer(hint);
         }
-        self.review_aside();
+        self.review_deferred();
     }
 
     fn end_request(&mut self, node: NodeId, outcome: &Outcome, now_ms: u64) {
@@ -234,7 +238,7 @@ impl Route {
         if outcome.health == Health::Silent {
             // A few records that keep failing say nothing about the destination.
             let is_first = request.hints.iter().any(|(hint, _)| hint.attempts == 0);
-            if is_first || self.aside.len() + request.hints.len() > PROBE_HINTS {
+            if is_first || self.deferred.len() + request.hints.len() > PROBE_HINTS {
                 self.window.handle_failure();
                 self.fail(now_ms);
                 self.due_ms = now_ms + backoff_ms(self.failures);
@@ -274,9 +278,9 @@ impl Route {
         self.taken.insert(hint.key.clone(), state);
     }
 
-    fn step_aside(&mut self, hint: Hint) {
+    fn defer(&mut self, hint: Hint) {
         self.taken.remove(&hint.key);
-        self.aside.insert(hint.key.clone(), hint);
+        self.deferred.insert(hint.key.clone(), hint);
     }
 
     fn forget(&mut self, hint: &Hint) {
@@ -293,11 +297,16 @@ impl Route {
         }
     }
 
-    fn review_aside(&mut self) {
+    fn review_deferred(&mut self) {
         let can_go = |hint: &&Hint| {
             self.oversized.is_none() || !is_oversized(hint.record_bytes, self.window)
         };
-        self.aside_due_ms = self.aside.values().filter(can_go).map(|h| h.due_ms).min();
+        self.deferred_due_ms = self
+            .deferred
+            .values()
+            .filter(can_go)
+            .map(|h| h.due_ms)
+            .min();
     }
 
     /// How many more stored hints may be read into memory.
@@ -306,7 +315,7 @@ impl Route {
             0 => HINTS_MAX,
             _ => FAILING_HINTS_MAX,
         };
-        most.saturating_sub(self.aside.len() + self.taken.len())
+        most.saturating_sub(self.deferred.len() + self.taken.len())
     }
 
     fn load(&self) -> Load {
@@ -349,11 +358,11 @@ impl Route {
 
     fn oldest_below(&self, attempts_max: u32) -> Option<Stamp> {
         let counts = |(stamp, attempts): (Stamp, u32)| (attempts < attempts_max).then_some(stamp);
-        let mut aside = self.aside.values().map(|h| (h.queued.stamp, h.attempts));
+        let mut deferred = self.deferred.values().map(|h| (h.queued.stamp, h.attempts));
         oldest([
             self.unread,
             self.reading.and_then(|(from, _)| from),
-            aside.find_map(counts),
+            deferred.find_map(counts),
             self.taken.values().copied().find_map(counts),
         ])
     }

@@ -2,16 +2,16 @@
 
 use super::*;
 use crate::repair::marks::RangeMarks;
-use crate::rules::{Demand, Moment, Mutation, Replica};
+use crate::rules::{Demand, Mutation, Replica, RequestContext};
 use crate::storage::Store;
 use crate::storage::memory::MemoryStore;
 use crate::testing::two_regions;
 use annulet_protocol::bucket::Bucket;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{Incarnation, OpId};
 use annulet_protocol::message::{Operation, Refusal, RefusalKind, Source, Write, Written};
 use annulet_protocol::record::{Origin, Record};
 use annulet_protocol::repair::States;
+use annulet_protocol::timestamp::Stamp;
 use bytes::Bytes;
 
 const NOW_MS: u64 = 1_000_000;
@@ -42,7 +42,7 @@ impl Node {
     /// Returns whether the answer waits for a sync.
     fn apply(&mut self, mutation: &Mutation) -> bool {
         self.stamp.0 += 1;
-        let moment = Moment {
+        let context = RequestContext {
             now_ms: NOW_MS,
             safe_ms: NOW_MS,
             started_ms: 0,
@@ -55,7 +55,7 @@ impl Node {
             unready: &[],
             marks: RangeMarks::NONE,
         };
-        let decided = self.replica.decide(&self.store, moment, [(3, mutation)]);
+        let decided = self.replica.decide(&self.store, context, [(3, mutation)]);
         let decided = decided.unwrap();
         assert_eq!(decided.answers, [WRITTEN]);
         self.store.write(decided.batch).unwrap();

@@ -31,7 +31,7 @@ pub fn page(store: &impl Store, after: Bytes) -> Result<QuarantineReply, StoreEr
         page.next = last.map(|(key, _)| key.clone());
         for (key, entry) in slice.entries {
             match StoredHint::decode(entry) {
-                Ok(hint) if hint.aside => page.hints.extend(listed(key, hint.record)),
+                Ok(hint) if hint.quarantined => page.hints.extend(listed(key, hint.record)),
                 Ok(_) => {}
                 Err(_) => page.unreadable += 1,
             }
@@ -51,7 +51,7 @@ pub fn discard(store: &impl Store, ids: &[HintId]) -> Result<(Vec<Task>, u64), S
     for HintId { key, version } in ids {
         let hint = store::read(store, std::slice::from_ref(key)).pop();
         match hint.unwrap_or(Ok(None))? {
-            Some(hint) if hint.aside && hint.record.version() == *version => {
+            Some(hint) if hint.quarantined && hint.record.version() == *version => {
                 tasks.extend(super::release(key, &hint));
             }
             Some(_) => changed += 1,

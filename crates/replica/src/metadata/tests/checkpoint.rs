@@ -17,8 +17,8 @@ fn stores(step: &Step) -> bool {
 /// Applies epochs up to `last`. Returns those at which a checkpoint was written.
 fn advance_to(server: &mut Server, last: u64) -> Vec<u64> {
     let mut stored = Vec::new();
-    while server.chain.view().epoch < last {
-        let now = server.chain.view();
+    while server.log.view().epoch < last {
+        let now = server.log.view();
         let number = now.epoch + 1;
         let set = SetBucket {
             name: "default".into(),
@@ -28,7 +28,7 @@ fn advance_to(server: &mut Server, last: u64) -> Vec<u64> {
         let record =
             annulet_ring::metadata::propose(now, ChangeId::default(), &BucketCommand::Set(set));
         let step = server.offer(&[record.unwrap().encode()], number);
-        assert_eq!(server.chain.view().epoch, number);
+        assert_eq!(server.log.view().epoch, number);
         stored.extend(stores(&step).then_some(number));
     }
     stored
@@ -36,7 +36,7 @@ fn advance_to(server: &mut Server, last: u64) -> Vec<u64> {
 
 fn flip(server: &Server, key: &Bytes) {
     let flip = |bytes: &mut Vec<u8>| bytes[0] ^= 1;
-    server.store.damage(Family::Notes, key, flip);
+    server.store.corrupt(Family::Notes, key, flip);
 }
 
 /// A function that makes stored bytes unreadable.
@@ -46,15 +46,15 @@ type Corrupt = fn(&mut Vec<u8>);
 fn startup_replays_only_epochs_after_the_checkpoint() {
     let mut server = Server::new(1, &view(3, |_| {}));
     advance_to(&mut server, LAST);
-    let before = Arc::clone(server.chain.view());
+    let before = Arc::clone(server.log.view());
     // Startup would fail if it replayed this corrupt record.
     let early = layout::record_key(5);
     flip(&server, &early);
     server.reopen();
-    assert_eq!(server.chain.view(), &before);
+    assert_eq!(server.log.view(), &before);
     flip(&server, &early);
     let first = server.file.point();
-    let deltas = server.chain.deltas(&server.store, first).unwrap();
+    let deltas = server.log.deltas(&server.store, first).unwrap();
     let all = (1, LAST as usize - 1);
     assert_eq!(
         (deltas.first, deltas.records.len()),
@@ -66,7 +66,7 @@ fn startup_replays_only_epochs_after_the_checkpoint() {
 
 #[test]
 fn unusable_checkpoint_is_rebuilt_by_a_full_replay() {
-    let damaged = |stored: &mut Vec<u8>| stored[30] ^= 1;
+    let corrupt = |stored: &mut Vec<u8>| stored[30] ^= 1;
     // A checkpoint from a newer version, with an unknown field.
     let newer = |stored: &mut Vec<u8>| {
         // The view is a map, which gets one more entry.
@@ -78,13 +78,13 @@ fn unusable_checkpoint_is_rebuilt_by_a_full_replay() {
     };
     let key = layout::checkpoint_key();
     let early = layout::record_key(5);
-    let spoils: [Option<Corrupt>; 3] = [Some(damaged), Some(newer), None];
+    let spoils: [Option<Corrupt>; 3] = [Some(corrupt), Some(newer), None];
     for spoil in spoils {
         let mut server = Server::new(1, &view(3, |_| {}));
         advance_to(&mut server, LAST);
-        let before = Arc::clone(server.chain.view());
+        let before = Arc::clone(server.log.view());
         match spoil {
-            Some(spoil) => server.store.damage(Family::Notes, &key, spoil),
+            Some(spoil) => server.store.corrupt(Family::Notes, &key, spoil),
             // The previous version wrote no checkpoint.
             None => {
                 let gone = vec![Change::Delete(Family::Notes, key.clone())];
@@ -97,12 +97,12 @@ fn unusable_checkpoint_is_rebuilt_by_a_full_replay() {
         assert!(matches!(refused, Err(OpenError::Store(_))), "{refused:?}");
         flip(&server, &early);
         let opened = start(&server).unwrap();
-        assert_eq!(opened.chain.view(), &before);
+        assert_eq!(opened.log.view(), &before);
         server.store.write(opened.batch).unwrap();
         server.store.sync().unwrap();
         flip(&server, &early);
         server.reopen();
-        assert_eq!(server.chain.view(), &before);
+        assert_eq!(server.log.view(), &before);
     }
 }
 
@@ -111,7 +111,7 @@ fn nodes_checkpoint_at_staggered_epochs() {
     let first = view(3, |_| {});
     let stored = [1, 2, 3].map(|node| {
         let mut server = Server::new(node, &first);
-        server.chain.checkpoint_epochs = 8;
+        server.log.checkpoint_epochs = 8;
         advance_to(&mut server, 17)
     });
     assert_eq!(stored, [[7, 15], [6, 14], [5, 13]]);
@@ -123,12 +123,12 @@ fn crash_during_a_checkpoint_leaves_the_old_or_the_new_epoch() {
     // The last epoch before node 1 writes its next checkpoint.
     let last = 2 * EVERY - 2;
     assert_eq!(advance_to(&mut server, last), [EVERY - 1]);
-    let offer = ChainQuestion::Offer(Offer {
-        records: vec![create(server.chain.view(), "a")],
+    let offer = MetadataQuestion::Offer(Offer {
+        records: vec![create(server.log.view(), "a")],
         settled: last + 1,
         ..Offer::question()
     });
-    let step = server.chain.handle(&server.store, &offer).unwrap();
+    let step = server.log.handle(&server.store, &offer).unwrap();
     assert!(
         stores(&step),
         "the checkpoint must be in the record's batch"
@@ -140,7 +140,7 @@ fn crash_during_a_checkpoint_leaves_the_old_or_the_new_epoch() {
         }
         server.reopen();
         let epoch = last + u64::from(is_synced);
-        assert_eq!(server.chain.view().epoch, epoch);
+        assert_eq!(server.log.view().epoch, epoch);
     }
 }
 
@@ -151,11 +151,11 @@ fn cluster_file_addresses_override_those_in_the_checkpoint() {
     let elsewhere = "elsewhere:1";
     server.file = view(3, |plan| plan.members[0].address = elsewhere.into());
     let opened = open(&server.store, NodeId(1), Some(server.file.clone())).unwrap();
-    assert_eq!(opened.chain.view().members[0].address, elsewhere);
+    assert_eq!(opened.log.view().members[0].address, elsewhere);
     server.store.write(opened.batch).unwrap();
     server.store.sync().unwrap();
     server.reopen();
-    assert_eq!(server.chain.view().members[0].address, elsewhere);
+    assert_eq!(server.log.view().members[0].address, elsewhere);
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn decommission_before_the_checkpoint_is_remembered() {
     };
     let left = MemberChange::Left(MemberGone { id: member.id });
     for change in [MemberChange::Joined(member), left] {
-        let now = server.chain.view().point();
+        let now = server.log.view().point();
         let record = EpochRecord {
             number: now.number + 1,
             before: now.hash,
@@ -181,6 +181,6 @@ fn decommission_before_the_checkpoint_is_remembered() {
     }
     advance_to(&mut server, LAST);
     let opened = open(&server.store, NodeId(9), None).unwrap();
-    assert_eq!(opened.chain.view().epoch, LAST);
+    assert_eq!(opened.log.view().epoch, LAST);
     assert!(opened.left, "the node would rejoin under its old id");
 }

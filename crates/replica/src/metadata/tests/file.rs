@@ -15,22 +15,22 @@ fn cluster_file_replaces_the_view_only_before_the_first_vote() {
     server.file = raised.clone();
     let opened = open(&server.store, NodeId(1), Some(raised.clone())).unwrap();
     assert_eq!(
-        opened.chain.view().point(),
+        opened.log.view().point(),
         raised.point(),
         "nothing was voted on"
     );
     // A promise is enough to fix the first epoch, because a proposer may build on it.
-    server.ask(ChainQuestion::Prepare(Prepare {
+    server.ask(MetadataQuestion::Prepare(Prepare {
         of: file.point(),
         ballot: ballot(1),
     }));
     let opened = open(&server.store, NodeId(1), Some(raised.clone())).unwrap();
-    assert_eq!(opened.chain.view().point(), file.point());
+    assert_eq!(opened.log.view().point(), file.point());
     assert_eq!(opened.ignored, ["its buckets", "its epoch"]);
     let moved = view(3, |plan| plan.members[0].address = "elsewhere:1".into());
     let opened = open(&server.store, NodeId(1), Some(moved)).unwrap();
-    assert_eq!(opened.chain.view().members[0].address, "elsewhere:1");
-    assert_eq!(opened.chain.view().point(), file.point());
+    assert_eq!(opened.log.view().members[0].address, "elsewhere:1");
+    assert_eq!(opened.log.view().point(), file.point());
     for other in [
         view(4, |_| {}),
         view(3, |plan| plan.members[1].capacity = 2),
@@ -54,7 +54,7 @@ fn cluster_file_cannot_change_placement_once_data_is_stored() {
         view(3, |plan| plan.partitions = 2),
     ];
     for other in &others {
-        let found = opened(other).unwrap().chain.view().point();
+        let found = opened(other).unwrap().log.view().point();
         assert_eq!(found, other.point(), "an empty store has no data to lose");
     }
     let record = Change::Put(Family::Records, "key".into(), "record".into());
@@ -67,7 +67,7 @@ fn cluster_file_cannot_change_placement_once_data_is_stored() {
         plan.epoch = 2;
         plan.buckets.push(Bucket::new(2, "more"));
     });
-    let found = opened(&more).unwrap().chain.view().point();
+    let found = opened(&more).unwrap().log.view().point();
     assert_eq!(found, more.point(), "adding a bucket moves no data");
     let fewer = view(3, |plan| {
         plan.epoch = 2;

@@ -1,6 +1,6 @@
 //! Tests of recovering the metadata log after a torn write-ahead log.
 
-use super::recovery::{accept, recover, seal, servers, spread, take};
+use super::recovery::{accept, recover, replicate, seal, servers, take};
 use super::*;
 use crate::metadata::resync::{Report, mark};
 use annulet_ring::metadata::recovery::Outcome as Ended;
@@ -15,7 +15,7 @@ fn tear(server: &mut Server) {
 /// Runs a few recovery rounds with the peers at the indices `there`. Returns whether it finished.
 fn resync(servers: &mut [Server], at: usize, there: &[usize]) -> bool {
     for _ in 0..4 {
-        let Some(probe) = servers[at].chain.probe() else {
+        let Some(probe) = servers[at].log.probe() else {
             break;
         };
         let mut reports = Vec::new();
@@ -28,21 +28,21 @@ fn resync(servers: &mut [Server], at: usize, there: &[usize]) -> bool {
                 reports.push(Report { node, answers });
             }
         }
-        let Server { chain, store, .. } = &mut servers[at];
-        let step = chain.handle_reports(store, probe.of, &reports).unwrap();
+        let Server { log, store, .. } = &mut servers[at];
+        let step = log.handle_reports(store, probe.of, &reports).unwrap();
         store.write(step.batch).unwrap();
         store.sync().unwrap();
     }
-    let is_over = !servers[at].chain.is_recovering();
+    let is_over = !servers[at].log.is_recovering();
     servers[at].reopen();
-    assert_eq!(servers[at].chain.is_recovering(), !is_over);
+    assert_eq!(servers[at].log.is_recovering(), !is_over);
     is_over
 }
 
-fn prepare(server: &mut Server, number: u64) -> ChainAnswer {
-    let of = server.chain.newest();
+fn prepare(server: &mut Server, number: u64) -> MetadataAnswer {
+    let of = server.log.newest();
     let ballot = ballot(number);
-    let question = ChainQuestion::Prepare(Prepare { of, ballot });
+    let question = MetadataQuestion::Prepare(Prepare { of, ballot });
     server.ask(question).answer
 }
 
@@ -57,9 +57,9 @@ fn a_recovering_node_counts_in_no_quorum_but_stores_decided_records() {
         accept(server, 1, &record),
         server.offer(&[record], 2).answer,
     ];
-    let is_refused = |answer: &ChainAnswer| matches!(answer, ChainAnswer::Refused(_));
+    let is_refused = |answer: &MetadataAnswer| matches!(answer, MetadataAnswer::Refused(_));
     assert!(answers.iter().all(is_refused), "{answers:?}");
-    assert_eq!(server.chain.view().epoch, 2);
+    assert_eq!(server.log.view().epoch, 2);
 }
 
 #[test]
@@ -84,13 +84,13 @@ fn regains_its_votes(break_rule: impl FnOnce(&mut MetadataLog)) -> bool {
     accept(&mut servers[1], 5, &record);
     prepare(&mut servers[1], 7);
     tear(&mut servers[0]);
-    break_rule(&mut servers[0].chain);
+    break_rule(&mut servers[0].log);
     assert!(resync(&mut servers, 0, &[2]) || resync(&mut servers, 0, &[1, 2]));
-    let promised = ChainAnswer::Promised(Promised {
+    let promised = MetadataAnswer::Promised(Promised {
         ballot: ballot(5),
         record: Some(record),
     });
-    prepare(&mut servers[0], 6) == ChainAnswer::Rejected(ballot(7))
+    prepare(&mut servers[0], 6) == MetadataAnswer::Rejected(ballot(7))
         && prepare(&mut servers[0], 8) == promised
 }
 
@@ -103,7 +103,7 @@ fn lost_votes_are_regained() {
 #[test]
 fn recovering_from_one_voter_too_few_forgets_votes() {
     let fault = Some(Fault::RecoversEarly);
-    assert!(!regains_its_votes(|chain| chain.fault = fault));
+    assert!(!regains_its_votes(|log| log.fault = fault));
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn a_lost_epoch_is_in_effect_again_when_the_recovery_ends() {
         take(&mut servers[1..3], &record);
         tear(&mut servers[at]);
         assert!(resync(&mut servers, at, &[2, 3, 4]));
-        assert_eq!(servers[at].chain.view().epoch, 2);
+        assert_eq!(servers[at].log.view().epoch, 2);
     }
 }
 
@@ -126,7 +126,7 @@ fn all_voters_recover_from_each_other_even_with_an_unsettled_record() {
     servers.iter_mut().for_each(tear);
     for at in 0..3 {
         assert!(resync(&mut servers, at, &[0, 1, 2]));
-        assert_eq!(servers[at].chain.view().epoch, 2);
+        assert_eq!(servers[at].log.view().epoch, 2);
     }
 }
 
@@ -136,7 +136,7 @@ fn a_lost_fence_is_regained() {
     seal(&mut servers[1], 1);
     tear(&mut servers[0]);
     assert!(resync(&mut servers, 0, &[1, 2]));
-    assert!(servers[0].chain.is_sealed());
+    assert!(servers[0].log.is_sealed());
 }
 
 #[test]
@@ -149,8 +149,8 @@ fn forced_reconfiguration_unblocks_recovery_when_too_few_voters_survive() {
         assert!(!resync(&mut servers, 0, there));
         let begun = recover(&mut servers, 0, there, None, true).outcome;
         assert!(matches!(begun, Ended::Begun(..)), "{begun:?}");
-        spread(&mut servers, 0, there);
+        replicate(&mut servers, 0, there);
         assert!(resync(&mut servers, 0, there));
-        assert_eq!(servers[0].chain.view().tip.generation, 1);
+        assert_eq!(servers[0].log.view().tip.generation, 1);
     }
 }

@@ -92,7 +92,7 @@ fn partition_split_keeps_ownership_and_halves_move_separately() {
     }
     let mut closed = doubled.clone();
     closed.table.settle(1, true, closed.epoch);
-    let (from, until) = KeyHash::arc(1, 2);
+    let (from, until) = KeyHash::token_range(1, 2);
     let half = OwnershipChange {
         from,
         until,
@@ -104,7 +104,7 @@ fn partition_split_keeps_ownership_and_halves_move_separately() {
 #[test]
 fn gained_range_that_is_still_draining_is_not_cleared() {
     let half = |partition, least, most| {
-        let (from, until) = KeyHash::arc(partition, 2);
+        let (from, until) = KeyHash::token_range(partition, 2);
         OwnershipChange {
             from,
             until,
@@ -136,13 +136,13 @@ fn gained_range_that_is_still_draining_is_not_cleared() {
 
 #[test]
 fn partially_gained_range_is_cleared_only_if_it_may_hold_stale_data() {
-    let is_emptied = |unready: &[OwnershipChange], damaged: &[OwnershipChange]| {
+    let is_emptied = |unready: &[OwnershipChange], corrupt: &[OwnershipChange]| {
         let changed = |unready: &[OwnershipChange]| RangeOwnership {
             unready: unready.to_vec(),
             lost: Vec::new(),
         };
         let mut gained = changed(&[whole(1, 2)]);
-        gained.keep(&[&changed(unready)], damaged);
+        gained.keep(&[&changed(unready)], corrupt);
         !gained.unready.is_empty()
     };
     assert!(!is_emptied(&[], &[]));

@@ -50,9 +50,9 @@ pub(super) fn encode(after: &[u8], over: bool) -> Bytes {
 }
 
 pub(super) fn decode(mut value: Bytes) -> Result<(Bytes, bool), StoreError> {
-    let damaged = || StoreError::Damaged("invalid streaming progress entry".into());
-    unseal(&mut value).map_err(|_| damaged())?;
-    let (over, _) = value.split_first().ok_or_else(damaged)?;
+    let corrupt = || StoreError::Corrupt("invalid streaming progress entry".into());
+    unseal(&mut value).map_err(|_| corrupt())?;
+    let (over, _) = value.split_first().ok_or_else(corrupt)?;
     let over = *over != 0;
     Ok((value.slice(1..), over))
 }

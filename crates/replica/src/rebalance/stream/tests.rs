@@ -13,17 +13,17 @@ use super::clear::RangeClearer;
 use super::*;
 use crate::rebalance::ownership::RangeOwnership;
 use crate::repair::marks::RangeMarks;
-use crate::rules::{Moment, Mutation, ReadAnswers, Replica};
+use crate::rules::{Mutation, ReadAnswers, Replica, RequestContext};
 use crate::storage::memory::MemoryStore;
 use crate::storage::{Change, Family};
 use crate::testing::{opened, opened_in, three_of_four, two_regions};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::{Bucket, Mode};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{Incarnation, OpId};
 use annulet_protocol::message::{Operation, Read, RefusalKind, Source, Write};
 use annulet_protocol::record::{Origin, Record};
 use annulet_protocol::register::message::Prepare;
+use annulet_protocol::timestamp::Stamp;
 
 const NOW_MS: u64 = 1_000_000;
 const LWW: u32 = 1;
@@ -69,8 +69,8 @@ impl Cluster {
         self.view = opened(&self.view, next);
     }
 
-    fn moment(&self) -> Moment<'_> {
-        Moment {
+    fn context(&self) -> RequestContext<'_> {
+        RequestContext {
             now_ms: NOW_MS,
             safe_ms: NOW_MS,
             started_ms: 0,
@@ -88,7 +88,7 @@ impl Cluster {
     fn decide(&self, server: usize, mutations: &[Mutation]) -> Vec<Answer> {
         let (replica, store) = &self.servers[server - 1];
         let with_epoch = mutations.iter().map(|m| (self.view.epoch, m));
-        let mut decided = replica.decide(store, self.moment(), with_epoch).unwrap();
+        let mut decided = replica.decide(store, self.context(), with_epoch).unwrap();
         decided.index(&self.fingerprints[server - 1], &self.view);
         store.write(decided.batch).unwrap();
         decided.answers
@@ -133,19 +133,19 @@ impl Cluster {
     fn found(&self, server: usize, bucket: u32, key: &str) -> Answer {
         let (replica, store) = &self.servers[server - 1];
         let read = Read::new(bucket, Bytes::copy_from_slice(key.as_bytes()));
-        let read = replica.read(store, self.moment(), [(self.view.epoch, &read)]);
+        let read = replica.read(store, self.context(), [(self.view.epoch, &read)]);
         read.answers.into_iter().next().unwrap()
     }
 
-    fn tell(&self, errand: &PageRequest) -> ReadAnswers {
-        let (replica, store) = &self.servers[errand.owner.0 as usize - 1];
-        let asked = [(self.view.epoch, &errand.asked)];
-        let fingerprints = &self.fingerprints[errand.owner.0 as usize - 1];
-        replica.copy(store, self.moment(), fingerprints, asked)
+    fn report(&self, app_call: &PageRequest) -> ReadAnswers {
+        let (replica, store) = &self.servers[app_call.source.0 as usize - 1];
+        let asked = [(self.view.epoch, &app_call.asked)];
+        let fingerprints = &self.fingerprints[app_call.source.0 as usize - 1];
+        replica.copy(store, self.context(), fingerprints, asked)
     }
 
-    fn ask(&self, errand: &PageRequest) -> Answer {
-        let answers = self.tell(errand).answers;
+    fn ask(&self, app_call: &PageRequest) -> Answer {
+        let answers = self.report(app_call).answers;
         answers.into_iter().next().unwrap()
     }
 
@@ -159,16 +159,16 @@ impl Cluster {
     }
 
     /// Fetches and applies one page. Returns the number of entries received.
-    fn take(&self, copier: &mut Streamer, server: usize, errand: &PageRequest) -> usize {
-        let Answer::Copied(page) = self.ask(errand) else {
-            copier.handle_failure(errand);
+    fn take(&self, copier: &mut Streamer, server: usize, app_call: &PageRequest) -> usize {
+        let Answer::Copied(page) = self.ask(app_call) else {
+            copier.handle_failure(app_call);
             return 0;
         };
         let count = page.entries.len();
-        let tasks = copier.handle_answer(errand, page);
+        let tasks = copier.handle_answer(app_call, page);
         let mutations: Vec<_> = tasks.iter().cloned().map(Mutation::Task).collect();
         let answers = self.decide(server, &mutations);
-        copier.handle_done(errand, &tasks, &answers);
+        copier.handle_done(app_call, &tasks, &answers);
         count
     }
 
@@ -176,8 +176,8 @@ impl Cluster {
     fn copy(&self, copier: &mut Streamer, server: usize) -> usize {
         copier.follow(&self.view, NodeId(server as u64));
         let mut count = 0;
-        while let Some(errand) = self.next(copier, server, NOW_MS) {
-            count += self.take(copier, server, &errand);
+        while let Some(app_call) = self.next(copier, server, NOW_MS) {
+            count += self.take(copier, server, &app_call);
         }
         count
     }
@@ -187,7 +187,7 @@ impl Cluster {
     }
 }
 
-fn damaged(entry: &Bytes) -> Bytes {
+fn corrupt(entry: &Bytes) -> Bytes {
     let mut entry = entry.to_vec();
     entry[9] ^= 1;
     entry.into()
@@ -223,7 +223,7 @@ fn new_replica_receives_the_records_and_promises_of_a_majority() {
         "node 4 is not a replica of the bucket with two replicas"
     );
     let lower = cluster.prepare(4, "s", promised - 1);
-    assert!(matches!(lower, Answer::Outbid(_)), "{lower:?}");
+    assert!(matches!(lower, Answer::Preempted(_)), "{lower:?}");
 }
 
 #[test]
@@ -244,23 +244,23 @@ fn remaining_replica_receives_entries_only_if_it_differs() {
 
 #[test]
 fn page_requests_use_all_sources_within_the_per_source_limit() {
-    for (owners, most) in [
+    for (replicas, most) in [
         (&[0][..], PAGES_PER_SOURCE_MAX),
         (&[0, 1, 2], UNDER_WAY_MAX),
     ] {
         let mut cluster = Cluster::new();
-        cluster.view.table.regions[0].set(0, owners);
+        cluster.view.table.regions[0].set(0, replicas);
         cluster.open(&[0, 1, 3]);
         (0..5).for_each(|_| cluster.view.table.halve());
         assert_eq!(cluster.view.table.joint.len(), 32);
         let mut copier = Streamer::default();
         copier.follow(&cluster.view, NodeId(4));
         let mut asked = BTreeMap::<_, usize>::new();
-        while let Some(errand) = copier.next(NodeId(4), &[], NOW_MS) {
-            *asked.entry(errand.owner).or_default() += 1;
+        while let Some(app_call) = copier.next(NodeId(4), &[], NOW_MS) {
+            *asked.entry(app_call.source).or_default() += 1;
         }
         assert_eq!(asked.values().sum::<usize>(), most, "{asked:?}");
-        assert_eq!(asked.len(), owners.len(), "{asked:?}");
+        assert_eq!(asked.len(), replicas.len(), "{asked:?}");
         let few = |pages: &usize| *pages <= PAGES_PER_SOURCE_MAX;
         assert!(asked.values().all(few), "{asked:?}");
     }
@@ -274,10 +274,10 @@ fn new_replica_streams_from_its_own_region_first() {
     let mut copier = Streamer::default();
     copier.follow(&view, NodeId(7));
     let next = || copier.next(NodeId(7), &[], NOW_MS);
-    let asked: Vec<_> = std::iter::from_fn(next).map(|e| e.owner.0).collect();
+    let asked: Vec<_> = std::iter::from_fn(next).map(|e| e.source.0).collect();
     assert_eq!(asked.len(), UNDER_WAY_MAX);
     assert!(
-        asked.iter().all(|owner| (4..=6).contains(owner)),
+        asked.iter().all(|replica| (4..=6).contains(replica)),
         "{asked:?}"
     );
 }
@@ -296,7 +296,7 @@ fn remote_region_is_asked_only_after_the_local_source_fails_or_defers() {
         copier.follow(&view, NodeId(7));
         let near = next(&mut copier);
         assert_eq!(near.len(), PAGES_PER_SOURCE_MAX);
-        assert!(near.iter().all(|errand| errand.owner == NodeId(4)));
+        assert!(near.iter().all(|app_call| app_call.source == NodeId(4)));
         if fails {
             copier.handle_failure(&near[0])
         } else {
@@ -306,8 +306,8 @@ fn remote_region_is_asked_only_after_the_local_source_fails_or_defers() {
         let [other, far] = &after[..] else {
             panic!("{after:?}");
         };
-        assert_eq!(other.owner, NodeId(4), "expected another range");
-        assert_ne!(far.owner, NodeId(4));
+        assert_eq!(other.source, NodeId(4), "expected another range");
+        assert_ne!(far.source, NodeId(4));
         assert_eq!(far.asked.from, near[0].asked.from);
     }
 }
@@ -324,7 +324,7 @@ fn streaming_waits_for_a_majority_at_every_replication_factor() {
     copier.follow(&cluster.view, NodeId(4));
     let mut failures = 0;
     for now_ms in (NOW_MS..).step_by(1_000).take(10) {
-        let Some(errand) = cluster.next(&mut copier, 4, now_ms) else {
+        let Some(app_call) = cluster.next(&mut copier, 4, now_ms) else {
             break;
         };
         assert_eq!(cluster.next(&mut copier, 4, now_ms), None, "one at a time");
@@ -332,12 +332,12 @@ fn streaming_waits_for_a_majority_at_every_replication_factor() {
             !cluster.done(&copier, 4) || failures >= 2,
             "finished while node 2 may still answer"
         );
-        if errand.owner == NodeId(2) {
-            copier.handle_failure(&errand)
+        if app_call.source == NodeId(2) {
+            copier.handle_failure(&app_call)
         } else {
-            _ = cluster.take(&mut copier, 4, &errand);
+            _ = cluster.take(&mut copier, 4, &app_call);
         }
-        failures += u32::from(errand.owner == NodeId(2));
+        failures += u32::from(app_call.source == NodeId(2));
     }
     assert!(failures > 2, "node 2 was not retried");
     // `narrow` has replicas 1 and 2, so a majority needs both.
@@ -353,7 +353,7 @@ fn streaming_waits_for_a_majority_at_every_replication_factor() {
 fn streaming_needs_a_majority_in_every_region() {
     let before = two_regions(vec![Bucket::new(LWW, "lww")]);
     let view = opened_in("south", &before, &[3, 4, 6]);
-    for (own, told, done) in [
+    for (own, reported, done) in [
         (7, &[1, 2, 3, 4][..], false),
         (7, &[1, 4, 5, 6], false),
         (7, &[1, 2, 4, 5], true),
@@ -369,14 +369,14 @@ fn streaming_needs_a_majority_in_every_region() {
         };
         copier.follow(&view, NodeId(own));
         for (job, progress) in &mut copier.jobs {
-            if told.contains(&job.source.0) {
+            if reported.contains(&job.source.0) {
                 progress.over = true;
             } else {
                 progress.failures = 1;
             }
         }
         let over = !copier.done(&view, NodeId(own)).is_empty();
-        assert_eq!(over, done, "{own} streamed from {told:?}");
+        assert_eq!(over, done, "{own} streamed from {reported:?}");
     }
     let mut copier = Streamer::default();
     copier.follow(&view, NodeId(6));
@@ -396,15 +396,15 @@ fn accepted_loss_unblocks_streaming_but_survivors_are_still_required() {
         copier.follow(&cluster.view, NodeId(4));
         let mut asked = BTreeSet::new();
         for now_ms in (NOW_MS..).step_by(1_000).take(12) {
-            let Some(errand) = cluster.next(&mut copier, 4, now_ms) else {
+            let Some(app_call) = cluster.next(&mut copier, 4, now_ms) else {
                 break;
             };
-            if lost.contains(&errand.owner.0) {
-                copier.handle_failure(&errand)
+            if lost.contains(&app_call.source.0) {
+                copier.handle_failure(&app_call)
             } else {
-                _ = cluster.take(&mut copier, 4, &errand);
+                _ = cluster.take(&mut copier, 4, &app_call);
             }
-            asked.insert(errand.owner.0);
+            asked.insert(app_call.source.0);
         }
         assert_eq!(asked.len(), 3, "not every replica was asked");
         assert!(!cluster.done(&copier, 4), "down replicas may return");
@@ -413,9 +413,9 @@ fn accepted_loss_unblocks_streaming_but_survivors_are_still_required() {
         }
         assert!(cluster.done(&copier, 4));
         // The surviving replicas are still required.
-        let set = |copier: &mut Streamer, owner: u64, over: bool| {
+        let set = |copier: &mut Streamer, replica: u64, over: bool| {
             let mut jobs = copier.jobs.iter_mut();
-            let known = jobs.find(|(job, _)| job.source == NodeId(owner));
+            let known = jobs.find(|(job, _)| job.source == NodeId(replica));
             known.unwrap().1.over = over;
         };
         for other in others_do {
@@ -445,9 +445,9 @@ fn move_proceeds_without_a_corrupt_acceptor_if_the_rest_are_a_quorum() {
         }
         let store = &cluster.servers[0].1;
         let (key, entry) = store.entries(Family::Records).remove(0);
-        let entry = damaged(&entry);
-        let damage = Change::Put(Family::Records, key, entry.clone());
-        store.write(vec![damage]).unwrap();
+        let entry = corrupt(&entry);
+        let corruption = Change::Put(Family::Records, key, entry.clone());
+        store.write(vec![corruption]).unwrap();
         cluster.open(next);
         for server in next.iter().map(|index| *index as usize + 1) {
             let mut copier = Streamer {
@@ -461,7 +461,7 @@ fn move_proceeds_without_a_corrupt_acceptor_if_the_rest_are_a_quorum() {
         let left = cluster.servers[0].1.entries(Family::Records).remove(0).1;
         assert_eq!(left, entry, "the corrupt promise was overwritten");
         let answer = cluster.prepare(1, "s", promised + 1);
-        assert!(matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Damaged));
+        assert!(matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Corrupt));
     }
 }
 
@@ -473,35 +473,35 @@ fn corrupt_source_is_reported_only_when_it_blocks_the_move() {
         (1..=2).for_each(|server| cluster.put(server, bucket, "a", Some("v")));
         let store = &cluster.servers[0].1;
         let (key, entry) = store.entries(Family::Records).remove(0);
-        let damage = Change::Put(Family::Records, key.clone(), damaged(&entry));
-        store.write(vec![damage]).unwrap();
+        let corruption = Change::Put(Family::Records, key.clone(), corrupt(&entry));
+        store.write(vec![corruption]).unwrap();
         // Node 4 replaces node 2.
         cluster.open(&[0, 3, 2]);
         let mut copier = Streamer::default();
         copier.follow(&cluster.view, NodeId(4));
         let mut news = 0;
         for now_ms in (NOW_MS..).step_by(1_000).take(12) {
-            let Some(errand) = cluster.next(&mut copier, 4, now_ms) else {
+            let Some(app_call) = cluster.next(&mut copier, 4, now_ms) else {
                 break;
             };
-            match cluster.ask(&errand) {
-                Answer::Refused(refusal) if refusal.kind == RefusalKind::Damaged => {
-                    news += u32::from(copier.handle_damage(&errand));
+            match cluster.ask(&app_call) {
+                Answer::Refused(refusal) if refusal.kind == RefusalKind::Corrupt => {
+                    news += u32::from(copier.handle_corruption(&app_call));
                 }
-                _ => _ = cluster.take(&mut copier, 4, &errand),
+                _ => _ = cluster.take(&mut copier, 4, &app_call),
             }
         }
         assert_eq!(news, 1, "the corruption should be reported once");
         assert_eq!(cluster.done(&copier, 4), expected.is_empty());
-        let named = copier.damaged(&cluster.view, NodeId(4));
+        let named = copier.corrupt(&cluster.view, NodeId(4));
         assert_eq!(Vec::from_iter(named), expected);
         // Once the source can read the record again, the move finishes.
         let store = &cluster.servers[0].1;
         let mended = Change::Put(Family::Records, key, entry);
         store.write(vec![mended]).unwrap();
-        let errand = cluster.next(&mut copier, 4, NOW_MS + 100_000).unwrap();
-        cluster.take(&mut copier, 4, &errand);
-        assert!(copier.damaged(&cluster.view, NodeId(4)).is_empty());
+        let app_call = cluster.next(&mut copier, 4, NOW_MS + 100_000).unwrap();
+        cluster.take(&mut copier, 4, &app_call);
+        assert!(copier.corrupt(&cluster.view, NodeId(4)).is_empty());
         assert!(cluster.done(&copier, 4));
     }
 }
@@ -514,11 +514,11 @@ fn corrupt_source_is_retried_before_the_other_ranges_finish() {
     let mut copier = Streamer::default();
     copier.follow(&cluster.view, NodeId(4));
     let first = copier.next(NodeId(4), &[], NOW_MS).unwrap();
-    copier.handle_damage(&first);
+    copier.handle_corruption(&first);
     let mut is_asked = |now_ms| {
-        let errand = copier.next(NodeId(4), &[], now_ms).unwrap();
-        copier.put_off(&errand, now_ms);
-        errand == first
+        let app_call = copier.next(NodeId(4), &[], now_ms).unwrap();
+        copier.put_off(&app_call, now_ms);
+        app_call == first
     };
     assert!(!is_asked(NOW_MS + 1_000), "retried too early");
     assert!(is_asked(NOW_MS + 100_000));
@@ -532,8 +532,8 @@ fn pages_are_served_and_applied_only_under_the_same_preference_lists() {
     cluster.open(&[0, 1, 3]);
     let mut copier = Streamer::default();
     copier.follow(&cluster.view, NodeId(4));
-    let errand = cluster.next(&mut copier, 4, NOW_MS).unwrap();
-    let Answer::Copied(page) = cluster.ask(&errand) else {
+    let app_call = cluster.next(&mut copier, 4, NOW_MS).unwrap();
+    let Answer::Copied(page) = cluster.ask(&app_call) else {
         panic!("the source returned no page");
     };
     cluster.open(&[0, 3, 2]);
@@ -541,17 +541,17 @@ fn pages_are_served_and_applied_only_under_the_same_preference_lists() {
         Answer::Refused(refusal) => refusal.kind,
         other => panic!("{other:?}"),
     };
-    assert_eq!(refused(&cluster.ask(&errand)), RefusalKind::StaleEpoch);
-    let tasks = copier.handle_answer(&errand, page);
+    assert_eq!(refused(&cluster.ask(&app_call)), RefusalKind::StaleEpoch);
+    let tasks = copier.handle_answer(&app_call, page);
     let mutations: Vec<_> = tasks.iter().cloned().map(Mutation::Task).collect();
     let answers = cluster.decide(4, &mutations);
     assert_eq!(refused(&answers[0]), RefusalKind::StaleEpoch);
     let early = PageRequest {
-        asked: CopyArc {
+        asked: StreamRange {
             since: cluster.view.epoch + 1,
-            ..errand.asked.clone()
+            ..app_call.asked.clone()
         },
-        ..errand
+        ..app_call
     };
     assert_eq!(refused(&cluster.ask(&early)), RefusalKind::Behind);
 }
@@ -566,8 +566,8 @@ fn streaming_resumes_after_a_restart_and_a_partition_split() {
     cluster.open(&[0, 1, 3]);
     let mut copier = Streamer::default();
     copier.follow(&cluster.view, NodeId(4));
-    let errand = cluster.next(&mut copier, 4, NOW_MS).unwrap();
-    let first = cluster.take(&mut copier, 4, &errand);
+    let app_call = cluster.next(&mut copier, 4, NOW_MS).unwrap();
+    let first = cluster.take(&mut copier, 4, &app_call);
     assert!((2..40).contains(&first), "no partial page: {first}");
     let states = copier.states(&cluster.view, NodeId(4));
     let [state] = states[..] else {
@@ -614,8 +614,8 @@ fn progress_of_a_new_replica_is_that_of_its_first_source() {
     for (own, copied_ppm) in [(4, 1_000_000), (1, 500_000)] {
         let mut copier = Streamer::default();
         copier.follow(&cluster.view, NodeId(own as u64));
-        let errand = cluster.next(&mut copier, own, NOW_MS).unwrap();
-        cluster.take(&mut copier, own, &errand);
+        let app_call = cluster.next(&mut copier, own, NOW_MS).unwrap();
+        cluster.take(&mut copier, own, &app_call);
         let state = copier.states(&cluster.view, NodeId(own as u64))[0];
         assert_eq!((state.copied_ppm, state.over), (copied_ppm, false), "{own}");
     }
@@ -650,14 +650,14 @@ fn streamed_entry_with_a_wrong_key_hash_is_refused() {
     cluster.open(&[0, 1, 3]);
     let mut copier = Streamer::default();
     copier.follow(&cluster.view, NodeId(4));
-    let errand = cluster.next(&mut copier, 4, NOW_MS).unwrap();
-    let Answer::Copied(mut page) = cluster.ask(&errand) else {
+    let app_call = cluster.next(&mut copier, 4, NOW_MS).unwrap();
+    let Answer::Copied(mut page) = cluster.ask(&app_call) else {
         panic!("the source returned no page");
     };
     let mut key = page.entries[0].key.to_vec();
     key[7] ^= 1;
     page.entries[0].key = key.into();
-    let tasks = copier.handle_answer(&errand, page);
+    let tasks = copier.handle_answer(&app_call, page);
     let mutations: Vec<_> = tasks.into_iter().map(Mutation::Task).collect();
     let answers = cluster.decide(4, &mutations);
     let Answer::Refused(refusal) = &answers[0] else {
@@ -675,14 +675,14 @@ fn page_with_a_refused_entry_is_not_recorded_as_streamed() {
     cluster.open(&[0, 1, 3]);
     let mut copier = Streamer::default();
     copier.follow(&cluster.view, NodeId(4));
-    while let Some(errand) = cluster.next(&mut copier, 4, NOW_MS) {
-        let Answer::Copied(mut page) = cluster.ask(&errand) else {
+    while let Some(app_call) = cluster.next(&mut copier, 4, NOW_MS) {
+        let Answer::Copied(mut page) = cluster.ask(&app_call) else {
             panic!("the source returned no page");
         };
         assert_eq!(page.reached, None, "expected the last page");
         assert_eq!(page.entries.len(), 2);
-        page.entries[0].entry = damaged(&page.entries[0].entry);
-        let tasks = copier.handle_answer(&errand, page);
+        page.entries[0].entry = corrupt(&page.entries[0].entry);
+        let tasks = copier.handle_answer(&app_call, page);
         // Tasks of another page, before and after these in the same batch, have no effect.
         let sound = Mutation::Task(Task::Note {
             key: Bytes::from_static(b"another"),
@@ -697,7 +697,7 @@ fn page_with_a_refused_entry_is_not_recorded_as_streamed() {
             .chain([sound])
             .collect();
         let answers = cluster.decide(4, &mutations);
-        copier.handle_done(&errand, &tasks, &answers[1..=tasks.len()]);
+        copier.handle_done(&app_call, &tasks, &answers[1..=tasks.len()]);
         assert!(!cluster.done(&copier, 4));
     }
     let mut copier = Streamer::load(&cluster.servers[3].1).unwrap();
@@ -720,7 +720,7 @@ fn hinted_read_ignores_leftover_records_on_a_former_replica() {
         hinted: true,
         ..Read::new(LWW, "a".into())
     };
-    let read = replica.read(store, cluster.moment(), [(cluster.view.epoch, &read)]);
+    let read = replica.read(store, cluster.context(), [(cluster.view.epoch, &read)]);
     assert!(matches!(read.answers[..], [Answer::Absent(_)]), "{read:?}");
 }
 
@@ -731,19 +731,19 @@ fn full_disk_refuses_streamed_entries() {
     cluster.open(&[0, 1, 3]);
     let mut copier = Streamer::default();
     copier.follow(&cluster.view, NodeId(4));
-    let errand = cluster.next(&mut copier, 4, NOW_MS).unwrap();
-    let Answer::Copied(page) = cluster.ask(&errand) else {
+    let app_call = cluster.next(&mut copier, 4, NOW_MS).unwrap();
+    let Answer::Copied(page) = cluster.ask(&app_call) else {
         panic!("no page")
     };
-    let tasks = copier.handle_answer(&errand, page);
+    let tasks = copier.handle_answer(&app_call, page);
     let mutations: Vec<_> = tasks.into_iter().map(Mutation::Task).collect();
     let (replica, store) = &cluster.servers[3];
-    let moment = Moment {
+    let context = RequestContext {
         disk_full: true,
-        ..cluster.moment()
+        ..cluster.context()
     };
     let asked = mutations.iter().map(|m| (cluster.view.epoch, m));
-    let decided = replica.decide(store, moment, asked).unwrap();
+    let decided = replica.decide(store, context, asked).unwrap();
     let refused =
         |answer: &Answer| matches!(answer, Answer::Refused(r) if r.kind == RefusalKind::Full);
     assert!(refused(&decided.answers[0]));
@@ -760,8 +760,8 @@ fn corrupt_register_on_the_new_replica_blocks_the_move() {
         cluster.prepare(server, "s", Stamp::at(NOW_MS).0);
     }
     let (key, entry) = cluster.servers[0].1.entries(Family::Records).remove(0);
-    let damage = Change::Put(Family::Records, key, damaged(&entry));
-    cluster.servers[3].1.write(vec![damage]).unwrap();
+    let corruption = Change::Put(Family::Records, key, corrupt(&entry));
+    cluster.servers[3].1.write(vec![corruption]).unwrap();
     cluster.open(&[0, 1, 3]);
     let mut copier = Streamer {
         failures_max: 1,
@@ -769,6 +769,6 @@ fn corrupt_register_on_the_new_replica_blocks_the_move() {
     };
     cluster.copy(&mut copier, 4);
     assert!(!cluster.done(&copier, 4));
-    let named = copier.damaged(&cluster.view, NodeId(4));
+    let named = copier.corrupt(&cluster.view, NodeId(4));
     assert_eq!(Vec::from_iter(named), [NodeId(4)]);
 }

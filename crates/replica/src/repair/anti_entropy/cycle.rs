@@ -76,7 +76,7 @@ pub(super) struct Findings {
     pub(super) delays: BTreeSet<PurgeDelay>,
     pub(super) waiting: Waiting,
     /// Whether the next cycle can complete work in progress, and so should start early.
-    pub(super) hurry: bool,
+    pub(super) start_early: bool,
     /// Whether a pass may have left writes to forwarding.
     pub(super) is_partial: bool,
 }
@@ -172,9 +172,9 @@ impl Cycles {
             let complete_ms = *self.complete_ms.get_or_insert(local.mono_ms);
             // A full repair postpones and skips nothing.
             let is_routine = cycle.full.is_none();
-            let patience_ms = if is_routine { 4 * shared.pause_ms } else { 0 };
+            let timeout_ms = if is_routine { 4 * shared.pause_ms } else { 0 };
             let forwarded = is_routine.then(|| Forwarded::new(local, timing, complete_ms));
-            let pass = Pass::new(cycle.scope, local, ranges, patience_ms, forwarded);
+            let pass = Pass::new(cycle.scope, local, ranges, timeout_ms, forwarded);
             cycle.pass.insert(pass).restore(shared.dropped_early);
         }
         None

@@ -6,9 +6,9 @@
 
 use super::lag::Peers;
 use super::{Local, Timing};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::repair::{Forwarding, ListedKey};
+use annulet_protocol::timestamp::Stamp;
 use std::collections::BTreeMap;
 
 /// Complete pulls are this many times [`Timing::forwarding_ms`] apart.
@@ -42,7 +42,7 @@ impl Forwarded {
     pub(super) fn new<S>(local: &Local<'_, S>, timing: Timing, complete_ms: u64) -> Self {
         Self {
             forwarding_ms: timing.forwarding_ms,
-            began_ms: local.moment.now_ms,
+            began_ms: local.context.now_ms,
             since_complete_ms: local.mono_ms.saturating_sub(complete_ms),
             reports: BTreeMap::new(),
         }
@@ -54,14 +54,14 @@ impl Forwarded {
         peer: NodeId,
         report: Vec<Forwarding>,
     ) {
-        let own = local.moment.view.member(local.replica.node);
+        let own = local.context.view.member(local.replica.node);
         let is_ours = |one: &Forwarding| own.is_some_and(|own| own.region == one.region);
         let ours = report.into_iter().find(is_ours);
         self.reports.extend(ours.map(|one| (peer, one)));
     }
 
     /// Takes the end of the reports. Returns whether the pass may skip anything.
-    pub(super) fn settle<S>(&mut self, local: &Local<'_, S>, peers: &Peers) -> bool {
+    pub(super) fn finish_reports<S>(&mut self, local: &Local<'_, S>, peers: &Peers) -> bool {
         // After a cut, a stalled forwarder gets a moment to resume.
         let is_new = |ms| local.mono_ms < ms + self.forwarding_ms;
         self.reports

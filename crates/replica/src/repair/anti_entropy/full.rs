@@ -93,7 +93,7 @@ impl Full {
         let own = &mut self.attempts[scope as usize];
         if !own.is_over {
             // Ranges that peers are still indexing will succeed later.
-            own.count += u32::from(!findings.hurry || !findings.silent.is_empty());
+            own.count += u32::from(!findings.start_early || !findings.silent.is_empty());
             let best = own.best.filter(|(fewest, _)| *fewest <= failed.len());
             let (_, since_ms) = *own
                 .best

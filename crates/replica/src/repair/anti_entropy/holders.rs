@@ -14,13 +14,13 @@ use crate::repair::former;
 use crate::repair::maintenance::Maintenance;
 use crate::storage::{Batch, Store};
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, RefusalKind};
 use annulet_protocol::repair::status::{PurgeDelay, PurgeDelayCause as Cause};
 use annulet_protocol::repair::{FormerReplica, Pending, RANGES_MAX, RangeId, Ranges};
 use annulet_protocol::repair::{RepairAnswer, RepairQuestion};
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::{MemberState, View};
 use annulet_ring::placement::replicas::ReplicaSet;
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,7 +62,7 @@ impl Holders {
         local: &Local<'_, impl Store>,
         peers: usize,
     ) -> Option<Action> {
-        let view = local.moment.view;
+        let view = local.context.view;
         let own = local.replica.node;
         (self.asked, self.clearances) = Default::default();
         let Ok(mut formers) = former::load(local.store) else {
@@ -99,7 +99,7 @@ impl Holders {
             ranges: ranges.clone(),
         };
         if let Some(asked) = self.asked.get(&own).map(question) {
-            let at = (local.moment, view.ordinal());
+            let at = (local.context, view.ordinal());
             let pending = local.replica.pending(local.store, at, &asked);
             self.take(
                 own,
@@ -152,14 +152,14 @@ impl Holders {
         findings: &mut Findings,
     ) -> Stamp {
         let range = compared.range;
-        let own = compared.standing.marks.closed;
+        let own = compared.range_state.marks.closed;
         // A majority of the replicas has every acknowledged strong write.
-        let bucket = local.moment.view.bucket(range.bucket);
+        let bucket = local.context.view.bucket(range.bucket);
         if closed <= own || bucket.is_none_or(|bucket| bucket.mode == Mode::Strong) {
             return closed;
         }
         let clearance = self.clearances.get(&range);
-        let delay = match clearance.filter(|clearance| clearance.since == compared.owners.epoch) {
+        let delay = match clearance.filter(|clearance| clearance.since == compared.replicas.epoch) {
             Some(clearance) => {
                 let mut states = compared.peers.iter().filter_map(|(_, report)| report.state);
                 let allowed = if states.any(|state| state.closed >= closed) {
@@ -176,7 +176,7 @@ impl Holders {
                 }
             }
             None => {
-                findings.hurry |= !self.waiting.contains_key(&range);
+                findings.start_early |= !self.waiting.contains_key(&range);
                 self.waiting.get(&range).copied().flatten()
             }
         };
@@ -208,7 +208,9 @@ impl Holders {
             };
             let obstacle = match &pending {
                 Err(cause) => Some((Stamp::default(), *cause, node)),
-                Ok(pending) if pending.drains(KeyHash::arc(range.partition, partitions)) => {
+                Ok(pending)
+                    if pending.drains(KeyHash::token_range(range.partition, partitions)) =>
+                {
                     Some((Stamp::default(), Cause::Draining, node))
                 }
                 Ok(pending) => {
@@ -257,14 +259,16 @@ impl Clearance {
 /// The members that a range waits for. `None`: the range does not exist.
 fn holders_of(range: RangeId, formers: &[FormerReplica], view: &View) -> Option<BTreeSet<NodeId>> {
     let partitions = view.table.partitions;
-    let arc = (range.partition < partitions).then(|| KeyHash::arc(range.partition, partitions))?;
-    let replicas = ReplicaSet::of(view, view.bucket(range.bucket)?, arc.0);
+    let token_range = (range.partition < partitions)
+        .then(|| KeyHash::token_range(range.partition, partitions))?;
+    let replicas = ReplicaSet::of(view, view.bucket(range.bucket)?, token_range.0);
     let mut nodes: BTreeSet<_> = if view.members.len() <= ALL_MEMBERS_MAX {
         view.members.ids().iter().copied().collect()
     } else {
         let regions = 0..view.table.regions.len();
-        let fallbacks = regions.flat_map(|home| replicas.fallbacks(view, arc.0, home, FALLBACKS));
-        let formers = formers.iter().filter(|former| former.meets(arc));
+        let fallbacks =
+            regions.flat_map(|home| replicas.fallbacks(view, token_range.0, home, FALLBACKS));
+        let formers = formers.iter().filter(|former| former.meets(token_range));
         let formers = formers.map(|former| former.node);
         replicas.all().chain(fallbacks).chain(formers).collect()
     };

@@ -8,10 +8,10 @@
 use super::pass::{Compared, Pass};
 use super::{Action, Findings, Local, Timing};
 use crate::repair::digest::NEVER;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::repair::{Buckets, RangeState, RepairAnswer, RepairQuestion};
+use annulet_protocol::timestamp::Stamp;
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -42,7 +42,7 @@ impl IdleBuckets {
         peers: impl Iterator<Item = NodeId>,
         timing: Timing,
     ) -> Option<Action> {
-        let buckets = &local.moment.view.buckets;
+        let buckets = &local.context.view.buckets;
         if buckets.len() < timing.skips_from_buckets {
             *self = Self::default();
             return None;
@@ -96,9 +96,13 @@ impl IdleBuckets {
         timing: Timing,
         is_wanted: impl Fn(u32) -> bool,
     ) {
-        let now_ms = local.moment.now_ms;
+        let now_ms = local.context.now_ms;
         self.idle.retain(|bucket, idle| {
-            let grace_ms = local.moment.view.grace_ms(*bucket).min(timing.grace_ms_max);
+            let grace_ms = local
+                .context
+                .view
+                .grace_ms(*bucket)
+                .min(timing.grace_ms_max);
             let is_same = |now: &Idle| now.peer_versions == idle.peer_versions;
             self.candidates.get(bucket).is_some_and(is_same)
                 && idle.own_version == own_version(local, *bucket)
@@ -131,7 +135,7 @@ impl IdleBuckets {
             };
             if let Some(due) = idle_until(local, compared, &self.asked) {
                 candidate.due = candidate.due.min(due);
-                candidate.closed = candidate.closed.max(compared.standing.marks.closed);
+                candidate.closed = candidate.closed.max(compared.range_state.marks.closed);
             } else {
                 self.candidates.remove(&bucket);
             }
@@ -146,7 +150,7 @@ impl IdleBuckets {
 fn own_version<S>(local: &Local<'_, S>, bucket: u32) -> u64 {
     local
         .replica
-        .bucket_version(local.moment, local.fingerprints, bucket)
+        .bucket_version(local.context, local.fingerprints, bucket)
 }
 
 /// The `due` of a range in which there is nothing to do.
@@ -156,7 +160,7 @@ fn idle_until<S>(
     asked: &BTreeMap<NodeId, bool>,
 ) -> Option<Stamp> {
     let totals = local.totals(compared.range)?;
-    let marks = compared.standing.marks;
+    let marks = compared.range_state.marks;
     let settled = RangeState {
         fingerprint: Some(totals.fingerprint),
         closed: marks.floor,
@@ -175,5 +179,5 @@ fn idle_until<S>(
             None => false,
         });
     let is_settled = marks.closed == marks.floor && totals.due > marks.floor;
-    (all_agree && is_settled && compared.standing.loss.is_none()).then_some(totals.due)
+    (all_agree && is_settled && compared.range_state.loss.is_none()).then_some(totals.due)
 }

@@ -1,7 +1,7 @@
 //! For each peer: since when it has been reachable, and how far this node may be behind it.
 
 use super::{Findings, Local, Scope};
-use crate::repair::maintenance::standing_in;
+use crate::repair::maintenance::range_state_in;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::repair::RangeId;
 use annulet_protocol::repair::status::RepairLag;
@@ -48,13 +48,13 @@ impl Peers {
 
     /// Adds the peers that no cycle has tried yet, so that their lag counts from the start.
     pub(super) fn expect<S>(&mut self, scope: Scope, local: &Local<'_, S>) {
-        let view = local.moment.view;
+        let view = local.context.view;
         let node = local.replica.node;
         let ranges = local.current_ranges();
-        let owners =
-            ranges.filter_map(|(range, _)| standing_in((view, local.moment.marks), node, range));
-        for (_, owners) in owners {
-            for peer in scope.peers(node, &owners).into_iter().flatten() {
+        let replicas = ranges
+            .filter_map(|(range, _)| range_state_in((view, local.context.marks), node, range));
+        for (_, replicas) in replicas {
+            for peer in scope.peers(node, &replicas).into_iter().flatten() {
                 self.0.entry(peer).or_insert_with(|| Peer {
                     first_tried_ms: local.mono_ms,
                     ..Peer::default()

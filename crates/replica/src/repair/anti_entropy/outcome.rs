@@ -10,13 +10,13 @@ use crate::repair::digest::NEVER;
 use crate::repair::maintenance::MarkChange;
 use crate::repair::marks::Marks;
 use crate::repair::proof::{Closing, Report};
-use crate::rules::Moment;
-use annulet_protocol::clock::Stamp;
+use crate::rules::RequestContext;
 use annulet_protocol::features;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::SKEW_MS_MAX;
 use annulet_protocol::repair::RangeId;
 use annulet_protocol::repair::status::{PurgeDelay, PurgeDelayCause as Cause};
+use annulet_protocol::timestamp::Stamp;
 use std::collections::BTreeMap;
 
 /// The scans of an evicting bucket read at most this many live records per second on average. They
@@ -51,7 +51,7 @@ pub(super) fn spacing_ms<S>(
             .filter_map(|range| local.totals(*range))
             .collect();
         if local
-            .moment
+            .context
             .view
             .size_limit(bucket)
             .is_some_and(|limit| limit.evict)
@@ -60,7 +60,7 @@ pub(super) fn spacing_ms<S>(
             spacing_ms.insert(bucket, keys * 1_000 / EVICTING_SCANNED_PER_SECOND);
         } else if totals
             .iter()
-            .any(|range| range.due.millis() <= local.moment.now_ms)
+            .any(|range| range.due.millis() <= local.context.now_ms)
         {
             let demand = demands.entry(bucket).or_default();
             totals.into_iter().for_each(|range| demand.add(range));
@@ -78,7 +78,7 @@ impl Policy<'_> {
         pass: &Pass,
         findings: &mut Findings,
     ) -> Vec<MarkChange> {
-        let safe_ms = local.moment.safe_ms.min(pass.time_ms);
+        let safe_ms = local.context.safe_ms.min(pass.time_ms);
         let mut changes = Vec::new();
         for compared in &pass.ranges {
             for (peer, report) in &compared.peers {
@@ -86,19 +86,19 @@ impl Policy<'_> {
                 unpulled.extend((!report.pulled).then_some(compared.range));
             }
             if !compared.sets_marks {
-                findings.hurry |= compared.postponed;
+                findings.start_early |= compared.postponed;
                 continue;
             }
-            let own = compared.standing.marks;
-            let marks = if compared.standing.loss.is_some() || own.stale {
+            let own = compared.range_state.marks;
+            let marks = if compared.range_state.loss.is_some() || own.stale {
                 recovered(local, compared)
             } else {
                 self.proved(local, compared, safe_ms, findings)
             };
-            findings.hurry |= compared.postponed || marks != own;
+            findings.start_early |= compared.postponed || marks != own;
             changes.extend((marks != own).then_some(MarkChange {
                 range: compared.range,
-                since: compared.owners.epoch,
+                since: compared.replicas.epoch,
                 discard: None,
                 marks,
             }));
@@ -114,9 +114,9 @@ impl Policy<'_> {
         safe_ms: u64,
         findings: &mut Findings,
     ) -> Marks {
-        let view = local.moment.view;
+        let view = local.context.view;
         let range = compared.range;
-        let own = compared.standing.marks;
+        let own = compared.range_state.marks;
         let grace_ms = view.grace_ms(range.bucket).min(self.timing.grace_ms_max);
         let latest = Stamp::at(safe_ms.saturating_sub(grace_ms));
         let due = local.totals(range).map(|totals| totals.due);
@@ -128,14 +128,14 @@ impl Policy<'_> {
             let delay = PurgeDelay::new(range.bucket, cause, node);
             findings.delays.insert(delay);
         }
-        let of_time = delay_by_time(local.moment, own, due, grace_ms);
+        let of_time = delay_by_time(local.context, own, due, grace_ms);
         findings
             .delays
             .extend(of_time.map(|cause| PurgeDelay::new(range.bucket, cause, None)));
         if let Some((Cause::FeatureLevel | Cause::Rebalancing, _)) = delay {
             return own;
         }
-        findings.hurry |= is_open && delay.is_none() && of_time.is_none();
+        findings.start_early |= is_open && delay.is_none() && of_time.is_none();
         let spacing_ms = (grace_ms / 8)
             .min(SPACING_MS_MAX)
             .max(self.timing.interval_ms)
@@ -148,9 +148,9 @@ impl Policy<'_> {
         };
         let reports: Vec<_> = compared.peers.iter().map(|(_, report)| *report).collect();
         let marks = local.replica.advance(own, &reports, closing);
-        let marks = within_safe_time(own, marks, &reports, local.moment.safe_ms);
+        let marks = within_safe_time(own, marks, &reports, local.context.safe_ms);
         // No holder can vouch for the future, and the mark is already in force on another replica.
-        if is_in_future(local.moment, marks.closed) {
+        if is_in_future(local.context, marks.closed) {
             return marks;
         }
         let wanted = (marks.closed, grace_ms);
@@ -182,14 +182,14 @@ impl Policy<'_> {
         compared: &Compared,
         grace_ms: u64,
     ) -> Option<(Cause, Option<NodeId>)> {
-        let view = local.moment.view;
+        let view = local.context.view;
         if view.feature_level() < features::PURGE {
             return Some((Cause::FeatureLevel, None));
         }
         if view.table.joint(compared.range.partition).is_some() {
             return Some((Cause::Rebalancing, None));
         }
-        if !local.moment.clock_trusted {
+        if !local.context.clock_trusted {
             return Some((Cause::Clock, Some(local.replica.node)));
         }
         let settle_ms = grace_ms.min(self.timing.settle_ms_max);
@@ -227,21 +227,21 @@ fn within_safe_time(own: Marks, mut marks: Marks, reports: &[Report], safe_ms: u
 }
 
 /// Whether a mark is ahead of a time that peers have confirmed.
-fn is_in_future(moment: Moment<'_>, mark: Stamp) -> bool {
-    moment.time_confirmed && moment.clock_trusted && mark.millis() > moment.now_ms + SKEW_MS_MAX
+fn is_in_future(context: RequestContext<'_>, mark: Stamp) -> bool {
+    context.time_confirmed && context.clock_trusted && mark.millis() > context.now_ms + SKEW_MS_MAX
 }
 
 /// The clock fault that holds up the purging of a range whose next record is `due`.
 fn delay_by_time(
-    moment: Moment<'_>,
+    context: RequestContext<'_>,
     own: Marks,
     due: Option<Stamp>,
     grace_ms: u64,
 ) -> Option<Cause> {
-    let Moment {
+    let RequestContext {
         now_ms, safe_ms, ..
-    } = moment;
-    if is_in_future(moment, own.closed) {
+    } = context;
+    if is_in_future(context, own.closed) {
         return Some(Cause::ClosedInFuture);
     }
     let is_due = due.is_some_and(|due| own.floor < due && due.millis() + grace_ms <= now_ms);
@@ -258,9 +258,9 @@ fn delay_by_time(
 /// A quorum that counted this replica has majority - 1 other members, so any n - majority + 1 of
 /// the others include one of them. That must hold across all regions and within this node's own.
 fn recovered<S>(local: &Local<'_, S>, compared: &Compared) -> Marks {
-    let view = local.moment.view;
+    let view = local.context.view;
     let node = local.replica.node;
-    let mut marks = compared.standing.marks;
+    let mut marks = compared.range_state.marks;
     let pulled = || compared.peers.iter().filter(|(_, report)| report.pulled);
     let states = || pulled().filter_map(|(_, report)| report.state);
     marks.closed = states().fold(marks.closed, |closed, state| closed.max(state.closed));
@@ -282,7 +282,7 @@ fn recovered<S>(local: &Local<'_, S>, compared: &Compared) -> Marks {
         let mut left = others().filter(|other| !is_lost(view, **other));
         others().filter(has).count() >= needed || left.all(|other| has(&other))
     };
-    let lists = || compared.owners.regions.iter().map(|list| &list.nodes);
+    let lists = || compared.replicas.regions.iter().map(|list| &list.nodes);
     let all: Vec<_> = lists().flatten().copied().collect();
     if is_enough(&all) && lists().filter(|l| l.contains(&node)).all(|l| is_enough(l)) {
         marks.stale = false;

@@ -6,15 +6,15 @@ use super::lag::Peers;
 use super::pull::{Probe, Pull, Wanted};
 use super::{Action, Findings, Local, Scope};
 use crate::rebalance::stream::PAGE_BYTES;
-use crate::repair::maintenance::{Maintenance, MarkChange, standing_in};
-use crate::repair::marks::{Marks, Standing};
+use crate::repair::maintenance::{Maintenance, MarkChange, range_state_in};
+use crate::repair::marks::{Marks, RangeState};
 use crate::repair::proof::Report;
-use crate::rules::{Moment, Task};
+use crate::rules::{RequestContext, Task};
 use crate::storage::Store;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, RefusalKind};
 use annulet_protocol::repair::{Fetch, Fetched, RangeId, Ranges, RepairAnswer, RepairQuestion};
+use annulet_protocol::timestamp::Stamp;
 use annulet_ring::placement::replicas::ReplicaSet;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,8 +29,8 @@ const READERS_MAX: usize = 4;
 #[derive(Debug)]
 pub(super) struct Compared {
     pub(super) range: RangeId,
-    pub(super) standing: Standing,
-    pub(super) owners: ReplicaSet,
+    pub(super) range_state: RangeState,
+    pub(super) replicas: ReplicaSet,
     /// The other current replicas in the pass's scope, those of this node's region first.
     pub(super) peers: Vec<(NodeId, Report)>,
     /// Whether those are all of them. Otherwise the pass only pulls.
@@ -68,7 +68,7 @@ pub(super) struct Pass {
     /// The lowest safe time that a peer reported.
     pub(super) time_ms: u64,
     /// How long a comparison may be put off for a purge.
-    patience_ms: u64,
+    postpone_ms_max: u64,
     /// `None`: the pass skips nothing.
     forwarded: Option<Forwarded>,
     phase: Phase,
@@ -136,9 +136,9 @@ impl Request {
 impl Scope {
     /// The replicas that a node compares a range with, those of its region first. `None`: the loop
     /// leaves the range out.
-    pub(super) fn peers(self, node: NodeId, owners: &ReplicaSet) -> Option<Vec<NodeId>> {
-        let own = owners.region_of(node);
-        let lists = owners.regions.iter();
+    pub(super) fn peers(self, node: NodeId, replicas: &ReplicaSet) -> Option<Vec<NodeId>> {
+        let own = replicas.region_of(node);
+        let lists = replicas.regions.iter();
         let (mut lists, far): (Vec<_>, Vec<_>) = lists.partition(|list| Some(list.region) == own);
         match self {
             Self::Region => {}
@@ -155,20 +155,20 @@ impl Pass {
         scope: Scope,
         local: &Local<'_, impl Store>,
         ranges: impl Iterator<Item = RangeId>,
-        patience_ms: u64,
+        postpone_ms_max: u64,
         forwarded: Option<Forwarded>,
     ) -> Self {
-        let Moment { view, marks, .. } = local.moment;
+        let RequestContext { view, marks, .. } = local.context;
         let node = local.replica.node;
         let compared = |range| {
-            let (standing, owners) = standing_in((view, marks), node, range)?;
-            let peers = scope.peers(node, &owners)?.into_iter();
+            let (range_state, replicas) = range_state_in((view, marks), node, range)?;
+            let peers = scope.peers(node, &replicas)?.into_iter();
             let peers = peers.map(|peer| (peer, Report::default())).collect();
-            standing.complete.then_some(Compared {
-                sets_marks: scope == Scope::Wan || owners.regions.len() == 1,
+            range_state.complete.then_some(Compared {
+                sets_marks: scope == Scope::Wan || replicas.regions.len() == 1,
                 range,
-                standing,
-                owners,
+                range_state,
+                replicas,
                 peers,
                 outrun: None,
                 postponed: false,
@@ -180,7 +180,7 @@ impl Pass {
         Self {
             ranges: ranges.filter_map(compared).collect(),
             time_ms: u64::MAX,
-            patience_ms,
+            postpone_ms_max,
             forwarded,
             phase: Phase::States,
             asked: BTreeMap::new(),
@@ -205,7 +205,8 @@ impl Pass {
         }
         if self.phase == Phase::Discard {
             self.phase = Phase::Pull;
-            self.forwarded.take_if(|known| !known.settle(local, peers));
+            self.forwarded
+                .take_if(|known| !known.finish_reports(local, peers));
             findings.is_partial |= self.forwarded.is_some();
             if let Some(work) = self.discard(local) {
                 return Some(Action::Maintain(work));
@@ -221,7 +222,7 @@ impl Pass {
             let mut readers = 0;
             for (index, compared) in self.ranges.iter_mut().enumerate() {
                 let forwarded = self.forwarded.as_ref();
-                compared.advance(local, (findings, peers), self.patience_ms, forwarded);
+                compared.advance(local, (findings, peers), self.postpone_ms_max, forwarded);
                 let Some(pull) = &mut compared.pull else {
                     continue;
                 };
@@ -284,7 +285,7 @@ impl Pass {
         for compared in &mut self.ranges {
             let floors = compared.peers.iter().filter_map(|(_, report)| report.state);
             let floor = floors.map(|state| state.floor).max().unwrap_or_default();
-            let Standing { marks, loss, .. } = compared.standing;
+            let RangeState { marks, loss, .. } = compared.range_state;
             let is_outrun = floor > marks.merged && !fault!(local.replica, OldRecordsKept);
             if !compared.sets_marks && (is_outrun || marks.stale || loss.is_some()) {
                 // A pull could bring back what the other loop discards for the recovery.
@@ -294,17 +295,17 @@ impl Pass {
                 continue;
             }
             compared.outrun = Some(floor);
-            let own = compared.standing.marks;
-            compared.standing.marks = Marks {
+            let own = compared.range_state.marks;
+            compared.range_state.marks = Marks {
                 closed: own.closed.max(floor),
                 stale: true,
                 ..own
             };
             let change = |discard| MarkChange {
                 range: compared.range,
-                since: compared.owners.epoch,
+                since: compared.replicas.epoch,
                 discard,
-                marks: compared.standing.marks,
+                marks: compared.range_state.marks,
             };
             stops.push(change(None));
             discards.push(change(Some(floor)));
@@ -404,7 +405,7 @@ impl Pass {
                 let compared = &self.ranges[index];
                 let source = compared.peers.get(compared.at).and_then(|(_, it)| it.state);
                 let task = Task::Repaired {
-                    since: compared.owners.epoch,
+                    since: compared.replicas.epoch,
                     merged: source.unwrap_or_default().merged,
                     entry,
                 };
@@ -438,7 +439,7 @@ impl Compared {
         &mut self,
         local: &Local<'_, impl Store>,
         (findings, peers): (&Findings, &Peers),
-        patience_ms: u64,
+        postpone_ms_max: u64,
         forwarded: Option<&Forwarded>,
     ) {
         while let Some((peer, report)) = self.peers.get_mut(self.at) {
@@ -450,10 +451,10 @@ impl Compared {
                 report.pulled = pull.is_over() && !pull.failed;
                 self.pull = None;
             } else if let Some(state) = report.state.filter(|_| !is_silent) {
-                let floor = self.standing.marks.floor;
+                let floor = self.range_state.marks.floor;
                 let pulled_ms = peers.pulled_ms(*peer, self.range);
-                let is_patient = pulled_ms.is_some_and(|ms| local.mono_ms < ms + patience_ms)
-                    && self.standing.loss.is_none()
+                let is_patient = pulled_ms.is_some_and(|ms| local.mono_ms < ms + postpone_ms_max)
+                    && self.range_state.loss.is_none()
                     && self.outrun.is_none();
                 match local.totals(self.range).zip(state.fingerprint) {
                     None => self.postponed = true,
@@ -471,10 +472,10 @@ impl Compared {
                         self.postponed = true;
                     }
                     Some((own, _)) => {
-                        let restores_at_ms = self.restores.then_some(local.moment.now_ms);
+                        let restores_at_ms = self.restores.then_some(local.context.now_ms);
                         let mut pull =
                             Pull::new(local.partitions(), self.range, own.entries, restores_at_ms);
-                        pull.recovering = self.standing.loss.is_some() || self.outrun.is_some();
+                        pull.recovering = self.range_state.loss.is_some() || self.outrun.is_some();
                         let peer = *peer;
                         let forwarded = forwarded.filter(|_| !pull.recovering);
                         pull.skipped = forwarded.and_then(|known| self.skipped(local, peer, known));
@@ -489,12 +490,12 @@ impl Compared {
 
     /// The records of a remote peer that are left to forwarding.
     fn skipped<S>(&self, local: &Local<'_, S>, peer: NodeId, known: &Forwarded) -> Option<Skipped> {
-        let marks = self.standing.marks;
-        let is_far = self.owners.region_of(peer) != self.owners.region_of(local.replica.node);
+        let marks = self.range_state.marks;
+        let is_far = self.replicas.region_of(peer) != self.replicas.region_of(local.replica.node);
         (is_far && !marks.stale && !self.restores).then(|| {
-            let grace_ms = local.moment.view.grace_ms(self.range.bucket);
+            let grace_ms = local.context.view.grace_ms(self.range.bucket);
             let closed = Some(marks.closed).filter(|closed| *closed > marks.merged);
-            known.skipped(self.owners.all(), grace_ms, closed)
+            known.skipped(self.replicas.all(), grace_ms, closed)
         })
     }
 
@@ -502,14 +503,21 @@ impl Compared {
         self.with_pull(|pull| match (probe, answer) {
             (
                 Probe::Parts {
-                    arc,
+                    token_range,
                     leaves,
                     suspects,
                 },
                 RepairAnswer::Fingerprints(theirs),
-            ) => pull.take_parts(local, (arc, leaves, suspects), &theirs),
-            (Probe::List { arc, after, own }, RepairAnswer::Listed(listed)) => {
-                pull.take_list(local.takes_values, (arc, &after, &own), listed);
+            ) => pull.take_parts(local, (token_range, leaves, suspects), &theirs),
+            (
+                Probe::List {
+                    token_range,
+                    after,
+                    own,
+                },
+                RepairAnswer::Listed(listed),
+            ) => {
+                pull.take_list(local.takes_values, (token_range, &after, &own), listed);
             }
             _ => pull.abort(),
         });

@@ -20,29 +20,33 @@ const PAGE: (usize, usize) = (256, 256 << 10);
 /// If this many parts differ, their parent is listed as a whole.
 const MOSTLY: u32 = 24;
 
-type Arc = (KeyHash, KeyHash);
+type TokenRange = (KeyHash, KeyHash);
 
 /// A token range that may differ.
 #[derive(Debug)]
 pub(super) enum Probe {
     /// Compare its parts. `suspects` has a bit for each part that differed at the first look.
     Parts {
-        arc: Arc,
+        token_range: TokenRange,
         leaves: usize,
         suspects: Option<u32>,
     },
     /// List its keys after a storage key. `own` is filled in when the question is asked.
     List {
-        arc: Arc,
+        token_range: TokenRange,
         after: Bytes,
         own: BTreeMap<Bytes, Digest>,
     },
 }
 
 impl Probe {
-    fn list(arc: Arc, after: Bytes) -> Self {
+    fn list(token_range: TokenRange, after: Bytes) -> Self {
         let own = BTreeMap::new();
-        Self::List { arc, after, own }
+        Self::List {
+            token_range,
+            after,
+            own,
+        }
     }
 }
 
@@ -80,12 +84,12 @@ impl Pull {
         entries: u64,
         restores_at_ms: Option<u64>,
     ) -> Self {
-        let arc = KeyHash::arc(range.partition, partitions);
+        let token_range = KeyHash::token_range(range.partition, partitions);
         let probe = if entries <= LISTED_ENTRIES || restores_at_ms.is_some() {
-            Probe::list(arc, Bytes::new())
+            Probe::list(token_range, Bytes::new())
         } else {
             Probe::Parts {
-                arc,
+                token_range,
                 leaves: LEAVES,
                 suspects: None,
             }
@@ -134,7 +138,8 @@ impl Pull {
         let bucket = self.range.bucket;
         let ((from, until), after, own) = match probe {
             &mut Probe::Parts {
-                arc: (from, until), ..
+                token_range: (from, until),
+                ..
             } => {
                 return Some(RepairQuestion::Parts(Parts {
                     bucket,
@@ -142,9 +147,13 @@ impl Pull {
                     until,
                 }));
             }
-            Probe::List { arc, after, own } => (*arc, after.clone(), own),
+            Probe::List {
+                token_range,
+                after,
+                own,
+            } => (*token_range, after.clone(), own),
         };
-        let span = Span::arc(from, until, PAGE.0, PAGE.1).in_bucket(bucket);
+        let span = Span::token_range(from, until, PAGE.0, PAGE.1).in_bucket(bucket);
         let Ok(page) = store.range(Family::Records, &span.after(&after)) else {
             self.failed = true;
             return None;
@@ -171,11 +180,12 @@ impl Pull {
     pub(super) fn take_parts(
         &mut self,
         local: &Local<'_, impl Store>,
-        (arc, leaves, suspects): (Arc, usize, Option<u32>),
+        (token_range, leaves, suspects): (TokenRange, usize, Option<u32>),
         theirs: &[u64; FANOUT],
     ) {
         let fingerprints = local.fingerprints;
-        let Some(own) = fingerprints.parts(local.partitions(), self.range.bucket, arc) else {
+        let Some(own) = fingerprints.parts(local.partitions(), self.range.bucket, token_range)
+        else {
             return self.abort();
         };
         let differing = (0..FANOUT).filter(|part| own[*part] != theirs[*part]);
@@ -187,26 +197,26 @@ impl Pull {
         if !divides && suspects.is_none() && differing != 0 {
             let suspects = Some(differing);
             return self.probes.push(Probe::Parts {
-                arc,
+                token_range,
                 leaves,
                 suspects,
             });
         }
         if !divides && differing.count_ones() >= MOSTLY {
-            return self.probes.push(Probe::list(arc, Bytes::new()));
+            return self.probes.push(Probe::list(token_range, Bytes::new()));
         }
-        let width = (arc.1.0 - arc.0.0) / FANOUT as u64;
+        let width = (token_range.1.0 - token_range.0.0) / FANOUT as u64;
         for part in (0..FANOUT as u64).filter(|part| differing >> part & 1 == 1) {
-            let from = arc.0.0 + part * (width + 1);
-            let arc = (KeyHash(from), KeyHash(from + width));
+            let from = token_range.0.0 + part * (width + 1);
+            let token_range = (KeyHash(from), KeyHash(from + width));
             self.probes.push(if divides {
                 Probe::Parts {
-                    arc,
+                    token_range,
                     leaves: part_leaves,
                     suspects: None,
                 }
             } else {
-                Probe::list(arc, Bytes::new())
+                Probe::list(token_range, Bytes::new())
             });
         }
     }
@@ -215,7 +225,7 @@ impl Pull {
     pub(super) fn take_list(
         &mut self,
         takes_values: bool,
-        (arc, after, own): (Arc, &Bytes, &BTreeMap<Bytes, Digest>),
+        (token_range, after, own): (TokenRange, &Bytes, &BTreeMap<Bytes, Digest>),
         listed: Listed,
     ) {
         for theirs in listed.keys {
@@ -238,7 +248,9 @@ impl Pull {
             }
         }
         match listed.reached {
-            Some(reached) if reached > *after => self.probes.push(Probe::list(arc, reached)),
+            Some(reached) if reached > *after => {
+                self.probes.push(Probe::list(token_range, reached))
+            }
             Some(_) => self.abort(),
             None => {}
         }

@@ -1,6 +1,5 @@
 //! Tests of anti-entropy over direct calls. Nodes 1, 2 and 3 replicate one partition; 4 is spare.
 
-mod capacity;
 mod comparison;
 mod holders;
 mod idle;
@@ -9,6 +8,7 @@ mod proof;
 mod purge;
 mod recovery;
 mod regions;
+mod size_limit;
 
 use super::*;
 use crate::repair::inheritance::Inheritance;
@@ -26,7 +26,7 @@ use annulet_protocol::record::{Origin, Record};
 use annulet_protocol::register::message::{Accept, Prepare, Promise, ReadRegister};
 use annulet_protocol::register::{Change, Condition, NewValue, Register, Turn};
 use annulet_protocol::repair::{Forwarding, RepairAnswer, RepairQuestion};
-use annulet_protocol::siblings::message::{Merge, Mint};
+use annulet_protocol::siblings::message::{AssignDot, Merge};
 use annulet_protocol::siblings::{self, Siblings};
 use annulet_protocol::view::View;
 use annulet_protocol::{codec, features};
@@ -87,8 +87,8 @@ impl Node {
         }
     }
 
-    fn moment<'a>(&'a self, view: &'a View, now_ms: u64) -> Moment<'a> {
-        Moment {
+    fn context<'a>(&'a self, view: &'a View, now_ms: u64) -> RequestContext<'a> {
+        RequestContext {
             now_ms,
             safe_ms: now_ms,
             started_ms: self.started_ms,
@@ -107,7 +107,7 @@ impl Node {
         Local {
             replica: &self.replica,
             store: &self.store,
-            moment: self.moment(view, now_ms),
+            context: self.context(view, now_ms),
             fingerprints: &self.fingerprints,
             takes_values: self.takes_values,
             mono_ms: now_ms,
@@ -159,9 +159,12 @@ impl Cluster {
     fn decide(&self, id: u64, mutations: &[Mutation]) -> Vec<Answer> {
         let node = &self.nodes[&id];
         let epoch = self.view.ordinal();
-        let moment = node.moment(&self.view, self.now_ms);
+        let context = node.context(&self.view, self.now_ms);
         let mutations = mutations.iter().map(|mutation| (epoch, mutation));
-        let mut decided = node.replica.decide(&node.store, moment, mutations).unwrap();
+        let mut decided = node
+            .replica
+            .decide(&node.store, context, mutations)
+            .unwrap();
         decided.index(&node.fingerprints, &self.view);
         node.store.write(decided.batch).unwrap();
         decided.answers
@@ -172,13 +175,13 @@ impl Cluster {
         let epoch = self.view.ordinal();
         let rules = &node.replica;
         let store = &node.store;
-        let moment = node.moment(&self.view, self.now_ms);
+        let context = node.context(&self.view, self.now_ms);
         let mut answers = match Demand::from(operation) {
             Demand::Change(mutation) => self.decide(id, &[mutation]),
-            Demand::Read(read) => rules.read(store, moment, [(epoch, &read)]).answers,
+            Demand::Read(read) => rules.read(store, context, [(epoch, &read)]).answers,
             Demand::ReadRegister(read) => {
                 rules
-                    .read_registers(store, moment, [(epoch, &read)])
+                    .read_registers(store, context, [(epoch, &read)])
                     .answers
             }
             Demand::Repair(RepairQuestion::Pending(_) | RepairQuestion::Versions(_))
@@ -189,7 +192,7 @@ impl Cluster {
             Demand::Repair(asked) => {
                 let fingerprints = &node.fingerprints;
                 rules
-                    .answer_repairs(store, moment, fingerprints, [(epoch, &asked)])
+                    .answer_repairs(store, context, fingerprints, [(epoch, &asked)])
                     .answers
             }
             other => panic!("unexpected {other:?}"),
@@ -217,10 +220,10 @@ impl Cluster {
 
     fn maintain(&mut self, id: u64, work: Maintenance) -> Progress {
         let node = &self.nodes[&id];
-        let moment = node.moment(&self.view, self.now_ms);
+        let context = node.context(&self.view, self.now_ms);
         let done = node
             .replica
-            .maintain(&node.store, moment, &node.fingerprints, work)
+            .maintain(&node.store, context, &node.fingerprints, work)
             .unwrap();
         node.store.write(done.batch).unwrap();
         self.scanned += done.progress.bytes;
@@ -360,21 +363,21 @@ impl Cluster {
         }
     }
 
-    fn mint_of(&mut self, context: &Siblings, value: &str) -> Mint {
-        Mint {
+    fn assign_dot_to(&mut self, context: &Siblings, value: &str) -> AssignDot {
+        AssignDot {
             bucket: SIBLINGS,
             key: text("k"),
             context: context.seal(SIBLINGS, b"k"),
             write: siblings::Write::seal(SIBLINGS, b"k", self.op(), text(value), None),
             again: false,
-            owners: Vec::new(),
+            replicas: Vec::new(),
         }
     }
 
     /// Writes a sibling of key `k` on one node.
-    fn mint(&mut self, id: u64, context: &Siblings, value: &str) {
-        let mint = self.mint_of(context, value);
-        assert_eq!(refusal(&self.send(id, Operation::Mint(mint))), None);
+    fn assign_dot(&mut self, id: u64, context: &Siblings, value: &str) {
+        let assign = self.assign_dot_to(context, value);
+        assert_eq!(refusal(&self.send(id, Operation::AssignDot(assign))), None);
     }
 
     fn merge(&self, id: u64, source: Source, record: &Siblings) -> Answer {
@@ -383,7 +386,7 @@ impl Cluster {
             key: text("k"),
             source,
             record: record.seal(SIBLINGS, b"k"),
-            owners: Vec::new(),
+            replicas: Vec::new(),
             forward: false,
         };
         self.send(id, Operation::Merge(merge))

@@ -22,10 +22,10 @@ use super::summary::{Delta, Summary};
 use crate::repair::digest::NEVER;
 use crate::storage::layout::{seal, unseal};
 use crate::storage::{Change, Family, after_prefix};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::limits::PARTITIONS_MAX;
 use annulet_protocol::repair::RangeId;
+use annulet_protocol::timestamp::Stamp;
 use bytes::{Buf, BufMut, Bytes};
 
 pub(super) const TAG: &[u8] = b"Rf";

@@ -3,9 +3,9 @@
 use super::LEAVES;
 use super::leaves::Leaves;
 use crate::repair::digest::{Digest, NEVER};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::repair::RangeId;
+use annulet_protocol::timestamp::Stamp;
 
 /// The totals of one range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,10 +2,10 @@ use super::*;
 use crate::storage::layout::{encode_whole, seal};
 use crate::storage::memory::MemoryStore;
 use crate::storage::{Change, Family, Store};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::storage_key;
 use annulet_protocol::ids::{Incarnation, OpId};
 use annulet_protocol::record::{Origin, Record};
+use annulet_protocol::timestamp::Stamp;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -120,7 +120,7 @@ fn summaries_match_a_scan_after_any_crash_of_two_shards() {
             match random.random_range(0..12) {
                 0 => node.scan(number as u32 % PARTITIONS, PARTITIONS),
                 1..=3 => node.checkpoint(1),
-                4 if invalidates => node.fingerprints.note_corrupt(&key(number)),
+                4 if invalidates => node.fingerprints.record_corrupt(&key(number)),
                 5 => {
                     node.store
                         .crash_keeping(random.random_range(0..=node.store.unsynced()));
@@ -151,9 +151,9 @@ fn a_range_with_a_corrupt_record_has_no_summary_after_a_restart() {
     for (is_noted, is_overwritten) in [(true, false), (false, true), (true, true)] {
         let mut node = Node::indexed();
         node.store
-            .damage(Family::Records, &key(1), |entry| entry[3] ^= 1);
+            .corrupt(Family::Records, &key(1), |entry| entry[3] ^= 1);
         if is_noted {
-            node.fingerprints.note_corrupt(&key(1));
+            node.fingerprints.record_corrupt(&key(1));
             assert!(node.fingerprints.needs_checkpoint());
         }
         if is_overwritten {
@@ -170,7 +170,7 @@ fn any_corrupt_entry_discards_all_summaries() {
     for (key, _) in Node::indexed().store.entries(Family::Notes) {
         let mut node = Node::indexed();
         node.store
-            .damage(Family::Notes, &key, |entry| entry[9] ^= 1);
+            .corrupt(Family::Notes, &key, |entry| entry[9] ^= 1);
         assert!(node.restart().is_empty());
         assert_eq!(node.store.entries(Family::Notes), []);
     }

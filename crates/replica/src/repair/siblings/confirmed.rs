@@ -1,12 +1,12 @@
 //! Client confirmations that every replica has a `siblings` write that this node coordinated.
 
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::storage_key;
 use annulet_protocol::ids::Incarnation;
 use annulet_protocol::limits::KEY_BYTES_MAX;
 use annulet_protocol::metadata::ordinal;
-use annulet_protocol::siblings::message::Spread;
+use annulet_protocol::siblings::message::Replicated;
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashMap};
@@ -29,19 +29,22 @@ impl Confirmed {
     /// Records a client's confirmation of a write that this incarnation coordinated. It is ignored
     /// if the request's `epoch` is unknown here or precedes a change of replicas, because the
     /// client may have written to other nodes.
-    pub fn note(&mut self, view: &View, own: Incarnation, epoch: u64, spread: &Spread) {
-        let bucket = view.bucket(spread.bucket);
-        let minted = bucket.is_some_and(|bucket| bucket.mode == Mode::Siblings);
-        let minted = minted && spread.key.len() <= KEY_BYTES_MAX;
-        let hash = view.hash(spread.bucket, &spread.key);
+    pub fn note(&mut self, view: &View, own: Incarnation, epoch: u64, replicated: &Replicated) {
+        let bucket = view.bucket(replicated.bucket);
+        let assigned = bucket.is_some_and(|bucket| bucket.mode == Mode::Siblings);
+        let assigned = assigned && replicated.key.len() <= KEY_BYTES_MAX;
+        let hash = view.hash(replicated.bucket, &replicated.key);
         let lists_epoch = view
             .table
             .lists_epoch(hash.partition(view.table.partitions));
         let known = ordinal(view.tip.generation, lists_epoch)..=view.ordinal();
-        if !known.contains(&epoch) || spread.incarnation != own || !minted {
+        if !known.contains(&epoch) || replicated.incarnation != own || !assigned {
             return;
         }
-        self.hold(&storage_key(hash, spread.bucket, &spread.key), spread.stamp);
+        self.hold(
+            &storage_key(hash, replicated.bucket, &replicated.key),
+            replicated.stamp,
+        );
     }
 
     /// The number of keys remembered.
@@ -58,26 +61,26 @@ impl Confirmed {
     }
 
     /// Whether every replica is known to have this key's writes up to this timestamp.
-    pub fn covers(&self, key: &[u8], minted: Stamp) -> bool {
+    pub fn covers(&self, key: &[u8], assigned: Stamp) -> bool {
         let key = xxh3_64(key);
         let stamps = [&self.stamps, &self.before].map(|stamps| stamps.get(&key).copied());
-        stamps.into_iter().flatten().any(|stamp| stamp >= minted)
+        stamps.into_iter().flatten().any(|stamp| stamp >= assigned)
     }
 
     /// Removes an entry's confirmed keys, and returns whether there were any.
     pub fn take_from(&mut self, note: &mut BTreeMap<Bytes, Stamp>) -> bool {
         let before = note.len();
-        note.retain(|key, minted| {
+        note.retain(|key, assigned| {
             let key = xxh3_64(key);
             let stamps = [&mut self.stamps, &mut self.before].map(|stamps| {
                 let stamp = stamps.get(&key).copied();
                 // Later entries are about later writes, which this confirmation cannot cover.
-                if stamp.is_some_and(|stamp| stamp <= *minted) {
+                if stamp.is_some_and(|stamp| stamp <= *assigned) {
                     stamps.remove(&key);
                 }
                 stamp
             });
-            stamps.iter().flatten().all(|stamp| stamp < minted)
+            stamps.iter().flatten().all(|stamp| stamp < assigned)
         });
         note.len() < before
     }

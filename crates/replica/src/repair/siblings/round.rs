@@ -3,12 +3,12 @@
 use crate::rules::Task;
 use crate::storage::layout::siblings as layout;
 use crate::storage::{Family, Store};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, Source};
 use annulet_protocol::siblings::Siblings;
 use annulet_protocol::siblings::message::{Compare, Merge};
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::{Nodes, ReplicaSet};
 use bytes::Bytes;
@@ -76,8 +76,8 @@ fn is_gone(store: &impl Store, storage_key: &Bytes) -> bool {
 /// The other replicas of a key, or `None` if its bucket does not exist.
 fn others(view: &View, own: NodeId, storage_key: &[u8]) -> Option<Nodes> {
     let (hash, bucket, _) = parse_storage_key(storage_key)?;
-    let owners = view.bucket(bucket).map(|b| ReplicaSet::of(view, b, hash))?;
-    Some(owners.all().filter(|node| *node != own).collect())
+    let replicas = view.bucket(bucket).map(|b| ReplicaSet::of(view, b, hash))?;
+    Some(replicas.all().filter(|node| *node != own).collect())
 }
 
 /// Reads a record that other replicas may lack. `None` if it is missing or unreadable.
@@ -87,9 +87,9 @@ fn entry(store: &impl Store, storage_key: Bytes, lacking: Nodes) -> Option<Entry
     let keys = std::slice::from_ref(&storage_key);
     let read = |family| store.read(family, keys).pop().unwrap_or(Ok(None)).ok()?;
     let stored = layout::decode(read(Family::Records)?).ok()?;
-    let record = match stored.apart {
+    let record = match stored.separate {
         None => stored.record,
-        Some(apart) => layout::decode_values(read(Family::Values)?, apart).ok()?,
+        Some(separate) => layout::decode_values(read(Family::Values)?, separate).ok()?,
     };
     Some(Entry {
         storage_key,
@@ -147,7 +147,7 @@ impl Round {
         let alone = others.as_ref().is_some_and(Nodes::is_empty);
         if let Some(lacking) = others.filter(|_| !alone) {
             let mut asked = lacking.clone();
-            asked.retain(|owner| !self.skipped.contains(owner));
+            asked.retain(|replica| !self.skipped.contains(replica));
             if asked.is_empty() {
                 // No replica would be asked, so skip the read.
                 return;
@@ -166,23 +166,23 @@ impl Round {
         }
     }
 
-    fn ask(&mut self, owners: Nodes, entry: Entry) {
-        for owner in owners {
-            let asked = self.asked.entry(owner).or_default();
+    fn ask(&mut self, replicas: Nodes, entry: Entry) {
+        for replica in replicas {
+            let asked = self.asked.entry(replica).or_default();
             asked.push(self.entries.len());
         }
         self.entries.push(entry);
     }
 
     /// The tasks that rewrite the changed entries.
-    pub(super) fn settle(&mut self) -> Vec<Task> {
+    pub(super) fn rewrite_tasks(&mut self) -> Vec<Task> {
         let mut tasks = Vec::new();
         for (note, left) in &mut self.notes {
             if std::mem::take(&mut left.changed) {
                 self.more |= self.more_old && *note < self.from;
                 let key = note.clone();
                 let left = left.keys.clone();
-                tasks.push(Task::Spread { key, left });
+                tasks.push(Task::Replicated { key, left });
             }
         }
         tasks
@@ -207,9 +207,9 @@ impl Round {
 
     /// The requests for each replica. Pass its answers to [`Round::take`].
     pub fn questions(&self) -> impl Iterator<Item = (NodeId, Vec<Operation>)> + '_ {
-        self.asked.iter().map(|(owner, places)| {
+        self.asked.iter().map(|(replica, places)| {
             let question = |place: &usize| self.question(&self.entries[*place]);
-            (*owner, places.iter().map(question).collect())
+            (*replica, places.iter().map(question).collect())
         })
     }
 
@@ -222,7 +222,7 @@ impl Round {
                 key,
                 source: Source::Repair,
                 record: entry.record.seal(bucket, &entry.key),
-                owners: Vec::new(),
+                replicas: Vec::new(),
                 forward: false,
             })
         } else {
@@ -235,16 +235,16 @@ impl Round {
     }
 
     /// Handles a replica's answers, which are in request order.
-    pub fn take(&mut self, owner: NodeId, answers: &[Answer]) {
-        let Some(places) = self.asked.remove(&owner) else {
+    pub fn take(&mut self, replica: NodeId, answers: &[Answer]) {
+        let Some(places) = self.asked.remove(&replica) else {
             return;
         };
-        self.answered.push(owner);
+        self.answered.push(replica);
         for (place, answer) in places.into_iter().zip(answers) {
             let entry = &mut self.entries[place];
             match answer {
-                Answer::Written(_) => entry.lacking.retain(|lacking| *lacking != owner),
-                Answer::Lacking(_) => entry.found_lacking.push(owner),
+                Answer::Written(_) => entry.lacking.retain(|lacking| *lacking != replica),
+                Answer::Lacking(_) => entry.found_lacking.push(replica),
                 // A later round retries it.
                 _ => {}
             }
@@ -275,7 +275,7 @@ impl Round {
                 next.ask(found, entry);
             }
         }
-        let tasks = next.settle();
+        let tasks = next.rewrite_tasks();
         (tasks, next)
     }
 }

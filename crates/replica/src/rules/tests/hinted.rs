@@ -13,11 +13,11 @@ fn foreign(rig: &Rig) -> String {
 }
 
 /// The n-th key of bucket 4 whose replica is `owner`.
-fn key_of(rig: &Rig, owner: NodeId, n: usize) -> String {
+fn key_of(rig: &Rig, replica: NodeId, n: usize) -> String {
     let bucket = rig.view.bucket(NARROW).unwrap();
     let owned = |key: &String| {
         let hash = rig.view.hash(NARROW, key.as_bytes());
-        ReplicaSet::of(&rig.view, bucket, hash).contains(owner)
+        ReplicaSet::of(&rig.view, bucket, hash).contains(replica)
     };
     (0..)
         .map(|n| format!("key {n}"))
@@ -37,7 +37,7 @@ fn hint(key: &str, stamp_ms: u64, value: Option<Bytes>) -> Hint {
     Hint {
         bucket,
         key,
-        owners: vec![NodeId(2)],
+        targets: vec![NodeId(2)],
         source,
         record,
     }
@@ -71,7 +71,7 @@ fn decommissioning_node_without_ranges_refuses_hints() {
     }
     let refused = rig.keep(&hint(&key, NOW_MS + 1, text("w")));
     assert!(
-        matches!(&refused, Answer::Refused(refusal) if refusal.kind == RefusalKind::NotOwner),
+        matches!(&refused, Answer::Refused(refusal) if refusal.kind == RefusalKind::NotReplica),
         "{refused:?}"
     );
 }
@@ -105,21 +105,21 @@ impl Rig {
     }
 
     /// Replays all due hints to a replica that always gives `answer`. Returns the writes sent.
-    fn deliver(&mut self, courier: &mut Replayer, answer: &Answer) -> Vec<Write> {
+    fn deliver(&mut self, replayer: &mut Replayer, answer: &Answer) -> Vec<Write> {
         let mut sent = Vec::new();
-        for owner in courier.due(&self.tally(), self.now_ms) {
-            let parcel = courier.parcel(&self.store, &self.view, NodeId(1), owner);
-            let parcel = parcel.unwrap();
-            let answers = vec![answer.clone(); parcel.items.len()];
-            let tasks = courier.handle_answers(&parcel, Some(&answers), self.now_ms, 0);
+        for replica in replayer.due(&self.tally(), self.now_ms) {
+            let batch = replayer.next_batch(&self.store, &self.view, NodeId(1), replica);
+            let batch = batch.unwrap();
+            let answers = vec![answer.clone(); batch.items.len()];
+            let tasks = replayer.handle_answers(&batch, Some(&answers), self.now_ms, 0);
             sent.extend(
-                parcel
+                batch
                     .items
                     .into_iter()
                     .filter_map(|item| write_of(item.operation)),
             );
-            let own = parcel.own.into_iter();
-            let tasks = parcel.tasks.into_iter().chain(tasks).map(Mutation::Task);
+            let own = batch.own.into_iter();
+            let tasks = batch.tasks.into_iter().chain(tasks).map(Mutation::Task);
             let mutations: Vec<_> = own.chain(tasks).collect();
             let (answers, _) = self.mutate_all(EPOCH, &mutations);
             assert!(
@@ -134,7 +134,7 @@ impl Rig {
 #[test]
 fn hint_is_stored_until_its_replica_acknowledges_it() {
     let mut rig = Rig::new();
-    let mut courier = Replayer::default();
+    let mut replayer = Replayer::default();
     let key = foreign(&rig);
     let hint = hint(&key, NOW_MS, text("v"));
     assert_eq!(rig.keep(&hint), WRITTEN);
@@ -144,21 +144,21 @@ fn hint_is_stored_until_its_replica_acknowledges_it() {
     );
     assert_eq!(
         refused(&rig.read(EPOCH, NARROW, &key, false)),
-        Some(RefusalKind::NotOwner),
+        Some(RefusalKind::NotReplica),
         "a hint must not make its holder a replica"
     );
     assert_eq!(rig.read_hinted(&key), Answer::Found(hint.record.clone()));
     assert_eq!(rig.tally().waiting, [(NodeId(2), 1)].into());
 
     let busy = Answer::Refused(Refusal::new(RefusalKind::Overloaded, "busy"));
-    assert_eq!(rig.deliver(&mut courier, &busy).len(), 1);
+    assert_eq!(rig.deliver(&mut replayer, &busy).len(), 1);
     assert_eq!(
-        rig.deliver(&mut courier, &WRITTEN),
+        rig.deliver(&mut replayer, &WRITTEN),
         [],
         "the retry was not delayed"
     );
     rig.now_ms += 60_000;
-    let sent = rig.deliver(&mut courier, &WRITTEN);
+    let sent = rig.deliver(&mut replayer, &WRITTEN);
     assert_eq!(sent.len(), 1);
     assert_eq!(
         (&sent[0].record, sent[0].source),
@@ -207,15 +207,15 @@ fn newer_of_two_hints_for_a_key_is_kept_in_any_order() {
 #[test]
 fn newer_hint_that_arrives_during_delivery_is_kept() {
     let mut rig = Rig::new();
-    let mut courier = Replayer::default();
+    let mut replayer = Replayer::default();
     let key = foreign(&rig);
     rig.keep(&hint(&key, NOW_MS, text("old")));
-    let parcel = courier
-        .parcel(&rig.store, &rig.view, NodeId(1), NodeId(2))
+    let batch = replayer
+        .next_batch(&rig.store, &rig.view, NodeId(1), NodeId(2))
         .unwrap();
     let newer = hint(&key, NOW_MS + 1, text("new"));
     rig.keep(&newer);
-    for task in courier.handle_answers(&parcel, Some(&[WRITTEN]), rig.now_ms, 0) {
+    for task in replayer.handle_answers(&batch, Some(&[WRITTEN]), rig.now_ms, 0) {
         rig.mutate(Mutation::Task(task));
     }
     assert_eq!(
@@ -230,23 +230,23 @@ fn invalid_hints_are_refused() {
     let key = foreign(&rig);
     let own = key_of(&rig, NodeId(1), 0);
     let good = hint(&key, NOW_MS, text("v"));
-    let for_owners = |owners: &[u64]| Hint {
-        owners: owners.iter().copied().map(NodeId).collect(),
+    let for_replicas = |replicas: &[u64]| Hint {
+        targets: replicas.iter().copied().map(NodeId).collect(),
         ..good.clone()
     };
-    let mut damaged = good.clone();
-    damaged.record.value = Bytes::from_static(b"w");
+    let mut corrupt = good.clone();
+    corrupt.record.value = Bytes::from_static(b"w");
     for (hint, kind) in [
-        (for_owners(&[]), RefusalKind::NotOwner),
-        (for_owners(&[1]), RefusalKind::NotOwner),
-        (for_owners(&[2, 2]), RefusalKind::NotOwner),
-        (for_owners(&[9]), RefusalKind::NotOwner),
-        (hint(&own, NOW_MS, text("v")), RefusalKind::NotOwner),
+        (for_replicas(&[]), RefusalKind::NotReplica),
+        (for_replicas(&[1]), RefusalKind::NotReplica),
+        (for_replicas(&[2, 2]), RefusalKind::NotReplica),
+        (for_replicas(&[9]), RefusalKind::NotReplica),
+        (hint(&own, NOW_MS, text("v")), RefusalKind::NotReplica),
         (
             hint(&key, NOW_MS + 5_000, text("v")),
             RefusalKind::SkewedClock,
         ),
-        (damaged, RefusalKind::BadChecksum),
+        (corrupt, RefusalKind::BadChecksum),
     ] {
         assert_eq!(refused(&rig.keep(&hint)), Some(kind), "{hint:?}");
     }
@@ -297,28 +297,28 @@ fn hints_stay_within_their_size_limit() {
 #[test]
 fn quarantined_hint_is_listed_and_not_delivered() {
     let mut rig = Rig::new();
-    let mut courier = Replayer::default();
+    let mut replayer = Replayer::default();
     let key = foreign(&rig);
     let old = hint(&key, NOW_MS, text("v"));
     rig.keep(&old);
     let storage_key = rig.storage_key(NARROW, &key);
-    let aside = Task::SetAside {
+    let quarantined = Task::QuarantineHint {
         key: storage_key.clone(),
     };
-    rig.mutate(Mutation::Task(aside));
-    assert_eq!(rig.deliver(&mut courier, &WRITTEN), []);
+    rig.mutate(Mutation::Task(quarantined));
+    assert_eq!(rig.deliver(&mut replayer, &WRITTEN), []);
     assert_eq!(
-        crate::hints::store::set_aside(&rig.store, 9).unwrap(),
+        crate::hints::store::quarantined_keys(&rig.store, 9).unwrap(),
         [storage_key]
     );
     let tally = rig.tally();
-    assert_eq!((tally.aside, tally.waiting.len()), (1, 0));
+    assert_eq!((tally.quarantined, tally.waiting.len()), (1, 0));
     // The key may have been deleted and purged since, so reads ignore the hint.
     assert!(matches!(rig.read_hinted(&key), Answer::Absent(_)));
     let newer = hint(&key, NOW_MS + 1, text("newer"));
     assert_eq!(rig.keep(&newer), WRITTEN);
     assert_eq!(
-        rig.deliver(&mut courier, &WRITTEN).len(),
+        rig.deliver(&mut replayer, &WRITTEN).len(),
         1,
         "a newer hint should be delivered"
     );
@@ -328,13 +328,13 @@ fn quarantined_hint_is_listed_and_not_delivered() {
 #[test]
 fn hint_is_delivered_to_the_node_that_replaced_its_target() {
     let mut rig = Rig::new();
-    let mut courier = Replayer::default();
+    let mut replayer = Replayer::default();
     let key = foreign(&rig);
     let hint = hint(&key, NOW_MS, text("v"));
     rig.keep(&hint);
     // This node becomes the replica of every key.
     (0..2).for_each(|partition| rig.view.table.regions[0].set(partition, &[0, 1]));
-    assert_eq!(rig.deliver(&mut courier, &WRITTEN), []);
+    assert_eq!(rig.deliver(&mut replayer, &WRITTEN), []);
     assert_eq!(rig.found(NARROW, &key), Some(hint.record));
     assert_eq!(rig.tally(), Tally::default());
 }
@@ -343,14 +343,14 @@ fn hint_is_delivered_to_the_node_that_replaced_its_target() {
 fn hints_of_a_moved_partition_do_not_wait_for_the_down_former_replica() {
     let mut rig = Rig::new();
     rig.view.table.halve();
-    let mut courier = Replayer::default();
+    let mut replayer = Replayer::default();
     for n in 0..40 {
         rig.keep(&hint(&key_of(&rig, NodeId(2), n), NOW_MS, text("v")));
     }
     for _ in 0..8 {
         rig.now_ms += 60_000;
-        let parcel = courier.parcel(&rig.store, &rig.view, NodeId(1), NodeId(2));
-        courier.handle_answers(&parcel.unwrap(), None, rig.now_ms, 0);
+        let batch = replayer.next_batch(&rig.store, &rig.view, NodeId(1), NodeId(2));
+        replayer.handle_answers(&batch.unwrap(), None, rig.now_ms, 0);
     }
     // This node takes over the partition of the last pending hint.
     let partitions = rig.view.table.partitions;
@@ -363,10 +363,10 @@ fn hints_of_a_moved_partition_do_not_wait_for_the_down_former_replica() {
     rig.view.table.regions[0].set(last, &[0]);
     let stays = |waiting: &&Waiting| partition_of(waiting) != last;
     let stay: Vec<_> = waiting.iter().filter(stays).cloned().collect();
-    let parcel = courier.parcel(&rig.store, &rig.view, NodeId(1), NodeId(2));
-    let parcel = parcel.unwrap();
-    assert!(parcel.items.len() <= 1, "{parcel:?}");
-    rig.mutate_all(EPOCH, &parcel.own);
+    let batch = replayer.next_batch(&rig.store, &rig.view, NodeId(1), NodeId(2));
+    let batch = batch.unwrap();
+    assert!(batch.items.len() <= 1, "{batch:?}");
+    rig.mutate_all(EPOCH, &batch.own);
     assert_eq!(waiting_for(&rig.store, NodeId(2), b"", 99).unwrap(), stay);
 }
 
@@ -374,7 +374,7 @@ fn hints_of_a_moved_partition_do_not_wait_for_the_down_former_replica() {
 fn large_hints_are_applied_locally_in_bounded_batches() {
     let mut rig = Rig::new();
     rig.view.value_bytes_max = 2 << 20;
-    let mut courier = Replayer::default();
+    let mut replayer = Replayer::default();
     let value = Bytes::from(vec![7; 1 << 20]);
     for n in 0..6 {
         let key = key_of(&rig, NodeId(2), n);
@@ -382,9 +382,9 @@ fn large_hints_are_applied_locally_in_bounded_batches() {
     }
     // This node becomes the replica of every key.
     (0..2).for_each(|partition| rig.view.table.regions[0].set(partition, &[0, 1]));
-    assert_eq!(rig.deliver(&mut courier, &WRITTEN), []);
+    assert_eq!(rig.deliver(&mut replayer, &WRITTEN), []);
     assert_eq!(rig.tally().waiting, [(NodeId(2), 2)].into());
-    assert_eq!(rig.deliver(&mut courier, &WRITTEN), []);
+    assert_eq!(rig.deliver(&mut replayer, &WRITTEN), []);
     assert_eq!(rig.tally(), Tally::default());
 }
 
@@ -400,26 +400,26 @@ fn a_hint_that_is_too_old_for_its_holder_as_the_only_replica_is_quarantined() {
     };
     let all = (KeyHash(0), KeyHash(u64::MAX));
     rig.marks.set(NARROW, all, marks, &mut Vec::new());
-    let parcel = Replayer::default().parcel(&rig.store, &rig.view, NodeId(1), NodeId(2));
-    let mut own = parcel.unwrap().own;
+    let batch = Replayer::default().next_batch(&rig.store, &rig.view, NodeId(1), NodeId(2));
+    let mut own = batch.unwrap().own;
     // The source at the feature level that closes ranges.
     if let Mutation::Write(write) = &mut own[0] {
         write.source = Source::Handoff;
     }
     rig.mutate_all(EPOCH, &own);
-    assert_eq!((rig.tally().aside, rig.tally().waiting.len()), (1, 0));
+    assert_eq!((rig.tally().quarantined, rig.tally().waiting.len()), (1, 0));
     assert!(rig.kept(&key).is_some());
 }
 
 #[test]
 fn hints_of_deleted_buckets_are_discarded_but_not_of_future_buckets() {
     let mut rig = Rig::new();
-    let mut courier = Replayer::default();
+    let mut replayer = Replayer::default();
     let key = foreign(&rig);
     rig.keep(&hint(&key, NOW_MS, text("v")));
     let bucket = rig.view.bucket(NARROW).unwrap().clone();
     rig.view.buckets.retain(|bucket| bucket.number < NARROW);
-    assert_eq!(rig.deliver(&mut courier, &WRITTEN), []);
+    assert_eq!(rig.deliver(&mut replayer, &WRITTEN), []);
     assert_eq!(
         rig.tally().waiting.len(),
         1,
@@ -430,14 +430,14 @@ fn hints_of_deleted_buckets_are_discarded_but_not_of_future_buckets() {
         ..bucket
     });
     rig.now_ms += 60_000;
-    rig.deliver(&mut courier, &WRITTEN);
+    rig.deliver(&mut replayer, &WRITTEN);
     assert_eq!(rig.tally(), Tally::default());
 }
 
 #[test]
 fn hints_are_delivered_in_batches_in_hash_order() {
     let mut rig = Rig::new();
-    let mut courier = Replayer::default();
+    let mut replayer = Replayer::default();
     let keys: Vec<_> = (0..300).map(|n| key_of(&rig, NodeId(2), n)).collect();
     let all: Vec<_> = keys
         .iter()
@@ -446,10 +446,10 @@ fn hints_are_delivered_in_batches_in_hash_order() {
     rig.mutate_all(EPOCH, &all);
     let mut sent = Vec::new();
     for expected in [128, 128, 44] {
-        let parcel = rig.deliver(&mut courier, &WRITTEN);
-        assert_eq!(parcel.len(), expected);
+        let batch = rig.deliver(&mut replayer, &WRITTEN);
+        assert_eq!(batch.len(), expected);
         sent.extend(
-            parcel
+            batch
                 .into_iter()
                 .map(|write| rig.view.hash(NARROW, &write.key)),
         );
@@ -462,33 +462,33 @@ fn hints_are_delivered_in_batches_in_hash_order() {
 #[test]
 fn delivery_to_an_unreachable_replica_backs_off() {
     let mut rig = Rig::new();
-    let mut courier = Replayer::default();
+    let mut replayer = Replayer::default();
     rig.keep(&hint(&foreign(&rig), NOW_MS, text("v")));
     let mut tries = Vec::new();
     for _ in 0..300_000 / 100 {
         rig.now_ms += 100;
-        for owner in courier.due(&rig.tally(), rig.now_ms) {
-            let parcel = courier
-                .parcel(&rig.store, &rig.view, NodeId(1), owner)
+        for replica in replayer.due(&rig.tally(), rig.now_ms) {
+            let batch = replayer
+                .next_batch(&rig.store, &rig.view, NodeId(1), replica)
                 .unwrap();
             assert_eq!(
-                courier.due(&rig.tally(), rig.now_ms),
+                replayer.due(&rig.tally(), rig.now_ms),
                 [],
                 "only one batch may be in flight"
             );
-            courier.handle_answers(&parcel, None, rig.now_ms, rig.now_ms);
+            replayer.handle_answers(&batch, None, rig.now_ms, rig.now_ms);
             tries.push(rig.now_ms);
         }
     }
     assert!((10..40).contains(&tries.len()), "{tries:?}");
-    courier.handle_sign_of_life(NodeId(2));
-    assert_eq!(courier.due(&rig.tally(), rig.now_ms), [NodeId(2)]);
+    replayer.handle_sign_of_life(NodeId(2));
+    assert_eq!(replayer.due(&rig.tally(), rig.now_ms), [NodeId(2)]);
 }
 
 #[test]
 fn undeliverable_hint_does_not_block_the_others() {
     let mut rig = Rig::new();
-    let mut courier = Replayer::default();
+    let mut replayer = Replayer::default();
     let names: Vec<String> = (0..2_000).map(|number| number.to_string()).collect();
     let is_foreign = |name: &&String| {
         let hash = rig.view.hash(NARROW, name.as_bytes());
@@ -503,12 +503,12 @@ fn undeliverable_hint_does_not_block_the_others() {
     let mut taken = 0;
     for _ in 0..200 {
         rig.now_ms += 60_000;
-        let parcel = courier.parcel(&rig.store, &rig.view, NodeId(1), NodeId(2));
-        let parcel = parcel.unwrap();
-        let refused = parcel.items.iter().any(|item| item.key == poison);
-        let answers = vec![WRITTEN; parcel.items.len()];
+        let batch = replayer.next_batch(&rig.store, &rig.view, NodeId(1), NodeId(2));
+        let batch = batch.unwrap();
+        let refused = batch.items.iter().any(|item| item.key == poison);
+        let answers = vec![WRITTEN; batch.items.len()];
         let answers = (!refused).then_some(&answers[..]);
-        let tasks = courier.handle_answers(&parcel, answers, rig.now_ms, 0);
+        let tasks = replayer.handle_answers(&batch, answers, rig.now_ms, 0);
         taken += tasks.len();
         for task in tasks {
             rig.mutate(Mutation::Task(task));
@@ -528,7 +528,9 @@ fn hints_wait_for_their_sync() {
         hinted: true,
         ..Read::new(NARROW, hint.key)
     };
-    let seen = rig.replica.read(&rig.store, rig.moment(), [(EPOCH, &read)]);
+    let seen = rig
+        .replica
+        .read(&rig.store, rig.context(), [(EPOCH, &read)]);
     assert_eq!(rig.gate.rests_on(seen.touched), point);
 }
 
@@ -542,52 +544,52 @@ fn write_of(operation: annulet_protocol::message::Operation) -> Option<Write> {
 #[test]
 fn most_recently_tried_targets_are_retried_last() {
     let rig = Rig::new();
-    let mut courier = Replayer::default();
+    let mut replayer = Replayer::default();
     let tally = Tally {
         waiting: (1..=20).map(|id| (NodeId(id), 1)).collect(),
         ..Tally::default()
     };
     for id in 1..=10 {
-        let parcel = courier.parcel(&rig.store, &rig.view, NodeId(1), NodeId(id));
-        courier.handle_answers(&parcel.unwrap(), None, 0, 0);
+        let batch = replayer.next_batch(&rig.store, &rig.view, NodeId(1), NodeId(id));
+        replayer.handle_answers(&batch.unwrap(), None, 0, 0);
     }
     let expected: Vec<_> = (11..=20).map(NodeId).collect();
-    assert_eq!(courier.due(&tally, 60_000)[..10], expected);
+    assert_eq!(replayer.due(&tally, 60_000)[..10], expected);
 }
 
 #[test]
 fn other_targets_stay_due_while_a_batch_is_being_built() {
-    let mut courier = Replayer::default();
+    let mut replayer = Replayer::default();
     let tally = Tally {
         waiting: [(NodeId(2), 1), (NodeId(3), 1)].into(),
         ..Tally::default()
     };
-    let part = courier.part(NodeId(2)).unwrap();
+    let part = replayer.part(NodeId(2)).unwrap();
     assert!(
-        courier.part(NodeId(2)).is_none(),
+        replayer.part(NodeId(2)).is_none(),
         "only one batch per target at a time"
     );
-    assert_eq!(courier.due(&tally, 0), [NodeId(3)]);
-    courier.join(part);
-    assert_eq!(courier.due(&tally, 0).len(), 2);
+    assert_eq!(replayer.due(&tally, 0), [NodeId(3)]);
+    replayer.join(part);
+    assert_eq!(replayer.due(&tally, 0).len(), 2);
 }
 
 #[test]
 fn hint_is_kept_if_its_holder_stops_being_the_replica_mid_delivery() {
     let mut rig = Rig::new();
-    let mut courier = Replayer::default();
+    let mut replayer = Replayer::default();
     let key = foreign(&rig);
     rig.keep(&hint(&key, NOW_MS, text("v")));
     let before = rig.view.clone();
     (0..2).for_each(|partition| rig.view.table.regions[0].set(partition, &[0, 1]));
-    let parcel = courier.parcel(&rig.store, &rig.view, NodeId(1), NodeId(2));
-    let parcel = parcel.unwrap();
+    let batch = replayer.next_batch(&rig.store, &rig.view, NodeId(1), NodeId(2));
+    let batch = batch.unwrap();
     // The preference lists change while the batch is in flight.
     rig.view = before;
-    let tasks = courier.handle_answers(&parcel, None, rig.now_ms, 0);
-    let tasks = parcel.tasks.into_iter().chain(tasks).map(Mutation::Task);
-    let mutations: Vec<_> = parcel.own.into_iter().chain(tasks).collect();
+    let tasks = replayer.handle_answers(&batch, None, rig.now_ms, 0);
+    let tasks = batch.tasks.into_iter().chain(tasks).map(Mutation::Task);
+    let mutations: Vec<_> = batch.own.into_iter().chain(tasks).collect();
     let (answers, _) = rig.mutate_all(EPOCH, &mutations);
-    assert_eq!(refused(&answers[0]), Some(RefusalKind::NotOwner));
+    assert_eq!(refused(&answers[0]), Some(RefusalKind::NotReplica));
     assert!(rig.kept(&key).is_some());
 }

@@ -8,7 +8,7 @@ use crate::repair::sweep::{EXPIRED_KEPT_MS, Sweep};
 use crate::storage::{Slice, Span};
 use annulet_protocol::limits::{GRACE_MS, SIBLINGS_MAX, SIBLINGS_WARNED};
 use annulet_protocol::message::Operation;
-use annulet_protocol::siblings::message::{Merge, Mint};
+use annulet_protocol::siblings::message::{AssignDot, Merge};
 use annulet_protocol::siblings::{Actor, Write as Value};
 use std::cell::Cell;
 
@@ -23,20 +23,25 @@ fn value(bucket: u32, key: &str, sequence: u64, bytes: Bytes) -> Value {
     Value::seal(bucket, key.as_bytes(), op, bytes, None)
 }
 
-pub(super) fn mint_in(bucket: u32, key: &str, sequence: u64, context: &Siblings) -> Mint {
+pub(super) fn assign_dot_in(
+    bucket: u32,
+    key: &str,
+    sequence: u64,
+    context: &Siblings,
+) -> AssignDot {
     let bytes = Bytes::from(format!("v{sequence}"));
-    Mint {
+    AssignDot {
         bucket,
         key: Bytes::copy_from_slice(key.as_bytes()),
         context: context.seal(bucket, key.as_bytes()),
         write: value(bucket, key, sequence, bytes),
         again: false,
-        owners: Vec::new(),
+        replicas: Vec::new(),
     }
 }
 
-pub(super) fn mint(sequence: u64, context: &Siblings) -> Mint {
-    mint_in(SIBLINGS, "k", sequence, context)
+pub(super) fn assign_dot(sequence: u64, context: &Siblings) -> AssignDot {
+    assign_dot_in(SIBLINGS, "k", sequence, context)
 }
 
 fn merge(source: Source, record: &Siblings) -> Merge {
@@ -45,7 +50,7 @@ fn merge(source: Source, record: &Siblings) -> Merge {
         key: "k".into(),
         source,
         record: record.seal(SIBLINGS, b"k"),
-        owners: Vec::new(),
+        replicas: Vec::new(),
         forward: false,
     }
 }
@@ -74,12 +79,12 @@ impl Rig {
     }
 
     /// Runs a put that must succeed. Returns the record in its answer, with the value filled in.
-    pub(super) fn minted(&mut self, mint: &Mint) -> Siblings {
-        match self.mutate(Mutation::Mint(mint.clone())) {
-            Answer::Minted(minted) => {
-                let record = Siblings::unseal(mint.bucket, &mint.key, &minted.record);
+    pub(super) fn assigned(&mut self, assign: &AssignDot) -> Siblings {
+        match self.mutate(Mutation::AssignDot(assign.clone())) {
+            Answer::DotAssigned(assigned) => {
+                let record = Siblings::unseal(assign.bucket, &assign.key, &assigned.record);
                 let record = record.expect("the record is corrupt");
-                record.with_value(&mint.write.op, mint.write.value.clone())
+                record.with_value(&assign.write.op, assign.write.value.clone())
             }
             other => panic!("unexpected answer to a put: {other:?}"),
         }
@@ -90,15 +95,15 @@ impl Rig {
 fn put_replaces_exactly_the_values_in_its_context() {
     let mut rig = Rig::new();
     let nothing = Siblings::default();
-    let first = rig.minted(&mint(1, &nothing));
+    let first = rig.assigned(&assign_dot(1, &nothing));
     assert_eq!(
         first,
         rig.record(),
         "the answer should hold the whole record"
     );
-    rig.minted(&mint(2, &nothing));
+    rig.assigned(&assign_dot(2, &nothing));
     assert_eq!(numbers(&rig.record()), [1, 2]);
-    rig.minted(&mint(3, &first.context()));
+    rig.assigned(&assign_dot(3, &first.context()));
     assert_eq!(numbers(&rig.record()), [2, 3]);
     let all = rig.record().context();
     assert_eq!(
@@ -110,7 +115,7 @@ fn put_replaces_exactly_the_values_in_its_context() {
         [0; 0],
         "merging the context should delete its values"
     );
-    rig.minted(&mint(3, &nothing));
+    rig.assigned(&assign_dot(3, &nothing));
     assert_eq!(
         numbers(&rig.record()),
         [0; 0],
@@ -121,11 +126,11 @@ fn put_replaces_exactly_the_values_in_its_context() {
 #[test]
 fn answer_waits_for_the_sync_of_every_write_it_depends_on() {
     let mut rig = Rig::new();
-    let put = mint(1, &Siblings::default());
-    let (_, point) = rig.mutate_all(EPOCH, &[Mutation::Mint(put.clone())]);
+    let put = assign_dot(1, &Siblings::default());
+    let (_, point) = rig.mutate_all(EPOCH, &[Mutation::AssignDot(put.clone())]);
     assert!(!rig.gate.is_open(point));
     // A retry changes nothing, but its answer reveals state that is not yet durable.
-    let (_, again) = rig.mutate_all(EPOCH, &[Mutation::Mint(put)]);
+    let (_, again) = rig.mutate_all(EPOCH, &[Mutation::AssignDot(put)]);
     assert_eq!(again, point);
     let compare = Mutation::Compare(Compare {
         bucket: SIBLINGS,
@@ -149,11 +154,12 @@ fn answer_waits_for_the_sync_of_every_write_it_depends_on() {
 fn dots_are_unique_within_a_batch_and_across_restarts() {
     let mut rig = Rig::new();
     let nothing = Siblings::default();
-    let both: Vec<_> = [1, 2].map(|n| Mutation::Mint(mint(n, &nothing))).into();
+    let both: Vec<_> = [1, 2]
+        .map(|n| Mutation::AssignDot(assign_dot(n, &nothing)))
+        .into();
     rig.mutate_all(EPOCH, &both);
-    let dots = |record: &Siblings| -> Vec<_> {
-        record.iter().flat_map(|one| one.minted.clone()).collect()
-    };
+    let dots =
+        |record: &Siblings| -> Vec<_> { record.iter().flat_map(|one| one.dots.clone()).collect() };
     let before = dots(&rig.record());
     assert_ne!(before[0].dot.stamp, before[1].dot.stamp);
     // The second incarnation has lost all data, and its clock is where the first one started.
@@ -163,7 +169,7 @@ fn dots_are_unique_within_a_batch_and_across_restarts() {
     assert!(
         dots(&again.record())
             .iter()
-            .all(|minting| !before.contains(minting))
+            .all(|sibling_dot| !before.contains(sibling_dot))
     );
     let merged = rig.record().merge(&again.record());
     assert_eq!(numbers(&merged), [1, 2]);
@@ -174,24 +180,24 @@ fn writes_beyond_sibling_size_or_clock_limits_are_refused() {
     let mut rig = Rig::new();
     let nothing = Siblings::default();
     for number in 1..=SIBLINGS_MAX as u64 {
-        rig.minted(&mint(number, &nothing));
+        rig.assigned(&assign_dot(number, &nothing));
     }
     let full = rig.record();
-    let more = rig.mutate(Mutation::Mint(mint(500, &nothing)));
+    let more = rig.mutate(Mutation::AssignDot(assign_dot(500, &nothing)));
     assert_eq!(kind(&more), Some(RefusalKind::Conflict));
     assert_eq!(rig.record(), full);
-    let long = Mint {
+    let long = AssignDot {
         write: value(SIBLINGS, "k", 501, vec![0; 10_001].into()),
-        ..mint(501, &nothing)
+        ..assign_dot(501, &nothing)
     };
-    let refused = rig.mutate(Mutation::Mint(long));
+    let refused = rig.mutate(Mutation::AssignDot(long));
     assert_eq!(kind(&refused), Some(RefusalKind::TooLarge));
-    rig.minted(&mint(502, &full.context()));
+    rig.assigned(&assign_dot(502, &full.context()));
     assert_eq!(numbers(&rig.record()), [502]);
 
     let mut ahead = Rig::new();
     ahead.now_ms = NOW_MS + rig.replica.skew_ms_max + 5_000;
-    let early = ahead.minted(&mint(1, &nothing));
+    let early = ahead.assigned(&assign_dot(1, &nothing));
     for source in [Source::FirstHand, Source::Repair] {
         let answer = rig.mutate(Mutation::Merge(merge(source, &early)));
         let expected = (source == Source::FirstHand).then_some(RefusalKind::SkewedClock);
@@ -215,29 +221,29 @@ fn writes_beyond_sibling_size_or_clock_limits_are_refused() {
 fn write_with_a_bad_checksum_or_wrong_mode_is_refused() {
     let mut rig = Rig::new();
     let nothing = Siblings::default();
-    let good = mint(1, &nothing);
-    let bad_value = Mint {
+    let good = assign_dot(1, &nothing);
+    let bad_value = AssignDot {
         write: Value {
             value: "other".into(),
             ..good.write.clone()
         },
         ..good.clone()
     };
-    let bad_context = Mint {
+    let bad_context = AssignDot {
         context: nothing.seal(SIBLINGS, b"another"),
         ..good.clone()
     };
     for bad in [bad_value, bad_context] {
-        let answer = rig.mutate(Mutation::Mint(bad));
+        let answer = rig.mutate(Mutation::AssignDot(bad));
         assert_eq!(kind(&answer), Some(RefusalKind::BadChecksum));
     }
-    let record = rig.minted(&good);
+    let record = rig.assigned(&good);
     let without = record.clone().with_value(&good.write.op, Bytes::new());
     let answer = rig.mutate(Mutation::Merge(merge(Source::Repair, &without)));
     assert_eq!(kind(&answer), Some(RefusalKind::BadChecksum));
-    let wrong = mint_in(GROUP, "k", 1, &nothing);
+    let wrong = assign_dot_in(GROUP, "k", 1, &nothing);
     assert_eq!(
-        kind(&rig.mutate(Mutation::Mint(wrong))),
+        kind(&rig.mutate(Mutation::AssignDot(wrong))),
         Some(RefusalKind::WrongMode)
     );
 }
@@ -246,12 +252,12 @@ fn write_with_a_bad_checksum_or_wrong_mode_is_refused() {
 fn large_values_are_stored_separately_and_omitted_from_header_reads() {
     let mut rig = Rig::new();
     let nothing = Siblings::default();
-    let long = Mint {
+    let long = AssignDot {
         write: value(SIBLINGS, "k", 1, vec![7; 6_000].into()),
-        ..mint(1, &nothing)
+        ..assign_dot(1, &nothing)
     };
-    rig.minted(&long);
-    rig.minted(&mint(2, &nothing));
+    rig.assigned(&long);
+    rig.assigned(&assign_dot(2, &nothing));
     let record = rig.record();
     assert_eq!(record.value_bytes(), 6_002);
     for read in [
@@ -271,7 +277,7 @@ fn large_values_are_stored_separately_and_omitted_from_header_reads() {
         assert!(found.bare && bare == record.bare());
         assert_eq!(bare.fingerprint(), record.fingerprint());
     }
-    rig.minted(&mint(3, &record.context()));
+    rig.assigned(&assign_dot(3, &record.context()));
     assert_eq!(numbers(&rig.record()), [3]);
     let values = rig
         .store
@@ -284,27 +290,27 @@ fn sibling_explosions_are_counted() {
     let rig = Rig::new();
     let nothing = Siblings::default();
     let all: Vec<_> = (1..=SIBLINGS_WARNED as u64 + 2)
-        .map(|number| Mutation::Mint(mint(number, &nothing)))
+        .map(|number| Mutation::AssignDot(assign_dot(number, &nothing)))
         .collect();
     let with_epoch = all.iter().map(|mutation| (EPOCH, mutation));
-    let decided = rig.replica.decide(&rig.store, rig.moment(), with_epoch);
-    assert_eq!(decided.unwrap().crowded, [SIBLINGS, SIBLINGS]);
+    let decided = rig.replica.decide(&rig.store, rig.context(), with_epoch);
+    assert_eq!(decided.unwrap().sibling_explosions, [SIBLINGS, SIBLINGS]);
     assert_eq!(rig.record(), nothing, "deciding alone must not write");
 }
 
 impl Rig {
     /// Corrupts the record of the test key.
-    fn damage_record(&mut self) {
+    fn corrupt_record(&mut self) {
         let key = self.storage_key(SIBLINGS, "k");
-        let damage = Change::Put(Family::Records, key, "damaged".into());
-        self.store.write(vec![damage]).unwrap();
+        let corruption = Change::Put(Family::Records, key, "damaged".into());
+        self.store.write(vec![corruption]).unwrap();
     }
 
     /// Restores the record from another replica's answer.
     fn restore_record(&mut self, said: Answer) {
         let key = self.storage_key(SIBLINGS, "k");
         let mut restorer = CorruptionRepair::new(0);
-        restorer.note(key, NOW_MS);
+        restorer.record(key, NOW_MS);
         let inquiry = restorer
             .due(&self.view, NodeId(1), NOW_MS)
             .expect("no repair is due");
@@ -323,11 +329,11 @@ impl Rig {
 fn corrupt_record_is_restored_under_a_new_actor() {
     let mut rig = Rig::new();
     let nothing = Siblings::default();
-    let elsewhere = rig.minted(&mint(1, &nothing));
-    let lost = rig.minted(&mint(2, &nothing));
-    rig.damage_record();
-    let answer = rig.mutate(Mutation::Mint(mint(3, &nothing)));
-    assert_eq!(kind(&answer), Some(RefusalKind::Damaged));
+    let elsewhere = rig.assigned(&assign_dot(1, &nothing));
+    let lost = rig.assigned(&assign_dot(2, &nothing));
+    rig.corrupt_record();
+    let answer = rig.mutate(Mutation::AssignDot(assign_dot(3, &nothing)));
+    assert_eq!(kind(&answer), Some(RefusalKind::Corrupt));
 
     rig.restore_record(Answer::Siblings(
         annulet_protocol::siblings::message::Found {
@@ -336,7 +342,7 @@ fn corrupt_record_is_restored_under_a_new_actor() {
         },
     ));
     assert_eq!(rig.record(), elsewhere);
-    rig.minted(&mint(3, &nothing));
+    rig.assigned(&assign_dot(3, &nothing));
     // The write lost here may still reach other replicas, so it must not count as overwritten.
     assert_eq!(numbers(&rig.record().merge(&lost)), [1, 2, 3]);
 }
@@ -345,13 +351,13 @@ fn corrupt_record_is_restored_under_a_new_actor() {
 fn corrupt_record_that_no_peer_has_is_reset_under_a_new_actor() {
     let mut rig = Rig::new();
     let nothing = Siblings::default();
-    let lost = rig.minted(&mint(1, &nothing));
-    rig.damage_record();
+    let lost = rig.assigned(&assign_dot(1, &nothing));
+    rig.corrupt_record();
     rig.restore_record(Answer::Absent(Default::default()));
     assert_eq!(rig.record(), nothing, "the record was not repaired");
     // A delete with an empty context must not bring back the previous actor.
     rig.mutate(Mutation::Merge(merge(Source::FirstHand, &nothing)));
-    rig.minted(&mint(2, &nothing));
+    rig.assigned(&assign_dot(2, &nothing));
     // A fallback node may still hold the write that only this replica had.
     assert_eq!(numbers(&rig.record().merge(&lost)), [1, 2]);
 }
@@ -360,13 +366,13 @@ fn corrupt_record_that_no_peer_has_is_reset_under_a_new_actor() {
 fn sweep_removes_expired_siblings() {
     let mut rig = Rig::new();
     let nothing = Siblings::default();
-    let op = mint(1, &nothing).write.op;
+    let op = assign_dot(1, &nothing).write.op;
     let write = Value::seal(SIBLINGS, b"k", op, "v".into(), Some(NOW_MS + 10));
-    rig.minted(&Mint {
+    rig.assigned(&AssignDot {
         write,
-        ..mint(1, &nothing)
+        ..assign_dot(1, &nothing)
     });
-    rig.minted(&mint(2, &nothing));
+    rig.assigned(&assign_dot(2, &nothing));
     let tasks = |rig: &Rig, now_ms| {
         let found = Sweep::default().step(&rig.store, &rig.view, now_ms);
         found.unwrap().tasks
@@ -385,14 +391,14 @@ fn sweep_removes_expired_siblings() {
 }
 
 /// A put at `at_ms` of a value that expires 10 ms later.
-fn brief(sequence: u64, at_ms: u64, bytes: usize) -> Mint {
+fn brief(sequence: u64, at_ms: u64, bytes: usize) -> AssignDot {
     let nothing = Siblings::default();
-    let mut op = mint(sequence, &nothing).write.op;
+    let mut op = assign_dot(sequence, &nothing).write.op;
     op.first_sent_ms = at_ms;
     let value = Bytes::from(vec![b'v'; bytes]);
-    Mint {
+    AssignDot {
         write: Value::seal(SIBLINGS, b"k", op, value, Some(at_ms + 10)),
-        ..mint(sequence, &nothing)
+        ..assign_dot(sequence, &nothing)
     }
 }
 
@@ -404,7 +410,7 @@ fn expired_siblings_do_not_block_new_writes() {
         for number in 1..=times {
             rig.now_ms += 11;
             let now_ms = rig.now_ms;
-            let record = rig.minted(&brief(number, now_ms, bytes));
+            let record = rig.assigned(&brief(number, now_ms, bytes));
             assert!(record.iter().len() <= SIBLINGS_WARNED);
             assert!(numbers(&record).contains(&number));
         }
@@ -416,18 +422,18 @@ fn put_drops_siblings_only_if_expired_by_client_and_node_clocks() {
     let mut rig = Rig::new();
     let many = SIBLINGS_WARNED as u64;
     for number in 1..=many {
-        rig.minted(&brief(number, NOW_MS, 1));
+        rig.assigned(&brief(number, NOW_MS, 1));
     }
     // Either the writer's clock or this node's is behind.
-    rig.minted(&brief(many + 1, NOW_MS, 1));
+    rig.assigned(&brief(many + 1, NOW_MS, 1));
     rig.now_ms += 100;
-    let record = rig.minted(&brief(many + 2, NOW_MS + 9, 1));
+    let record = rig.assigned(&brief(many + 2, NOW_MS + 9, 1));
     assert_eq!(record.iter().len(), SIBLINGS_WARNED + 2);
     rig.now_ms = NOW_MS;
-    let record = rig.minted(&brief(many + 3, NOW_MS + 100, 1));
+    let record = rig.assigned(&brief(many + 3, NOW_MS + 100, 1));
     assert_eq!(record.iter().len(), SIBLINGS_WARNED + 3);
     rig.now_ms += 100;
-    let record = rig.minted(&brief(many + 4, NOW_MS + 100, 1));
+    let record = rig.assigned(&brief(many + 4, NOW_MS + 100, 1));
     assert_eq!(numbers(&record), [many + 3, many + 4]);
 }
 
@@ -438,18 +444,18 @@ fn fallback_node_coordinates_writes_and_delivers_them_as_a_hint() {
     let mut keys = (0..).map(|n| format!("key {n}"));
     let key = keys.find(|key| {
         let answer = rig.read(EPOCH, NARROW_SIBLINGS, key, false);
-        kind(&answer) == Some(RefusalKind::NotOwner)
+        kind(&answer) == Some(RefusalKind::NotReplica)
     });
     let key = key.expect("half of the keys belong to the other node");
-    let kept = |number| Mint {
-        owners: vec![NodeId(2)],
-        ..mint_in(NARROW_SIBLINGS, &key, number, &nothing)
+    let kept = |number| AssignDot {
+        replicas: vec![NodeId(2)],
+        ..assign_dot_in(NARROW_SIBLINGS, &key, number, &nothing)
     };
-    let not_ours = mint_in(NARROW_SIBLINGS, &key, 1, &nothing);
-    let answer = rig.mutate(Mutation::Mint(not_ours));
-    assert_eq!(kind(&answer), Some(RefusalKind::NotOwner));
-    let first = rig.minted(&kept(1));
-    let both = rig.minted(&kept(2));
+    let not_ours = assign_dot_in(NARROW_SIBLINGS, &key, 1, &nothing);
+    let answer = rig.mutate(Mutation::AssignDot(not_ours));
+    assert_eq!(kind(&answer), Some(RefusalKind::NotReplica));
+    let first = rig.assigned(&kept(1));
+    let both = rig.assigned(&kept(2));
     assert_eq!((numbers(&first), numbers(&both)), (vec![1], vec![1, 2]));
     let hinted = Read {
         hinted: true,
@@ -462,11 +468,11 @@ fn fallback_node_coordinates_writes_and_delivers_them_as_a_hint() {
     assert_eq!(shown.unwrap(), both);
 
     // The hint is delivered. A write that arrives meanwhile waits for the next delivery.
-    let mut courier = Replayer::default();
-    let parcel = courier
-        .parcel(&rig.store, &rig.view, NodeId(1), NodeId(2))
+    let mut replayer = Replayer::default();
+    let batch = replayer
+        .next_batch(&rig.store, &rig.view, NodeId(1), NodeId(2))
         .unwrap();
-    let [item] = &parcel.items[..] else {
+    let [item] = &batch.items[..] else {
         panic!("expected one hint")
     };
     let Operation::Merge(sent) = &item.operation else {
@@ -474,8 +480,8 @@ fn fallback_node_coordinates_writes_and_delivers_them_as_a_hint() {
     };
     let sent = Siblings::unseal(NARROW_SIBLINGS, key.as_bytes(), &sent.record);
     assert_eq!(sent.unwrap(), both);
-    rig.minted(&kept(3));
-    let tasks = courier.handle_answers(&parcel, Some(&[WRITTEN]), NOW_MS, 0);
+    rig.assigned(&kept(3));
+    let tasks = replayer.handle_answers(&batch, Some(&[WRITTEN]), NOW_MS, 0);
     for task in tasks.clone() {
         rig.mutate(Mutation::Task(task));
     }
@@ -483,28 +489,28 @@ fn fallback_node_coordinates_writes_and_delivers_them_as_a_hint() {
         Tally::of(&rig.store).unwrap().waiting,
         [(NodeId(2), 1)].into()
     );
-    let parcel = courier
-        .parcel(&rig.store, &rig.view, NodeId(1), NodeId(2))
+    let batch = replayer
+        .next_batch(&rig.store, &rig.view, NodeId(1), NodeId(2))
         .unwrap();
-    for task in courier.handle_answers(&parcel, Some(&[WRITTEN]), NOW_MS, 0) {
+    for task in replayer.handle_answers(&batch, Some(&[WRITTEN]), NOW_MS, 0) {
         rig.mutate(Mutation::Task(task));
     }
     assert_eq!(Tally::of(&rig.store).unwrap(), Tally::default());
     // A new hint for the key starts under another actor, and does not supersede the first.
-    let anew = rig.minted(&kept(4));
-    assert_eq!(numbers(&anew.merge(&both)), [1, 2, 4]);
+    let fresh = rig.assigned(&kept(4));
+    assert_eq!(numbers(&fresh.merge(&both)), [1, 2, 4]);
 }
 
 #[test]
 fn context_that_contains_siblings_is_refused() {
     let mut rig = Rig::new();
     let mut other = Rig::new();
-    let seen = other.minted(&mint(1, &Siblings::default()));
-    let put = Mint {
+    let seen = other.assigned(&assign_dot(1, &Siblings::default()));
+    let put = AssignDot {
         context: seen.bare().seal(SIBLINGS, b"k"),
-        ..mint(2, &Siblings::default())
+        ..assign_dot(2, &Siblings::default())
     };
-    let answer = rig.mutate(Mutation::Mint(put));
+    let answer = rig.mutate(Mutation::AssignDot(put));
     assert_eq!(kind(&answer), Some(RefusalKind::BadChecksum));
     assert_eq!(rig.record(), Siblings::default());
 }
@@ -533,8 +539,8 @@ fn context_that_would_exceed_the_actor_limit_is_refused() {
     let known = merge(Source::Repair, &actors(0..9_000));
     assert_eq!(rig.mutate(Mutation::Merge(known)), WRITTEN);
     let held = rig.record();
-    let put = mint(1, &actors(9_000..18_000));
-    let answer = rig.mutate(Mutation::Mint(put));
+    let put = assign_dot(1, &actors(9_000..18_000));
+    let answer = rig.mutate(Mutation::AssignDot(put));
     assert_eq!(kind(&answer), Some(RefusalKind::Full));
     assert_eq!(rig.record(), held, "the record changed");
 }
@@ -545,7 +551,7 @@ fn dots_stay_near_the_clock_after_it_is_set_back() {
     // Timestamps keep rising after a clock that was minutes ahead is corrected.
     rig.stamp = Stamp::at(NOW_MS + 20 * 60_000);
     for number in 1..=2 {
-        let record = rig.minted(&mint(number, &Siblings::default()));
+        let record = rig.assigned(&assign_dot(number, &Siblings::default()));
         assert!(record.newest().millis() <= NOW_MS + rig.replica.skew_ms_max);
         assert_eq!(
             record.iter().len(),
@@ -568,8 +574,8 @@ fn merge_that_would_make_the_record_unreplicable_is_refused() {
         };
         let mut record = Siblings::default();
         let nothing = Siblings::default();
-        let minted = record.put(&nothing, (write, false), (actor, Stamp::at(NOW_MS)), 1_000);
-        minted.expect("a put to an empty record failed");
+        let assigned = record.put(&nothing, (write, false), (actor, Stamp::at(NOW_MS)), 1_000);
+        assigned.expect("a put to an empty record failed");
         record
     };
     for number in 1..=4 {
@@ -612,7 +618,7 @@ fn merge_that_would_make_the_record_unreplicable_is_refused() {
 fn listing_marks_a_record_without_values_as_absent() {
     let mut rig = Rig::new();
     assert_eq!(rig.listed(SIBLINGS, b"k"), None);
-    rig.minted(&mint(1, &Siblings::default()));
+    rig.assigned(&assign_dot(1, &Siblings::default()));
     let absent = |rig: &Rig| {
         rig.listed(SIBLINGS, b"k")
             .expect("the key is not listed")
@@ -629,26 +635,26 @@ fn puts_beyond_the_batch_read_budget_are_refused_and_can_be_retried() {
     let mut rig = Rig::new();
     rig.view.value_bytes_max = 8 << 20;
     let nothing = Siblings::default();
-    for owners in [vec![], vec![NodeId(2)]] {
+    for replicas in [vec![], vec![NodeId(2)]] {
         let write = value(SIBLINGS, "k", 1, Bytes::from(vec![1; 7 << 20]));
-        let long = Mint {
+        let long = AssignDot {
             write,
-            owners: owners.clone(),
-            ..mint(1, &nothing)
+            replicas: replicas.clone(),
+            ..assign_dot(1, &nothing)
         };
         assert!(matches!(
-            rig.mutate(Mutation::Mint(long)),
-            Answer::Minted(_)
+            rig.mutate(Mutation::AssignDot(long)),
+            Answer::DotAssigned(_)
         ));
-        let put = Mutation::Mint(Mint {
-            owners,
-            ..mint(2, &nothing)
+        let put = Mutation::AssignDot(AssignDot {
+            replicas,
+            ..assign_dot(2, &nothing)
         });
         let puts = vec![put.clone(); 8];
         let (answers, _) = rig.mutate_all(EPOCH, &puts);
         let is_refused = |a: &&Answer| kind(a) == Some(RefusalKind::Overloaded);
         assert_eq!(answers.iter().filter(is_refused).count(), 5);
-        assert!(matches!(rig.mutate(put), Answer::Minted(_)));
+        assert!(matches!(rig.mutate(put), Answer::DotAssigned(_)));
     }
 }
 
@@ -685,18 +691,18 @@ fn records_beyond_the_batch_read_budget_are_not_read() {
     let mut rig = Rig::new();
     rig.view.value_bytes_max = 8 << 20;
     let nothing = Siblings::default();
-    let brings_nothing = |owners| Merge {
-        owners,
+    let brings_nothing = |replicas| Merge {
+        replicas,
         ..merge(Source::Repair, &nothing)
     };
-    for owners in [vec![], vec![NodeId(2)]] {
-        let long = Mint {
+    for replicas in [vec![], vec![NodeId(2)]] {
+        let long = AssignDot {
             write: value(SIBLINGS, "k", 1, Bytes::from(vec![1; 7 << 20])),
-            owners,
-            ..mint(1, &nothing)
+            replicas,
+            ..assign_dot(1, &nothing)
         };
-        let minted = rig.mutate(Mutation::Mint(long));
-        assert!(matches!(minted, Answer::Minted(_)));
+        let assigned = rig.mutate(Mutation::AssignDot(long));
+        assert!(matches!(assigned, Answer::DotAssigned(_)));
     }
     let compare = Mutation::Compare(Compare {
         bucket: SIBLINGS,
@@ -714,7 +720,7 @@ fn records_beyond_the_batch_read_budget_are_not_read() {
             long: Cell::new(0),
         };
         let batch = batch.iter().map(|asked| (EPOCH, asked));
-        let decided = rig.replica.decide(&store, rig.moment(), batch);
+        let decided = rig.replica.decide(&store, rig.context(), batch);
         let answers = decided.expect("the in-memory store failed").answers;
         let is_refused = |a: &&Answer| kind(a) == Some(RefusalKind::Overloaded);
         assert_eq!(answers.iter().filter(is_refused).count(), 97);
@@ -754,7 +760,7 @@ fn batch_read_budget_counts_records_with_empty_values() {
 #[test]
 fn node_assigns_dots_as_a_new_actor_after_an_aborted_move() {
     let mut rig = Rig::new();
-    let first = rig.minted(&mint(1, &Siblings::default()));
+    let first = rig.assigned(&assign_dot(1, &Siblings::default()));
     let partition = rig.view.hash(SIBLINGS, b"k").partition(2);
     let joint = Joint {
         partition,
@@ -763,8 +769,8 @@ fn node_assigns_dots_as_a_new_actor_after_an_aborted_move() {
     };
     rig.view.table.open(joint, EPOCH);
     rig.view.table.settle(partition, false, EPOCH);
-    let second = rig.minted(&mint(2, &first.context()));
-    let actor = |record: &Siblings| record.iter().next().map(|one| one.minted[0].dot.actor);
+    let second = rig.assigned(&assign_dot(2, &first.context()));
+    let actor = |record: &Siblings| record.iter().next().map(|one| one.dots[0].dot.actor);
     let first = actor(&first).unwrap();
     let second = actor(&second).unwrap();
     assert_eq!(first.incarnation, second.incarnation);

@@ -3,7 +3,7 @@
 use super::*;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::register::message::{
-    Accept, Accepted, Learn, Outbid, Prepare, Promise, ReadRegister, Shown,
+    Accept, Accepted, Learn, Preempted, Prepare, Promise, ReadRegister, Shown,
 };
 use annulet_protocol::register::{Change as Turned, Condition, NewValue, Register, Turn};
 
@@ -18,9 +18,9 @@ fn ballot(number: u64) -> Ballot {
     }
 }
 
-fn outbid(number: u64) -> Answer {
+fn preempted(number: u64) -> Answer {
     let promised = ballot(number);
-    Answer::Outbid(Outbid { promised })
+    Answer::Preempted(Preempted { promised })
 }
 
 fn prepare(number: u64) -> Mutation {
@@ -85,7 +85,7 @@ fn accept(number: u64, value: Option<Bytes>) -> Mutation {
 }
 
 /// An accept in round `number` of the state from round `held`, without its value.
-fn settle(number: u64, held: u64, value: Option<Bytes>) -> Mutation {
+fn accept_held(number: u64, held: u64, value: Option<Bytes>) -> Mutation {
     Mutation::Accept(Box::new(Accept {
         ballot: ballot(number),
         value: Bytes::new(),
@@ -130,7 +130,7 @@ impl Rig {
         let reads = [(EPOCH, &read)];
         let mut read = self
             .replica
-            .read_registers(&self.store, self.moment(), reads);
+            .read_registers(&self.store, self.context(), reads);
         assert_eq!(read.touched, [self.view.hash(STRONG, &KEY)]);
         read.answers.pop().expect("the read has no answer")
     }
@@ -157,8 +157,8 @@ fn promises_and_accepts_are_stored_and_returned() {
         Answer::Promise(Box::new(Promise { promised, accepted }))
     };
     assert_eq!(rig.mutate(prepare(5)), promise(5, None));
-    assert_eq!(rig.mutate(prepare(5)), outbid(5));
-    assert_eq!(rig.mutate(accept(4, text("v"))), outbid(5));
+    assert_eq!(rig.mutate(prepare(5)), preempted(5));
+    assert_eq!(rig.mutate(accept(4, text("v"))), preempted(5));
     let first = accept_of(5, text("v"), Some(6));
     assert_eq!(
         rig.mutate(Mutation::Accept(Box::new(first.clone()))),
@@ -183,7 +183,7 @@ fn promises_and_accepts_are_stored_and_returned() {
         rig.mutate(prepare(7)),
         promise(7, Some(shown(log, text("v"))))
     );
-    assert_eq!(rig.mutate(accept(6, text("w"))), outbid(7));
+    assert_eq!(rig.mutate(accept(6, text("w"))), preempted(7));
     assert_eq!(rig.mutate(accept(8, text("w"))), ACCEPTED, "unprepared");
     assert_eq!(rig.state(), (8, 8, text("w")));
     let answer = rig.mutate(accept(8, text("x")));
@@ -202,8 +202,8 @@ fn acceptor_state_changes_need_a_sync_but_repeats_do_not() {
     ]
     .iter()
     .scan(Rig::strong(), |rig, (mutation, syncs)| {
-        let moment = rig.moment();
-        let decided = rig.replica.decide(&rig.store, moment, [(EPOCH, mutation)]);
+        let context = rig.context();
+        let decided = rig.replica.decide(&rig.store, context, [(EPOCH, mutation)]);
         let decided = decided.expect("the in-memory store failed");
         assert_eq!(decided.touched, [rig.view.hash(STRONG, &KEY)]);
         let needs = decided.needs_sync;
@@ -223,13 +223,13 @@ fn later_mutations_of_a_batch_see_the_earlier_ones() {
         prepare(5),
         prepare(4),
         accept(5, long(1)),
-        settle(6, 5, long(1)),
+        accept_held(6, 5, long(1)),
         prepare(6),
         prepare(7),
     ];
     let (answers, _) = rig.mutate_all(EPOCH, &batch);
-    assert_eq!(answers[1], outbid(5));
-    assert_eq!(answers[2..5], [ACCEPTED, ACCEPTED, outbid(6)]);
+    assert_eq!(answers[1], preempted(5));
+    assert_eq!(answers[2..5], [ACCEPTED, ACCEPTED, preempted(6)]);
     assert_eq!(rig.state(), (7, 6, long(1)));
 }
 
@@ -241,8 +241,8 @@ fn large_value_is_stored_separately_and_not_returned_or_rewritten() {
         rig.store.read(Family::Values, &keys).remove(0)
     };
     assert_eq!(rig.mutate(accept(5, long(1))), ACCEPTED);
-    let apart = values(&rig);
-    assert!(matches!(&apart, Ok(Some(value)) if value.len() == LONG + 32));
+    let separate = values(&rig);
+    assert!(matches!(&separate, Ok(Some(value)) if value.len() == LONG + 32));
     let Answer::Promise(promise) = rig.mutate(prepare(6)) else {
         panic!("a higher ballot was not promised");
     };
@@ -252,8 +252,8 @@ fn large_value_is_stored_separately_and_not_returned_or_rewritten() {
         panic!("the read returned no register");
     };
     assert_eq!(promise.accepted.and_then(|shown| shown.value), None);
-    let (answers, _) = rig.mutate_all(EPOCH, &[settle(6, 5, long(1))]);
-    assert_eq!((answers, values(&rig)), (vec![ACCEPTED], apart));
+    let (answers, _) = rig.mutate_all(EPOCH, &[accept_held(6, 5, long(1))]);
+    assert_eq!((answers, values(&rig)), (vec![ACCEPTED], separate));
     assert_eq!(rig.mutate(accept(7, text("short"))), ACCEPTED);
     assert_eq!(values(&rig), Ok(None));
     assert_eq!(rig.mutate(learn(8, long(2))), WRITTEN);
@@ -292,23 +292,23 @@ fn accept_without_a_value_requires_the_exact_held_ballot() {
     let lacking = Answer::Lacking(annulet_protocol::message::Lacking {});
     let mut rig = Rig::strong();
     assert_eq!(
-        rig.mutate(settle(6, 5, long(1))),
+        rig.mutate(accept_held(6, 5, long(1))),
         lacking,
         "nothing was accepted"
     );
     rig.mutate(accept(3, long(3)));
     assert_eq!(
-        rig.mutate(settle(6, 5, long(1))),
+        rig.mutate(accept_held(6, 5, long(1))),
         lacking,
         "an older ballot is held"
     );
     rig.mutate(accept(5, long(1)));
     // A different value under the same ballot is a bug in the proposer.
-    assert_eq!(rig.mutate(settle(6, 5, long(2))), lacking);
-    assert_eq!(rig.mutate(settle(6, 5, long(1))), ACCEPTED);
-    assert_eq!(rig.mutate(settle(6, 5, long(1))), ACCEPTED, "again");
+    assert_eq!(rig.mutate(accept_held(6, 5, long(2))), lacking);
+    assert_eq!(rig.mutate(accept_held(6, 5, long(1))), ACCEPTED);
+    assert_eq!(rig.mutate(accept_held(6, 5, long(1))), ACCEPTED, "again");
     assert_eq!(
-        rig.mutate(settle(7, 5, long(1))),
+        rig.mutate(accept_held(7, 5, long(1))),
         lacking,
         "a newer ballot is held"
     );
@@ -324,7 +324,7 @@ fn learn_preserves_a_higher_promise() {
     assert_eq!(rig.mutate(learn(4, text("u"))), WRITTEN, "older");
     assert_eq!(rig.state(), (9, 5, text("v")));
     // The proposer cannot count this replica, because the higher promise came first.
-    assert_eq!(rig.mutate(accept(5, text("v"))), outbid(9));
+    assert_eq!(rig.mutate(accept(5, text("v"))), preempted(9));
     assert_eq!(rig.mutate(learn(12, text("w"))), WRITTEN);
     assert_eq!(rig.state(), (12, 12, text("w")));
 }
@@ -418,20 +418,20 @@ fn corrupt_register_refuses_every_operation() {
     let mut rig = Rig::strong();
     rig.mutate(accept(5, text("v")));
     let key = rig.storage_key(STRONG, "k");
-    let damaged = Bytes::from_static(b"\x03damage");
-    let batch = vec![Change::Put(Family::Records, key.clone(), damaged)];
+    let corrupt = Bytes::from_static(b"\x03damage");
+    let batch = vec![Change::Put(Family::Records, key.clone(), corrupt)];
     rig.store.write(batch).expect("the in-memory store failed");
-    let kind = Some(RefusalKind::Damaged);
+    let kind = Some(RefusalKind::Corrupt);
     assert_eq!(refused(&rig.register(None)), kind);
     for mutation in [prepare(9), accept(9, None), learn(9, text("w"))] {
         assert_eq!(refused(&rig.mutate(mutation)), kind);
     }
     // No other replica knows this acceptor's promises, so repair never asks for the register.
     let mut restorer = crate::repair::corruption::CorruptionRepair::new(0);
-    restorer.note(key.clone(), 0);
+    restorer.record(key.clone(), 0);
     assert_eq!(restorer.due(&rig.view, NodeId(1), NOW_MS), None);
     assert_eq!(restorer.count(), 1, "the corruption was forgotten");
-    assert!(!restorer.note(key, 0), "once");
+    assert!(!restorer.record(key, 0), "once");
 }
 
 #[test]
@@ -440,11 +440,11 @@ fn corrupt_registers_do_not_block_repair_of_other_records() {
     let mut restorer = crate::repair::corruption::CorruptionRepair::new(0);
     // More corrupt registers than the repairer can track.
     for number in 0..10_100 {
-        restorer.note(rig.storage_key(STRONG, &number.to_string()), 0);
+        restorer.record(rig.storage_key(STRONG, &number.to_string()), 0);
     }
     assert_eq!(restorer.due(&rig.view, NodeId(1), NOW_MS), None);
     let key = rig.storage_key(GROUP, "k");
-    assert!(restorer.note(key.clone(), 0));
+    assert!(restorer.record(key.clone(), 0));
     let inquiry = restorer.due(&rig.view, NodeId(1), NOW_MS);
     assert_eq!(inquiry.map(|inquiry| inquiry.key), Some(key));
 }
@@ -454,16 +454,16 @@ fn register_that_is_readable_again_no_longer_counts_as_corrupt() {
     let mut rig = Rig::strong();
     rig.mutate(accept(5, long(7)));
     let keys = ["k", "other"].map(|key| rig.storage_key(STRONG, key));
-    let damaged = Change::Put(Family::Records, keys[1].clone(), text("damage").unwrap());
-    rig.store.write(vec![damaged]).unwrap();
+    let corrupt = Change::Put(Family::Records, keys[1].clone(), text("damage").unwrap());
+    rig.store.write(vec![corrupt]).unwrap();
     let flip = || {
         let bit = |value: &mut Vec<u8>| *value.last_mut().unwrap() ^= 1;
-        rig.store.damage(Family::Values, &keys[0], bit);
+        rig.store.corrupt(Family::Values, &keys[0], bit);
     };
     flip();
     let mut restorer = crate::repair::corruption::CorruptionRepair::new(0);
     for key in &keys {
-        restorer.note(key.clone(), 0);
+        restorer.record(key.clone(), 0);
     }
     assert_eq!(restorer.due(&rig.view, NodeId(1), NOW_MS), None);
     let mut known = || {
@@ -484,7 +484,7 @@ fn sweep_leaves_registers_unchanged() {
         sweep.step(&rig.store, &rig.view, u64::MAX).expect("reads")
     };
     let found = look(&rig);
-    assert_eq!((found.tasks, found.damaged), (vec![], vec![]));
+    assert_eq!((found.tasks, found.corrupt), (vec![], vec![]));
 }
 
 #[test]
@@ -573,17 +573,17 @@ fn only_a_new_state_is_reported_to_watchers() {
         (prepare(1), false),
         (accept(1, long(1)), true),
         (prepare(2), false),
-        (settle(2, 1, long(1)), false),
+        (accept_held(2, 1, long(1)), false),
         (learn_of(3, 1, long(1)), false),
         (learn(4, long(2)), true),
         (accept(5, None), true),
     ] {
         let decided = rig
             .replica
-            .decide(&rig.store, rig.moment(), [(EPOCH, &mutation)]);
+            .decide(&rig.store, rig.context(), [(EPOCH, &mutation)]);
         let replaced = decided.unwrap().replaced;
         assert_eq!(
-            crate::changes::is_visible(&replaced[0]),
+            crate::watch::is_visible(&replaced[0]),
             is_reported,
             "{mutation:?}"
         );

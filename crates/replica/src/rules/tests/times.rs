@@ -111,8 +111,8 @@ fn a_touch_is_checked_like_a_write() {
         unreachable!("`touch` returns a touch");
     };
     touch.expiry.at_ms += 1;
-    let damaged = rig.mutate(Mutation::Touch(touch));
-    assert_eq!(refused(&damaged), Some(RefusalKind::BadChecksum));
+    let corrupt = rig.mutate(Mutation::Touch(touch));
+    assert_eq!(refused(&corrupt), Some(RefusalKind::BadChecksum));
     assert_eq!(rig.expiry_ms("k"), None);
 }
 
@@ -191,10 +191,10 @@ fn header_only_repair_write_is_accepted_only_after_expiry() {
         refused(&rig.write(&first_hand)),
         Some(RefusalKind::BadChecksum)
     );
-    let mut damaged = gone.clone();
-    damaged.record.head.version.stamp = Stamp::at(1);
+    let mut corrupt = gone.clone();
+    corrupt.record.head.version.stamp = Stamp::at(1);
     assert_eq!(
-        refused(&rig.write(&damaged)),
+        refused(&rig.write(&corrupt)),
         Some(RefusalKind::BadChecksum)
     );
     rig.write(&put(GROUP, "k", NOW_MS - 1, Some(vec![7; 5_000].into())));
@@ -250,7 +250,7 @@ fn hints_are_not_quarantined_for_their_age() {
     let hint = Hint {
         bucket: GROUP,
         key: write.key.clone(),
-        owners: vec![NodeId(2)],
+        targets: vec![NodeId(2)],
         source: Source::FirstHand,
         record: write.record,
     };
@@ -258,7 +258,7 @@ fn hints_are_not_quarantined_for_their_age() {
     rig.now_ms += 100 * annulet_protocol::limits::GRACE_MS;
     assert_eq!(rig.sweep(), 0);
     let tally = crate::hints::store::Tally::of(&rig.store).unwrap();
-    assert_eq!((tally.aside, tally.waiting.len()), (0, 1));
+    assert_eq!((tally.quarantined, tally.waiting.len()), (0, 1));
 }
 
 #[test]
@@ -280,13 +280,13 @@ fn full_disk_accepts_only_deletes_repairs_and_touches() {
 /// Repairs a corrupt record from the other replica's `answer`, and returns what is then stored.
 fn restored(rig: &mut Rig, restorer: &mut CorruptionRepair, answer: Answer) -> Option<Answer> {
     let key = rig.storage_key(GROUP, "k");
-    assert!(restorer.note(key.clone(), rig.now_ms));
-    assert!(!restorer.note(key, rig.now_ms), "once");
+    assert!(restorer.record(key.clone(), rig.now_ms));
+    assert!(!restorer.record(key, rig.now_ms), "once");
     let due = restorer.due(&rig.view, NodeId(1), rig.now_ms);
     assert_eq!(due, None, "repair should wait for operations in flight");
     rig.now_ms += restorer.wait_ms;
     let inquiry = restorer.due(&rig.view, NodeId(1), rig.now_ms).unwrap();
-    assert_eq!(inquiry.owners[..], [NodeId(2)]);
+    assert_eq!(inquiry.replicas[..], [NodeId(2)]);
     assert_eq!(
         restorer.due(&rig.view, NodeId(1), rig.now_ms),
         None,
@@ -316,7 +316,7 @@ fn corrupt_record_is_restored_from_the_other_replicas() {
             let mut rig = Rig::new();
             rig.write(&put(GROUP, "k", NOW_MS, value.clone()));
             let key = rig.storage_key(GROUP, "k");
-            rig.store.damage(family, &key, |bytes| bytes[5] ^= 1);
+            rig.store.corrupt(family, &key, |bytes| bytes[5] ^= 1);
             let answer = restored(&mut rig, &mut CorruptionRepair::default(), answer);
             assert_eq!(answer, expected, "{family:?}");
         }
@@ -329,7 +329,7 @@ fn corrupt_record_that_no_other_replica_has_is_removed() {
     rig.write(&put(GROUP, "k", NOW_MS, text("v")));
     let key = rig.storage_key(GROUP, "k");
     rig.store
-        .damage(Family::Records, &key, |bytes| bytes[5] ^= 1);
+        .corrupt(Family::Records, &key, |bytes| bytes[5] ^= 1);
     let absent = Answer::Absent(Absent::default());
     let answer = restored(&mut rig, &mut CorruptionRepair::default(), absent.clone());
     assert_eq!(answer, Some(absent));
@@ -344,9 +344,9 @@ fn corruption_repair_skips_a_key_without_other_replicas() {
     let key = (0..)
         .map(|n| format!("key {n}"))
         .find(|key| ReplicaSet::of(&rig.view, bucket, hash(key)).contains(NodeId(1)));
-    restorer.note(rig.storage_key(NARROW, &key.unwrap()), 0);
+    restorer.record(rig.storage_key(NARROW, &key.unwrap()), 0);
     let other = rig.storage_key(GROUP, "k");
-    restorer.note(other.clone(), 1);
+    restorer.record(other.clone(), 1);
     rig.now_ms += restorer.wait_ms;
     let inquiry = restorer.due(&rig.view, NodeId(1), rig.now_ms);
     assert_eq!(inquiry.map(|inquiry| inquiry.key), Some(other));
@@ -358,7 +358,7 @@ fn unanswered_inquiry_does_not_block_repair_of_other_records() {
     let rig = Rig::new();
     let mut restorer = CorruptionRepair::new(0);
     for key in 0..12 {
-        restorer.note(rig.storage_key(GROUP, &key.to_string()), 0);
+        restorer.record(rig.storage_key(GROUP, &key.to_string()), 0);
     }
     let mut asked = std::collections::BTreeSet::new();
     for turn in 0..12 {

@@ -30,8 +30,8 @@ const ACCEPTED: u8 = 1;
 const RESERVED: u8 = 1 << 1;
 const TOMBSTONE: u8 = 1 << 2;
 const HAS_EXPIRY: u8 = 1 << 3;
-const VALUE_APART: u8 = 1 << 4;
-const KNOWN_FLAGS: u8 = ACCEPTED | RESERVED | TOMBSTONE | HAS_EXPIRY | VALUE_APART;
+const VALUE_SEPARATE: u8 = 1 << 4;
+const KNOWN_FLAGS: u8 = ACCEPTED | RESERVED | TOMBSTONE | HAS_EXPIRY | VALUE_SEPARATE;
 
 /// A register in its stored form.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ impl StoredRegister {
     /// Pairs a register with its value, which is inline if it is small.
     pub fn of(register: Register, value: &Bytes) -> Self {
         let value = if value.len() > INLINE_VALUE_BYTES_MAX {
-            StoredValue::Apart(value.len() as u64)
+            StoredValue::Separate(value.len() as u64)
         } else {
             StoredValue::Inline(value.clone())
         };
@@ -57,8 +57,8 @@ impl StoredRegister {
     }
 
     /// Whether the value is stored separately.
-    pub fn is_apart(&self) -> bool {
-        matches!(self.value, StoredValue::Apart(_))
+    pub fn is_separate(&self) -> bool {
+        matches!(self.value, StoredValue::Separate(_))
     }
 }
 
@@ -67,7 +67,7 @@ pub fn encode(acceptor: &Stored) -> Bytes {
     let behind = acceptor.accepted().map_or(0, |accepted| {
         let inline = match &accepted.value.value {
             StoredValue::Inline(value) => value.len(),
-            StoredValue::Apart(_) | StoredValue::Gone => 0,
+            StoredValue::Separate(_) | StoredValue::Gone => 0,
         };
         accepted.value.register.log.bytes().len() + inline
     });
@@ -124,7 +124,7 @@ fn flags(accepted: Option<&Accepted<StoredRegister>>) -> u8 {
             | flag(accepted.next.is_some(), RESERVED)
             | flag(head.kind == Kind::Tombstone, TOMBSTONE)
             | flag(head.expires_at_ms.is_some(), HAS_EXPIRY)
-            | flag(accepted.value.is_apart(), VALUE_APART)
+            | flag(accepted.value.is_separate(), VALUE_SEPARATE)
     })
 }
 
@@ -160,7 +160,7 @@ pub fn decode(mut bytes: Bytes) -> Result<Stored, String> {
     };
     let register = take_register(&mut bytes, flags).map_err(cut)?;
     let length = register.head.length as usize;
-    let value = match flags & VALUE_APART {
+    let value = match flags & VALUE_SEPARATE {
         0 if bytes.len() == length => StoredValue::Inline(bytes),
         0 => {
             return Err("a stored register's value does not match the length in its header".into());
@@ -168,7 +168,7 @@ pub fn decode(mut bytes: Bytes) -> Result<Stored, String> {
         _ if bytes.has_remaining() => {
             return Err("a stored register has trailing bytes".into());
         }
-        _ => StoredValue::Apart(length as u64),
+        _ => StoredValue::Separate(length as u64),
     };
     let log = register
         .log
@@ -361,9 +361,9 @@ mod tests {
             .log;
         assert_eq!(entry.len(), HEAD_BYTES_MAX + log.bytes().len() + 1);
         for bit in 0..entry.len() * 8 {
-            let mut damaged = entry.to_vec();
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            assert!(decode(damaged.into()).is_err(), "bit {bit}");
+            let mut corrupt = entry.to_vec();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            assert!(decode(corrupt.into()).is_err(), "bit {bit}");
         }
     }
 

@@ -11,18 +11,18 @@
 //! [`Values`]: crate::storage::Family::Values
 
 use super::{INLINE_VALUE_BYTES_MAX, seal, unseal};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::siblings::Siblings;
+use annulet_protocol::timestamp::Stamp;
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The format byte of a `siblings` record.
 pub(crate) const FORMAT: u8 = 5;
-const APART: u8 = 1;
+const SEPARATE: u8 = 1;
 const TENURE: u8 = 1 << 1;
 const CHANGED: u8 = 1 << 2;
-const KNOWN_FLAGS: u8 = APART | TENURE | CHANGED;
+const KNOWN_FLAGS: u8 = SEPARATE | TENURE | CHANGED;
 /// The maximum size of the prefix that precedes the record.
 const HEAD_BYTES_MAX: usize = 34;
 
@@ -32,14 +32,14 @@ pub struct StoredSiblings {
     /// The record, without its values if they are stored separately.
     pub record: Siblings,
     /// The reference to the values, if they are stored separately.
-    pub apart: Option<Apart>,
+    pub separate: Option<Separate>,
     /// Node-local state.
     pub marks: Marks,
 }
 
 /// A reference to separately stored values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Apart {
+pub struct Separate {
     /// The checksum of the record with its values, which ties the two entries together.
     pub checksum: u64,
     /// The total size of the values.
@@ -59,19 +59,19 @@ pub struct Marks {
 }
 
 /// Encodes a record as its entry and, if they are large, its separate values.
-pub fn encode(record: &Siblings, marks: Marks) -> (Bytes, Option<(Apart, Bytes)>) {
+pub fn encode(record: &Siblings, marks: Marks) -> (Bytes, Option<(Separate, Bytes)>) {
     let value_bytes = record.value_bytes();
     if value_bytes <= INLINE_VALUE_BYTES_MAX {
         return (encode_whole(record, marks), None);
     }
     let mut values = record.encode_behind(&[0; 8]);
-    let apart = Apart {
+    let separate = Separate {
         checksum: xxh3_64(&values[8..]),
         value_bytes: value_bytes as u64,
     };
-    values[..8].copy_from_slice(&apart.checksum.to_be_bytes());
-    let entry = encode_apart(record, apart, marks);
-    (entry, Some((apart, values.into())))
+    values[..8].copy_from_slice(&separate.checksum.to_be_bytes());
+    let entry = encode_separate(record, separate, marks);
+    (entry, Some((separate, values.into())))
 }
 
 /// Encodes a record as one entry, whatever the size of its values.
@@ -80,24 +80,24 @@ pub fn encode_whole(record: &Siblings, marks: Marks) -> Bytes {
 }
 
 /// Encodes the entry of a record whose values are stored separately.
-pub fn encode_apart(record: &Siblings, apart: Apart, marks: Marks) -> Bytes {
-    seal(record.encode_bare_behind(&head(marks, Some(apart))))
+pub fn encode_separate(record: &Siblings, separate: Separate, marks: Marks) -> Bytes {
+    seal(record.encode_bare_behind(&head(marks, Some(separate))))
 }
 
 /// The prefix that precedes the record.
-fn head(marks: Marks, apart: Option<Apart>) -> SmallVec<[u8; HEAD_BYTES_MAX]> {
+fn head(marks: Marks, separate: Option<Separate>) -> SmallVec<[u8; HEAD_BYTES_MAX]> {
     let Marks { tenure, changed } = marks;
     let flag = |on: bool, flag: u8| if on { flag } else { 0 };
-    let flags = flag(apart.is_some(), APART)
+    let flags = flag(separate.is_some(), SEPARATE)
         | flag(tenure.is_some(), TENURE)
         | flag(changed.is_some(), CHANGED);
     let mut head = SmallVec::from_slice(&[FORMAT, flags]);
     for stamp in [tenure, changed].into_iter().flatten() {
         head.extend_from_slice(&stamp.0.to_be_bytes());
     }
-    if let Some(apart) = apart {
-        head.extend_from_slice(&apart.checksum.to_be_bytes());
-        head.extend_from_slice(&apart.value_bytes.to_be_bytes());
+    if let Some(separate) = separate {
+        head.extend_from_slice(&separate.checksum.to_be_bytes());
+        head.extend_from_slice(&separate.value_bytes.to_be_bytes());
     }
     head
 }
@@ -107,14 +107,14 @@ fn head(marks: Marks, apart: Option<Apart>) -> SmallVec<[u8; HEAD_BYTES_MAX]> {
 /// # Errors
 /// If it is corrupt, or was written by a newer release.
 pub fn decode(bytes: Bytes) -> Result<StoredSiblings, String> {
-    let (marks, apart, bytes) = open(bytes)?;
+    let (marks, separate, bytes) = open(bytes)?;
     let record = Siblings::decode(&bytes).map_err(|error| error.to_string())?;
-    if apart.is_some() && record.value_bytes() > 0 {
+    if separate.is_some() && record.value_bytes() > 0 {
         return Err("a stored record has both inline and separate values".into());
     }
     Ok(StoredSiblings {
         record,
-        apart,
+        separate,
         marks,
     })
 }
@@ -129,7 +129,7 @@ pub fn first_expiry_ms(bytes: Bytes) -> Result<Option<u64>, String> {
 }
 
 /// Verifies an entry, and splits it into its prefix fields and the encoded record.
-fn open(mut bytes: Bytes) -> Result<(Marks, Option<Apart>, Bytes), String> {
+fn open(mut bytes: Bytes) -> Result<(Marks, Option<Separate>, Bytes), String> {
     let read = |e: bytes::TryGetError| format!("a stored record is truncated: {e}");
     unseal(&mut bytes)?;
     let format = bytes.try_get_u8().map_err(read)?;
@@ -148,24 +148,24 @@ fn open(mut bytes: Bytes) -> Result<(Marks, Option<Apart>, Bytes), String> {
         tenure: number(TENURE)?.map(Stamp),
         changed: number(CHANGED)?.map(Stamp),
     };
-    let apart = match (number(APART)?, number(APART)?) {
-        (Some(checksum), Some(value_bytes)) => Some(Apart {
+    let separate = match (number(SEPARATE)?, number(SEPARATE)?) {
+        (Some(checksum), Some(value_bytes)) => Some(Separate {
             checksum,
             value_bytes,
         }),
         _ => None,
     };
-    Ok((marks, apart, bytes))
+    Ok((marks, separate, bytes))
 }
 
 /// Decodes the full record from its separate values.
 ///
 /// # Errors
 /// If they are corrupt, or belong to another entry.
-pub fn decode_values(mut bytes: Bytes, apart: Apart) -> Result<Siblings, String> {
+pub fn decode_values(mut bytes: Bytes, separate: Separate) -> Result<Siblings, String> {
     let read = |e: bytes::TryGetError| format!("stored values are truncated: {e}");
     let found = bytes.try_get_u64().map_err(read)?;
-    if found != apart.checksum || xxh3_64(&bytes) != found {
+    if found != separate.checksum || xxh3_64(&bytes) != found {
         return Err("stored values are corrupt or belong to another record".into());
     }
     Siblings::decode(&bytes).map_err(|error| error.to_string())
@@ -218,10 +218,10 @@ mod tests {
         assert_eq!(entry[..2], [5, 6]);
         assert_eq!(entry[10..18], 7_u64.to_be_bytes());
         let (entry, values) = encode(&record(4_097), marks);
-        let (apart, values) = values.expect("large values were not stored separately");
+        let (separate, values) = values.expect("large values were not stored separately");
         assert_eq!(entry[..2], [5, 3]);
-        assert_eq!(apart.value_bytes, 4_097);
-        assert_eq!(values[..8], apart.checksum.to_be_bytes());
+        assert_eq!(separate.value_bytes, 4_097);
+        assert_eq!(values[..8], separate.checksum.to_be_bytes());
     }
 
     proptest! {
@@ -234,13 +234,13 @@ mod tests {
             let (entry, values) = encode(&record, marks);
             let stored = decode(entry).expect("just encoded");
             prop_assert_eq!(stored.marks, marks);
-            match (stored.apart, values) {
+            match (stored.separate, values) {
                 (None, None) => prop_assert_eq!(stored.record, record.clone()),
-                (Some(apart), Some((same, values))) => {
-                    prop_assert_eq!(apart, same);
+                (Some(separate), Some((same, values))) => {
+                    prop_assert_eq!(separate, same);
                     prop_assert_eq!(&stored.record, &record.bare());
-                    prop_assert_eq!(decode_values(values, apart), Ok(record.clone()));
-                    let again = encode_apart(&record.bare(), apart, marks);
+                    prop_assert_eq!(decode_values(values, separate), Ok(record.clone()));
+                    let again = encode_separate(&record.bare(), separate, marks);
                     prop_assert_eq!(decode(again).expect("just encoded"), stored);
                 }
                 _ => prop_assert!(false, "the entry and its separate values disagree"),
@@ -253,19 +253,19 @@ mod tests {
         fn corruption_is_detected_and_never_panics(
             bytes in prop::collection::vec(any::<u8>(), 0..200), bit: prop::sample::Index
         ) {
-            let apart = Apart { checksum: 7, value_bytes: 3 };
+            let separate = Separate { checksum: 7, value_bytes: 3 };
             let _ = decode(bytes.clone().into());
-            let _ = decode_values(bytes.into(), apart);
+            let _ = decode_values(bytes.into(), separate);
             let (entry, values) = encode(&record(4_097), Marks::default());
             let flip = |bytes: &Bytes| {
-                let mut damaged = bytes.to_vec();
-                let bit = bit.index(damaged.len() * 8);
-                damaged[bit / 8] ^= 1 << (bit % 8);
-                Bytes::from(damaged)
+                let mut corrupt = bytes.to_vec();
+                let bit = bit.index(corrupt.len() * 8);
+                corrupt[bit / 8] ^= 1 << (bit % 8);
+                Bytes::from(corrupt)
             };
             prop_assert!(decode(flip(&entry)).is_err());
-            let (apart, values) = values.expect("large values were not stored separately");
-            prop_assert!(decode_values(flip(&values), apart).is_err());
+            let (separate, values) = values.expect("large values were not stored separately");
+            prop_assert!(decode_values(flip(&values), separate).is_err());
         }
     }
 }

@@ -31,12 +31,12 @@ fn newcomer(id: u64) -> Member {
 #[test]
 fn decommission_removes_a_voter_but_leaves_the_table_unchanged() {
     let view = first(4);
-    let keeper = view.tip.keepers[0];
-    let after = made(&view, &leave(keeper));
-    assert_eq!(after.member(keeper).unwrap().state, MemberState::Leaving);
-    assert!(!after.tip.keepers.contains(&keeper));
+    let voter = view.tip.keepers[0];
+    let after = made(&view, &leave(voter));
+    assert_eq!(after.member(voter).unwrap().state, MemberState::Leaving);
+    assert!(!after.tip.keepers.contains(&voter));
     assert_eq!(after.table.regions, view.table.regions);
-    let again = propose_member(&after, CHANGE, &leave(keeper), &[]);
+    let again = propose_member(&after, CHANGE, &leave(voter), &[]);
     assert!(matches!(again, Err(Rejection::Conflict(_))), "{again:?}");
     let stranger = propose_member(&view, CHANGE, &leave(NodeId(99)), &[]);
     assert!(

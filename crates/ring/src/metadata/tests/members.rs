@@ -39,12 +39,12 @@ fn index(view: &View, id: u64) -> u32 {
 }
 
 /// The step from a partition's preference list in `region` to `owners`.
-fn between(view: &View, region: &str, partition: u32, owners: &[u64]) -> Option<Step> {
+fn between(view: &View, region: &str, partition: u32, replicas: &[u64]) -> Option<Step> {
     let mut tables = view.table.regions.iter();
     let table = tables.find(|table| table.region == region);
     let have = table.into_iter().flat_map(|table| table.list(partition));
     let have: Vec<_> = have.map(|index| index as u32).collect();
-    let next: Vec<_> = owners.iter().map(|id| index(view, *id)).collect();
+    let next: Vec<_> = replicas.iter().map(|id| index(view, *id)).collect();
     Step::between(&have, &next)
 }
 
@@ -56,11 +56,11 @@ fn takes(partition: u32, region: &str, step: Step) -> ListChange {
     })
 }
 
-fn opened(view: &View, partition: u32, owners: &[u64]) -> ListChange {
+fn opened(view: &View, partition: u32, replicas: &[u64]) -> ListChange {
     takes(
         partition,
         "",
-        between(view, "", partition, owners).expect("not a single step"),
+        between(view, "", partition, replicas).expect("not a single step"),
     )
 }
 
@@ -76,7 +76,7 @@ fn record(view: &View, change: impl FnOnce(&mut EpochRecord)) -> EpochRecord {
     let mut record = EpochRecord {
         number: view.epoch + 1,
         before: view.tip.hash,
-        keepers: view.tip.keepers.clone(),
+        voters: view.tip.keepers.clone(),
         ..EpochRecord::default()
     };
     change(&mut record);
@@ -108,9 +108,9 @@ fn grown() -> (View, Vec<u64>) {
 }
 
 fn list(view: &View, partition: u32) -> Vec<u64> {
-    let (from, _) = KeyHash::arc(partition, view.table.partitions);
-    let owners = ReplicaSet::of(view, &view.buckets[0], from);
-    let nodes = owners.regions.iter().flat_map(|list| &list.nodes);
+    let (from, _) = KeyHash::token_range(partition, view.table.partitions);
+    let replicas = ReplicaSet::of(view, &view.buckets[0], from);
+    let nodes = replicas.regions.iter().flat_map(|list| &list.nodes);
     nodes.map(|node| node.0).collect()
 }
 
@@ -148,7 +148,7 @@ fn member_state_transitions_are_validated() {
     assert!(why(members(&grown, std::slice::from_ref(&leaves))).contains("metadata voter"));
     let without = record(&grown, |record| {
         record.members = vec![leaves];
-        record.keepers = [20, 30, 40].map(NodeId).to_vec();
+        record.voters = [20, 30, 40].map(NodeId).to_vec();
     });
     let leaving = apply(&grown, &without).unwrap();
     assert_eq!(leaving.members[0].state, MemberState::Leaving);
@@ -175,12 +175,12 @@ fn preference_list_changes_through_a_joint_configuration() {
         before,
         "the list changed before the move finished"
     );
-    let (from, _) = KeyHash::arc(0, 4);
-    let owners = ReplicaSet::of(&joint, &joint.buckets[0], from);
-    let to_be = owners.next.as_ref().expect("the partition is not joint");
+    let (from, _) = KeyHash::token_range(0, 4);
+    let replicas = ReplicaSet::of(&joint, &joint.buckets[0], from);
+    let to_be = replicas.next.as_ref().expect("the partition is not joint");
     assert_eq!(to_be[0].nodes[..], next.map(NodeId));
-    assert_eq!(owners.epoch, joint.epoch);
-    assert!(owners.contains(NodeId(20)) && owners.contains(NodeId(before[2])));
+    assert_eq!(replicas.epoch, joint.epoch);
+    assert!(replicas.contains(NodeId(20)) && replicas.contains(NodeId(before[2])));
     let narrow = Bucket {
         replicas: 2,
         ..joint.buckets[0].clone()
@@ -188,7 +188,7 @@ fn preference_list_changes_through_a_joint_configuration() {
     let narrow = ReplicaSet::of(&joint, &narrow, from);
     assert_eq!(narrow.next, None, "the first two replicas do not change");
     assert!(!narrow.contains(NodeId(20)));
-    let (other, _) = KeyHash::arc(1, 4);
+    let (other, _) = KeyHash::token_range(1, 4);
     let others = ReplicaSet::of(&joint, &joint.buckets[0], other);
     assert_eq!(
         (others.next, others.epoch),
@@ -228,7 +228,7 @@ fn a_move_that_breaks_a_rule_is_refused() {
     assert_eq!(two, None, "two changes in a prefix are not a single step");
     let last = |id| Step::Replaced {
         position: 2,
-        owner: index(&view, id),
+        replica: index(&view, id),
     };
     assert!(open(last(50)).contains("not a member"));
     assert!(open(last(before[1])).contains("invalid next preference list"));
@@ -263,8 +263,10 @@ fn replica_indices_in_a_record_refer_to_the_previous_member_list() {
         record.lists = vec![opened(&idle, 0, &[before[0], before[1], 20])];
     });
     let joint = apply(&idle, &both).unwrap();
-    let owners = joint.table.joint[0].next.iter();
-    let ids: Vec<_> = owners.map(|at| joint.members[*at as usize].id.0).collect();
+    let replicas = joint.table.joint[0].next.iter();
+    let ids: Vec<_> = replicas
+        .map(|at| joint.members[*at as usize].id.0)
+        .collect();
     assert_eq!(ids, [before[0], before[1], 20]);
     let gone = record(&idle, |record| {
         record.members = vec![left(5)];
@@ -282,19 +284,19 @@ fn region_table_exists_only_while_the_region_has_replicas() {
     };
     let view = members(&view, &[MemberChange::Joined(far.clone())]).unwrap();
     let view = members(&view, &[set(&far, MemberState::Active)]).unwrap();
-    let first = |view: &View, owners: &[u64]| {
+    let first = |view: &View, replicas: &[u64]| {
         takes(
             0,
             "far",
-            between(view, "far", 0, owners).expect("not a single step"),
+            between(view, "far", 0, replicas).expect("not a single step"),
         )
     };
     let joint = lists(&view, &[first(&view, &[50])]).unwrap();
     assert_eq!(joint.table.regions.len(), 2);
-    let (from, _) = KeyHash::arc(0, 4);
-    let owners = ReplicaSet::of(&joint, &joint.buckets[0], from);
+    let (from, _) = KeyHash::token_range(0, 4);
+    let replicas = ReplicaSet::of(&joint, &joint.buckets[0], from);
     assert_eq!(
-        (owners.regions.len(), owners.next.map(|next| next.len())),
+        (replicas.regions.len(), replicas.next.map(|next| next.len())),
         (1, Some(2))
     );
     let busy = lists(&joint, &[takes(0, "", Step::Removed { position: 0 })]);

@@ -34,7 +34,7 @@ pub(super) fn improve(region: &Region, lists: &mut [u32]) {
     for partition in 0..partitions {
         if table.is_crowded(partition) {
             for position in 0..zones {
-                table.note(partition, position);
+                table.record(partition, position);
             }
         }
     }
@@ -80,7 +80,7 @@ impl Table<'_> {
             .any(|&count| count > 1)
     }
 
-    fn note(&mut self, partition: usize, position: usize) {
+    fn record(&mut self, partition: usize, position: usize) {
         let zone = self.zone_at(partition, position);
         self.crowded[position * self.zones + zone].push(partition);
     }
@@ -102,7 +102,7 @@ impl Table<'_> {
                 }
                 for changed in [partition, other] {
                     if self.is_crowded(changed) {
-                        self.note(changed, position);
+                        self.record(changed, position);
                     }
                 }
                 return true;

@@ -31,7 +31,7 @@ pub struct Present {
     /// One list per partition: `owners[p * length + i]` is the member index of replica `i` of
     /// partition `p`. Shorter lists are padded with `u32::MAX`. The number of partitions is a power
     /// of two.
-    pub owners: Vec<u32>,
+    pub replicas: Vec<u32>,
 }
 
 /// Plans the successor of the current table: one plan per region, sorted by region name. It keeps
@@ -62,7 +62,7 @@ pub fn rebalance(
         .map(|lists| (lists.region.as_str(), lists))
         .collect();
     for lists in present.values() {
-        let partitions = lists.owners.len() / lists.length.max(1);
+        let partitions = lists.replicas.len() / lists.length.max(1);
         if !(1..=spec.partitions as usize).contains(&partitions) || !partitions.is_power_of_two() {
             return Err(PlanError::Partitions(spec.partitions));
         }
@@ -71,7 +71,7 @@ pub fn rebalance(
         .into_iter()
         .map(|(name, zones)| match present.get(name) {
             None => build_region(name, zones.into_values(), spec),
-            Some(lists) if lists.owners.iter().all(|owner| *owner == NONE) => {
+            Some(lists) if lists.replicas.iter().all(|replica| *replica == NONE) => {
                 build_region(name, zones.into_values(), spec)
             }
             Some(lists) => {
@@ -119,7 +119,7 @@ fn rebalance_region(region: &Region, present: &Present, members: usize) -> Regio
     RegionPlan {
         region: present.region.clone(),
         length: region.length,
-        owners: lists.into_iter().map(member).collect(),
+        replicas: lists.into_iter().map(member).collect(),
         unused: shares.unused,
     }
 }
@@ -128,11 +128,11 @@ fn rebalance_region(region: &Region, present: &Present, members: usize) -> Regio
 /// leaving node becomes [`NONE`].
 fn by_node(region: &Region, present: &Present, node_of: &[u32]) -> Vec<u32> {
     let node = |&member: &u32| node_of.get(member as usize).copied().unwrap_or(NONE);
-    let halves = region.partitions as usize * present.length / present.owners.len();
+    let halves = region.partitions as usize * present.length / present.replicas.len();
     if halves == 1 {
-        return present.owners.iter().map(node).collect();
+        return present.replicas.iter().map(node).collect();
     }
-    let lists = present.owners.chunks(present.length);
+    let lists = present.replicas.chunks(present.length);
     let halved = lists.flat_map(|list| std::iter::repeat_n(list, halves));
     halved.flatten().map(node).collect()
 }

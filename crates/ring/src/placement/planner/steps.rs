@@ -59,9 +59,9 @@ pub enum NodeStatus {
     /// It should hold nothing, and is unreachable, so no move may wait for it.
     Lost,
     /// Like `Lost`, and the loss of the data that only it held was accepted.
-    GivenUp,
+    LossAccepted,
     /// It should hold its share, and is unreachable but may return.
-    Away,
+    Down,
     /// It should hold its share, and is short of disk space.
     Filling,
 }
@@ -70,20 +70,20 @@ impl NodeStatus {
     pub(crate) fn answers(self) -> bool {
         match self {
             Self::Stays | Self::Leaves | Self::Filling => true,
-            Self::Lost | Self::GivenUp | Self::Away => false,
+            Self::Lost | Self::LossAccepted | Self::Down => false,
         }
     }
 
     fn is_to_own(self) -> bool {
         match self {
-            Self::Stays | Self::Away | Self::Filling => true,
-            Self::Leaves | Self::Lost | Self::GivenUp => false,
+            Self::Stays | Self::Down | Self::Filling => true,
+            Self::Leaves | Self::Lost | Self::LossAccepted => false,
         }
     }
 
     /// Whether moves must not wait for it.
     fn is_lost(self) -> bool {
-        matches!(self, Self::Lost | Self::GivenUp)
+        matches!(self, Self::Lost | Self::LossAccepted)
     }
 }
 
@@ -91,9 +91,9 @@ impl Present {
     /// The list of a partition, without its padding.
     pub(crate) fn list(&self, partition: u32) -> &[u32] {
         let start = partition as usize * self.length;
-        let list = self.owners.get(start..start + self.length);
+        let list = self.replicas.get(start..start + self.length);
         let list = list.unwrap_or_default();
-        let length = list.iter().position(|owner| *owner == NONE);
+        let length = list.iter().position(|replica| *replica == NONE);
         &list[..length.unwrap_or(list.len())]
     }
 
@@ -104,20 +104,20 @@ impl Present {
         let here = || moves.iter().filter(|one| one.region == self.region);
         let longest = here().map(|one| one.next.len()).max().unwrap_or(0);
         let length = self.length.max(longest);
-        let mut owners = self.owners.clone();
+        let mut replicas = self.replicas.clone();
         if length > self.length {
-            let padded = self.owners.chunks(self.length).flat_map(|list| {
+            let padded = self.replicas.chunks(self.length).flat_map(|list| {
                 let missing = std::iter::repeat_n(NONE, length - self.length);
                 list.iter().copied().chain(missing)
             });
-            owners = padded.collect();
+            replicas = padded.collect();
         }
         for Move {
             partition, next, ..
         } in here()
         {
             let start = *partition as usize * length;
-            if let Some(list) = owners.get_mut(start..start + length) {
+            if let Some(list) = replicas.get_mut(start..start + length) {
                 list.fill(NONE);
                 list[..next.len()].copy_from_slice(next);
             }
@@ -125,7 +125,7 @@ impl Present {
         Self {
             region: self.region.clone(),
             length,
-            owners,
+            replicas,
         }
     }
 }
@@ -215,7 +215,7 @@ pub fn moves<Z: PartialEq>(
     let planned = |lists: &&Present| wanted.iter().any(|plan| plan.region == lists.region);
     for lists in present.iter().filter(|lists| !planned(lists)) {
         // Nobody is left in the region: its lists end.
-        let partitions = lists.owners.len() / lists.length.max(1);
+        let partitions = lists.replicas.len() / lists.length.max(1);
         for partition in 0..partitions as u32 {
             let have = lists.list(partition);
             budget.differ(have, &[]);
@@ -233,7 +233,7 @@ pub fn moves<Z: PartialEq>(
     let has_room = under_way.len() < limits.total.min(Limits::TOTAL_BASE);
     drop_blocked(&mut candidates, has_room);
     candidates.sort_by_key(|(prospect, urgency, ..)| (*prospect, *urgency));
-    situation.note(&mut budget, under_way);
+    situation.record(&mut budget, under_way);
     let mut chosen = budget.choose(&candidates, true);
     if budget.total == 0 {
         // Only swaps between nodes that already hold their quota are left.
@@ -274,10 +274,10 @@ fn differing_runs<'a>(
     const RUN: usize = 64;
     let length = plan.length.max(1);
     let present = present.filter(|lists| lists.length == length);
-    let runs = plan.owners.chunks(RUN * length).enumerate();
+    let runs = plan.replicas.chunks(RUN * length).enumerate();
     let runs = runs.filter(move |(at, run)| {
         let places = at * RUN * length..at * RUN * length + run.len();
-        present.and_then(|lists| lists.owners.get(places)) != Some(run)
+        present.and_then(|lists| lists.replicas.get(places)) != Some(run)
     });
     runs.flat_map(move |(at, run)| ((at * RUN) as u32..).zip(run.chunks(length)))
 }
@@ -292,7 +292,7 @@ struct Situation<'a, S> {
 impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
     /// Accounts for the moves in progress. Blocked ones use no budget, so that they do not starve
     /// others.
-    fn note(&self, budget: &mut Budget, under_way: &[Move]) {
+    fn record(&self, budget: &mut Budget, under_way: &[Move]) {
         for one in under_way {
             let lists = self.present.iter().find(|lists| lists.region == one.region);
             let have = lists.map_or(&[][..], |lists| lists.list(one.partition));
@@ -313,17 +313,18 @@ impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
         let sources = self.rules.sources(&one.region, lengths);
         let others = lists.iter().filter(|(region, _)| *region != one.region);
         let mut others = others.flat_map(|(_, list)| *list);
-        let is_away = |owner: &u32| (self.status)(*owner) == NodeStatus::Away;
-        let is_lost = |owner: &u32| (self.status)(*owner) == NodeStatus::Lost;
+        let is_down = |replica: &u32| (self.status)(*replica) == NodeStatus::Down;
+        let is_lost = |replica: &u32| (self.status)(*replica) == NodeStatus::Lost;
         let can_copy = |stands: fn(NodeStatus) -> bool| {
-            let has = |owner| stands((self.status)(owner));
-            let is_given_up = |owner| (self.status)(owner) == NodeStatus::GivenUp;
+            let has = |replica| stands((self.status)(replica));
+            let is_loss_accepted = |replica| (self.status)(replica) == NodeStatus::LossAccepted;
             let mut layouts = self.rules.layouts.iter();
-            layouts.all(|layout| sources.are_enough(*layout, &lists, has, is_given_up))
+            layouts.all(|layout| sources.are_enough(*layout, &lists, has, is_loss_accepted))
         };
         let copies = can_copy(NodeStatus::answers);
-        if sources == Sources::EachRegion && others.any(|owner| is_away(owner) || is_lost(owner))
-            || one.next.iter().any(is_away)
+        if sources == Sources::EachRegion
+            && others.any(|replica| is_down(replica) || is_lost(replica))
+            || one.next.iter().any(is_down)
             || !copies && can_copy(|status| !status.is_lost())
         {
             Prospect::Waits
@@ -340,7 +341,7 @@ impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
 fn keeps_quorums(have: &[u32], next: &[u32], status: &impl Fn(u32) -> NodeStatus) -> bool {
     let has = |list: &[u32], replicas: usize| {
         let list = &list[..list.len().min(replicas)];
-        let there = list.iter().filter(|owner| status(**owner).answers());
+        let there = list.iter().filter(|replica| status(**replica).answers());
         list.is_empty() || there.count() > list.len() / 2
     };
     let mut replicas = 1..=have.len().max(next.len());
@@ -359,11 +360,11 @@ fn moves_to_filling_disk(have: &[u32], next: &[u32], status: &impl Fn(u32) -> No
 fn urgency(have: &[u32], want: &[u32], status: &impl Fn(u32) -> NodeStatus) -> Urgency {
     if have.len() < want.len() {
         Urgency::Lacks
-    } else if have.iter().any(|owner| status(*owner).is_lost()) {
+    } else if have.iter().any(|replica| status(*replica).is_lost()) {
         Urgency::Rebuilds
-    } else if have.iter().any(|owner| !status(*owner).is_to_own()) {
+    } else if have.iter().any(|replica| !status(*replica).is_to_own()) {
         Urgency::Leaves
-    } else if want.iter().any(|owner| !have.contains(owner)) || have.len() > want.len() {
+    } else if want.iter().any(|replica| !have.contains(replica)) || have.len() > want.len() {
         Urgency::Balance
     } else {
         Urgency::Order
@@ -377,15 +378,15 @@ fn step<Z: PartialEq>(
     status: &impl Fn(u32) -> NodeStatus,
     zone: &impl Fn(u32) -> Z,
 ) -> Vec<u32> {
-    let first = |lost: NodeStatus| have.iter().position(|owner| status(*owner) == lost);
-    // Replace a `Lost` node first: no move waits for a `GivenUp` one, so it can stay for now.
-    let lost = first(NodeStatus::Lost).or_else(|| first(NodeStatus::GivenUp));
+    let first = |lost: NodeStatus| have.iter().position(|replica| status(*replica) == lost);
+    // Replace a `Lost` node first: no move waits for a `LossAccepted` one, so it can stay for now.
+    let lost = first(NodeStatus::Lost).or_else(|| first(NodeStatus::LossAccepted));
     let goes = lost.or_else(|| {
         if have.len() < want.len() {
             // Lengthen the list before removing any node.
             None
         } else {
-            have.iter().position(|owner| !want.contains(owner))
+            have.iter().position(|replica| !want.contains(replica))
         }
     });
     let mut next = have.to_vec();
@@ -397,7 +398,7 @@ fn step<Z: PartialEq>(
         }
         (None, None) => {
             let wrong = have.iter().zip(want).position(|(a, b)| a != b).unwrap_or(0);
-            if let Some(from) = have.iter().position(|owner| *owner == want[wrong]) {
+            if let Some(from) = have.iter().position(|replica| *replica == want[wrong]) {
                 next.swap(wrong, from);
             }
         }
@@ -419,13 +420,16 @@ fn next_incoming<Z: PartialEq>(
 ) -> Option<usize> {
     let in_zone_of = |member: u32, list: &[u32]| {
         let of = zone(member);
-        list.iter().filter(|owner| zone(**owner) == of).count()
+        list.iter().filter(|replica| zone(**replica) == of).count()
     };
     let fits = |at: &usize| {
         let comes = want[*at];
         let takes_over = goes.is_some_and(|goes| zone(have[goes]) == zone(comes));
         let beside = in_zone_of(comes, have) - usize::from(takes_over);
-        let has_more = |list: &[u32]| list.iter().any(|owner| in_zone_of(*owner, list) > beside);
+        let has_more = |list: &[u32]| {
+            list.iter()
+                .any(|replica| in_zone_of(*replica, list) > beside)
+        };
         has_more(have) || has_more(want)
     };
     // Prefer the node that the plan puts at this position.
@@ -464,8 +468,8 @@ impl Budget {
     /// Accounts for a list that the plan changes. Unchanged lists, nearly all of a table, need not
     /// be passed.
     fn differ(&mut self, have: &[u32], want: &[u32]) {
-        want.iter().for_each(|owner| self.lack(*owner, 1));
-        have.iter().for_each(|owner| self.lack(*owner, -1));
+        want.iter().for_each(|replica| self.lack(*replica, 1));
+        have.iter().for_each(|replica| self.lack(*replica, -1));
     }
 
     /// The first candidates that fit the limits, at most one per partition. With `in_order`, a node
@@ -542,5 +546,5 @@ impl Budget {
 
 /// The nodes of `next` that are not in `have`.
 fn arrivals<'a>(have: &'a [u32], next: &'a [u32]) -> impl Iterator<Item = &'a u32> {
-    next.iter().filter(|owner| !have.contains(owner))
+    next.iter().filter(|replica| !have.contains(replica))
 }

@@ -85,20 +85,20 @@ fn leaving_from(view: &View) -> Arc<View> {
 
 /// The view that the controller proposes next when every node is reachable.
 fn followed(view: &Arc<View>) -> Arc<View> {
-    let says = |_, question: &ChainQuestion| Some(answer(view, question));
+    let says = |_, question: &MetadataQuestion| Some(answer(view, question));
     let record = look(&mut Controller::default(), view, 0, says);
     after(view, &record.unwrap())
 }
 
 /// The answer of a node that holds `view`, has streamed nothing and has nothing to drain.
-fn answer(view: &View, question: &ChainQuestion) -> ChainAnswer {
+fn answer(view: &View, question: &MetadataQuestion) -> MetadataAnswer {
     match question {
-        ChainQuestion::Copies(_) => ChainAnswer::Copied(CopiesOver {
+        MetadataQuestion::Copies(_) => MetadataAnswer::Copied(CopiesOver {
             epoch: view.ordinal(),
             partitions: view.table.partitions,
             ..CopiesOver::default()
         }),
-        _ => ChainAnswer::Holds(view.point()),
+        _ => MetadataAnswer::Holds(view.point()),
     }
 }
 
@@ -107,7 +107,7 @@ fn look(
     controller: &mut Controller,
     view: &Arc<View>,
     now_ms: u64,
-    says: impl Fn(NodeId, &ChainQuestion) -> Option<ChainAnswer>,
+    says: impl Fn(NodeId, &MetadataQuestion) -> Option<MetadataAnswer>,
 ) -> Option<EpochRecord> {
     let change = ChangeId([1; 16]);
     let (mut look, mut next) = Look::begin(controller, Arc::clone(view), change, now_ms);
@@ -153,7 +153,7 @@ fn joining_node_becomes_active_once_it_holds_the_view() {
     let before = first(3);
     let view = joined();
     let state = |held: &View| {
-        let says = |_, question: &ChainQuestion| Some(answer(held, question));
+        let says = |_, question: &MetadataQuestion| Some(answer(held, question));
         let record = look(&mut Controller::default(), &view, 0, says);
         let next = record.map_or_else(|| Arc::clone(&view), |record| after(&view, &record));
         next.member(NEW_NODE).map(|member| member.state)
@@ -171,9 +171,9 @@ fn move_finishes_when_every_future_replica_confirms_it() {
         since: view.table.lists_epoch(joint.partition),
     };
     let is_closed = |without: Option<NodeId>| {
-        let says = |id: NodeId, question: &ChainQuestion| {
+        let says = |id: NodeId, question: &MetadataQuestion| {
             let mut answer = answer(&view, question);
-            if let ChainAnswer::Copied(said) = &mut answer {
+            if let MetadataAnswer::Copied(said) = &mut answer {
                 said.over.extend((without != Some(id)).then_some(place));
             }
             Some(answer)
@@ -182,10 +182,13 @@ fn move_finishes_when_every_future_replica_confirms_it() {
         record.is_some_and(|record| record.lists.contains(&ListChange::Closed(place)))
     };
     assert!(is_closed(None));
-    let owners = reconcile::awaited(&view, joint);
-    assert_eq!(owners.len(), 3);
-    for owner in owners {
-        assert!(!is_closed(Some(owner)), "the move finished without {owner}");
+    let replicas = reconcile::awaited(&view, joint);
+    assert_eq!(replicas.len(), 3);
+    for replica in replicas {
+        assert!(
+            !is_closed(Some(replica)),
+            "the move finished without {replica}"
+        );
     }
 }
 
@@ -200,7 +203,7 @@ fn controller_also_polls_the_sources_of_a_move() {
     let begun = Look::begin(&mut controller, Arc::new(view), ChangeId::default(), 0);
     let (mut look, _) = begun;
     let next = look.handle_answers(&mut controller, Vec::new(), 0);
-    let Effect::Ask(asked, ChainQuestion::Copies(_)) = &next else {
+    let Effect::Ask(asked, MetadataQuestion::Copies(_)) = &next else {
         panic!("{next:?}")
     };
     assert_eq!(asked[..], [1, 2, 3, 4].map(NodeId));
@@ -210,9 +213,9 @@ fn controller_also_polls_the_sources_of_a_move() {
 fn decommissioning_node_is_removed_once_it_has_drained() {
     let view = leaving();
     let is_gone = |epoch, hands_over| {
-        let says = |_, question: &ChainQuestion| {
+        let says = |_, question: &MetadataQuestion| {
             let mut answer = answer(&view, question);
-            if let ChainAnswer::Copied(said) = &mut answer {
+            if let MetadataAnswer::Copied(said) = &mut answer {
                 said.epoch = epoch;
                 said.hands_over = hands_over;
             }
@@ -236,9 +239,9 @@ fn left() -> MemberChange {
 /// Whether one pass removes the decommissioning node. With `is_there`, the node reports that it is
 /// still draining. Otherwise it is unreachable.
 fn is_gone(controller: &mut Controller, view: &Arc<View>, now_ms: u64, is_there: bool) -> bool {
-    let says = |id: NodeId, question: &ChainQuestion| {
+    let says = |id: NodeId, question: &MetadataQuestion| {
         let mut answer = answer(view, question);
-        if let ChainAnswer::Copied(said) = &mut answer {
+        if let MetadataAnswer::Copied(said) = &mut answer {
             said.hands_over = true;
         }
         (is_there || id != NEW_NODE).then_some(answer)
@@ -263,7 +266,7 @@ fn moves_wait_only_the_normal_timeout_for_a_decommissioning_node() {
     let emptied = leaving();
     let mut controller = Controller::default();
     for (now_ms, is_there) in [(0, true), (1, false), (SILENT_MS + 1, false)] {
-        let says = |id, question: &ChainQuestion| {
+        let says = |id, question: &MetadataQuestion| {
             (is_there || id != NEW_NODE).then(|| answer(&owns, question))
         };
         look(&mut controller, &owns, now_ms, says);
@@ -283,9 +286,12 @@ fn moves_wait_only_the_normal_timeout_for_a_decommissioning_node() {
 
 #[test]
 fn draining_node_gets_time_to_restart_unless_its_loss_was_accepted() {
-    let mut given_up = View::clone(&leaving());
-    given_up.members[3].state = MemberState::Lost;
-    for (view, most_ms) in [(leaving(), HANDING_MS), (Arc::new(given_up), SILENT_MS)] {
+    let mut accepted_lost = View::clone(&leaving());
+    accepted_lost.members[3].state = MemberState::Lost;
+    for (view, most_ms) in [
+        (leaving(), HANDING_MS),
+        (Arc::new(accepted_lost), SILENT_MS),
+    ] {
         let mut controller = Controller::default();
         let mut is_gone = |now_ms, is_there| is_gone(&mut controller, &view, now_ms, is_there);
         assert!(!is_gone(0, true));
@@ -308,7 +314,7 @@ fn unreachability_timer_resets_after_a_long_controller_pause() {
     let mut controller = Controller::default();
     let mut is_gone = |now_ms| {
         let says =
-            |id: NodeId, asked: &ChainQuestion| (id != NEW_NODE).then(|| answer(&view, asked));
+            |id: NodeId, asked: &MetadataQuestion| (id != NEW_NODE).then(|| answer(&view, asked));
         let record = look(&mut controller, &view, now_ms, says);
         record.is_some_and(|record| record.members == [left()])
     };
@@ -327,7 +333,7 @@ fn asked(controller: &mut Controller, view: &Arc<View>, now_ms: u64, took_ms: u6
     let next = look.handle_answers(controller, Vec::new(), now_ms);
     look.handle_answers(controller, Vec::new(), now_ms + took_ms);
     match next {
-        Effect::Ask(asked, ChainQuestion::Copies(_)) => asked,
+        Effect::Ask(asked, MetadataQuestion::Copies(_)) => asked,
         other => panic!("{other:?}"),
     }
 }
@@ -335,19 +341,19 @@ fn asked(controller: &mut Controller, view: &Arc<View>, now_ms: u64, took_ms: u6
 #[test]
 fn down_nodes_are_retried_with_backoff_in_bounded_batches() {
     let view = Arc::new(first(200));
-    let away: Vec<_> = (1..=100).map(NodeId).collect();
+    let down: Vec<_> = (1..=100).map(NodeId).collect();
     let mut controller = Controller::default();
-    controller.note(&away, &[], 0);
+    controller.record(&down, &[], 0);
     assert_eq!(
         asked(&mut controller, &view, 1_000, 2_000),
-        away[..RETRIED_MAX]
+        down[..RETRIED_MAX]
     );
     let again_ms = 3_000 + RETRY_BACKOFF * 2_000;
     for now_ms in [3_050, again_ms - 1] {
         assert!(asked(&mut controller, &view, now_ms, 0).is_empty());
     }
     let next = asked(&mut controller, &view, again_ms, 0);
-    let others = &away[RETRIED_MAX..];
+    let others = &down[RETRIED_MAX..];
     assert!(
         others.iter().all(|node| next.contains(node)),
         "the retries do not rotate"
@@ -362,20 +368,20 @@ fn down_nodes_are_retried_with_backoff_in_bounded_batches() {
 #[test]
 fn every_pass_polls_the_replicas_except_those_in_backoff() {
     let view = moving();
-    let owners = reconcile::awaited(&view, &view.table.joint[0]);
-    let (away, others) = owners.split_first().unwrap();
+    let replicas = reconcile::awaited(&view, &view.table.joint[0]);
+    let (down, others) = replicas.split_first().unwrap();
     let mut controller = Controller::default();
-    controller.note(&[*away], &[], 0);
+    controller.record(&[*down], &[], 0);
     controller.retry_at_ms = 10_000;
     for (now_ms, is_asked) in [(2_000, false), (9_999, false), (10_000, true)] {
         let begun = Look::begin(&mut controller, view.clone(), ChangeId::default(), now_ms);
         let (mut look, _) = begun;
         let next = look.handle_answers(&mut controller, Vec::new(), now_ms);
-        let Effect::Ask(asked, ChainQuestion::Copies(_)) = &next else {
+        let Effect::Ask(asked, MetadataQuestion::Copies(_)) = &next else {
             panic!("{next:?}")
         };
-        assert!(others.iter().all(|owner| asked.contains(owner)));
-        assert_eq!(asked.contains(away), is_asked, "{now_ms}");
+        assert!(others.iter().all(|replica| asked.contains(replica)));
+        assert_eq!(asked.contains(down), is_asked, "{now_ms}");
     }
 }
 
@@ -387,7 +393,7 @@ fn unreachable_joining_node_is_retried_like_other_down_nodes() {
     let (_, first) = Look::begin(&mut controller, Arc::clone(&view), ChangeId::default(), 1);
     assert!(matches!(first, Effect::Ask(asked, _) if asked.is_empty()));
     let mut is_active = || {
-        let says = |_, question: &ChainQuestion| Some(answer(&view, question));
+        let says = |_, question: &MetadataQuestion| Some(answer(&view, question));
         let record = look(&mut controller, &view, 1, says);
         let next = record.map(|record| after(&view, &record));
         let member = next.and_then(|next| next.member(NEW_NODE).cloned());
@@ -404,11 +410,11 @@ fn unreachable_joining_node_is_retried_like_other_down_nodes() {
 fn no_move_starts_to_an_unreachable_node() {
     let view = active();
     let moves = |is_there: bool| {
-        let says = |id: NodeId, question: &ChainQuestion| {
+        let says = |id: NodeId, question: &MetadataQuestion| {
             (is_there || id != NEW_NODE).then(|| answer(&view, question))
         };
         let record = look(&mut Controller::default(), &view, 0, says);
-        record.is_some_and(|record| owners_moved(&view, &record).contains(&NEW_NODE))
+        record.is_some_and(|record| replicas_moved(&view, &record).contains(&NEW_NODE))
     };
     assert!(moves(true));
     assert!(!moves(false));
@@ -418,15 +424,15 @@ fn no_move_starts_to_an_unreachable_node() {
 fn no_move_starts_to_a_filling_disk_until_space_is_freed() {
     let view = active();
     let moves = |controller: &mut Controller, fills_up: bool| {
-        let says = |id: NodeId, question: &ChainQuestion| {
+        let says = |id: NodeId, question: &MetadataQuestion| {
             let mut answer = answer(&view, question);
-            if let ChainAnswer::Copied(said) = &mut answer {
+            if let MetadataAnswer::Copied(said) = &mut answer {
                 said.fills_up = fills_up && id == NEW_NODE;
             }
             Some(answer)
         };
         let record = look(controller, &view, 0, says);
-        record.is_some_and(|record| owners_moved(&view, &record).contains(&NEW_NODE))
+        record.is_some_and(|record| replicas_moved(&view, &record).contains(&NEW_NODE))
     };
     let mut controller = Controller::default();
     for _ in 0..2 {
@@ -448,18 +454,18 @@ fn filling_disks_are_polled_in_batches_and_planning_waits_for_space() {
             fills_up,
             ..CopiesOver::default()
         };
-        let answer = |node: &NodeId| (*node, ChainAnswer::Copied(said.clone()));
+        let answer = |node: &NodeId| (*node, MetadataAnswer::Copied(said.clone()));
         nodes.iter().map(answer).collect::<Vec<_>>()
     };
     let filling: Vec<_> = (1..=100).map(NodeId).collect();
     let mut controller = Controller::default();
-    controller.note(&filling, &says(&filling, true), 0);
+    controller.record(&filling, &says(&filling, true), 0);
     controller.handle_end(&view, false, 0);
     let mut look = |now_ms, fills_up| {
         let begun = Look::begin(&mut controller, view.clone(), ChangeId::default(), now_ms);
         let (mut look, _) = begun;
         let next = look.handle_answers(&mut controller, Vec::new(), now_ms);
-        let Effect::Ask(asked, ChainQuestion::Copies(_)) = &next else {
+        let Effect::Ask(asked, MetadataQuestion::Copies(_)) = &next else {
             panic!("{next:?}")
         };
         let answers = says(asked, fills_up);
@@ -508,7 +514,7 @@ fn converged_view_needs_no_further_pass() {
     let view = first(3);
     let rests = |view: &View, silent: &[NodeId]| {
         let mut controller = Controller::default();
-        controller.note(silent, &[], 0);
+        controller.record(silent, &[], 0);
         assert_eq!(controller.handle_end(view, false, 0), EVERY_MS);
         assert!(
             !controller.is_done_with(&joined()),

@@ -31,9 +31,9 @@ struct Flow {
 }
 
 /// The nodes of a list, without its padding.
-fn owners(places: &[u32]) -> Vec<u32> {
-    let owners = places.iter().copied();
-    owners.take_while(|owner| *owner != NOBODY).collect()
+fn replicas(places: &[u32]) -> Vec<u32> {
+    let replicas = places.iter().copied();
+    replicas.take_while(|replica| *replica != NOBODY).collect()
 }
 
 impl Tally {
@@ -46,9 +46,9 @@ impl Tally {
         partitions: u32,
     ) -> Self {
         let lists = |region: &Present| -> Vec<Vec<u32>> {
-            let have: Vec<_> = region.owners.chunks(region.length.max(1)).collect();
+            let have: Vec<_> = region.replicas.chunks(region.length.max(1)).collect();
             let halves = partitions as usize / have.len().max(1);
-            let have = have.into_iter().map(owners);
+            let have = have.into_iter().map(replicas);
             have.flat_map(|list| std::iter::repeat_n(list, halves))
                 .collect()
         };
@@ -58,7 +58,7 @@ impl Tally {
             .collect();
         let mut tally = Self::new(candidates, stored, &before);
         for (region, lists) in &before {
-            let zone = |owner: &u32| candidates.0[*owner as usize].zone_before.as_str();
+            let zone = |replica: &u32| candidates.0[*replica as usize].zone_before.as_str();
             let shared = lists.iter().filter(|list| shares_zone(list, zone)).count();
             tally
                 .shared_before
@@ -69,7 +69,7 @@ impl Tally {
         }
         for plan in wanted {
             let lists = before.get(plan.region.as_str());
-            for (at, want) in plan.owners.chunks(plan.length.max(1)).enumerate() {
+            for (at, want) in plan.replicas.chunks(plan.length.max(1)).enumerate() {
                 let have = lists.and_then(|lists| lists.get(at));
                 tally.compare(have.map_or(&[], Vec::as_slice), want);
             }
@@ -83,8 +83,8 @@ impl Tally {
         before: &BTreeMap<&str, Vec<Vec<u32>>>,
     ) -> Self {
         let mut held_before = vec![0; candidates.0.len()];
-        for owner in before.values().flatten().flatten() {
-            held_before[*owner as usize] += 1;
+        for replica in before.values().flatten().flatten() {
+            held_before[*replica as usize] += 1;
         }
         let bytes = |at: usize| {
             let id = candidates.0[at].id()?;
@@ -117,14 +117,14 @@ impl Tally {
     /// Counts the changes to one list.
     fn compare(&mut self, have: &[u32], want: &[u32]) {
         want.iter()
-            .for_each(|owner| self.held[*owner as usize] += 1);
+            .for_each(|replica| self.held[*replica as usize] += 1);
         let mut goes: Vec<(usize, u32)> = (0..).zip(have.iter().copied()).collect();
-        goes.retain(|(_, owner)| !want.contains(owner));
+        goes.retain(|(_, replica)| !want.contains(replica));
         let comes = want
             .iter()
             .enumerate()
-            .filter(|(_, owner)| !have.contains(owner));
-        let comes: Vec<(usize, u32)> = comes.map(|(at, owner)| (at, *owner)).collect();
+            .filter(|(_, replica)| !have.contains(replica));
+        let comes: Vec<(usize, u32)> = comes.map(|(at, replica)| (at, *replica)).collect();
         if goes.is_empty() && comes.is_empty() {
             self.reordered += u64::from(have != want);
             return;
@@ -144,9 +144,11 @@ impl Tally {
     }
 
     /// The estimated size of one replica of a partition on these nodes.
-    fn bytes_of(&self, owners: &[u32]) -> Option<f64> {
-        let told = owners.iter().filter_map(|owner| self.each[*owner as usize]);
-        let (count, sum) = told.fold((0, 0.0), |(count, sum), bytes| (count + 1, sum + bytes));
+    fn bytes_of(&self, replicas: &[u32]) -> Option<f64> {
+        let reported = replicas
+            .iter()
+            .filter_map(|replica| self.each[*replica as usize]);
+        let (count, sum) = reported.fold((0, 0.0), |(count, sum), bytes| (count + 1, sum + bytes));
         match count {
             0 => self.usual,
             count => Some(sum / f64::from(count)),
@@ -223,12 +225,12 @@ impl Tally {
     }
 
     pub(super) fn zones(&self, candidates: &Candidates, wanted: &[RegionPlan]) -> Vec<RegionZones> {
-        let zone = |owner: &u32| candidates.0[*owner as usize].then.zone.as_str();
+        let zone = |replica: &u32| candidates.0[*replica as usize].then.zone.as_str();
         let region = |plan: &RegionPlan| {
             let staying = candidates.0.iter().filter(|one| one.stays);
             let here = staying.filter(|one| one.then.region == plan.region);
             let zones: BTreeSet<&str> = here.map(|one| one.then.zone.as_str()).collect();
-            let lists = plan.owners.chunks(plan.length.max(1));
+            let lists = plan.replicas.chunks(plan.length.max(1));
             RegionZones {
                 region: plan.region.clone(),
                 zones: zones.len(),

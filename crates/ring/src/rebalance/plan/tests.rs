@@ -205,20 +205,20 @@ fn replicas_use_distinct_zones_when_there_are_enough() {
 fn moving_bytes_are_estimated_from_reported_node_sizes() {
     let view = zoned(4);
     let leave = [RingChange::Leave(NodeId(4))];
-    let told = |stored: &[(u64, u64)]| {
+    let reported = |stored: &[(u64, u64)]| {
         let stored = stored.iter().map(|(id, bytes)| (NodeId(*id), *bytes));
         RebalancePlan::of(&view, &leave, &stored.collect()).unwrap()
     };
-    let all = told(&[(1, 19_200), (2, 19_200), (3, 19_200), (4, 19_200)]);
+    let all = reported(&[(1, 19_200), (2, 19_200), (3, 19_200), (4, 19_200)]);
     assert_eq!(all.moving_bytes, Some(19_200));
     let sum: u64 = all.transfers.iter().filter_map(|one| one.bytes).sum();
     assert_eq!(sum, 19_200);
     assert_eq!(
-        told(&[(1, 19_200)]).moving_bytes,
+        reported(&[(1, 19_200)]).moving_bytes,
         Some(19_200),
         "should be extrapolated from one node"
     );
-    assert_eq!(told(&[]).moving_bytes, None);
+    assert_eq!(reported(&[]).moving_bytes, None);
 }
 
 #[test]

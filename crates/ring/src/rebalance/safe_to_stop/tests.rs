@@ -62,7 +62,7 @@ fn quiet<'a>(
         hindered: const { &BTreeMap::new() },
         has_begun: true,
         hints,
-        unspread: 0,
+        unreplicated: 0,
         handing_over: 0,
         undecided: false,
         lags: const { &BTreeMap::new() },
@@ -89,7 +89,7 @@ fn stop_is_safe_while_all_other_nodes_are_up() {
 fn stop_is_unsafe_while_another_replica_is_down() {
     let view = one_region(3);
     let reasons = asked(&view, &[2]);
-    let [quorum, keepers] = &reasons[..] else {
+    let [quorum, voters] = &reasons[..] else {
         panic!("{reasons:?}")
     };
     let text = quorum.describe(&view);
@@ -98,13 +98,13 @@ fn stop_is_unsafe_while_another_replica_is_down() {
         "{text}"
     );
     assert_eq!(
-        *keepers,
-        Reason::Keepers {
+        *voters,
+        Reason::Voters {
             others: 1,
-            keepers: 3
+            voters: 3
         }
     );
-    assert!(keepers.describe(&view).contains("one of 3 metadata voters"));
+    assert!(voters.describe(&view).contains("one of 3 metadata voters"));
 }
 
 /// The reasons not to stop node 1 while all peers are up and the `hindered` nodes refuse writes.
@@ -251,15 +251,18 @@ fn unreplicated_data_and_undecided_state_delay_a_stop() {
     let peers: BTreeMap<_, _> = [2, 3].map(|id| (NodeId(id), view.epoch)).into();
     let hints = BTreeMap::from([(NodeId(2), 0), (NodeId(3), 7)]);
     let busy = StopInput {
-        unspread: 5,
+        unreplicated: 5,
         handing_over: 2,
         undecided: true,
         ..quiet(&view, &peers, &hints)
     };
-    let owner = NodeId(3);
+    let replica = NodeId(3);
     let expected = [
-        Reason::Hints { owner, records: 7 },
-        Reason::Unspread(5),
+        Reason::Hints {
+            replica,
+            records: 7,
+        },
+        Reason::Unreplicated(5),
         Reason::HandingOver(2),
         Reason::Undecided,
     ];
@@ -311,14 +314,14 @@ fn upgrade_guide_quotes_the_actual_reasons() {
         partitions: 141,
         missing: [NodeId(3)].into(),
     };
-    let keepers = Reason::Keepers {
+    let voters = Reason::Voters {
         others: 1,
-        keepers: 3,
+        voters: 3,
     };
     let guide = include_str!("../../../../../docs/operations/upgrade.md");
-    for reason in [quorum, keepers] {
-        let told = format!("\n- {}\n", reason.describe(&view));
-        assert!(guide.contains(&told), "{told}");
+    for reason in [quorum, voters] {
+        let reported = format!("\n- {}\n", reason.describe(&view));
+        assert!(guide.contains(&reported), "{reported}");
     }
 }
 

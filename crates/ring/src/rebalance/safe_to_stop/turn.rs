@@ -6,7 +6,7 @@
 
 use super::{Reason, lost_quorums, lost_voter_majority};
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::message::{Hello, StopIntent};
+use annulet_protocol::message::{Heartbeat, StopIntent};
 use annulet_protocol::view::View;
 
 /// With fewer copies, any stop costs the quorum, however long it waits.
@@ -24,7 +24,7 @@ pub struct Turn {
 
 impl Turn {
     /// Whether a peer is serving and is not about to stop.
-    fn can_rely_on(self, peer: &Hello) -> bool {
+    fn can_rely_on(self, peer: &Heartbeat) -> bool {
         let goes_first = match peer.stop {
             Some(StopIntent::Claimed) => true,
             Some(StopIntent::Waiting) => peer.node < self.own,
@@ -36,8 +36,8 @@ impl Turn {
 
 /// The reasons against a stop that waiting can cure, given fresh heartbeats of the peers.
 #[must_use]
-pub fn reasons_to_wait(view: &View, turn: Turn, hellos: &[Hello]) -> Vec<Reason> {
-    let reliable = hellos.iter().filter(|peer| turn.can_rely_on(peer));
+pub fn reasons_to_wait(view: &View, turn: Turn, heartbeats: &[Heartbeat]) -> Vec<Reason> {
+    let reliable = heartbeats.iter().filter(|peer| turn.can_rely_on(peer));
     // A peer that is an epoch behind catches up at its next request.
     let peers = reliable.map(|peer| (peer.node, u64::MAX)).collect();
     let lost = lost_quorums(view, turn.own, &peers).into_iter();

@@ -29,7 +29,7 @@ pub(crate) fn server(index: u32) -> Candidate {
 }
 
 /// The planner's table parameters for `count` nodes.
-pub(crate) fn wish(count: u32) -> TableSpec {
+pub(crate) fn spec(count: u32) -> TableSpec {
     TableSpec {
         partitions: partitions_for(count as usize, LENGTH),
         list_length: LENGTH,
@@ -40,16 +40,16 @@ pub(crate) fn present(plan: &RegionPlan) -> Present {
     Present {
         region: plan.region.clone(),
         length: plan.length,
-        owners: plan.owners.clone(),
+        replicas: plan.replicas.clone(),
     }
 }
 
 /// How many replicas each member holds.
 fn held(plan: &RegionPlan, members: usize) -> Vec<u32> {
     let mut held = vec![0; members];
-    plan.owners
+    plan.replicas
         .iter()
-        .for_each(|owner| held[*owner as usize] += 1);
+        .for_each(|replica| held[*replica as usize] += 1);
     held
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn fullest(plan: &RegionPlan, members: &[Option<Candidate>]) -> f64 {
     let capacity =
         |member: &Option<Candidate>| member.as_ref().map_or(0.0, |m| f64::from(m.capacity));
     let all: f64 = members.iter().map(capacity).sum();
-    let level = plan.owners.len() as f64 / all;
+    let level = plan.replicas.len() as f64 / all;
     let loads = held(plan, members.len());
     let load =
         |(held, member): (&u32, &Option<Candidate>)| f64::from(*held) / (level * capacity(member));
@@ -68,11 +68,11 @@ pub(crate) fn fullest(plan: &RegionPlan, members: &[Option<Candidate>]) -> f64 {
 /// The number of replicas that move, and the minimum that must move.
 pub(crate) fn moved(before: &RegionPlan, after: &RegionPlan, members: usize) -> (usize, u32) {
     let lists = before
-        .owners
+        .replicas
         .chunks(LENGTH)
-        .zip(after.owners.chunks(LENGTH));
+        .zip(after.replicas.chunks(LENGTH));
     let new =
-        |(old, new): (&[u32], &[u32])| new.iter().filter(|owner| !old.contains(owner)).count();
+        |(old, new): (&[u32], &[u32])| new.iter().filter(|replica| !old.contains(replica)).count();
     let [old, now] = [before, after].map(|plan| held(plan, members));
     let gained = old
         .iter()
@@ -113,7 +113,7 @@ pub(crate) fn view(count: u32) -> View {
     let TableSpec {
         partitions,
         list_length,
-    } = wish(count);
+    } = spec(count);
     let plan = Plan {
         cluster: ClusterId([7; 16]),
         name: "scale".into(),

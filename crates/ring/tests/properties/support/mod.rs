@@ -16,7 +16,7 @@ pub(crate) fn node(capacity: u32, zone: &str) -> Candidate {
     }
 }
 
-pub(crate) fn wish(partitions: u32, list_length: usize) -> TableSpec {
+pub(crate) fn spec(partitions: u32, list_length: usize) -> TableSpec {
     TableSpec {
         partitions,
         list_length,
@@ -43,9 +43,9 @@ pub(crate) fn limit_of(zones: &[Vec<usize>], length: usize) -> usize {
 /// How often each member appears among the first `k` replicas of a list.
 pub(crate) fn loads(candidates: &[Candidate], plan: &RegionPlan, k: usize) -> Vec<u64> {
     let mut loads = vec![0; candidates.len()];
-    for list in plan.owners.chunks(plan.length) {
-        for &owner in &list[..k] {
-            loads[owner as usize] += 1;
+    for list in plan.replicas.chunks(plan.length) {
+        for &replica in &list[..k] {
+            loads[replica as usize] += 1;
         }
     }
     loads
@@ -58,21 +58,21 @@ pub(crate) fn check_lists(candidates: &[Candidate], plan: &RegionPlan, zones: &[
     if zones.iter().all(|zone| zone.len() >= even) || zones.len() >= plan.length {
         assert_eq!(limit, even);
     }
-    for (partition, list) in (0u32..).zip(plan.owners.chunks(plan.length)) {
+    for (partition, list) in (0u32..).zip(plan.replicas.chunks(plan.length)) {
         assert_eq!(plan.list(partition), list);
         let nodes: BTreeSet<u32> = list.iter().copied().collect();
         assert_eq!(nodes.len(), list.len(), "a node twice in {list:?}");
-        for &owner in list {
-            let owner = &candidates[owner as usize];
-            assert_eq!(owner.region, plan.region);
+        for &replica in list {
+            let replica = &candidates[replica as usize];
+            assert_eq!(replica.region, plan.region);
             let in_zone = list
                 .iter()
-                .filter(|&&other| candidates[other as usize].zone == owner.zone)
+                .filter(|&&other| candidates[other as usize].zone == replica.zone)
                 .count();
             assert!(
                 in_zone <= limit,
                 "zone {} is {in_zone} times in {list:?}, limit {limit}",
-                owner.zone
+                replica.zone
             );
         }
     }
@@ -82,12 +82,12 @@ pub(crate) fn check_lists(candidates: &[Candidate], plan: &RegionPlan, zones: &[
 /// reported unused capacity against both.
 pub(crate) fn check_shares(
     candidates: &[Candidate],
-    wish: &TableSpec,
+    spec: &TableSpec,
     plan: &RegionPlan,
     zones: &[Vec<usize>],
 ) {
     let capacity = |member: usize| f64::from(candidates[member].capacity);
-    let partitions = f64::from(wish.partitions);
+    let partitions = f64::from(spec.partitions);
     let all: f64 = zones.iter().flatten().map(|&member| capacity(member)).sum();
     let loads = loads(candidates, plan, plan.length);
     let (level, shares) = water_filled(candidates, partitions, plan.length, zones);
@@ -193,18 +193,18 @@ pub(crate) fn present(plans: &[RegionPlan]) -> Vec<Present> {
         .map(|plan| Present {
             region: plan.region.clone(),
             length: plan.length,
-            owners: plan.owners.clone(),
+            replicas: plan.replicas.clone(),
         })
         .collect()
 }
 
 /// The number of replicas that moved to another node.
 pub(crate) fn moved(before: &RegionPlan, after: &RegionPlan) -> usize {
-    let halves = (after.owners.len() / after.length) / (before.owners.len() / before.length);
-    let lists = after.owners.chunks(after.length).enumerate();
+    let halves = (after.replicas.len() / after.length) / (before.replicas.len() / before.length);
+    let lists = after.replicas.chunks(after.length).enumerate();
     let new = |(partition, list): (usize, &[u32])| {
         let old = before.list((partition / halves) as u32);
-        list.iter().filter(|owner| !old.contains(owner)).count()
+        list.iter().filter(|replica| !old.contains(replica)).count()
     };
     lists.map(new).sum()
 }

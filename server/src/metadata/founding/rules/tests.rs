@@ -19,7 +19,7 @@ fn empty(number: u64) -> Answer {
 fn changed(number: u64, change: impl FnOnce(&mut Candidate)) -> Answer {
     let mut candidate = candidate(number);
     change(&mut candidate);
-    Answer::Stands(Standing::Empty(candidate))
+    Answer::Stands(StartupReport::Empty(candidate))
 }
 
 fn down() -> Answer {
@@ -71,7 +71,7 @@ fn one_peer_that_may_have_data_prevents_founding() {
     let elsewhere = |peer: &mut Candidate| peer.member.address = "other:1".into();
     for (third, expected) in [
         (down(), "`host-3:7400` is unreachable (refused)"),
-        (Answer::Stands(Standing::Starting), "is starting"),
+        (Answer::Stands(StartupReport::Starting), "is starting"),
         (changed(3, |peer| peer.is_sought = true), "existing cluster"),
         (changed(3, elsewhere), "advertises `other:1`"),
         (
@@ -125,9 +125,12 @@ fn a_node_joins_only_if_its_address_leads_to_itself() {
 
 #[test]
 fn a_standing_survives_the_wire_and_an_unknown_one_prevents_founding() {
-    for standing in [Standing::Starting, Standing::Empty(candidate(1))] {
-        let text = toml::to_string(&standing).unwrap();
-        assert_eq!(toml::from_str(&text), Ok(standing));
+    for report in [StartupReport::Starting, StartupReport::Empty(candidate(1))] {
+        let text = toml::to_string(&report).unwrap();
+        assert_eq!(toml::from_str(&text), Ok(report));
     }
-    assert_eq!(toml::from_str("standing = \"new\""), Ok(Standing::Starting));
+    assert_eq!(
+        toml::from_str("standing = \"new\""),
+        Ok(StartupReport::Starting)
+    );
 }

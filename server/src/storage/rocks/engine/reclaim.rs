@@ -121,7 +121,7 @@ pub(super) fn run(
     let writes = sequence.saturating_sub(std::mem::replace(&mut history.sequence, sequence));
     let percent = match urgency {
         Urgency::Requested => 0,
-        _ if health.reclaim_suspended => return Err(StoreError::Damaged(SUSPENDED.into())),
+        _ if health.reclaim_suspended => return Err(StoreError::Corrupt(SUSPENDED.into())),
         Urgency::DiskFull => FULL_PERCENT,
         // RocksDB's own compactions come first.
         Urgency::Routine if health.stall != Stall::None => return Ok(Reclaimed::Done),
@@ -230,7 +230,7 @@ impl Pass<'_> {
         // A flush that runs out of space stops the node.
         self.need(self.store.sum(CUR_SIZE_ALL_MEM_TABLES))?;
         if self.should_release_log() {
-            self.store.settle().map_err(Halt::Failed)?;
+            self.store.flush_memtables().map_err(Halt::Failed)?;
         }
         let mut outcome = Ok(());
         for (family, seen) in Family::ALL.into_iter().zip(seen) {

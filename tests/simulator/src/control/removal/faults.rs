@@ -29,23 +29,27 @@ pub enum Fault {
 
 impl Run {
     /// The view and the summary on which a controller decides.
-    pub(super) fn as_told(&self, at: usize, summary: &ClusterSummary) -> (View, ClusterSummary) {
+    pub(super) fn as_reported(
+        &self,
+        at: usize,
+        summary: &ClusterSummary,
+    ) -> (View, ClusterSummary) {
         let mut view = self.world.view.clone();
-        let mut told = summary.clone();
+        let mut reported = summary.clone();
         let mut changes = Vec::new();
         match self.fault {
             None | Some(Fault::JumpsCount) => {}
             Some(Fault::OneWitness) => {
-                told.silences.clear();
+                reported.silences.clear();
                 for node in &summary.unreachable {
                     let longest = summary.silences_of(*node).iter().map(|one| one.ms).max();
                     let neighbors = self.world.overlay.neighbors(*node).into_iter();
                     let report = |by| Silence::from((*node, by, longest.unwrap_or(0)));
-                    told.silences.extend(neighbors.map(report));
+                    reported.silences.extend(neighbors.map(report));
                 }
             }
             Some(Fault::FlapsAddUp) => {
-                for silence in &mut told.silences {
+                for silence in &mut reported.silences {
                     let total_ms = self.failures.downtime_ms.get(&index(silence.node));
                     silence.ms = silence.ms.max(total_ms.copied().unwrap_or(0));
                 }
@@ -54,16 +58,16 @@ impl Run {
                 after_ms: None,
                 unreachable_percent_max: Some(*UNREACHABLE_PERCENT.end()),
             })),
-            Some(Fault::OutageForgotten) => told.unreachable.retain(|_| !self.is_outage(at)),
+            Some(Fault::OutageForgotten) => reported.unreachable.retain(|_| !self.is_outage(at)),
             Some(Fault::MaintenanceIgnored) => {
                 let end = |id| AutoRemoveChange::Maintenance(SetMaintenance { id, on: false });
                 changes.extend(view.auto_remove().maintenance.iter().copied().map(end));
                 let nodes = self.world.nodes.iter();
-                told.silences = nodes.flat_map(|node| node.heartbeats.silences()).collect();
-                told.silences.sort();
+                reported.silences = nodes.flat_map(|node| node.heartbeats.silences()).collect();
+                reported.silences.sort();
             }
             Some(Fault::SpaceIgnored) => {
-                let zones = told.zones.iter_mut();
+                let zones = reported.zones.iter_mut();
                 zones.for_each(|zone| zone.spare_bytes = u64::MAX);
             }
         }
@@ -71,6 +75,6 @@ impl Run {
             let changed = view.tip.features.change_auto_remove(change);
             changed.expect("a known change");
         }
-        (view, told)
+        (view, reported)
     }
 }

@@ -5,10 +5,10 @@ use super::{Stage, Step};
 use crate::sim::Violation;
 use crate::sim::workload::Action;
 use crate::sim::world::Event;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Hint, Source, Touch, Write};
 use annulet_protocol::rebalance::CopiedEntry;
+use annulet_protocol::timestamp::Stamp;
 use annulet_replica::rebalance::ownership::RangeOwnership;
 use annulet_replica::rules::{Mutation, Task};
 use annulet_replica::storage::{Batch, Change, Family, Store};
@@ -146,7 +146,7 @@ pub fn a_purged_value_is_renewed(stage: &mut Stage) -> Step {
 /// A touch reaches the last replica that still has an expired value.
 pub fn an_expired_value_is_renewed(stage: &mut Stage) -> Step {
     let [a, b, _] = stage.replicas;
-    let value = stage.mint(0, true, Some(10));
+    let value = stage.new_record(0, true, Some(10));
     stage.send_to_all(&value);
     stage.wait_until(|stage| stage.marks(b).merged > Stamp::default())?;
     stage.pause(&[b]);
@@ -158,7 +158,7 @@ pub fn an_expired_value_is_renewed(stage: &mut Stage) -> Step {
         expiry: stage.renewal(&value),
         forward: false,
     };
-    stage.world.note(b, &[Mutation::Touch(touch)]);
+    stage.world.apply_background(b, &[Mutation::Touch(touch)]);
     stage.wait(200)
 }
 
@@ -202,14 +202,14 @@ pub fn a_hint_outlasts_the_grace(stage: &mut Stage) -> Step {
         record,
         ..
     } = stage.value();
-    let owners = vec![stage.world.servers[stage.replicas[0]].replica.node];
+    let replicas = vec![stage.world.servers[stage.replicas[0]].replica.node];
     stage.world.oracle.promise((bucket, 0), &record.head);
-    stage.world.note(
+    stage.world.apply_background(
         stage.spare,
         &[Mutation::Hint(Hint {
             bucket,
             key,
-            owners,
+            targets: replicas,
             source,
             record,
         })],
@@ -238,7 +238,7 @@ pub fn a_drain_outlasts_the_grace(stage: &mut Stage) -> Step {
 /// A node has the only copy of a renewal of an old value. It loses the range during a proof, and
 /// regains it before it has drained.
 pub fn a_range_is_regained_before_its_drain(stage: &mut Stage) -> Step {
-    let mut value = stage.mint(0, true, Some(3_600_000));
+    let mut value = stage.new_record(0, true, Some(3_600_000));
     stage.send_to_all(&value);
     stage.demand_proof();
     stage.wait_until(|stage| {
@@ -276,6 +276,6 @@ pub fn a_transfer_outlasts_a_purge(stage: &mut Stage) -> Step {
         },
     };
     stage.delete_and_purge()?;
-    stage.world.note_tasks(a, vec![pulled]);
+    stage.world.record_tasks(a, vec![pulled]);
     stage.wait(300)
 }

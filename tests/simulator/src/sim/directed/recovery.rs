@@ -7,11 +7,11 @@ use crate::sim::scenario::Scenario;
 use crate::sim::workload::Action;
 use crate::sim::world::{GROUP, key_bytes};
 use annulet_protocol::bucket::Bucket;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Read};
 use annulet_protocol::metadata::BucketCommand;
+use annulet_protocol::timestamp::Stamp;
 use annulet_replica::repair::corruption::CorruptionRepair;
 
 /// Time enough to restore a corrupt record, in milliseconds.
@@ -31,10 +31,10 @@ impl Stage {
     /// A node's answer to a read of the key.
     fn answer_of(&self, server: usize) -> (NodeId, Answer) {
         let at = &self.world.servers[server];
-        let moment = at.moment(self.world.server_ms(server));
+        let context = at.context(self.world.server_ms(server));
         let read = Read::new(GROUP, key_bytes(0));
         let asked = [(at.view.ordinal(), &read)];
-        let answer = at.replica.read(&at.store, moment, asked).answers.pop();
+        let answer = at.replica.read(&at.store, context, asked).answers.pop();
         (at.replica.node, answer.expect("one answer for each read"))
     }
 
@@ -114,12 +114,12 @@ pub fn a_tombstone_is_purged_during_its_restore(stage: &mut Stage) -> Step {
     let number = stage.world.next_number();
     let now_ms = stage.world.server_ms(a);
     let at = &mut stage.world.servers[a];
-    let restorer = &mut at.upkeep.restorer;
+    let restorer = &mut at.background.restorer;
     *restorer = CorruptionRepair::new(0);
-    restorer.note(stage.storage_key.clone(), now_ms);
+    restorer.record(stage.storage_key.clone(), now_ms);
     let inquiry = restorer.due(&at.view, at.replica.node, now_ms);
     let asked = Asked::Inquiry(inquiry.expect("it is due at once"), answers);
-    at.upkeep.asked.insert(number, asked);
+    at.background.asked.insert(number, asked);
     let life = at.life;
     stage.world.peer_over(a, life, number);
     stage.wait(200)
@@ -138,7 +138,7 @@ pub fn a_vote_is_torn(stage: &mut Stage) -> Step {
     stage.create_bucket(b, "first");
     stage.wait_until(|stage| {
         let part = stage.world.servers[b].part.as_ref();
-        part.is_some_and(|part| part.chain.newest() != view.point())
+        part.is_some_and(|part| part.log.newest() != view.point())
     })?;
     stage.cut(&[], &[b]);
     stage.restart(a, true)?;

@@ -8,11 +8,11 @@ use super::Oracle;
 use crate::sim::client::Machine;
 use crate::sim::world::World;
 use annulet_coordinator::lww::write::WriteDone;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::SKEW_MS_MAX;
 use annulet_protocol::record::{Head, Kind, Version};
 use annulet_protocol::time::client::CLOSE_MS;
+use annulet_protocol::timestamp::Stamp;
 use std::ops::Bound::{Excluded, Unbounded};
 
 impl Oracle {
@@ -49,8 +49,8 @@ impl Oracle {
         let pending = self.pending.get(&op)?;
         let key = self.keys.get(&pending.key)?;
         let mut facts = pending.floor.iter();
-        let precedes =
-            facts.any(|(needs, fact)| fact.fresh.0 == winner && needs.is_majority(key.owners));
+        let precedes = facts
+            .any(|(needs, fact)| fact.fresh.0 == winner && needs.is_majority(key.replica_count));
         let is_rival = |(version, (by, _)): (&Version, &(u64, Kind))| {
             *version != own && version.writer == own.writer && *by >= op
         };
@@ -76,7 +76,7 @@ impl World {
         else {
             return;
         };
-        let sent = self.oracle.minted.get(&done.version);
+        let sent = self.oracle.begun.get(&done.version);
         let is_put = sent.is_some_and(|(_, record)| record.head.kind == Kind::Value);
         let was_unread = running.superseded == running.writes;
         if is_put && kind == Kind::Tombstone && !was_unread {

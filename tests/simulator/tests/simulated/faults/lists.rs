@@ -83,16 +83,16 @@ fn finishes_without_the_only_replica(fault: Option<Copy>) -> bool {
     copier.fault = fault;
     copier.follow(&view, own);
     for now_ms in (1_000_000..).step_by(1_000).take(20) {
-        let Some(errand) = copier.next(own, &[], now_ms) else {
+        let Some(app_call) = copier.next(own, &[], now_ms) else {
             break;
         };
-        if errand.owner == NodeId(1) {
-            copier.handle_failure(&errand);
+        if app_call.source == NodeId(1) {
+            copier.handle_failure(&app_call);
             continue;
         }
-        let tasks = copier.handle_answer(&errand, Copied::default());
+        let tasks = copier.handle_answer(&app_call, Copied::default());
         let written = vec![Answer::Written(Written::default()); tasks.len()];
-        copier.handle_done(&errand, &tasks, &written);
+        copier.handle_done(&app_call, &tasks, &written);
     }
     !copier.done(&view, own).is_empty()
 }
@@ -117,7 +117,7 @@ fn reusing_stream_progress_after_retargeting_is_detected() {
 #[test]
 fn keeping_stale_data_in_a_gained_range_is_detected() {
     let oracles = ["ghost", "phantom", "resurrected"];
-    noticed(0, Fault::Lists(ListsFault::ArcKept), &oracles);
+    noticed(0, Fault::Lists(ListsFault::RangeKept), &oracles);
 }
 
 #[test]

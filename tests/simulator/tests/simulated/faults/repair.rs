@@ -1,6 +1,6 @@
 //! Deliberate faults in anti-entropy, crash recovery and purging.
 
-use annulet_replica::metadata::Fault as Chain;
+use annulet_replica::metadata::Fault as MetadataFault;
 use annulet_replica::rules::Fault as Replica;
 use annulet_simulator::sim::directed::{self, Stage, Step, purging, recovery};
 use annulet_simulator::sim::noticed::noticed_with_repair;
@@ -210,6 +210,6 @@ fn restore_that_ignores_the_floor_of_an_absent_key_is_detected() {
 
 #[test]
 fn metadata_voter_that_recovers_from_too_few_peers_is_detected() {
-    let fault = Fault::Chain(Chain::RecoversEarly);
+    let fault = Fault::Metadata(MetadataFault::RecoversEarly);
     noticed_in(recovery::a_vote_is_torn, fault, "agreement");
 }

@@ -1,7 +1,7 @@
 //! Injected protocol faults. Each must be detected, which proves that the oracles can fail.
 
 use annulet_coordinator::client::Fault as Client;
-use annulet_replica::metadata::Fault as Chain;
+use annulet_replica::metadata::Fault as MetadataFault;
 use annulet_replica::rules::Fault as Replica;
 use annulet_simulator::sim::Fault;
 use annulet_simulator::sim::noticed::{noticed, noticed_among_batches};
@@ -114,7 +114,11 @@ fn reusing_an_actor_id_after_a_restart_is_detected() {
 
 #[test]
 fn new_dot_for_a_late_retry_of_an_overwritten_put_is_detected() {
-    noticed(668, Fault::Replica(Replica::LateMinted), &["resurrected"]);
+    noticed(
+        668,
+        Fault::Replica(Replica::LateDotAssigned),
+        &["resurrected"],
+    );
 }
 
 #[test]
@@ -135,7 +139,7 @@ fn replicating_a_sibling_without_its_record_is_detected() {
 
 #[test]
 fn cancelling_background_replication_early_is_detected() {
-    noticed(469, Fault::Client(Client::SpreadEarly), &["spread"]);
+    noticed(469, Fault::Client(Client::ReplicatedEarly), &["spread"]);
 }
 
 #[test]
@@ -230,18 +234,30 @@ fn client_that_returns_corrupt_values_is_detected() {
 #[test]
 fn losing_metadata_votes_in_a_crash_is_detected() {
     let oracles = ["promise", "agreement"];
-    noticed(381, Fault::Chain(Chain::VotesForgotten), &oracles);
+    noticed(
+        381,
+        Fault::Metadata(MetadataFault::VotesForgotten),
+        &oracles,
+    );
 }
 
 #[test]
 fn accepting_an_epoch_below_the_promised_ballot_is_detected() {
     let oracles = ["promise", "agreement"];
-    noticed(72, Fault::Chain(Chain::AcceptsBelowPromises), &oracles);
+    noticed(
+        72,
+        Fault::Metadata(MetadataFault::AcceptsBelowPromises),
+        &oracles,
+    );
 }
 
 #[test]
 fn applying_an_epoch_before_its_voters_hold_it_is_detected() {
-    noticed(7, Fault::Chain(Chain::ActsUnsettled), &["settled"]);
+    noticed(
+        7,
+        Fault::Metadata(MetadataFault::ActsUnsettled),
+        &["settled"],
+    );
 }
 
 #[test]

@@ -51,7 +51,7 @@ impl Load {
         for writer in 0..WRITERS {
             writers.spawn(write(bucket.clone(), writer, Arc::clone(&written)));
         }
-        let history = cluster.folder().join("history.jsonl");
+        let history = cluster.directory().join("history.jsonl");
         let operations = STRONG_PER_SECOND * limit.as_secs();
         let checker = Command::new(binary())
             .args(["check", "--bucket", "strong", "--clients", "3"])
@@ -60,7 +60,7 @@ impl Load {
             .args(["--operations", &operations.to_string(), "--history"])
             .arg(&history)
             .arg("--profile")
-            .arg(cluster.folder().join("profile.toml"))
+            .arg(cluster.directory().join("profile.toml"))
             .stdin(Stdio::null())
             .stderr(Stdio::null())
             .spawn();

@@ -83,7 +83,7 @@ impl Run {
             limits: LIMITS.into(),
             ..Options::default()
         });
-        let path = cluster.folder().join("cluster.toml");
+        let path = cluster.directory().join("cluster.toml");
         let file = std::fs::read_to_string(&path);
         let partitions = partitions_for(NODES, 3);
         std::fs::write(

@@ -3,7 +3,7 @@
 use super::Seeds;
 use super::examples::revoke;
 use super::fixtures::{CLUSTER, ballot, epoch_record, grown};
-use super::messages::{changed, crowded, without_names};
+use super::messages::{changed, oversized, without_names};
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::codec::encode;
 use annulet_protocol::features::{PURGE, REGIONS, SIZE_LIMIT};
@@ -16,10 +16,10 @@ use annulet_protocol::metadata::recovery::{
     ForcedReconfiguration, MemberFound, RecoverOutcome, RecoverReply, RecoverRequest, Seal, Stands,
 };
 use annulet_protocol::metadata::{
-    Accept, BucketChange, BucketCommand, BucketGrace, BucketReply, BucketRequest, ChainAnswer,
-    ChainQuestion, ChainReply, ChainRequest, Copies, CopiesOver, CreateWithGrace, Decided,
-    DeleteBucket, Deltas, EpochId, EpochRecord, Granted, ListPlace, Offer, Prepare, Promised,
-    SetBucket, SetWithGrace,
+    Accept, BucketChange, BucketCommand, BucketGrace, BucketReply, BucketRequest, Copies,
+    CopiesOver, CreateWithGrace, Decided, DeleteBucket, Deltas, EpochId, EpochRecord, Granted,
+    ListPlace, MetadataAnswer, MetadataQuestion, MetadataReply, MetadataRequest, Offer, Prepare,
+    Promised, SetBucket, SetWithGrace,
 };
 use annulet_protocol::regions::{AllowedRegions, BucketRegions, CreateWithRegions, SetRegions};
 use annulet_protocol::siblings::merges::Merge;
@@ -68,7 +68,7 @@ fn add_questions(seeds: &mut Seeds) {
     let of = epoch_record().point();
     let ballot = ballot();
     let record = epoch_record().encode();
-    let anew = EpochId {
+    let forced = EpochId {
         generation: 2,
         ..of
     };
@@ -78,27 +78,27 @@ fn add_questions(seeds: &mut Seeds) {
         ..Offer::question()
     };
     for (name, question) in [
-        ("offer", ChainQuestion::Offer(offer)),
-        ("prepare", ChainQuestion::Prepare(Prepare { of, ballot })),
+        ("offer", MetadataQuestion::Offer(offer)),
+        ("prepare", MetadataQuestion::Prepare(Prepare { of, ballot })),
         (
             "accept",
-            ChainQuestion::Accept(Accept { of, ballot, record }),
+            MetadataQuestion::Accept(Accept { of, ballot, record }),
         ),
-        ("copies", ChainQuestion::Copies(Copies {})),
+        ("copies", MetadataQuestion::Copies(Copies {})),
         (
             "seal",
-            ChainQuestion::Seal(Seal {
+            MetadataQuestion::Seal(Seal {
                 generation: 2,
                 after: of,
             }),
         ),
         (
             "offer_anew",
-            ChainQuestion::Offer(Offer::new(Vec::new(), anew, anew)),
+            MetadataQuestion::Offer(Offer::new(Vec::new(), forced, forced)),
         ),
-        ("unknown", ChainQuestion::Unknown),
+        ("unknown", MetadataQuestion::Unknown),
     ] {
-        let request = ChainRequest {
+        let request = MetadataRequest {
             cluster: CLUSTER,
             question,
         };
@@ -109,9 +109,9 @@ fn add_questions(seeds: &mut Seeds) {
         settled: 6,
         ..Offer::question()
     };
-    let none = ChainRequest {
+    let none = MetadataRequest {
         cluster: CLUSTER,
-        question: ChainQuestion::Offer(none),
+        question: MetadataQuestion::Offer(none),
     };
     let many = changed(
         &encode(&none),
@@ -123,17 +123,17 @@ fn add_questions(seeds: &mut Seeds) {
 }
 
 /// A message of a mebibyte that is one long list of what is shortest on the wire.
-pub(super) fn add_crowded(seeds: &mut Seeds) {
+pub(super) fn add_oversized(seeds: &mut Seeds) {
     let offer = Offer {
         records: vec![Bytes::new()],
         settled: 6,
         ..Offer::question()
     };
-    let offer = ChainRequest {
+    let offer = MetadataRequest {
         cluster: CLUSTER,
-        question: ChainQuestion::Offer(offer),
+        question: MetadataQuestion::Offer(offer),
     };
-    let offer = crowded(&encode(&offer), b"\x91\xc4\x00", b"\xc4\x00");
+    let offer = oversized(&encode(&offer), b"\x91\xc4\x00", b"\xc4\x00");
     seeds.add("chain_request", "records", offer);
 }
 
@@ -154,38 +154,38 @@ fn add_answers(seeds: &mut Seeds) {
         fills_up: false,
     };
     for (name, answer) in [
-        ("holds", ChainAnswer::Holds(point)),
+        ("holds", MetadataAnswer::Holds(point)),
         (
             "promised",
-            ChainAnswer::Promised(promised(Some(record.clone()))),
+            MetadataAnswer::Promised(promised(Some(record.clone()))),
         ),
-        ("promised_nothing", ChainAnswer::Promised(promised(None))),
-        ("accepted", ChainAnswer::Accepted(Granted {})),
-        ("rejected", ChainAnswer::Rejected(ballot)),
+        ("promised_nothing", MetadataAnswer::Promised(promised(None))),
+        ("accepted", MetadataAnswer::Accepted(Granted {})),
+        ("rejected", MetadataAnswer::Rejected(ballot)),
         (
             "decided",
-            ChainAnswer::Decided(Decided {
+            MetadataAnswer::Decided(Decided {
                 record: record.clone(),
             }),
         ),
-        ("lacks", ChainAnswer::Lacks(point)),
-        ("copied", ChainAnswer::Copied(copied(0, false))),
-        ("handing_over", ChainAnswer::Copied(copied(7, true))),
-        ("refused", ChainAnswer::Refused("why".into())),
-        ("stands", ChainAnswer::Stands(Box::new(stands()))),
-        ("sealed_above", ChainAnswer::SealedAbove(3)),
+        ("lacks", MetadataAnswer::Lacks(point)),
+        ("copied", MetadataAnswer::Copied(copied(0, false))),
+        ("handing_over", MetadataAnswer::Copied(copied(7, true))),
+        ("refused", MetadataAnswer::Refused("why".into())),
+        ("stands", MetadataAnswer::Stands(Box::new(stands()))),
+        ("sealed_above", MetadataAnswer::SealedAbove(3)),
     ] {
-        let reply = ChainReply {
+        let reply = MetadataReply {
             cluster: CLUSTER,
             node: NodeId(9),
             answer,
         };
         seeds.add("chain_reply", name, encode(&reply));
     }
-    let reply = ChainReply {
+    let reply = MetadataReply {
         cluster: CLUSTER,
         node: NodeId(9),
-        answer: ChainAnswer::Lacks(point),
+        answer: MetadataAnswer::Lacks(point),
     };
     let short = changed(&encode(&reply), b"\xc4\x10", b"\xc4\x0f");
     seeds.add("chain_reply", "short_cluster", short);
@@ -439,14 +439,14 @@ fn add_recoveries(seeds: &mut Seeds) {
         forks: true,
         why: why.into(),
     };
-    let anew = ForcedReconfiguration {
+    let forced = ForcedReconfiguration {
         epoch: epoch_record().point(),
         keepers: vec![NodeId(1)],
     };
     for (file, outcome) in [
-        ("possible", RecoverOutcome::Possible(anew.clone())),
-        ("done", RecoverOutcome::Done(anew.clone())),
-        ("unsettled", RecoverOutcome::Unsettled(anew)),
+        ("possible", RecoverOutcome::Possible(forced.clone())),
+        ("done", RecoverOutcome::Done(forced.clone())),
+        ("unsettled", RecoverOutcome::Unsettled(forced)),
         ("refused", RecoverOutcome::Refused("why".into())),
         ("interrupted", RecoverOutcome::Interrupted("why".into())),
         ("unknown", RecoverOutcome::Unknown),

@@ -3,23 +3,25 @@
 use super::fixtures::CLUSTER;
 pub(super) use super::fixtures::{BUCKET, KEY, record, reply, report, request, write};
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::features::{Features, SIZE_LIMIT};
 use annulet_protocol::hash::{KeyHash, storage_key};
 use annulet_protocol::ids::{EpochHash, Incarnation, NodeId, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{
-    Answer, DiskState, Failure, FailureKind, Hello, Hint, KnownStore, Operation, Read, Source,
+    Answer, DiskState, Failure, FailureKind, Heartbeat, Hint, KnownStore, Operation, Read, Source,
     StoreMark, Write,
 };
 use annulet_protocol::placement::{RegionTable, Table};
-use annulet_protocol::rebalance::{Copied, CopiedEntry, CopyArc};
+use annulet_protocol::rebalance::{Copied, CopiedEntry, StreamRange};
 use annulet_protocol::record::{Expiry, Record};
 use annulet_protocol::revocation::{CertificateId, Revoke, RevokedCertificate};
 use annulet_protocol::scan::{PageEntry, PageKey, Scan};
-use annulet_protocol::siblings::message::{Compare, Found, Merge, Mint, Minted, Spread};
+use annulet_protocol::siblings::message::{
+    AssignDot, Compare, DotAssigned, Found, Merge, Replicated,
+};
 use annulet_protocol::siblings::{self, Actor, Siblings};
 use annulet_protocol::size_limit::SizeLimit;
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::{Member, MemberState, Tip, View};
 use annulet_replica::storage::layout;
 use bytes::Bytes;
@@ -60,7 +62,7 @@ pub(super) fn hint(record: Record) -> Hint {
     Hint {
         bucket: BUCKET,
         key: KEY,
-        owners: vec![NodeId(2), NodeId(u64::MAX)],
+        targets: vec![NodeId(2), NodeId(u64::MAX)],
         source: Source::FirstHand,
         record,
     }
@@ -81,8 +83,8 @@ pub(super) fn scan() -> Scan {
 }
 
 /// A question for all that is held of an arc, with all that can be said in one.
-pub(super) fn copy_arc() -> CopyArc {
-    CopyArc {
+pub(super) fn stream_range() -> StreamRange {
+    StreamRange {
         node: NodeId(4),
         since: 7,
         from: KeyHash(5),
@@ -132,12 +134,12 @@ pub(super) fn failure() -> Failure {
 }
 
 /// A greeting.
-pub(super) fn hello() -> Hello {
+pub(super) fn heartbeat() -> Heartbeat {
     let mark = StoreMark {
         store: Incarnation([7; 16]),
         age: 300,
     };
-    Hello {
+    Heartbeat {
         cluster: CLUSTER,
         node: NodeId(9),
         epoch: 8,
@@ -237,19 +239,19 @@ pub(super) fn revoke() -> Revoke {
 }
 
 /// The owner lists of a region, as indices of members.
-pub(super) fn region(name: &str, length: u8, owners: &[u32]) -> RegionTable {
-    RegionTable::new(name, length, 3, owners.iter().copied())
+pub(super) fn region(name: &str, length: u8, replicas: &[u32]) -> RegionTable {
+    RegionTable::new(name, length, 3, replicas.iter().copied())
 }
 
 /// A put of one of possibly many concurrent values, under a context.
-pub(super) fn mint(owners: Vec<NodeId>) -> Operation {
-    Operation::Mint(Mint {
+pub(super) fn assign_dot(replicas: Vec<NodeId>) -> Operation {
+    Operation::AssignDot(AssignDot {
         bucket: BUCKET,
         key: KEY,
         context: siblings().context().seal(BUCKET, &KEY),
         write: siblings_write(2),
-        again: !owners.is_empty(),
-        owners,
+        again: !replicas.is_empty(),
+        replicas,
     })
 }
 
@@ -260,7 +262,7 @@ pub(super) fn merge() -> Operation {
         key: KEY,
         source: Source::Repair,
         record: siblings().seal(BUCKET, &KEY),
-        owners: vec![NodeId(2)],
+        replicas: vec![NodeId(2)],
         forward: false,
     })
 }
@@ -275,8 +277,8 @@ pub(super) fn compare() -> Operation {
 }
 
 /// What was minted is everywhere.
-pub(super) fn spread() -> Operation {
-    Operation::Spread(Spread {
+pub(super) fn replicated() -> Operation {
+    Operation::Replicated(Replicated {
         bucket: BUCKET,
         key: KEY,
         incarnation: Incarnation([1; 16]),
@@ -294,8 +296,8 @@ pub(super) fn found_siblings(bare: bool) -> Answer {
 }
 
 /// A put that is done.
-pub(super) fn minted() -> Answer {
-    Answer::Minted(Minted {
+pub(super) fn assigned() -> Answer {
+    Answer::DotAssigned(DotAssigned {
         record: siblings().seal(BUCKET, &KEY),
     })
 }
@@ -315,12 +317,12 @@ pub(super) fn siblings() -> Siblings {
         incarnation: Incarnation([3; 16]),
         tenure: 7,
     };
-    let minter = (actor, Stamp::at(1_700_000_000_001));
+    let assigner = (actor, Stamp::at(1_700_000_000_001));
     let mut record = Siblings::default();
     let put = record.put(
         &Siblings::default(),
         (siblings_write(1), false),
-        minter,
+        assigner,
         1 << 20,
     );
     put.expect("the first");

@@ -2,12 +2,11 @@
 
 use super::Seeds;
 use super::examples::{
-    BUCKET, KEY, compare, copied, copy_arc, expiry, failure, found_siblings, hello, hint, merge,
-    mint, minted, page_entry, page_key, read_anywhere, record, region, reply, report, request,
-    scan, spread, view, write, write_gone,
+    BUCKET, KEY, assign_dot, assigned, compare, copied, expiry, failure, found_siblings, heartbeat,
+    hint, merge, page_entry, page_key, read_anywhere, record, region, replicated, reply, report,
+    request, scan, stream_range, view, write, write_gone,
 };
 use annulet_protocol::batch::{FoundMany, Keys, ReadMany, Records, WriteMany, WrittenMany};
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec::encode;
 use annulet_protocol::hints::HintsReport;
 use annulet_protocol::ids::NodeId;
@@ -17,6 +16,7 @@ use annulet_protocol::message::{
 };
 use annulet_protocol::placement::{Joint, Table};
 use annulet_protocol::scan::Page;
+use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::{Members, View};
 use serde::Serialize;
 
@@ -32,11 +32,11 @@ pub(super) fn add(seeds: &mut Seeds) {
         "message_of_4_gib",
         b"\x81\xa7message\xdb\xff\xff\xff\xff",
     );
-    seeds.add("hello", "filling", encode(&hello()));
-    seeds.add("hello", "without_names", without_names(&hello()));
-    let older = changed(&encode(&hello()), b"\xa4disk", b"\xa4disc");
+    seeds.add("hello", "filling", encode(&heartbeat()));
+    seeds.add("hello", "without_names", without_names(&heartbeat()));
+    let older = changed(&encode(&heartbeat()), b"\xa4disk", b"\xa4disc");
     seeds.add("hello", "without_disk", older);
-    let short = changed(&encode(&hello()), b"\xc4\x10", b"\xc4\x0f");
+    let short = changed(&encode(&heartbeat()), b"\xc4\x10", b"\xc4\x0f");
     seeds.add("hello", "short_cluster", short);
     seeds.add("hints_report", "waiting_and_aside", encode(&report()));
     seeds.add("hints_report", "none", encode(&HintsReport::default()));
@@ -64,12 +64,12 @@ fn add_requests(seeds: &mut Seeds) {
         ("hint", Operation::Hint(hint(record))),
         ("touch", Operation::Touch(touch)),
         ("scan", Operation::Scan(scan())),
-        ("copy_arc", Operation::CopyArc(copy_arc())),
-        ("mint", mint(Vec::new())),
-        ("mint_for_others", mint(vec![NodeId(2), NodeId(3)])),
+        ("copy_arc", Operation::StreamRange(stream_range())),
+        ("mint", assign_dot(Vec::new())),
+        ("mint_for_others", assign_dot(vec![NodeId(2), NodeId(3)])),
         ("merge", merge()),
         ("compare", compare()),
-        ("spread", spread()),
+        ("spread", replicated()),
         ("unknown", Operation::Unknown),
     ];
     for (name, operation) in operations.clone() {
@@ -166,7 +166,7 @@ fn add_replies(seeds: &mut Seeds) {
         ("absent", Answer::Absent(Absent { floor })),
         ("siblings", found_siblings(false)),
         ("bare_siblings", found_siblings(true)),
-        ("minted", minted()),
+        ("minted", assigned()),
         ("written", Answer::Written(Written { superseded })),
         ("lacking", Answer::Lacking(Lacking {})),
         ("page", Answer::Page(page)),
@@ -269,34 +269,34 @@ fn add_views(seeds: &mut Seeds) {
 }
 
 /// Messages of a mebibyte that are one long list of what is shortest on the wire.
-pub(super) fn add_crowded(seeds: &mut Seeds) {
+pub(super) fn add_oversized(seeds: &mut Seeds) {
     let unknown = b"\x91\x81\xa7unknown\xc0";
     let nameless = b"\x81\xa0\xc0";
     let operations = encode(&request(vec![Operation::Unknown]));
-    let operations = crowded(&operations, unknown, nameless);
+    let operations = oversized(&operations, unknown, nameless);
     seeds.add("request", "operations", operations);
     let results = encode(&reply(vec![Answer::Unknown]));
-    seeds.add("reply", "results", crowded(&results, unknown, nameless));
+    seeds.add("reply", "results", oversized(&results, unknown, nameless));
     let mut one = hint(record(Some("value"), None));
-    one.owners = vec![NodeId(2)];
-    let owners = encode(&request(vec![Operation::Hint(one)]));
-    let owners = crowded(&owners, b"\x91\x02", b"\x02");
-    seeds.add("request", "owners", owners);
-    let news = changed(&encode(&hello()), b"\x8b", b"\x8c\xa4news\x91\x01");
+    one.targets = vec![NodeId(2)];
+    let replicas = encode(&request(vec![Operation::Hint(one)]));
+    let replicas = oversized(&replicas, b"\x91\x02", b"\x02");
+    seeds.add("request", "owners", replicas);
+    let news = changed(&encode(&heartbeat()), b"\x8b", b"\x8c\xa4news\x91\x01");
     seeds.add(
         "hello",
         "unknown_field",
-        crowded(&news, b"\x91\x01", b"\x01"),
+        oversized(&news, b"\x91\x01", b"\x01"),
     );
     let text = encode(&failure());
     let text = changed(&text, b"\xa4busy", b"\x91\x01");
     seeds.add(
         "failure",
         "text_as_list",
-        crowded(&text, b"\x91\x01", b"\x01"),
+        oversized(&text, b"\x91\x01", b"\x01"),
     );
     let waiting = encode(&report());
-    let waiting = crowded(
+    let waiting = oversized(
         &waiting,
         b"\x91\x82\xa5owner\x02\xa5count\x03",
         b"\x92\x02\x03",
@@ -309,15 +309,15 @@ pub(super) fn add_crowded(seeds: &mut Seeds) {
     };
     let members = changed(&encode(&shortest), b"members\x90", b"members\x91\x01");
     let member = b"\x96\x01\xa1a\x01\xa0\xa0\xa6active";
-    seeds.add("view", "members", crowded(&members, b"\x91\x01", member));
+    seeds.add("view", "members", oversized(&members, b"\x91\x01", member));
     let buckets = changed(&encode(&shortest), b"buckets\x90", b"buckets\x91\x01");
     let bucket = b"\x95\x01\xa1b\xa3lww\x03\xa5group";
-    seeds.add("view", "buckets", crowded(&buckets, b"\x91\x01", bucket));
+    seeds.add("view", "buckets", oversized(&buckets, b"\x91\x01", bucket));
 }
 
 /// The bytes with a list of one entry in place of which there is one of many.
-pub(super) fn crowded(bytes: &[u8], list: &[u8], entry: &[u8]) -> Vec<u8> {
-    let count = CROWDED_BYTES / entry.len();
+pub(super) fn oversized(bytes: &[u8], list: &[u8], entry: &[u8]) -> Vec<u8> {
+    let count = OVERSIZED_BYTES / entry.len();
     let mut crowd = vec![0xdd];
     crowd.extend_from_slice(&(count as u32).to_be_bytes());
     crowd.extend_from_slice(&entry.repeat(count));
@@ -340,5 +340,5 @@ pub(super) fn changed(bytes: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
     [&bytes[..place], to, &bytes[place + from.len()..]].concat()
 }
 
-/// Length of the lists of [`add_crowded`]: what a request may have besides values.
-const CROWDED_BYTES: usize = (1 << 20) - 4_096;
+/// Length of the lists of [`add_oversized`]: what a request may have besides values.
+const OVERSIZED_BYTES: usize = (1 << 20) - 4_096;

@@ -2,8 +2,7 @@
 
 use super::Seeds;
 use super::examples::{BUCKET, KEY, copied, record, reply, request};
-use super::messages::{changed, crowded, without_names};
-use annulet_protocol::clock::Stamp;
+use super::messages::{changed, oversized, without_names};
 use annulet_protocol::codec::encode;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{ClusterId, NodeId};
@@ -15,6 +14,7 @@ use annulet_protocol::repair::{
     Buckets, FANOUT, Fetch, Fetched, FormerReplica, List, Listed, ListedKey, Parts, Pending,
     RangeId, RangeState, Ranges, RepairAnswer, RepairQuestion, States,
 };
+use annulet_protocol::timestamp::Stamp;
 
 fn questions() -> [(&'static str, RepairQuestion); 6] {
     let bucket = BUCKET;
@@ -162,13 +162,13 @@ pub(super) fn add(seeds: &mut Seeds) {
     }
 }
 
-pub(super) fn add_crowded(seeds: &mut Seeds) {
+pub(super) fn add_oversized(seeds: &mut Seeds) {
     let [(_, ranges), ..] = questions();
     let ranges = encode(&request(vec![Operation::Repair(ranges)]));
     seeds.add(
         "request",
         "ranges",
-        crowded(&ranges, b"\x91\x92\x01\x05", b"\x92\x01\x05"),
+        oversized(&ranges, b"\x91\x92\x01\x05", b"\x92\x01\x05"),
     );
     let states = States {
         forwarding: Vec::new(),
@@ -177,5 +177,5 @@ pub(super) fn add_crowded(seeds: &mut Seeds) {
         formers: Vec::new(),
     };
     let states = encode(&reply(vec![Answer::Repair(RepairAnswer::States(states))]));
-    seeds.add("reply", "states", crowded(&states, b"\x91\xc0", b"\xc0"));
+    seeds.add("reply", "states", oversized(&states, b"\x91\xc0", b"\xc0"));
 }

@@ -4,10 +4,10 @@ use super::Seeds;
 use super::examples::{record, siblings};
 use super::messages::changed;
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{ClusterId, Incarnation};
 use annulet_protocol::session::{Known, Seen, Token};
+use annulet_protocol::timestamp::Stamp;
 
 pub(super) fn add(seeds: &mut Seeds) {
     let token = |entries: Vec<Seen>| Token {

@@ -1,7 +1,7 @@
 //! Seeds of what servers say of themselves.
 
 use super::Seeds;
-use super::messages::{changed, crowded, without_names};
+use super::messages::{changed, oversized, without_names};
 use annulet_protocol::codec::encode;
 use annulet_protocol::hints::quarantine::{
     HintId, QuarantineReply, QuarantineRequest, QuarantinedHint,
@@ -115,18 +115,18 @@ fn add_quarantine(seeds: &mut Seeds) {
     }
 }
 
-pub(super) fn add_crowded(seeds: &mut Seeds) {
+pub(super) fn add_oversized(seeds: &mut Seeds) {
     let copy = b"\x84\xa9partition\x05\xa5since\x06\xaacopied_ppm\xce\x00\x03\xd0\x90\xa4over\xc2";
     let copies = [b"\x91", &copy[..]].concat();
-    let copies = crowded(&encode(&report()), &copies, b"\x94\x05\x06\x07\xc2");
+    let copies = oversized(&encode(&report()), &copies, b"\x94\x05\x06\x07\xc2");
     seeds.add("status_report", "copies", copies);
-    let damaged = crowded(&encode(&held_up()), b"\x91\x02", b"\x02");
-    seeds.add("status_report", "damaged", damaged);
+    let corrupt = oversized(&encode(&held_up()), b"\x91\x02", b"\x02");
+    seeds.add("status_report", "damaged", corrupt);
     let short = StopReply {
         reasons: Vec::new(),
         ..reply()
     };
     let reasons = changed(&encode(&short), b"reasons\x90", b"reasons\x91\x01");
-    let reasons = crowded(&reasons, b"\x91\x01", b"\x92\xa5hints\xa0");
+    let reasons = oversized(&reasons, b"\x91\x01", b"\x92\xa5hints\xa0");
     seeds.add("stop_reply", "reasons", reasons);
 }

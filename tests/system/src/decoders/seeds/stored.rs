@@ -1,13 +1,13 @@
 //! Seeds of what a store holds.
 
 use super::Seeds;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{KeyHash, storage_key};
 use annulet_protocol::ids::{Incarnation, NodeId, OpId};
-use annulet_protocol::limits::OWNERS_MAX;
+use annulet_protocol::limits::KEY_REPLICAS_MAX;
 use annulet_protocol::record::{Origin, Record};
 use annulet_protocol::siblings::merges::{Counter, Set};
 use annulet_protocol::siblings::{self, Actor, Siblings};
+use annulet_protocol::timestamp::Stamp;
 use annulet_replica::hints::store::{HintRecord, StoredHint, Tally};
 use annulet_replica::storage::layout;
 use annulet_replica::storage::layout::siblings as siblings_layout;
@@ -21,7 +21,7 @@ pub(super) fn add(seeds: &mut Seeds) {
     let mut other_client = record(Some("value".into()), Some(77));
     other_client.head.op.client = Incarnation([6; 16]);
     let long = record(Some(vec![7; 5_000].into()), None);
-    let (apart, _) = layout::encode(&long);
+    let (separate, _) = layout::encode(&long);
     let whole = layout::encode_whole(&value);
     for (name, entry) in [
         ("value", whole.clone()),
@@ -30,7 +30,7 @@ pub(super) fn add(seeds: &mut Seeds) {
             "expiring_of_other_client",
             layout::encode_whole(&other_client),
         ),
-        ("apart", apart),
+        ("apart", separate),
         ("gone", layout::encode_gone(&other_client.head)),
         ("damaged", [&whole[..whole.len() - 1], b"?"].concat().into()),
         ("newer_format", [&[2], &whole[1..]].concat().into()),
@@ -45,7 +45,7 @@ pub(super) fn add(seeds: &mut Seeds) {
     add_siblings(seeds);
     add_mergeable(seeds);
     add_kept(seeds, value, other_client);
-    for (name, waiting, aside) in [
+    for (name, waiting, quarantined) in [
         ("nothing", BTreeMap::new(), 0),
         (
             "two_owners",
@@ -55,7 +55,7 @@ pub(super) fn add(seeds: &mut Seeds) {
     ] {
         let tally = Tally {
             bytes: 500,
-            aside,
+            quarantined,
             waiting,
         };
         seeds.add("tally", name, tally.encode());
@@ -87,14 +87,14 @@ fn add_values(seeds: &mut Seeds) {
 }
 
 fn add_kept(seeds: &mut Seeds, value: Record, other_client: Record) {
-    let kept = |owners: &[u64], aside, record| StoredHint {
+    let kept = |replicas: &[u64], quarantined, record| StoredHint {
         since_ms: 1_000,
         epoch: 7,
-        aside,
-        owners: owners.iter().copied().map(NodeId).collect(),
+        quarantined,
+        targets: replicas.iter().copied().map(NodeId).collect(),
         record: HintRecord::Lww(record),
     };
-    let all: Vec<u64> = (0..=OWNERS_MAX as u64).collect();
+    let all: Vec<u64> = (0..=KEY_REPLICAS_MAX as u64).collect();
     let too_many = kept(&all, false, record(None, None)).encode();
     seeds.add("kept_record", "too_many_owners", too_many);
     let two = kept(&[2, 3], false, value).encode();
@@ -110,8 +110,8 @@ fn add_kept(seeds: &mut Seeds, value: Record, other_client: Record) {
     seeds.add("kept_record", "for_65535", many);
     seeds.add("kept_record", "cut_short", &two[..40]);
     // The record in it says that its value is elsewhere.
-    let apart = [&two[..37], &[0x08], &two[38..]].concat();
-    seeds.add("kept_record", "value_apart", apart);
+    let separate = [&two[..37], &[0x08], &two[38..]].concat();
+    seeds.add("kept_record", "value_apart", separate);
 }
 
 fn record(value: Option<Bytes>, expires_at_ms: Option<u64>) -> Record {
@@ -168,8 +168,8 @@ fn add_siblings(seeds: &mut Seeds) {
     let mut one = Siblings::default();
     let nothing = Siblings::default();
     let mut put = |context: &Siblings, sequence, node| {
-        let minter = (actor(node), Stamp::at(10 + sequence));
-        let put = one.put(context, (write(sequence), sequence > 2), minter, 1 << 20);
+        let assigner = (actor(node), Stamp::at(10 + sequence));
+        let put = one.put(context, (write(sequence), sequence > 2), assigner, 1 << 20);
         put.expect("few siblings");
         one.clone()
     };
@@ -204,13 +204,13 @@ fn add_stored_siblings(seeds: &mut Seeds, first: &Siblings, two: Siblings) {
         tenure: Some(Stamp(7)),
         changed: None,
     };
-    let apart = siblings_layout::Apart {
+    let separate = siblings_layout::Separate {
         checksum: 5,
         value_bytes: 9_000,
     };
     let plain = siblings_layout::Marks::default();
     let whole = siblings_layout::encode_whole(&two, marks);
-    let bare = siblings_layout::encode_apart(&two.bare(), apart, plain);
+    let bare = siblings_layout::encode_separate(&two.bare(), separate, plain);
     seeds.add("stored_siblings", "cut_short", &whole[..40]);
     seeds.add(
         "stored_siblings",
@@ -227,8 +227,8 @@ fn add_stored_siblings(seeds: &mut Seeds, first: &Siblings, two: Siblings) {
     let kept = StoredHint {
         since_ms: 1_000,
         epoch: 7,
-        aside: false,
-        owners: vec![NodeId(2)],
+        quarantined: false,
+        targets: vec![NodeId(2)],
         record: HintRecord::Siblings {
             record: two,
             tenure: Stamp(3),

@@ -9,7 +9,7 @@ use annulet_protocol::ids::{Incarnation, NodeId, OpId};
 use annulet_protocol::key_queue::{Queue, Queued};
 use annulet_protocol::message::{Answer, Operation, Reply};
 use annulet_protocol::register::message::{
-    Accept, Accepted, Learn, Outbid, Prepare, Promise, ReadRegister, Shown,
+    Accept, Accepted, Learn, Preempted, Prepare, Promise, ReadRegister, Shown,
 };
 use annulet_protocol::register::{Change, Condition, LOG_MAX, NewValue, Register, Turn};
 use annulet_replica::acceptor::{self, Acceptor};
@@ -218,7 +218,7 @@ fn add_replies(seeds: &mut Seeds) {
         ("promise", Answer::Promise(Box::new(promise))),
         ("promise_of_nothing", Answer::Promise(Box::default())),
         ("accepted", Answer::Accepted(Accepted {})),
-        ("outbid", Answer::Outbid(Outbid { promised })),
+        ("outbid", Answer::Preempted(Preempted { promised })),
     ] {
         seeds.add("reply", name, encode(&reply(vec![answer])));
     }

@@ -1,7 +1,7 @@
 //! Seeds of surveys and of automatic removal.
 
 use super::Seeds;
-use super::messages::{changed, crowded};
+use super::messages::{changed, oversized};
 use annulet_protocol::auto_remove::{
     AutoRemoveChange, Hold, Removal, Removals, SetAutoRemove, SetMaintenance,
 };
@@ -109,9 +109,9 @@ fn add_auto_remove(seeds: &mut Seeds) {
     }
 }
 
-pub(super) fn add_crowded(seeds: &mut Seeds) {
+pub(super) fn add_oversized(seeds: &mut Seeds) {
     let silence = b"\x93\x09\x01\xcd\x4e\x20";
     let list = [b"\x91", &silence[..]].concat();
-    let silences = crowded(&encode(&summary()), &list, b"\x93\x01\x02\x03");
+    let silences = oversized(&encode(&summary()), &list, b"\x93\x01\x02\x03");
     seeds.add("summary", "silences", silences);
 }

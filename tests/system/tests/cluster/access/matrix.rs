@@ -1,9 +1,9 @@
 //! Every route and every operation, against every role and scope.
 
 use super::{call, issue, revoke, send, start};
-use annulet_protocol::changes::{ChangePoll, KEYS_MAX};
 use annulet_protocol::codec;
 use annulet_protocol::message::{Answer, Operation, RefusalKind};
+use annulet_protocol::watch::{ChangePoll, KEYS_MAX};
 use annulet_tests::cluster::calls::until;
 use annulet_tests::cluster::{CLUSTER, Cluster};
 use annulet_tests::decoders::seeds;
@@ -94,9 +94,9 @@ fn senders(operation: &Operation) -> &'static str {
     match operation {
         Read(_) | ReadMany(_) | ReadRegister(_) | Scan(_) | Pull(_) | Settle(_) => READERS,
         Write(_) | WriteMany(_) | Hint(_) | Touch(_) => WRITERS,
-        Mint(_) | Merge(_) | Compare(_) | Spread(_) => WRITERS,
+        AssignDot(_) | Merge(_) | Compare(_) | Replicated(_) => WRITERS,
         Prepare(_) | Accept(_) | Learn(_) | Queue(_) => WRITERS,
-        CopyArc(_) | Repair(_) => "peer",
+        StreamRange(_) | Repair(_) => "peer",
         Unknown => ANY,
     }
 }

@@ -4,13 +4,13 @@ use super::{client, revoke, send, start};
 use crate::primitives::watch::{idle, state};
 use annulet::{Client, ErrorKind, Level, ScanOptions, Ttl, WriteOptions};
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{Incarnation, OpId};
 use annulet_protocol::message::{Answer, Operation, Read, Source, Write};
 use annulet_protocol::record::{Kind, Origin, Record};
 use annulet_protocol::register::message::{Prepare, ReadRegister};
-use annulet_protocol::siblings::message::Mint;
+use annulet_protocol::siblings::message::AssignDot;
 use annulet_protocol::siblings::{self, Siblings};
+use annulet_protocol::timestamp::Stamp;
 use annulet_tests::cluster::calls::{read_at, until};
 use annulet_tests::cluster::{Cluster, wire};
 use bytes::Bytes;
@@ -118,15 +118,15 @@ async fn replicas_with_different_siblings_end_with_all_of_them(frames: bool) {
     let cluster = start(frames).await;
     for (node, value) in ["apples", "pears"].into_iter().enumerate() {
         let op = op(&cluster, node as u64).await;
-        let mint = Mint {
+        let assign = AssignDot {
             bucket: CARTS,
             key: "cart".into(),
             context: Bytes::new(),
             write: siblings::Write::seal(CARTS, b"cart", op, value.into(), None),
             again: false,
-            owners: Vec::new(),
+            replicas: Vec::new(),
         };
-        at(&cluster, node, Operation::Mint(mint)).await;
+        at(&cluster, node, Operation::AssignDot(assign)).await;
     }
     let client = reader(&cluster).await;
     let bucket = client.bucket("carts");

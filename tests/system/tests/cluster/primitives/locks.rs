@@ -1,6 +1,6 @@
 //! Locks under contention, cancellation and outages.
 
-use super::{ONCE, PATIENCE, WAIT};
+use super::{ONCE, TIMEOUT, WAIT};
 use annulet::{Bucket, Client, ErrorKind, Outcome};
 use annulet_tests::cluster::calls::until;
 use annulet_tests::cluster::relay::Passage;
@@ -39,7 +39,7 @@ async fn until_free(bucket: &Bucket, name: &str) {
 #[tokio::test]
 async fn waiters_of_one_client_take_a_lock_in_order_with_two_writes_each() {
     let cluster = Cluster::start(3).await;
-    let (client, bucket) = connect(&cluster, PATIENCE).await;
+    let (client, bucket) = connect(&cluster, TIMEOUT).await;
     let before = client.statistics();
     let turns = (0..200).map(|_| async {
         let lock = bucket.lock("job", TTL).await.unwrap();
@@ -55,7 +55,7 @@ async fn waiters_of_one_client_take_a_lock_in_order_with_two_writes_each() {
 #[tokio::test]
 async fn a_local_holder_blocks_waiters_only_while_it_has_the_lock() {
     let cluster = Cluster::start(3).await;
-    let (_client, bucket) = connect(&cluster, PATIENCE).await;
+    let (_client, bucket) = connect(&cluster, TIMEOUT).await;
     let first = bucket.lock("job", TTL).await.unwrap();
     let mut second = Box::pin(bucket.lock("job", TTL));
     assert!((&mut second).now_or_never().is_none());
@@ -75,7 +75,7 @@ async fn a_local_holder_blocks_waiters_only_while_it_has_the_lock() {
 #[tokio::test]
 async fn a_call_that_is_cancelled_at_any_point_leaves_the_lock_free() {
     let cluster = Cluster::start(3).await;
-    let (_client, bucket) = connect(&cluster, PATIENCE).await;
+    let (_client, bucket) = connect(&cluster, TIMEOUT).await;
     for after_ms in 0..20 {
         let turn = async { bucket.lock("job", TTL).await?.release().await };
         let _ = timeout(Duration::from_millis(after_ms), turn).await;
@@ -121,7 +121,7 @@ async fn check_outage(has_breaker: bool) {
         lock.release().await.unwrap_err(),
     ];
     let queued = join_all((0..200).map(|_| bucket.lock_with("other", TTL, &ONCE)));
-    let queued = timeout(PATIENCE, queued).await.unwrap();
+    let queued = timeout(TIMEOUT, queued).await.unwrap();
     errors.extend(queued.into_iter().map(Result::unwrap_err));
     for error in errors {
         assert!(
@@ -137,8 +137,8 @@ async fn check_outage(has_breaker: bool) {
 #[tokio::test]
 async fn closing_a_client_fails_its_waiters_and_frees_only_locks_without_a_holder() {
     let cluster = Cluster::start(3).await;
-    let (client, bucket) = connect(&cluster, PATIENCE).await;
-    let (_other, observer) = connect(&cluster, PATIENCE).await;
+    let (client, bucket) = connect(&cluster, TIMEOUT).await;
+    let (_other, observer) = connect(&cluster, TIMEOUT).await;
     let held = bucket.lock("held", TTL).await.unwrap();
     drop(bucket.lock("dropped", TTL).await.unwrap());
     let waiters = join_all((0..3).map(|_| bucket.lock("held", TTL)));
@@ -154,8 +154,8 @@ async fn closing_a_client_fails_its_waiters_and_frees_only_locks_without_a_holde
 #[tokio::test]
 async fn a_looping_holder_lets_another_client_have_the_lock() {
     let cluster = Cluster::start(3).await;
-    let (_first, looper) = connect(&cluster, PATIENCE).await;
-    let (_second, waiter) = connect(&cluster, PATIENCE).await;
+    let (_first, looper) = connect(&cluster, TIMEOUT).await;
+    let (_second, waiter) = connect(&cluster, TIMEOUT).await;
     let (counter, mut turns) = watch::channel(0);
     let looping = tokio::spawn(async move {
         loop {
@@ -181,7 +181,7 @@ async fn a_looping_holder_lets_another_client_have_the_lock() {
 #[tokio::test]
 async fn close_waits_for_a_background_release() {
     let cluster = Cluster::start(3).await;
-    let (client, bucket) = connect(&cluster, PATIENCE).await;
+    let (client, bucket) = connect(&cluster, TIMEOUT).await;
     let lock = bucket.lock("job", TTL).await.unwrap();
     // This drains the connections, so that only the release can delay the second call.
     client.close().await;
@@ -197,7 +197,7 @@ async fn a_contended_lock_survives_each_silent_node() {
     let mut clients = Vec::new();
     let mut buckets = Vec::new();
     for _ in 0..4 {
-        let (client, bucket) = connect(&cluster, PATIENCE).await;
+        let (client, bucket) = connect(&cluster, TIMEOUT).await;
         clients.push(client);
         buckets.push(bucket);
     }

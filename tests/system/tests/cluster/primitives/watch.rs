@@ -106,7 +106,7 @@ async fn a_watch_yields_writes_renewals_deletion_and_expiry_in_every_mode() {
 #[tokio::test]
 async fn an_evicted_value_is_absent() {
     let cluster = Cluster::bootstrap().await;
-    let admin = cluster.folder().join("admin.toml");
+    let admin = cluster.directory().join("admin.toml");
     cluster.admin_profile().save(&admin).unwrap();
     annulet(&[
         "--profile",

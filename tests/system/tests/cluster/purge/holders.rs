@@ -50,7 +50,7 @@ impl Fixture {
     fn keys(&self, bucket: &Bucket, on_holder: bool) -> impl Iterator<Item = String> {
         let view = self.admin.view();
         let all = (0..).map(|number| format!("held{number}"));
-        all.filter(move |key| owners(&view, bucket, key).contains(&HOLDER) == on_holder)
+        all.filter(move |key| replicas(&view, bucket, key).contains(&HOLDER) == on_holder)
     }
 
     fn set_others(&self, passage: Passage, signal: &str) {
@@ -101,7 +101,7 @@ impl Fixture {
         let number = self.admin.view().bucket_named("witness").unwrap().number;
         for keys in [1, 0] {
             until_within(
-                PURGE_PATIENCE,
+                PURGE_TIMEOUT,
                 "the witness is stored, then purged",
                 async || {
                     let shares = wire::repair_report(&self.cluster, 0).await.buckets;
@@ -155,17 +155,17 @@ const DEAD: usize = 1_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_tier_writes_at_available_survive_a_fallback_down_past_the_grace() {
-    let mut scene = Fixture::start("").await;
-    let written = scene.write_to_holder(Level::Available, false).await;
-    scene.check(written).await;
+    let mut fixture = Fixture::start("").await;
+    let written = fixture.write_to_holder(Level::Available, false).await;
+    fixture.check(written).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_tier_writes_at_one_survive_a_former_replica_down_past_the_grace() {
-    let mut scene = Fixture::start("hint_bytes = 0").await;
-    let written = scene.write_to_holder(Level::One, true).await;
-    let admin = &scene.admin;
-    let holder = scene.admin.view().members[HOLDER].id;
+    let mut fixture = Fixture::start("hint_bytes = 0").await;
+    let written = fixture.write_to_holder(Level::One, true).await;
+    let admin = &fixture.admin;
+    let holder = fixture.admin.view().members[HOLDER].id;
     // A partition cannot move while the only replica of one of its buckets is down.
     until("the deletion", async || {
         admin.delete_bucket("single").await.is_ok()
@@ -179,12 +179,12 @@ async fn long_tier_writes_at_one_survive_a_former_replica_down_past_the_grace() 
         admin.set_member(holder, &changes).await.is_ok()
     })
     .await;
-    until_within(PURGE_PATIENCE, "a quarter of the keys move", async || {
+    until_within(PURGE_TIMEOUT, "a quarter of the keys move", async || {
         let view = admin.newest_view().await.unwrap();
         let stays =
-            |(bucket, key): &&(Bucket, String)| owners(&view, bucket, key).contains(&HOLDER);
+            |(bucket, key): &&(Bucket, String)| replicas(&view, bucket, key).contains(&HOLDER);
         written.iter().filter(stays).count() <= written.len() * 3 / 4
     })
     .await;
-    scene.check(written).await;
+    fixture.check(written).await;
 }

@@ -2,14 +2,14 @@ use super::*;
 use std::os::unix::fs::symlink;
 use tempfile::TempDir;
 
-fn folder(files: &[(&str, &str)]) -> TempDir {
-    let folder = tempfile::tempdir().unwrap();
+fn directory(files: &[(&str, &str)]) -> TempDir {
+    let directory = tempfile::tempdir().unwrap();
     for (path, content) in files {
-        let path = folder.path().join(path);
+        let path = directory.path().join(path);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, content).unwrap();
     }
-    folder
+    directory
 }
 
 /// Formats each valid row as `key=value` and each invalid one as `path! why`.
@@ -28,15 +28,15 @@ fn read(mut rows: FolderRows) -> Vec<String> {
     read
 }
 
-fn after(folder: &TempDir, done: &'static str) -> Vec<String> {
-    let mut rows = FolderRows::new(folder.path(), "").unwrap();
+fn after(directory: &TempDir, done: &'static str) -> Vec<String> {
+    let mut rows = FolderRows::new(directory.path(), "").unwrap();
     rows.skip_to(Some(done.into()));
     read(rows)
 }
 
 #[test]
 fn files_become_rows_in_path_component_order() {
-    let folder = folder(&[
+    let directory = directory(&[
         ("b", "4"),
         ("a-b", "3"),
         ("a/z", "2"),
@@ -44,8 +44,8 @@ fn files_become_rows_in_path_component_order() {
         (".hidden", ""),
         ("a/\n", "0"),
     ]);
-    std::fs::create_dir_all(folder.path().join("empty/deep")).unwrap();
-    let rows = read(FolderRows::new(folder.path(), "p:").unwrap());
+    std::fs::create_dir_all(directory.path().join("empty/deep")).unwrap();
+    let rows = read(FolderRows::new(directory.path(), "p:").unwrap());
     assert_eq!(
         rows,
         [
@@ -62,27 +62,30 @@ fn files_become_rows_in_path_component_order() {
 #[test]
 fn directory_import_resumes_after_any_path() {
     let files = ["a/b/c", "a/b/d", "a/z", "a-b", "b"];
-    let folder = folder(&files.map(|path| (path, "v")));
+    let directory = directory(&files.map(|path| (path, "v")));
     for (at, done) in files.into_iter().enumerate() {
         let left: Vec<String> = files[at + 1..]
             .iter()
             .map(|path| format!("{path}=v"))
             .collect();
-        assert_eq!(after(&folder, done), left, "{done}");
+        assert_eq!(after(&directory, done), left, "{done}");
     }
-    assert_eq!(after(&folder, "a/b"), files.map(|path| format!("{path}=v")));
     assert_eq!(
-        after(&folder, "a/bb"),
+        after(&directory, "a/b"),
+        files.map(|path| format!("{path}=v"))
+    );
+    assert_eq!(
+        after(&directory, "a/bb"),
         ["a/z=v", "a-b=v", "b=v"],
         "the resume path no longer exists"
     );
-    assert!(after(&folder, "c").is_empty());
+    assert!(after(&directory, "c").is_empty());
 }
 
 #[test]
 fn symlinks_pipes_and_oversized_files_are_reported_as_invalid() {
-    let folder = folder(&[("a", "1"), ("d/file", "2"), ("z", "3")]);
-    let at = |name: &str| folder.path().join(name);
+    let directory = directory(&[("a", "1"), ("d/file", "2"), ("z", "3")]);
+    let at = |name: &str| directory.path().join(name);
     symlink(at("d"), at("link-to-folder")).unwrap();
     symlink(at("a"), at("link-to-file")).unwrap();
     let made = std::process::Command::new("mkfifo")
@@ -91,7 +94,7 @@ fn symlinks_pipes_and_oversized_files_are_reported_as_invalid() {
     assert!(made.unwrap().success());
     let long = std::fs::File::create(at("long")).unwrap();
     long.set_len(VALUE_BYTES_MAX as u64 + 1).unwrap();
-    let rows = read(FolderRows::new(folder.path(), "").unwrap());
+    let rows = read(FolderRows::new(directory.path(), "").unwrap());
     let expected = [
         "a=1",
         "d/file=2",
@@ -109,9 +112,9 @@ fn symlinks_pipes_and_oversized_files_are_reported_as_invalid() {
 
 #[test]
 fn path_that_exceeds_the_key_limit_is_reported() {
-    let folder = folder(&[("abc", "v"), ("deep/er", "v")]);
+    let directory = directory(&[("abc", "v"), ("deep/er", "v")]);
     let prefix = "p".repeat(KEY_BYTES_MAX - 3);
-    let rows = read(FolderRows::new(folder.path(), &prefix).unwrap());
+    let rows = read(FolderRows::new(directory.path(), &prefix).unwrap());
     assert_eq!(rows[0], format!("{prefix}abc=v"));
     assert!(
         rows[1].starts_with("deep! its key would be longer"),
@@ -123,9 +126,9 @@ fn path_that_exceeds_the_key_limit_is_reported() {
 
 #[test]
 fn path_that_is_not_a_directory_is_rejected() {
-    let folder = folder(&[("file", "v")]);
+    let directory = directory(&[("file", "v")]);
     for name in ["missing", "file"] {
-        let error = FolderRows::new(&folder.path().join(name), "")
+        let error = FolderRows::new(&directory.path().join(name), "")
             .err()
             .unwrap();
         assert!(error.starts_with("cannot be listed"), "{error}");

@@ -72,8 +72,8 @@ struct File {
     text: String,
     /// The line of each row's key. The keys are `k0`, `k1` and so on.
     lines: Vec<u64>,
-    damage_chance: f64,
-    is_damaged: bool,
+    corruption_chance: f64,
+    is_corrupt: bool,
 }
 
 impl File {
@@ -81,14 +81,14 @@ impl File {
         Self {
             text: start.to_owned(),
             lines: Vec::new(),
-            damage_chance: pick(random, &[0.05, 0.2, 0.5]),
-            is_damaged: false,
+            corruption_chance: pick(random, &[0.05, 0.2, 0.5]),
+            is_corrupt: false,
         }
     }
 
     fn damages(&mut self, random: &mut ChaCha8Rng) -> bool {
-        let damages = random.random_bool(self.damage_chance);
-        self.is_damaged |= damages;
+        let damages = random.random_bool(self.corruption_chance);
+        self.is_corrupt |= damages;
         damages
     }
 
@@ -126,7 +126,7 @@ impl File {
             // Stray quotes within one line can extend the key, but lose no row.
             let key = format!("p:k{number}");
             let is_read = keys.iter().any(|read| read.starts_with(key.as_bytes()));
-            let is_excused = self.is_damaged && reported.iter().any(|span| span.contains(line));
+            let is_excused = self.is_corrupt && reported.iter().any(|span| span.contains(line));
             if !is_read && !is_excused {
                 return Err(format!("line {line} is lost:\n{}", self.text));
             }

@@ -95,7 +95,7 @@ fn a_replica_that_has_answered_replaces_a_forwarder_that_fails_or_lags() {
         assert_eq!(forwarders(&rig), [forwarder, others[0]]);
         assert!(rig.done.is_none());
         rig.answer(others[0], WRITTEN);
-        assert!(matches!(rig.done, Some(Ok(WriteDone { owners: 2, .. }))));
+        assert!(matches!(rig.done, Some(Ok(WriteDone { replicas: 2, .. }))));
         assert_eq!(targets(&rig), [1, 2, 3]);
     }
 }
@@ -115,7 +115,7 @@ fn available_leaves_no_hints_for_far_replicas_that_answer_in_their_time() {
     (1..=3).for_each(|node| rig.answer(node, WRITTEN));
     rig.pass(300);
     assert_eq!((rig.sent.len(), rig.core.counts.hints), (6, 0));
-    assert!(!rig.core.peers.is_away(NodeId(4)));
+    assert!(!rig.core.peers.is_down(NodeId(4)));
 }
 
 #[test]

@@ -12,7 +12,7 @@ fn hints(rig: &Rig<WriteOperation>) -> Vec<(u64, Vec<u64>, bool)> {
     let hint = |send: &Outgoing| match &send.operation {
         Operation::Hint(hint) => Some((
             send.node.0,
-            hint.owners.iter().map(|owner| owner.0).collect(),
+            hint.targets.iter().map(|replica| replica.0).collect(),
             hint.source == Source::FirstHand,
         )),
         _ => None,
@@ -73,7 +73,7 @@ fn large_value_is_not_hinted_while_it_may_be_in_transit() {
     start.timeout_ms = 10_000;
     start.deadline_ms = NOW.mono_ms + 10_000;
     let origin = Origin {
-        stamp: core.mint(start.hash, NOW),
+        stamp: core.next_stamp(start.hash, NOW),
         op: start.op,
     };
     let value = Bytes::from(vec![7; 1 << 20]);
@@ -97,7 +97,7 @@ fn permanent_refusals_leave_no_hint() {
         (RefusalKind::SkewedClock, false),
         (RefusalKind::BadChecksum, false),
         (RefusalKind::Full, true),
-        (RefusalKind::Damaged, true),
+        (RefusalKind::Corrupt, true),
     ] {
         let mut rig = wide(Level::Quorum);
         rig.answer(1, WRITTEN);

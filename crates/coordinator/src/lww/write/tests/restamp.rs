@@ -128,7 +128,7 @@ fn a_write_does_not_overtake_a_later_call_of_its_own_client() {
     let superseded = Some(record(DAY_MS, None).head.version);
     rig.answer(1, Answer::Written(Written { superseded }));
     let later = begin(&mut rig.core, Side::Write, Level::Quorum);
-    rig.core.mint_after(&later, None, NOW);
+    rig.core.next_stamp_after(&later, None, NOW);
     rig.answer(2, WRITTEN);
     assert_eq!(rig.sent.len(), 3);
     let error = rig.done.unwrap().unwrap_err();
@@ -141,7 +141,7 @@ fn a_later_touch_of_its_own_client_does_not_make_a_put_lose_to_an_earlier_write(
     let later = begin(&mut rig.core, Side::Write, Level::Quorum);
     rig.core
         .clock
-        .mint_renewal(later.hash, later.op.sequence, NOW);
+        .next_renewal_stamp(later.hash, later.op.sequence, NOW);
     let earlier = meet(&mut rig, 5);
     assert!(records(&rig).last().unwrap().head.version > earlier);
 }
@@ -174,7 +174,7 @@ fn only_the_latest_write_of_a_client_overtakes_a_version_that_is_almost_reached(
         assert_eq!((&rig.done, records(&rig).len()), (&None, 6));
         let mut rig = put(Level::Quorum);
         let later = begin(&mut rig.core, Side::Write, Level::Quorum);
-        rig.core.mint_after(&later, None, NOW);
+        rig.core.next_stamp_after(&later, None, NOW);
         let winner = meet(&mut rig, ahead_ms);
         assert_eq!(rig.done.unwrap().unwrap().superseded, Some(winner));
     }

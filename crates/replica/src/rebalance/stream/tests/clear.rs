@@ -9,8 +9,8 @@ const OWN: usize = 4;
 /// An ownership change for one or both partitions of a two-partition ring.
 fn holding(partitions: std::ops::RangeInclusive<u32>, least: u8, most: u8) -> OwnershipChange {
     OwnershipChange {
-        from: KeyHash::arc(*partitions.start(), 2).0,
-        until: KeyHash::arc(*partitions.end(), 2).1,
+        from: KeyHash::token_range(*partitions.start(), 2).0,
+        until: KeyHash::token_range(*partitions.end(), 2).1,
         least,
         most,
     }
@@ -40,7 +40,9 @@ fn step(cluster: &mut Cluster, emptier: &mut RangeClearer) {
         .unwrap();
     let mutations: Vec<_> = tasks.into_iter().map(Mutation::Task).collect();
     let with_epoch = mutations.iter().map(|m| (cluster.view.epoch, m));
-    let decided = replica.decide(store, cluster.moment(), with_epoch).unwrap();
+    let decided = replica
+        .decide(store, cluster.context(), with_epoch)
+        .unwrap();
     store.write(decided.batch).unwrap();
     cluster
         .unready
@@ -139,7 +141,7 @@ fn range_delete_is_issued_only_for_a_nonempty_range() {
         let tasks = RangeClearer::default().step(store, &cluster.view, &cluster.unready);
         let mutations: Vec<_> = tasks.unwrap().into_iter().map(Mutation::Task).collect();
         let with_epoch = mutations.iter().map(|m| (cluster.view.epoch, m));
-        let decided = replica.decide(store, cluster.moment(), with_epoch);
+        let decided = replica.decide(store, cluster.context(), with_epoch);
         let decided = decided.unwrap();
         assert_eq!(decided.ready, cluster.unready);
         let is_removal = |change: &Change| matches!(change, Change::DeleteRange(..));
@@ -200,7 +202,7 @@ fn record_that_becomes_unreadable_after_the_scan_is_still_cleared() {
     let closed = Torn::closed(store, Family::Records, &keys);
     let mutations: Vec<_> = tasks.unwrap().into_iter().map(Mutation::Task).collect();
     let with_epoch = mutations.iter().map(|m| (cluster.view.epoch, m));
-    let decided = replica.decide(&closed, cluster.moment(), with_epoch);
+    let decided = replica.decide(&closed, cluster.context(), with_epoch);
     let decided = decided.unwrap();
     assert_eq!(decided.ready, cluster.unready);
     store.write(decided.batch).unwrap();

@@ -17,7 +17,7 @@ const FORMER_REPLICA: NodeId = NodeId(3);
 const LATER_MS: u64 = NOW_MS + 60_000;
 
 /// Sets the partitions' preference lists in a new epoch. Returns node 3's ownership changes.
-pub(super) fn settle(cluster: &mut Cluster, lists: &[&[u32]]) -> RangeOwnership {
+pub(super) fn set_lists(cluster: &mut Cluster, lists: &[&[u32]]) -> RangeOwnership {
     let before = cluster.view.clone();
     cluster.view.epoch += 1;
     let table = &mut cluster.view.table;
@@ -62,22 +62,22 @@ fn carry_out_from(
 }
 
 fn ask(cluster: &Cluster, round: &mut Round, silent: Option<NodeId>) {
-    for (owner, operations) in round.questions().collect::<Vec<_>>() {
-        if Some(owner) != silent {
+    for (replica, operations) in round.questions().collect::<Vec<_>>() {
+        if Some(replica) != silent {
             let operations = operations.into_iter();
-            let answers: Vec<_> = operations.map(|o| answer(cluster, owner, o)).collect();
-            round.take(owner, &answers);
+            let answers: Vec<_> = operations.map(|o| answer(cluster, replica, o)).collect();
+            round.take(replica, &answers);
         }
     }
 }
 
-fn answer(cluster: &Cluster, owner: NodeId, operation: Operation) -> Answer {
-    let decide = |change| cluster.decide(owner.0 as usize, &[change]).remove(0);
+fn answer(cluster: &Cluster, replica_id: NodeId, operation: Operation) -> Answer {
+    let decide = |change| cluster.decide(replica_id.0 as usize, &[change]).remove(0);
     match operation {
         Operation::Read(read) => {
-            let (replica, store) = &cluster.servers[owner.0 as usize - 1];
+            let (replica, store) = &cluster.servers[replica_id.0 as usize - 1];
             let asked = [(cluster.view.epoch, &read)];
-            let mut read = replica.read(store, cluster.moment(), asked);
+            let mut read = replica.read(store, cluster.context(), asked);
             read.answers.remove(0)
         }
         Operation::Write(write) => decide(Mutation::Write(write)),
@@ -99,7 +99,7 @@ fn lost_range_is_sent_to_its_new_replicas_before_deletion() {
     let mut cluster = Cluster::new();
     (1..=3).for_each(|server| cluster.put(server, LWW, "a", Some("everywhere")));
     cluster.put(3, LWW, "b", Some("here alone"));
-    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let noted = set_lists(&mut cluster, &[&[0, 1, 3]]);
     let store = &cluster.servers[2].1;
     store.write(noted.notes()).unwrap();
     let mut handover = Drain::default();
@@ -120,7 +120,7 @@ fn lost_range_is_sent_to_its_new_replicas_before_deletion() {
         RangeOwnership::load(store).unwrap(),
         RangeOwnership::default()
     );
-    assert_eq!(ownership::damaged(store).unwrap(), []);
+    assert_eq!(ownership::corrupt(store).unwrap(), []);
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn stale_expire_and_restore_tasks_do_not_resurrect_a_drained_record() {
     cluster.put(3, LWW, "k", Some("v"));
     let (key, entry) = cluster.servers[2].1.entries(Family::Records).remove(0);
     let head = layout::decode(entry).unwrap().head;
-    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let noted = set_lists(&mut cluster, &[&[0, 1, 3]]);
     let expired = Mutation::Task(Task::Expire {
         key: key.clone(),
         head,
@@ -156,7 +156,7 @@ fn stale_expire_and_restore_tasks_do_not_resurrect_a_drained_record() {
 fn record_unreadable_at_deletion_stays_and_is_marked_corrupt() {
     let mut cluster = Cluster::new();
     cluster.put(3, LWW, "k", Some("v"));
-    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let noted = set_lists(&mut cluster, &[&[0, 1, 3]]);
     let (replica, store) = &cluster.servers[2];
     store.write(noted.notes()).unwrap();
     let mut handover = Drain::default();
@@ -167,7 +167,7 @@ fn record_unreadable_at_deletion_stays_and_is_marked_corrupt() {
     let keys = [store.entries(Family::Records).remove(0).0];
     let closed = Torn::closed(store, Family::Records, &keys);
     let with_epoch = mutations.iter().map(|m| (cluster.view.epoch, m));
-    let decided = replica.decide(&closed, cluster.moment(), with_epoch);
+    let decided = replica.decide(&closed, cluster.context(), with_epoch);
     store.write(decided.unwrap().batch).unwrap();
     assert_eq!(
         RangeOwnership::load(store).unwrap(),
@@ -176,7 +176,7 @@ fn record_unreadable_at_deletion_stays_and_is_marked_corrupt() {
     assert_eq!(store.entries(Family::Records).len(), 1);
     let hash = cluster.view.hash(LWW, b"k");
     assert_eq!(
-        ownership::damaged(store).unwrap(),
+        ownership::corrupt(store).unwrap(),
         [OwnershipChange::at(hash)]
     );
 }
@@ -185,7 +185,7 @@ fn record_unreadable_at_deletion_stays_and_is_marked_corrupt() {
 fn unanswered_drain_deletes_nothing_and_retries_after_a_pause() {
     let mut cluster = Cluster::new();
     cluster.put(3, LWW, "b", Some("here alone"));
-    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let noted = set_lists(&mut cluster, &[&[0, 1, 3]]);
     let mut handover = Drain::default();
     let round = begin(&cluster, &mut handover, &noted, NOW_MS);
     let store = &cluster.servers[2].1;
@@ -199,7 +199,7 @@ fn unanswered_drain_deletes_nothing_and_retries_after_a_pause() {
 #[test]
 fn range_lost_again_during_a_drain_is_drained_again() {
     let mut cluster = Cluster::new();
-    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let noted = set_lists(&mut cluster, &[&[0, 1, 3]]);
     let store = &cluster.servers[2].1;
     store.write(noted.notes()).unwrap();
     let mut handover = Drain::default();
@@ -219,7 +219,7 @@ fn range_lost_again_during_a_drain_is_drained_again() {
         let with_epoch = tasks.iter().map(|task| (view.view.epoch, task));
         let decided = cluster.servers[2]
             .0
-            .decide(store, view.moment(), with_epoch);
+            .decide(store, view.context(), with_epoch);
         store.write(decided.unwrap().batch).unwrap();
     };
     decide(&later, &tasks);
@@ -241,18 +241,21 @@ fn drain_batch_limit_counts_separately_stored_values() {
         cluster.put(3, LWW, key, Some(&long));
     }
     cluster.put(3, LWW, "short", Some("v"));
-    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let noted = set_lists(&mut cluster, &[&[0, 1, 3]]);
     let store = &cluster.servers[2].1;
     store.write(noted.notes()).unwrap();
     let mut handover = Drain::default();
     let mut round = begin(&cluster, &mut handover, &noted, NOW_MS);
     let mut sent = 0;
     let ended = loop {
-        for (owner, operations) in round.questions() {
+        for (replica, operations) in round.questions() {
             let brings = |asked: &&Operation| matches!(asked, Operation::Write(_));
-            let brought = operations.iter().filter(brings).count();
-            assert!(brought <= 1, "{owner} is sent {brought} records at once");
-            sent += brought;
+            let incoming = operations.iter().filter(brings).count();
+            assert!(
+                incoming <= 1,
+                "{replica} is sent {incoming} records at once"
+            );
+            sent += incoming;
         }
         ask(&cluster, &mut round, None);
         match round.end(store, &cluster.view) {
@@ -276,25 +279,25 @@ fn drain_batch_limit_counts_separately_stored_values() {
 fn record_of_a_deleted_bucket_is_neither_sent_nor_reported_corrupt() {
     let mut cluster = Cluster::new();
     cluster.put(3, LWW, "k", Some("v"));
-    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let noted = set_lists(&mut cluster, &[&[0, 1, 3]]);
     let mut handover = Drain::default();
     let mut round = begin(&cluster, &mut handover, &noted, NOW_MS);
     ask(&cluster, &mut round, None);
     cluster.view.buckets.retain(|bucket| bucket.number != LWW);
     let ended = round.end(&cluster.servers[2].1, &cluster.view);
     let ended = ended.expect_err("the round should end without sending records");
-    assert_eq!(ended.damaged(), <[Bytes; 0]>::default());
+    assert_eq!(ended.corrupt(), <[Bytes; 0]>::default());
 }
 
 #[test]
 fn preference_list_change_aborts_and_restarts_the_drain() {
     let mut cluster = Cluster::new();
     cluster.put(3, LWW, "k", Some("v"));
-    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let noted = set_lists(&mut cluster, &[&[0, 1, 3]]);
     let mut handover = Drain::default();
     let mut round = begin(&cluster, &mut handover, &noted, NOW_MS);
     ask(&cluster, &mut round, None);
-    settle(&mut cluster, &[&[0, 3, 1]]);
+    set_lists(&mut cluster, &[&[0, 3, 1]]);
     let ended = round.end(&cluster.servers[2].1, &cluster.view);
     let ended = ended.expect_err("the round should end without sending records");
     assert_eq!(handover.handle_end(ended, NOW_MS), []);
@@ -308,7 +311,7 @@ fn drain_does_not_read_values_that_a_quorum_already_has() {
     for server in 1..=3 {
         (0..5).for_each(|number| cluster.put(server, LWW, &format!("{number}"), Some(&long)));
     }
-    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let noted = set_lists(&mut cluster, &[&[0, 1, 3]]);
     let store = &cluster.servers[2].1;
     store.write(noted.notes()).unwrap();
     // Nodes 1 and 2 are a quorum without node 4.
@@ -340,18 +343,18 @@ fn corrupt_record_does_not_block_the_drain_of_others() {
         let (key, entry) = store.entries(family).remove(0);
         let mut entry = entry.to_vec();
         entry[at] ^= 1;
-        let damage = Change::Put(family, key.clone(), entry.into());
-        store.write(vec![damage]).unwrap();
+        let corruption = Change::Put(family, key.clone(), entry.into());
+        store.write(vec![corruption]).unwrap();
         for healthy in ["a", "c"] {
             cluster.put(3, LWW, healthy, Some("v"));
         }
-        let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+        let noted = set_lists(&mut cluster, &[&[0, 1, 3]]);
         let store = &cluster.servers[2].1;
         store.write(noted.notes()).unwrap();
         let mut handover = Drain::default();
         let round = begin(&cluster, &mut handover, &noted, NOW_MS);
         let ended = carry_out(&cluster, round, None);
-        assert_eq!(ended.damaged(), std::slice::from_ref(&key), "byte {at}");
+        assert_eq!(ended.corrupt(), std::slice::from_ref(&key), "byte {at}");
         conclude(&cluster, &mut handover, ended, NOW_MS);
         for healthy in ["a", "c"] {
             assert!(matches!(cluster.found(4, LWW, healthy), Answer::Found(_)));
@@ -362,7 +365,7 @@ fn corrupt_record_does_not_block_the_drain_of_others() {
             RangeOwnership::load(store).unwrap(),
             RangeOwnership::default()
         );
-        assert_eq!(ownership::damaged(store).unwrap(), noted.lost);
+        assert_eq!(ownership::corrupt(store).unwrap(), noted.lost);
     }
 }
 
@@ -373,7 +376,7 @@ fn drain_tries_unreadable_records_twice_and_skips_only_those() {
         for number in 0..300 {
             cluster.put(3, LWW, &format!("key {number}"), Some("v"));
         }
-        let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+        let noted = set_lists(&mut cluster, &[&[0, 1, 3]]);
         let store = &cluster.servers[2].1;
         store.write(noted.notes()).unwrap();
         let keys = || {
@@ -383,7 +386,7 @@ fn drain_tries_unreadable_records_twice_and_skips_only_those() {
         let lost = keys()[part].to_vec();
         let torn = Torn::new(store, &lost);
         let mut handover = Drain::default();
-        let mut told = 0;
+        let mut reported = 0;
         for now_ms in (NOW_MS..).step_by(10_000).take(50) {
             if RangeOwnership::load(store).unwrap() != noted {
                 break;
@@ -391,15 +394,15 @@ fn drain_tries_unreadable_records_twice_and_skips_only_those() {
             let round = handover.round(&torn, &cluster.view, FORMER_REPLICA, &noted, now_ms);
             let round = round.unwrap().expect("no drain round started");
             let ended = carry_out(&cluster, round, None);
-            told += usize::from(ended.unreadable().is_some());
+            reported += usize::from(ended.unreadable().is_some());
             conclude(&cluster, &mut handover, ended, now_ms);
         }
         assert_eq!(
             RangeOwnership::load(store).unwrap(),
             RangeOwnership::default()
         );
-        assert_eq!(ownership::damaged(store).unwrap(), noted.lost);
-        assert_eq!(told, 2);
+        assert_eq!(ownership::corrupt(store).unwrap(), noted.lost);
+        assert_eq!(reported, 2);
         assert_eq!(keys(), lost);
         let taken = cluster.servers[3].1.entries(Family::Records);
         assert_eq!(taken.len(), 280);
@@ -414,10 +417,10 @@ fn drain_tries_unreadable_records_twice_and_skips_only_those() {
             NOW_MS + 1_000_000,
         );
         let mut round = again.unwrap().expect("no drain round started");
-        let mut told = 0;
-        while told == 0 {
+        let mut reported = 0;
+        while reported == 0 {
             let ended = carry_out(&cluster, round, None);
-            told += usize::from(ended.unreadable().is_some());
+            reported += usize::from(ended.unreadable().is_some());
             conclude(&cluster, &mut handover, ended, NOW_MS + 1_000_000);
             let next = handover.round(
                 &torn,
@@ -438,7 +441,7 @@ fn drain_retries_a_transient_read_error_until_it_clears() {
     for family in [Family::Records, Family::Values] {
         let mut cluster = Cluster::new();
         cluster.put(3, LWW, "b", Some(&long));
-        let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+        let noted = set_lists(&mut cluster, &[&[0, 1, 3]]);
         let store = &cluster.servers[2].1;
         store.write(noted.notes()).unwrap();
         let keys = [store.entries(family).remove(0).0];
@@ -473,7 +476,7 @@ fn unreadable_records_do_not_block_the_sweep_of_others() {
     let keys: Vec<_> = entries.map(|(key, _)| key).collect();
     // The sweep reports each of these records that it reaches.
     for key in &keys {
-        store.damage(Family::Records, key, Vec::clear);
+        store.corrupt(Family::Records, key, Vec::clear);
     }
     let torn = Torn::new(store, &keys[10..20]);
     let mut sweep = Sweep::default();
@@ -481,7 +484,7 @@ fn unreadable_records_do_not_block_the_sweep_of_others() {
     let mut over = false;
     while !over {
         if let Ok(found) = sweep.step(&torn, &cluster.view, NOW_MS) {
-            reported += found.damaged.len();
+            reported += found.corrupt.len();
             over = found.over;
         }
     }
@@ -507,7 +510,7 @@ fn blocked_token_range_does_not_delay_the_drain_of_another() {
     keys.iter()
         .for_each(|key| cluster.put(3, NARROW, key, Some("v")));
     // With two replicas, the first half now belongs to nodes 4 and 1, and the second to 2 and 1.
-    let noted = settle(&mut cluster, &[&[3, 0, 1], &[1, 0, 3]]);
+    let noted = set_lists(&mut cluster, &[&[3, 0, 1], &[1, 0, 3]]);
     assert_eq!(noted.lost.len(), 2, "{noted:?}");
     let store = &cluster.servers[2].1;
     store.write(noted.notes()).unwrap();
@@ -585,11 +588,11 @@ fn check_drain_after_accepted_loss(is_gone: bool) {
     let answers = cluster.decide(3, &[learn]);
     assert!(matches!(answers[..], [Answer::Written(_)]), "{answers:?}");
     cluster.view.members[2].state = MemberState::Lost;
-    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let noted = set_lists(&mut cluster, &[&[0, 1, 3]]);
     if is_gone {
         cluster.view.members.remove(2);
         // Node 4 now has node 3's index in the member list.
-        settle(&mut cluster, &[&[0, 1, 2]]);
+        set_lists(&mut cluster, &[&[0, 1, 2]]);
     }
     let store = &cluster.servers[2].1;
     store.write(noted.notes()).unwrap();
@@ -623,27 +626,27 @@ fn replica_with_a_full_disk_is_sent_tombstones_but_no_further_values() {
     for key in ["gone", "gone too"] {
         cluster.put(3, LWW, key, None);
     }
-    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let noted = set_lists(&mut cluster, &[&[0, 1, 3]]);
     let mut handover = Drain::default();
     let mut round = begin(&cluster, &mut handover, &noted, NOW_MS);
     let mut refused = 0;
     let ended = loop {
-        for (owner, operations) in round.questions().collect::<Vec<_>>() {
+        for (replica, operations) in round.questions().collect::<Vec<_>>() {
             let mut answers = Vec::new();
             for operation in operations {
                 let is_value =
                     matches!(&operation, Operation::Write(w) if !w.record.value.is_empty());
-                answers.push(if is_value && owner == NodeId(4) {
+                answers.push(if is_value && replica == NodeId(4) {
                     Answer::Refused(Refusal::new(RefusalKind::Full, "no room"))
                 } else {
-                    answer(&cluster, owner, operation)
+                    answer(&cluster, replica, operation)
                 });
             }
             refused += answers
                 .iter()
                 .filter(|a| matches!(a, Answer::Refused(_)))
                 .count();
-            round.take(owner, &answers);
+            round.take(replica, &answers);
         }
         match round.end(&cluster.servers[2].1, &cluster.view) {
             Ok(next) => round = next,

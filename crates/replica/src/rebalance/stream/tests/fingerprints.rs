@@ -39,7 +39,7 @@ fn requests(cluster: &Cluster, server: usize) -> Vec<usize> {
     let (mut streamer, mut counts) = (Streamer::default(), BTreeMap::<_, usize>::new());
     streamer.follow(&cluster.view, NodeId(server as u64));
     while let Some(request) = cluster.next(&mut streamer, server, NOW_MS) {
-        *counts.entry(request.owner).or_default() += 1;
+        *counts.entry(request.source).or_default() += 1;
         cluster.take(&mut streamer, server, &request);
     }
     assert!(cluster.done(&streamer, server));
@@ -69,7 +69,7 @@ fn a_source_with_one_more_tombstone_or_promise_is_not_skipped() {
         cluster.prepare(source, "promised", promised);
         requests(&cluster, 4);
         let answer = cluster.prepare(4, "promised", promised - 1);
-        assert!(matches!(answer, Answer::Outbid(_)), "{answer:?}");
+        assert!(matches!(answer, Answer::Preempted(_)), "{answer:?}");
     }
 }
 
@@ -77,6 +77,6 @@ fn a_source_with_one_more_tombstone_or_promise_is_not_skipped() {
 fn a_source_that_has_found_corruption_is_compared_page_by_page() {
     let cluster = equal_replicas();
     let (key, _) = cluster.servers[1].1.entries(Family::Records).remove(0);
-    cluster.fingerprints[1].note_corrupt(&key);
+    cluster.fingerprints[1].record_corrupt(&key);
     assert!(matches!(requests(&cluster, 1)[..], [1, 4..=9]));
 }

@@ -4,7 +4,7 @@ use super::*;
 use annulet_protocol::record::Expiry;
 use annulet_protocol::register::message::{Accept, Learn, ReadRegister};
 use annulet_protocol::register::{Change as Turned, Condition, Register, Turn};
-use annulet_protocol::siblings::message::Mint;
+use annulet_protocol::siblings::message::AssignDot;
 use annulet_protocol::siblings::{Siblings, Write as Value};
 
 const KEY: Bytes = Bytes::from_static(b"k");
@@ -64,23 +64,23 @@ fn with_siblings() -> Cluster {
     cluster
 }
 
-fn mint(cluster: &Cluster, server: usize, value: &'static str) {
-    let mint = Mint {
+fn assign_dot(cluster: &Cluster, server: usize, value: &'static str) {
+    let assign = AssignDot {
         bucket: SIBLINGS,
         key: KEY,
         context: Bytes::new(),
         write: Value::seal(SIBLINGS, &KEY, op(server as u64), value.into(), None),
         again: false,
-        owners: Vec::new(),
+        replicas: Vec::new(),
     };
-    cluster.decide(server, &[Mutation::Mint(mint)]);
+    cluster.decide(server, &[Mutation::AssignDot(assign)]);
 }
 
 #[test]
 fn new_replica_receives_all_siblings_with_their_dots() {
     let mut cluster = with_siblings();
-    mint(&cluster, 1, "a");
-    mint(&cluster, 2, "b");
+    assign_dot(&cluster, 1, "a");
+    assign_dot(&cluster, 2, "b");
     let held = |cluster: &Cluster, server: usize| match cluster.found(server, SIBLINGS, "k") {
         Answer::Siblings(found) => Siblings::unseal(SIBLINGS, &KEY, &found.record).unwrap(),
         other => panic!("node {server}: {other:?}"),
@@ -169,7 +169,7 @@ fn new_replica_receives_the_last_accepted_value_despite_a_higher_promise() {
         with_log: false,
     };
     let (replica, store) = &cluster.servers[3];
-    let read = replica.read_registers(store, cluster.moment(), [(cluster.view.epoch, &read)]);
+    let read = replica.read_registers(store, cluster.context(), [(cluster.view.epoch, &read)]);
     let [Answer::Promise(promise)] = &read.answers[..] else {
         panic!("{:?}", read.answers)
     };
@@ -197,7 +197,7 @@ fn source_reports_corruption_that_it_finds_while_serving_a_page() {
         let long = "x".repeat(10_000);
         for server in 1..=3 {
             match bucket {
-                SIBLINGS => mint(&cluster, server, "v"),
+                SIBLINGS => assign_dot(&cluster, server, "v"),
                 STRONG => learn(&cluster, server, 5, &long),
                 _ => cluster.put(server, bucket, "k", Some(&long)),
             }
@@ -205,12 +205,16 @@ fn source_reports_corruption_that_it_finds_while_serving_a_page() {
         cluster.open(&[0, 1, 3]);
         let mut copier = Streamer::default();
         copier.follow(&cluster.view, NodeId(asks as u64));
-        let errand = cluster.next(&mut copier, asks, NOW_MS).unwrap();
-        let store = &cluster.servers[errand.owner.0 as usize - 1].1;
+        let app_call = cluster.next(&mut copier, asks, NOW_MS).unwrap();
+        let store = &cluster.servers[app_call.source.0 as usize - 1].1;
         let key = store.entries(Family::Records).remove(0).0;
-        store.damage(family, &key, |bytes| *bytes.last_mut().unwrap() ^= 1);
-        let told = cluster.tell(&errand);
-        assert!(told.answers.iter().all(is_damage), "{:?}", told.answers);
-        assert_eq!(told.damaged, [key], "{bucket}: {family:?}");
+        store.corrupt(family, &key, |bytes| *bytes.last_mut().unwrap() ^= 1);
+        let reported = cluster.report(&app_call);
+        assert!(
+            reported.answers.iter().all(is_corruption),
+            "{:?}",
+            reported.answers
+        );
+        assert_eq!(reported.corrupt, [key], "{bucket}: {family:?}");
     }
 }

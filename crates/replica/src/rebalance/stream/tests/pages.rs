@@ -45,14 +45,14 @@ fn page_of_large_values_scans_few_entries_that_it_does_not_return() {
     cluster.open(&[0, 1, 3]);
     let mut copier = Streamer::default();
     copier.follow(&cluster.view, NodeId(4));
-    let errand = cluster.next(&mut copier, 4, NOW_MS).unwrap();
+    let app_call = cluster.next(&mut copier, 4, NOW_MS).unwrap();
     let between = Between {
         view: &cluster.view,
         source: NodeId(1),
         target: NodeId(4),
     };
-    let mut asked = errand.asked;
-    let mut told = 0;
+    let mut asked = app_call.asked;
+    let mut reported = 0;
     let mut pages = 0;
     loop {
         let store = Counted(&cluster.servers[0].1, Cell::new(0), Cell::new(0));
@@ -61,14 +61,14 @@ fn page_of_large_values_scans_few_entries_that_it_does_not_return() {
         let looked_at = store.1.get();
         assert!(page.bytes() < PAGE_BYTES + 20_000);
         assert!(looked_at <= 2 * count + 16, "{looked_at} for {count}");
-        told += count;
+        reported += count;
         pages += 1;
         match page.reached {
             Some(reached) => asked.after = reached,
             None => break,
         }
     }
-    assert_eq!(told, 300);
+    assert_eq!(reported, 300);
     assert!(pages > 10, "{pages}");
 }
 
@@ -78,10 +78,10 @@ fn corrupt_value_is_read_only_once() {
     cluster.put(1, LWW, "k", Some(&"x".repeat(10_000)));
     let store = &cluster.servers[0].1;
     let key = store.entries(Family::Values).remove(0).0;
-    store.damage(Family::Values, &key, |bytes| bytes[100] ^= 1);
+    store.corrupt(Family::Values, &key, |bytes| bytes[100] ^= 1);
     let store = Counted(store, Cell::new(0), Cell::new(0));
     let entry = stored(&store, &cluster.view, &key);
-    assert!(matches!(entry, Err(StoreError::Damaged(_))), "{entry:?}");
+    assert!(matches!(entry, Err(StoreError::Corrupt(_))), "{entry:?}");
     assert_eq!(store.2.get(), 1);
 }
 
@@ -91,14 +91,14 @@ fn node_with_an_unreadable_range_requests_it_without_a_digest() {
     cluster.open(&[0, 1, 3]);
     let mut copier = Streamer::default();
     copier.follow(&cluster.view, NodeId(1));
-    let mut errand = copier.next(NodeId(1), &[], NOW_MS).unwrap();
+    let mut app_call = copier.next(NodeId(1), &[], NOW_MS).unwrap();
     let store = &cluster.servers[0].1;
     // No storage key is that short.
-    let key = Bytes::copy_from_slice(&errand.asked.from.0.to_be_bytes());
-    let damage = Change::Put(Family::Records, key, Bytes::new());
-    store.write(vec![damage]).unwrap();
-    errand
+    let key = Bytes::copy_from_slice(&app_call.asked.from.0.to_be_bytes());
+    let corruption = Change::Put(Family::Records, key, Bytes::new());
+    store.write(vec![corruption]).unwrap();
+    app_call
         .compare(store, &Fingerprints::default(), &cluster.view)
         .unwrap();
-    assert_eq!(errand.asked.digest, None);
+    assert_eq!(app_call.asked.digest, None);
 }

@@ -7,7 +7,7 @@ use crate::hints::store::Tally;
 use annulet_protocol::hash::storage_key;
 use annulet_protocol::message::Hint;
 use annulet_protocol::siblings::Write as Value;
-use annulet_protocol::siblings::message::Mint;
+use annulet_protocol::siblings::message::AssignDot;
 
 const KEY: Bytes = Bytes::from_static(b"k");
 const SIBLINGS: u32 = 4;
@@ -42,15 +42,15 @@ fn write(cluster: &Cluster, server: usize, record: &Record) {
 /// Stores a hint on node 4 and quarantines it.
 fn quarantine_hint(cluster: &Cluster, bucket: u32, kept: Mutation) {
     let key = storage_key(cluster.view.hash(bucket, &KEY), bucket, &KEY);
-    cluster.decide(4, &[kept, Mutation::Task(Task::SetAside { key })]);
-    assert_eq!(tally(cluster).aside, 1);
+    cluster.decide(4, &[kept, Mutation::Task(Task::QuarantineHint { key })]);
+    assert_eq!(tally(cluster).quarantined, 1);
 }
 
-fn hint(owners: &[u64], record: &Record) -> Mutation {
+fn hint(replicas: &[u64], record: &Record) -> Mutation {
     Mutation::Hint(Hint {
         bucket: LWW,
         key: KEY,
-        owners: owners.iter().copied().map(NodeId).collect(),
+        targets: replicas.iter().copied().map(NodeId).collect(),
         source: Source::Repair,
         record: record.clone(),
     })
@@ -78,9 +78,13 @@ fn hint_that_a_replica_still_has_is_delivered_and_dropped() {
     write(&cluster, 2, &record(NOW_MS));
     quarantine_hint(&cluster, LWW, hint(&[3], &old));
     let mut review = QuarantineReview::default();
-    for away in 1..=3 {
-        run_review(&cluster, &mut review, Some(NodeId(away)));
-        assert_eq!(tally(&cluster).aside, 1, "node {away} may lack the record");
+    for down in 1..=3 {
+        run_review(&cluster, &mut review, Some(NodeId(down)));
+        assert_eq!(
+            tally(&cluster).quarantined,
+            1,
+            "node {down} may lack the record"
+        );
         assert!(matches!(cluster.found(3, LWW, "k"), Answer::Absent(_)));
     }
     run_review(&cluster, &mut review, None);
@@ -94,7 +98,7 @@ fn hint_that_no_replica_has_is_withheld_until_a_write_supersedes_it() {
     quarantine_hint(&cluster, LWW, hint(&[1, 2, 3], &record(NOW_MS - 1)));
     let mut review = QuarantineReview::default();
     run_review(&cluster, &mut review, None);
-    assert_eq!(tally(&cluster).aside, 1);
+    assert_eq!(tally(&cluster).quarantined, 1);
     for server in 1..=3 {
         let found = cluster.found(server, LWW, "k");
         assert!(matches!(found, Answer::Absent(_)), "{found:?}");
@@ -112,15 +116,15 @@ fn sibling_that_no_replica_has_is_delivered_to_all_replicas() {
         replicas: 3,
         ..Bucket::new(SIBLINGS, "siblings")
     });
-    let mint = Mint {
+    let assign = AssignDot {
         bucket: SIBLINGS,
         key: KEY,
         context: Bytes::new(),
         write: Value::seal(SIBLINGS, &KEY, op(NOW_MS), "v".into(), None),
         again: true,
-        owners: (1..=3).map(NodeId).collect(),
+        replicas: (1..=3).map(NodeId).collect(),
     };
-    quarantine_hint(&cluster, SIBLINGS, Mutation::Mint(mint));
+    quarantine_hint(&cluster, SIBLINGS, Mutation::AssignDot(assign));
     run_review(&cluster, &mut QuarantineReview::default(), None);
     for server in 1..=3 {
         let found = cluster.found(server, SIBLINGS, "k");

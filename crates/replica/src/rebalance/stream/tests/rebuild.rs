@@ -32,7 +32,8 @@ fn sender_and_receiver_give_priority_only_while_the_leaving_replica_is_unreachab
         assert_eq!(rebuilds.suspects(), [LEAVING]);
         for (has_answered, expected) in [(false, Priority::Rebuild), (true, Priority::Normal)] {
             rebuilds.handle_probe(LEAVING, has_answered);
-            let found = [0, 1].map(|partition| rebuilds.priority(KeyHash::arc(partition, 2).0));
+            let found =
+                [0, 1].map(|partition| rebuilds.priority(KeyHash::token_range(partition, 2).0));
             assert_eq!(found, [expected, Priority::Normal]);
         }
     }

@@ -1,6 +1,6 @@
 //! The order in which node 3 visits records, ranges and replicas while it drains.
 
-use super::drain::{begin, carry_out, conclude, settle};
+use super::drain::{begin, carry_out, conclude, set_lists};
 use super::*;
 use crate::rebalance::drain::{Drain, ROUND_MAX, Round};
 use crate::storage::layout::siblings::{Marks, encode};
@@ -35,7 +35,7 @@ fn drain_round_holds_fewer_siblings_records_than_lww_records() {
             let put = Change::Put(Family::Records, key, entry);
             cluster.servers[2].1.write(vec![put]).unwrap();
         }
-        let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+        let noted = set_lists(&mut cluster, &[&[0, 1, 3]]);
         let store = &cluster.servers[2].1;
         store.write(noted.notes()).unwrap();
         let mut handover = Drain::default();
@@ -68,7 +68,7 @@ fn large_blocked_token_range_does_not_starve_another() {
         cluster.put(3, NARROW, &format!("key {number}"), Some("v"));
     }
     // With two replicas, the first half now belongs to nodes 4 and 1, and the second to 2 and 1.
-    let noted = settle(&mut cluster, &[&[3, 0, 1], &[1, 0, 3]]);
+    let noted = set_lists(&mut cluster, &[&[3, 0, 1], &[1, 0, 3]]);
     let store = &cluster.servers[2].1;
     store.write(noted.notes()).unwrap();
     let mut handover = Drain::default();
@@ -112,7 +112,7 @@ fn unreachable_replica_is_skipped_for_a_while_if_the_rest_are_a_quorum() {
         for number in 0..=ROUND_MAX {
             cluster.put(3, bucket, &format!("key {number}"), Some("v"));
         }
-        let noted = settle(&mut cluster, &[&[3, 0, 1]]);
+        let noted = set_lists(&mut cluster, &[&[3, 0, 1]]);
         let mut handover = Drain::default();
         let round = begin(&cluster, &mut handover, &noted, NOW_MS);
         let ended = carry_out(&cluster, round, Some(NodeId(4)));
@@ -120,7 +120,7 @@ fn unreachable_replica_is_skipped_for_a_while_if_the_rest_are_a_quorum() {
         for (after_ms, expected) in [(5_000, soon), (60_000, later)] {
             let mut handover = handover.clone();
             let round = begin(&cluster, &mut handover, &noted, NOW_MS + after_ms);
-            let asked: Vec<_> = round.questions().map(|(owner, _)| owner.0).collect();
+            let asked: Vec<_> = round.questions().map(|(replica, _)| replica.0).collect();
             assert_eq!(asked, expected, "{bucket} after {after_ms} ms");
         }
     }

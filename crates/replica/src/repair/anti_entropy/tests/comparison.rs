@@ -48,8 +48,8 @@ fn a_write_on_one_replica_reaches_the_others_in_every_mode() {
     cluster.put(&[1], (LWW, "k"), Some(&long), None);
     cluster.put(&REPLICAS, (LWW, "deleted"), Some("v"), None);
     cluster.put(&[3], (LWW, "deleted"), None, None);
-    cluster.mint(1, &Siblings::default(), &long);
-    cluster.mint(2, &Siblings::default(), "other");
+    cluster.assign_dot(1, &Siblings::default(), &long);
+    cluster.assign_dot(2, &Siblings::default(), "other");
     cluster.accept(&[3], Some(text(&long)), None);
     cluster.run(10);
     for id in REPLICAS {
@@ -210,7 +210,7 @@ fn a_range_that_a_peer_never_indexes_fails_a_full_repair_and_shows_as_a_delay() 
     let mut cluster = filled(10);
     cluster.put(&REPLICAS, (LWW, "0"), None, None);
     let (key, _) = cluster.nodes[&3].store.entries(Family::Records).remove(0);
-    cluster.node(3).fingerprints.note_corrupt(&key);
+    cluster.node(3).fingerprints.record_corrupt(&key);
     cluster.node(1).logic.start_full_repair(Some(LWW));
     // Node 3 answers, but never scans.
     for _ in 0..2 * STALL_MS / 1_000 {

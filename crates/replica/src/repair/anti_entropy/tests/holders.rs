@@ -27,7 +27,7 @@ impl Cluster {
         let hint = Hint {
             bucket: write.bucket,
             key: write.key,
-            owners: vec![NodeId(1)],
+            targets: vec![NodeId(1)],
             source: Source::FirstHand,
             record: write.record,
         };
@@ -42,7 +42,7 @@ impl Cluster {
             .into_keys()
         {
             let batch = replayer
-                .parcel(&self.nodes[&id].store, &self.view, NodeId(id), target)
+                .next_batch(&self.nodes[&id].store, &self.view, NodeId(id), target)
                 .unwrap();
             let operations = batch.items.iter().map(|item| item.operation.clone());
             let answers = self.ask(target.0, operations.collect());
@@ -94,11 +94,14 @@ fn purging_waits_for_a_member_that_is_down_and_then_for_its_older_hints() {
     let mut cluster = Cluster::new();
     let write = cluster.put(&[], KEY, Some("v"), None);
     assert_eq!(cluster.hint(write), None);
-    let mut mint = cluster.mint_of(&Siblings::default(), "v");
-    mint.owners = vec![NodeId(1)];
-    assert_eq!(refusal(&cluster.send(4, Operation::Mint(mint))), None);
+    let mut assign = cluster.assign_dot_to(&Siblings::default(), "v");
+    assign.replicas = vec![NodeId(1)];
+    assert_eq!(
+        refusal(&cluster.send(4, Operation::AssignDot(assign))),
+        None
+    );
     cluster.put(&REPLICAS, (LWW, "dead"), None, None);
-    cluster.mint(1, &Siblings::default(), "dead");
+    cluster.assign_dot(1, &Siblings::default(), "dead");
     cluster.merge(1, Source::FirstHand, &cluster.siblings(1).context());
     for (is_up, cause) in [(false, Cause::MemberUnreachable), (true, Cause::Hints)] {
         cluster.node(4).is_up = is_up;
@@ -143,12 +146,12 @@ fn more_hints_than_one_answer_reads_count_as_old() {
 fn a_write_that_may_be_closed_already_is_not_acknowledged_as_a_hint() {
     let mut cluster = Cluster::new();
     let write = cluster.put(&[], KEY, Some("v"), None);
-    let mut mint = cluster.mint_of(&Siblings::default(), "v");
-    mint.owners = vec![NodeId(1)];
+    let mut assign = cluster.assign_dot_to(&Siblings::default(), "v");
+    assign.replicas = vec![NodeId(1)];
     cluster.now_ms += GRACE_MS;
     let refusals = [
         cluster.hint(write),
-        refusal(&cluster.send(4, Operation::Mint(mint))),
+        refusal(&cluster.send(4, Operation::AssignDot(assign))),
     ];
     assert_eq!(refusals, [Some(RefusalKind::SkewedClock); 2]);
 }
@@ -157,10 +160,10 @@ fn a_write_that_may_be_closed_already_is_not_acknowledged_as_a_hint() {
 fn a_replica_acknowledges_a_write_that_may_be_closed_elsewhere_only_if_it_has_it() {
     let mut cluster = Cluster::new();
     let write = Operation::Write(cluster.put(&[1], KEY, Some("v"), None));
-    let mint = Operation::Mint(cluster.mint_of(&Siblings::default(), "v"));
-    assert_eq!(refusal(&cluster.send(1, mint.clone())), None);
+    let assign = Operation::AssignDot(cluster.assign_dot_to(&Siblings::default(), "v"));
+    assert_eq!(refusal(&cluster.send(1, assign.clone())), None);
     cluster.now_ms += GRACE_MS;
-    for operation in [write, mint] {
+    for operation in [write, assign] {
         let refusals = [1, 2].map(|id| refusal(&cluster.send(id, operation.clone())));
         assert_eq!(refusals, [None, Some(RefusalKind::SkewedClock)]);
     }
@@ -190,7 +193,7 @@ fn an_older_version_delays_purging_and_no_replica_joins_its_round() {
     let old = cluster.node(3);
     old.is_outdated = true;
     old.marks
-        .set(LWW, KeyHash::arc(0, 1), begun, &mut Vec::new());
+        .set(LWW, KeyHash::token_range(0, 1), begun, &mut Vec::new());
     cluster.run_past_grace();
     assert_eq!(cluster.marks(1, LWW), Marks::default());
     assert_eq!(cluster.delays(1), [(Cause::Outdated, Some(3))]);
@@ -266,7 +269,7 @@ fn large_cluster_cycle_asks_a_bounded_number_of_nodes_and_rotates_ranges() {
 fn a_node_that_lacks_the_epoch_of_the_question_does_not_answer() {
     let cluster = Cluster::new();
     let node = &cluster.nodes[&4];
-    let at = (node.moment(&cluster.view, 0), cluster.view.ordinal() + 1);
+    let at = (node.context(&cluster.view, 0), cluster.view.ordinal() + 1);
     let asked = annulet_protocol::repair::Ranges {
         partitions: 1,
         ranges: Vec::new(),
@@ -285,25 +288,27 @@ fn a_node_that_lacks_the_epoch_of_the_question_does_not_answer() {
 fn a_node_that_regains_a_range_keeps_a_new_sibling_and_a_delete_beside_an_old_sibling() {
     for deletes in [false, true] {
         let mut cluster = Cluster::new();
-        cluster.mint(3, &Siblings::default(), "first");
+        cluster.assign_dot(3, &Siblings::default(), "first");
         let first = cluster.siblings(3).context();
-        cluster.mint(3, &Siblings::default(), "second");
+        cluster.assign_dot(3, &Siblings::default(), "second");
         cluster.run(10);
         let begun = Marks {
             closed: cluster.stamp(),
             ..Marks::default()
         };
         for id in REPLICAS {
-            cluster
-                .node(id)
-                .marks
-                .set(SIBLINGS, KeyHash::arc(0, 1), begun, &mut Vec::new());
+            cluster.node(id).marks.set(
+                SIBLINGS,
+                KeyHash::token_range(0, 1),
+                begun,
+                &mut Vec::new(),
+            );
         }
         cluster.now_ms += GRACE_MS;
         if deletes {
             cluster.merge(3, Source::FirstHand, &first);
         } else {
-            cluster.mint(3, &Siblings::default(), "third");
+            cluster.assign_dot(3, &Siblings::default(), "third");
         }
         let expected = values(&cluster.siblings(3));
         assert_ne!(values(&cluster.siblings(1)), expected);

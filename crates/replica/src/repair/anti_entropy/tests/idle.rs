@@ -1,7 +1,7 @@
 //! Buckets in which nothing changes cost neither comparisons nor reads.
 
 use super::*;
-use crate::capacity::expiry::ExpirySearch;
+use crate::size_limit::expiry::ExpirySearch;
 
 const BUCKETS: u32 = 20;
 
@@ -87,7 +87,7 @@ fn an_older_peer_a_restart_and_a_full_repair_have_every_bucket_compared() {
 fn corruption_in_an_idle_bucket_has_its_range_scanned() {
     let mut cluster = idle_cluster();
     let (key, _) = cluster.node(1).store.entries(Family::Records).remove(0);
-    cluster.node(1).fingerprints.note_corrupt(&key);
+    cluster.node(1).fingerprints.record_corrupt(&key);
     cluster.run(5);
     assert!(
         cluster

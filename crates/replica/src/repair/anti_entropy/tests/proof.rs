@@ -13,7 +13,7 @@ impl Cluster {
             ..Marks::default()
         };
         for id in REPLICAS {
-            let all = KeyHash::arc(0, 1);
+            let all = KeyHash::token_range(0, 1);
             self.node(id).marks.set(LWW, all, marks, &mut Vec::new());
         }
     }
@@ -26,7 +26,7 @@ impl Cluster {
         let delete = self.put(&[2], KEY, None, None);
         let store = &self.nodes[&2].store;
         let (key, _) = store.entries(Family::Records).remove(0);
-        store.damage(Family::Records, &key, |entry| entry.truncate(1));
+        store.corrupt(Family::Records, &key, |entry| entry.truncate(1));
         (delete, key)
     }
 }
@@ -54,7 +54,7 @@ fn a_corrupt_record_of_a_peer_does_not_count_as_merged() {
 fn a_replica_with_a_corrupt_record_does_not_merge_by_its_old_fingerprint() {
     let mut cluster = Cluster::new();
     let (delete, key) = cluster.corrupt_tombstone();
-    cluster.nodes[&2].fingerprints.note_corrupt(&key);
+    cluster.nodes[&2].fingerprints.record_corrupt(&key);
     for id in [1, 3] {
         cluster.send(id, from(Source::Handoff, &delete));
     }

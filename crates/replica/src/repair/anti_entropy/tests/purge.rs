@@ -167,7 +167,7 @@ fn a_late_renewal_does_not_bring_a_purged_value_back() {
 fn siblings_drop_old_vector_entries_and_a_delete_of_an_old_value_reaches_all() {
     let mut cluster = Cluster::new();
     for id in REPLICAS {
-        cluster.mint(id, &cluster.siblings(id).context(), "v");
+        cluster.assign_dot(id, &cluster.siblings(id).context(), "v");
         cluster.run(5);
     }
     let stale = cluster.siblings(1);
@@ -203,13 +203,13 @@ fn siblings_drop_old_vector_entries_and_a_delete_of_an_old_value_reaches_all() {
 #[test]
 fn siblings_reject_a_late_retry_and_a_base_that_was_never_proved() {
     let mut cluster = Cluster::new();
-    let late = cluster.mint_of(&Siblings::default(), "late");
-    cluster.send(1, Operation::Mint(late.clone()));
+    let late = cluster.assign_dot_to(&Siblings::default(), "late");
+    cluster.send(1, Operation::AssignDot(late.clone()));
     cluster.merge(1, Source::FirstHand, &cluster.siblings(1).context());
     cluster.run_past_grace();
     assert_eq!(cluster.stored(), [0; 3]);
     assert_eq!(
-        refusal(&cluster.send(2, Operation::Mint(late))),
+        refusal(&cluster.send(2, Operation::AssignDot(late))),
         Some(RefusalKind::SkewedClock)
     );
     let forged = Siblings::default().trimmed(Stamp::at(cluster.now_ms));
@@ -230,11 +230,11 @@ fn a_purged_strong_key_reads_as_unwritten_and_its_operations_are_forgotten() {
             (Promise::default(), [0; 3])
         );
 
-        let Answer::Outbid(outbid) = cluster.prepare(1, old.ballot.next(old.ballot.proposer))
+        let Answer::Preempted(preempted) = cluster.prepare(1, old.ballot.next(old.ballot.proposer))
         else {
             panic!("the closed mark should act as a promise");
         };
-        let ballot = outbid.promised.next(old.ballot.proposer);
+        let ballot = preempted.promised.next(old.ballot.proposer);
         let Answer::Promise(promise) = cluster.prepare(1, ballot) else {
             panic!("a ballot above the closed mark was not promised");
         };

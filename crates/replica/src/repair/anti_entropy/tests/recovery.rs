@@ -32,7 +32,7 @@ fn a_torn_log_needs_both_other_replicas_and_brings_back_writes_and_promises() {
     cluster.node(3).is_up = true;
     cluster.run(3);
     assert_eq!(cluster.value(1, KEY), Some(text("v")));
-    assert!(matches!(cluster.prepare(1, ballot), Answer::Outbid(_)));
+    assert!(matches!(cluster.prepare(1, ballot), Answer::Preempted(_)));
     cluster.restart(1, None);
     assert!(
         serves(&cluster, 1, LWW),

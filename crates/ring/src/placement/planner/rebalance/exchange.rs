@@ -91,21 +91,23 @@ impl Exchange<'_> {
     }
 
     fn position_of(&self, partition: usize, node: u32) -> Option<usize> {
-        self.list(partition).iter().position(|owner| *owner == node)
+        self.list(partition)
+            .iter()
+            .position(|replica| *replica == node)
     }
 
     /// Whether a node may replace the one at this position of a list.
     fn fits(&self, partition: usize, position: usize, node: u32) -> bool {
         let zone = self.zone_of[node as usize];
         let mut in_zone = 0;
-        for (at, &owner) in self.list(partition).iter().enumerate() {
-            if at == position || owner == NONE {
+        for (at, &replica) in self.list(partition).iter().enumerate() {
+            if at == position || replica == NONE {
                 continue;
             }
-            if owner == node {
+            if replica == node {
                 return false;
             }
-            in_zone += usize::from(self.zone_of[owner as usize] == zone);
+            in_zone += usize::from(self.zone_of[replica as usize] == zone);
         }
         in_zone < self.region.zone_limit
     }

@@ -30,8 +30,8 @@ pub(super) fn mend(length: usize, quotas: &[u32], lists: &mut [u32], counts: &mu
     }
     order.partitions = vec![Vec::new(); quotas.len()];
     for (partition, list) in order.lists.chunks(length).enumerate() {
-        for &owner in list {
-            order.partitions[owner as usize].push(partition);
+        for &replica in list {
+            order.partitions[replica as usize].push(partition);
         }
     }
     for depth in 0..=DEPTH_MAX {

@@ -169,8 +169,8 @@ impl Prefix<'_> {
     /// The shortest path that brings a node closer to its share.
     fn path_of(&mut self, node: u32, side: Side) -> Option<Vec<Change>> {
         let places = self.places.take().unwrap_or_else(|| {
-            let owners = self.lists.chunks_exact(self.length);
-            Places::new(self.quotas.len(), owners.map(|list| list[self.position]))
+            let replicas = self.lists.chunks_exact(self.length);
+            Places::new(self.quotas.len(), replicas.map(|list| list[self.position]))
         });
         let path = self.path_in(&places, node, side);
         self.places = Some(places);
@@ -228,7 +228,7 @@ impl Prefix<'_> {
         for &(partition, comes) in path {
             let start = partition as usize * self.length;
             let list = &mut self.lists[start..start + self.length];
-            let Some(at) = list.iter().position(|owner| *owner == comes) else {
+            let Some(at) = list.iter().position(|replica| *replica == comes) else {
                 continue;
             };
             let goes = list[self.position];
@@ -257,9 +257,9 @@ struct Places {
 
 impl Places {
     /// Builds the index from each partition's node at the position. `nodes` is the number of nodes.
-    fn new(nodes: usize, owners: impl Iterator<Item = u32> + Clone) -> Self {
+    fn new(nodes: usize, replicas: impl Iterator<Item = u32> + Clone) -> Self {
         let mut starts = vec![0; nodes + 1];
-        owners
+        replicas
             .clone()
             .for_each(|node| starts[node as usize + 1] += 1);
         for node in 0..nodes {
@@ -267,7 +267,7 @@ impl Places {
         }
         let mut ends = starts.clone();
         let mut partitions = vec![0; starts[nodes] as usize];
-        for (partition, node) in (0u32..).zip(owners) {
+        for (partition, node) in (0u32..).zip(replicas) {
             let end = &mut ends[node as usize];
             partitions[*end as usize] = partition;
             *end += 1;

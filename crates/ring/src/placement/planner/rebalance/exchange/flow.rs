@@ -59,7 +59,7 @@ impl Exchange<'_> {
         let mut zones = vec![own];
         if search.lists_seen.insert(edge.partition) {
             let in_zone = |zone: u32| {
-                let of = |owner: &&u32| self.zone_of.get(**owner as usize) == Some(&zone);
+                let of = |replica: &&u32| self.zone_of.get(**replica as usize) == Some(&zone);
                 list.iter().filter(of).count()
             };
             let others = (0..self.region.zones.len() as u32).filter(|zone| *zone != own);

@@ -1,0 +1,148 @@
+//! Keeps buckets within their size limits, and frees space when it is short.
+//!
+//! Nodes do not add up a bucket's size. Keys are spread evenly over the ring, so each node compares
+//! the ranges that it replicates with their share of the limit.
+//!
+//! # Layout
+//! - this file: a node's share of a bucket, and its usage
+//! - [`eviction`]: the choice of values to evict; [`recency`]: the times of recent reads
+//! - [`expiry`]: the search for expired values
+
+pub mod eviction;
+pub mod expiry;
+pub mod recency;
+
+use crate::repair::anti_entropy::Local;
+use crate::repair::maintenance::{range_state_in, ranges_of, read};
+use crate::storage::{Slice, Store};
+use annulet_protocol::repair::RangeId;
+use bytes::Bytes;
+use std::collections::{BTreeMap, VecDeque};
+
+/// From this percentage of a quota on, expired values are removed early.
+const NEARLY_FULL_PERCENT: u64 = 90;
+/// Above this percentage of an evicting bucket's limit, writers wait for eviction.
+const THROTTLE_PERCENT: u64 = 112;
+/// The most records in one page.
+const PAGE: usize = 512;
+/// Starting a page costs as much as reading this many records.
+const SEEK: usize = 8;
+
+/// The size of a node's share of a bucket.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// The bytes of the keys and values.
+    pub bytes: u64,
+    /// The node's share of the limit.
+    pub limit_bytes: u64,
+    /// The records with a value.
+    pub keys: u64,
+    /// The records without one.
+    pub headers: u64,
+    /// Some ranges are not indexed yet, and are assumed to be like the others.
+    pub is_estimate: bool,
+}
+
+impl Usage {
+    /// Whether a quota refuses growth.
+    pub fn is_full(&self) -> bool {
+        self.bytes > 0 && self.bytes >= self.limit_bytes
+    }
+
+    /// Whether a quota needs the space of its expired values.
+    pub fn is_nearly_full(&self) -> bool {
+        self.bytes > self.percent(NEARLY_FULL_PERCENT)
+    }
+
+    /// The bytes that writers may add to an evicting bucket before they wait.
+    pub fn headroom(&self) -> u64 {
+        match self.limit_bytes {
+            // A node that is still joining has no share, and cannot evict.
+            0 => u64::MAX,
+            _ => self.percent(THROTTLE_PERCENT).saturating_sub(self.bytes),
+        }
+    }
+
+    fn percent(&self, percent: u64) -> u64 {
+        scale(self.limit_bytes, percent, 100)
+    }
+}
+
+/// The ranges of one bucket that a node replicates, and a cursor in the first of them.
+#[derive(Clone, Debug, Default)]
+pub struct Share {
+    ranges: VecDeque<RangeId>,
+    /// The storage key that the cursor has reached.
+    after: Bytes,
+}
+
+impl Share {
+    /// The node's shares of the wanted buckets. They hold until the epoch changes.
+    ///
+    /// The ranges are ordered by the node's place among their replicas, so that the replicas of a
+    /// range reach it at different times.
+    pub fn all<S>(local: &Local<'_, S>, is_wanted: impl Fn(u32) -> bool) -> BTreeMap<u32, Self> {
+        let view = local.context.view;
+        let node = local.replica.node;
+        let mut shares = BTreeMap::<u32, Self>::new();
+        if !view.buckets.iter().any(|bucket| is_wanted(bucket.number)) {
+            return shares;
+        }
+        let ranked = |range: RangeId| {
+            let (range_state, replicas) = range_state_in((view, local.context.marks), node, range)?;
+            let rank = replicas.all().position(|replica| replica == node);
+            range_state.complete.then_some((rank, range))
+        };
+        let ranges = ranges_of(view, node, is_wanted).into_iter();
+        let mut ranges: Vec<_> = ranges.filter_map(ranked).collect();
+        ranges.sort_unstable();
+        for (_, range) in ranges {
+            let share = shares.entry(range.bucket).or_default();
+            share.ranges.push_back(range);
+        }
+        shares
+    }
+
+    /// Measures the share against a limit on the whole bucket. It reads nothing from the store.
+    pub fn usage<S>(&self, local: &Local<'_, S>, max_bytes: u64) -> Usage {
+        let mut indexed = 0;
+        let mut bytes = 0;
+        let mut keys = 0;
+        let mut entries = 0;
+        for totals in self.ranges.iter().filter_map(|range| local.totals(*range)) {
+            indexed += 1;
+            bytes += totals.bytes;
+            keys += totals.keys;
+            entries += totals.entries;
+        }
+        let all = self.ranges.len() as u64;
+        Usage {
+            bytes: scale(bytes, all, indexed),
+            limit_bytes: scale(max_bytes, all, local.partitions().into()),
+            keys: scale(keys, all, indexed),
+            headers: scale(entries.saturating_sub(keys), all, indexed),
+            is_estimate: indexed < all,
+        }
+    }
+
+    /// Whether values may have expired that are not removed because safe time is behind.
+    pub fn awaits_safe_time<S>(&self, local: &Local<'_, S>) -> bool {
+        let mut totals = self.ranges.iter().filter_map(|range| local.totals(*range));
+        expiry::delay_ms(local.context).is_some()
+            && totals.any(|totals| totals.keys > 0 && totals.due.millis() <= local.context.now_ms)
+    }
+
+    /// Reads on in a range. An unreadable part ends it; the sweep reports the error.
+    fn page(&mut self, local: &Local<'_, impl Store>, range: RangeId) -> Slice {
+        let page = read(local.store, (local.partitions(), range), &self.after, PAGE);
+        let page = page.unwrap_or_default();
+        let last = page.entries.last().filter(|_| page.cut);
+        self.after = last.map(|(key, _)| key.clone()).unwrap_or_default();
+        page
+    }
+}
+
+fn scale(number: u64, times: u64, divisor: u64) -> u64 {
+    let scaled = u128::from(number) * u128::from(times) / u128::from(divisor.max(1));
+    u64::try_from(scaled).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,166 @@
+//! Finds expired values routinely, and sooner while a disk or a quota is nearly full.
+//!
+//! The [sweep](crate::repair::sweep) reads everything, slowly. This search reads only the ranges
+//! that may have an expired value. Buckets take turns, so a large one does not delay the others.
+
+use super::{SEEK, Share};
+use crate::repair::anti_entropy::Local;
+use crate::repair::sweep::{Cutoff, Found, STRONG_BYTES_MIN};
+use crate::rules::RequestContext;
+use crate::storage::Store;
+use annulet_protocol::repair::RangeId;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// How long an expired value is kept when space is short, in milliseconds of safe time.
+pub const KEPT_MS: u64 = 10_000;
+/// A bucket's passes start at least this many milliseconds apart.
+const PASS_MS: u64 = 2_000;
+/// The same while space is not short.
+const ROUTINE_PASS_MS: u64 = 60_000;
+/// A step ends after about this many records.
+const STEP: usize = 1_024;
+
+/// How much later than usual expired values are removed, if safe time is noticeably behind.
+pub fn delay_ms(context: RequestContext<'_>) -> Option<u64> {
+    let lag_ms = context.now_ms.saturating_sub(context.safe_ms);
+    (context.safe_ms > 0 && lag_ms > KEPT_MS).then_some(lag_ms)
+}
+
+/// The state of one node's search.
+#[derive(Debug, Default)]
+pub struct ExpirySearch {
+    /// The partition count that the ranges refer to.
+    partitions: u32,
+    next_passes_ms: u64,
+    passes: VecDeque<Pass>,
+    searched: BTreeMap<RangeId, Searched>,
+}
+
+#[derive(Debug)]
+struct Pass {
+    bucket: u32,
+    /// The ranges that are left.
+    share: Share,
+    /// The findings in the first of them.
+    current: Option<Searched>,
+}
+
+/// A range needs no search until its fingerprint changes or its first value expires.
+#[derive(Clone, Copy, Debug)]
+struct Searched {
+    fingerprint: Option<u64>,
+    first_expiry_ms: u64,
+}
+
+impl ExpirySearch {
+    /// Searches on in the buckets that are short of space. `None`: there is nothing to read now.
+    /// `kept_ms` is the node's setting, which applies if it is shorter than [`KEPT_MS`].
+    pub fn step(
+        &mut self,
+        local: &Local<'_, impl Store>,
+        is_short: impl Fn(u32) -> bool,
+        kept_ms: u64,
+    ) -> Option<Found> {
+        let cutoff = Cutoff {
+            safe_ms: local.context.safe_ms,
+            kept_ms: kept_ms.min(KEPT_MS),
+            strong_bytes_min: 0,
+        };
+        self.search(local, is_short, cutoff, PASS_MS)
+    }
+
+    /// Searches on in all buckets, for values that expired `kept_ms` ago. One search must use
+    /// either this method or [`Self::step`].
+    pub fn routine_step(&mut self, local: &Local<'_, impl Store>, kept_ms: u64) -> Option<Found> {
+        let cutoff = Cutoff {
+            safe_ms: Some(local.context.safe_ms).filter(|ms| *ms > 0)?,
+            kept_ms,
+            strong_bytes_min: STRONG_BYTES_MIN,
+        };
+        let is_wanted = |bucket| local.fingerprints.may_have_expiring(bucket);
+        self.search(local, is_wanted, cutoff, ROUTINE_PASS_MS)
+    }
+
+    fn search(
+        &mut self,
+        local: &Local<'_, impl Store>,
+        is_wanted: impl Fn(u32) -> bool,
+        cutoff: Cutoff,
+        pass_ms: u64,
+    ) -> Option<Found> {
+        if self.partitions != local.partitions() {
+            *self = Self::default();
+            self.partitions = local.partitions();
+        }
+        if local.mono_ms >= self.next_passes_ms {
+            self.next_passes_ms = local.mono_ms + pass_ms;
+            let buckets = local
+                .context
+                .view
+                .buckets
+                .iter()
+                .map(|bucket| bucket.number);
+            let wanted: BTreeSet<_> = buckets.filter(|bucket| is_wanted(*bucket)).collect();
+            self.start_passes(local, |bucket| wanted.contains(&bucket), cutoff.until_ms());
+        }
+        let mut pass = self.passes.pop_front()?;
+        let mut found = Found::default();
+        let mut read = 0;
+        while let Some(&range) = pass.share.ranges.front() {
+            if read >= STEP {
+                self.passes.push_back(pass);
+                break;
+            }
+            let mut searched = pass.current.take().unwrap_or_else(|| Searched {
+                fingerprint: local.totals(range).map(|totals| totals.fingerprint),
+                first_expiry_ms: u64::MAX,
+            });
+            let page = pass.share.page(local, range);
+            read += page.entries.len() + SEEK;
+            for (key, entry) in page.entries {
+                let expiry_ms = found.examine(local.context.view, cutoff, key, entry);
+                let first_ms = &mut searched.first_expiry_ms;
+                *first_ms = expiry_ms.map_or(*first_ms, |ms| ms.min(*first_ms));
+            }
+            if page.cut {
+                pass.current = Some(searched);
+            } else {
+                self.searched.insert(range, searched);
+                pass.share.ranges.pop_front();
+            }
+        }
+        Some(found)
+    }
+
+    /// A pass that has started runs to its end, even if it has freed enough by then.
+    fn start_passes<S>(
+        &mut self,
+        local: &Local<'_, S>,
+        is_wanted: impl Fn(u32) -> bool,
+        until_ms: u64,
+    ) {
+        self.searched
+            .retain(|range, _| is_wanted(range.bucket) && local.totals(*range).is_some());
+        let is_idle = |bucket| self.passes.iter().all(|pass| pass.bucket != bucket);
+        for (bucket, mut share) in Share::all(local, |bucket| is_wanted(bucket) && is_idle(bucket))
+        {
+            share.ranges.retain(|range| {
+                let Some(totals) = local.totals(*range) else {
+                    return true;
+                };
+                let is_clean = self.searched.get(range).is_some_and(|last| {
+                    last.fingerprint == Some(totals.fingerprint) && last.first_expiry_ms > until_ms
+                });
+                totals.expiring > 0 && totals.due.millis() <= until_ms && !is_clean
+            });
+            if !share.ranges.is_empty() {
+                let current = None;
+                self.passes.push_back(Pass {
+                    bucket,
+                    share,
+                    current,
+                });
+            }
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! The part of size limits that runs on the request path: it records reads, counts refusals, and
+//! slows writers that outrun eviction.
+
+use crate::clock;
+use crate::metrics::buckets::{BucketMetrics, Series};
+use annulet_protocol::hash::KeyHash;
+use annulet_protocol::message::{Answer, Operation, RefusalKind};
+use annulet_protocol::record::{Kind, Record};
+use annulet_protocol::repair::status::{BucketShare, PurgeDelay, PurgeDelayCause};
+use annulet_protocol::size_limit::SizeLimit;
+use annulet_protocol::view::View;
+use annulet_replica::size_limit::Usage;
+use annulet_replica::size_limit::recency::{Recency, SLOTS};
+use arc_swap::ArcSwap;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::timeout_at;
+
+/// The longest wait of a request for eviction. Clients take a node for down after twice as long.
+const WAIT_MAX: Duration = Duration::from_millis(250);
+/// A request waits for at most this fraction of its time.
+const WAIT_DIVISOR: u32 = 4;
+
+/// The meters of the buckets that have a limit.
+#[derive(Debug, Default)]
+pub(crate) struct Meters {
+    buckets: ArcSwap<BTreeMap<u32, Arc<Meter>>>,
+    /// Allocated for the first evicting bucket.
+    recency: OnceLock<Recency>,
+    /// Wakes the background task after a write.
+    pub(super) written: Notify,
+    /// Wakes it ahead of its next tick, because a writer is waiting.
+    pub(super) starved: Notify,
+    /// Wakes it because the other replicas have reported their reads.
+    pub(super) answered: Notify,
+}
+
+#[derive(Debug)]
+pub(super) struct Meter {
+    name: String,
+    pub(super) limit: SizeLimit,
+    pub(super) series: Series,
+    pub(super) was_written: AtomicBool,
+    /// The quota is full, and safe time delays the removal of expired values.
+    pub(super) is_expiry_delayed: AtomicBool,
+    is_nearly_full: AtomicBool,
+    /// The bytes that writers may add until the next measurement.
+    credit: AtomicU64,
+    credited: Notify,
+}
+
+/// The operations of one request that concern buckets with a limit, by bucket.
+pub(crate) struct Metered(BTreeMap<u32, Demand>);
+
+struct Demand {
+    meter: Arc<Meter>,
+    /// The index of each operation, with the key if it reads from an evicting bucket.
+    operations: Vec<(usize, Option<KeyHash>)>,
+    put_bytes: u64,
+}
+
+impl Meters {
+    /// Replaces the meters for a new view, and returns them.
+    pub(super) fn follow(&self, view: &View, metrics: &BucketMetrics) -> BTreeMap<u32, Arc<Meter>> {
+        let old = self.buckets.load();
+        let mut new = BTreeMap::new();
+        for (number, meter) in old.iter() {
+            let name = view.bucket(*number).map(|bucket| &bucket.name);
+            match view
+                .size_limit(*number)
+                .filter(|_| name == Some(&meter.name))
+            {
+                None => metrics.remove(&meter.name),
+                Some(limit) if limit == meter.limit => drop(new.insert(*number, Arc::clone(meter))),
+                Some(_) => {}
+            }
+        }
+        for bucket in &view.buckets {
+            if let Some(limit) = view.size_limit(bucket.number) {
+                let meter = || Arc::new(Meter::new(&bucket.name, limit, metrics));
+                new.entry(bucket.number).or_insert_with(meter);
+            }
+        }
+        self.buckets.store(Arc::new(new.clone()));
+        new
+    }
+
+    pub(crate) fn recency(&self) -> &Recency {
+        self.recency.get_or_init(|| Recency::new(SLOTS))
+    }
+
+    /// Whether a bucket has nearly reached its quota.
+    pub(crate) fn is_short(&self, bucket: u32) -> bool {
+        let is_short =
+            |meter: &Arc<Meter>| !meter.limit.evict && meter.is_nearly_full.load(Relaxed);
+        self.buckets.load().get(&bucket).is_some_and(is_short)
+    }
+
+    /// The full quotas whose expired values wait for safe time.
+    pub(crate) fn expiry_delays(&self) -> Vec<PurgeDelay> {
+        let delay = |(bucket, meter): (&u32, &Arc<Meter>)| {
+            let delay = PurgeDelay::new(*bucket, PurgeDelayCause::ExpiredInQuota, None);
+            meter.is_expiry_delayed.load(Relaxed).then_some(delay)
+        };
+        self.buckets.load().iter().filter_map(delay).collect()
+    }
+
+    /// Adds a bucket's counters to its report.
+    pub(crate) fn report(&self, share: &mut BucketShare) {
+        if let Some(meter) = self.buckets.load().get(&share.bucket) {
+            share.evictions = meter.series.evictions.get();
+            share.hits = meter.series.hits.get();
+            share.misses = meter.series.misses.get();
+        }
+    }
+
+    /// Examines a client's request. `None`: none of its buckets has a limit.
+    pub(crate) fn begin(&self, view: &View, operations: &[Operation]) -> Option<Metered> {
+        let buckets = self.buckets.load();
+        if buckets.is_empty() {
+            return None;
+        }
+        let mut demands = BTreeMap::new();
+        for (index, operation) in operations.iter().enumerate() {
+            let found = operation.bucket().and_then(|n| buckets.get_key_value(&n));
+            let Some((&number, meter)) = found else {
+                continue;
+            };
+            let demand = demands.entry(number).or_insert_with(|| Demand {
+                meter: Arc::clone(meter),
+                operations: Vec::new(),
+                put_bytes: 0,
+            });
+            let mut read_key = None;
+            match operation {
+                _ if !meter.limit.evict => {}
+                Operation::Read(read) => read_key = Some(view.hash(number, &read.key)),
+                Operation::Write(put) if put.record.head.kind == Kind::Value && !put.gone => {
+                    demand.put_bytes += (put.key.len() + put.record.value.len()) as u64;
+                }
+                _ => {}
+            }
+            demand.operations.push((index, read_key));
+        }
+        (!demands.is_empty()).then_some(Metered(demands))
+    }
+
+    /// Waits until eviction has made room for the request's puts. They proceed after a bounded
+    /// wait in any case.
+    pub(crate) async fn throttle(&self, metered: &Metered, budget: Duration) {
+        let deadline = clock::now() + WAIT_MAX.min(budget / WAIT_DIVISOR);
+        for demand in metered.0.values().filter(|demand| demand.put_bytes > 0) {
+            let meter = &demand.meter;
+            let spend = |credit: u64| (credit > 0).then(|| credit.saturating_sub(demand.put_bytes));
+            loop {
+                let credited = meter.credited.notified();
+                if meter.credit.fetch_update(Relaxed, Relaxed, spend).is_ok() {
+                    break;
+                }
+                self.record_write(meter);
+                self.starved.notify_one();
+                let began = clock::now();
+                let waited = timeout_at(deadline.into(), credited).await;
+                let seconds = clock::since(began).as_secs_f64();
+                meter.series.write_delay.inc_by(seconds);
+                if waited.is_err() {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Counts the answers to the request.
+    pub(crate) fn finish(&self, metered: Metered, answers: &[Answer], now_ms: u64) {
+        for Demand {
+            meter, operations, ..
+        } in metered.0.into_values()
+        {
+            let mut hits = 0;
+            let mut misses = 0;
+            let mut refusals = 0;
+            for (index, read_key) in operations {
+                match (&answers[index], read_key) {
+                    (Answer::Refused(no), _) => {
+                        refusals += u64::from(no.kind == RefusalKind::Quota);
+                    }
+                    (Answer::Found(Record { head, .. }) | Answer::FoundHead(head), Some(key))
+                        if head.is_live(now_ms) =>
+                    {
+                        self.recency().record(key, now_ms);
+                        hits += 1;
+                    }
+                    (_, Some(_)) => misses += 1,
+                    (Answer::Written(_) | Answer::DotAssigned(_) | Answer::Accepted(_), None) => {
+                        self.record_write(&meter);
+                    }
+                    (_, None) => {}
+                }
+            }
+            meter.series.hits.inc_by(hits);
+            meter.series.misses.inc_by(misses);
+            meter.series.quota_refusals.inc_by(refusals);
+        }
+    }
+
+    fn record_write(&self, meter: &Meter) {
+        if !meter.was_written.swap(true, Relaxed) {
+            self.written.notify_one();
+        }
+    }
+}
+
+impl Meter {
+    fn new(name: &str, limit: SizeLimit, metrics: &BucketMetrics) -> Self {
+        Self {
+            name: name.to_owned(),
+            limit,
+            series: metrics.series(name),
+            was_written: AtomicBool::new(false),
+            is_expiry_delayed: AtomicBool::new(false),
+            is_nearly_full: AtomicBool::new(false),
+            credit: AtomicU64::new(u64::MAX),
+            credited: Notify::new(),
+        }
+    }
+
+    pub(super) fn publish(&self, usage: Usage) {
+        self.series.set_usage(usage);
+        self.series.evicting.set(self.limit.evict.into());
+        self.is_nearly_full.store(usage.is_nearly_full(), Relaxed);
+        self.credit.store(usage.headroom(), Relaxed);
+        self.credited.notify_waiters();
+    }
+}
