@@ -236,7 +236,7 @@ impl Bucket {
         };
         let start = match begun {
             Ok(start) if knows_time => start,
-            begun => Box::pin(self.begin_late(timeout_ms, (called, begun), begin)).await?,
+            begun => Box::pin(self.begin_late(timeout_ms, called, begun, begin)).await?,
         };
         if let Some(session) = &self.session {
             session.check_cluster(start.view.cluster)?;
@@ -249,7 +249,8 @@ impl Bucket {
     async fn begin_late(
         &self,
         timeout_ms: u64,
-        (called, begun): (Now, Result<OpContext>),
+        called: Now,
+        begun: Result<OpContext>,
         begin: impl Fn(&mut Core, Now) -> Result<OpContext>,
     ) -> Result<OpContext> {
         let shared = self.client.shared();
@@ -578,8 +579,9 @@ type Stamped = (Stamp, Option<u64>);
 fn write_operation(
     start: OpContext,
     value: Option<Bytes>,
-    (stamp, expires_at_ms): Stamped,
+    stamped: Stamped,
 ) -> Result<WriteOperation> {
+    let (stamp, expires_at_ms) = stamped;
     let expires_at_ms = expires_at_ms.filter(|_| value.is_some());
     let op = start.op;
     WriteOperation::new(start, Origin { stamp, op }, value, expires_at_ms)

@@ -93,7 +93,8 @@ fn unpacked_keys(packed: &[u8]) -> Vec<Bytes> {
 fn writing<'a>(
     level: Option<&'a String>,
     timeout_ms: Option<f64>,
-    (ttl_ms, expires_at_ms): (Option<f64>, Option<f64>),
+    ttl_ms: Option<f64>,
+    expires_at_ms: Option<f64>,
 ) -> WriteOptions<'a> {
     WriteOptions {
         level: level.map(String::as_str),
@@ -184,7 +185,7 @@ impl Bucket {
     ) {
         let options = WriteOptions {
             context: context.map(copied),
-            ..writing(level.as_ref(), timeout_ms, (ttl_ms, expires_at_ms))
+            ..writing(level.as_ref(), timeout_ms, ttl_ms, expires_at_ms)
         };
         let put = Put::new(&self.bucket, bytes_of(key), copied(value), options);
         self.port
@@ -202,7 +203,7 @@ impl Bucket {
     ) {
         let options = WriteOptions {
             context: context.map(copied),
-            ..writing(level.as_ref(), timeout_ms, (None, None))
+            ..writing(level.as_ref(), timeout_ms, None, None)
         };
         self.port
             .begin(id, self.bucket.delete(bytes_of(key), options));
@@ -210,7 +211,7 @@ impl Bucket {
 
     #[napi]
     pub fn remove(&self, id: u32, key: Key<'_>, level: Option<String>, timeout_ms: Option<f64>) {
-        let options = writing(level.as_ref(), timeout_ms, (None, None));
+        let options = writing(level.as_ref(), timeout_ms, None, None);
         self.port
             .begin(id, self.bucket.remove(bytes_of(key), options));
     }
@@ -223,14 +224,14 @@ impl Bucket {
         level: Option<String>,
         timeout_ms: Option<f64>,
     ) {
-        let options = writing(level.as_ref(), timeout_ms, (None, None));
+        let options = writing(level.as_ref(), timeout_ms, None, None);
         self.port
             .begin(id, self.bucket.delete_prefix(bytes_of(prefix), options));
     }
 
     #[napi]
     pub fn clear(&self, id: u32, level: Option<String>, timeout_ms: Option<f64>) {
-        let options = writing(level.as_ref(), timeout_ms, (None, None));
+        let options = writing(level.as_ref(), timeout_ms, None, None);
         self.port.begin(id, self.bucket.clear(options));
     }
 
@@ -275,7 +276,7 @@ impl Bucket {
         level: Option<String>,
         timeout_ms: Option<f64>,
     ) {
-        let options = writing(level.as_ref(), timeout_ms, (ttl_ms, expires_at_ms));
+        let options = writing(level.as_ref(), timeout_ms, ttl_ms, expires_at_ms);
         self.port
             .begin(id, self.bucket.touch(bytes_of(key), options));
     }
@@ -291,7 +292,7 @@ impl Bucket {
         expires_at_ms: Option<f64>,
         timeout_ms: Option<f64>,
     ) {
-        let options = writing(None, timeout_ms, (ttl_ms, expires_at_ms));
+        let options = writing(None, timeout_ms, ttl_ms, expires_at_ms);
         let key = bytes_of(key);
         let value = copied(value);
         self.port
@@ -308,7 +309,7 @@ impl Bucket {
         expires_at_ms: Option<f64>,
         timeout_ms: Option<f64>,
     ) {
-        let options = writing(None, timeout_ms, (ttl_ms, expires_at_ms));
+        let options = writing(None, timeout_ms, ttl_ms, expires_at_ms);
         let put = self
             .bucket
             .put_if_absent(bytes_of(key), copied(value), options);
@@ -323,7 +324,7 @@ impl Bucket {
         version: String,
         timeout_ms: Option<f64>,
     ) {
-        let options = writing(None, timeout_ms, (None, None));
+        let options = writing(None, timeout_ms, None, None);
         self.port.begin(
             id,
             self.bucket
@@ -340,7 +341,7 @@ impl Bucket {
         expires_at_ms: Option<f64>,
         timeout_ms: Option<f64>,
     ) {
-        let options = writing(None, timeout_ms, (ttl_ms, expires_at_ms));
+        let options = writing(None, timeout_ms, ttl_ms, expires_at_ms);
         self.port
             .begin(id, self.bucket.begin_update(bytes_of(key), options));
     }
@@ -380,7 +381,7 @@ impl Bucket {
         level: Option<String>,
         timeout_ms: Option<f64>,
     ) {
-        let options = writing(level.as_ref(), timeout_ms, (ttl_ms, expires_at_ms));
+        let options = writing(level.as_ref(), timeout_ms, ttl_ms, expires_at_ms);
         let pieces = unpacked(entries);
         let pairs = pieces.chunks_exact(2);
         let entries = pairs.map(|pair| (pair[0].clone(), pair[1].clone()));
@@ -396,7 +397,7 @@ impl Bucket {
         level: Option<String>,
         timeout_ms: Option<f64>,
     ) {
-        let options = writing(level.as_ref(), timeout_ms, (None, None));
+        let options = writing(level.as_ref(), timeout_ms, None, None);
         self.port
             .begin(id, self.bucket.multi_delete(unpacked(keys), options));
     }

@@ -199,7 +199,7 @@ fn authority(args: &CaArgs, common: &Common) -> Result<Exit, Failure> {
     }
     let (_, issued) = Authority::create(cluster, args.days)?;
     let written = write_pair(dir, "ca", &issued, *force)?;
-    report(&cluster.to_string(), "ca", "ca", (&written, None), common)
+    report(&cluster.to_string(), "ca", "ca", &written, None, common)
 }
 
 fn leaf(args: &LeafArgs, holder: &Holder<'_>, common: &Common) -> Result<Exit, Failure> {
@@ -247,7 +247,8 @@ fn leaf(args: &LeafArgs, holder: &Holder<'_>, common: &Common) -> Result<Exit, F
         &cluster,
         &role,
         &args.name,
-        (&written, profile.as_deref()),
+        &written,
+        profile.as_deref(),
         common,
     )
 }
@@ -294,7 +295,8 @@ fn report(
     cluster: &str,
     role: &str,
     name: &str,
-    (written, profile): (&Pair, Option<&Path>),
+    written: &Pair,
+    profile: Option<&Path>,
     common: &Common,
 ) -> Result<Exit, Failure> {
     if common.json {

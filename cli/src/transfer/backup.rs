@@ -157,8 +157,7 @@ pub(crate) async fn run(args: BackupArgs, common: &Common) -> Result<Exit, Failu
             warnings.extend(mistake);
             let buckets: Vec<_> = manifest.contents.buckets.iter().collect();
             let fields = json!({ "saved": true, "resumed": is_resumed, "warnings": warnings });
-            let outcome = ("saved", fields);
-            report(&store, &manifest, &buckets, outcome, common.json)
+            report(&store, &manifest, &buckets, "saved", fields, common.json)
         }
         (None, Some(BackupCommand::Verify { source })) => {
             let store = Store::open(Location::parse(&source, &transfer.s3, common.json)?)?;
@@ -167,8 +166,14 @@ pub(crate) async fn run(args: BackupArgs, common: &Common) -> Result<Exit, Failu
             let chunks: Vec<_> = buckets.iter().flat_map(|bucket| bucket.parts()).collect();
             let checking = verify::run(&store, &chunks, transfer.parallel, common.json, |_, _| ());
             until_stopped(checking, None).await?;
-            let outcome = ("verified", json!({ "verified": true }));
-            report(&store, &manifest, &buckets, outcome, common.json)
+            report(
+                &store,
+                &manifest,
+                &buckets,
+                "verified",
+                json!({ "verified": true }),
+                common.json,
+            )
         }
         (Some(_), Some(_)) | (None, None) => Err(Failure::usage(
             "expected `annulet backup DEST` or `annulet backup verify SRC`",
@@ -213,7 +218,8 @@ fn report(
     store: &Store,
     manifest: &Manifest,
     buckets: &[&SavedBucket],
-    (verb, mut object): (&str, Value),
+    verb: &str,
+    mut object: Value,
     json: bool,
 ) -> Result<Exit, Failure> {
     let total = |of: fn(&SavedBucket) -> u64| buckets.iter().copied().map(of).sum::<u64>();

@@ -55,9 +55,10 @@ impl<'a> Written<'a> {
     /// Encodes one sibling of a key, with its expiry.
     fn of(
         key: &'a [u8],
-        (value, expires_at_ms): (&'a Bytes, Option<u64>),
+        sibling: (&'a Bytes, Option<u64>),
         is_text: impl Fn(&str) -> bool,
     ) -> Self {
+        let (value, expires_at_ms) = sibling;
         let (key, key_base64) = text_or_base64(key, &is_text);
         let (value, value_base64) = text_or_base64(value, is_text);
         Self {

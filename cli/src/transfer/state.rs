@@ -128,7 +128,8 @@ impl StateFile {
 pub(crate) fn of(
     command: &str,
     session: &Session,
-    (path, format): (&Path, &str),
+    path: &Path,
+    format: &str,
 ) -> Map<String, Value> {
     let view = session.client.view();
     let bucket = view.bucket_named(&session.bucket_name);

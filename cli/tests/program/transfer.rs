@@ -309,7 +309,8 @@ fn bytes(random: &mut ChaCha8Rng, most: usize) -> Vec<u8> {
 }
 
 /// Formats a record as an import line, independently of the CLI's encoder.
-fn line((key, (value, expires_at_ms)): (&Vec<u8>, &(Vec<u8>, Option<u64>))) -> String {
+fn line(entry: (&Vec<u8>, &(Vec<u8>, Option<u64>))) -> String {
+    let (key, (value, expires_at_ms)) = entry;
     let mut object = json!({});
     for (name, bytes) in [("key", key), ("value", value)] {
         match std::str::from_utf8(bytes) {

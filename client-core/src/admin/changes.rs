@@ -67,7 +67,7 @@ pub(crate) async fn make_within<R>(
         let dialer = Arc::clone(&shared.dialer);
         async move { dialer.open(&address, Frames::Short, CONNECT_MAX).await }
     };
-    let post = |connection| post(connection, path, body.clone(), (decode, timeouts.server));
+    let post = |connection| post(connection, path, body.clone(), decode, timeouts.server);
     make_at(addresses, timeouts.total, open, post).await
 }
 
@@ -170,7 +170,8 @@ async fn post<R>(
     mut connection: Connection,
     path: &'static str,
     body: Bytes,
-    (decode, limit): (Decode<R>, Duration),
+    decode: Decode<R>,
+    limit: Duration,
 ) -> std::result::Result<R, SendFailure> {
     let posted = connection.post(path, body);
     let body = tokio::time::timeout(limit, posted)

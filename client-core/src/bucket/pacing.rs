@@ -66,8 +66,9 @@ impl Bucket {
         &self,
         starts: &mut [&mut OpContext],
         timeout: Option<Duration>,
-        (keys, bytes): (usize, usize),
+        load: (usize, usize),
     ) -> Result<Paced> {
+        let (keys, bytes) = load;
         let load = Load {
             keys: keys as u64,
             bytes: Some(bytes as u64),
@@ -144,7 +145,7 @@ impl Bucket {
         };
         let shared = self.client.shared();
         let now_ms = shared.clock.mono_ms();
-        shared.core().admit_paced(now_ms, (first, attempt), class)?;
+        shared.core().admit_paced(now_ms, first, attempt, class)?;
         others.iter_mut().for_each(|start| start.admit_with(first));
         Ok(())
     }

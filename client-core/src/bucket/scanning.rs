@@ -65,10 +65,11 @@ impl Bucket {
 
     async fn try_scan_part(
         &self,
-        (after, prefix): (Bytes, Bytes),
+        part: (Bytes, Bytes),
         limits: PageLimits,
         options: &ReadOptions,
     ) -> Result<ScanDone> {
+        let (after, prefix) = part;
         let shared = self.client.shared();
         shared.check_open()?;
         let level = options.level.or(shared.config.level);

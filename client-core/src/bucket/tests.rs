@@ -113,7 +113,7 @@ async fn session_records_the_version_that_a_touch_found() {
             superseded: superseded.map(found),
             seen: seen.map(found),
         };
-        bucket.record_touched((&reading, &start), &done);
+        bucket.record_touched(&reading, &start, &done);
         let noted = noted.map(|stamp| version(Stamp(stamp)));
         let state = bucket.session.as_ref().expect("its session");
         assert_eq!(state.seen(silent.hash()), noted);

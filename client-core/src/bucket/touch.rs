@@ -125,7 +125,7 @@ impl Bucket {
         let before = self.before_touch(&start);
         let (operation, reading) = self.touching(&start, expires_at_ms)?;
         let done = run(span, shared, operation, deadline_ms).await?;
-        self.record_touched((&reading, &start), &done);
+        self.record_touched(&reading, &start, &done);
         if let Some(touch) = done.touched.zip(before) {
             self.remember_touch(start.hash, touch);
         }
@@ -158,11 +158,7 @@ impl Bucket {
     }
 
     /// Records in the session the version that a touch wrote, or else the one that it read.
-    pub(super) fn record_touched(
-        &self,
-        (reading, start): (&OpContext, &OpContext),
-        done: &TouchDone,
-    ) {
+    pub(super) fn record_touched(&self, reading: &OpContext, start: &OpContext, done: &TouchDone) {
         let newest = done.superseded.max(done.touched);
         match (newest, done.seen) {
             (Some(newest), _) => self.record(start, By::Write, || Known::Version(newest)),

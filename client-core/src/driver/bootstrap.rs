@@ -111,8 +111,15 @@ impl Shared {
         } else {
             views::NEXT_AFTER
         };
-        let limits = (next_after, CONNECT_MAX);
-        let fetched = views::fetch(servers, &self.dialer, limits, known, |_, _| true).await;
+        let fetched = views::fetch(
+            servers,
+            &self.dialer,
+            next_after,
+            CONNECT_MAX,
+            known,
+            |_, _| true,
+        )
+        .await;
         let error = match fetched {
             Ok(fetched) => {
                 self.install_first(fetched);

@@ -221,7 +221,8 @@ impl<K: Kind> Group<K> {
         self.bucket.is(bucket) && self.calls.takes(kind)
     }
 
-    fn add(&mut self, (request, callback): Member<K>) -> GroupPosition {
+    fn add(&mut self, member: Member<K>) -> GroupPosition {
+        let (request, callback) = member;
         self.calls.add(request, Done::new(callback))
     }
 

@@ -304,15 +304,15 @@ impl NodeChannel {
                     core.record_reply(self.node, now, heard);
                     core.record_read_only(&reply.read_only);
                     core.peers.record_epoch(self.node, epoch);
-                    let channel = (self.node, self.class);
-                    let counts = (count as u64 - refused, refused);
-                    core.peers.record_taken(channel, counts, now.mono_ms);
+                    let taken = count as u64 - refused;
+                    core.peers
+                        .record_taken(self.node, self.class, taken, refused, now.mono_ms);
                     core.peers
                         .record_waiting(self.node, self.class, waits_ms, now.mono_ms);
                 });
                 host.hear_of(epoch, std::slice::from_ref(&self.link.address));
             }
-            Some(Err(failure)) => self.fail(host, sent, (reads, sent_us / 1_000), &failure),
+            Some(Err(failure)) => self.fail(host, sent, reads, sent_us / 1_000, &failure),
             // Every message was cancelled.
             None => {
                 add(&host.counters().cancelled, count);
@@ -351,7 +351,8 @@ impl NodeChannel {
         &self,
         host: &Arc<impl Host>,
         sent: Vec<Sent>,
-        (reads, sent_ms): (u64, u64),
+        reads: u64,
+        sent_ms: u64,
         failure: &SendFailure,
     ) {
         let silent = match failure {
@@ -385,7 +386,7 @@ impl NodeChannel {
         host.deliver(answers, |core, now| {
             core.peers.record_over(self.node, reads);
             core.peers
-                .record_taken((self.node, self.class), (0, refused), now.mono_ms);
+                .record_taken(self.node, self.class, 0, refused, now.mono_ms);
             if silent {
                 core.record_failure(self.node);
             }

@@ -251,7 +251,8 @@ impl Connection {
     /// Like [`Connection::get_timed`]. The body is `None` if its entity tag is the given one.
     pub(crate) async fn get_if_changed(
         &mut self,
-        (path, tag): (&str, &str),
+        path: &str,
+        tag: &str,
         arrives: impl Fn(),
     ) -> Result<(Option<Bytes>, Option<u64>), SendFailure> {
         let request = self.request(Method::GET, path);

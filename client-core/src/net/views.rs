@@ -64,7 +64,8 @@ pub(crate) struct FetchedView {
 pub(crate) async fn fetch(
     servers: Vec<Source>,
     dialer: &Arc<Dialer>,
-    (next_after, limit): (Duration, Duration),
+    next_after: Duration,
+    limit: Duration,
     known: Known,
     wanted: impl Fn(&str, &View) -> bool,
 ) -> Result<FetchedView> {
@@ -129,12 +130,13 @@ async fn quiet(mut arrived: watch::Receiver<()>, first: Duration, later: Duratio
 }
 
 async fn ask(
-    (address, open): Source,
+    source: Source,
     dialer: Arc<Dialer>,
     limit: Duration,
     known: Known,
     arrives: watch::Sender<()>,
 ) -> Result<FetchedView> {
+    let (address, open) = source;
     let fail = |failure: SendFailure| match failure {
         SendFailure::NotSent(why) => Error::new(ErrorKind::Unavailable, why),
         SendFailure::Unanswered(why) => {
@@ -167,7 +169,7 @@ async fn ask(
         (Some(view), _, Transport::Http(connection)) => {
             let tag = codec::view_tag(&codec::encode(&view));
             let clock = Clock::start();
-            let got = connection.get_if_changed(("/v1/view", &tag), note_arrival);
+            let got = connection.get_if_changed("/v1/view", &tag, note_arrival);
             let (body, time_ms) = got.await.map_err(fail)?;
             let time = time_ms.map(|time_ms| (time_ms, clock));
             match body {
@@ -300,7 +302,8 @@ mod tests {
         let fetched = fetch(
             servers,
             &dialer,
-            (NEXT_AFTER, limit),
+            NEXT_AFTER,
+            limit,
             Known::Nothing,
             |_, _| true,
         );
@@ -353,7 +356,8 @@ mod tests {
         let fetched = fetch(
             vec![slow, (address, None)],
             &dialer,
-            (NEXT_AFTER, limit),
+            NEXT_AFTER,
+            limit,
             Known::Nothing,
             |_, _| true,
         );
@@ -370,7 +374,8 @@ mod tests {
         let fetched = fetch(
             vec![(address, None)],
             &dialer(),
-            (NEXT_AFTER, limit),
+            NEXT_AFTER,
+            limit,
             Known::Nothing,
             |_, _| true,
         )

@@ -211,7 +211,8 @@ impl Task {
         }
     }
 
-    fn handle_read(&mut self, (key, result): ReadResult) {
+    fn handle_read(&mut self, read: ReadResult) {
+        let (key, result) = read;
         let (observed, entry) = match result {
             Ok((observed, entry)) => (Ok(observed), entry),
             Err(error) => (Err(error), None),

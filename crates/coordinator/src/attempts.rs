@@ -150,9 +150,11 @@ impl Replicas {
     pub fn refused(
         &mut self,
         core: &mut Core,
-        (now, start): (Now, &OpContext),
+        now: Now,
+        start: &OpContext,
         node: NodeId,
-        (refusal, epoch): (&Refusal, u64),
+        refusal: &Refusal,
+        epoch: u64,
     ) -> Option<u64> {
         self.record_refusal(node, refusal);
         if let Some(replica) = self.get_mut(node) {
@@ -169,7 +171,7 @@ impl Replicas {
             Verdict::Refresh if !newer => Verdict::Lost,
             verdict => verdict,
         };
-        self.failed(core, (now, start), node, (verdict, true));
+        self.failed(core, now, start, node, verdict, true);
         let wanted = verdict == Verdict::Refresh && epoch > self.wanted_epoch;
         wanted.then(|| {
             self.wanted_epoch = epoch;
@@ -181,7 +183,8 @@ impl Replicas {
     pub fn unanswered(
         &mut self,
         core: &mut Core,
-        at: (Now, &OpContext),
+        now: Now,
+        start: &OpContext,
         node: NodeId,
         failure: &SendFailure,
     ) {
@@ -192,11 +195,11 @@ impl Replicas {
             replica.is_unreachable = !matches!(failure, SendFailure::Rejected(..));
         }
         if matches!(failure, SendFailure::Rejected(e, _) if e.kind() == ErrorKind::Overloaded) {
-            core.hedging.record_overload(at.0.mono_ms);
+            core.hedging.record_overload(now.mono_ms);
         }
         // An unsent message loads no node, and reconnects have their own limits.
         let was_sent = !matches!(failure, SendFailure::NotSent(_));
-        self.failed(core, at, node, (evaluate_failure(failure), was_sent));
+        self.failed(core, now, start, node, evaluate_failure(failure), was_sent);
     }
 
     /// Gives up on a replica.
@@ -291,9 +294,11 @@ impl Replicas {
     fn failed(
         &mut self,
         core: &mut Core,
-        (now, start): (Now, &OpContext),
+        now: Now,
+        start: &OpContext,
         node: NodeId,
-        (verdict, was_sent): (Verdict, bool),
+        verdict: Verdict,
+        was_sent: bool,
     ) {
         let Some(replica) = self.get_mut(node) else {
             return;
@@ -410,12 +415,8 @@ impl Replicas {
 
     /// Allows transfer time for a reply that has started to arrive. The allowance is at most half
     /// the timeout, which leaves time to ask another replica.
-    pub fn arrives(
-        &mut self,
-        (now, start): (Now, &OpContext),
-        (node, attempt): (NodeId, Attempt),
-        bytes: usize,
-    ) {
+    pub fn arrives(&mut self, now: Now, start: &OpContext, from: (NodeId, Attempt), bytes: usize) {
+        let (node, attempt) = from;
         if self.expects(node, attempt)
             && let Some(replica) = self.get_mut(node)
             && let ReplicaState::InFlight { since_ms, .. } = &mut replica.state

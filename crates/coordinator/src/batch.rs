@@ -291,10 +291,11 @@ impl<C: Coordinator> Coordinator for Batch<C> {
         &mut self,
         core: &mut Core,
         now: Now,
-        (node, attempt): (NodeId, Attempt),
+        from: (NodeId, Attempt),
         epoch: Option<u64>,
         response: Response,
     ) -> Effects<Self::Done> {
+        let (node, attempt) = from;
         let mut effects = Effects::new();
         let (number, attempt) = own(attempt);
         self.call(number, &mut effects, |part| {
@@ -303,7 +304,8 @@ impl<C: Coordinator> Coordinator for Batch<C> {
         effects
     }
 
-    fn handle_arrival(&mut self, now: Now, (node, attempt): (NodeId, Attempt), bytes: usize) {
+    fn handle_arrival(&mut self, now: Now, from: (NodeId, Attempt), bytes: usize) {
+        let (node, attempt) = from;
         let (number, attempt) = own(attempt);
         let part = self.parts.get_mut(number);
         if let Some(machine) = part.and_then(|part| part.machine.as_mut()) {

@@ -301,7 +301,7 @@ impl Core {
             timeout_ms,
         } = call;
         check_key(&key)?;
-        let start = self.begin_in(now, side, bucket, (level, timeout_ms))?;
+        let start = self.begin_in(now, side, bucket, level, timeout_ms)?;
         Ok(OpContext {
             hash: start.view.hash(start.bucket().number, &key),
             key,
@@ -320,7 +320,7 @@ impl Core {
         level: Option<Level>,
         timeout_ms: u64,
     ) -> Result<OpContext> {
-        self.begin_in(now, Side::Read, bucket, (level, timeout_ms))
+        self.begin_in(now, Side::Read, bucket, level, timeout_ms)
     }
 
     /// Begins a batch of reads, reserving an id for each key. See [`OpContext::of_key`].
@@ -330,11 +330,12 @@ impl Core {
     pub fn begin_reads(
         &mut self,
         now: Now,
-        (bucket, keys): (&str, usize),
+        bucket: &str,
+        keys: usize,
         level: Option<Level>,
         timeout_ms: u64,
     ) -> Result<OpContext> {
-        let start = self.begin_in(now, Side::Read, bucket, (level, timeout_ms))?;
+        let start = self.begin_in(now, Side::Read, bucket, level, timeout_ms)?;
         for _ in 1..keys {
             self.count_operation(Side::Read);
         }
@@ -354,7 +355,8 @@ impl Core {
         now: Now,
         side: Side,
         name: &str,
-        (level, timeout_ms): (Option<Level>, u64),
+        level: Option<Level>,
+        timeout_ms: u64,
     ) -> Result<OpContext> {
         let invalid = |why: String| Err(Error::new(ErrorKind::InvalidInput, why));
         if timeout_ms == 0 || timeout_ms > u64::from(BUDGET_MS_MAX) {
@@ -409,12 +411,13 @@ impl Core {
         now: Now,
         start: &OpContext,
         class: Class,
-        (quorum, replicas): (&Quorum, impl Iterator<Item = NodeId>),
+        quorum: &Quorum,
+        replicas: impl Iterator<Item = NodeId>,
     ) -> Result<()> {
         if start.is_admitted {
             return Ok(());
         }
-        self.admit_by_draw(now.mono_ms, (start, 0), class, (quorum, replicas))
+        self.admit_by_draw(now.mono_ms, start, 0, class, quorum, replicas)
     }
 
     /// [Admits](Core::admit) a paced operation before it starts. Such an operation waits and asks
@@ -425,7 +428,8 @@ impl Core {
     pub fn admit_paced(
         &mut self,
         now_ms: u64,
-        (start, attempt): (&mut OpContext, u32),
+        start: &mut OpContext,
+        attempt: u32,
         class: Class,
     ) -> Result<()> {
         if self.peers.is_strained(now_ms) {
@@ -436,7 +440,7 @@ impl Core {
             let replicas = start.replicas();
             // The operation itself reports a level that cannot be met.
             if let Ok(quorum) = start.quorum(side, &replicas) {
-                self.admit_by_draw(now_ms, (start, attempt), class, (&quorum, replicas.all()))?;
+                self.admit_by_draw(now_ms, start, attempt, class, &quorum, replicas.all())?;
             }
         }
         start.is_admitted = true;
@@ -446,14 +450,16 @@ impl Core {
     fn admit_by_draw(
         &mut self,
         now_ms: u64,
-        (start, attempt): (&OpContext, u32),
+        start: &OpContext,
+        attempt: u32,
         class: Class,
-        (quorum, replicas): (&Quorum, impl Iterator<Item = NodeId>),
+        quorum: &Quorum,
+        replicas: impl Iterator<Item = NodeId>,
     ) -> Result<()> {
         let draw = mix(&start.op, 3 + attempt) % WHOLE;
         let timeout_ms = start.timeout_ms;
         let peers = &mut self.peers;
-        let busy = replicas.filter(|node| peers.is_busy(*node, class, (timeout_ms, draw), now_ms));
+        let busy = replicas.filter(|node| peers.is_busy(*node, class, timeout_ms, draw, now_ms));
         let busy: Nodes = busy.collect();
         if quorum.is_possible(|node| busy.contains(&node)) {
             Ok(())
@@ -525,15 +531,15 @@ impl Core {
     /// incoming replica may need read repair. A much slower replica loses this preference, because
     /// the repair costs only one more round trip.
     pub fn rank(&self, op: &OpId, quorum: &Quorum, replicas: &mut Nodes, now: Now) {
-        self.rank_for(Side::Read, (op, quorum), replicas, now);
+        self.rank_for(Side::Read, op, quorum, replicas, now);
     }
 
     /// As [`Core::rank`], for a write.
     pub fn rank_writers(&self, op: &OpId, quorum: &Quorum, replicas: &mut Nodes, now: Now) {
-        self.rank_for(Side::Write, (op, quorum), replicas, now);
+        self.rank_for(Side::Write, op, quorum, replicas, now);
     }
 
-    fn rank_for(&self, side: Side, (op, quorum): (&OpId, &Quorum), replicas: &mut Nodes, now: Now) {
+    fn rank_for(&self, side: Side, op: &OpId, quorum: &Quorum, replicas: &mut Nodes, now: Now) {
         let distance = |node| self.distance(node);
         let turn = OpId {
             sequence: op.sequence / self.in_a_row,
@@ -547,7 +553,7 @@ impl Core {
             let is_far = |node| self.is_far(node);
             let is_slow = |node| {
                 let mut others = all.iter().filter(|&&other| is_far(other) == is_far(node));
-                others.any(|&other| self.peers.is_much_slower(side, (node, other), now.mono_ms))
+                others.any(|&other| self.peers.is_much_slower(side, node, other, now.mono_ms))
             };
             replicas.sort_by_key(|&node| {
                 let lists = shares.iter().filter(|share| share.replicas.contains(&node));

@@ -544,8 +544,13 @@ impl<S: Replies> Coordinator for Reading<S> {
 
     fn start(&mut self, core: &mut Core, now: Now) -> Effects<S::Done> {
         let mut effects = Effects::new();
-        let needs = (&self.quorum, self.owned.iter().copied());
-        if let Err(error) = core.admit(now, &self.start, Class::Read, needs) {
+        if let Err(error) = core.admit(
+            now,
+            &self.start,
+            Class::Read,
+            &self.quorum,
+            self.owned.iter().copied(),
+        ) {
             self.fail(error, &mut effects);
             return effects;
         }
@@ -557,10 +562,11 @@ impl<S: Replies> Coordinator for Reading<S> {
         &mut self,
         core: &mut Core,
         now: Now,
-        (node, attempt): (NodeId, Attempt),
+        from: (NodeId, Attempt),
         epoch: Option<u64>,
         response: Response,
     ) -> Effects<S::Done> {
+        let (node, attempt) = from;
         let mut effects = Effects::new();
         if self.probe == Some((node, attempt)) {
             self.probe = None;
@@ -571,10 +577,10 @@ impl<S: Replies> Coordinator for Reading<S> {
         }
         match response {
             Ok(Answer::Refused(refusal)) => {
-                let refused = (&refusal, epoch.unwrap_or(0));
+                let epoch = epoch.unwrap_or(0);
                 let newer = self
                     .replicas
-                    .refused(core, (now, &self.start), node, refused);
+                    .refused(core, now, &self.start, node, &refusal, epoch);
                 effects.extend(newer.map(Effect::NeedView));
                 self.failed(node);
             }
@@ -584,8 +590,8 @@ impl<S: Replies> Coordinator for Reading<S> {
             }
             Ok(answer) => self.take(core, now, node, answer),
             Err(failure) => {
-                let at = (now, &self.start);
-                self.replicas.unanswered(core, at, node, &failure);
+                self.replicas
+                    .unanswered(core, now, &self.start, node, &failure);
                 self.failed(node);
             }
         }
@@ -594,7 +600,7 @@ impl<S: Replies> Coordinator for Reading<S> {
     }
 
     fn handle_arrival(&mut self, now: Now, from: (NodeId, Attempt), bytes: usize) {
-        self.replicas.arrives((now, &self.start), from, bytes);
+        self.replicas.arrives(now, &self.start, from, bytes);
     }
 
     fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<S::Done> {

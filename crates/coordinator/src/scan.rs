@@ -458,10 +458,11 @@ impl Coordinator for ScanOperation {
         &mut self,
         core: &mut Core,
         now: Now,
-        (node, attempt): (NodeId, Attempt),
+        from: (NodeId, Attempt),
         epoch: Option<u64>,
         response: Response,
     ) -> Effects<ScanDone> {
+        let (node, attempt) = from;
         let mut effects = Effects::new();
         if !self.replicas.expects(node, attempt) {
             return effects;
@@ -479,16 +480,16 @@ impl Coordinator for ScanOperation {
                 Err(why) => self.replicas.lose(node, unsound(why)),
             },
             Ok(Answer::Refused(refusal)) => {
-                let refused = (&refusal, epoch.unwrap_or(0));
+                let epoch = epoch.unwrap_or(0);
                 let newer = self
                     .replicas
-                    .refused(core, (now, &self.start), node, refused);
+                    .refused(core, now, &self.start, node, &refusal, epoch);
                 effects.extend(newer.map(Effect::NeedView));
             }
             Ok(other) => self.replicas.lose(node, unsound(other.name())),
             Err(failure) => {
-                let at = (now, &self.start);
-                self.replicas.unanswered(core, at, node, &failure);
+                self.replicas
+                    .unanswered(core, now, &self.start, node, &failure);
             }
         }
         self.advance(core, now, &mut effects);
@@ -496,7 +497,7 @@ impl Coordinator for ScanOperation {
     }
 
     fn handle_arrival(&mut self, now: Now, from: (NodeId, Attempt), bytes: usize) {
-        self.replicas.arrives((now, &self.start), from, bytes);
+        self.replicas.arrives(now, &self.start, from, bytes);
     }
 
     fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<ScanDone> {

@@ -201,8 +201,9 @@ impl Session {
     pub fn seen(
         &self,
         bucket: u32,
-        (from, until): (KeyHash, KeyHash),
+        token_range: (KeyHash, KeyHash),
     ) -> impl Iterator<Item = (KeyHash, Option<&Bytes>, &Known)> {
+        let (from, until) = token_range;
         let is_nothing = |known: &Known| match known {
             Known::Siblings(record) => record.is_nothing(),
             Known::Version(_) | Known::Register(_) => false,

@@ -411,7 +411,7 @@ impl StrongOperation {
             })),
             Phase::Accept => {
                 let proposal = self.proposal.as_ref()?;
-                let accept = proposal.message((bucket, &key), node)?;
+                let accept = proposal.message(bucket, &key, node)?;
                 Some(Operation::Accept(Box::new(accept)))
             }
             Phase::Delegate => Some(Operation::Settle(Settle {
@@ -558,7 +558,7 @@ impl StrongOperation {
                 self.take_acceptance(core, now, node, effects);
             }
             (Answer::Settled(settled), Phase::Delegate) => {
-                self.take_settled(core, now, (node, *settled), effects);
+                self.take_settled(core, now, node, *settled, effects);
             }
             (Answer::Preempted(preempted), Phase::Prepare | Phase::Accept) => {
                 self.preempted = true;

@@ -38,7 +38,8 @@ pub struct RangeId {
 }
 
 impl From<(u32, u32)> for RangeId {
-    fn from((bucket, partition): (u32, u32)) -> Self {
+    fn from(fields: (u32, u32)) -> Self {
+        let (bucket, partition) = fields;
         Self { bucket, partition }
     }
 }
@@ -163,7 +164,8 @@ pub struct FormerReplica {
 
 impl FormerReplica {
     /// Whether it lost a part of this token range.
-    pub fn meets(&self, (from, until): (KeyHash, KeyHash)) -> bool {
+    pub fn meets(&self, token_range: (KeyHash, KeyHash)) -> bool {
+        let (from, until) = token_range;
         self.from <= until && from <= self.until
     }
 }
@@ -184,7 +186,8 @@ pub struct Pending {
 
 impl Pending {
     /// Whether the node has yet to drain a part of this token range.
-    pub fn drains(&self, (from, until): (KeyHash, KeyHash)) -> bool {
+    pub fn drains(&self, token_range: (KeyHash, KeyHash)) -> bool {
+        let (from, until) = token_range;
         let mut draining = self.draining.iter();
         draining.any(|(first, last)| *first <= until && from <= *last)
     }
@@ -216,7 +219,8 @@ const PURGING: u8 = 1;
 const RECOVERING: u8 = 1 << 1;
 
 impl From<PackedState> for RangeState {
-    fn from((fingerprint, closed, merged, floor, flags): PackedState) -> Self {
+    fn from(fields: PackedState) -> Self {
+        let (fingerprint, closed, merged, floor, flags) = fields;
         Self {
             fingerprint,
             closed,

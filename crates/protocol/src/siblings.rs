@@ -405,10 +405,12 @@ impl Siblings {
     pub fn put(
         &mut self,
         context: &Self,
-        (write, again): (Write, bool),
-        (actor, stamp): (Actor, Stamp),
+        attempt: (Write, bool),
+        assigner: (Actor, Stamp),
         bytes_max: usize,
     ) -> Result<Put, PutError> {
+        let (actor, stamp) = assigner;
+        let (write, again) = attempt;
         if stamp.millis() > write.op.first_sent_ms.saturating_add(DOT_AGE_MS_MAX) {
             return Err(PutError::TooOld);
         }

@@ -202,7 +202,8 @@ pub struct Silence {
 }
 
 impl From<(NodeId, NodeId, u64)> for Silence {
-    fn from((node, by, ms): (NodeId, NodeId, u64)) -> Self {
+    fn from(report: (NodeId, NodeId, u64)) -> Self {
+        let (node, by, ms) = report;
         Self { node, by, ms }
     }
 }

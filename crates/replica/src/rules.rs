@@ -46,7 +46,7 @@ use crate::hints::store::{self, HintRecord};
 use crate::rebalance::ownership::OwnershipChange;
 use crate::repair;
 use crate::repair::fingerprints::{Fingerprints, Replaced};
-use crate::repair::marks::{RangeMarks, RangeState};
+use crate::repair::marks::{LocalRangeState, RangeMarks};
 use crate::storage::durability::{DurabilityBarrier, SyncPoint};
 use crate::storage::layout::{self, Stored, StoredValue};
 use crate::storage::{Batch, Change, Family, Store, StoreError};
@@ -205,7 +205,7 @@ struct Admitted<'a> {
 
 impl Admitted<'_> {
     /// This node's standing at the key.
-    fn range_state(&self, replica: &Replica, context: RequestContext<'_>) -> RangeState {
+    fn range_state(&self, replica: &Replica, context: RequestContext<'_>) -> LocalRangeState {
         let of_task = || replica.range_state_at(context, &self.storage_key);
         self.place.map_or_else(of_task, |place| place.range_state)
     }
@@ -274,7 +274,7 @@ impl Replica {
         let mut answer = |(read, place, owned, at): (&Read, KeyLocation<'_>, bool, usize)| {
             let entry = std::mem::replace(&mut entries[at], Ok(None));
             let entry = if owned { entry } else { Ok(None) };
-            let answer = answer_read(store, (read, place), &keys[at], entry);
+            let answer = answer_read(store, read, place, &keys[at], entry);
             if is_corruption(&answer) {
                 corrupt.push(keys[at].clone());
             }
@@ -323,8 +323,8 @@ impl Replica {
         asked: impl IntoIterator<Item = (u64, &'a StreamRange)>,
     ) -> ReadAnswers {
         let mut corrupt = Vec::new();
-        let page = |asked| {
-            let page = self.copy_page(store, context, fingerprints, asked, &mut corrupt);
+        let page = |(epoch, asked)| {
+            let page = self.copy_page(store, context, fingerprints, epoch, asked, &mut corrupt);
             page.unwrap_or_else(Answer::Refused)
         };
         let answers = asked.into_iter().map(page).collect();
@@ -400,7 +400,7 @@ impl Replica {
                 self.decide_copied(store, context, (admitted, place), entry, found, draft)
             }
             (Mutation::Task(Task::Repaired { entry, .. }), Some(place)) => {
-                self.decide_repaired(store, (admitted, place), entry, found, draft)
+                self.decide_repaired(store, admitted, place, entry, found, draft)
             }
             (Mutation::Task(Task::Forwarded { hints }), _) => {
                 hints
@@ -409,7 +409,7 @@ impl Replica {
                 Ok(Answer::Written(Written::default()))
             }
             (Mutation::Task(Task::Quarantine { key, digest }), _) => {
-                self.quarantine(store, context, (key, *digest), found, draft)
+                self.quarantine(store, context, key, *digest, found, draft)
             }
             // The bucket was deleted, or this node is not a next replica of the key.
             (Mutation::Task(Task::Copied { .. }), None) => Ok(Answer::Written(Written::default())),
@@ -476,16 +476,16 @@ impl Replica {
                 (place, hint.bucket, &hint.key)
             }
             Mutation::AssignDot(assign) => {
-                let key = (assign.bucket, &assign.key[..]);
-                let place = self.place_for(context, siblings, key, &assign.replicas)?;
+                let (bucket, key) = (assign.bucket, &assign.key);
+                let place = self.place_for(context, siblings, bucket, key, &assign.replicas)?;
                 incoming = Some(self.admit_assign_dot(context, assign)?);
-                (place, assign.bucket, &assign.key)
+                (place, bucket, key)
             }
             Mutation::Merge(merge) => {
-                let key = (merge.bucket, &merge.key[..]);
-                let place = self.place_for(context, siblings, key, &merge.replicas)?;
+                let (bucket, key) = (merge.bucket, &merge.key);
+                let place = self.place_for(context, siblings, bucket, key, &merge.replicas)?;
                 incoming = Some(self.admit_merge(context, merge)?);
-                (place, merge.bucket, &merge.key)
+                (place, bucket, key)
             }
             Mutation::Compare(Compare { bucket, key, .. }) => {
                 (self.place(context, siblings, *bucket, key)?, *bucket, key)
@@ -609,7 +609,8 @@ fn decode_stored(
 /// Answers one read from its entry, and from the key's hint if the read asks for hints.
 fn answer_read(
     store: &impl Store,
-    (read, place): (&Read, KeyLocation<'_>),
+    read: &Read,
+    place: KeyLocation<'_>,
     storage_key: &Bytes,
     entry: Result<Option<Bytes>, StoreError>,
 ) -> Answer {
@@ -625,7 +626,7 @@ fn answer_read(
     };
     let floor = place.range_state.floor();
     if place.bucket.mode == Mode::Siblings {
-        return siblings::answer_read(store, (read, floor), storage_key, (entry, hint));
+        return siblings::answer_read(store, read, floor, storage_key, entry, hint);
     }
     let hint = hint.and_then(|hint| match hint.record {
         HintRecord::Lww(record) => Some(record),
@@ -656,14 +657,15 @@ fn answer_read(
             Answer::FoundHead(stored.head)
         }
         (None, Some(stored)) => {
-            let record = fetch_value(store, (read.bucket, &read.key), storage_key, stored);
+            let record = fetch_value(store, read.bucket, &read.key, storage_key, stored);
             record.map_or_else(|error| Answer::Refused(refusal(error)), found)
         }
     }
 }
 
 /// The answer for a fetched record, whose value may have been swept meanwhile.
-fn found((head, value): (Head, Option<Bytes>)) -> Answer {
+fn found(record: (Head, Option<Bytes>)) -> Answer {
+    let (head, value) = record;
     match value {
         Some(value) => Answer::Found(Record { head, value }),
         None => Answer::FoundHead(head),
@@ -691,7 +693,8 @@ const BUSY_RETRY_MS: u32 = 50;
 /// and its separately stored value, both reads are repeated.
 fn fetch_value(
     store: &impl Store,
-    (bucket, key): (u32, &[u8]),
+    bucket: u32,
+    key: &[u8],
     storage_key: &Bytes,
     mut stored: Stored,
 ) -> Result<(Head, Option<Bytes>), StoreError> {

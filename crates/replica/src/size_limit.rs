@@ -89,7 +89,7 @@ impl Share {
             return shares;
         }
         let ranked = |range: RangeId| {
-            let (range_state, replicas) = range_state_in((view, local.context.marks), node, range)?;
+            let (range_state, replicas) = range_state_in(view, local.context.marks, node, range)?;
             let rank = replicas.all().position(|replica| replica == node);
             range_state.complete.then_some((rank, range))
         };
@@ -134,7 +134,7 @@ impl Share {
 
     /// Reads on in a range. An unreadable part ends it; the sweep reports the error.
     fn page(&mut self, local: &Local<'_, impl Store>, range: RangeId) -> Slice {
-        let page = read(local.store, (local.partitions(), range), &self.after, PAGE);
+        let page = read(local.store, local.partitions(), range, &self.after, PAGE);
         let page = page.unwrap_or_default();
         let last = page.entries.last().filter(|_| page.cut);
         self.after = last.map(|(key, _)| key.clone()).unwrap_or_default();

@@ -218,10 +218,9 @@ async fn fetch(state: &Arc<State>, mut request: PageRequest) {
         None => return,
     };
     let longest = request_bytes_max(state.view().value_bytes_max as usize);
-    let limits = (PAGE_TIMEOUT, longest + page_bytes);
     let question = vec![Operation::StreamRange(request.asked.clone())];
     let sent = clock::now();
-    let answers = ask(state, source, question, limits).await;
+    let answers = ask(state, source, question, PAGE_TIMEOUT, longest + page_bytes).await;
     match answers.map(|mut answers| answers.pop()) {
         Ok(Some(Answer::Copied(page))) => {
             let bytes = page.bytes();
@@ -383,8 +382,14 @@ pub(super) async fn compare(state: &Arc<State>, mut round: Round) -> Option<Ende
         for (source, operations) in round.questions() {
             let state = state.clone();
             asked.spawn(async move {
-                let limits = (COMPARE_TIMEOUT, ANSWER_BYTES_MAX);
-                let answers = ask(&state, source, operations, limits).await;
+                let answers = ask(
+                    &state,
+                    source,
+                    operations,
+                    COMPARE_TIMEOUT,
+                    ANSWER_BYTES_MAX,
+                )
+                .await;
                 (source, answers)
             });
         }

@@ -31,7 +31,8 @@ pub(super) async fn ask(
     state: &State,
     replica: NodeId,
     operations: Vec<Operation>,
-    (stall, answer_bytes_max): (Duration, usize),
+    stall: Duration,
+    answer_bytes_max: usize,
 ) -> Result<Vec<Answer>, String> {
     let view = &state.view();
     if operations.is_empty() || replica == state.node {
@@ -50,7 +51,7 @@ pub(super) async fn ask(
     }
     let in_proxy = Duration::from_secs_f64(sent_bytes.min(PROXY_BYTES_MAX) as f64 / PROXY_RATE);
     let limits = (stall + in_proxy, answer_bytes_max);
-    let body = state.links.transfer(view, replica, (PATH, message), limits);
+    let body = state.links.transfer(view, replica, PATH, message, limits);
     let body = body.await?;
     let bytes = (sent_bytes + body.len()) as u64;
     if let Some(limit) = limit {
@@ -67,10 +68,11 @@ pub(super) async fn ask(
 pub(super) async fn ask_one(
     state: &State,
     replica: NodeId,
-    (epoch, operation): (u64, Operation),
+    epoch: u64,
+    operation: Operation,
     limits: (Duration, usize),
 ) -> Result<Answer, String> {
-    let mut answers = ask_under(state, replica, (epoch, vec![operation]), limits).await?;
+    let mut answers = ask_under(state, replica, epoch, vec![operation], limits).await?;
     answers.pop().ok_or_else(|| "no answer".into())
 }
 
@@ -79,7 +81,8 @@ pub(super) async fn ask_one(
 pub(super) async fn ask_under(
     state: &State,
     replica: NodeId,
-    (epoch, operations): (u64, Vec<Operation>),
+    epoch: u64,
+    operations: Vec<Operation>,
     limits: (Duration, usize),
 ) -> Result<Vec<Answer>, String> {
     if operations.is_empty() || replica == state.node {

@@ -248,7 +248,7 @@ impl Sender {
         .await;
         // This node goes first. If its usage could not fall, it would empty the other replicas.
         for writes in requests(own) {
-            let answers = ask_under(state, state.node, (epoch, writes), REQUEST_LIMITS).await;
+            let answers = ask_under(state, state.node, epoch, writes, REQUEST_LIMITS).await;
             let is_written = |answer: &Answer| matches!(answer, Answer::Written(_));
             if !answers.is_ok_and(|all| all.iter().any(is_written)) {
                 return false;
@@ -260,7 +260,7 @@ impl Sender {
                 *in_flight += 1;
                 let state = Arc::clone(state);
                 self.requests.spawn(async move {
-                    drop(ask_under(&state, peer, (epoch, writes), REQUEST_LIMITS).await);
+                    drop(ask_under(&state, peer, epoch, writes, REQUEST_LIMITS).await);
                     peer
                 });
             }

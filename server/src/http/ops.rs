@@ -199,7 +199,7 @@ pub(super) async fn answer(
     let answered = if is_recovering {
         Ok(refuse_all(&request.operations))
     } else {
-        run(state, request, (arrived, budget), (caller.scope(), is_peer)).await
+        run(state, request, arrived, budget, caller.scope(), is_peer).await
     };
     let mut answered = answered.map_err(|Failed| {
         let why = "the store failed, so the write outcome is unknown; this node is shutting down";
@@ -279,8 +279,10 @@ async fn await_epoch(
 async fn run(
     state: &Arc<State>,
     mut request: message::Request,
-    (arrived, budget): (Instant, Duration),
-    (scope, is_peer): (Option<&Scope>, bool),
+    arrived: Instant,
+    budget: Duration,
+    scope: Option<&Scope>,
+    is_peer: bool,
 ) -> Result<Answered, Failed> {
     let view = state.view();
     let (routes, delegated) = screen::divide(&view, scope, &mut request.operations);
@@ -300,7 +302,7 @@ async fn run(
                 may_have_written: true,
             }
         }
-        _ => work(state, request, (arrived, budget), is_peer).await?,
+        _ => work(state, request, arrived, budget, is_peer).await?,
     };
     let mut answers = Vec::new();
     if !delegated.is_empty() {
@@ -317,7 +319,8 @@ async fn run(
 async fn work(
     state: &State,
     request: message::Request,
-    (arrived, budget): (Instant, Duration),
+    arrived: Instant,
+    budget: Duration,
     is_peer: bool,
 ) -> Result<Answered, Failed> {
     let throttle = &state.background.throttle;

@@ -122,7 +122,8 @@ mod tests {
         (slots.slot().await, Arc::default())
     }
 
-    fn answer((slot, unread): &(Slot, Arc<Unread>), length: usize) -> Waiting {
+    fn answer(connection: &(Slot, Arc<Unread>), length: usize) -> Waiting {
+        let (slot, unread) = connection;
         let bytes = Bytes::from(vec![0; length]);
         Waiting::new(
             bytes,

@@ -146,8 +146,9 @@ async fn begun(state: &Arc<State>, recovery: ChangeId) -> Option<(Bytes, ForcedR
 /// Replicates the record to a majority of the new voters.
 async fn replicate(
     state: &Arc<State>,
-    (record, reconfiguration): (Bytes, ForcedReconfiguration),
+    begun: (Bytes, ForcedReconfiguration),
 ) -> Result<RecoverOutcome, Failed> {
+    let (record, reconfiguration) = begun;
     for _ in 0..SPREADS_MAX {
         if state.view().ordinal() >= reconfiguration.epoch.ordinal() {
             return Ok(RecoverOutcome::Done(reconfiguration));

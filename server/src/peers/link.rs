@@ -107,10 +107,11 @@ impl Links {
         &self,
         view: &View,
         to: NodeId,
-        (path, message): (&str, Vec<u8>),
+        request: (&str, Vec<u8>),
         limits: (Duration, usize),
         reuse: Reuse,
     ) -> Result<Bytes, String> {
+        let (path, message) = request;
         let message = Bytes::from(message);
         let call = Call {
             method: Method::POST,
@@ -136,7 +137,8 @@ impl Links {
         &self,
         view: &View,
         to: NodeId,
-        (path, message): (&str, Vec<u8>),
+        path: &str,
+        message: Vec<u8>,
         limits: (Duration, usize),
     ) -> Result<Bytes, String> {
         // Forwarding can reach every member within seconds.

@@ -90,7 +90,8 @@ fn record(bucket: u32, number: u64) -> (Bytes, Bytes) {
     (storage_key(KeyHash(hash), bucket, b"k"), words.collect())
 }
 
-fn put((key, value): (Bytes, Bytes)) -> Change {
+fn put(entry: (Bytes, Bytes)) -> Change {
+    let (key, value) = entry;
     Change::Put(Family::Records, key, value)
 }
 

@@ -352,10 +352,11 @@ impl Scenario {
 impl Epoch {
     fn new(
         scenario: &Scenario,
-        (current, next): (u8, Option<u8>),
+        lists: (u8, Option<u8>),
         sources: u8,
         broken: Option<Broken>,
     ) -> Self {
+        let (current, next) = lists;
         let nodes = |set: u8| -> Nodes {
             let nodes = (0..NODES_MAX as u64).filter(|node| set >> node & 1 == 1);
             nodes.map(NodeId).collect()

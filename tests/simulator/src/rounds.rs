@@ -428,7 +428,7 @@ impl World {
         if let Some(running) = self.clients[client].running.take() {
             let ended = Seen::Lost;
             self.history
-                .record(client, running.kind, (running.began_ms, u64::MAX), ended);
+                .record(client, running.kind, running.began_ms, u64::MAX, ended);
         }
         let mut life = self.rng.random_range(100..=255);
         // Incarnations must be unique, or two clients would propose under the same ballot.
@@ -629,7 +629,7 @@ impl World {
             }
         };
         self.history
-            .record(client, kind, (began_ms, self.now_ms), seen);
+            .record(client, kind, began_ms, self.now_ms, seen);
     }
 }
 

@@ -112,14 +112,14 @@ impl Tree {
     fn put(&self, bytes: &mut Vec<u8>) {
         match self {
             Self::Map(entries) => {
-                put_count(bytes, (0x80, 0xde), entries.len());
+                put_count(bytes, 0x80, 0xde, entries.len());
                 for (name, tree) in entries {
                     put_text(bytes, name);
                     tree.put(bytes);
                 }
             }
             Self::List(entries) => {
-                put_count(bytes, (0x90, 0xdc), entries.len());
+                put_count(bytes, 0x90, 0xdc, entries.len());
                 entries.iter().for_each(|entry| entry.put(bytes));
             }
             Self::Text(text) => put_text(bytes, text),
@@ -231,7 +231,7 @@ fn take_text(bytes: &mut &[u8], length: usize) -> Option<String> {
 }
 
 /// Encodes an entry count: in the marker `few` if it fits, and otherwise after the marker `many`.
-fn put_count(bytes: &mut Vec<u8>, (few, many): (u8, u8), count: usize) {
+fn put_count(bytes: &mut Vec<u8>, few: u8, many: u8, count: usize) {
     match count {
         ..=0x0f => bytes.push(few | count as u8),
         _ => put_length(bytes, many, count),

@@ -38,7 +38,8 @@ impl Layout {
     /// Opens the cluster in a directory, or creates one.
     pub(super) fn prepare(
         directory: &Path,
-        (nodes, regions): (Option<usize>, &[String]),
+        nodes: Option<usize>,
+        regions: &[String],
         port: Option<u16>,
     ) -> Result<Self, Failure> {
         files::ensure_directory(directory)?;
@@ -315,7 +316,7 @@ mod tests {
     #[test]
     fn interrupted_address_change_is_completed_at_the_next_start() {
         let directory = tempfile::tempdir().unwrap();
-        let prepare = || Layout::prepare(directory.path(), (Some(1), &[]), Some(0)).unwrap();
+        let prepare = || Layout::prepare(directory.path(), Some(1), &[], Some(0)).unwrap();
         let mut first = prepare();
         // Simulate a crash after a port change has reached only the cluster file.
         let chosen = ports::choose(Some(0), &[0]).unwrap();
@@ -339,7 +340,7 @@ mod tests {
         let key = certs.join("ca.key");
         std::fs::write(&profile, "").unwrap();
         std::fs::write(&key, "of an authority").unwrap();
-        let is_refused = || Layout::prepare(directory.path(), (Some(1), &[]), Some(0)).is_err();
+        let is_refused = || Layout::prepare(directory.path(), Some(1), &[], Some(0)).is_err();
         assert!(is_refused());
         // Without the profile, the directory is still not one that `dev` created.
         std::fs::remove_file(profile).unwrap();
@@ -350,7 +351,7 @@ mod tests {
     #[test]
     fn restart_succeeds_although_the_identity_file_cannot_be_rewritten() {
         let directory = tempfile::tempdir().unwrap();
-        let prepare = || Layout::prepare(directory.path(), (Some(1), &[]), Some(0)).unwrap();
+        let prepare = || Layout::prepare(directory.path(), Some(1), &[], Some(0)).unwrap();
         let data = prepare().nodes()[0].config.with_file_name("data");
         std::fs::create_dir(&data).unwrap();
         // Make rewriting fail: the name of the temporary file would be too long.

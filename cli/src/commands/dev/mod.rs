@@ -88,7 +88,8 @@ pub(crate) async fn run(args: DevArgs, common: &Common) -> Result<Exit, Failure>
     let mut cluster = Cluster {
         layout: Layout::prepare(
             directory,
-            (args.nodes.map(usize::from), &args.regions),
+            args.nodes.map(usize::from),
+            &args.regions,
             args.port,
         )?,
         listen: args.listen,

@@ -140,8 +140,12 @@ fn open_state(
     let Some(path) = &args.resume else {
         return Ok((None, None));
     };
-    let to = (destination.path.as_path(), destination.format.name());
-    let of = state::of("export", session, to);
+    let of = state::of(
+        "export",
+        session,
+        destination.path.as_path(),
+        destination.format.name(),
+    );
     let (state, done) = StateFile::open_alone(path, of)?;
     Ok((Some(state), done))
 }

@@ -371,8 +371,7 @@ fn open_state(
     let Some(path) = &args.resume else {
         return Ok((None, None));
     };
-    let from = (args.path.as_path(), source.format);
-    let mut of = state::of("import", session, from);
+    let mut of = state::of("import", session, args.path.as_path(), source.format);
     let mut add = |name: &str, value: Value| of.insert(name.to_owned(), value);
     add("length", source.length.into());
     add("modified_ms", source.modified_ms.into());

@@ -66,7 +66,7 @@ pub(super) async fn store(
     say: impl Fn(&str),
 ) -> Vec<Outcome> {
     let all: Vec<usize> = (0..rows.len()).collect();
-    let mut outcomes = put((rows, &all), to, again).await;
+    let mut outcomes = put(rows, &all, to, again).await;
     for &pause in pauses {
         if outcomes.iter().any(|one| one.quota_error().is_some()) {
             break;
@@ -82,7 +82,7 @@ pub(super) async fn store(
         let what = counted(repeat.len() as u64, "row");
         say(&retry::again(&what, why, pause));
         tokio::time::sleep(pause).await;
-        let repeated = put((rows, &repeat), to, true).await;
+        let repeated = put(rows, &repeat, to, true).await;
         for (at, outcome) in repeat.into_iter().zip(repeated) {
             outcomes[at] = outcome;
         }
@@ -92,7 +92,7 @@ pub(super) async fn store(
 
 /// Stores the selected rows concurrently. Rows with the same key are written in order, so that the
 /// last one wins: concurrent writes to a strong bucket have no defined order.
-async fn put((rows, which): (&[Row], &[usize]), to: Destination<'_>, again: bool) -> Vec<Outcome> {
+async fn put(rows: &[Row], which: &[usize], to: Destination<'_>, again: bool) -> Vec<Outcome> {
     let mut by_key: HashMap<&Bytes, Vec<usize>> = HashMap::new();
     for (index, at) in which.iter().enumerate() {
         by_key.entry(&rows[*at].key).or_default().push(index);

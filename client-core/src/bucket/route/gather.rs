@@ -249,7 +249,8 @@ impl Client {
     }
 }
 
-fn run<K: Kind>((bucket, group): (Bucket, Group<K, Sender<K>>)) -> BoxFuture<'static, ()> {
+fn run<K: Kind>(batch: (Bucket, Group<K, Sender<K>>)) -> BoxFuture<'static, ()> {
+    let (bucket, group) = batch;
     async move { group.run(&bucket).await }.boxed()
 }
 

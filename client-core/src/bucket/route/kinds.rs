@@ -191,11 +191,13 @@ impl Kind for WriteOptions {
         self.context.is_none()
     }
 
-    fn key((key, _): &Self::Request) -> &Bytes {
+    fn key(entry: &Self::Request) -> &Bytes {
+        let (key, _) = entry;
         key
     }
 
-    fn written_bytes((_, value): &Self::Request) -> usize {
+    fn written_bytes(entry: &Self::Request) -> usize {
+        let (_, value) = entry;
         value.as_ref().map_or(0, Bytes::len)
     }
 
@@ -211,7 +213,8 @@ impl Kind for WriteOptions {
         bucket.counted_write(Err(error.with_outcome(Outcome::NotApplied)))
     }
 
-    async fn run_one(&self, bucket: &Bucket, (key, value): Self::Request) -> Result<Written> {
+    async fn run_one(&self, bucket: &Bucket, entry: Self::Request) -> Result<Written> {
+        let (key, value) = entry;
         bucket.counted_write(bucket.try_write(key, value, Condition::Always, self).await)
     }
 
@@ -323,7 +326,7 @@ fn begin_reads(bucket: &Bucket, count: usize, options: &ReadOptions) -> Result<O
     let now = shared.clock.now();
     let timeout_ms = bucket.timeout_ms(options.timeout);
     let mut core = shared.core();
-    core.begin_reads(now, (&bucket.name, count), level, timeout_ms)
+    core.begin_reads(now, &bucket.name, count, level, timeout_ms)
 }
 
 /// The contexts of writes of these keys, with timestamps in list order.

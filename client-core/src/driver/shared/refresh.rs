@@ -237,9 +237,16 @@ impl Shared {
         let cluster = view.cluster;
         let ordinal = view.ordinal();
         let wanted = |from: &str, found: &View| found.cluster == cluster && wanted(from, found);
-        let limits = (views::NEXT_AFTER, REFRESH_MAX);
         let known = views::Known::Current(view);
-        let fetched = views::fetch(servers, &self.dialer, limits, known, wanted).await?;
+        let fetched = views::fetch(
+            servers,
+            &self.dialer,
+            views::NEXT_AFTER,
+            REFRESH_MAX,
+            known,
+            wanted,
+        )
+        .await?;
         add(
             &self.counters.views,
             usize::from(fetched.view.ordinal() > ordinal),

@@ -71,7 +71,7 @@ async fn certificate_rejection_starts_a_backoff() {
     let channel = NodeChannel::new(Link::new(NodeId(9), "server:1", true), Class::Write);
     let refused = Error::new(ErrorKind::Unauthorized, "the certificate has ended");
     let refused = SendFailure::Rejected(refused, None);
-    channel.fail(silent.client.shared(), Vec::new(), (0, 0), &refused);
+    channel.fail(silent.client.shared(), Vec::new(), 0, 0, &refused);
     let (until_ms, why) = channel.link.backoff().await;
     assert!(until_ms >= RECONNECT_MS_MAX / 2);
     assert_eq!(why, Some(refused));

@@ -160,10 +160,12 @@ impl BatchRead {
         &mut self,
         core: &mut Core,
         now: Now,
-        (index, nth): (usize, usize),
-        (epoch, response): (Option<u64>, Response),
+        position: (usize, usize),
+        epoch: Option<u64>,
+        response: Response,
         effects: &mut Effects<()>,
     ) {
+        let (index, nth) = position;
         // Read again rather than fetch: a read is hedged and can fail over to another replica.
         let needs_value = response
             .as_ref()
@@ -182,7 +184,7 @@ impl BatchRead {
             }
             let all = earlier.iter().map(|(nth, answer)| (*nth, answer));
             let all = all.chain([(nth, answer)]);
-            if !lacks_some && agree(core, (self.start.bucket().number, &key.key), all) {
+            if !lacks_some && agree(core, self.start.bucket().number, &key.key, all) {
                 let first = match earlier.iter().position(|(nth, _)| *nth == 0) {
                     Some(first) => Some(earlier.swap_remove(first).1),
                     None => response.ok(),
@@ -234,7 +236,8 @@ impl BatchRead {
         &mut self,
         core: &mut Core,
         now: Now,
-        (index, response): (usize, Response),
+        index: usize,
+        response: Response,
         effects: &mut Effects<()>,
     ) {
         let State::Checked(shown) = &self.keys[index].state else {
@@ -302,7 +305,8 @@ impl BatchRead {
     }
 
     /// The index of this attempt's shared message, if that still awaits a reply.
-    fn open(&self, (node, attempt): (NodeId, Attempt)) -> Option<usize> {
+    fn open(&self, from: (NodeId, Attempt)) -> Option<usize> {
+        let (node, attempt) = from;
         let number = attempt.number as usize;
         let question = self.questions.get(number)?;
         (attempt == shared_attempt(number) && question.node == node && question.is_open)
@@ -335,7 +339,8 @@ fn split_response(response: Response, count: usize) -> (Vec<Answer>, Response) {
 /// record.
 fn agree<'a>(
     core: &Core,
-    (bucket, key): (u32, &[u8]),
+    bucket: u32,
+    key: &[u8],
     mut answers: impl Iterator<Item = (usize, &'a Answer)> + Clone,
 ) -> bool {
     let head = match answers.clone().find(|(nth, _)| *nth == 0) {
@@ -417,8 +422,8 @@ impl Coordinator for BatchRead {
         let responses = answers.into_iter().map(Ok).chain(iter::repeat(others));
         for (key, response) in keys.iter().copied().zip(responses) {
             match purpose {
-                Purpose::Check => self.compare(core, now, (key.0, response), &mut effects),
-                _ => self.take(core, now, key, (epoch, response), &mut effects),
+                Purpose::Check => self.compare(core, now, key.0, response, &mut effects),
+                _ => self.take(core, now, key, epoch, response, &mut effects),
             }
         }
         if self.is_checked && purpose == Purpose::Values {

@@ -94,7 +94,8 @@ impl BatchWrite {
     }
 
     /// This attempt's bundle and its index, if it still awaits a reply.
-    fn open(&self, (node, attempt): (NodeId, Attempt)) -> Option<(usize, &Bundle)> {
+    fn open(&self, from: (NodeId, Attempt)) -> Option<(usize, &Bundle)> {
+        let (node, attempt) = from;
         let number = attempt.number as usize;
         let bundle = self.bundles.get(number)?.as_ref()?;
         (attempt == bundle_attempt(number) && bundle.node == node).then_some((number, bundle))

@@ -146,7 +146,8 @@ impl WriteOperation {
         &mut self,
         core: &mut Core,
         now: Now,
-        (assigner, assigned): (NodeId, Option<Dot>),
+        assigner: NodeId,
+        assigned: Option<Dot>,
     ) -> Effects<WriteDone> {
         let mut effects = Effects::new();
         self.uncertain = true;
@@ -249,20 +250,21 @@ impl WriteOperation {
                 0 => Offered::Delete,
                 _ => Offered::Value,
             };
-            let wanted = (replica, record);
-            let at = (now, &self.start);
             let replicas = &self.replicas;
-            let holder = self.fallbacks.choose(core, at, replicas, wanted);
+            let holder = self
+                .fallbacks
+                .choose(core, now, &self.start, replicas, replica, record);
             if let Some(holder) = holder {
                 core.counts.hints += 1;
-                self.send_hint((holder, replica), now, effects);
+                self.send_hint(holder, replica, now, effects);
             }
         }
     }
 
     fn send_hint(
         &mut self,
-        (holder, replica): (NodeId, NodeId),
+        holder: NodeId,
+        replica: NodeId,
         now: Now,
         effects: &mut Effects<WriteDone>,
     ) {
@@ -503,11 +505,13 @@ impl Coordinator for WriteOperation {
     fn start(&mut self, core: &mut Core, now: Now) -> Effects<WriteDone> {
         let mut effects = Effects::new();
         let class = self.change.class();
-        let needs = (
+        if let Err(error) = core.admit(
+            now,
+            &self.start,
+            class,
             &self.quorum,
             self.replicas.iter().map(|replica| replica.node),
-        );
-        if let Err(error) = core.admit(now, &self.start, class, needs) {
+        ) {
             self.cancel();
             let error = error.with_outcome(Outcome::NotApplied);
             effects.push(Effect::Complete(Err(error)));
@@ -521,10 +525,11 @@ impl Coordinator for WriteOperation {
         &mut self,
         core: &mut Core,
         now: Now,
-        (node, attempt): (NodeId, Attempt),
+        from: (NodeId, Attempt),
         epoch: Option<u64>,
         response: Response,
     ) -> Effects<WriteDone> {
+        let (node, attempt) = from;
         let mut effects = Effects::new();
         if self.fallbacks.expects(node, attempt) {
             self.handle_hint_response(core, now, node, response);
@@ -550,10 +555,10 @@ impl Coordinator for WriteOperation {
             Ok(Answer::Written(written)) => self.take(core, now, node, written),
             Ok(Answer::Lacking(_)) => self.record_lacking(node),
             Ok(Answer::Refused(refusal)) => {
-                let refused = (&refusal, epoch.unwrap_or(0));
+                let epoch = epoch.unwrap_or(0);
                 let newer = self
                     .replicas
-                    .refused(core, (now, &self.start), node, refused);
+                    .refused(core, now, &self.start, node, &refusal, epoch);
                 effects.extend(newer.map(Effect::NeedView));
                 if let Some(closed) = refusal.closed.filter(|closed| self.is_below(*closed)) {
                     self.restamp(core, now, closed, &mut effects);
@@ -570,8 +575,8 @@ impl Coordinator for WriteOperation {
             }
             Err(failure) => {
                 self.uncertain |= may_have_arrived(&failure) && !fault!(core, OutcomeGuessed);
-                let at = (now, &self.start);
-                self.replicas.unanswered(core, at, node, &failure);
+                self.replicas
+                    .unanswered(core, now, &self.start, node, &failure);
             }
         }
         self.send_to_lacking(now, &mut effects);

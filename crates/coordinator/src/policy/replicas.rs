@@ -162,8 +162,10 @@ impl Peers {
     /// Records how many messages of a class a peer accepted, and how many it refused as overloaded.
     pub fn record_taken(
         &mut self,
-        (node, class): (NodeId, Class),
-        (taken, refused): (u64, u64),
+        node: NodeId,
+        class: Class,
+        taken: u64,
+        refused: u64,
         now_ms: u64,
     ) {
         let peer = self.peers.entry(node).or_default();
@@ -184,7 +186,8 @@ impl Peers {
         &mut self,
         node: NodeId,
         class: Class,
-        (timeout_ms, draw): (u64, u64),
+        timeout_ms: u64,
+        draw: u64,
         now_ms: u64,
     ) -> bool {
         self.peers.get_mut(&node).is_some_and(|peer| {
@@ -221,7 +224,7 @@ impl Peers {
     }
 
     /// Whether a peer is known to take several times as long as another one.
-    pub fn is_much_slower(&self, side: Side, (node, other): (NodeId, NodeId), now_ms: u64) -> bool {
+    pub fn is_much_slower(&self, side: Side, node: NodeId, other: NodeId, now_ms: u64) -> bool {
         let score = |node: NodeId| match self.peers.get(&node)?.score(side, now_ms) {
             Score::Known(score) => Some(score),
             Score::Unknown => None,

@@ -146,7 +146,8 @@ mod tests {
     fn ask(
         throttle: &mut Throttle,
         seconds: std::ops::Range<u64>,
-        (asked, room): (u64, u64),
+        asked: u64,
+        room: u64,
     ) -> (u64, u64) {
         let mut sent = 0;
         let mut taken = 0;
@@ -171,20 +172,20 @@ mod tests {
     #[test]
     fn throttle_tracks_node_capacity_and_lifts_on_recovery() {
         let mut throttle = Throttle::default();
-        assert_eq!(ask(&mut throttle, 0..2, (10, 20)), (1_000, 1_000));
-        let (sent, taken) = ask(&mut throttle, 2..5, (80, 20));
+        assert_eq!(ask(&mut throttle, 0..2, 10, 20), (1_000, 1_000));
+        let (sent, taken) = ask(&mut throttle, 2..5, 80, 20);
         assert!((1_800..2_600).contains(&sent), "{sent}");
         assert!(taken > 1_700, "{taken}");
-        let all = ask(&mut throttle, 5..8, (80, 100));
+        let all = ask(&mut throttle, 5..8, 80, 100);
         assert_eq!(all, (8_000, 8_000));
     }
 
     #[test]
     fn node_that_refuses_everything_is_still_probed() {
         let mut throttle = Throttle::default();
-        let (sent, _) = ask(&mut throttle, 0..5, (100, 0));
+        let (sent, _) = ask(&mut throttle, 0..5, 100, 0);
         assert!((100..500).contains(&sent), "{sent}");
-        let (_, taken) = ask(&mut throttle, 5..10, (100, 100));
+        let (_, taken) = ask(&mut throttle, 5..10, 100, 100);
         assert_eq!(taken, 10_000, "throttling must end once the node recovers");
     }
 

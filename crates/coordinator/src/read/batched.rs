@@ -41,8 +41,9 @@ impl<S: Replies> Reading<S> {
         &mut self,
         core: &mut Core,
         now: Now,
-        (node, attempt): (NodeId, Attempt),
+        from: (NodeId, Attempt),
     ) -> Effects<S::Done> {
+        let (node, attempt) = from;
         let mut effects = Effects::new();
         if self.replicas.expects(node, attempt) {
             self.replicas.set(node, ReplicaState::Idle);

@@ -164,7 +164,7 @@ impl Link for Putting {
             Err(error) => return unknown(error),
         };
         let owned = self.start.replicas().contains(assigner);
-        let effects = replication.start_replication(core, now, (assigner, assigned));
+        let effects = replication.start_replication(core, now, assigner, assigned);
         if owned {
             self.done = Some(done);
             Joined::Second(replication, effects)
@@ -207,7 +207,7 @@ pub struct AssignDotOperation {
     owned: Nodes,
     /// Replicas, then at level `available` fallbacks, in the order to ask them.
     order: Nodes,
-    minters: Replicas,
+    assigners: Replicas,
     /// Nodes that may have stored the value without acknowledging it.
     doubtful: Nodes,
     /// The number of fallbacks requested from the view.
@@ -225,7 +225,7 @@ impl AssignDotOperation {
             .map_err(|error| error.with_outcome(Outcome::NotApplied))?;
         let owned: Nodes = replicas.all().collect();
         Ok(Self {
-            minters: Replicas::new(replicas.all()),
+            assigners: Replicas::new(replicas.all()),
             order: owned.clone(),
             owned,
             quorum,
@@ -270,21 +270,31 @@ impl AssignDotOperation {
             return;
         }
         let prompt = |state| matches!(state, ReplicaState::InFlight { slow: false, .. });
-        if self.order.iter().any(|node| self.minters.is(*node, prompt)) {
+        if self
+            .order
+            .iter()
+            .any(|node| self.assigners.is(*node, prompt))
+        {
             return;
         }
-        let idle = |node: &NodeId| self.minters.is(*node, |state| state == ReplicaState::Idle);
+        let idle = |node: &NodeId| {
+            self.assigners
+                .is(*node, |state| state == ReplicaState::Idle)
+        };
         let mut next = self.order.iter().copied().find(idle);
         if next.is_none() && self.is_available() {
             self.fall_back(core);
-            let idle = |node: &NodeId| self.minters.is(*node, |state| state == ReplicaState::Idle);
+            let idle = |node: &NodeId| {
+                self.assigners
+                    .is(*node, |state| state == ReplicaState::Idle)
+            };
             next = self.order.iter().copied().find(idle);
         }
         if let Some(node) = next {
             return self.send(core, node, now, effects);
         }
-        if !self.minters.any_in_flight() && !self.minters.any_waiting() {
-            let error = self.minters.failure(NOBODY);
+        if !self.assigners.any_in_flight() && !self.assigners.any_waiting() {
+            let error = self.assigners.failure(NOBODY);
             self.fail(error, effects);
         }
     }
@@ -304,7 +314,7 @@ impl AssignDotOperation {
             .fallbacks(view, hash, home, self.fallbacks);
         more.retain(|node| !self.order.contains(node));
         more.sort_by_key(|node| core.peers.is_down(*node));
-        self.minters.add(more.iter().copied());
+        self.assigners.add(more.iter().copied());
         self.order.extend(more);
     }
 
@@ -334,7 +344,7 @@ impl AssignDotOperation {
             again,
             replicas,
         });
-        let attempt = self.minters.sent(node, now.mono_ms);
+        let attempt = self.assigners.sent(node, now.mono_ms);
         let send = self.start.send(node, attempt, now, operation);
         effects.push(Effect::Send(send));
     }
@@ -343,35 +353,35 @@ impl AssignDotOperation {
     /// The date is part of the op id, so the put fails instead if it may already be stored.
     fn restamp(&mut self, node: NodeId, closed: Stamp, effects: &mut Effects<AssignDotDone>) {
         let mut op = self.write.op;
-        let may_be_stored = !self.doubtful.is_empty() || self.minters.any_in_flight();
+        let may_be_stored = !self.doubtful.is_empty() || self.assigners.any_in_flight();
         if may_be_stored || op.first_sent_ms > closed.millis() {
-            let error = self.minters.failure(NOBODY);
+            let error = self.assigners.failure(NOBODY);
             return self.fail(error, effects);
         }
         op.first_sent_ms = closed.millis() + 1;
         let bucket = self.start.bucket().number;
         let value = self.write.value.clone();
         self.write = Write::seal(bucket, &self.start.key, op, value, self.write.expires_at_ms);
-        self.minters.set(node, ReplicaState::Idle);
+        self.assigners.set(node, ReplicaState::Idle);
     }
 
     /// Whether a request to another node is in flight.
     fn is_in_flight_elsewhere(&self, node: NodeId) -> bool {
-        let outstanding = self.minters.outstanding();
+        let outstanding = self.assigners.outstanding();
         outstanding.into_iter().any(|(other, _)| other != node)
     }
 
     fn take(&mut self, node: NodeId, assigned: &DotAssigned, effects: &mut Effects<AssignDotDone>) {
         let bucket = self.start.bucket().number;
         let key = &self.start.key;
-        self.minters.set(node, ReplicaState::Done);
+        self.assigners.set(node, ReplicaState::Done);
         let record = match Siblings::unseal(bucket, key, &assigned.record) {
             Ok(record) => record,
             Err(error) => {
                 self.doubtful.push(node);
                 let why = format!("node {node} responded to a put with a corrupt record: {error}");
                 return self
-                    .minters
+                    .assigners
                     .lose(node, Error::new(ErrorKind::Internal, why));
             }
         };
@@ -385,7 +395,7 @@ impl AssignDotOperation {
             record,
         })));
         // Any other node that was asked stores the same sibling and replicates it itself.
-        self.minters.restart([]);
+        self.assigners.restart([]);
     }
 
     fn fail(&mut self, error: Error, effects: &mut Effects<AssignDotDone>) {
@@ -393,8 +403,8 @@ impl AssignDotOperation {
             return;
         }
         self.completed = true;
-        let unknown = !self.doubtful.is_empty() || self.minters.any_in_flight();
-        self.minters.restart([]);
+        let unknown = !self.doubtful.is_empty() || self.assigners.any_in_flight();
+        self.assigners.restart([]);
         let outcome = if unknown {
             Outcome::Unknown
         } else {
@@ -411,8 +421,8 @@ impl Coordinator for AssignDotOperation {
         if self.is_finished() {
             return None;
         }
-        let slow = self.minters.next_slow_ms(self.suspect_after_ms());
-        let soonest = [slow, self.minters.next_wake_ms()]
+        let slow = self.assigners.next_slow_ms(self.suspect_after_ms());
+        let soonest = [slow, self.assigners.next_wake_ms()]
             .into_iter()
             .flatten()
             .min();
@@ -426,8 +436,13 @@ impl Coordinator for AssignDotOperation {
     fn start(&mut self, core: &mut Core, now: Now) -> Effects<AssignDotDone> {
         let mut effects = Effects::new();
         let class = Class::of_value(self.write.value.len());
-        let needs = (&self.quorum, self.owned.iter().copied());
-        if let Err(error) = core.admit(now, &self.start, class, needs) {
+        if let Err(error) = core.admit(
+            now,
+            &self.start,
+            class,
+            &self.quorum,
+            self.owned.iter().copied(),
+        ) {
             self.fail(error, &mut effects);
             return effects;
         }
@@ -440,28 +455,29 @@ impl Coordinator for AssignDotOperation {
         &mut self,
         core: &mut Core,
         now: Now,
-        (node, attempt): (NodeId, Attempt),
+        from: (NodeId, Attempt),
         epoch: Option<u64>,
         response: Response,
     ) -> Effects<AssignDotDone> {
+        let (node, attempt) = from;
         let mut effects = Effects::new();
-        if self.completed || !self.minters.expects(node, attempt) {
+        if self.completed || !self.assigners.expects(node, attempt) {
             return effects;
         }
         match response {
             Ok(Answer::DotAssigned(assigned)) => self.take(node, &assigned, &mut effects),
             Ok(Answer::Refused(refusal)) => {
-                let refused = (&refusal, epoch.unwrap_or(0));
+                let epoch = epoch.unwrap_or(0);
                 let newer = self
-                    .minters
-                    .refused(core, (now, &self.start), node, refused);
+                    .assigners
+                    .refused(core, now, &self.start, node, &refusal, epoch);
                 effects.extend(newer.map(Effect::NeedView));
                 if let Some(closed) = refusal.closed {
                     self.restamp(node, closed, &mut effects);
                 }
                 if refusal.kind == RefusalKind::Conflict {
                     // The other replicas would refuse too, now or soon.
-                    let error = self.minters.failure(NOBODY);
+                    let error = self.assigners.failure(NOBODY);
                     self.fail(error, &mut effects);
                 }
             }
@@ -471,15 +487,15 @@ impl Coordinator for AssignDotOperation {
                     "node {node} sent an unexpected response to a put: {}",
                     other.name()
                 );
-                self.minters
+                self.assigners
                     .lose(node, Error::new(ErrorKind::Internal, why));
             }
             Err(failure) => {
                 if may_have_arrived(&failure) && !fault!(core, OutcomeGuessed) {
                     self.doubtful.push(node);
                 }
-                let at = (now, &self.start);
-                self.minters.unanswered(core, at, node, &failure);
+                self.assigners
+                    .unanswered(core, now, &self.start, node, &failure);
             }
         }
         self.advance(core, now, &mut effects);
@@ -497,10 +513,10 @@ impl Coordinator for AssignDotOperation {
         if view.ordinal() <= epoch || self.completed {
             return effects;
         }
-        if !self.minters.want_view(epoch) && self.start.goes_on_under(view, core.home()) {
+        if !self.assigners.want_view(epoch) && self.start.goes_on_under(view, core.home()) {
             return effects;
         }
-        let outstanding = self.minters.outstanding().map(|(node, _)| node);
+        let outstanding = self.assigners.outstanding().map(|(node, _)| node);
         self.doubtful.extend(outstanding);
         if !self.start.move_to(view, core.home()) {
             self.fail(self.start.bucket_deleted(), &mut effects);
@@ -517,7 +533,7 @@ impl Coordinator for AssignDotOperation {
         self.owned = replicas.all().collect();
         self.order = self.owned.clone();
         self.fallbacks = 0;
-        self.minters.restart(replicas.all());
+        self.assigners.restart(replicas.all());
         self.rank(core, now);
         self.advance(core, now, &mut effects);
         effects
@@ -529,32 +545,35 @@ impl Coordinator for AssignDotOperation {
             return effects;
         }
         if now.mono_ms >= self.start.deadline_ms {
-            let error = self.minters.timeout(NOBODY);
+            let error = self.assigners.timeout(NOBODY);
             self.fail(error, &mut effects);
             return effects;
         }
-        for node in self.minters.mark_slow(now.mono_ms, self.suspect_after_ms()) {
+        for node in self
+            .assigners
+            .mark_slow(now.mono_ms, self.suspect_after_ms())
+        {
             core.record_failure(node);
         }
-        for node in self.minters.due(now.mono_ms) {
+        for node in self.assigners.due(now.mono_ms) {
             // Idle again: it is asked if no other request is in flight.
-            self.minters.set(node, ReplicaState::Idle);
+            self.assigners.set(node, ReplicaState::Idle);
         }
         self.advance(core, now, &mut effects);
         effects
     }
 
     fn is_idle(&self) -> bool {
-        !self.minters.any_in_flight()
+        !self.assigners.any_in_flight()
     }
 
     fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
-        !self.completed && self.minters.expects(node, attempt)
+        !self.completed && self.assigners.expects(node, attempt)
     }
 
     fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
         self.completed = true;
-        self.minters.restart([]);
+        self.assigners.restart([]);
         Vec::new()
     }
 }

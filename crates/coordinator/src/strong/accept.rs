@@ -20,7 +20,7 @@ impl StrongOperation {
         if let Some(combined) = &mut self.combined {
             self.change = combined.plan(turn.ballot, basis, turn.now_ms);
         }
-        let proposal = Proposal::new(core, at, basis, (&turn, &self.change));
+        let proposal = Proposal::new(core, at, basis, &turn, &self.change);
         let short = !proposal.can_be_accepted(&self.quorum);
         let live = proposal.register.head.is_live(turn.now_ms);
         let shown = self.wants_value() && live && proposal.value.is_none();

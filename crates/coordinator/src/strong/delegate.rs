@@ -43,7 +43,8 @@ impl StrongOperation {
         &mut self,
         core: &Core,
         now: Now,
-        (node, Settled { head, value }): (NodeId, Settled),
+        node: NodeId,
+        Settled { head, value }: Settled,
         effects: &mut Effects<StrongDone>,
     ) {
         if self.must_settle(core, now, head.as_ref()) {

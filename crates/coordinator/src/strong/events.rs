@@ -28,8 +28,13 @@ impl Coordinator for StrongOperation {
             }
             Change::Identity => Class::Read,
         };
-        let needs = (&self.quorum, self.order.iter().copied());
-        if let Err(error) = core.admit(now, &self.start, class, needs) {
+        if let Err(error) = core.admit(
+            now,
+            &self.start,
+            class,
+            &self.quorum,
+            self.order.iter().copied(),
+        ) {
             self.fail(error, &mut effects);
             return effects;
         }
@@ -46,10 +51,11 @@ impl Coordinator for StrongOperation {
         &mut self,
         core: &mut Core,
         now: Now,
-        (node, attempt): (NodeId, Attempt),
+        from: (NodeId, Attempt),
         epoch: Option<u64>,
         response: Response,
     ) -> Effects<StrongDone> {
+        let (node, attempt) = from;
         let mut effects = Effects::new();
         if self.queue_state.outstanding() == Some((node, attempt)) {
             self.handle_queue_response(core, now, &response, &mut effects);
@@ -60,10 +66,10 @@ impl Coordinator for StrongOperation {
         }
         match response {
             Ok(Answer::Refused(refusal)) => {
-                let refused = (&refusal, epoch.unwrap_or(0));
+                let epoch = epoch.unwrap_or(0);
                 let newer = self
                     .replicas
-                    .refused(core, (now, &self.start), node, refused);
+                    .refused(core, now, &self.start, node, &refusal, epoch);
                 effects.extend(newer.map(Effect::NeedView));
                 if refusal.kind == RefusalKind::Quota && self.phase == Phase::Prepare {
                     let bucket = self.start.bucket().number;
@@ -75,8 +81,8 @@ impl Coordinator for StrongOperation {
             Err(failure) => {
                 let arrived = may_have_arrived(&failure) && !fault!(core, ProposalForgotten);
                 self.exposed |= self.carries() && arrived && !self.completed;
-                let at = (now, &self.start);
-                self.replicas.unanswered(core, at, node, &failure);
+                self.replicas
+                    .unanswered(core, now, &self.start, node, &failure);
             }
         }
         self.advance(core, now, &mut effects);
@@ -85,7 +91,7 @@ impl Coordinator for StrongOperation {
     }
 
     fn handle_arrival(&mut self, now: Now, from: (NodeId, Attempt), bytes: usize) {
-        self.replicas.arrives((now, &self.start), from, bytes);
+        self.replicas.arrives(now, &self.start, from, bytes);
     }
 
     fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<StrongDone> {

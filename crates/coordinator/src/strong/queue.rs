@@ -220,7 +220,7 @@ impl StrongOperation {
         effects: &mut Effects<StrongDone>,
     ) -> bool {
         let node = self.queue_node(core, now);
-        node.inspect(|node| self.ask_for_turn(core, now, (*node, false), effects))
+        node.inspect(|node| self.ask_for_turn(core, now, *node, false, effects))
             .is_some()
     }
 
@@ -228,7 +228,8 @@ impl StrongOperation {
         &mut self,
         core: &Core,
         now: Now,
-        (node, has_answered): (NodeId, bool),
+        node: NodeId,
+        has_answered: bool,
         effects: &mut Effects<StrongDone>,
     ) {
         self.phase = Phase::Queue;
@@ -271,7 +272,7 @@ impl StrongOperation {
                 core.hot_keys
                     .mark_hot(self.start.hash, now.mono_ms, self.far_ms);
                 self.record_contention(now.mono_ms);
-                return self.ask_for_turn(core, now, (node, true), effects);
+                return self.ask_for_turn(core, now, node, true, effects);
             }
             Ok(Answer::Refused(refusal)) if refusal.kind == RefusalKind::Unsupported => {
                 core.hot_keys.avoid(node, now.mono_ms, UNSUPPORTED_MS);

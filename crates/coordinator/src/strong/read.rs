@@ -132,7 +132,7 @@ impl StrongOperation {
             // Nothing is proposed, so no ballot is needed.
             let turn = self.turn(core, now, Ballot::default());
             if basis.register.log.find(&turn.op).is_some() {
-                let found = Proposal::new(core, at, &basis, (&turn, &self.change));
+                let found = Proposal::new(core, at, &basis, &turn, &self.change);
                 let result = self.outcome(&found, turn.now_ms);
                 self.exposed = false;
                 self.cancel_looks(effects);

@@ -37,7 +37,8 @@ pub struct Basis {
 
 impl Basis {
     /// The register with the highest ballot in a quorum of promises.
-    pub fn of(votes: &Votes, (bucket, key): (u32, &[u8])) -> Self {
+    pub fn of(votes: &Votes, bucket_key: (u32, &[u8])) -> Self {
+        let (bucket, key) = bucket_key;
         let register = votes.highest().and_then(|shown| shown.register());
         Self {
             ballot: votes.accepted(),
@@ -114,12 +115,7 @@ pub struct Proposal {
 
 impl Proposal {
     /// Applies `change` to the basis.
-    pub fn new(
-        core: &Core,
-        at: (u32, &[u8]),
-        basis: &Basis,
-        (turn, change): (&Turn, &Change),
-    ) -> Self {
+    pub fn new(core: &Core, at: (u32, &[u8]), basis: &Basis, turn: &Turn, change: &Change) -> Self {
         let Changed {
             register,
             value,
@@ -172,7 +168,7 @@ impl Proposal {
     }
 
     /// The accept request for a replica. `None`: it needs the value, which the client lacks.
-    pub fn message(&self, (bucket, key): (u32, &Bytes), node: NodeId) -> Option<Accept> {
+    pub fn message(&self, bucket: u32, key: &Bytes, node: NodeId) -> Option<Accept> {
         let accept = |value, held| Accept {
             bucket,
             key: key.clone(),

@@ -132,10 +132,11 @@ impl Coordinator for TimeCheck {
         &mut self,
         core: &mut Core,
         now: Now,
-        (node, _): (NodeId, Attempt),
+        from: (NodeId, Attempt),
         _: Option<u64>,
         response: Response,
     ) -> Effects<()> {
+        let (node, _) = from;
         self.awaited.retain(|awaited| *awaited != node);
         if let Err(SendFailure::Rejected(error, _)) = response
             && !error.is_retryable()

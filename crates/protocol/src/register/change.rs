@@ -112,7 +112,8 @@ impl Change {
 impl Register {
     /// Applies a change at most once. The log is checked **before** the condition, because an
     /// earlier attempt may have been accepted and so made the condition false.
-    pub fn change(&self, (bucket, key): (u32, &[u8]), turn: &Turn, change: &Change) -> Changed {
+    pub fn change(&self, bucket_key: (u32, &[u8]), turn: &Turn, change: &Change) -> Changed {
+        let (bucket, key) = bucket_key;
         let known = self.log.find(&turn.op).filter(|_| change.is_write());
         let verdict = match known.map(|entry| (entry.fate, entry.at)) {
             Some((Fate::Applied, _)) if matches!(change, Change::Touch { .. }) => {
@@ -143,6 +144,7 @@ impl Register {
             }
             Condition::Absent => !live,
         };
+        let (bucket, key) = at;
         match change {
             Change::Set {
                 value,
@@ -158,7 +160,7 @@ impl Register {
             Change::Touch { expires_at_ms } if live => {
                 let mut register = self.clone();
                 register.head.expires_at_ms = *expires_at_ms;
-                register.log_outcome((at, turn), Fate::Applied);
+                register.log_outcome(bucket, key, turn, Fate::Applied);
                 Changed {
                     register,
                     value: NewValue::Kept,
@@ -167,7 +169,7 @@ impl Register {
             }
             Change::Resolve => {
                 let mut register = self.clone();
-                register.log_outcome((at, turn), Fate::Refused);
+                register.log_outcome(bucket, key, turn, Fate::Refused);
                 Changed {
                     register,
                     value: NewValue::Kept,
@@ -205,11 +207,12 @@ impl Register {
     /// Replaces the value, or writes a tombstone. `logged` is set if the operation asked for that.
     fn overwritten(
         &self,
-        (bucket, key): (u32, &[u8]),
+        bucket_key: (u32, &[u8]),
         turn: &Turn,
         value: Option<(&Bytes, Option<u64>)>,
         logged: bool,
     ) -> Changed {
+        let (bucket, key) = bucket_key;
         let kind = match value {
             Some(_) => Kind::Value,
             None => Kind::Tombstone,
@@ -224,7 +227,7 @@ impl Register {
         register.head.length = u32::try_from(value.len()).unwrap_or(u32::MAX);
         register.head.checksum = register.head.checksum_over(bucket, key, &value);
         if logged {
-            register.log_outcome(((bucket, key), turn), Fate::Applied)
+            register.log_outcome(bucket, key, turn, Fate::Applied)
         } else {
             register.seal(bucket, key)
         }
@@ -236,7 +239,7 @@ impl Register {
     }
 
     /// Appends the operation to the log, and recomputes the checksums.
-    fn log_outcome(&mut self, ((bucket, key), turn): ((u32, &[u8]), &Turn), fate: Fate) {
+    fn log_outcome(&mut self, bucket: u32, key: &[u8], turn: &Turn, fate: Fate) {
         let op = turn.op;
         let at = turn.ballot;
         self.log.push(Entry { op, at, fate });

@@ -286,14 +286,17 @@ fn contains(collection: &Collection, field: &[u8]) -> Reply {
     Reply::Integer(collection.get(field).is_some().into())
 }
 
-fn field((field, _): (Bytes, Bytes)) -> Reply {
+fn field(entry: (Bytes, Bytes)) -> Reply {
+    let (field, _) = entry;
     Reply::Bulk(field)
 }
 
-fn value((_, value): (Bytes, Bytes)) -> Reply {
+fn value(entry: (Bytes, Bytes)) -> Reply {
+    let (_, value) = entry;
     Reply::Bulk(value)
 }
 
-fn pair((field, value): (Bytes, Bytes)) -> (Reply, Reply) {
+fn pair(entry: (Bytes, Bytes)) -> (Reply, Reply) {
+    let (field, value) = entry;
     (Reply::Bulk(field), Reply::Bulk(value))
 }

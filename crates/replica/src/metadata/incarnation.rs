@@ -80,7 +80,8 @@ pub fn note(node: NodeId, mark: StoreMark) -> Change {
     Change::Put(Family::Notes, key.freeze(), layout::seal(value))
 }
 
-fn read((key, mut value): (Bytes, Bytes)) -> Option<(NodeId, StoreMark)> {
+fn read(entry: (Bytes, Bytes)) -> Option<(NodeId, StoreMark)> {
+    let (key, mut value) = entry;
     let node = <[u8; 8]>::try_from(key.get(1..)?).ok()?;
     layout::unseal(&mut value).ok()?;
     if value.len() != MARK_BYTES {

@@ -174,7 +174,7 @@ impl Drain {
         // Restart the scan if the lists have changed: the range may have been regained meanwhile.
         let scan = self.begun.remove(&holding);
         let scan = scan.filter(|scan| scan.since == since).unwrap_or_default();
-        let part = unreadable::read_on(store, holding, &scan.after, (ROUND_MAX, ROUND_BYTES))?;
+        let part = unreadable::read_on(store, holding, &scan.after, ROUND_MAX, ROUND_BYTES)?;
         let Part {
             entries,
             reached,
@@ -192,7 +192,7 @@ impl Drain {
             round.unreadable = Some(Box::new(gap));
         }
         for (key, entry) in entries {
-            self.add_record((view, own), holding, (&key, entry), &mut round);
+            self.add_record(view, own, holding, &key, entry, &mut round);
         }
         match reached {
             Some(after) => {
@@ -235,9 +235,11 @@ impl Drain {
     /// Adds a record to a round, if it needs draining.
     fn add_record(
         &self,
-        (view, own): (&View, NodeId),
+        view: &View,
+        own: NodeId,
         holding: OwnershipChange,
-        (key, entry): (&Bytes, Bytes),
+        key: &Bytes,
+        entry: Bytes,
         round: &mut Round,
     ) {
         let Some((hash, number, name)) = parse_storage_key(key) else {

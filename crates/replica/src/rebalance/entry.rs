@@ -39,9 +39,9 @@ impl StreamedEntry {
         let entry = entry.clone();
         let separate = || value.clone().ok_or_else(|| "a value is missing".to_owned());
         match mode {
-            Mode::Lww => read_record((bucket, name), entry, separate),
-            Mode::Siblings => read_siblings((bucket, name), entry, separate),
-            Mode::Strong => read_register((bucket, name), entry, separate),
+            Mode::Lww => read_record(bucket, name, entry, separate),
+            Mode::Siblings => read_siblings(bucket, name, entry, separate),
+            Mode::Strong => read_register(bucket, name, entry, separate),
         }
     }
 
@@ -94,7 +94,8 @@ impl From<HintRecord> for StreamedEntry {
 }
 
 fn read_record(
-    (bucket, name): (u32, &[u8]),
+    bucket: u32,
+    name: &[u8],
     entry: Bytes,
     separate: impl Fn() -> Result<Bytes, String>,
 ) -> Result<StreamedEntry, String> {
@@ -115,7 +116,8 @@ fn read_record(
 }
 
 fn read_siblings(
-    (bucket, name): (u32, &[u8]),
+    bucket: u32,
+    name: &[u8],
     entry: Bytes,
     separate: impl Fn() -> Result<Bytes, String>,
 ) -> Result<StreamedEntry, String> {
@@ -133,7 +135,8 @@ fn read_siblings(
 }
 
 fn read_register(
-    (bucket, name): (u32, &[u8]),
+    bucket: u32,
+    name: &[u8],
     entry: Bytes,
     separate: impl Fn() -> Result<Bytes, String>,
 ) -> Result<StreamedEntry, String> {

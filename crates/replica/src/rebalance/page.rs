@@ -65,10 +65,13 @@ impl Between<'_> {
     pub fn gather(
         &self,
         store: &impl Store,
-        (from, until): (KeyHash, KeyHash),
-        (after, last): (&Bytes, &Bytes),
-        (entries_max, bytes_max): (usize, usize),
+        from: KeyHash,
+        until: KeyHash,
+        within: (&Bytes, &Bytes),
+        entries_max: usize,
+        bytes_max: usize,
     ) -> Result<Gathered, StoreError> {
+        let (after, last) = within;
         let mut found = Gathered::default();
         let mut bytes = 0;
         let mut examined = 0;
@@ -173,11 +176,16 @@ impl Between<'_> {
         corrupt: &mut Vec<Bytes>,
     ) -> Result<Copied, StoreError> {
         let bytes_max = asked.bytes_max.clamp(1, PAGE_BYTES_MAX) as usize;
-        let token_range = (asked.from, asked.until);
         if asked.digest.is_some() {
-            let most = (PAGE_ENTRIES_MAX as usize, bytes_max);
             let within = (&asked.after, &asked.last);
-            let Gathered { entries, reached } = self.gather(store, token_range, within, most)?;
+            let Gathered { entries, reached } = self.gather(
+                store,
+                asked.from,
+                asked.until,
+                within,
+                PAGE_ENTRIES_MAX as usize,
+                bytes_max,
+            )?;
             let whole = match (&reached, asked.last.is_empty()) {
                 (None, _) => true,
                 (Some(reached), false) => *reached == asked.last,
@@ -195,8 +203,14 @@ impl Between<'_> {
         let mut after = asked.after.clone();
         loop {
             let within = (&after, &asked.last);
-            let most = (at_once, bytes_max - bytes);
-            let Gathered { entries, reached } = self.gather(store, token_range, within, most)?;
+            let Gathered { entries, reached } = self.gather(
+                store,
+                asked.from,
+                asked.until,
+                within,
+                at_once,
+                bytes_max - bytes,
+            )?;
             let full = entries.len() == at_once;
             let values = self.read_separate_values(store, &entries, bytes_max - bytes);
             for ((key, entry), value) in entries.into_iter().zip(values) {
@@ -205,7 +219,7 @@ impl Between<'_> {
                     copied.reached = last.map(|entry: &CopiedEntry| entry.key.clone());
                     return Ok(copied);
                 }
-                let complete = complete((store, self.view), (key.clone(), entry), value);
+                let complete = complete(store, self.view, key.clone(), entry, value);
                 if let Err(StoreError::Corrupt(_) | StoreError::Unreadable(_)) = complete {
                     corrupt.push(key);
                 }
@@ -282,7 +296,7 @@ pub fn stored(
 ) -> Result<Option<CopiedEntry>, StoreError> {
     let entry = store.read(Family::Records, std::slice::from_ref(key)).pop();
     match entry.unwrap_or(Ok(None))? {
-        Some(entry) => complete((store, view), (key.clone(), entry), None),
+        Some(entry) => complete(store, view, key.clone(), entry, None),
         None => Ok(None),
     }
 }
@@ -290,8 +304,10 @@ pub fn stored(
 /// Adds an entry's separately stored value, from `found` or from the store. If the record was
 /// replaced between the two reads, both are repeated. Returns `None` if the record is gone.
 pub(crate) fn complete(
-    (store, view): (&impl Store, &View),
-    (key, mut entry): (Bytes, Bytes),
+    store: &impl Store,
+    view: &View,
+    key: Bytes,
+    mut entry: Bytes,
     mut found: Option<Found>,
 ) -> Result<Option<CopiedEntry>, StoreError> {
     /// To exhaust these, a writer would have to replace the record during every attempt.

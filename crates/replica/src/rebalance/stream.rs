@@ -646,8 +646,14 @@ impl PageRequest {
         };
         asked.fingerprint = between.fingerprint(fingerprints, (asked.from, asked.until));
         let within = (&asked.after, &Bytes::new());
-        let most = (PAGE_ENTRIES_MAX as usize, asked.bytes_max as usize);
-        let held = between.gather(store, (asked.from, asked.until), within, most);
+        let held = between.gather(
+            store,
+            asked.from,
+            asked.until,
+            within,
+            PAGE_ENTRIES_MAX as usize,
+            asked.bytes_max as usize,
+        );
         let held = held.and_then(|held| {
             if held.entries.is_empty() {
                 Ok(None)

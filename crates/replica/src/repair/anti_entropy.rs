@@ -145,7 +145,7 @@ impl<S> Local<'_, S> {
         ranges_of(view, node, is_wanted)
             .into_iter()
             .filter_map(move |range| {
-                let (range_state, _) = range_state_in((view, marks), node, range)?;
+                let (range_state, _) = range_state_in(view, marks, node, range)?;
                 range_state
                     .complete
                     .then_some((range, range_state.marks.floor))
@@ -410,7 +410,7 @@ impl AntiEntropy {
             full.scans = None;
         }
         let urgency = |(range, floor)| match local.totals(range) {
-            None => Some((!is_unrecovered((view, marks), range), None, range)),
+            None => Some((!is_unrecovered(view, marks, range), None, range)),
             Some(totals) => (totals.due <= floor).then_some((true, Some(totals.due), range)),
         };
         let idle = &self.loops[Scope::Region as usize].idle;
@@ -466,7 +466,7 @@ impl<S> Local<'_, S> {
             view.bucket(number)
                 .is_some_and(|bucket| marks.may_be_recovering(bucket))
         });
-        let ranges = ranges.filter(|(range, _)| is_unrecovered((view, marks), *range));
+        let ranges = ranges.filter(|(range, _)| is_unrecovered(view, marks, *range));
         ranges.count() as u64
     }
 

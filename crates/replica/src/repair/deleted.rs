@@ -53,7 +53,7 @@ impl BucketRemover {
                 (bucket, storage_key(KeyHash(0), bucket, &[]))
             }
         };
-        let part = unreadable::read_on(store, RING, &after, (STEP, STEP_BYTES))?;
+        let part = unreadable::read_on(store, RING, &after, STEP, STEP_BYTES)?;
         let is_within = |key: &Bytes| bucket_of(key) == Some(bucket);
         let entries = part.entries.into_iter();
         let separate = entries.filter(|(key, entry)| is_within(key) && may_have_value(entry));

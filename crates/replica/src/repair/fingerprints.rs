@@ -288,8 +288,9 @@ impl Fingerprints {
         &self,
         partitions: u32,
         bucket: u32,
-        (from, until): (KeyHash, KeyHash),
+        token_range: (KeyHash, KeyHash),
     ) -> Option<[u64; FANOUT]> {
+        let (from, until) = token_range;
         let partition = from.partition(partitions);
         let first = leaf_of(from, partitions);
         let last = leaf_of(until, partitions);

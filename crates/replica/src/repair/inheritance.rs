@@ -74,7 +74,7 @@ impl Inheritance {
             buckets.map(|bucket| RangeId::from((bucket.number, joint.partition)))
         });
         let heir = |range: RangeId| {
-            let (range_state, replicas) = range_state_in((view, marks), replica.node, range)?;
+            let (range_state, replicas) = range_state_in(view, marks, replica.node, range)?;
             let joint = view.table.joint(range.partition);
             let is_local = joint.is_some_and(|joint| sources::is_local(view, joint));
             (range_state.awaits_marks && !fault!(replica, MarksNotInherited)).then(|| Heir {

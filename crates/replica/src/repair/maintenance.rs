@@ -5,7 +5,7 @@
 
 use super::digest::Digest;
 use super::fingerprints::{Fingerprints, Previous, Replaced};
-use super::marks::{Marks, RangeMarks, RangeState};
+use super::marks::{LocalRangeState, Marks, RangeMarks};
 use crate::rebalance::throttle::Priority;
 use crate::rules::{Replica, RequestContext, Rescued, load_siblings};
 use crate::storage::layout::{self, register, siblings};
@@ -139,7 +139,7 @@ impl Maintenance {
             .filter(|_| *partitions == view.table.partitions)?;
         let evicts = view.size_limit(range.bucket).is_some_and(|one| one.evict);
         match fingerprints.totals(*partitions, range) {
-            None if is_unrecovered((view, marks), range) => Some(Priority::Rebuild),
+            None if is_unrecovered(view, marks, range) => Some(Priority::Rebuild),
             Some(totals) if evicts && totals.entries > 2 * totals.keys => None,
             _ => Some(Priority::Normal),
         }
@@ -157,16 +157,17 @@ impl Maintenance {
 
 /// The standing of a node in a range. `None`: it is neither a current nor a future replica.
 pub(crate) fn range_state_in(
-    (view, marks): (&View, &RangeMarks),
+    view: &View,
+    marks: &RangeMarks,
     node: NodeId,
     range: RangeId,
-) -> Option<(RangeState, ReplicaSet)> {
+) -> Option<(LocalRangeState, ReplicaSet)> {
     let partitions = view.table.partitions;
     let bucket = view.bucket(range.bucket)?;
     let (from, _) = (range.partition < partitions)
         .then(|| KeyHash::token_range(range.partition, partitions))?;
     let replicas = ReplicaSet::of(view, bucket, from);
-    let range_state = || marks.range_state((view, node), (bucket, from), &replicas);
+    let range_state = || marks.range_state(view, node, bucket, from, &replicas);
     let range_state = replicas.contains(node).then(range_state)?;
     Some((range_state, replicas))
 }
@@ -279,14 +280,14 @@ impl<S: Store> Step<'_, S> {
         self.context.view.table.partitions
     }
 
-    fn range_state(&self, range: RangeId) -> Option<(RangeState, ReplicaSet)> {
+    fn range_state(&self, range: RangeId) -> Option<(LocalRangeState, ReplicaSet)> {
         let RequestContext { view, marks, .. } = self.context;
-        range_state_in((view, marks), self.replica.node, range)
+        range_state_in(view, marks, self.replica.node, range)
     }
 
     /// The next page of a range. `None`: it cannot be read.
     fn page(&mut self, range: RangeId, after: &[u8]) -> Result<Option<Page>, StoreError> {
-        match read(self.store, (self.partitions(), range), after, self.left) {
+        match read(self.store, self.partitions(), range, after, self.left) {
             Ok(Slice { entries, cut }) => {
                 self.left = self.left.saturating_sub(entries.len() + SEEK);
                 let bytes = entries.iter().map(|(key, entry)| key.len() + entry.len());
@@ -530,7 +531,7 @@ impl<S: Store> Step<'_, S> {
         let is_owned = |range| ranges.binary_search(&range).is_ok();
         let mut tidied = marks.clone();
         tidied.remove_deleted(view, &mut self.done.batch);
-        let is_recovered = |range: &RangeId| !is_unrecovered((view, marks), *range);
+        let is_recovered = |range: &RangeId| !is_unrecovered(view, marks, *range);
         if marks.loss().is_some() && ranges.iter().all(is_recovered) {
             self.done.batch.push(tidied.end_recovery());
         }
@@ -541,7 +542,7 @@ impl<S: Store> Step<'_, S> {
 }
 
 /// Whether a range still has to be recovered, now or once the node is a current replica.
-pub(crate) fn is_unrecovered((view, marks): (&View, &RangeMarks), range: RangeId) -> bool {
+pub(crate) fn is_unrecovered(view: &View, marks: &RangeMarks, range: RangeId) -> bool {
     let (from, _) = KeyHash::token_range(range.partition, view.table.partitions);
     let own = marks.at(range.bucket, from);
     let bucket = view.bucket(range.bucket);
@@ -550,7 +551,8 @@ pub(crate) fn is_unrecovered((view, marks): (&View, &RangeMarks), range: RangeId
 
 pub(crate) fn read(
     store: &impl Store,
-    (partitions, range): (u32, RangeId),
+    partitions: u32,
+    range: RangeId,
     after: &[u8],
     entries_max: usize,
 ) -> Result<Slice, StoreError> {

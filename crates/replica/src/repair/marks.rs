@@ -70,7 +70,7 @@ impl Loss {
 
 /// The marks of a range, and the node's role in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RangeState {
+pub struct LocalRangeState {
     /// The marks.
     pub marks: Marks,
     /// The node is a current replica, so it has every live record at or below the floor. A future
@@ -82,7 +82,7 @@ pub struct RangeState {
     pub loss: Option<Loss>,
 }
 
-impl RangeState {
+impl LocalRangeState {
     /// The timestamp at or below which an absent key was purged or never written.
     pub fn floor(&self) -> Stamp {
         if self.complete {
@@ -170,10 +170,12 @@ impl RangeMarks {
     /// The standing of `node`, which is among `replicas`, at a position of a bucket.
     pub fn range_state(
         &self,
-        (view, node): (&View, NodeId),
-        (bucket, hash): (&Bucket, KeyHash),
+        view: &View,
+        node: NodeId,
+        bucket: &Bucket,
+        hash: KeyHash,
         replicas: &ReplicaSet,
-    ) -> RangeState {
+    ) -> LocalRangeState {
         let marks = self.at(bucket.number, hash);
         let mut current = replicas.regions.iter();
         let complete = replicas.next.is_none() || current.any(|list| list.nodes.contains(&node));
@@ -181,7 +183,7 @@ impl RangeMarks {
         // Every quorum of a joint configuration includes a majority of the current replicas, so a
         // future replica can put off its recovery until the move completes.
         let loss = self.loss_in(bucket, marks).filter(|_| complete);
-        RangeState {
+        LocalRangeState {
             marks,
             complete,
             awaits_marks: !complete && marks.inherited != replicas.epoch && purges(),
@@ -229,10 +231,11 @@ impl RangeMarks {
     pub fn set(
         &mut self,
         bucket: u32,
-        (from, until): (KeyHash, KeyHash),
+        token_range: (KeyHash, KeyHash),
         marks: Marks,
         batch: &mut Batch,
     ) {
+        let (from, until) = token_range;
         let intervals = Arc::make_mut(self.buckets.entry(bucket).or_default());
         let mut pieces = vec![(from, (until, marks))];
         let wider = intervals.range(..=from).next_back();
@@ -278,7 +281,8 @@ fn key(bucket: u32, from: Option<KeyHash>) -> Bytes {
     key.freeze()
 }
 
-fn encode((until, marks): (KeyHash, Marks)) -> Bytes {
+fn encode(interval: (KeyHash, Marks)) -> Bytes {
+    let (until, marks) = interval;
     let mut value = BytesMut::with_capacity(45);
     let stamps = [marks.closed, marks.merged, marks.floor].map(|stamp| stamp.0);
     for number in [until.0].into_iter().chain(stamps).chain([marks.inherited]) {

@@ -288,8 +288,7 @@ impl<S: Store, C: FnMut(&mut BTreeMap<Bytes, Stamp>) -> bool> Scan<'_, S, C> {
                 return false;
             }
             *at = (note.clone(), key.clone());
-            let place = (self.view, self.own);
-            self.round.add(self.store, place, &note, key);
+            self.round.add(self.store, self.view, self.own, &note, key);
         }
         *at = next;
         true

@@ -116,7 +116,7 @@ impl Sweep {
             entries,
             reached,
             gap,
-        } = unreadable::read_on(store, RING, after, (STEP, STEP_BYTES))?;
+        } = unreadable::read_on(store, RING, after, STEP, STEP_BYTES)?;
         // The next pass begins with the first record, wherever this one began.
         let over = reached.is_none() && std::mem::replace(&mut self.is_whole, true);
         self.after = reached.unwrap_or_default();

@@ -38,7 +38,8 @@ pub(crate) fn read_on(
     store: &impl Store,
     token_range: OwnershipChange,
     after: &Bytes,
-    (entries_max, bytes_max): (usize, usize),
+    entries_max: usize,
+    bytes_max: usize,
 ) -> Result<Part, StoreError> {
     let position = parse_storage_key(after).map(|(hash, bucket, _)| (hash, bucket));
     let mut buckets = store.buckets()?;
@@ -73,7 +74,7 @@ pub(crate) fn read_on(
             Err(_) if !entries.is_empty() => (Some(start_of(bucket)), None),
             Err(why) => {
                 let end = token_range.until.0.saturating_add(1);
-                let gap_end = KeyHash(gap_end(store, *bucket, (from.0, end), &why));
+                let gap_end = KeyHash(gap_end(store, *bucket, from.0, end, &why));
                 let rest = (gap_end.0 < end).then(|| storage_key(gap_end, *bucket, &[]));
                 let at = (from, gap_end);
                 (rest.or_else(next_bucket), Some(Gap { at, why }))
@@ -109,7 +110,7 @@ fn is_unreadable(error: &StoreError) -> bool {
 /// Finds the end of a gap: the first ring position after `at` that is readable or fails with an
 /// error other than `why`, or else `end`. The kinds of error are kept apart so that only corrupt
 /// data is abandoned.
-fn gap_end(store: &impl Store, bucket: u32, (at, end): (u64, u64), why: &StoreError) -> u64 {
+fn gap_end(store: &impl Store, bucket: u32, at: u64, end: u64, why: &StoreError) -> u64 {
     let is_over = |at: u64| {
         let span = Span::token_range(KeyHash(at), KeyHash(u64::MAX), 1, 1).in_bucket(bucket);
         let error = store.range(Family::Records, &span).err();
@@ -166,7 +167,7 @@ mod tests {
         let mut gaps = Vec::new();
         let mut next = Some(Bytes::new());
         while let Some(after) = next {
-            let part = read_on(store, ring, &after, (64, 1 << 20)).unwrap();
+            let part = read_on(store, ring, &after, 64, 1 << 20).unwrap();
             read.extend(part.entries.into_iter().map(|(key, _)| key));
             gaps.extend(part.gap.map(|gap| gap.why));
             next = part.reached;

@@ -42,15 +42,18 @@ impl Replica {
     ) -> ReadAnswers {
         let mut corrupt = Vec::new();
         let answer = |(epoch, question): (u64, &RepairQuestion)| {
-            let at = (context, epoch);
             let answer = match question {
-                RepairQuestion::Ranges(ranges) => self.states(store, at, fingerprints, ranges),
-                RepairQuestion::Parts(parts) => self.parts(at, fingerprints, parts),
-                RepairQuestion::List(list) => self.list(store, at, list),
-                RepairQuestion::Fetch(fetch) => self.fetch(store, at, fetch, &mut corrupt),
-                RepairQuestion::Pending(ranges) => {
-                    self.pending(store, at, ranges).map(RepairAnswer::Pending)
+                RepairQuestion::Ranges(ranges) => {
+                    self.states(store, context, epoch, fingerprints, ranges)
                 }
+                RepairQuestion::Parts(parts) => self.parts(context, epoch, fingerprints, parts),
+                RepairQuestion::List(list) => self.list(store, context, epoch, list),
+                RepairQuestion::Fetch(fetch) => {
+                    self.fetch(store, context, epoch, fetch, &mut corrupt)
+                }
+                RepairQuestion::Pending(ranges) => self
+                    .pending(store, context, epoch, ranges)
+                    .map(RepairAnswer::Pending),
                 RepairQuestion::Versions(asked) => {
                     let version =
                         |bucket: &u32| self.bucket_version(context, fingerprints, *bucket);
@@ -90,10 +93,12 @@ impl Replica {
     /// Checks that this node is a current replica of a token range within one partition.
     fn place_range<'a>(
         &self,
-        (context, epoch): (RequestContext<'a>, u64),
+        context: RequestContext<'a>,
+        epoch: u64,
         bucket: u32,
-        (from, until): (KeyHash, KeyHash),
+        token_range: (KeyHash, KeyHash),
     ) -> Result<KeyLocation<'a>, Refusal> {
+        let (from, until) = token_range;
         let partitions = context.view.table.partitions;
         let bucket = self.bucket(context, (epoch, Mode::ALL), bucket, from)?;
         let place = self.stand(context, KeyLocation::new(bucket, from))?;
@@ -108,17 +113,18 @@ impl Replica {
     fn states(
         &self,
         store: &impl Store,
-        at: (RequestContext<'_>, u64),
+        context: RequestContext<'_>,
+        epoch: u64,
         fingerprints: &Fingerprints,
         asked @ Ranges { partitions, ranges }: &Ranges,
     ) -> Result<RepairAnswer, Refusal> {
-        check_ranges(at.0.view, asked)?;
+        check_ranges(context.view, asked)?;
         let state = |range: &RangeId| {
             let is_valid = range.partition < *partitions;
             let token_range =
                 is_valid.then(|| KeyHash::token_range(range.partition, *partitions))?;
             let range_state = self
-                .place_range(at, range.bucket, token_range)
+                .place_range(context, epoch, range.bucket, token_range)
                 .ok()?
                 .range_state;
             let totals = fingerprints.totals(*partitions, *range);
@@ -133,22 +139,23 @@ impl Replica {
             })
         };
         Ok(RepairAnswer::States(States {
-            time_ms: at.0.safe_ms,
+            time_ms: context.safe_ms,
             states: ranges.iter().map(state).collect(),
-            formers: formers_of_moving(store, at.0.view, ranges).map_err(refusal)?,
+            formers: formers_of_moving(store, context.view, ranges).map_err(refusal)?,
             forwarding: Vec::new(),
         }))
     }
 
     fn parts(
         &self,
-        at: (RequestContext<'_>, u64),
+        context: RequestContext<'_>,
+        epoch: u64,
         fingerprints: &Fingerprints,
         asked: &Parts,
     ) -> Result<RepairAnswer, Refusal> {
         let token_range = (asked.from, asked.until);
-        self.place_range(at, asked.bucket, token_range)?;
-        let parts = fingerprints.parts(at.0.view.table.partitions, asked.bucket, token_range);
+        self.place_range(context, epoch, asked.bucket, token_range)?;
+        let parts = fingerprints.parts(context.view.table.partitions, asked.bucket, token_range);
         let why = "this node has no fingerprints of that token range";
         let parts = parts.ok_or_else(|| Refusal::new(RefusalKind::Behind, why))?;
         Ok(RepairAnswer::Fingerprints(Box::new(parts)))
@@ -157,10 +164,11 @@ impl Replica {
     fn list(
         &self,
         store: &impl Store,
-        at: (RequestContext<'_>, u64),
+        context: RequestContext<'_>,
+        epoch: u64,
         asked: &List,
     ) -> Result<RepairAnswer, Refusal> {
-        let place = self.place_range(at, asked.bucket, (asked.from, asked.until))?;
+        let place = self.place_range(context, epoch, asked.bucket, (asked.from, asked.until))?;
         let span = Span::token_range(asked.from, asked.until, KEYS_MAX, PAGE_BYTES_MAX as usize);
         let mut span = span.in_bucket(asked.bucket).after(&asked.after);
         let last = Some(asked.last.clone()).filter(|last| !last.is_empty());
@@ -197,7 +205,8 @@ impl Replica {
     fn fetch(
         &self,
         store: &impl Store,
-        at: (RequestContext<'_>, u64),
+        context: RequestContext<'_>,
+        epoch: u64,
         asked: &Fetch,
         corrupt: &mut Vec<Bytes>,
     ) -> Result<RepairAnswer, Refusal> {
@@ -208,10 +217,11 @@ impl Replica {
             if left == 0 {
                 break;
             }
-            let place = parse_storage_key(key)
-                .and_then(|(hash, bucket, _)| self.place_range(at, bucket, (hash, hash)).ok());
+            let place = parse_storage_key(key).and_then(|(hash, bucket, _)| {
+                self.place_range(context, epoch, bucket, (hash, hash)).ok()
+            });
             let found = place.map(|place| {
-                let entry = stored(store, at.0.view, key)?;
+                let entry = stored(store, context.view, key)?;
                 let verified = |entry: CopiedEntry| {
                     let read = StreamedEntry::read(place.bucket.mode, &entry);
                     read.map(|_| entry).map_err(StoreError::Corrupt)
@@ -246,12 +256,12 @@ impl Replica {
     ) -> Result<KeyLocation<'a>, Refusal> {
         let (hash, bucket) = super::rebalance::check_key(context.view, &entry.key)?;
         let range = RangeId::from((bucket, hash.partition(context.view.table.partitions)));
-        let replicas = range_state_in((context.view, context.marks), self.node, range);
+        let replicas = range_state_in(context.view, context.marks, self.node, range);
         if replicas.is_none_or(|(_, ReplicaSet { epoch, .. })| epoch != since) {
             let why = "the replicas of the key have changed";
             return Err(Refusal::new(RefusalKind::StaleEpoch, why));
         }
-        let place = self.place_range((context, context.view.ordinal()), bucket, (hash, hash))?;
+        let place = self.place_range(context, context.view.ordinal(), bucket, (hash, hash))?;
         // The floor can rise during a slow transfer, past a delete that the source had not seen.
         if merged < place.range_state.floor() && !fault!(self, SourceMarkIgnored) {
             let why = "the range was purged while the record was in flight";
@@ -270,7 +280,8 @@ impl Replica {
     pub(super) fn decide_repaired(
         &self,
         store: &impl Store,
-        (admitted, place): (&Admitted<'_>, KeyLocation<'_>),
+        admitted: &Admitted<'_>,
+        place: KeyLocation<'_>,
         entry: &CopiedEntry,
         found: Result<Option<Bytes>, StoreError>,
         draft: &mut Draft,
@@ -280,10 +291,10 @@ impl Replica {
         let changed = match StreamedEntry::read(place.bucket.mode, entry) {
             Err(why) => return Ok(Answer::Refused(Refusal::new(RefusalKind::BadChecksum, why))),
             Ok(StreamedEntry::Record(head, value)) => {
-                merge_record(key, (head, value), Some(floor), found, draft)
+                merge_record(key, head, value, Some(floor), found, draft)
             }
             Ok(StreamedEntry::Siblings(record)) => {
-                merge_siblings(store, (key, place), &record, found, draft)
+                merge_siblings(store, key, place, &record, found, draft)
             }
             Ok(StreamedEntry::Register(..)) => merge_register(entry, floor, found, draft),
         };
@@ -348,7 +359,8 @@ fn check_count(count: usize, most: usize) -> Result<(), Refusal> {
 /// would drop an old sibling that this replica has lost.
 fn merge_siblings(
     store: &impl Store,
-    (key, place): (&Bytes, KeyLocation<'_>),
+    key: &Bytes,
+    place: KeyLocation<'_>,
     record: &Siblings,
     found: Result<Option<Bytes>, StoreError>,
     draft: &mut Draft,

@@ -5,7 +5,7 @@ use crate::hints::forward::queue::Queued;
 use crate::hints::store::{StoredHint, Tally};
 use crate::rebalance::ownership::OwnershipChange;
 use crate::repair::fingerprints::Replaced;
-use crate::repair::marks::RangeState;
+use crate::repair::marks::LocalRangeState;
 use crate::repair::siblings;
 use crate::storage::layout::register::{self, StoredRegister};
 use crate::storage::layout::siblings::{self as siblings_layout, Marks, Separate};
@@ -299,7 +299,7 @@ impl Draft {
         key: &Bytes,
         mut after: Held,
         before: &Held,
-        range_state: RangeState,
+        range_state: LocalRangeState,
     ) {
         after.marks.changed = Some(range_state.marks.closed).filter(|closed| closed.0 > 0);
         if after.record.is_nothing() && after.marks == Marks::default() {

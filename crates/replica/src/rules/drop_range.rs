@@ -74,7 +74,8 @@ impl Replica {
         &self,
         store: &impl Store,
         context: RequestContext<'_>,
-        (key, digest): (&Bytes, u64),
+        key: &Bytes,
+        digest: u64,
         found: Result<Option<Bytes>, StoreError>,
         draft: &mut Draft,
     ) -> Result<Answer, StoreError> {

@@ -97,7 +97,7 @@ impl Replica {
                 }
             }
             (Mutation::Task(task), _) => apply_task(store, key, task, current, draft),
-            (_, Some(place)) => self.store_hint(store, context, (admitted, place), current, draft),
+            (_, Some(place)) => self.store_hint(store, context, admitted, place, current, draft),
             // Only tasks have no place.
             (_, None) => Ok(written()),
         });
@@ -113,7 +113,8 @@ impl Replica {
         &self,
         store: &impl Store,
         context: RequestContext<'_>,
-        (admitted, place): (&Admitted<'_>, KeyLocation<'_>),
+        admitted: &Admitted<'_>,
+        place: KeyLocation<'_>,
         current: Option<StoredHint>,
         draft: &mut Draft,
     ) -> Result<Answer, StoreError> {
@@ -125,7 +126,7 @@ impl Replica {
         draft.reserve_memory(freed as usize)?;
         let decided = match admitted.mutation {
             Mutation::Hint(hint) => self.lww_hint(context, hint, current.as_ref()),
-            _ => self.siblings_hint(context, (admitted, place), current.as_ref()),
+            _ => self.siblings_hint(context, admitted, place, current.as_ref()),
         };
         let (stored, answer) = match decided {
             Ok(decided) => decided,
@@ -163,8 +164,8 @@ impl Replica {
             return Err(refusal);
         }
         let fresher = |known: &Record| hint.record.head.freshness(&known.head) == Ordering::Greater;
-        let put = (hint.bucket, hint.source, &hint.record);
-        let over_quota = super::quota::refuse_record(context, put, None);
+        let over_quota =
+            super::quota::refuse_record(context, hint.bucket, hint.source, &hint.record, None);
         if let Some(refusal) = over_quota.filter(|_| known.is_none_or(fresher)) {
             return Err(refusal);
         }

@@ -6,7 +6,7 @@
 
 use super::{Replica, RequestContext};
 use crate::repair::digest::record_dead_at;
-use crate::repair::marks::RangeState;
+use crate::repair::marks::LocalRangeState;
 use annulet_protocol::message::{Refusal, RefusalKind, Source};
 use annulet_protocol::record::Head;
 use annulet_protocol::siblings::{Sibling, Siblings};
@@ -25,7 +25,12 @@ pub(super) enum Lateness {
 
 impl Replica {
     /// Whether a new write with this timestamp must not be stored.
-    pub(super) fn is_late(&self, range_state: RangeState, source: Source, stamp: Stamp) -> bool {
+    pub(super) fn is_late(
+        &self,
+        range_state: LocalRangeState,
+        source: Source,
+        stamp: Stamp,
+    ) -> bool {
         let is_ignored = fault!(self, ClosedIgnored)
             || source == Source::Handoff && fault!(self, LateHintsTaken);
         range_state.is_closed(stamp) && !is_ignored
@@ -35,8 +40,9 @@ impl Replica {
     pub(super) fn lateness(
         &self,
         context: RequestContext<'_>,
-        range_state: RangeState,
-        (source, head): (Source, &Head),
+        range_state: LocalRangeState,
+        source: Source,
+        head: &Head,
         current: Option<&Head>,
     ) -> Lateness {
         let is_late = |stamp| self.is_late(range_state, source, stamp);
@@ -76,8 +82,9 @@ impl Replica {
     /// of them stored it, and all merged it before the floor passed it, so it was overwritten.
     pub(super) fn siblings_lateness(
         &self,
-        range_state: RangeState,
-        (source, incoming): (Source, &Siblings),
+        range_state: LocalRangeState,
+        source: Source,
+        incoming: &Siblings,
         held: &Siblings,
         tenure: Option<u64>,
     ) -> Lateness {
@@ -112,7 +119,7 @@ impl Replica {
 /// clocks from the reply.
 pub(super) fn refuse(
     context: RequestContext<'_>,
-    range_state: RangeState,
+    range_state: LocalRangeState,
     source: Source,
 ) -> Refusal {
     let kind = match source {

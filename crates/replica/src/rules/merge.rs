@@ -88,18 +88,15 @@ impl Replica {
         let known = held.map(Head::newest).max(Some(range_state.marks.closed));
         let changed = match mutation {
             Mutation::Write(write) => {
-                let put = (write.bucket, write.source, &write.record);
                 let refused = self.refuse_client_write(context, write.source, &write.record, known);
-                let over_quota = || quota::refuse_record(context, put, current.as_ref());
+                let stored = current.as_ref();
+                let over_quota = || {
+                    quota::refuse_record(context, write.bucket, write.source, &write.record, stored)
+                };
                 if let Some(refusal) = refused.or_else(over_quota) {
                     return Answer::Refused(refusal);
                 }
-                match self.lateness(
-                    context,
-                    range_state,
-                    (write.source, &write.record.head),
-                    held,
-                ) {
+                match self.lateness(context, range_state, write.source, &write.record.head, held) {
                     Lateness::InTime => match refuse_overdue(context, write, held) {
                         Some(refusal) => return Answer::Refused(refusal),
                         None => self.merge(key, write, current.as_ref(), draft),
@@ -119,9 +116,11 @@ impl Replica {
                     Touched::Lacking => return Answer::Lacking(Lacking {}),
                     Touched::Unchanged => false,
                     Touched::Changed(stored) => {
-                        let renewal = (Source::FirstHand, &stored.head);
-                        if self.lateness(context, range_state, renewal, held) == Lateness::Late {
-                            return Answer::Refused(late::refuse(context, range_state, renewal.0));
+                        let source = Source::FirstHand;
+                        let lateness =
+                            self.lateness(context, range_state, source, &stored.head, held);
+                        if lateness == Lateness::Late {
+                            return Answer::Refused(late::refuse(context, range_state, source));
                         }
                         if let Some(no) = refuse_overdue_at_replica(context, touch.bucket, stamp) {
                             return Answer::Refused(no);

@@ -132,7 +132,7 @@ impl<'a> Reading<'a> {
         }
         let name = key.slice(key.len() - name.len()..);
         let listed = match self.mode {
-            Mode::Lww => return self.take_record(store, (key, name), entry),
+            Mode::Lww => return self.take_record(store, key, name, entry),
             Mode::Siblings => Some(siblings::page_key(name, entry)?),
             Mode::Strong => strong::page_key(name, &key, entry)?,
         };
@@ -144,7 +144,8 @@ impl<'a> Reading<'a> {
     fn take_record(
         &mut self,
         store: &impl Store,
-        (key, name): (Bytes, Bytes),
+        key: Bytes,
+        name: Bytes,
         entry: Bytes,
     ) -> Result<(), StoreError> {
         let bucket = self.scan.bucket;
@@ -155,7 +156,7 @@ impl<'a> Reading<'a> {
             && stored.value_bytes() <= u64::from(self.scan.value_bytes_max)
             && self.scan.value_bytes_max > 0;
         let (head, value) = if wanted {
-            fetch_value(store, (bucket, &name), &key, stored)?
+            fetch_value(store, bucket, &name, &key, stored)?
         } else {
             let Stored { head, .. } = stored;
             (head, None)

@@ -29,7 +29,8 @@ impl Replica {
     pub(crate) fn pending(
         &self,
         store: &impl Store,
-        (context, epoch): (RequestContext<'_>, u64),
+        context: RequestContext<'_>,
+        epoch: u64,
         asked: &Ranges,
     ) -> Result<Pending, Refusal> {
         let view = context.view;
@@ -194,8 +195,9 @@ impl HintSearch {
     fn oldest(
         &mut self,
         store: &impl Store,
-        (from, until): (KeyHash, KeyHash),
+        token_range: (KeyHash, KeyHash),
     ) -> Option<BTreeMap<u32, Stamp>> {
+        let (from, until) = token_range;
         let mut oldest = BTreeMap::new();
         let mut count = 0;
         for target in &self.targets {

@@ -3,7 +3,7 @@
 
 use super::{Replica, RequestContext};
 use crate::rebalance::ownership::OwnershipChange;
-use crate::repair::marks::RangeState;
+use crate::repair::marks::LocalRangeState;
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::ids::NodeId;
@@ -19,12 +19,12 @@ pub(super) struct KeyLocation<'a> {
     pub(super) bucket: &'a Bucket,
     pub(super) hash: KeyHash,
     /// This node's standing there. The default where it only stores hints.
-    pub(super) range_state: RangeState,
+    pub(super) range_state: LocalRangeState,
 }
 
 impl<'a> KeyLocation<'a> {
     pub(super) fn new(bucket: &'a Bucket, hash: KeyHash) -> Self {
-        let range_state = RangeState::default();
+        let range_state = LocalRangeState::default();
         Self {
             bucket,
             hash,
@@ -65,7 +65,7 @@ impl Replica {
             return Err(Refusal::new(RefusalKind::NotReplica, why));
         }
         let marks = context.marks;
-        let range_state = marks.range_state((context.view, self.node), (bucket, hash), &replicas);
+        let range_state = marks.range_state(context.view, self.node, bucket, hash, &replicas);
         let unready = |gained: &OwnershipChange| gained.covers(bucket, hash);
         let awaits_marks = range_state.awaits_marks && !fault!(self, MarksNotInherited);
         if awaits_marks || context.unready.iter().any(unready) {
@@ -97,7 +97,11 @@ impl Replica {
     }
 
     /// This node's standing at a storage key. The default if it does not replicate the key.
-    pub(super) fn range_state_at(&self, context: RequestContext<'_>, key: &[u8]) -> RangeState {
+    pub(super) fn range_state_at(
+        &self,
+        context: RequestContext<'_>,
+        key: &[u8],
+    ) -> LocalRangeState {
         let place = parse_storage_key(key).and_then(|(hash, number, _)| {
             let place = KeyLocation::new(context.view.bucket(number)?, hash);
             self.stand(context, place).ok()
@@ -130,10 +134,11 @@ impl Replica {
     pub(super) fn bucket<'a>(
         &self,
         context: RequestContext<'a>,
-        (epoch, modes): (u64, &[Mode]),
+        asked: (u64, &[Mode]),
         bucket: u32,
         hash: KeyHash,
     ) -> Result<&'a Bucket, Refusal> {
+        let (epoch, modes) = asked;
         let view = context.view;
         if epoch > view.ordinal() && !fault!(self, BehindServes) {
             let why = format!(
@@ -183,7 +188,8 @@ impl Replica {
         &self,
         context: RequestContext<'a>,
         asked: (u64, &[Mode]),
-        (bucket, key): (u32, &[u8]),
+        bucket: u32,
+        key: &[u8],
         replicas: &[NodeId],
     ) -> Result<KeyLocation<'a>, Refusal> {
         if replicas.is_empty() {

@@ -75,7 +75,9 @@ pub(super) fn refuse_prepare(
 /// Judges an `lww` write, or a hint, against the record that it would replace.
 pub(super) fn refuse_record(
     context: RequestContext<'_>,
-    (bucket, source, record): (u32, Source, &Record),
+    bucket: u32,
+    source: Source,
+    record: &Record,
     current: Option<&Stored>,
 ) -> Option<Refusal> {
     let is_put = source == Source::FirstHand && record.head.kind == Kind::Value;

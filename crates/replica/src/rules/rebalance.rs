@@ -45,7 +45,8 @@ impl Replica {
         store: &impl Store,
         context: RequestContext<'_>,
         fingerprints: &Fingerprints,
-        (epoch, asked): (u64, &StreamRange),
+        epoch: u64,
+        asked: &StreamRange,
         corrupt: &mut Vec<Bytes>,
     ) -> Result<Answer, Refusal> {
         let view = context.view;
@@ -169,11 +170,12 @@ impl Replica {
         &self,
         store: &impl Store,
         context: RequestContext<'_>,
-        (admitted, place): (&Admitted<'_>, KeyLocation<'_>),
+        checked: (&Admitted<'_>, KeyLocation<'_>),
         entry: &CopiedEntry,
         found: Result<Option<Bytes>, StoreError>,
         draft: &mut Draft,
     ) -> Result<Answer, StoreError> {
+        let (admitted, place) = checked;
         let streamed = match StreamedEntry::read(place.bucket.mode, entry) {
             Ok(streamed) => streamed,
             Err(why) => {
@@ -184,10 +186,10 @@ impl Replica {
         let key = &admitted.storage_key;
         let changed = match streamed {
             StreamedEntry::Record(head, value) => {
-                merge_record(key, (head, value), None, found, draft)
+                merge_record(key, head, value, None, found, draft)
             }
             StreamedEntry::Siblings(record) => {
-                copy_siblings(store, (key, place), &record, found, draft)
+                copy_siblings(store, key, place, &record, found, draft)
             }
             StreamedEntry::Register(promised, accepted) => {
                 self.copy_register(key, promised, accepted, found, draft)
@@ -275,7 +277,8 @@ pub(super) fn check_key(view: &View, key: &[u8]) -> Result<(KeyHash, u32), Refus
 /// stays absent if `floor` would purge the record.
 pub(super) fn merge_record(
     key: &Bytes,
-    (head, value): (Head, Option<Bytes>),
+    head: Head,
+    value: Option<Bytes>,
     floor: Option<Stamp>,
     found: Result<Option<Bytes>, StoreError>,
     draft: &mut Draft,
@@ -307,7 +310,8 @@ pub(super) fn merge_record(
 
 fn copy_siblings(
     store: &impl Store,
-    (key, place): (&Bytes, KeyLocation<'_>),
+    key: &Bytes,
+    place: KeyLocation<'_>,
     record: &Siblings,
     found: Result<Option<Bytes>, StoreError>,
     draft: &mut Draft,

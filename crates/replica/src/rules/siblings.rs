@@ -14,7 +14,7 @@ use super::{
     AHEAD_MS_MAX, Admitted, KeyLocation, Mutation, Replica, RequestContext, Task, bad, refusal,
 };
 use crate::hints::store::{HintRecord, StoredHint};
-use crate::repair::marks::RangeState;
+use crate::repair::marks::LocalRangeState;
 use crate::storage::layout::siblings::{self as layout, Marks};
 use crate::storage::{Family, Store, StoreError};
 use annulet_protocol::codec::merged_bytes_max;
@@ -36,7 +36,7 @@ struct Incoming<'a> {
     /// Whether it adds values, and so needs disk space.
     adds: bool,
     /// This node's standing at the key. `None`: it stores a hint.
-    range_state: Option<RangeState>,
+    range_state: Option<LocalRangeState>,
 }
 
 impl Replica {
@@ -66,7 +66,8 @@ impl Replica {
         let causal = unseal(*bucket, key, &assign.context)?;
         // Its siblings would be stored without their values.
         if causal.iter().len() > 0 {
-            let why = "invalid context: it contains values; pass the context that the read returned";
+            let why =
+                "invalid context: it contains values; pass the context that the read returned";
             return Err(Refusal::new(RefusalKind::BadChecksum, why));
         }
         Ok(causal)
@@ -166,8 +167,14 @@ impl Replica {
             Mutation::AssignDot(assign) => {
                 let tenure = held.marks.tenure.map(|stamp| stamp.0);
                 let tenure = tenure.unwrap_or_else(|| lists_epoch(context, admitted));
-                let causal = (incoming, Some(range_state));
-                match self.assign_dot(context, assign, causal, tenure, &mut after.record) {
+                match self.assign_dot(
+                    context,
+                    assign,
+                    incoming,
+                    Some(range_state),
+                    tenure,
+                    &mut after.record,
+                ) {
                     Err(refusal) => return Answer::Refused(refusal),
                     Ok(Put::Assigned(dot)) => draft.record_assigned(key, dot),
                     Ok(Put::Known) => {}
@@ -176,11 +183,17 @@ impl Replica {
                 assigned(assign, &after.record)
             }
             Mutation::Merge(merge) => {
-                let incoming = (merge.source, incoming);
                 // In an `async` bucket, a crash can make a replica lose a value that it minted.
                 let is_durable = admitted.place.is_some_and(|place| self.is_durable(place));
                 let tenure = is_durable.then(|| lists_epoch(context, admitted));
-                match self.absorb(context, range_state, incoming, &mut after.record, tenure) {
+                match self.absorb(
+                    context,
+                    range_state,
+                    merge.source,
+                    incoming,
+                    &mut after.record,
+                    tenure,
+                ) {
                     Err(refusal) => return Answer::Refused(refusal),
                     Ok(answer) => answer,
                 }
@@ -207,8 +220,9 @@ impl Replica {
     fn absorb(
         &self,
         context: RequestContext<'_>,
-        range_state: RangeState,
-        (source, record): (Source, &Siblings),
+        range_state: LocalRangeState,
+        source: Source,
+        record: &Siblings,
         held: &mut Siblings,
         tenure: Option<u64>,
     ) -> Result<Answer, Refusal> {
@@ -221,7 +235,7 @@ impl Replica {
         if let Some(refusal) = self.refuse_incoming(context, incoming, held) {
             return Err(refusal);
         }
-        let answer = match self.siblings_lateness(range_state, (source, record), held, tenure) {
+        let answer = match self.siblings_lateness(range_state, source, record, held, tenure) {
             Lateness::Late => return Err(late::refuse(context, range_state, source)),
             // The newer values are merged, and the sender quarantines the record for the old one.
             Lateness::Covered if source == Source::Handoff => {
@@ -293,7 +307,8 @@ impl Replica {
         &self,
         context: RequestContext<'_>,
         assign: &AssignDot,
-        (causal, range_state): (&Siblings, Option<RangeState>),
+        causal: &Siblings,
+        range_state: Option<LocalRangeState>,
         tenure: u64,
         record: &mut Siblings,
     ) -> Result<Put, Refusal> {
@@ -423,7 +438,8 @@ impl Replica {
     pub(super) fn siblings_hint(
         &self,
         context: RequestContext<'_>,
-        (admitted, place): (&Admitted<'_>, KeyLocation<'_>),
+        admitted: &Admitted<'_>,
+        place: KeyLocation<'_>,
         current: Option<&StoredHint>,
     ) -> Result<(StoredHint, Answer), Refusal> {
         let incoming = admitted.incoming.clone().unwrap_or_default();
@@ -450,7 +466,7 @@ impl Replica {
         }
         let (replicas, answer) = match admitted.mutation {
             Mutation::AssignDot(assign) => {
-                self.assign_dot(context, assign, (&incoming, None), tenure.0, &mut record)?;
+                self.assign_dot(context, assign, &incoming, None, tenure.0, &mut record)?;
                 record.forget_past(context.safe_ms);
                 (&assign.replicas, assigned(assign, &record))
             }
@@ -579,9 +595,11 @@ pub(crate) fn load(
 /// Answers a read from the stored entry, merged with the key's hint if one is given.
 pub(super) fn answer_read(
     store: &impl Store,
-    (read, floor): (&Read, Stamp),
+    read: &Read,
+    floor: Stamp,
     storage_key: &Bytes,
-    (entry, hint): (Result<Option<Bytes>, StoreError>, Option<StoredHint>),
+    entry: Result<Option<Bytes>, StoreError>,
+    hint: Option<StoredHint>,
 ) -> Answer {
     let answered = entry.and_then(|entry| {
         let bare_will_do = read.head_only && hint.is_none();

@@ -64,8 +64,14 @@ impl Replica {
         }
         let entries = store.read(Family::Records, &keys);
         for (((at, asked, floor), key), entry) in found.into_iter().zip(keys).zip(entries) {
-            let wanted = (asked.value_bytes_max, asked.with_log);
-            let answer = show(store, (wanted, floor), key.clone(), entry);
+            let answer = show(
+                store,
+                asked.value_bytes_max,
+                asked.with_log,
+                floor,
+                key.clone(),
+                entry,
+            );
             read.answers[at] = answer.unwrap_or_else(|error| Answer::Refused(refusal(error)));
             if is_corruption(&read.answers[at]) {
                 read.corrupt.push(key);
@@ -93,7 +99,7 @@ impl Replica {
             None => Some(&accept.value),
             Some(_) => None,
         };
-        admit_register(context, (accept.bucket, &accept.key), &register, value)?;
+        admit_register(context, accept.bucket, &accept.key, &register, value)?;
         let later = next.is_none_or(|next| next > *ballot);
         let agrees = is_made_by(*ballot, &register);
         if !agrees || !later || accept.held.is_some() && !accept.value.is_empty() {
@@ -116,8 +122,13 @@ impl Replica {
             head: learn.head,
             log: learn.log.clone(),
         };
-        let at = (learn.bucket, &learn.key[..]);
-        admit_register(context, at, &register, Some(&learn.value))?;
+        admit_register(
+            context,
+            learn.bucket,
+            &learn.key[..],
+            &register,
+            Some(&learn.value),
+        )?;
         if is_made_by(learn.ballot, &register) {
             Ok(place)
         } else {
@@ -166,7 +177,7 @@ impl Replica {
             // A majority that accepted it would have passed it on before it closed the ballot.
             Mutation::Learn(learn) if is_late(learn.ballot) => Answer::Written(Written::default()),
             Mutation::Prepare(prepare) => {
-                self.promise(context, (prepare, range_state.floor()), &mut acceptor)
+                self.promise(context, prepare, range_state.floor(), &mut acceptor)
             }
             Mutation::Accept(accept) => self.accept(context, accept, &mut acceptor),
             Mutation::Learn(learn) => match refuse_ballot(context, learn.ballot, &acceptor) {
@@ -201,7 +212,8 @@ impl Replica {
     fn promise(
         &self,
         context: RequestContext<'_>,
-        (prepare, floor): (&Prepare, Stamp),
+        prepare: &Prepare,
+        floor: Stamp,
         acceptor: &mut Stored,
     ) -> Answer {
         let over_quota = || super::quota::refuse_prepare(context, prepare, acceptor);
@@ -342,7 +354,8 @@ fn refuse_ballot(
 /// Checks a register's size and checksums, and those of its value if one is given.
 fn admit_register(
     context: RequestContext<'_>,
-    (bucket, key): (u32, &[u8]),
+    bucket: u32,
+    key: &[u8],
     register: &Register,
     value: Option<&Bytes>,
 ) -> Result<(), Refusal> {
@@ -441,7 +454,7 @@ fn shown(
 pub(crate) fn can_read_register(store: &impl Store, storage_key: &Bytes) -> bool {
     let keys = std::slice::from_ref(storage_key);
     let entry = store.read(Family::Records, keys).pop().unwrap_or(Ok(None));
-    let read = show(store, ((None, false), Stamp(0)), storage_key.clone(), entry);
+    let read = show(store, None, false, Stamp(0), storage_key.clone(), entry);
     let (Ok(Answer::Promise(promise)), Some((_, bucket, key))) =
         (read, parse_storage_key(storage_key))
     else {
@@ -457,7 +470,9 @@ pub(crate) fn can_read_register(store: &impl Store, storage_key: &Bytes) -> bool
 /// value, both reads are repeated.
 fn show(
     store: &impl Store,
-    ((value_bytes_max, with_log), floor): ((Option<u32>, bool), Stamp),
+    value_bytes_max: Option<u32>,
+    with_log: bool,
+    floor: Stamp,
     storage_key: Bytes,
     mut entry: Result<Option<Bytes>, StoreError>,
 ) -> Result<Answer, StoreError> {

@@ -133,7 +133,7 @@ impl Evictor {
         let copies = ReplicaSet::of(view, bucket, KeyHash(0)).count().max(1);
         let mut bytes = usage.bytes;
         if bytes > usage.limit_bytes {
-            if self.evict_oversized(local, (bucket, usage), &mut done) {
+            if self.evict_oversized(local, bucket, usage, &mut done) {
                 return done;
             }
             bytes = bytes.min(self.bytes_without_oversized(local, usage.limit_bytes));
@@ -156,7 +156,7 @@ impl Evictor {
             let reads = std::mem::take(reads);
             self.round = Round::Sampling;
             self.choose_victims(&reads, usage);
-            self.evict(local, recency, (bucket, wanted), &mut done);
+            self.evict(local, recency, bucket, wanted, &mut done);
         }
         done
     }
@@ -176,7 +176,8 @@ impl Evictor {
     fn evict_oversized(
         &mut self,
         local: &Local<'_, impl Store>,
-        (bucket, usage): (&Bucket, Usage),
+        bucket: &Bucket,
+        usage: Usage,
         done: &mut Evictions,
     ) -> bool {
         if self.search.ranges.is_empty() {
@@ -316,7 +317,8 @@ impl Evictor {
         &mut self,
         local: &Local<'_, impl Store>,
         recency: &Recency,
-        (bucket, mut wanted): (&Bucket, u64),
+        bucket: &Bucket,
+        mut wanted: u64,
         done: &mut Evictions,
     ) {
         // A small share is sampled again before its victims are used up.

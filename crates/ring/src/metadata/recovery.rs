@@ -133,10 +133,11 @@ impl Recovery {
     pub fn new(
         node: NodeId,
         id: ChangeId,
-        (base, first): (View, u64),
+        start: (View, u64),
         proceed: bool,
         fetched: bool,
     ) -> Self {
+        let (base, first) = start;
         Self {
             node,
             id,

@@ -244,7 +244,8 @@ fn metadata_logs_are_compared_by_generation_number_and_hash() {
 }
 
 /// Builds a bucket command from generated numbers.
-fn command((kind, name, ttl): (u8, u8, u8)) -> BucketCommand {
+fn command(numbers: (u8, u8, u8)) -> BucketCommand {
+    let (kind, name, ttl) = numbers;
     let name = format!("b{name}");
     match kind {
         0 | 1 => BucketCommand::Create(Bucket {

@@ -85,10 +85,11 @@ pub fn follow(
 pub fn follow_uncut(
     view: &View,
     change: ChangeId,
-    (done, handed): (&[u32], &[NodeId]),
+    finished: (&[u32], &[NodeId]),
     missing: Missing<'_>,
     limits: Limits,
 ) -> Result<Option<EpochRecord>, PlanError> {
+    let (done, handed) = finished;
     debug_assert!(missing.lost.is_sorted() && missing.silent.is_sorted());
     debug_assert!(missing.filling.is_sorted());
     let voters = voters::follow(&view.members, &view.tip.keepers, missing.absent);

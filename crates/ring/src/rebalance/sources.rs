@@ -81,7 +81,7 @@ impl<'a> CopyRules<'a> {
     }
 
     /// The most that a next replica reads when a region's list changes between these lengths.
-    pub fn sources<'r>(&self, region: &'r str, (current, next): (usize, usize)) -> Sources<'r> {
+    pub fn sources<'r>(&self, region: &'r str, current: usize, next: usize) -> Sources<'r> {
         if self.has_local_moves && keeps_replicas(current, next) {
             Sources::RegionAndAll(region)
         } else {

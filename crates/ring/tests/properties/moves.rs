@@ -113,7 +113,8 @@ fn planned(plans: &[RegionPlan]) -> BTreeMap<String, Vec<Vec<u32>>> {
 /// replicas that were copied.
 fn run_moves(
     mut present: Vec<Present>,
-    (everybody, members): (&[Candidate], &[Option<Candidate>]),
+    everybody: &[Candidate],
+    members: &[Option<Candidate>],
     spec: &TableSpec,
     mut over: impl FnMut(usize) -> usize,
 ) -> (Vec<Present>, usize) {
@@ -196,8 +197,7 @@ proptest! {
         }
         lists.sort_by(|a, b| a.region.cmp(&b.region));
         let mut over = some_over.into_iter().cycle();
-        let members = (&everybody[..], &members[..]);
-        run_moves(lists, members, &spec(64, lengths.1), |_| over.next().unwrap());
+        run_moves(lists, &everybody[..], &members[..], &spec(64, lengths.1), |_| over.next().unwrap());
     }
 
     #[test]
@@ -217,8 +217,7 @@ proptest! {
         }
         let at_once = rebalance(&present(&before), &members, &spec(256, 3)).unwrap();
         let least = moved(&before[0], &at_once[0]);
-        let members = (&everybody[..], &members[..]);
-        let (_, copied) = run_moves(present(&before), members, &spec(256, 3), |count| count / 3);
+        let (_, copied) = run_moves(present(&before), &everybody[..], &members[..], &spec(256, 3), |count| count / 3);
         prop_assert!(copied as f64 <= 1.05 * least as f64 + 2.0, "{copied} of {least}");
     }
 }
@@ -293,8 +292,13 @@ fn rebalance_copies_at_most_five_percent_more_than_the_minimum() {
             let mut members = some(&everybody);
             members[6..6 + leaves].fill(None);
             let at_once = rebalance(&present(&before), &members, &spec).unwrap();
-            let both = (&everybody[..], &members[..]);
-            let (_, copied) = run_moves(present(&before), both, &spec, |count| count / 3);
+            let (_, copied) = run_moves(
+                present(&before),
+                &everybody[..],
+                &members[..],
+                &spec,
+                |count| count / 3,
+            );
             all_copied += copied;
             all_fewest += fewest(&before[0], &at_once[0], &members);
         }

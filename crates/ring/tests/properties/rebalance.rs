@@ -80,8 +80,14 @@ pub(crate) fn fewest(
         quotas[*replica as usize] += 1;
     }
     let lists: Vec<_> = before.replicas.chunks(before.length).collect();
-    let zones = (&zone_of[..], names.len(), limit);
-    cheapest(&lists, after.length, &quotas, zones) as usize
+    cheapest(
+        &lists,
+        after.length,
+        &quotas,
+        &zone_of[..],
+        names.len(),
+        limit,
+    ) as usize
 }
 
 /// One change of a cluster.

@@ -19,7 +19,7 @@ const LIMITS: Limits = Limits {
     giving: 20,
 };
 
-fn member(id: u64, (capacity, zone, region): (u32, u8, u8)) -> Member {
+fn member(id: u64, capacity: u32, zone: u8, region: u8) -> Member {
     Member {
         id: NodeId(id),
         address: format!("host-{id}:7400"),
@@ -59,7 +59,7 @@ impl Cluster {
     fn bootstrapped() -> Self {
         let first = Member {
             state: MemberState::Active,
-            ..member(1_000, (2, 0, 0))
+            ..member(1_000, 2, 0, 0)
         };
         let plan = Plan {
             cluster: ClusterId([7; 16]),
@@ -311,7 +311,7 @@ impl Cluster {
             OperatorCommand::Join(capacity, zone, region) => {
                 // A new id may sort before or after the existing ones.
                 self.next_id = self.next_id * 48_271 % 2_147_483_647;
-                let member = member(self.next_id, (capacity, zone, region));
+                let member = member(self.next_id, capacity, zone, region);
                 self.change(vec![MemberChange::Joined(member.clone())]);
                 self.change(vec![set(&member, MemberState::Active)]);
             }

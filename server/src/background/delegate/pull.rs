@@ -25,10 +25,9 @@ pub(super) async fn run(
     for &source in &pull.from {
         let failed = |why| unreachable(format!("cannot read the key from node {source}: {why}"));
         let read = question(&view, &pull, source);
-        let answer = ask_one(state, source, (epoch, read), limits()).await;
+        let answer = ask_one(state, source, epoch, read, limits()).await;
         let write = answer.and_then(|answer| repair(&pull, answer));
-        let write = (epoch, write.map_err(failed)?);
-        match ask_one(state, state.node, write, limits()).await {
+        match ask_one(state, state.node, epoch, write.map_err(failed)?, limits()).await {
             Ok(Answer::Written(_)) => {}
             Ok(refused) => return Ok(refused),
             Err(why) => return Err(unreachable(why)),

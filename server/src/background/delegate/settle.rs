@@ -188,7 +188,7 @@ impl Reader<'_> {
             requests.entry(request).or_default().push((at, message));
         }
         for ((node, epoch, _), messages) in requests {
-            sent.spawn(send(Arc::clone(self.state), (node, epoch), messages));
+            sent.spawn(send(Arc::clone(self.state), node, epoch, messages));
         }
     }
 
@@ -215,7 +215,8 @@ impl Reader<'_> {
 
 async fn send(
     state: Arc<State>,
-    (node, epoch): (NodeId, u64),
+    node: NodeId,
+    epoch: u64,
     messages: Vec<(usize, Outgoing)>,
 ) -> Responses {
     let budget_ms = messages.iter().map(|(_, message)| message.budget_ms).max();
@@ -223,7 +224,7 @@ async fn send(
     let bytes_max = codec::request_bytes_max(state.view().value_bytes_max as usize);
     let split = |(at, message): (usize, Outgoing)| ((at, message.attempt), message.operation);
     let (attempts, operations): (Vec<_>, _) = messages.into_iter().map(split).unzip();
-    let responses = match ask_under(&state, node, (epoch, operations), (time, bytes_max)).await {
+    let responses = match ask_under(&state, node, epoch, operations, (time, bytes_max)).await {
         Ok(answers) => answers.into_iter().map(Ok).collect(),
         Err(why) => vec![Err(SendFailure::Unanswered(why)); attempts.len()],
     };

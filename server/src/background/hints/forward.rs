@@ -102,7 +102,7 @@ async fn deliver(state: Arc<State>, request: ForwardRequest) {
     let mut answers = Vec::new();
     if let Some(node) = request.target {
         let operations = request.operations.clone();
-        match ask(&state, node, operations, (STALL, ANSWER_BYTES_MAX)).await {
+        match ask(&state, node, operations, STALL, ANSWER_BYTES_MAX).await {
             Ok(all) => answers = all,
             Err(why) => tracing::debug!(%node, why, "forwarding failed"),
         }

@@ -111,8 +111,14 @@ async fn pack(state: &Arc<State>, target: NodeId) -> Option<HintBatch> {
 async fn send(state: &State, batch: &HintBatch) -> Result<Vec<Answer>, String> {
     let items = batch.items.iter();
     let operations = items.map(|item| item.operation.clone()).collect();
-    let limits = (BATCH_TIMEOUT, ANSWER_BYTES_MAX);
-    ask(state, batch.target, operations, limits).await
+    ask(
+        state,
+        batch.target,
+        operations,
+        BATCH_TIMEOUT,
+        ANSWER_BYTES_MAX,
+    )
+    .await
 }
 
 /// Stores the outcome of a batch, and the changes that were found necessary while packing it.

@@ -348,7 +348,7 @@ pub(in crate::background) async fn ask_peer(
     // A list of the longest keys is a page long, and a fetch ends with one record of any size.
     let record_bytes_max = request_bytes_max(state.view().value_bytes_max as usize);
     let bytes_max = record_bytes_max + 2 * operations.len().min(32) * PAGE_BYTES_MAX as usize;
-    let answers = ask(state, peer, operations, (time, bytes_max)).await;
+    let answers = ask(state, peer, operations, time, bytes_max).await;
     let answers = answers.inspect_err(|why| tracing::debug!(%peer, %why, "a comparison failed"));
     let answers = answers.ok()?;
     let bytes = answers.iter().map(|answer| match answer {

@@ -104,6 +104,6 @@ async fn ask_one(state: &State, replica: NodeId, read: Read) -> Result<Answer, S
     let most = request_bytes_max(state.view().value_bytes_max as usize);
     let operations = vec![Operation::Read(read)];
     let mut answers =
-        crate::background::request::ask(state, replica, operations, (READ_TIMEOUT, most)).await?;
+        crate::background::request::ask(state, replica, operations, READ_TIMEOUT, most).await?;
     answers.pop().ok_or_else(|| "the reply is empty".into())
 }

@@ -98,7 +98,8 @@ impl RocksStore {
     }
 
     /// Whether a quick check proves that a range of disk keys is empty.
-    pub(super) fn is_range_empty(&self, family: Family, (from, until): &(Bytes, Bytes)) -> bool {
+    pub(super) fn is_range_empty(&self, family: Family, token_range: &(Bytes, Bytes)) -> bool {
+        let (from, until) = token_range;
         let mut options = ReadOptions::default();
         options.fill_cache(false);
         options.set_iterate_upper_bound(until.clone());

@@ -210,7 +210,7 @@ impl<'a> Strong<'a> {
                 .map(|id| self.proposal(id).ballot),
             now_ms: state.now_ms(),
         };
-        let proposal = Proposal::new(&self.core, (BUCKET, &KEY), basis, (&turn, &change(request)));
+        let proposal = Proposal::new(&self.core, (BUCKET, &KEY), basis, &turn, &change(request));
         let is_same = |a: &Proposal| {
             (a.ballot, a.verdict, &a.register) == (ballot, proposal.verdict, &proposal.register)
         };
@@ -254,7 +254,7 @@ impl<'a> Strong<'a> {
             Message::Accept(id) => {
                 let mut proposal = self.proposal(id).clone();
                 proposal.complete(VALUE);
-                let accept = proposal.message((BUCKET, &KEY), NodeId(0));
+                let accept = proposal.message(BUCKET, &KEY, NodeId(0));
                 Operation::Accept(Box::new(accept.expect("the value is known")))
             }
         };

@@ -157,7 +157,8 @@ impl Client {
     }
 
     /// Begins an operation, after a check of the time if that is in doubt.
-    fn begin(&mut self, cluster: &mut Cluster, (mode, key): Key) -> Result<OpContext> {
+    fn begin(&mut self, cluster: &mut Cluster, id: Key) -> Result<OpContext> {
+        let (mode, key) = id;
         let call = Call {
             bucket: &mode.to_string(),
             key: key_bytes(key),

@@ -159,7 +159,7 @@ impl Run {
             return Ok(());
         }
         for (node, _) in &decision.removed {
-            self.check_removal((at, controller), &summary, *node)?;
+            self.check_removal(at, controller, &summary, *node)?;
             let is_voter = self.world.view.tip.keepers.contains(node);
             self.seen
                 .insert(if is_voter { "voter_removed" } else { "removed" });

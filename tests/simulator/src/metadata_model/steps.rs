@@ -106,23 +106,23 @@ impl Search<'_> {
             let newest = state.nodes[node].newest;
             if newest != by.base {
                 if driven && self.holds(state, newest, by.base) {
-                    self.send_decided(state, (proposal, node), out);
+                    self.send_decided(state, proposal, node, out);
                 }
                 continue;
             }
             if self.is_sealed(state, node, by.base) {
                 continue;
             }
-            self.prepare(state, (proposal, node), out);
+            self.prepare(state, proposal, node, out);
             let sent = state.proposals[proposal].phase != Phase::Preparing;
             if sent && state.proposals[proposal].value > 0 {
-                self.accept(state, (proposal, node), out);
+                self.accept(state, proposal, node, out);
             }
         }
     }
 
     /// A voter replies with the decided record, and the proposer stores it.
-    fn send_decided(&self, state: &State, (proposal, node): (usize, usize), out: &mut Steps) {
+    fn send_decided(&self, state: &State, proposal: usize, node: usize, out: &mut Steps) {
         let by = self.scenario.proposals[proposal];
         let mut next = state.nodes[node].newest;
         while self.before(state, next) != by.base {
@@ -134,7 +134,7 @@ impl Search<'_> {
         out.push((Step::Decided(proposal as u8, node as u8), after));
     }
 
-    fn prepare(&self, state: &State, (proposal, node): (usize, usize), out: &mut Steps) {
+    fn prepare(&self, state: &State, proposal: usize, node: usize, out: &mut Steps) {
         let mut after = *state;
         let at = &mut after.nodes[node];
         let mut acceptor = at.acceptor();
@@ -159,7 +159,7 @@ impl Search<'_> {
         out.push((step(Answer::Came), after));
     }
 
-    fn accept(&self, state: &State, (proposal, node): (usize, usize), out: &mut Steps) {
+    fn accept(&self, state: &State, proposal: usize, node: usize, out: &mut Steps) {
         let by = self.scenario.proposals[proposal];
         let mut after = *state;
         let value = state.proposals[proposal].value;

@@ -219,7 +219,7 @@ impl Search<'_> {
     fn begin(&self, state: &State, op: usize, out: &mut Steps) {
         let act = &self.acts[op];
         if let Some(before) = act.follows {
-            return self.follow(state, (before, op), out);
+            return self.follow(state, before, op, out);
         }
         // Identical reads begin in index order, since they are interchangeable.
         let twin = op.checked_sub(1).filter(|twin| {
@@ -258,7 +258,7 @@ impl Search<'_> {
     }
 
     /// Begins a change under the ballot that the previous change reserved, in the same epoch.
-    fn follow(&self, state: &State, (before, op): (usize, usize), out: &mut Steps) {
+    fn follow(&self, state: &State, before: usize, op: usize, out: &mut Steps) {
         let first = &state.ops[before];
         let early = self.breaks(Broken::ReservedEarly) && first.phase == Phase::Sending;
         if first.phase != Phase::Over && !early {

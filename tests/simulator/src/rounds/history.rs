@@ -68,7 +68,7 @@ impl History {
     }
 
     /// Records a finished operation.
-    pub fn record(&mut self, client: usize, kind: Kind, (began, ended): (u64, u64), seen: Seen) {
+    pub fn record(&mut self, client: usize, kind: Kind, began: u64, ended: u64, seen: Seen) {
         self.entries.push(Entry {
             client,
             kind,

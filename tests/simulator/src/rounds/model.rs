@@ -352,7 +352,7 @@ impl Model {
             since: at.since,
             now_ms: 0,
         };
-        let mut proposal = Proposal::new(&self.core, AT, basis, (&turn, &change));
+        let mut proposal = Proposal::new(&self.core, AT, basis, &turn, &change);
         // The values match their headers.
         proposal.complete(Default::default());
         let at = &mut state.clients[client];

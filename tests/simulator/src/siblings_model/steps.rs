@@ -50,9 +50,9 @@ impl Search<'_> {
         next.clear();
         for (op, act) in (0..).zip(&self.scenario.acts) {
             if state.ops[usize::from(op)].begun {
-                self.attempt_steps(state, (op, act), next)
+                self.attempt_steps(state, op, act, next)
             } else {
-                self.begin_steps(state, (op, act), next)
+                self.begin_steps(state, op, act, next)
             }
         }
         self.transfer_steps(state, next);
@@ -60,7 +60,7 @@ impl Search<'_> {
         self.floor_steps(state, next);
     }
 
-    fn begin_steps(&self, state: &State, (op, act): (u8, &Act), next: &mut Vec<Step>) {
+    fn begin_steps(&self, state: &State, op: u8, act: &Act, next: &mut Vec<Step>) {
         match act.source {
             Source::Blind => {}
             Source::Read => {
@@ -80,7 +80,7 @@ impl Search<'_> {
         }
     }
 
-    fn attempt_steps(&self, state: &State, (op, act): (u8, &Act), next: &mut Vec<Step>) {
+    fn attempt_steps(&self, state: &State, op: u8, act: &Act, next: &mut Vec<Step>) {
         let all = self.attempts(usize::from(op));
         let last = all.end;
         for index in all {

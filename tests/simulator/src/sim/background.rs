@@ -295,13 +295,14 @@ impl World {
         to: NodeId,
         operations: Vec<Operation>,
     ) {
-        self.ask_peer_within(PEER_TIMEOUT_US, (server, number), to, operations);
+        self.ask_peer_within(PEER_TIMEOUT_US, server, number, to, operations);
     }
 
     pub(crate) fn ask_peer_within(
         &mut self,
         timeout_us: Micros,
-        (server, number): (usize, u64),
+        server: usize,
+        number: u64,
         to: NodeId,
         operations: Vec<Operation>,
     ) {

@@ -83,8 +83,13 @@ impl World {
         let core = &mut self.clients[client].core;
         // Otherwise one large value would suspend shared messages for the rest of so short a run.
         core.batch_backoff.retain(|_| !forgets);
-        let of = (app_call.bucket.name.as_str(), count);
-        let start = core.begin_reads(now, of, Some(alone.level), app_call.timeout_ms)?;
+        let start = core.begin_reads(
+            now,
+            app_call.bucket.name.as_str(),
+            count,
+            Some(alone.level),
+            app_call.timeout_ms,
+        )?;
         let batch = Batched::new(own, to_cancel, |callback| {
             BatchRead::new(start, keys, callback)
         });
@@ -96,7 +101,8 @@ impl World {
         &mut self,
         client: usize,
         app_call: &AppCall,
-        (write, level): (WriteOperation, Level),
+        write: WriteOperation,
+        level: Level,
     ) -> Result<Machine, Error> {
         let (count, own, to_cancel) = self.draw_members();
         let mut writes = Vec::new();

@@ -176,8 +176,14 @@ impl World {
             condition: Wanted::Absent,
             value: Some(value),
         });
-        let who = (u64::MAX - op, self.now_us);
-        let asked = Asked::new(((bucket, 0), false), turn.op, what, who);
+        let asked = Asked::new(
+            (bucket, 0),
+            false,
+            turn.op,
+            what,
+            u64::MAX - op,
+            self.now_us,
+        );
         self.histories.begin(op, asked);
         let checked = self.histories.proposes(op, &accept);
         self.check(checked);
@@ -192,9 +198,9 @@ impl World {
         let (replicas, place) = self.replicas_of_first(SIBLINGS);
         let now_ms = self.true_ms();
         let mut record = Siblings::default();
-        self.assign_dot_before(&mut record, (1, now_ms - GRACE_MS - HOUR_MS));
+        self.assign_dot_before(&mut record, 1, now_ms - GRACE_MS - HOUR_MS);
         record.raise(record.newest());
-        self.assign_dot_before(&mut record, (2, now_ms - HOUR_MS));
+        self.assign_dot_before(&mut record, 2, now_ms - HOUR_MS);
         let (entry, _) = layout::encode(&record, Marks::default());
         for server in replicas {
             let entry = storage::Change::Put(Family::Records, place.clone(), entry.clone());
@@ -204,7 +210,7 @@ impl World {
     }
 
     /// Adds a short value that every replica holds, coordinated by incarnation `start` at `at_ms`.
-    fn assign_dot_before(&mut self, record: &mut Siblings, (start, at_ms): (u8, u64)) {
+    fn assign_dot_before(&mut self, record: &mut Siblings, start: u8, at_ms: u64) {
         let op = self.next_number();
         let key = (SIBLINGS, 0);
         let start = Incarnation([start; 16]);

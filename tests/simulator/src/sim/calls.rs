@@ -120,7 +120,7 @@ impl World {
         match fate.copies.len() {
             0 => self.coverage.hit("network", "request_lost"),
             1 => {}
-            _ => self.record_doubled(&request, (client, call)),
+            _ => self.record_doubled(&request, client, call),
         }
         if fate.spike {
             self.coverage.hit("network", "delay_spike");
@@ -137,7 +137,7 @@ impl World {
         }
     }
 
-    fn record_doubled(&mut self, request: &Request, (client, call): (usize, u64)) {
+    fn record_doubled(&mut self, request: &Request, client: usize, call: u64) {
         self.coverage.hit("network", "request_duplicated");
         let messages = &self.clients[client].calls[&call].messages;
         for (operation, (op, ..)) in request.operations.iter().zip(messages) {
@@ -192,7 +192,9 @@ impl World {
 
     pub(crate) fn reply_arrives(
         &mut self,
-        (client, life, call): (usize, u32, u64),
+        client: usize,
+        life: u32,
+        call: u64,
         bytes: Result<Bytes, Bytes>,
         sent_us: Micros,
     ) {
@@ -241,7 +243,7 @@ impl World {
             let refused: u64 = refused.sum();
             let taken = reply.results.len() as u64 - refused;
             core.peers
-                .record_taken((reply.node, class), (taken, refused), now.mono_ms);
+                .record_taken(reply.node, class, taken, refused, now.mono_ms);
             // The node may have read its clock at any time during the round trip.
             let back_us = self.now_us - sent_us;
             let off_us = back_us.max(took_us - back_us);

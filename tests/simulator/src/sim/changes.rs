@@ -223,7 +223,9 @@ impl World {
 
     pub(crate) fn attempt_answered(
         &mut self,
-        (server, life, attempt): (usize, u32, u64),
+        server: usize,
+        life: u32,
+        attempt: u64,
         question: Question,
         answer: MetadataAnswer,
     ) {

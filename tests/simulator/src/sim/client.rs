@@ -298,7 +298,8 @@ impl Running {
 impl Client {
     /// `in_a_row`: how many consecutive operations choose the same one among equal replicas.
     pub(crate) fn new(
-        (incarnation, in_a_row): (Incarnation, u64),
+        incarnation: Incarnation,
+        in_a_row: u64,
         view: Arc<View>,
         region: usize,
         fault: Fault,

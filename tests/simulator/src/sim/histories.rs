@@ -109,10 +109,12 @@ pub(crate) struct ReadTime {
 
 impl Asked {
     pub(crate) fn new(
-        (key, expires): (KeyId, bool),
+        key: KeyId,
+        expires: bool,
         name: ids::OpId,
         what: What,
-        (process, start_us): (u64, Micros),
+        process: u64,
+        start_us: Micros,
     ) -> Self {
         Self {
             key,
@@ -236,7 +238,7 @@ impl Histories {
                 format!("read {op} shows {head:?} with {value:?}, but {proposed:?} was written");
             return wrong("phantom", why);
         }
-        self.check_end(op, &asked, (&head, done.live), read_time)?;
+        self.check_end(op, &asked, &head, done.live, read_time)?;
         if matches!(asked.what, What::Read { stale: true }) {
             return Ok(());
         }
@@ -298,7 +300,8 @@ impl Histories {
         &self,
         op: u64,
         asked: &Asked,
-        (head, live): (&Head, bool),
+        head: &Head,
+        live: bool,
         read_time: ReadTime,
     ) -> Wrong {
         if !self

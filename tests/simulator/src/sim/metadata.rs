@@ -396,7 +396,7 @@ impl World {
                 life,
                 attempt,
                 question,
-            } if to == server => self.attempt_answered((server, life, attempt), question, answer),
+            } if to == server => self.attempt_answered(server, life, attempt, question, answer),
             Then::Answer {
                 to,
                 life,
@@ -556,7 +556,7 @@ impl World {
                 attempt,
                 question,
                 answer,
-            } => self.attempt_answered((server, life, attempt), question, answer),
+            } => self.attempt_answered(server, life, attempt, question, answer),
             Message::Heartbeat { newest, first } => self.on_heartbeat(server, from, newest, first),
             Message::Want(after) => {
                 let Some(part) = &at.part else { return };
@@ -566,7 +566,7 @@ impl World {
             }
             Message::Deltas(deltas) => self.deltas_arrive(server, deltas),
             Message::Probe(id, asked) => self.ask_metadata(server, &asked, Then::Report(from, id)),
-            Message::Report(id, answer) => self.probe_reply_arrives((server, from), id, answer),
+            Message::Report(id, answer) => self.probe_reply_arrives(server, from, id, answer),
         }
     }
 

@@ -29,7 +29,7 @@ pub fn noticed(hint: u64, fault: Fault, oracles: &[&str]) {
         fault,
         ..Options::default()
     };
-    search(options, (hint, SEEDS), oracles);
+    search(options, hint, SEEDS, oracles);
 }
 
 /// The same as [`noticed`] in runs with membership changes.
@@ -42,7 +42,7 @@ pub fn noticed_among_members(hint: u64, fault: Fault, oracles: &[&str]) {
         elastic: true,
         ..Options::default()
     };
-    search(options, (hint, SEEDS), oracles);
+    search(options, hint, SEEDS, oracles);
 }
 
 /// The same as [`noticed`] in runs with batches.
@@ -55,7 +55,7 @@ pub fn noticed_among_batches(hint: u64, fault: Fault, oracles: &[&str]) {
         batches: true,
         ..Options::default()
     };
-    search(options, (hint, SEEDS), oracles);
+    search(options, hint, SEEDS, oracles);
 }
 
 /// The same as [`noticed`] in runs with anti-entropy, crash recovery and purging.
@@ -68,11 +68,11 @@ pub fn noticed_with_repair(hint: u64, fault: Fault, oracles: &[&str]) {
         repair: true,
         ..Options::default()
     };
-    search(options, (hint, SEEDS), oracles);
+    search(options, hint, SEEDS, oracles);
 }
 
 /// Searches `seeds` seeds, starting at `hint` and wrapping around.
-fn search(options: Options, (hint, seeds): (u64, u64), oracles: &[&str]) {
+fn search(options: Options, hint: u64, seeds: u64, oracles: &[&str]) {
     let fault = options.fault;
     let seed = |turn: u64| (hint + turn) % seeds;
     let next = AtomicU64::new(0);

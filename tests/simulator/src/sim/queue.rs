@@ -27,7 +27,8 @@ impl<T> Queue<T> {
     }
 
     /// Schedules an event at this time. Its number must be unique.
-    pub(crate) fn push(&mut self, (at_us, number): (Micros, u64), thing: T) {
+    pub(crate) fn push(&mut self, at: (Micros, u64), thing: T) {
+        let (at_us, number) = at;
         let place = self.free.pop().unwrap_or(self.things.len());
         match self.things.get_mut(place) {
             Some(free) => *free = Some(thing),

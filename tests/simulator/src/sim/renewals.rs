@@ -34,9 +34,11 @@ impl World {
     /// Some quorum reads are the first step of a touch.
     pub(crate) fn begin_renewal(
         &mut self,
-        (client, op): (usize, u64),
+        client: usize,
+        op: u64,
         app_call: &AppCall,
-        (read, seen): (SiblingsDone, BTreeSet<u64>),
+        read: SiblingsDone,
+        seen: BTreeSet<u64>,
     ) {
         let (_, level) = self.floor_of(client, op);
         let is_due = self.scenario.repair.is_some() && level == Level::Quorum && !self.quiet;

@@ -213,7 +213,7 @@ impl World {
         let timeout_us = self.scenario.repair.map_or(0, |repair| repair.timeout_us);
         for (peer, operations) in requests {
             let number = self.next_number();
-            self.ask_peer_within(timeout_us, (server, number), peer, operations);
+            self.ask_peer_within(timeout_us, server, number, peer, operations);
             let background = &mut self.servers[server].background;
             background.asked.insert(number, asked(peer));
         }

@@ -43,7 +43,7 @@ impl World {
                 self.check(checked);
                 if let Some(version) = shown {
                     let key = (app_call.bucket.number, app_call.key);
-                    self.session_saw(client, key, (version, level));
+                    self.session_saw(client, key, version, level);
                 }
                 self.oracle.read(op, &done, exists, at_ms);
             }
@@ -73,7 +73,7 @@ impl World {
                 let (_, level) = self.floor_of(client, op);
                 let newest = done.superseded.unwrap_or(done.version).max(done.version);
                 let key = (app_call.bucket.number, app_call.key);
-                self.session_saw(client, key, (newest, level));
+                self.session_saw(client, key, newest, level);
                 self.check_order(client, op, &done);
                 self.oracle.written(op, done.version);
             }
@@ -167,7 +167,8 @@ impl World {
     }
 
     /// The epoch that set a key's preference lists in a client's view.
-    pub(crate) fn lists_epoch(&self, client: usize, (bucket, key): KeyId) -> u64 {
+    pub(crate) fn lists_epoch(&self, client: usize, bucket_key: KeyId) -> u64 {
+        let (bucket, key) = bucket_key;
         let view = self.clients[client].core.view();
         let hash = view.hash(bucket, &key_bytes(key));
         let partition = hash.partition(view.table.partitions);

@@ -69,10 +69,12 @@ impl World {
     /// A peer has answered one question of a round.
     pub(crate) fn probe_reply_arrives(
         &mut self,
-        (server, peer): (usize, usize),
-        (number, index): QuestionId,
+        server: usize,
+        peer: usize,
+        id: QuestionId,
         answer: MetadataAnswer,
     ) {
+        let (number, index) = id;
         let part = self.servers[server].part.as_mut();
         let round = part.and_then(|part| part.resync.as_mut());
         let Some(round) = round.filter(|round| round.number == number) else {

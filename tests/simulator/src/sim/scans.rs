@@ -68,7 +68,8 @@ impl World {
         &mut self,
         client: usize,
         start: OpContext,
-        (partition, entries): (u32, u32),
+        partition: u32,
+        entries: u32,
     ) -> Result<Machine, Error> {
         let scan = scan(start, partition, entries)?;
         let scan = if self.heeds_session(client) {
@@ -145,7 +146,7 @@ impl World {
         let made = started.and_then(|start| {
             let name = start.op;
             let deadline_ms = start.deadline_ms;
-            let machine = self.make_scan(client, start, (partition, entries))?;
+            let machine = self.make_scan(client, start, partition, entries)?;
             Ok((machine, name, deadline_ms))
         });
         let (machine, name, deadline_ms) = match made {
@@ -161,7 +162,7 @@ impl World {
         for (number, key) in &scanned {
             let key = (app_call.bucket.number, *key);
             let what = What::Read { stale: false };
-            let asked = Asked::new((key, self.has_ends(key.0)), name, what, (process, now_us));
+            let asked = Asked::new(key, self.has_ends(key.0), name, what, process, now_us);
             self.histories.begin(*number, asked);
         }
         let deadline_us = self.at_mono(client, deadline_ms);
@@ -220,14 +221,15 @@ impl World {
             self.forget_scanned(number);
         }
         if self.scans_in_session(client) {
-            self.give_out((client, op), &app_call, done, &reached);
+            self.give_out(client, op, &app_call, done, &reached);
         }
     }
 
     /// Returns a page's entries for these keys through the client's session.
     fn give_out(
         &mut self,
-        (client, op): (usize, u64),
+        client: usize,
+        op: u64,
         app_call: &AppCall,
         done: ScanDone,
         keys: &[usize],
@@ -252,7 +254,7 @@ impl World {
         for key in keys.iter().copied() {
             let name = key_bytes(key);
             let found = part.iter().find(|found| *key_of(found) == name);
-            self.give_out_key((client, op), app_call, key, found);
+            self.give_out_key(client, op, app_call, key, found);
         }
         let steps = self.steps.entry(client).or_default();
         while !part.is_empty() {
@@ -264,7 +266,8 @@ impl World {
     /// separate read is read through the session.
     fn give_out_key(
         &mut self,
-        (client, op): (usize, u64),
+        client: usize,
+        op: u64,
         app_call: &AppCall,
         key: usize,
         found: Option<&Found>,
@@ -288,7 +291,7 @@ impl World {
         let purged = self.oracle.floor(id.0);
         let checked = match app_call.bucket.mode {
             Mode::Lww => floor.check(op, version, purged),
-            Mode::Siblings => floor.check_siblings(op, (&nothing, &nothing), is_over),
+            Mode::Siblings => floor.check_siblings(op, &nothing, &nothing, is_over),
             // The replicas agree that the key has no value, and do not report the version.
             Mode::Strong if found.is_some() => Ok(()),
             Mode::Strong => floor.check_register(op, Ballot::last_of(purged.0), false),

@@ -142,11 +142,12 @@ pub(crate) struct Parked {
 
 impl Server {
     pub(crate) fn new(
-        (node, start): (NodeId, Incarnation),
+        identity: (NodeId, Incarnation),
         view: Arc<View>,
         skew_ms: i64,
         fault: Fault,
     ) -> Self {
+        let (node, start) = identity;
         #[allow(unused_mut)]
         let mut replica = Replica::new(node, start);
         match fault {
@@ -539,7 +540,7 @@ impl World {
                 let why = format!("node {server} accepted {accept:?}");
                 self.oracle.fail("full", why);
             }
-            self.repair_register(server, (accept.bucket, &accept.key));
+            self.repair_register(server, accept.bucket, &accept.key);
         }
         if let (Mutation::Write(write), Answer::Written(written)) = (mutation, answer) {
             let new = write.source == Source::FirstHand && !write.record.value.is_empty();

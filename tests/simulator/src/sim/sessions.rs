@@ -99,7 +99,8 @@ impl World {
         &mut self,
         client: usize,
         key: KeyId,
-        (version, level): (Version, Level),
+        version: Version,
+        level: Level,
     ) {
         let known = Known::Version(version);
         if self.session_notes(client, key, known, level) {
@@ -112,7 +113,8 @@ impl World {
         &mut self,
         client: usize,
         key: KeyId,
-        (record, level): (&Siblings, Level),
+        record: &Siblings,
+        level: Level,
         news: News,
     ) {
         let known = Known::Siblings(record.bare());
@@ -142,7 +144,8 @@ impl World {
         &mut self,
         client: usize,
         key: KeyId,
-        (version, stale): (Ballot, bool),
+        version: Ballot,
+        stale: bool,
     ) {
         let level = if stale { Level::One } else { Level::Quorum };
         if self.session_notes(client, key, Known::Register(version), level) {
@@ -213,7 +216,8 @@ impl Floor {
     pub(crate) fn check_siblings(
         &self,
         op: u64,
-        (shown, returned): (&BTreeSet<u64>, &BTreeSet<u64>),
+        shown: &BTreeSet<u64>,
+        returned: &BTreeSet<u64>,
         is_over: impl Fn(u64) -> bool,
     ) -> Wrong {
         // An expired value leaves no trace, so a late duplicate may be assigned a new dot. The
@@ -242,7 +246,7 @@ mod tests {
         let puts = |numbers: &[u64]| numbers.iter().copied().collect::<BTreeSet<_>>();
         let shown = puts(shown);
         let returned = puts(returned);
-        let read = floor.check_siblings(3, (&shown, &returned), |_| false);
+        let read = floor.check_siblings(3, &shown, &returned, |_| false);
         read.err().map(|(oracle, _)| oracle)
     }
 

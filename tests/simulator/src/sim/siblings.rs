@@ -35,7 +35,8 @@ pub(crate) struct Memory {
 impl World {
     pub(crate) fn make_of_siblings(
         &mut self,
-        (client, floor): (usize, &Floor),
+        client: usize,
+        floor: &Floor,
         app_call: &AppCall,
         start: OpContext,
         op: u64,
@@ -148,18 +149,18 @@ impl World {
         let returned = causal.numbers(shown.live.iter().copied());
         let over = |put| causal.may_be_gone(put, shown.at_ms + shown.margin_ms);
         let returned = causal.without_returned(&returned, shown.forgets);
-        let checked = floor.check_siblings(op, (&live, &returned), over);
+        let checked = floor.check_siblings(op, &live, &returned, over);
         self.check(checked);
         let news = News::Read {
             known: floor.live,
             live,
         };
-        self.session_saw_siblings(client, key, (&done.record, level), news);
+        self.session_saw_siblings(client, key, &done.record, level, news);
         let checked = self.oracle.causal.read(op, &shown, replicas);
         self.check(checked);
         let context = done.context.clone();
         let seen = self.oracle.causal.seen_by(&all);
-        self.begin_renewal((client, op), &app_call, (done, seen.clone()));
+        self.begin_renewal(client, op, &app_call, done, seen.clone());
         self.remember(key, Memory { context, seen });
     }
 
@@ -184,7 +185,7 @@ impl World {
             stands: Some(op).filter(|op| self.oracle.causal.numbers(&all).contains(op)),
             seen: self.oracle.causal.seen_before(op),
         };
-        self.session_saw_siblings(client, key, (&done.record, level), news);
+        self.session_saw_siblings(client, key, &done.record, level, news);
         self.continue_renewal(client, &app_call, &done.record);
         match done.context {
             Some(context) => {
@@ -215,14 +216,14 @@ impl World {
                 self.follow(&app_call);
                 self.coverage.hit("outcome", "siblings_deleted");
                 self.oracle.causal.written(op);
-                self.session_deleted((client, op), &app_call, &context);
+                self.session_deleted(client, op, &app_call, &context);
             }
             Err(error) => self.siblings_failed(op, &error, &app_call),
         }
     }
 
     /// Records that a session has deleted the values that this context covers.
-    fn session_deleted(&mut self, (client, op): (usize, u64), app_call: &AppCall, context: &Bytes) {
+    fn session_deleted(&mut self, client: usize, op: u64, app_call: &AppCall, context: &Bytes) {
         let key = (app_call.bucket.number, app_call.key);
         let bytes = super::world::key_bytes(app_call.key);
         if let Ok(seen) = Siblings::unseal(key.0, &bytes, context) {
@@ -231,7 +232,7 @@ impl World {
                 stands: None,
                 seen: self.oracle.causal.seen_before(op),
             };
-            self.session_saw_siblings(client, key, (&seen, level), news);
+            self.session_saw_siblings(client, key, &seen, level, news);
         }
     }
 

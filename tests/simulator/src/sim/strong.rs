@@ -217,7 +217,7 @@ impl World {
             timeout_ms: app_call.timeout_ms,
         };
         let started = self.clients[client].core.begin(now, ask.side(), call);
-        let made = started.and_then(|start| self.make_strong(client, &app_call, (op, ask), start));
+        let made = started.and_then(|start| self.make_strong(client, &app_call, op, ask, start));
         match made {
             Ok(running) => {
                 self.coverage.hit("strong call", ask.name());
@@ -231,7 +231,8 @@ impl World {
         &mut self,
         client: usize,
         app_call: &AppCall,
-        (op, ask): (u64, &Ask),
+        op: u64,
+        ask: &Ask,
         start: OpContext,
     ) -> Result<Running, Error> {
         let now = self.client_now(client);
@@ -290,8 +291,7 @@ impl World {
             machine = machine.at_least(known);
         }
         let process = (client as u64) << 32 | u64::from(self.clients[client].life);
-        let who = (process, self.now_us);
-        let asked = Asked::new((key, self.has_ends(key.0)), name, what, who);
+        let asked = Asked::new(key, self.has_ends(key.0), name, what, process, self.now_us);
         self.histories.begin(op, asked);
         let mut running = Running::new(Machine::Strong(machine), app_call, deadline_us);
         running.floor = floor;
@@ -381,7 +381,7 @@ impl World {
         match result {
             Ok(done) => {
                 self.record_done(op, &ask, &done);
-                self.session_goes_on((client, op), &app_call, &ask, &done);
+                self.session_goes_on(client, op, &app_call, &ask, &done);
                 let checked = match (&ask, done.written, &done.resolved) {
                     (Ask::Read { .. } | Ask::Look { .. }, _, _) => {
                         self.histories.read(op, &done, context)
@@ -406,7 +406,8 @@ impl World {
     /// Checks that a session's read is not stale, and records the version that the session saw.
     fn session_goes_on(
         &mut self,
-        (client, op): (usize, u64),
+        client: usize,
+        op: u64,
         app_call: &AppCall,
         ask: &Ask,
         done: &StrongDone,
@@ -428,7 +429,7 @@ impl World {
         }
         if let Some(version) = version {
             let key = (app_call.bucket.number, app_call.key);
-            self.session_saw_register(client, key, (version, done.stale));
+            self.session_saw_register(client, key, version, done.stale);
         }
     }
 
@@ -564,7 +565,7 @@ impl World {
     }
 
     /// Sometimes pushes the state that a replica has just accepted to another one, as repair may.
-    pub(crate) fn repair_register(&mut self, server: usize, (bucket, key): (u32, &Bytes)) {
+    pub(crate) fn repair_register(&mut self, server: usize, bucket: u32, key: &Bytes) {
         if self.quiet || !self.rng.random_bool(self.scenario.repairs) {
             return;
         }

@@ -235,7 +235,7 @@ impl World {
         let made = started.and_then(|start| {
             floor = self.session_floor(client, key, start.hash);
             let deadline_us = self.at_mono(client, start.deadline_ms);
-            let machine = self.make((client, &floor), &app_call, start, op)?;
+            let machine = self.make(client, &floor, &app_call, start, op)?;
             Ok((machine, deadline_us))
         });
         let home = client % self.scenario.regions;
@@ -274,16 +274,17 @@ impl World {
 
     fn make(
         &mut self,
-        (client, floor): (usize, &Floor),
+        client: usize,
+        floor: &Floor,
         app_call: &AppCall,
         start: annulet_coordinator::client::OpContext,
         op: u64,
     ) -> Result<Machine, Error> {
         if let Action::Scan { partition, entries } = app_call.action {
-            return self.make_scan(client, start, (partition, entries));
+            return self.make_scan(client, start, partition, entries);
         }
         if app_call.bucket.mode == Mode::Siblings {
-            return self.make_of_siblings((client, floor), app_call, start, op);
+            return self.make_of_siblings(client, floor, app_call, start, op);
         }
         // As in the client, the calls of a session are not batched.
         let is_batched = self.options.batches && floor.known.is_none();
@@ -333,7 +334,7 @@ impl World {
         };
         match machine? {
             Machine::Write(write) if is_batched => {
-                self.make_batched_write(client, app_call, (write, level))
+                self.make_batched_write(client, app_call, write, level)
             }
             machine => Ok(machine),
         }

@@ -360,7 +360,7 @@ impl World {
                 call,
                 bytes,
                 sent_us,
-            } => self.reply_arrives((client, life, call), bytes, sent_us),
+            } => self.reply_arrives(client, life, call, bytes, sent_us),
             Event::CallFails { client, life, call } => self.call_fails(client, life, call, true),
             Event::CallNotSent { client, life, call } => self.call_fails(client, life, call, false),
             Event::ClientSends { client, life } => self.client_sends(client, life),
@@ -446,8 +446,13 @@ impl World {
         let region = client % self.scenario.regions;
         // Half of the clients choose replicas as real clients do, and half choose on every call.
         let in_a_row = [IN_A_ROW, 1][usize::from(incarnation.0[0] % 2)];
-        let named = (incarnation, in_a_row);
-        let mut born = Client::new(named, Arc::clone(view), region, self.options.fault);
+        let mut born = Client::new(
+            incarnation,
+            in_a_row,
+            Arc::clone(view),
+            region,
+            self.options.fault,
+        );
         let skew = self.scenario.client_skew_ms_max;
         born.set_clocks(
             self.rng.random_range(1..1_000_000),

@@ -62,10 +62,10 @@ fn cases() -> Vec<(&'static str, Vec<Vec<Act>>, u8, u8)> {
 
 fn model(case: usize, broken: Broken) -> Model {
     let (_, clients, rounds, learns) = cases().swap_remove(case);
-    model_of(clients, (rounds, learns), broken)
+    model_of(clients, rounds, learns, broken)
 }
 
-fn model_of(clients: Vec<Vec<Act>>, (rounds, learns): (u8, u8), broken: Broken) -> Model {
+fn model_of(clients: Vec<Vec<Act>>, rounds: u8, learns: u8, broken: Broken) -> Model {
     let mut model = Model::new(clients, broken);
     model.rounds = rounds;
     model.learns = learns;
@@ -123,7 +123,7 @@ mod faults {
             let (_, mut clients, rounds, learns) = cases().swap_remove((hint + turn) % count);
             // The first client is explored last, so it reads after the other has written.
             clients.reverse();
-            let mut model = model_of(clients, (rounds, learns), Broken::Nothing);
+            let mut model = model_of(clients, rounds, learns, Broken::Nothing);
             model.core_mut().fault = Some(fault);
             model.check().is_err()
         });

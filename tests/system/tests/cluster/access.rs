@@ -86,11 +86,13 @@ fn revoke(cluster: &Cluster, name: &str) {
 /// The status and body of one request, made with the certificate `name`. It is sent as a frame if
 /// one can carry it and the node grants the upgrade.
 async fn call(
-    (cluster, node): (&Cluster, usize),
+    at: (&Cluster, usize),
     name: Option<&str>,
-    (method, path): (&str, &str),
+    method: &str,
+    path: &str,
     body: &[u8],
 ) -> (u16, Vec<u8>) {
+    let (cluster, node) = at;
     let frame = match (method, path) {
         ("GET", _) => Some((Kind::Get, path.as_bytes())),
         ("POST", "/v1/ops") => Some((Kind::Ops, body)),
@@ -117,14 +119,7 @@ async fn send(at: (&Cluster, usize), name: &str, operations: Vec<Operation>) -> 
         budget_ms: 20_000,
         operations,
     };
-    match call(
-        at,
-        Some(name),
-        ("POST", "/v1/ops"),
-        &codec::encode(&request),
-    )
-    .await
-    {
+    match call(at, Some(name), "POST", "/v1/ops", &codec::encode(&request)).await {
         (200, body) => Ok(codec::decode_reply(&body).unwrap()),
         (status, _) => Err(status),
     }
@@ -180,8 +175,7 @@ async fn a_revoked_certificate_loses_its_connections_on_every_node(frames: bool)
     cluster.kill(0);
     cluster.restart(0).await;
     for node in 0..3 {
-        let status =
-            async |name| call((&cluster, node), Some(name), ("GET", "/v1/view"), b"").await;
+        let status = async |name| call((&cluster, node), Some(name), "GET", "/v1/view", b"").await;
         until("the node rejects the certificate", async || {
             status("stolen").await.0 == 403
         })

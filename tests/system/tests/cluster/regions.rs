@@ -123,7 +123,8 @@ async fn reads(regions: &Regions, servers: &[usize]) -> Vec<u64> {
 /// second. Such a round is inconclusive.
 async fn until_reads_routed(
     regions: &Regions,
-    (client, level): (&Client, Level),
+    client: &Client,
+    level: Level,
     servers: &[usize],
     is_right: impl Fn(&[u64]) -> bool,
 ) {
@@ -170,19 +171,24 @@ async fn long_tier_local_reads_prefer_the_zone_and_stay_in_the_region() {
     let client = client.await;
     warm_up(&client).await;
     let mut servers: Vec<_> = (0..2 * SERVERS).collect();
-    until_reads_routed(&regions, (&client, Level::One), &servers, |answered| {
+    until_reads_routed(&regions, &client, Level::One, &servers, |answered| {
         answered[1] == READS && has_fan_out(answered, 1) && answered[3..] == [0; SERVERS]
     })
     .await;
-    let local = (&client, Level::LocalQuorum);
-    until_reads_routed(&regions, local, &servers, |answered| {
-        answered[1] == READS && has_fan_out(answered, 2) && answered[3..] == [0; SERVERS]
-    })
+    until_reads_routed(
+        &regions,
+        &client,
+        Level::LocalQuorum,
+        &servers,
+        |answered| {
+            answered[1] == READS && has_fan_out(answered, 2) && answered[3..] == [0; SERVERS]
+        },
+    )
     .await;
     // With the zone's node down, reads fall back to the rest of the region.
     regions.cluster.kill(1);
     servers.remove(1);
-    until_reads_routed(&regions, (&client, Level::One), &servers, |answered| {
+    until_reads_routed(&regions, &client, Level::One, &servers, |answered| {
         has_fan_out(answered, 1) && answered[2..] == [0; SERVERS]
     })
     .await;
@@ -201,7 +207,7 @@ async fn long_tier_configured_location_takes_precedence_over_latency() {
     });
     let in_zone = in_zone.await;
     warm_up(&in_zone).await;
-    until_reads_routed(&regions, (&in_zone, Level::One), &servers, |answered| {
+    until_reads_routed(&regions, &in_zone, Level::One, &servers, |answered| {
         answered[4] == READS && has_fan_out(answered, 1)
     })
     .await;
@@ -212,7 +218,7 @@ async fn long_tier_configured_location_takes_precedence_over_latency() {
     let in_region = in_region.await;
     warm_up(&in_region).await;
     for (level, each) in [(Level::One, 1), (Level::LocalQuorum, 2)] {
-        until_reads_routed(&regions, (&in_region, level), &servers, |answered| {
+        until_reads_routed(&regions, &in_region, level, &servers, |answered| {
             has_fan_out(answered, each) && answered[3..] == [0; SERVERS]
         })
         .await;

@@ -8,10 +8,12 @@ use std::time::Duration;
 
 /// Checks that `call` succeeds as the first call of a client that knows a replaced bucket.
 async fn check<T>(
-    (cluster, admin): (&Cluster, &Client),
-    (old, new): (Mode, Mode),
+    target: (&Cluster, &Client),
+    modes: (Mode, Mode),
     call: impl AsyncFn(Bucket) -> Result<T>,
 ) {
+    let (cluster, admin) = target;
+    let (old, new) = modes;
     let create = async |mode| admin.create_bucket("t", &BucketOptions::new(mode)).await;
     create(old).await.unwrap();
     let client = cluster.client().await;

@@ -279,8 +279,13 @@ impl RedisRows {
         for ((key, length), (_, usage)) in lengths.into_iter().zip(usages) {
             match length.as_count() {
                 Some(length) => {
-                    let sizes = (length, usage.as_count());
-                    let measured = Measured::collection(key, kind, sizes, self.budget_bytes);
+                    let measured = Measured::collection(
+                        key,
+                        kind,
+                        length,
+                        usage.as_count(),
+                        self.budget_bytes,
+                    );
                     self.measured.push_back(measured);
                 }
                 None => self.skip_unreadable(key, &length),

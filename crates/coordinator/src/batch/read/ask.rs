@@ -126,7 +126,7 @@ impl BatchRead {
             // The replicas' order matters only in a joint configuration.
             let mut nodes: Nodes = replicas.all().collect();
             nodes.sort_unstable();
-            let mut find = || self.add_route(core, now, (index, &replicas), &mut unsent);
+            let mut find = || self.add_route(core, now, index, &replicas, &mut unsent);
             let route = match replicas.next {
                 None => routes.entry(nodes).or_insert_with(find).clone(),
                 Some(_) => find(),
@@ -144,8 +144,14 @@ impl BatchRead {
                     0 => Purpose::Values,
                     _ => Purpose::Digests,
                 };
-                let to = (self.routes[route].asked[nth], purpose);
-                let number = self.add(core, now, to, (index, nth), &mut unsent);
+                let number = self.add(
+                    core,
+                    now,
+                    self.routes[route].asked[nth],
+                    purpose,
+                    (index, nth),
+                    &mut unsent,
+                );
                 self.keys[index].questions.push(number as u32);
             }
             last = replicas.next.is_none().then_some((index, replicas.epoch));
@@ -182,7 +188,7 @@ impl BatchRead {
             let Route { order, asked } = &self.routes[key.route];
             let others = order.iter().copied().filter(|node| !asked.contains(node));
             for node in others.collect::<Nodes>() {
-                self.add(core, now, (node, Purpose::Check), (*index, 0), &mut unsent);
+                self.add(core, now, node, Purpose::Check, (*index, 0), &mut unsent);
             }
         }
         if now.mono_ms < self.start.deadline_ms {
@@ -199,8 +205,8 @@ impl BatchRead {
             return;
         };
         let is_quicker = |other: &NodeId| {
-            let nodes = (question.node, *other);
-            core.peers.is_much_slower(Side::Read, nodes, now.mono_ms)
+            core.peers
+                .is_much_slower(Side::Read, question.node, *other, now.mono_ms)
         };
         let replicas = &self.routes[self.keys[*index].route].order;
         if replicas.iter().any(is_quicker) {
@@ -219,11 +225,12 @@ impl BatchRead {
         &mut self,
         core: &mut Core,
         now: Now,
-        (index, replicas): (usize, &ReplicaSet),
+        index: usize,
+        replicas: &ReplicaSet,
         unsent: &mut Unsent,
     ) -> Result<usize> {
         let quorum = self.start.quorum(Side::Read, replicas)?;
-        core.admit(now, &self.start, Class::Read, (&quorum, replicas.all()))?;
+        core.admit(now, &self.start, Class::Read, &quorum, replicas.all())?;
         let (mut order, mut asked): (Nodes, _) = (replicas.all().collect(), Nodes::new());
         core.rank(&self.start.op, &quorum, &mut order, now);
         for node in &order {
@@ -232,7 +239,7 @@ impl BatchRead {
             }
         }
         if let Some(node) = core.take_try(replicas.all(), |node| asked.contains(&node), now) {
-            self.add(core, now, (node, Purpose::Trial), (index, 0), unsent);
+            self.add(core, now, node, Purpose::Trial, (index, 0), unsent);
         }
         self.routes.push(Route { order, asked });
         Ok(self.routes.len() - 1)
@@ -243,10 +250,12 @@ impl BatchRead {
         &mut self,
         core: &Core,
         now: Now,
-        (node, purpose): (NodeId, Purpose),
-        (index, nth): (usize, usize),
+        node: NodeId,
+        purpose: Purpose,
+        position: (usize, usize),
         unsent: &mut Unsent,
     ) -> usize {
+        let (index, nth) = position;
         let epoch = self.start.lists_epoch_at(self.keys[index].hash);
         let is_ahead = core.peers.is_behind(node, epoch);
         let number = *unsent.entry((node, purpose, is_ahead)).or_insert_with(|| {

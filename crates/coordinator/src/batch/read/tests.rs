@@ -35,7 +35,7 @@ fn ranked(mut core: Core) -> Core {
 }
 
 fn gather(mut core: Core, level: Level, keys: Vec<Bytes>) -> Rig<Reads> {
-    let start = core.begin_reads(NOW, ("b", keys.len()), Some(level), TIMEOUT_MS);
+    let start = core.begin_reads(NOW, "b", keys.len(), Some(level), TIMEOUT_MS);
     let gather =
         Collected::new(|callback| BatchRead::new(start.expect("a valid call"), keys, callback));
     Rig::new(core, gather)

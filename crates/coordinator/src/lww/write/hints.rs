@@ -101,9 +101,11 @@ impl Fallbacks {
     pub(super) fn choose(
         &mut self,
         core: &Core,
-        (now, start): (Now, &OpContext),
+        now: Now,
+        start: &OpContext,
         replicas: &Replicas,
-        (replica, record): (NodeId, Offered),
+        replica: NodeId,
+        record: Offered,
     ) -> Option<NodeId> {
         let any = record == Offered::Alone;
         // A full node may still accept a delete, so refusing one counts as a failure.

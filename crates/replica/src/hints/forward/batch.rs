@@ -253,7 +253,7 @@ impl<S: Store> Packer<'_, S> {
         if is_oversized && !self.turn.may_send_oversized {
             return Err(Verdict::Retry);
         }
-        let whole = page::complete((self.store, view), (key.clone(), entry), None);
+        let whole = page::complete(self.store, view, key.clone(), entry, None);
         let record = StreamedEntry::read(bucket.mode, &self.present(whole)?);
         let record = record.map_err(|_| Verdict::Dropped)?;
         let mut operation = record.brings(number, key.slice_ref(name), Source::Handoff);

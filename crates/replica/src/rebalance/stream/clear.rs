@@ -61,7 +61,7 @@ impl RangeClearer {
         // discarded its old records.
         let Part {
             entries, reached, ..
-        } = unreadable::read_on(store, holding, &after, (STEP, STEP_BYTES))?;
+        } = unreadable::read_on(store, holding, &after, STEP, STEP_BYTES)?;
         let covered = |key: &Bytes| {
             let (hash, number, _) = parse_storage_key(key)?;
             Some(holding.covers(view.bucket(number)?, hash))

@@ -99,8 +99,9 @@ impl Holders {
             ranges: ranges.clone(),
         };
         if let Some(asked) = self.asked.get(&own).map(question) {
-            let at = (local.context, view.ordinal());
-            let pending = local.replica.pending(local.store, at, &asked);
+            let pending = local
+                .replica
+                .pending(local.store, local.context, view.ordinal(), &asked);
             self.take(
                 own,
                 local.partitions(),
@@ -148,9 +149,10 @@ impl Holders {
         &self,
         local: &Local<'_, S>,
         compared: &Compared,
-        (closed, grace_ms): (Stamp, u64),
+        wanted: (Stamp, u64),
         findings: &mut Findings,
     ) -> Stamp {
+        let (closed, grace_ms) = wanted;
         let range = compared.range;
         let own = compared.range_state.marks.closed;
         // A majority of the replicas has every acknowledged strong write.

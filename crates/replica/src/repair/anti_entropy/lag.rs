@@ -51,8 +51,8 @@ impl Peers {
         let view = local.context.view;
         let node = local.replica.node;
         let ranges = local.current_ranges();
-        let replicas = ranges
-            .filter_map(|(range, _)| range_state_in((view, local.context.marks), node, range));
+        let replicas =
+            ranges.filter_map(|(range, _)| range_state_in(view, local.context.marks, node, range));
         for (_, replicas) in replicas {
             for peer in scope.peers(node, &replicas).into_iter().flatten() {
                 self.0.entry(peer).or_insert_with(|| Peer {

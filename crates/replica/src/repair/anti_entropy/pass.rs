@@ -7,7 +7,7 @@ use super::pull::{Probe, Pull, Wanted};
 use super::{Action, Findings, Local, Scope};
 use crate::rebalance::stream::PAGE_BYTES;
 use crate::repair::maintenance::{Maintenance, MarkChange, range_state_in};
-use crate::repair::marks::{Marks, RangeState};
+use crate::repair::marks::{LocalRangeState, Marks};
 use crate::repair::proof::Report;
 use crate::rules::{RequestContext, Task};
 use crate::storage::Store;
@@ -29,7 +29,7 @@ const READERS_MAX: usize = 4;
 #[derive(Debug)]
 pub(super) struct Compared {
     pub(super) range: RangeId,
-    pub(super) range_state: RangeState,
+    pub(super) range_state: LocalRangeState,
     pub(super) replicas: ReplicaSet,
     /// The other current replicas in the pass's scope, those of this node's region first.
     pub(super) peers: Vec<(NodeId, Report)>,
@@ -95,7 +95,7 @@ impl Request {
     }
 
     /// Adds as much of a pull as fits. Keys are fetched before more are listed.
-    fn add(&mut self, store: &impl Store, (index, pull): (usize, &mut Pull), may_read: bool) {
+    fn add(&mut self, store: &impl Store, index: usize, pull: &mut Pull, may_read: bool) {
         if !pull.wanted.is_empty() {
             let room = (FETCHED_MAX - self.fetch.len()) * usize::from(may_read);
             self.recovering |= pull.recovering;
@@ -161,7 +161,7 @@ impl Pass {
         let RequestContext { view, marks, .. } = local.context;
         let node = local.replica.node;
         let compared = |range| {
-            let (range_state, replicas) = range_state_in((view, marks), node, range)?;
+            let (range_state, replicas) = range_state_in(view, marks, node, range)?;
             let peers = scope.peers(node, &replicas)?.into_iter();
             let peers = peers.map(|peer| (peer, Report::default())).collect();
             range_state.complete.then_some(Compared {
@@ -222,7 +222,7 @@ impl Pass {
             let mut readers = 0;
             for (index, compared) in self.ranges.iter_mut().enumerate() {
                 let forwarded = self.forwarded.as_ref();
-                compared.advance(local, (findings, peers), self.postpone_ms_max, forwarded);
+                compared.advance(local, findings, peers, self.postpone_ms_max, forwarded);
                 let Some(pull) = &mut compared.pull else {
                     continue;
                 };
@@ -230,7 +230,8 @@ impl Pass {
                 let was_reading = request.reads();
                 request.add(
                     local.store,
-                    (index, pull),
+                    index,
+                    pull,
                     was_reading || readers < READERS_MAX,
                 );
                 readers += usize::from(request.reads() && !was_reading);
@@ -285,7 +286,7 @@ impl Pass {
         for compared in &mut self.ranges {
             let floors = compared.peers.iter().filter_map(|(_, report)| report.state);
             let floor = floors.map(|state| state.floor).max().unwrap_or_default();
-            let RangeState { marks, loss, .. } = compared.range_state;
+            let LocalRangeState { marks, loss, .. } = compared.range_state;
             let is_outrun = floor > marks.merged && !fault!(local.replica, OldRecordsKept);
             if !compared.sets_marks && (is_outrun || marks.stale || loss.is_some()) {
                 // A pull could bring back what the other loop discards for the recovery.
@@ -438,7 +439,8 @@ impl Compared {
     fn advance(
         &mut self,
         local: &Local<'_, impl Store>,
-        (findings, peers): (&Findings, &Peers),
+        findings: &Findings,
+        peers: &Peers,
         postpone_ms_max: u64,
         forwarded: Option<&Forwarded>,
     ) {
@@ -508,7 +510,7 @@ impl Compared {
                     suspects,
                 },
                 RepairAnswer::Fingerprints(theirs),
-            ) => pull.take_parts(local, (token_range, leaves, suspects), &theirs),
+            ) => pull.take_parts(local, token_range, leaves, suspects, &theirs),
             (
                 Probe::List {
                     token_range,
@@ -517,7 +519,7 @@ impl Compared {
                 },
                 RepairAnswer::Listed(listed),
             ) => {
-                pull.take_list(local.takes_values, (token_range, &after, &own), listed);
+                pull.take_list(local.takes_values, token_range, &after, &own, listed);
             }
             _ => pull.abort(),
         });

@@ -180,7 +180,9 @@ impl Pull {
     pub(super) fn take_parts(
         &mut self,
         local: &Local<'_, impl Store>,
-        (token_range, leaves, suspects): (TokenRange, usize, Option<u32>),
+        token_range: TokenRange,
+        leaves: usize,
+        suspects: Option<u32>,
         theirs: &[u64; FANOUT],
     ) {
         let fingerprints = local.fingerprints;
@@ -225,7 +227,9 @@ impl Pull {
     pub(super) fn take_list(
         &mut self,
         takes_values: bool,
-        (token_range, after, own): (TokenRange, &Bytes, &BTreeMap<Bytes, Digest>),
+        token_range: TokenRange,
+        after: &Bytes,
+        own: &BTreeMap<Bytes, Digest>,
         listed: Listed,
     ) {
         for theirs in listed.keys {

@@ -351,7 +351,8 @@ impl Cluster {
         write
     }
 
-    fn read(&self, id: u64, (bucket, key): (u32, &str)) -> Answer {
+    fn read(&self, id: u64, bucket_key: (u32, &str)) -> Answer {
+        let (bucket, key) = bucket_key;
         self.send(id, Operation::Read(Read::new(bucket, text(key))))
     }
 

@@ -136,7 +136,8 @@ impl Round {
     pub(super) fn add(
         &mut self,
         store: &impl Store,
-        (view, own): (&View, NodeId),
+        view: &View,
+        own: NodeId,
         note: &Bytes,
         storage_key: Bytes,
     ) {

@@ -110,7 +110,8 @@ fn rebalance_region(region: &Region, present: &Present, members: usize) -> Regio
         &shares.quotas,
         &before,
         &mut lists,
-        (&mut counts, held),
+        &mut counts,
+        held,
     );
     order::order(region, &shares.quotas, &before, &mut lists, &mut counts);
     fixup::mend(region.length, &shares.quotas, &mut lists, &mut counts);

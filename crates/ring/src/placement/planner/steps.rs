@@ -309,8 +309,11 @@ impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
         let lists = lists.map(|lists| (lists.region.as_str(), lists.list(one.partition)));
         let lists: Vec<_> = lists.collect();
         let own = lists.iter().find(|(region, _)| *region == one.region);
-        let lengths = (own.map_or(0, |(_, list)| list.len()), one.next.len());
-        let sources = self.rules.sources(&one.region, lengths);
+        let sources = self.rules.sources(
+            &one.region,
+            own.map_or(0, |(_, list)| list.len()),
+            one.next.len(),
+        );
         let others = lists.iter().filter(|(region, _)| *region != one.region);
         let mut others = others.flat_map(|(_, list)| *list);
         let is_down = |replica: &u32| (self.status)(*replica) == NodeStatus::Down;

@@ -61,7 +61,9 @@ pub(crate) fn cheapest(
     lists: &[&[u32]],
     length: usize,
     quotas: &[u64],
-    (zone_of, zones, limit): (&[usize], usize, usize),
+    zone_of: &[usize],
+    zones: usize,
+    limit: usize,
 ) -> i64 {
     let members = quotas.len();
     let partitions = lists.len();

@@ -60,7 +60,7 @@ impl Pass<'_> {
         if is_small || counts.newer * 100 < counts.entries * self.percent {
             return false;
         }
-        let sample = self.store.sample(family, (&from, &until), SAMPLE, true);
+        let sample = self.store.sample(family, &from, &until, SAMPLE, true);
         let Ok(sample) = sample else {
             return false;
         };

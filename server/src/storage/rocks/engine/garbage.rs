@@ -109,7 +109,8 @@ impl RocksStore {
     pub(super) fn sample(
         &self,
         family: Family,
-        (from, until): (&[u8], &[u8]),
+        from: &[u8],
+        until: &[u8],
         limit: Limit,
         uncover: bool,
     ) -> Result<Sample, StoreError> {
@@ -159,7 +160,7 @@ impl RocksStore {
         limit: Limit,
         has_ranges: bool,
     ) -> Result<(), StoreError> {
-        let sample = self.sample(family, (&piece.from, &piece.until), limit, true)?;
+        let sample = self.sample(family, &piece.from, &piece.until, limit, true)?;
         let end = sample.end.as_ref().unwrap_or(&piece.until);
         let entries = sample.live + sample.dead;
         if sample.dead > 0 {
@@ -172,7 +173,7 @@ impl RocksStore {
             piece.dead = by_count.max(share(piece.bytes, unexplained, on_disk));
         }
         if has_ranges {
-            let visible = self.sample(family, (&piece.from, end), limit, false)?.live;
+            let visible = self.sample(family, &piece.from, end, limit, false)?.live;
             let covered = sample.live.saturating_sub(visible);
             piece.covered = share(piece.bytes - piece.dead, covered, sample.live);
         }

@@ -47,7 +47,8 @@ impl Run {
 
     pub(super) fn check_removal(
         &self,
-        (at, controller): (usize, &Controller),
+        at: usize,
+        controller: &Controller,
         summary: &ClusterSummary,
         node: NodeId,
     ) -> Result<(), Violation> {

@@ -32,7 +32,7 @@ async fn start_with_certificates(frames: bool) -> Cluster {
     }
     revoke(&cluster, "revoked");
     until("the certificate is refused", async || {
-        let view = call((&cluster, 0), Some("revoked"), ("GET", "/v1/view"), b"");
+        let view = call((&cluster, 0), Some("revoked"), "GET", "/v1/view", b"");
         view.await.0 == 403
     })
     .await;
@@ -79,7 +79,7 @@ async fn every_route_admits_exactly_its_roles(frames: bool) {
         let mut admitted = Vec::new();
         for name in everyone.split(' ') {
             let certificate = Some(name).filter(|name| *name != "anonymous");
-            let (status, _) = call((&cluster, 0), certificate, (method, path), b"").await;
+            let (status, _) = call((&cluster, 0), certificate, method, path, b"").await;
             let is_off = path == "/v1/frames" && !frames;
             assert!(is_off || ![404, 405].contains(&status), "{method} {path}");
             admitted.extend((![401, 403].contains(&status)).then_some(name));
@@ -135,10 +135,15 @@ async fn exactly_the_readers_of_a_bucket_may_poll_for_its_changes(frames: bool) 
             ..ChangePoll::default()
         };
         change(&mut poll);
-        let route = ("POST", "/v1/changes");
-        call((&cluster, 0), Some(name), route, &codec::encode(&poll))
-            .await
-            .0
+        call(
+            (&cluster, 0),
+            Some(name),
+            "POST",
+            "/v1/changes",
+            &codec::encode(&poll),
+        )
+        .await
+        .0
     };
     for (name, _) in CERTIFICATES {
         let is_reader = READERS.split(' ').any(|reader| reader == name);

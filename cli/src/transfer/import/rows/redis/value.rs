@@ -48,7 +48,8 @@ impl Measured {
     pub(super) fn collection(
         key: Bytes,
         kind: Kind,
-        (length, usage): (usize, Option<usize>),
+        length: usize,
+        usage: Option<usize>,
         budget_bytes: usize,
     ) -> Self {
         let entry_bytes = usage.map_or(ENTRY_BYTES_ASSUMED, |bytes| bytes / length.max(1));

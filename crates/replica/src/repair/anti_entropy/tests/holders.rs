@@ -269,12 +269,13 @@ fn large_cluster_cycle_asks_a_bounded_number_of_nodes_and_rotates_ranges() {
 fn a_node_that_lacks_the_epoch_of_the_question_does_not_answer() {
     let cluster = Cluster::new();
     let node = &cluster.nodes[&4];
-    let at = (node.context(&cluster.view, 0), cluster.view.ordinal() + 1);
+    let context = node.context(&cluster.view, 0);
+    let epoch = cluster.view.ordinal() + 1;
     let asked = annulet_protocol::repair::Ranges {
         partitions: 1,
         ranges: Vec::new(),
     };
-    let answer = node.replica.pending(&node.store, at, &asked);
+    let answer = node.replica.pending(&node.store, context, epoch, &asked);
     assert!(matches!(
         answer,
         Err(Refusal {

@@ -40,7 +40,8 @@ pub(super) fn exchange(
     quotas: &[u32],
     before: &[u32],
     lists: &mut [u32],
-    (counts, held): (&mut [u32], Vec<u32>),
+    counts: &mut [u32],
+    held: Vec<u32>,
 ) {
     let mut exchange = Exchange {
         region,
