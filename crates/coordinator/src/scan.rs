@@ -374,7 +374,6 @@ impl ScanOperation {
     }
 }
 
-/// The keys in a page.
 fn page_keys(page: &Page) -> impl Iterator<Item = &Bytes> {
     let entries = page.entries.iter().map(|entry| &entry.key);
     entries.chain(page.keys.iter().map(|key| &key.key))

@@ -61,7 +61,6 @@ pub struct Costs {
 /// The median and the maximum of a figure.
 #[derive(Clone, Copy, Debug)]
 pub struct Spread {
-    /// The median.
     pub median: f64,
     /// The maximum.
     pub most: f64,

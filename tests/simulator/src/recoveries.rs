@@ -104,7 +104,6 @@ pub struct Seen {
     pub settled: usize,
     /// A node received a forced reconfiguration from another node.
     pub joined: usize,
-    /// A node stopped.
     pub stopped: usize,
     /// A recovery fenced nodes and was then interrupted.
     pub interrupted: usize,

@@ -115,7 +115,6 @@ impl Act {
         }
     }
 
-    /// A read.
     pub fn read() -> Self {
         Self {
             kind: Kind::Read,

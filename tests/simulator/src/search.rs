@@ -19,7 +19,6 @@ pub struct Explored {
 /// A trace that violates a property. A breadth-first search finds a shortest one.
 #[derive(Clone, Debug)]
 pub struct Counterexample<V> {
-    /// The violation.
     pub violation: V,
     /// The steps from the initial state.
     pub trace: Vec<String>,

@@ -288,7 +288,6 @@ impl WriteOperation {
         }
     }
 
-    /// Handles the response to a hint.
     fn handle_hint_response(
         &mut self,
         core: &mut Core,

@@ -18,7 +18,6 @@ use bytes::Bytes;
 pub(super) const CLUSTER: ClusterId = ClusterId([0xc1; 16]);
 /// Number of the bucket.
 pub(super) const BUCKET: u32 = 1;
-/// The key.
 pub(super) const KEY: Bytes = Bytes::from_static(b"key");
 
 /// A record of [`KEY`] with its checksums; a tombstone without a value.

@@ -154,7 +154,6 @@ impl Many {
         addresses
     }
 
-    /// Stops a node.
     pub(crate) async fn stop(&mut self, at: usize) {
         let server = self.servers[at].take().unwrap();
         server.stop().await.unwrap();

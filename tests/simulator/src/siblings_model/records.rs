@@ -43,7 +43,6 @@ pub(super) fn now_ms(later: bool) -> u64 {
 /// A put that a node coordinates.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct AssignDot {
-    /// The node's record.
     pub(super) record: Id,
     /// The writer's context.
     pub(super) context: Id,

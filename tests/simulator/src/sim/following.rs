@@ -191,7 +191,6 @@ impl World {
         }
     }
 
-    /// Whether a node is up.
     pub(crate) fn is_up(&self, id: NodeId) -> bool {
         self.servers[self.server_of(id)].state == State::Up
     }

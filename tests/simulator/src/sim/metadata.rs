@@ -423,7 +423,6 @@ impl World {
         }
     }
 
-    /// Installs a view on a node.
     fn install_view_on(&mut self, server: usize, view: Arc<View>) {
         let epoch = view.epoch;
         let now_us = self.now_us;

@@ -534,7 +534,6 @@ const KEYS: [&str; 9] = [
     "key 0", "key 1", "key 2", "key 3", "key 4", "key 5", "key 6", "key 7", "key 8",
 ];
 
-/// The bytes of a key.
 pub(crate) fn key_bytes(key: usize) -> Bytes {
     Bytes::from_static(KEYS[key].as_bytes())
 }

@@ -68,9 +68,7 @@ pub struct Options {
 /// A node's placement. Empty names are omitted from the cluster file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Place {
-    /// Its zone.
     pub zone: String,
-    /// Its region.
     pub region: String,
     /// Its capacity, if that is not the default.
     pub capacity: Option<u32>,

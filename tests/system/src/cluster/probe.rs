@@ -19,7 +19,6 @@ pub const MIB: u64 = 1 << 20;
 pub struct Probe {
     /// The single-node cluster.
     pub cluster: Cluster,
-    /// The client.
     pub client: Client,
     done: Arc<AtomicUsize>,
     stop: Arc<AtomicBool>,
@@ -57,7 +56,6 @@ impl Probe {
         Self { before, ..probe }
     }
 
-    /// The node's address.
     pub fn address(&self) -> String {
         self.cluster.address(0)
     }

@@ -11,9 +11,7 @@ use std::collections::BTreeMap;
 pub enum Item {
     /// An absent field.
     None,
-    /// A flag.
     Flag(bool),
-    /// A number.
     Number(u64),
     /// A name, version or message.
     Text(String),

@@ -26,7 +26,6 @@ pub struct Seed {
     pub decoder: &'static str,
     /// What it is; the name of its file.
     pub name: &'static str,
-    /// The bytes.
     pub bytes: Vec<u8>,
 }
 

@@ -171,7 +171,6 @@ pub fn a_purged_value_reaches_a_future_replica(stage: &mut Stage) -> Step {
     stage.wait(200)
 }
 
-/// A former replica drains a purged value.
 pub fn a_former_replica_drains_a_purged_value(stage: &mut Stage) -> Step {
     stage.strand_purged_value()?;
     stage.cut(&[], &[]);

@@ -110,7 +110,6 @@ pub(super) fn copied(record: &Record) -> Copied {
     }
 }
 
-/// An entry of a page.
 pub(super) fn page_entry(record: &Record, value: Option<Bytes>) -> PageEntry {
     PageEntry {
         key: KEY,
@@ -119,7 +118,6 @@ pub(super) fn page_entry(record: &Record, value: Option<Bytes>) -> PageEntry {
     }
 }
 
-/// A key of a page.
 pub(super) fn page_key(absent: Option<u64>) -> PageKey {
     PageKey { key: KEY, absent }
 }
