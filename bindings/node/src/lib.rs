@@ -8,7 +8,7 @@
 //! - [`client`], [`bucket`], [`lock`], [`watch`]: handles, whose methods start operations
 //! - [`merges`]: counters and sets for the built-in merges
 //! - [`port`]: tracks running operations, and delivers their results to the event loop in batches
-//! - [`values`]: encodes results into a [`parcel`]
+//! - [`values`]: encodes results into a [`result_buffer`]
 
 /// For Rust's allocations only; the JavaScript engine keeps its own allocator.
 #[global_allocator]

@@ -1,5 +1,5 @@
 //! Tracks running operations and delivers their results to one thread's event loop. Client threads
-//! append results to a parcel and wake the loop, which takes them in one batch.
+//! append results to a buffer and wake the loop, which takes them in one batch.
 
 use crate::result_buffer::ResultBuffer;
 use crate::values::Encode;

@@ -14,7 +14,7 @@ const OWN_BUFFER_BYTES_MIN: usize = 4 << 10;
 /// The alignment of shorter values, so that JavaScript can view them as any typed array.
 const ALIGNMENT: usize = 8;
 
-/// A native handle, which becomes a JavaScript object when the parcel is delivered.
+/// A native handle, which becomes a JavaScript object when the buffer is delivered.
 type Handle = Box<dyn for<'env> FnOnce(&'env Env) -> Result<Unknown<'env>> + Send>;
 
 /// The source of the decoders at build time. `native.cjs` refuses a module that was built with

@@ -10,7 +10,7 @@ pub(crate) trait Encode: Send + 'static {
     fn encode_into(self, buffer: &mut ResultBuffer);
 }
 
-/// Encodes the result of a synchronous call as its own parcel.
+/// Encodes the result of a synchronous call in its own result buffer.
 pub(crate) fn encoded<T: Encode>(env: &Env, value: T) -> Result<Vec<Unknown<'_>>> {
     let mut buffer = ResultBuffer::default();
     value.encode_into(&mut buffer);

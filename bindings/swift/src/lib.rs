@@ -10,7 +10,7 @@
 //! - [`merges`]: counters and sets for the built-in merges
 //! - [`steps`]: multi-step operations
 //! - [`token`][]: cancellation
-//! - [`given`], [`values`]: conversion of options and results
+//! - [`options`], [`values`]: conversion of options and results
 
 uniffi::setup_scaffolding!("annulet");
 

@@ -362,7 +362,7 @@ impl<C: Coordinator> Coordinator for Batch<C> {
         machine.is_some_and(|machine| machine.awaits(node, attempt))
     }
 
-    /// Only parts that already have their result are hurried.
+    /// Notifies only the parts that already have their result.
     fn on_closing(&mut self, core: &mut Core, now: Now) -> Effects<Self::Done> {
         let is_behind = |part: &Part<C>| part.has_result && !part.is_finished;
         self.call_each(is_behind, |part| part.on_closing(core, now))

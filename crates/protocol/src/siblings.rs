@@ -9,7 +9,6 @@
 //! | term | meaning |
 //! |---|---|
 //! | dot | an actor and a timestamp, which increases for each actor |
-//! | mint | to assign a dot to a value |
 //! | known | a dot at or below `base`, or at or below its actor's entry in the vector |
 //! | sibling | one operation's value with its dots, usually one |
 //! | context | a record without values, which a reader passes to its next write |

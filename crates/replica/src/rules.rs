@@ -204,7 +204,7 @@ struct Admitted<'a> {
 }
 
 impl Admitted<'_> {
-    /// This node's standing at the key.
+    /// This node's state of the key's range.
     fn range_state(&self, replica: &Replica, context: RequestContext<'_>) -> LocalRangeState {
         let of_task = || replica.range_state_at(context, &self.storage_key);
         self.place.map_or_else(of_task, |place| place.range_state)

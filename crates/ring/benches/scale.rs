@@ -7,7 +7,7 @@
 //!
 //! The second table covers the view: its encoded and in-memory size, the time to look up a key's
 //! replicas beside one bare read of an equally large table, and the time to apply an epoch. It also
-//! shows the number and size of the epochs of one join, from admission until the node owns its
+//! shows the number and size of the epochs of one join, from admission until the node holds its
 //! share. These are planned as by a metadata voter that has not yet heard from any node.
 //!
 //! The last table compares each target for the largest size with its measurement. A missed target

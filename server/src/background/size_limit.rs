@@ -1,5 +1,5 @@
 //! Measures the buckets that have a size limit, publishes full quotas, and sends evictions.
-//! `annulet_replica::capacity` decides; this module supplies timers and connections.
+//! `annulet_replica::size_limit` decides; this module supplies timers and connections.
 //!
 //! # Layout
 //! - this file: the task, and the eviction writes

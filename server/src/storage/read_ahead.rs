@@ -14,7 +14,7 @@ use quick_cache::DefaultHashBuilder;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-/// A read-ahead that falls behind by more changed keys is given up.
+/// A read-ahead that falls behind by more changed keys is abandoned.
 const CHANGED_MAX: usize = 1 << 17;
 
 type Key = (Family, Bytes);

@@ -1,4 +1,4 @@
-//! Generates the Swift glue code from the native library: `annulet-swift-generator LIBRARY FOLDER
+//! Generates the Swift glue code from the native library: `annulet-swift-generator LIBRARY DIR
 //! --swift-sources`. This is a separate crate so that the library does not depend on the code
 //! generator.
 

@@ -41,7 +41,7 @@ pub(crate) struct SavedBucket {
     pub(crate) chunks: Vec<Chunk>,
 }
 
-/// A bucket's policy, apart from the wire type so that the two formats can evolve separately.
+/// A bucket's policy. It is distinct from the wire type, so that the formats can evolve separately.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Policy {
     pub(crate) name: String,

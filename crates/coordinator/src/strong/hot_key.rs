@@ -16,7 +16,7 @@ use annulet_protocol::ballot::Ballot;
 const WAIT_MS: u64 = 4;
 /// It is also at most this fraction of the time that is left, which favours older increments.
 const WAITS_LEFT: u64 = 8;
-/// A round that has not left its prepare phase after this many milliseconds was given up.
+/// A round that has not left its prepare phase after this many milliseconds was abandoned.
 const ABANDONED_MS: u64 = 40;
 /// The reads that may leave an increment's outcome open before it runs a round to decide it.
 const OPEN_READS_MAX: u32 = 6;

@@ -15,7 +15,7 @@ pub struct RegionTable {
     pub region: String,
     /// The length of the longest list.
     pub length: u8,
-    /// The size of an entry in `owners`: 2 bytes, or 3 with more than 65,535 members.
+    /// The size of an entry in `replicas`: 2 bytes, or 3 with more than 65,535 members.
     place_bytes: u8,
     /// The lists in partition order. Each entry is a little-endian index into the view's members,
     /// or all ones for [`NOBODY`].

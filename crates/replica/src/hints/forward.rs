@@ -14,7 +14,7 @@
 //!
 //! # Layout
 //! - this file: which destination is served next, and the reports on the queues
-//! - `route`: one destination's window, and the hints that have stepped aside
+//! - `route`: one destination's window, and its deferred hints
 //! - `batch`: reads the records, and groups them into requests; `outcome`: interprets a reply
 //! - [`queue`]: the storage format
 

@@ -328,7 +328,7 @@ impl Streamer {
         !is_near(job) && same_range.any(|(other, p)| is_awaited(other) && is_advancing(p))
     }
 
-    /// Whether a source was given up, and has failed since. No stream waits for it.
+    /// Whether a source is marked lost, and has failed since. No stream waits for it.
     fn is_gone(&self, source: NodeId) -> bool {
         self.lost.contains(&source) && self.failing.contains(&source)
     }

@@ -2,7 +2,7 @@
 //!
 //! A view has no history, so each replica of a partition records the nodes that lose it, in the
 //! batch that makes the view durable. A future replica [inherits](super::inheritance) the entries.
-//! An entry is deleted once its node has drained, has left, or is given up.
+//! An entry is deleted once its node has drained, has left, or is marked lost.
 //!
 //! An entry's key is two tag bytes, the first and last position, the node and the epoch (8 bytes
 //! each). Its value is empty.

@@ -155,7 +155,7 @@ impl Maintenance {
     }
 }
 
-/// The standing of a node in a range. `None`: it is neither a current nor a future replica.
+/// A node's state of a range. `None`: it is neither a current nor a future replica.
 pub(crate) fn range_state_in(
     view: &View,
     marks: &RangeMarks,

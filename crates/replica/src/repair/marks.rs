@@ -167,7 +167,7 @@ impl RangeMarks {
         numbers.fold(0, u64::wrapping_add)
     }
 
-    /// The standing of `node`, which is among `replicas`, at a position of a bucket.
+    /// The range state of `node`, which is among `replicas`, at a position of a bucket.
     pub fn range_state(
         &self,
         view: &View,

@@ -18,7 +18,7 @@ use annulet_ring::placement::replicas::ReplicaSet;
 pub(super) struct KeyLocation<'a> {
     pub(super) bucket: &'a Bucket,
     pub(super) hash: KeyHash,
-    /// This node's standing there. The default where it only stores hints.
+    /// This node's state of the range. The default where it only stores hints.
     pub(super) range_state: LocalRangeState,
 }
 
@@ -52,7 +52,7 @@ impl Replica {
         }
     }
 
-    /// Checks that this node replicates a position and is ready to, and adds its standing there.
+    /// Checks that this node replicates a position and is ready to, and adds its range state.
     pub(super) fn stand<'a>(
         &self,
         context: RequestContext<'a>,
@@ -96,7 +96,7 @@ impl Replica {
         place.range_state.loss.is_some() && context.view.evicts(place.bucket.number)
     }
 
-    /// This node's standing at a storage key. The default if it does not replicate the key.
+    /// This node's range state at a storage key. The default if it does not replicate the key.
     pub(super) fn range_state_at(
         &self,
         context: RequestContext<'_>,

@@ -3,9 +3,9 @@
 //! | rule | where |
 //! |---|---|
 //! | client input matches the key, is intact, and is not far ahead | `admit_*`, `refuse_incoming` |
-//! | a replica assigns dots, or a fallback node for its hint | `mint` |
+//! | a replica assigns dots, or a fallback node for its hint | `assign_dot` |
 //! | an actor is never reused on a record that may have lost its writes | `Marks::tenure` |
-//! | expired siblings do not block writes | `mint` |
+//! | expired siblings do not block writes | `assign_dot` |
 //! | a merge drops nothing that its writer has not seen | `Siblings::merge` |
 
 use super::draft::{Draft, Held};
@@ -35,7 +35,7 @@ struct Incoming<'a> {
     source: Source,
     /// Whether it adds values, and so needs disk space.
     adds: bool,
-    /// This node's standing at the key. `None`: it stores a hint.
+    /// This node's state of the key's range. `None`: it stores a hint.
     range_state: Option<LocalRangeState>,
 }
 
@@ -183,7 +183,7 @@ impl Replica {
                 assigned(assign, &after.record)
             }
             Mutation::Merge(merge) => {
-                // In an `async` bucket, a crash can make a replica lose a value that it minted.
+                // In an `async` bucket, a crash can make a replica lose a dot that it assigned.
                 let is_durable = admitted.place.is_some_and(|place| self.is_durable(place));
                 let tenure = is_durable.then(|| lists_epoch(context, admitted));
                 match self.absorb(

@@ -1,12 +1,12 @@
 //! Tests of the replica rules on node 1 of a two-node cluster:
 //!
 //! ```text
-//! bucket 1  lww, group     owners 1, 2
-//! bucket 2  lww, async     owners 1, 2
-//! bucket 3  siblings       owners 1, 2
-//! bucket 4  lww, group     owner 1 of one half of the ring, 2 of the other
-//! bucket 5  siblings       owner 1 of one half of the ring, 2 of the other
-//! bucket 6  strong         owners 1, 2
+//! bucket 1  lww, group     replicas 1, 2
+//! bucket 2  lww, async     replicas 1, 2
+//! bucket 3  siblings       replicas 1, 2
+//! bucket 4  lww, group     replica 1 for one half of the ring, 2 for the other
+//! bucket 5  siblings       replica 1 for one half of the ring, 2 for the other
+//! bucket 6  strong         replicas 1, 2
 //! view of epoch 7, whose table is of epoch 5
 //! ```
 

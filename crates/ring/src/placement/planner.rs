@@ -99,7 +99,7 @@ pub struct RegionPlan {
     pub region: String,
     /// Replicas per list: the requested length, or the region's number of nodes if that is less.
     pub length: usize,
-    /// One list per partition: `owners[p * length + i]` is the member index of replica `i` of
+    /// One list per partition: `replicas[p * length + i]` is the member index of replica `i` of
     /// partition `p`.
     pub replicas: Vec<u32>,
     /// The members whose capacity the constraints leave partly idle, in member order.

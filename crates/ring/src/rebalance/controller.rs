@@ -546,7 +546,7 @@ fn replicas_moved(view: &View, record: &EpochRecord) -> BTreeSet<NodeId> {
             replicas.extend(comes.map(|member| member.id));
         }
     }
-    // No move waits for a node that was given up, so neither does its start.
+    // No move waits for a node that is marked lost, so neither does its start.
     replicas.retain(|node| {
         view.member(*node)
             .is_none_or(|m| m.state != MemberState::Lost)

@@ -48,7 +48,7 @@ impl fmt::Display for Hold {
 /// Why `old` must not be replaced yet, if so. `silent` is the decommissioning members that do not
 /// answer. An active member that is merely down still has its copies.
 pub fn hold(view: &View, old: NodeId, silent: &[NodeId]) -> Option<Hold> {
-    // An operator has already given up a member that is leaving.
+    // An operator has already chosen to remove a member that is leaving.
     view.member(old).filter(|old| !old.state.is_to_go())?;
     let mut gone = displaced(view);
     gone.extend(silent);

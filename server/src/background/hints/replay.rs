@@ -62,7 +62,7 @@ pub(crate) async fn run(state: &Arc<State>) {
 }
 
 /// Delivers batches to one replica until none is due. A batch counts as in flight from `pack` to
-/// `settle`.
+/// `store_outcome`.
 async fn deliver(state: &Arc<State>, mut batch: HintBatch) {
     loop {
         let answers = match send(state, &batch).await {

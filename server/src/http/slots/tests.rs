@@ -5,7 +5,7 @@ fn slots(most: usize) -> Arc<Slots> {
     Slots::new(most, Arc::new(Metrics::new()))
 }
 
-/// Takes a connection slot that was last used at `used_ms` on the room's clock.
+/// Takes a connection slot that was last used at `used_ms` on the clock of `slots`.
 async fn slot_last_used(slots: &Arc<Slots>, used_ms: u64) -> Slot {
     let slot = slots.slot().await;
     let mut listed = slots.lock();

@@ -11,7 +11,7 @@
 //! - [`upgraded`]: raw frames on an upgraded connection
 //! - [`machine`]: memory and descriptors of processes; [`standstill`]: machine stalls
 //! - [`root`]: skipping the tests that need root
-//! - [`scene`]: a node under hostile load
+//! - [`probe`]: a node under hostile load
 
 pub mod calls;
 pub mod checks;

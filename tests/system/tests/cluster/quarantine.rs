@@ -151,7 +151,7 @@ impl Fixture {
         })
     }
 
-    /// A value as a fallback node mints it.
+    /// A value whose dot a fallback node has assigned.
     fn sibling(&self, key: &str, ms: u64, value: &'static str, expiry: Option<u64>) -> Siblings {
         let bucket = self.number(SIBLINGS);
         let stamp = Stamp::at(ms);
@@ -407,7 +407,7 @@ async fn late_siblings_are_applied_once_beside_newer_values_and_harmless_ones_ar
     it.send(0, vec![it.merge(&cart, &kept.merge(&replaced), &[])])
         .await;
     bucket.put_with(&cart, "newer", &all).await.unwrap();
-    // A replica mints this value, and its delete is purged.
+    // A replica assigns this value's dot, and its delete is purged.
     bucket.put_with(&overwritten, "gone", &all).await.unwrap();
     let assigned = it.stored(&overwritten).await;
     bucket.delete_with(&overwritten, &all).await.unwrap();

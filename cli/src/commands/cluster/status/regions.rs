@@ -56,7 +56,7 @@ pub(crate) fn add_json(status: &mut Value, view: &View, summary: &ClusterSummary
     status["controllers"] = controllers.collect();
 }
 
-/// One for each region, if there are several. Nodes and regions that were given up do not count.
+/// One for each region, if there are several. Nodes and regions that are marked lost do not count.
 fn backlogs<'a>(view: &'a View, summary: &ClusterSummary) -> Vec<Backlog<'a>> {
     let members = || view.members.iter().filter(|m| m.state != MemberState::Lost);
     let backlog = |region: &'a str| {

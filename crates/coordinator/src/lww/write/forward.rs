@@ -54,7 +54,7 @@ impl WriteOperation {
             return;
         }
         self.replicas.retain(|node| local.contains(node));
-        // A future replica may not be ready, and the minter of a sibling is not sent the record.
+        // A future replica may not be ready, and a sibling's dot assigner is not sent the record.
         let current = local.regions.iter().flat_map(|list| &list.nodes).copied();
         let mut asked: Nodes = current
             .filter(|node| !self.replicas.is_done(*node))

@@ -28,7 +28,7 @@ const BUSY_REQUESTS: usize = 4;
 #[derive(Clone, Debug)]
 pub struct Turn {
     pub(super) destination: Destination,
-    /// The hints that had stepped aside, and go first.
+    /// The deferred hints that are due. They go first.
     pub(super) again: Vec<Hint>,
     /// The timestamp from which stored hints follow, and the keys of those that are in memory.
     pub(super) from: Option<Stamp>,

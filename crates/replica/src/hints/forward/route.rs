@@ -1,6 +1,6 @@
 //! One destination's queue, as far as it is in memory.
 //!
-//! Stored hints are read oldest first, as the [`Window`] makes room. A hint *steps aside* if its
+//! Stored hints are read oldest first, as the [`Window`] makes room. A hint is *deferred* if its
 //! record has failed or is oversized, and the later ones pass it. One oversized record is in flight
 //! at a time, outside the window.
 
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 /// The most hints in memory. While requests fail, no more are read beyond the second number.
 const HINTS_MAX: usize = 8_192;
 const FAILING_HINTS_MAX: usize = 256;
-/// While requests fail, a turn takes this many stored hints, and as many that have stepped aside.
+/// While requests fail, a turn takes this many stored hints, and as many deferred ones.
 const PROBE_HINTS: usize = 4;
 /// The fewest hints that a turn reads from the store.
 const SLICE_MIN: usize = 256;
@@ -38,7 +38,7 @@ pub(super) struct Route {
     unread: Option<Stamp>,
     /// Set during a turn: the timestamp from which it reads, and the bytes that it may.
     reading: Option<(Option<Stamp>, usize)>,
-    /// The hints that have stepped aside, by key, which is oldest first.
+    /// The deferred hints, by key, which is oldest first.
     deferred: BTreeMap<Bytes, Hint>,
     /// When the first of them can be sent.
     deferred_due_ms: Option<u64>,
@@ -151,7 +151,7 @@ impl Route {
         }
     }
 
-    /// The hints that have stepped aside and are sent now, least recently tried first.
+    /// The deferred hints that are sent now, least recently tried first.
     fn due_deferred(&self, room: usize, count_max: usize, now_ms: u64) -> Vec<Bytes> {
         let mut due: Vec<_> = self
             .deferred
@@ -193,7 +193,7 @@ impl Route {
         if batch.error.is_some() {
             self.fail(now_ms);
         } else if is_all_unsent && !requests.is_empty() && !batch.drops {
-            // Nothing waits for an answer, as when the region was given up.
+            // Nothing waits for an answer, as when the region is marked lost.
             self.failures = 0;
         }
         if !batch.drops {

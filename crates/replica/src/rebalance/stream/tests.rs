@@ -172,7 +172,7 @@ impl Cluster {
         count
     }
 
-    /// Streams all ranges that the node is to own. Returns the number of entries received.
+    /// Streams all ranges that the node gains. Returns the number of entries received.
     fn copy(&self, copier: &mut Streamer, server: usize) -> usize {
         copier.follow(&self.view, NodeId(server as u64));
         let mut count = 0;

@@ -12,7 +12,7 @@ fn foreign(rig: &Rig) -> String {
     key_of(rig, NodeId(2), 0)
 }
 
-/// The n-th key of bucket 4 whose replica is `owner`.
+/// The n-th key of bucket 4 that is stored on `replica`.
 fn key_of(rig: &Rig, replica: NodeId, n: usize) -> String {
     let bucket = rig.view.bucket(NARROW).unwrap();
     let owned = |key: &String| {

@@ -1,4 +1,4 @@
-//! Tests of paged token range scans. Node 1 owns both partitions of bucket 1 and half of bucket 4.
+//! Tests of paged token range scans. Node 1 has both partitions of bucket 1 and half of bucket 4.
 
 use super::*;
 use annulet_protocol::limits::PAGE_ENTRIES_MAX;

@@ -38,7 +38,7 @@ fn index(view: &View, id: u64) -> u32 {
     view.place(NodeId(id)).unwrap_or(view.members.len()) as u32
 }
 
-/// The step from a partition's preference list in `region` to `owners`.
+/// The step from a partition's preference list in `region` to `replicas`.
 fn between(view: &View, region: &str, partition: u32, replicas: &[u64]) -> Option<Step> {
     let mut tables = view.table.regions.iter();
     let table = tables.find(|table| table.region == region);
@@ -98,7 +98,7 @@ fn why(result: Result<View, ApplyError>) -> String {
     }
 }
 
-/// A view of four nodes, of which the second owns nothing yet, and the list of partition 0.
+/// A view of four nodes, of which the second has no partition yet, and the list of partition 0.
 fn grown() -> (View, Vec<u64>) {
     let view = first_of(&[10, 30, 40]);
     let view = members(&view, &[MemberChange::Joined(newcomer(20))]).unwrap();

@@ -28,7 +28,7 @@ pub struct Present {
     pub region: String,
     /// Replicas per list, 1 to [`MAX_LIST_LENGTH`](super::MAX_LIST_LENGTH).
     pub length: usize,
-    /// One list per partition: `owners[p * length + i]` is the member index of replica `i` of
+    /// One list per partition: `replicas[p * length + i]` is the member index of replica `i` of
     /// partition `p`. Shorter lists are padded with `u32::MAX`. The number of partitions is a power
     /// of two.
     pub replicas: Vec<u32>,

@@ -214,7 +214,7 @@ pub fn moves<Z: PartialEq>(
     }
     let planned = |lists: &&Present| wanted.iter().any(|plan| plan.region == lists.region);
     for lists in present.iter().filter(|lists| !planned(lists)) {
-        // Nobody is left in the region: its lists end.
+        // The region has no node left, so its lists are removed.
         let partitions = lists.replicas.len() / lists.length.max(1);
         for partition in 0..partitions as u32 {
             let have = lists.list(partition);
@@ -242,8 +242,7 @@ pub fn moves<Z: PartialEq>(
     chosen
 }
 
-/// Drops the moves that cannot start now. A move that is held up starts only if it leaves room for
-/// others.
+/// Drops the moves that cannot start now. A blocked move starts only if it leaves room for others.
 ///
 /// The planned order within the lists assumes that all replicas move. While some cannot, each new
 /// plan may reverse the previous one's reordering, so no list is reordered until they can.

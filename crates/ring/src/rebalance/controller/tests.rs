@@ -53,7 +53,7 @@ fn after(view: &View, record: &EpochRecord) -> Arc<View> {
     Arc::new(apply(view, record).unwrap())
 }
 
-/// The view in which the new node has joined and owns nothing yet.
+/// The view in which the new node has joined and has no partition yet.
 fn joined() -> Arc<View> {
     let view = first(3);
     let record = propose_join(&view, ChangeId::default(), &member(NEW_NODE.0), None);

@@ -1,8 +1,8 @@
-//! The fewest replicas that can move, by a minimum-cost flow: an oracle that shares no thought with
-//! the planner, and is far too slow for anything but tests.
+//! The fewest replicas that can move, by a minimum-cost flow. This oracle is independent of the
+//! planner, and too slow for anything but tests.
 //!
 //! Each node sends as many units as its quota, through its zone's place in a partition, to that
-//! partition; a unit costs one where the node does not stand in that partition's list yet.
+//! partition; a unit costs one where the node is not in that partition's list yet.
 
 use std::collections::VecDeque;
 
@@ -12,7 +12,7 @@ struct Arc {
     cost: i64,
 }
 
-/// A flow network; arc `i ^ 1` is the way back of arc `i`.
+/// A flow network; arc `i ^ 1` is the reverse of arc `i`.
 struct Network {
     arcs: Vec<Arc>,
     out: Vec<Vec<usize>>,
@@ -34,7 +34,7 @@ impl Network {
         }
     }
 
-    /// The cheapest way to the sink, by Bellman and Ford: its cost, and the arcs backwards.
+    /// The cheapest path to the sink, by Bellman-Ford: its cost, and its arcs in reverse order.
     fn way(&self, source: usize, sink: usize) -> Option<(i64, Vec<usize>)> {
         let mut cost = vec![i64::MAX; self.out.len()];
         let mut came = vec![None; self.out.len()];

@@ -18,7 +18,7 @@ fn op(sequence: u64) -> OpId {
     }
 }
 
-/// Streams all ranges that node 4 is to own.
+/// Streams all ranges that node 4 gains.
 fn copy_all(cluster: &Cluster) {
     let mut copier = Streamer::default();
     cluster.copy(&mut copier, 4);
