@@ -46,7 +46,7 @@ const PROBES_AT_ONCE: usize = 512;
 /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
 /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
 /// let profiles = client.bucket("default");
-/// // A client takes any number of calls at a time, and so does each of its clones.
+/// // A client and its clones accept any number of concurrent calls.
 /// let same = client.clone().bucket("default");
 /// tokio::try_join!(profiles.put("client:1", "Ada"), same.put("client:2", "Grace"))?;
 /// assert!(profiles.exists("client:1").await? && profiles.exists("client:2").await?);
@@ -303,7 +303,7 @@ impl Client {
     /// let session = client.session();
     /// let profiles = session.bucket("default");
     /// profiles.put("session:1", "Ada").await?;
-    /// // A single owner is asked, and more of them only if it has not got the write yet.
+    /// // Reads from one replica, and from others only if that one lacks the write.
     /// let quick = ReadOptions { level: Some(Level::One), ..ReadOptions::default() };
     /// let seen = profiles.get_with("session:1", &quick).await?;
     /// assert_eq!(seen.map(|entry| entry.value), Some("Ada".into()));
@@ -326,7 +326,7 @@ impl Client {
     /// session.bucket("default").put("session_from:1", "Ada").await?;
     /// let token = session.to_bytes().await?;
     ///
-    /// // Any later, in any other process:
+    /// // Later, perhaps in another process:
     /// let session = client.session_from(&token)?;
     /// let quick = ReadOptions { level: Some(Level::One), ..ReadOptions::default() };
     /// let seen = session.bucket("default").get_with("session_from:1", &quick).await?;
@@ -350,7 +350,7 @@ impl Client {
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
     /// let view = client.view();
     /// assert!(view.bucket_named("default").is_some());
-    /// println!("{} servers, values of up to {} bytes", view.members.len(), view.value_bytes_max);
+    /// println!("{} nodes, values of up to {} bytes", view.members.len(), view.value_bytes_max);
     /// # Ok(()) }
     /// ```
     pub fn view(&self) -> Arc<View> {
@@ -538,7 +538,7 @@ impl Client {
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
     /// let reports = client.hints().await.into_iter().filter_map(|member| member.report.ok());
     /// let waiting: u64 = reports.flat_map(|report| report.waiting).map(|one| one.count).sum();
-    /// println!("{waiting} records wait for owners that are away");
+    /// println!("{waiting} hints are waiting for unreachable replicas");
     /// # Ok(()) }
     /// ```
     pub async fn hints(&self) -> Vec<MemberHints> {

@@ -90,7 +90,7 @@ pub struct WriteOptions {
 /// use annulet::{Context, WriteOptions};
 ///
 /// let first = carts.put("user:context", "apples").await?;
-/// // A browser may keep it, as text.
+/// // The text form can be stored, for example in a browser.
 /// let text = first.context.unwrap_or_default().to_string();
 ///
 /// let seen = WriteOptions {
@@ -119,7 +119,7 @@ impl Context {
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
     /// # let profiles = client.bucket("default");
     /// assert!(annulet::Context::default().is_empty());
-    /// // Outside of mode `siblings` there is nothing to hand back.
+    /// // The context is empty unless the bucket's mode is `siblings`.
     /// profiles.put("user:is_empty", "Ada").await?;
     /// assert!(profiles.get("user:is_empty").await?.is_some_and(|entry| entry.context.is_empty()));
     /// # Ok(()) }
@@ -204,7 +204,7 @@ impl FromStr for Context {
 /// use annulet::{Ttl, WriteOptions};
 /// use std::time::Duration;
 ///
-/// for (ttl, ends) in [
+/// for (ttl, expires) in [
 ///     (Ttl::Never, false),
 ///     (Ttl::After(Duration::from_secs(1_800)), true),
 ///     (Ttl::Until(4_102_444_800_000), true), // the year 2100
@@ -212,7 +212,7 @@ impl FromStr for Context {
 ///     let options = WriteOptions { ttl, ..WriteOptions::default() };
 ///     sessions.put_with("session:ttl", "user:1", &options).await?;
 ///     let session = sessions.get("session:ttl").await?;
-///     assert_eq!(session.map(|session| session.expires_at_ms.is_some()), Some(ends));
+///     assert_eq!(session.map(|session| session.expires_at_ms.is_some()), Some(expires));
 /// }
 /// # Ok(()) }
 /// ```
@@ -241,7 +241,7 @@ pub enum Ttl {
 /// carts.put("user:entry", "apples").await?;
 /// carts.put("user:entry", "pears").await?;
 /// if let Some(cart) = carts.get("user:entry").await? {
-///     // Both were written without having seen the other.
+/// Neither write had the other's context, so both are kept.
 ///     assert_eq!(cart.siblings.len(), 2);
 ///     assert!(!cart.is_merged && !cart.context.is_empty());
 /// }

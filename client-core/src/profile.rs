@@ -88,7 +88,7 @@ impl Profile {
     /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
     /// use annulet::{Client, Profile};
     ///
-    /// // A path from the command line would stand in place of `None`.
+    /// // To use a path from the command line, pass it instead of `None`.
     /// let client = Client::connect(Profile::find(None)?).await?;
     /// assert!(!client.view().members.is_empty());
     /// # Ok(()) }
@@ -139,14 +139,14 @@ impl Profile {
     ///
     /// ```
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let folder = tempfile::tempdir()?;
+    /// # let dir = tempfile::tempdir()?;
     /// use annulet::Profile;
     ///
-    /// let path = folder.path().join("profile.toml");
+    /// let path = dir.path().join("profile.toml");
     /// let text = "seeds = ['host-1:7400']\nca = 'ca.pem'\ncert = 'a.pem'\nkey = 'a.key'";
     /// std::fs::write(&path, text)?;
     /// let profile = Profile::load(&path)?;
-    /// assert_eq!(profile.ca, folder.path().join("ca.pem"));
+    /// assert_eq!(profile.ca, dir.path().join("ca.pem"));
     /// # Ok(()) }
     /// ```
     ///
@@ -200,13 +200,13 @@ impl Profile {
     ///
     /// ```
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let folder = tempfile::tempdir()?;
+    /// # let dir = tempfile::tempdir()?;
     /// use annulet::Profile;
     ///
     /// let text = "seeds = ['host-1:7400']\nca = 'ca.pem'\ncert = 'a.pem'\nkey = 'a.key'";
     /// let mut profile = Profile::parse(text)?;
     /// profile.timeout_ms = Some(500);
-    /// let path = folder.path().join("profile.toml");
+    /// let path = dir.path().join("profile.toml");
     /// profile.save(&path)?;
     /// assert_eq!(Profile::load(&path)?.timeout_ms, Some(500));
     /// # Ok(()) }

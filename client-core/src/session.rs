@@ -44,7 +44,7 @@ use tokio::time::timeout;
 /// let profile = profiles.get_with("user:session", &quick).await?;
 /// assert_eq!(profile.map(|entry| entry.value), Some("Ada".into()));
 ///
-/// // The next request of this user may come to another process.
+/// // The user's next request may reach another process.
 /// let token = session.to_bytes().await?;
 /// let again = client.session_from(&token)?.bucket("default");
 /// let profile = again.get_with("user:session", &quick).await?;
@@ -112,7 +112,7 @@ impl Session {
     /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
     /// let session = client.session();
-    /// // Both are of one session; a bucket of the client is of none.
+    /// // Both buckets share the session. A bucket from `client.bucket` has none.
     /// let (profiles, locks) = (session.bucket("default"), session.bucket("strong"));
     /// profiles.put("user:both", "Ada").await?;
     /// locks.put("user:both", "worker-3").await?;

@@ -43,7 +43,7 @@ pub use spec::BucketSpec;
 /// };
 /// client.create_bucket(&name, &options).await?;
 ///
-/// // Both stay: readers see one set of both.
+/// // Both writes are kept, and readers see their union.
 /// let carts = client.bucket(&name);
 /// for thing in ["apples", "pears"] {
 ///     let cart = Set([thing.into()].into());
@@ -110,7 +110,7 @@ impl BucketOptions {
 ///     read_level: Some(Level::One),
 ///     ..BucketChanges::default()
 /// };
-/// assert_eq!(changes.write_level, None); // It stays as it is.
+/// assert_eq!(changes.write_level, None); // Unchanged.
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BucketChanges {

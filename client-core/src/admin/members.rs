@@ -22,7 +22,7 @@ use std::time::Duration;
 ///     capacity: Some(2),
 ///     ..Default::default()
 /// };
-/// assert_eq!(changes.zone, None); // It stays as it is.
+/// assert_eq!(changes.zone, None); // Unchanged.
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberChanges {
@@ -50,7 +50,7 @@ impl Client {
     ///     capacity: Some(member.capacity),
     ///     ..MemberChanges::default()
     /// };
-    /// // It has that capacity already, so nothing moves.
+    /// // The capacity is unchanged, so no data moves.
     /// let now = client.set_member(member.id, &changes).await?;
     /// assert_eq!(now, Some(member));
     /// # Ok(()) }
@@ -81,12 +81,12 @@ impl Client {
     ///
     /// ```no_run
     /// # async fn example(client: annulet::Client) -> annulet::Result<()> {
-    /// let leaves = client.view().members[0].id;
-    /// client.remove_member(leaves).await?;
-    /// // It owns less and less, until it is no member any more.
-    /// while client.newest_view().await?.member(leaves).is_some() {
+    /// let node = client.view().members[0].id;
+    /// client.remove_member(node).await?;
+    /// // The node stays a member until its data has moved.
+    /// while client.newest_view().await?.member(node).is_some() {
     ///     let progress = client.progress().await?;
-    ///     println!("{:.0} copies are left", progress.replicas_left);
+    ///     println!("{:.0} replicas left to move", progress.replicas_left);
     ///     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     /// }
     /// # Ok(()) }
@@ -157,7 +157,7 @@ impl Client {
     /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
     /// let length = client.view().table.list_length;
-    /// // It is so already, so nothing moves.
+    /// // The length is unchanged, so no data moves.
     /// client.set_list_length(length).await?;
     /// assert_eq!(client.view().table.list_length, length);
     /// # Ok(()) }

@@ -32,13 +32,13 @@ impl Client {
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
     /// use annulet::admin::{JoiningNode, RingChange};
     ///
-    /// let comes = RingChange::Join(JoiningNode {
+    /// let join = RingChange::Join(JoiningNode {
     ///     capacity: 1,
     ///     zone: "rack-4".into(),
     ///     region: client.view().members[0].region.clone(),
     /// });
-    /// let plan = client.plan(&[comes]).await?;
-    /// println!("{} of {} copies of partitions would move", plan.moving, plan.replicas);
+    /// let plan = client.plan(&[join]).await?;
+    /// println!("{} of {} partition replicas would move", plan.moving, plan.replicas);
     /// assert!(plan.moving > 0);
     /// # Ok(()) }
     /// ```
@@ -71,7 +71,7 @@ impl Client {
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
     /// let progress = client.progress().await?;
     /// if !progress.is_still() {
-    ///     println!("{:.0} copies of partitions are left", progress.replicas_left);
+    ///     println!("{:.0} partition replicas left to move", progress.replicas_left);
     /// }
     /// # Ok(()) }
     /// ```
@@ -143,7 +143,7 @@ impl Client {
     /// let server = client.view().members[0].id;
     /// let reply = client.safe_to_stop(server).await?;
     /// for reason in &reply.reasons {
-    ///     println!("{server} must go on ({}): {}", reason.kind, reason.message);
+    ///     println!("{server} is not safe to stop ({}): {}", reason.kind, reason.message);
     /// }
     /// assert_eq!(reply.node, server);
     /// # Ok(()) }

@@ -29,7 +29,7 @@ impl Client {
     /// use annulet::admin::RecoverOutcome;
     ///
     /// let found = client.plan_recovery().await?;
-    /// // A majority answers, so there is nothing to recover from.
+    /// // A majority of the metadata voters is reachable, so recovery is refused.
     /// assert!(matches!(found.outcome, RecoverOutcome::Refused(_)));
     /// # Ok(()) }
     /// ```
@@ -51,8 +51,8 @@ impl Client {
     /// use annulet::admin::RecoverOutcome;
     ///
     /// match client.recover().await?.outcome {
-    ///     RecoverOutcome::Done(anew) => println!("it goes on with epoch {}", anew.epoch.number),
-    ///     RecoverOutcome::Unsettled(_) => println!("it goes on, and some servers are still told"),
+    ///     RecoverOutcome::Done(forced) => println!("recovered at epoch {}", forced.epoch.number),
+    ///     RecoverOutcome::Unsettled(_) => println!("recovered; some voters lack the new epoch"),
     ///     RecoverOutcome::Refused(why) | RecoverOutcome::Interrupted(why) => println!("{why}"),
     ///     other => println!("{other:?}"),
     /// }

@@ -38,7 +38,7 @@ impl Bucket {
     /// use annulet::{Level, ReadOptions};
     /// use std::time::Duration;
     ///
-    /// // What the nearest owner has, or nothing at all within a second.
+    /// // Reads from the nearest replica, and times out after a second.
     /// let quick = ReadOptions {
     ///     level: Some(Level::One),
     ///     timeout: Some(Duration::from_secs(1)),
@@ -189,7 +189,7 @@ impl Bucket {
     /// # let profiles = client.bucket("default");
     /// use annulet::{Level, WriteOptions};
     ///
-    /// // Nobody who reads at any level sees it afterwards.
+    /// // Afterwards, no read at any level returns the value.
     /// let everywhere = WriteOptions { level: Some(Level::All), ..WriteOptions::default() };
     /// profiles.delete_with("user:delete_with", &everywhere).await?;
     /// # Ok(()) }

@@ -32,7 +32,7 @@ impl Bucket {
     /// let first = flags.put("flag:put_if", "off").await?;
     /// flags.put_if_version("flag:put_if", "on", &first.version).await?;
     ///
-    /// // Somebody was here meanwhile.
+    /// // The key has changed since `first`, so this write conflicts.
     /// let late = flags.put_if_version("flag:put_if", "off", &first.version).await;
     /// assert_eq!(late.map_err(|error| error.kind()), Err(ErrorKind::Conflict));
     /// # Ok(()) }
@@ -64,7 +64,7 @@ impl Bucket {
     /// use std::time::Duration;
     ///
     /// let lock = locks.put("job:put_if", "worker-3").await?;
-    /// // Whoever holds it renews it.
+    /// // Renews the lock only if this worker still holds it.
     /// let for_a_minute = WriteOptions {
     ///     ttl: Ttl::After(Duration::from_secs(60)),
     ///     ..WriteOptions::default()
@@ -157,7 +157,7 @@ impl Bucket {
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
     /// # let locks = client.bucket("strong");
     /// let lock = locks.put("job:delete_if", "worker-3").await?;
-    /// // Whoever still holds it gives it back, and nobody else.
+    /// // Releases the lock only if this worker still holds it.
     /// locks.delete_if_version("job:delete_if", &lock.version).await?;
     /// assert!(!locks.exists("job:delete_if").await?);
     /// # Ok(()) }
@@ -215,11 +215,11 @@ impl Bucket {
     /// # let op_id = "00112233445566778899aabbccddeeff-2-18bcfe56800-1".parse()?;
     /// use annulet::Resolved;
     ///
-    /// // `op_id` is what `Error::op_id` gave.
+    /// // `op_id` is the result of `Error::op_id`.
     /// match locks.resolve("job:resolve", &op_id).await? {
-    ///     Resolved::Applied { version } => println!("it is stored as {version}"),
-    ///     Resolved::NotApplied => println!("it is not stored, and never will be"),
-    ///     Resolved::Forgotten => println!("others have written since, over it or without it"),
+    ///     Resolved::Applied { version } => println!("applied as {version}"),
+    ///     Resolved::NotApplied => println!("not applied, and never will be"),
+    ///     Resolved::Forgotten => println!("the outcome can no longer be determined"),
     /// }
     /// # Ok(()) }
     /// ```

@@ -34,7 +34,7 @@ impl Bucket {
     /// sessions.put("session:touch", "user:1").await?;
     /// let half_an_hour = Ttl::After(Duration::from_secs(1_800));
     /// assert!(sessions.touch("session:touch", half_an_hour).await?.is_some());
-    /// // It is over, or there never was one.
+    /// // This session has expired, or never existed.
     /// assert_eq!(sessions.touch("session:nobody", half_an_hour).await?, None);
     /// # Ok(()) }
     /// ```

@@ -59,7 +59,7 @@ impl Bucket {
     /// use annulet::WriteOptions;
     /// use std::time::Duration;
     ///
-    /// // So many change it that it may take some tries.
+    /// // Under contention, the update may need several attempts.
     /// let patient = WriteOptions {
     ///     timeout: Some(Duration::from_secs(10)),
     ///     ..WriteOptions::default()
@@ -154,7 +154,7 @@ impl Bucket {
 /// loop {
 ///     let left = update.value().await?;
 ///     let left = left.and_then(|left| String::from_utf8_lossy(&left.value).parse::<u32>().ok());
-///     // None is left: the value goes.
+/// Deletes the key when the last item is taken.
 ///     let next = left.filter(|left| *left > 1).map(|left| (left - 1).to_string().into());
 ///     if let Committed::Done(_) = update.commit(next).await? {
 ///         break;
@@ -191,7 +191,7 @@ pub struct Update {
 /// flags.put("flag:committed", "off").await?;
 /// let mut update = flags.begin_update("flag:committed", &WriteOptions::default()).await?;
 /// update.value().await?;
-/// // Somebody comes between.
+/// // Another write intervenes.
 /// flags.put("flag:committed", "on").await?;
 /// assert_eq!(update.commit(None).await?, Committed::Again);
 /// update.value().await?;

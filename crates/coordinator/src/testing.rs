@@ -31,7 +31,7 @@ pub const TIMEOUT_MS: u64 = 1_000;
 pub const KEY: &[u8] = b"k";
 pub const BUCKET: u32 = 1;
 
-/// The view of this epoch.
+/// A view of four nodes and one partition, whose third replica depends on the epoch.
 pub fn view(epoch: u64) -> Arc<View> {
     let member = |id| Member {
         id: NodeId(id),
@@ -81,7 +81,7 @@ pub fn regional_view(homes: &[&str]) -> View {
     view
 }
 
-/// The view of epoch 1 with one owner about to be another.
+/// The view of epoch 2 in which the partition moves from node 3 to node 4.
 pub fn joint_view() -> Arc<View> {
     let mut joint = View::clone(&view(1));
     joint.epoch = 2;
@@ -95,7 +95,7 @@ pub fn joint_view() -> Arc<View> {
     Arc::new(joint)
 }
 
-/// The view of epoch 1 with another bucket, and the same owners.
+/// The view of epoch 2 with a second bucket, and the replicas of epoch 1.
 pub fn grown_view() -> Arc<View> {
     let mut grown = View::clone(&view(1));
     grown.epoch = 2;
@@ -103,8 +103,8 @@ pub fn grown_view() -> Arc<View> {
     Arc::new(grown)
 }
 
-/// A view of six nodes and two partitions: whatever lies in the first has owners in the second that
-/// stand in for its own.
+/// A view of six nodes and two partitions. The replicas of each partition are the fallback nodes of
+/// the other.
 pub fn wide_view() -> Arc<View> {
     let mut wide = View::clone(&view(1));
     let member = |id| Member {
@@ -125,7 +125,8 @@ pub fn wide_view() -> Arc<View> {
     Arc::new(wide)
 }
 
-/// The wide view with another owner to be, and two others that stand in.
+/// The wide view while the key's partition moves from node 3 to node 4. Nodes 5 and 6 remain as
+/// fallbacks.
 pub fn wide_joint_view() -> Arc<View> {
     let mut joint = View::clone(&wide_view());
     joint.epoch = 2;
@@ -159,8 +160,8 @@ pub fn core_of(view: Arc<View>) -> Core {
     core
 }
 
-/// A client of the joint view, whose bucket has this mode. Of the owners the one that goes and the
-/// one that comes are the quickest.
+/// A client of the joint view, whose bucket has this mode. The departing and the future replica
+/// have the lowest latency.
 pub fn joint_core(mode: Mode) -> Core {
     let mut view = View::clone(&joint_view());
     view.buckets[0].mode = mode;
@@ -174,7 +175,7 @@ pub fn joint_core(mode: Mode) -> Core {
 
 pub const NOW: Now = Now::new(50, WALL_MS);
 
-/// Begins an operation on the one key.
+/// Begins an operation on [`KEY`].
 pub fn begin(core: &mut Core, side: Side, level: Level) -> OpContext {
     let call = Call {
         bucket: "b",
@@ -185,7 +186,7 @@ pub fn begin(core: &mut Core, side: Side, level: Level) -> OpContext {
     core.begin(NOW, side, call).expect("a sound call")
 }
 
-/// A record of the key by another client: stamped so far from [`WALL_MS`].
+/// Another client's record of the key, with a timestamp `stamp_ms` after [`WALL_MS`].
 pub fn record(stamp_ms: u64, expires_at_ms: Option<u64>) -> Record {
     let op = OpId {
         client: Incarnation([8; 16]),
@@ -214,7 +215,7 @@ pub fn not_sent() -> SendFailure {
     SendFailure::NotSent("refused".into())
 }
 
-/// A whole request refused by a server that has too much to do: asking again takes a retry.
+/// An overloaded node's rejection of a whole request. Sending it again counts as a retry.
 pub fn too_busy() -> SendFailure {
     SendFailure::Rejected(Error::new(ErrorKind::Overloaded, "too much to do"), None)
 }
@@ -226,7 +227,7 @@ pub struct Rig<C: Coordinator> {
     pub machine: C,
     /// Every message so far.
     pub sent: Vec<Outgoing>,
-    /// Messages whose answers it gave up.
+    /// The requests that it has cancelled.
     pub cancelled: Vec<(NodeId, Attempt)>,
     pub done: Option<Result<C::Done, Error>>,
     /// The epoch that it asked for last.
@@ -250,7 +251,7 @@ impl<C: Coordinator> Rig<C> {
         rig
     }
 
-    /// Notes what the coordinator wants done.
+    /// Records the coordinator's effects.
     pub fn take(&mut self, effects: Effects<C::Done>) {
         for effect in effects {
             match effect {
@@ -265,7 +266,7 @@ impl<C: Coordinator> Rig<C> {
         }
     }
 
-    /// The last message to a node answers, or does not.
+    /// Delivers the response to the last message that was sent to a node.
     pub fn respond(&mut self, node: u64, epoch: u64, response: Response) {
         let last = self
             .sent
@@ -278,7 +279,7 @@ impl<C: Coordinator> Rig<C> {
         self.respond_to(node, attempt, epoch, response);
     }
 
-    /// One message to a node answers, or does not.
+    /// Delivers the response to one attempt.
     pub fn respond_to(&mut self, node: u64, attempt: Attempt, epoch: u64, response: Response) {
         let epoch = response.is_ok().then_some(epoch);
         let from = (NodeId(node), attempt);
@@ -288,12 +289,12 @@ impl<C: Coordinator> Rig<C> {
         self.take(effects);
     }
 
-    /// A node of epoch 1 answers.
+    /// Delivers an answer from a node at epoch 1.
     pub fn answer(&mut self, node: u64, answer: Answer) {
         self.respond(node, 1, Ok(answer));
     }
 
-    /// Time passes, and the coordinator is woken whenever it wants to be.
+    /// Advances the clock, and fires the coordinator's timers as they become due.
     pub fn pass(&mut self, ms: u64) {
         let end_ms = self.now.mono_ms + ms;
         while let Some(wake_ms) = self
@@ -313,15 +314,15 @@ impl<C: Coordinator> Rig<C> {
         self.now.mono_ms = mono_ms;
     }
 
-    /// A view comes in.
+    /// Installs a view, and notifies the coordinator.
     pub fn view(&mut self, view: &Arc<View>) {
         self.core.install(Arc::clone(view));
         let effects = self.machine.handle_view(&mut self.core, self.now, view);
         self.take(effects);
     }
 
-    /// What was sent to whom since the message of this index, in order of node: `read`, `head`,
-    /// `digest`, `hinted`, `write`, `repair`, `gone`, `hint`.
+    /// The node and the kind, such as `read` or `hint`, of each message from this index on, sorted
+    /// by node.
     pub fn sent_since(&self, index: usize) -> Vec<(u64, &'static str)> {
         let kind = |operation: &Operation| match operation {
             Operation::Read(read) if read.head_only => "head",

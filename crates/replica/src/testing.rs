@@ -1,4 +1,4 @@
-//! What unit tests of several modules begin with.
+//! Fixtures that the unit tests of several modules share.
 
 use crate::storage::{Batch, Family, Slice, Span, Store, StoreError};
 use annulet_protocol::bucket::Bucket;
@@ -8,15 +8,15 @@ use annulet_protocol::view::{Member, MemberState, View};
 use annulet_ring::cluster::Plan;
 use bytes::Bytes;
 
-/// Servers 1 to 4, of which 1, 2 and 3 own the one partition of a ring, at epoch 3.
+/// Nodes 1 to 4 at epoch 3. Nodes 1, 2 and 3 are the replicas of the only partition.
 pub(crate) fn three_of_four(buckets: Vec<Bucket>) -> View {
     let mut view = view((1..=4).map(|id| member(id, "")).collect(), buckets);
     view.table.regions[0].set(0, &[0, 1, 2]);
     view
 }
 
-/// Servers 1 to 3 in the north and 4 to 7 in the south, of which all but the last own the one
-/// partition of a ring, at epoch 3.
+/// Nodes 1 to 3 in the north and 4 to 7 in the south, at epoch 3. All but node 7 are replicas of
+/// the only partition.
 pub(crate) fn two_regions(buckets: Vec<Bucket>) -> View {
     let north = (1..=3).map(|id| member(id, "north"));
     let south = (4..=7).map(|id| member(id, "south"));
@@ -25,7 +25,7 @@ pub(crate) fn two_regions(buckets: Vec<Bucket>) -> View {
     view
 }
 
-/// So many nodes with 1,024 partitions, at epoch 3.
+/// `count` nodes with 1,024 partitions, at epoch 3.
 pub(crate) fn many(count: u64, buckets: Vec<Bucket>) -> View {
     let plan = Plan {
         partitions: 1_024,
@@ -63,12 +63,12 @@ fn plan(members: Vec<Member>, buckets: Vec<Bucket>) -> Plan {
     }
 }
 
-/// The view that follows, in which the partition has this next list: indices of members.
+/// The next view, in which the partition is moving to the member indices `next`.
 pub(crate) fn opened(view: &View, next: &[u32]) -> View {
     opened_in("", view, next)
 }
 
-/// The same of the list of a region.
+/// As [`opened`], for the preference list of one region.
 pub(crate) fn opened_in(region: &str, view: &View, next: &[u32]) -> View {
     let mut view = view.clone();
     view.epoch += 1;
@@ -81,17 +81,17 @@ pub(crate) fn opened_in(region: &str, view: &View, next: &[u32]) -> View {
     view
 }
 
-/// A store that cannot read what one family has under these keys.
+/// A store that fails to read these keys of one family.
 pub(crate) struct Torn<'a, S> {
     store: &'a S,
     family: Family,
     keys: &'a [Bytes],
-    /// What it says of them.
+    /// The error that those reads return.
     why: StoreError,
 }
 
 impl<'a, S: Store> Torn<'a, S> {
-    /// These records are damaged.
+    /// Reports these records as corrupt.
     pub(crate) fn new(store: &'a S, keys: &'a [Bytes]) -> Self {
         let why = StoreError::Corrupt("a block".into());
         Self {
@@ -102,7 +102,7 @@ impl<'a, S: Store> Torn<'a, S> {
         }
     }
 
-    /// The files cannot be opened now.
+    /// Reports that the files of these keys cannot be opened now.
     pub(crate) fn closed(store: &'a S, family: Family, keys: &'a [Bytes]) -> Self {
         let why = StoreError::Unreadable("too many open files".into());
         Self {

@@ -20,9 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
 /// let progress = client.progress().await?;
 /// match progress.seconds_left {
-///     Some(0) => println!("nothing moves"),
-///     Some(seconds) => println!("{} lists move, for about {seconds} s", progress.moves.len()),
-///     None => println!("nothing was copied lately"),
+///     Some(0) => println!("no rebalance in progress"),
+///     Some(seconds) => println!("{} moves, about {seconds} s left", progress.moves.len()),
+///     None => println!("no recent progress"),
 /// }
 /// # Ok(()) }
 /// ```
@@ -88,8 +88,8 @@ pub struct MoveProgress {
 /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
 /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
 /// for one in client.progress().await?.moves {
-///     for owner in one.owners.iter().filter(|owner| owner.is_new) {
-///         println!("{} copies partition {}: {:?}", owner.id, one.partition, owner.copied);
+///     for replica in one.owners.iter().filter(|replica| replica.is_new) {
+///         println!("{} streams partition {}: {:?}", replica.id, one.partition, replica.copied);
 ///     }
 /// }
 /// # Ok(()) }
@@ -157,10 +157,10 @@ impl Progress {
     /// # async fn main() -> annulet::Result<()> {
     /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
-    /// // Both were asked for already, for something else.
+    /// // Reuses a view and member states that are needed anyway.
     /// let (view, members) = (client.newest_view().await?, client.members().await);
     /// let progress = annulet::admin::Progress::of(&view, &members);
-    /// println!("{} lists move", progress.moves.len());
+    /// println!("{} moves in progress", progress.moves.len());
     /// # Ok(()) }
     /// ```
     #[must_use]
@@ -209,7 +209,7 @@ impl Progress {
     /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
     /// if !client.progress().await?.is_still() {
-    ///     println!("wait before the next server is changed");
+    ///     println!("wait for the rebalance before changing the next node");
     /// }
     /// # Ok(()) }
     /// ```

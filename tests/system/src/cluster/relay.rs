@@ -57,9 +57,9 @@ pub struct Conditions {
 pub struct Counts {
     /// Accepted connections, excluding those that were reset immediately.
     pub connections: u64,
-    /// Bytes for the target, those lost included.
+    /// Bytes sent to the target, including lost ones.
     pub bytes_there: u64,
-    /// Bytes from the target, those lost included.
+    /// Bytes sent by the target, including lost ones.
     pub bytes_back: u64,
     /// Bytes lost in either direction.
     pub bytes_lost: u64,

@@ -1,8 +1,8 @@
-//! The bytes that a corpus begins with: well-formed ones of every kind, and ones that are wrong in
-//! a way that chance would hardly find.
+//! The initial corpus: valid inputs of every kind, and invalid ones that random mutation is
+//! unlikely to find.
 //!
-//! They are files in `tests/system/corpus` like those that were found, so that a fuzzer can read
-//! them and a change of the format is seen as a change of files.
+//! Seeds are stored in `tests/system/corpus` with the fuzzer's findings, so that the fuzzer can
+//! read them and a format change shows up as changed files.
 
 mod epochs;
 mod examples;
@@ -19,12 +19,12 @@ mod survey;
 mod texts;
 mod watch;
 
-/// Bytes to begin with.
+/// One input of the initial corpus.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seed {
-    /// Name of the decoder.
+    /// The name of the decoder.
     pub decoder: &'static str,
-    /// What it is; the name of its file.
+    /// The name of its file, which describes the input.
     pub name: &'static str,
     pub bytes: Vec<u8>,
 }
@@ -47,8 +47,8 @@ pub fn all() -> Vec<Seed> {
     seeds.list
 }
 
-/// Bytes that are too many to keep: each is one list of as many entries as fit. They show what an
-/// entry takes in memory, which must not be much more than it has on the wire.
+/// Inputs that are too large to store in the corpus. Each is one list with as many entries as fit.
+/// They check that a decoded entry is not much larger than its encoding.
 pub fn oversized() -> Vec<Seed> {
     let mut seeds = Seeds::default();
     messages::add_oversized(&mut seeds);

@@ -1,4 +1,4 @@
-//! Seeds of the chain of epochs.
+//! Seeds of the metadata log.
 
 use super::Seeds;
 use super::examples::revoke;
@@ -122,7 +122,7 @@ fn add_questions(seeds: &mut Seeds) {
     seeds.add("chain_request", "without_names", without_names(&none));
 }
 
-/// A message of a mebibyte that is one long list of what is shortest on the wire.
+/// A 1 MiB message that is one long list of the shortest possible entries.
 pub(super) fn add_oversized(seeds: &mut Seeds) {
     let offer = Offer {
         records: vec![Bytes::new()],

@@ -26,13 +26,13 @@ use annulet_protocol::view::{Member, MemberState, Tip, View};
 use annulet_replica::storage::layout;
 use bytes::Bytes;
 
-/// An expiry of a record, set after it.
+/// An expiry that was set after the record was written.
 pub(super) fn expiry(record: &Record) -> Expiry {
     let stamp = Stamp::at(1_700_000_000_005);
     Expiry::seal(BUCKET, &KEY, &record.head.version, 1_700_000_090_000, stamp)
 }
 
-/// A read with all that can be said in one.
+/// A read with every optional field set.
 pub(super) fn read_anywhere() -> Read {
     Read {
         head_only: true,
@@ -42,7 +42,7 @@ pub(super) fn read_anywhere() -> Read {
     }
 }
 
-/// The head of a record whose value nobody has any more.
+/// A repair write of a record header whose value no replica has any more.
 pub(super) fn write_gone(record: Record) -> Operation {
     Operation::Write(Write {
         bucket: BUCKET,
@@ -57,7 +57,7 @@ pub(super) fn write_gone(record: Record) -> Operation {
     })
 }
 
-/// A hint for two owners.
+/// A hint for two replicas.
 pub(super) fn hint(record: Record) -> Hint {
     Hint {
         bucket: BUCKET,
@@ -68,7 +68,7 @@ pub(super) fn hint(record: Record) -> Hint {
     }
 }
 
-/// A scan with all that can be said in one.
+/// A scan with every optional field set.
 pub(super) fn scan() -> Scan {
     Scan {
         bucket: BUCKET,
@@ -82,7 +82,7 @@ pub(super) fn scan() -> Scan {
     }
 }
 
-/// A question for all that is held of an arc, with all that can be said in one.
+/// A request to stream a token range, with every optional field set.
 pub(super) fn stream_range() -> StreamRange {
     StreamRange {
         node: NodeId(4),
@@ -97,7 +97,7 @@ pub(super) fn stream_range() -> StreamRange {
     }
 }
 
-/// A page of what is copied: a record as it is stored.
+/// A streamed page with one record, in its storage format.
 pub(super) fn copied(record: &Record) -> Copied {
     let (entry, value) = layout::encode(record);
     Copied {
@@ -122,7 +122,7 @@ pub(super) fn page_key(absent: Option<u64>) -> PageKey {
     PageKey { key: KEY, absent }
 }
 
-/// A failure with all that can be said in one.
+/// A failure with every optional field set.
 pub(super) fn failure() -> Failure {
     Failure {
         kind: FailureKind::Overloaded,
@@ -131,7 +131,6 @@ pub(super) fn failure() -> Failure {
     }
 }
 
-/// A greeting.
 pub(super) fn heartbeat() -> Heartbeat {
     let mark = StoreMark {
         store: Incarnation([7; 16]),
@@ -236,12 +235,12 @@ pub(super) fn revoke() -> Revoke {
     }
 }
 
-/// The owner lists of a region, as indices of members.
+/// The preference lists of a region, as member indices.
 pub(super) fn region(name: &str, length: u8, replicas: &[u32]) -> RegionTable {
     RegionTable::new(name, length, 3, replicas.iter().copied())
 }
 
-/// A put of one of possibly many concurrent values, under a context.
+/// A `siblings` put with a context.
 pub(super) fn assign_dot(replicas: Vec<NodeId>) -> Operation {
     Operation::AssignDot(AssignDot {
         bucket: BUCKET,
@@ -253,7 +252,7 @@ pub(super) fn assign_dot(replicas: Vec<NodeId>) -> Operation {
     })
 }
 
-/// Concurrent values that are brought to an owner.
+/// A repair write of siblings.
 pub(super) fn merge() -> Operation {
     Operation::Merge(Merge {
         bucket: BUCKET,
@@ -265,7 +264,7 @@ pub(super) fn merge() -> Operation {
     })
 }
 
-/// Whether concurrent values are the same.
+/// A comparison of siblings by fingerprint.
 pub(super) fn compare() -> Operation {
     Operation::Compare(Compare {
         bucket: BUCKET,
@@ -274,7 +273,7 @@ pub(super) fn compare() -> Operation {
     })
 }
 
-/// What was minted is everywhere.
+/// A confirmation that every replica has a dot.
 pub(super) fn replicated() -> Operation {
     Operation::Replicated(Replicated {
         bucket: BUCKET,
@@ -284,7 +283,7 @@ pub(super) fn replicated() -> Operation {
     })
 }
 
-/// Concurrent values that were found.
+/// The answer to a `siblings` read, without the values if `bare`.
 pub(super) fn found_siblings(bare: bool) -> Answer {
     let record = if bare { siblings().bare() } else { siblings() };
     Answer::Siblings(Found {
@@ -293,7 +292,7 @@ pub(super) fn found_siblings(bare: bool) -> Answer {
     })
 }
 
-/// A put that is done.
+/// The answer to a `siblings` put.
 pub(super) fn assigned() -> Answer {
     Answer::DotAssigned(DotAssigned {
         record: siblings().seal(BUCKET, &KEY),

@@ -268,7 +268,7 @@ fn add_views(seeds: &mut Seeds) {
     }
 }
 
-/// Messages of a mebibyte that are one long list of what is shortest on the wire.
+/// 1 MiB messages that are each one long list of the shortest possible entries.
 pub(super) fn add_oversized(seeds: &mut Seeds) {
     let unknown = b"\x91\x81\xa7unknown\xc0";
     let nameless = b"\x81\xa0\xc0";
@@ -315,7 +315,7 @@ pub(super) fn add_oversized(seeds: &mut Seeds) {
     seeds.add("view", "buckets", oversized(&buckets, b"\x91\x01", bucket));
 }
 
-/// The bytes with a list of one entry in place of which there is one of many.
+/// Replaces `list` in the bytes by a list of many copies of `entry`.
 pub(super) fn oversized(bytes: &[u8], list: &[u8], entry: &[u8]) -> Vec<u8> {
     let count = OVERSIZED_BYTES / entry.len();
     let mut crowd = vec![0xdd];
@@ -324,12 +324,12 @@ pub(super) fn oversized(bytes: &[u8], list: &[u8], entry: &[u8]) -> Vec<u8> {
     changed(bytes, list, &crowd)
 }
 
-/// A message whose maps are lists of their values, which MessagePack has as well.
+/// Encodes structs as arrays instead of maps, which the decoder also accepts.
 pub(super) fn without_names<M: Serialize>(message: &M) -> Vec<u8> {
     rmp_serde::to_vec(message).expect("plain data into memory")
 }
 
-/// The bytes with the first of these in place of those.
+/// Replaces the first occurrence of `from` in the bytes by `to`.
 pub(super) fn changed(bytes: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
     let place = bytes.windows(from.len()).position(|part| part == from);
     let place = place.unwrap_or_else(|| {
@@ -340,5 +340,5 @@ pub(super) fn changed(bytes: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
     [&bytes[..place], to, &bytes[place + from.len()..]].concat()
 }
 
-/// Length of the lists of [`add_oversized`]: what a request may have besides values.
+/// The size of the lists of [`add_oversized`]: close to a request's limit, excluding values.
 const OVERSIZED_BYTES: usize = (1 << 20) - 4_096;

@@ -1,4 +1,4 @@
-//! Seeds of sessions: what one client hands to another.
+//! Seeds of session tokens.
 
 use super::Seeds;
 use super::examples::{record, siblings};

@@ -1,4 +1,4 @@
-//! Seeds of what servers say of themselves.
+//! Seeds of node status messages.
 
 use super::Seeds;
 use super::messages::{changed, oversized, without_names};
@@ -13,7 +13,7 @@ use annulet_protocol::status::{
 };
 use annulet_protocol::top::{KeyUsage, TopKeys};
 
-/// A server that copies one partition.
+/// The status of a node that streams one partition.
 fn report() -> StatusReport {
     StatusReport {
         node: NodeId(9),
@@ -31,7 +31,7 @@ fn report() -> StatusReport {
     }
 }
 
-/// One that cannot copy from an owner.
+/// The status of a node whose stream is blocked by a corrupt replica.
 fn held_up() -> StatusReport {
     StatusReport {
         damaged: vec![NodeId(2)],
@@ -39,7 +39,7 @@ fn held_up() -> StatusReport {
     }
 }
 
-/// A server that has a reason.
+/// The reply of a node that is not safe to stop.
 fn reply() -> StopReply {
     StopReply {
         node: NodeId(9),

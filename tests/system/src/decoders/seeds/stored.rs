@@ -1,4 +1,4 @@
-//! Seeds of what a store holds.
+//! Seeds of stored entries.
 
 use super::Seeds;
 use annulet_protocol::hash::{KeyHash, storage_key};
@@ -67,7 +67,7 @@ pub(super) fn add(seeds: &mut Seeds) {
     seeds.add("storage_key", "cut_short", &key(1, KEY)[..11]);
 }
 
-/// As the check takes them: the version, the length, and the stored value.
+/// In the input format of the check: the version, the length, and the stored value.
 fn add_values(seeds: &mut Seeds) {
     let (_, stored) = layout::encode(&record(Some(vec![7; 4_097].into()), None));
     let stored = stored.expect("it is longer than what is stored inline");
@@ -109,7 +109,7 @@ fn add_kept(seeds: &mut Seeds, value: Record, other_client: Record) {
     let many = [&two[..18], &[0xff, 0xff], &two[20..]].concat();
     seeds.add("kept_record", "for_65535", many);
     seeds.add("kept_record", "cut_short", &two[..40]);
-    // The record in it says that its value is elsewhere.
+    // The inner record is flagged as having a separate value.
     let separate = [&two[..37], &[0x08], &two[38..]].concat();
     seeds.add("kept_record", "value_apart", separate);
 }
@@ -179,7 +179,7 @@ fn add_siblings(seeds: &mut Seeds) {
     let mut raised = two.clone();
     raised.raise(raised.newest());
     let mut twice = first.encode();
-    // The base, which comes first: with it at zero and the vector gone, the dot is not known.
+    // The base is the first field. With a zero base and an empty vector, the dot is not known.
     let vector = twice.windows(7).position(|word| word == b"\xa6vector");
     let vector = vector.expect("a field of this name") + 7;
     twice.splice(vector..twice.len(), *b"\x90");

@@ -1,4 +1,4 @@
-//! Seeds of strong buckets: their messages, and what their owners store.
+//! Seeds of strong buckets: their messages and stored registers.
 
 use super::Seeds;
 use super::examples::{BUCKET, KEY, reply, request};
@@ -36,7 +36,7 @@ fn turn(number: u64) -> Turn {
     }
 }
 
-/// What so many rounds make, each of a longer value.
+/// The register and its value after `rounds` rounds, each of which writes a longer value.
 fn made(rounds: u64, length: usize) -> (Register, Bytes) {
     let mut register = Register::unwritten(BUCKET, &KEY);
     let mut value = Bytes::new();

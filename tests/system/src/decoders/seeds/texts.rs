@@ -1,4 +1,4 @@
-//! Seeds of texts.
+//! Seeds of the text parsers.
 
 use super::Seeds;
 
