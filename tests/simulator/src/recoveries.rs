@@ -335,7 +335,7 @@ impl World {
         let reached = self.reached.get(&id);
         let reached = reached.is_some_and(|nodes| nodes.contains(&server.node));
         if reached && server.log.newest().generation < generation {
-            self.fail(format!("sealed: {at} was fenced but stops: {why}"));
+            self.fail(format!("fenced: {at} was fenced but stops: {why}"));
         }
     }
 

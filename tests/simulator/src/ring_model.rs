@@ -388,7 +388,7 @@ impl Epoch {
             ..stable(current)
         };
         let met = |level, side, replicas: &ReplicaSet| -> Vec<bool> {
-            let quorum = Quorum::of(level, side, replicas, Some(0)).expect("owners");
+            let quorum = Quorum::of(level, side, replicas, Some(0)).expect("a quorum");
             let sets = 0..1u64 << NODES_MAX;
             sets.map(|set| quorum.is_met(|node| set >> node.0 & 1 == 1))
                 .collect()

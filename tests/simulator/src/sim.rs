@@ -47,12 +47,13 @@
 //! | `phantom` | every value that is read was written |
 //! | `dropped` | a merge removes only values that were overwritten |
 //! | `session` | a session never reads anything older than its own writes and earlier reads |
-//! | `twin` | a value appears once, however many replicas coordinated its put |
+//! | `twice` | a value appears once, however many replicas coordinated its put |
 //! | `spread` | a write that one replica coordinated reaches the others without any client |
 //! | `skew` | no node accepts a client write whose timestamp is too far ahead |
 //! | `full` | no node with a full disk accepts a new value |
 //! | `deadline` | every operation finishes by its deadline, exactly once, and sends nothing after |
 //! | `quorum` | an operation succeeds only with enough distinct replicas, all under one view |
+//! | `newcomer` | a read of a joint partition never relies only on pending replicas |
 //! | `level` | a level is refused immediately if and only if no quorum can meet it |
 //! | `one-stamp` | every message of a write carries the same record |
 //! | `liveness` | an operation succeeds unless a fault prevents it |
@@ -70,7 +71,7 @@
 //! | `lists` | after quiet no partition is joint or crowds a zone, and only replicas hold data |
 //! | `carried` | a majority's promises, and records held by one node, reach the next replicas |
 //! | `ghost` | stale data is gone when a node regains a token range |
-//! | `chain` | after quiet all nodes serve under the same epoch |
+//! | `metadata` | after quiet all nodes serve under the same epoch |
 //! | `recovered` | survivors force a reconfiguration, and no node serves an abandoned epoch |
 //! | `anti-entropy` | after quiet the replicas converge, without any client |
 //! | `purged` | after quiet no dead record is left, unless a replica is gone or corrupt |

@@ -7,8 +7,8 @@ use super::{Broken, Search, has, is_majority};
 
 const TWO_DECIDED: &str = "two records were decided to follow one epoch";
 const UNDECIDED: &str = "a node holds a record that was not decided";
-const TOO_FEW: &str = "a server acts under an epoch that too few of its keepers hold";
-const STUCK: &str = "a majority of the keepers is alive, and nothing can be decided";
+const TOO_FEW: &str = "a node serves under an epoch that too few of its voters hold";
+const STUCK: &str = "a majority of the voters is up, but no epoch can be decided";
 const DISJOINT: &str = "two nodes continue with diverged metadata logs";
 
 impl Search<'_> {

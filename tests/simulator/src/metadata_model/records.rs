@@ -9,8 +9,8 @@ use annulet_ring::metadata::{self, Relation};
 /// The record of the first recovery. Lower indexes are the first epoch and the proposals.
 pub(super) const RECOVERED: u8 = PROPOSALS_MAX as u8 + 1;
 
-pub(super) const LEFT_SILENTLY: &str = "a server left an epoch that it served under";
-pub(super) const UNDONE: &str = "a server that was alive holds what a recovery undid";
+pub(super) const LEFT_SILENTLY: &str = "a node abandoned an epoch that it served under";
+pub(super) const UNDONE: &str = "a running node holds an epoch that a recovery discarded";
 
 /// The initial record or a proposed one.
 #[derive(Clone, Copy, Debug)]

@@ -28,8 +28,8 @@ pub(super) enum Step {
 
 type Steps = Vec<(Step, State)>;
 
-const OLDER: &str = "what an operation returned is older than an earlier completed result";
-const GONE: &str = "what a single replica acknowledged is missing from every node";
+const OLDER: &str = "lost write: an operation returned an older result than an earlier one";
+const GONE: &str = "lost write: no node has a write that a single replica acknowledged";
 const FORKED: &str = "two lists were completed, and neither extends the other";
 
 impl Search<'_> {

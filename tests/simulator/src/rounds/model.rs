@@ -235,7 +235,7 @@ impl Model {
                 let mut after = state.clone();
                 self.ask(&mut after, replica, *ballot);
                 if after.replicas[replica] != state.replicas[replica] {
-                    after.record(format!("owner {replica} gets {ballot:?} late"));
+                    after.record(format!("replica {replica} gets {ballot:?} late"));
                     next.push(after);
                 }
             }
@@ -248,7 +248,7 @@ impl Model {
                 let mut after = state.clone();
                 after.learns += 1;
                 if after.replicas[to].learn(*ballot, Arc::clone(value)) {
-                    after.record(format!("owner {to} learns from {from}"));
+                    after.record(format!("replica {to} learns from {from}"));
                     next.push(after);
                 }
             }
@@ -290,19 +290,19 @@ impl Model {
         for replica in (0..REPLICAS).filter(|replica| at.answered >> replica & 1 == 0) {
             let mut after = state.clone();
             self.exchange(&mut after, client, replica);
-            after.record(format!("owner {replica} answers client {client}"));
+            after.record(format!("replica {replica} answers client {client}"));
             next.push(after);
         }
         if let (Act::Write(number, _), true) = (act, at.act + 1 < self.clients[client].len()) {
             let mut after = state.clone();
             self.give_up(&mut after, client, *number);
-            after.record(format!("client {client} gives {act:?} up"));
+            after.record(format!("client {client} abandons {act:?}"));
             next.push(after);
         }
         if at.preempted && at.rounds < self.rounds {
             let mut after = state.clone();
             self.leave(&mut after, client);
-            after.record(format!("client {client} tries again"));
+            after.record(format!("client {client} retries"));
             self.begin_round(&mut after, client);
             next.push(after);
         }
@@ -575,7 +575,7 @@ impl State {
         if let Some((earlier, later)) = pair {
             let is_lost = |entry: &Entry| later.log.find(&entry.op) != Some(*entry);
             if let Some(lost) = earlier.log.iter().find(is_lost) {
-                self.broken = Some(format!("{lost:?} was chosen, and is lost"));
+                self.broken = Some(format!("{lost:?} was chosen, but is lost"));
             }
         }
         if self
@@ -710,7 +710,7 @@ fn crash(state: &State, replica: usize) -> Option<State> {
     }
     let mut after = state.clone();
     (after.replicas[replica], after.crashed) = (forgetful, true);
-    after.record(format!("owner {replica} crashes"));
+    after.record(format!("replica {replica} crashes"));
     Some(after)
 }
 

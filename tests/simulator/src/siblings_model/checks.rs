@@ -41,9 +41,9 @@ impl Search<'_> {
             let both = self.records.merge(state.records[a], state.records[b]);
             let shown = self.records.shown(both);
             let missing = acked & puts & !replaced & !shown;
-            nothing("acknowledged, and not shown by two owners", missing)?;
+            nothing("acknowledged, but not shown by two replicas", missing)?;
             let stale = shown & seen_by(state, acked) & !back;
-            nothing("shown by two owners although overwritten", stale)?;
+            nothing("shown by two replicas although overwritten", stale)?;
         }
         Ok(())
     }
@@ -127,7 +127,7 @@ impl Search<'_> {
             }
             let [a, b, c] = order.map(|at| after.records[at]);
             if !(self.agree(a, b) && self.agree(a, c)) {
-                return Err("owners do not come to the same".into());
+                return Err("the replicas do not converge".into());
             }
             *rest = after.records[order[0]];
         }

@@ -189,7 +189,7 @@ impl World {
             any
         });
         if by_clients {
-            self.coverage.hit("upkeep", "confirmed");
+            self.coverage.hit("background", "confirmed");
         }
         let (round, tasks) = round.expect("notes are never corrupted here");
         self.record_tasks(server, tasks);
@@ -204,8 +204,8 @@ impl World {
         let questions: Vec<_> = round.questions().collect();
         for (replica, operations) in questions {
             let sends = matches!(operations.first(), Some(Operation::Merge(_)));
-            let name = if sends { "sent_on" } else { "compared" };
-            self.coverage.hit("upkeep", name);
+            let name = if sends { "pushed" } else { "compared" };
+            self.coverage.hit("background", name);
             self.ask_peer(server, number, replica, operations);
         }
         let asked = Asked::Round(round);
@@ -239,7 +239,7 @@ impl World {
                 let life = self.servers[server].life;
                 self.peer_over(server, life, number);
             } else {
-                self.coverage.hit("upkeep", "parcel");
+                self.coverage.hit("background", "hint_batch");
                 self.ask_peer(server, number, replica, operations);
             }
         }
@@ -472,7 +472,7 @@ impl World {
     pub(crate) fn record_task(&mut self, task: &Task) {
         let name = match task {
             Task::Delivered { .. } => "delivered",
-            Task::QuarantineHint { .. } => "set_aside",
+            Task::QuarantineHint { .. } => "hint_quarantined",
             Task::Reroute { .. } => "rerouted",
             Task::Discard { .. } => "discarded",
             Task::Remove { .. } | Task::RemoveBucket { .. } => "removed",
@@ -480,17 +480,17 @@ impl World {
             Task::Restore { .. } => "restored",
             Task::RestoreSiblings { .. } => "siblings_restored",
             Task::ExpireSiblings { .. } => "siblings_expired",
-            Task::Replicated { .. } => "spread",
+            Task::Replicated { .. } => "replicated",
             Task::Copied { .. } => "copied",
             Task::Repaired { .. } => "repaired",
             Task::Quarantine { .. } => "quarantined",
-            Task::Vacate { .. } => "vacated",
+            Task::Vacate { .. } => "drained_record_deleted",
             Task::Ready { .. } => "ready",
-            Task::Handed { .. } => "handed",
-            Task::Note { .. } => "noted",
+            Task::Handed { .. } => "range_drained",
+            Task::Note { .. } => "note_written",
             Task::Forwarded { .. } => "forwarded",
         };
-        self.coverage.hit("upkeep", name);
+        self.coverage.hit("background", name);
     }
 
     /// The number of undelivered hints on all nodes.

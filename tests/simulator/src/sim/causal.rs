@@ -383,7 +383,7 @@ impl Causal {
             };
             if !numbers.insert(put.number) {
                 let why = format!("read {op} returns put {} twice", put.number);
-                return Err(("twin", why));
+                return Err(("twice", why));
             }
             if self.not_applied.contains(&put.number) && !self.doubled.contains(&put.number) {
                 let why = format!("read {op} returns put {}, reported not applied", put.number);

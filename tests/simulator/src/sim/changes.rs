@@ -106,7 +106,7 @@ impl World {
         let at = &self.servers[server];
         let Some(part) = &at.part else { return };
         if at.state != State::Up || part.attempt.is_some() || self.now_us > change.until_us {
-            return self.coverage.hit("chain", "change_given_up");
+            return self.coverage.hit("metadata", "change_abandoned");
         }
         if self.metadata_is_busy(server) {
             let life = at.life;
@@ -124,8 +124,8 @@ impl World {
         }
         match metadata::propose(&at.view, change.id, &change.command) {
             Ok(record) => self.begin_attempt(server, record.encode(), Some(change)),
-            Err(Rejection::Conflict(_)) => self.coverage.hit("chain", "conflict"),
-            Err(Rejection::Invalid(_)) => self.coverage.hit("chain", "invalid"),
+            Err(Rejection::Conflict(_)) => self.coverage.hit("metadata", "conflict"),
+            Err(Rejection::Invalid(_)) => self.coverage.hit("metadata", "invalid"),
         }
     }
 
@@ -148,7 +148,7 @@ impl World {
             proposer,
             change,
         });
-        self.coverage.hit("chain", "attempt");
+        self.coverage.hit("metadata", "attempt");
         self.carry_out_attempt(server, number, effects);
     }
 
@@ -167,7 +167,7 @@ impl World {
                     let Some(part) = &at.part else { return };
                     let offer = part.log.offer_after(&at.store, after);
                     let offer = offer.expect("metadata is never corrupt here");
-                    self.coverage.hit("chain", "brought");
+                    self.coverage.hit("metadata", "offered");
                     match offer {
                         Some(offer) => {
                             let asked = MetadataQuestion::Offer(offer);
@@ -233,7 +233,7 @@ impl World {
             return;
         }
         if matches!(answer, MetadataAnswer::Decided(_)) {
-            self.coverage.hit("chain", "decided_already");
+            self.coverage.hit("metadata", "decided_already");
         }
         let Some(under_way) = self.attempt_of(server, attempt) else {
             return;
@@ -249,7 +249,7 @@ impl World {
         if self.quiet || !self.rng.random_bool(self.scenario.proposer_dies) {
             return;
         }
-        self.coverage.hit("chain", "proposer_died");
+        self.coverage.hit("metadata", "proposer_died");
         for other in 0..self.servers.len() {
             if other == server || self.rng.random_bool(0.4) {
                 let delay_us = self.rng.random_range(0..2_000);
@@ -311,13 +311,13 @@ impl World {
         let again_us = match outcome {
             Outcome::Settled(record) => {
                 let decoded = EpochRecord::decode(&record).expect("a record that was accepted");
-                self.coverage.hit("chain", "settled");
+                self.coverage.hit("metadata", "settled");
                 if attempt
                     .change
                     .as_ref()
                     .is_none_or(|c| c.id != decoded.change)
                 {
-                    self.coverage.hit("chain", "finished_for_others");
+                    self.coverage.hit("metadata", "finished_for_others");
                 }
                 let point = decoded.point();
                 let offer = Offer::new(vec![record], point, point);
@@ -326,16 +326,16 @@ impl World {
                 1_000
             }
             Outcome::Unsettled(_) => {
-                self.coverage.hit("chain", "unsettled");
+                self.coverage.hit("metadata", "unsettled");
                 100_000
             }
             Outcome::Lost(ballot) => {
                 part.turn = part.turn.max(ballot);
-                self.coverage.hit("chain", "lost");
+                self.coverage.hit("metadata", "lost");
                 10_000
             }
             Outcome::Unreachable { .. } => {
-                self.coverage.hit("chain", "unreachable");
+                self.coverage.hit("metadata", "unreachable");
                 100_000
             }
         };
@@ -373,7 +373,7 @@ impl World {
     }
 
     fn acknowledge(&mut self, server: usize, change: &Change, record: &EpochRecord) {
-        self.coverage.hit("chain", "acknowledged");
+        self.coverage.hit("metadata", "acknowledged");
         let number = record.number;
         let now_us = self.now_us;
         self.trace.line(now_us, || {
@@ -409,7 +409,7 @@ impl World {
             part.unfinished_us = None;
         }
         let (Unfinished::Accepted(record) | Unfinished::Held(record)) = unfinished;
-        self.coverage.hit("chain", "finished_later");
+        self.coverage.hit("metadata", "finished_later");
         self.begin_attempt(server, record, None);
     }
 }

@@ -576,7 +576,7 @@ impl World {
         if running.cancelled {
             self.oracle.fail(
                 "deadline",
-                format!("operation {op} was cancelled, and {step:?}"),
+                format!("operation {op} was cancelled, but did {step:?}"),
             );
         }
         let Step::Send(send) = step else {
@@ -675,7 +675,7 @@ fn path_of(running: &mut Running, send: &Outgoing, cause: Cause) -> Option<&'sta
     match &send.operation {
         Operation::Write(_) if matches!(running.machine, Machine::Write(_)) => {
             match (completed, again()) {
-                (true, _) => Some("write_went_on_after_ack"),
+                (true, _) => Some("write_continued_after_ack"),
                 (false, true) => Some("retry"),
                 (false, false) => None,
             }
@@ -684,30 +684,30 @@ fn path_of(running: &mut Running, send: &Outgoing, cause: Cause) -> Option<&'sta
         Operation::Write(_) if matches!(running.machine, Machine::BatchedWrite(_)) => {
             Some("write_outside_bundle")
         }
-        Operation::Write(_) if matches!(running.machine, Machine::Touch(_)) => Some("brought"),
-        Operation::Write(write) if write.gone => Some("gone_brought"),
+        Operation::Write(_) if matches!(running.machine, Machine::Touch(_)) => Some("touch_repair"),
+        Operation::Write(write) if write.gone => Some("header_repair"),
         Operation::Write(_) if completed => Some("background_repair"),
         Operation::Write(_) => Some("blocking_repair"),
         Operation::ReadMany(_) if completed => Some("batched_get_check"),
         Operation::ReadMany(_) => Some("batched_get"),
         Operation::Read(_) if matches!(running.machine, Machine::Write(_)) => Some("put_lookup"),
         Operation::Read(_) if matches!(running.machine, Machine::BatchedGet(_)) => {
-            Some("left_alone")
+            Some("unbatched_read")
         }
         Operation::Read(_) if completed => Some("background_check"),
         Operation::Read(read) if read.hinted => Some("asked_fallback"),
         Operation::Read(read) if exists && !read.head_only => Some("fetch_for_exists"),
         Operation::Read(_) => match (again(), cause) {
             (true, _) => Some("retry"),
-            (false, Cause::Timer) => Some("asked_another"),
+            (false, Cause::Timer) => Some("hedged_read"),
             (false, _) => None,
         },
         Operation::Hint(_) if completed => Some("hint_after_ack"),
         Operation::Hint(_) => Some("hint_for_ack"),
-        Operation::AssignDot(assign) if !assign.replicas.is_empty() => Some("minted_by_fallback"),
+        Operation::AssignDot(assign) if !assign.replicas.is_empty() => Some("dot_by_fallback"),
         Operation::AssignDot(assign) => match (again(), assign.again) {
-            (true, _) => Some("mint_retry"),
-            (false, true) => Some("mint_elsewhere"),
+            (true, _) => Some("assign_dot_retry"),
+            (false, true) => Some("assign_dot_elsewhere"),
             (false, false) => None,
         },
         Operation::Merge(merge) if !merge.replicas.is_empty() => Some("siblings_hint"),

@@ -97,7 +97,7 @@ impl World {
             (true, true) if at.store.unsynced() > 0 => "async_answered_unsynced",
             (true, _) => return,
         };
-        self.coverage.hit("gate", name);
+        self.coverage.hit("barrier", name);
     }
 }
 

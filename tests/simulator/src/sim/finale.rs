@@ -101,7 +101,7 @@ impl World {
                 // A replica with a corrupt copy still returns its record header, so a read may use
                 // it in place of another replica, and the replicas need not agree.
                 if healthy < self.surviving_replicas(bucket.number, key) {
-                    self.coverage.hit("upkeep", "damaged_to_the_end");
+                    self.coverage.hit("background", "corrupt_to_the_end");
                     self.unrecoverable.insert((bucket.number, key));
                 }
                 if healthy == 0 {

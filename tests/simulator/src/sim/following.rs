@@ -100,10 +100,10 @@ impl World {
         } else {
             reconcile::follow_uncut(view, change, over, missing, limits)
         };
-        let record = record.expect("there is a table for three members and more")?;
+        let record = record.expect("three or more members have a valid table")?;
         if record.doubles {
             self.operator.members.cuts -= 1;
-            self.coverage.hit("members", "cut");
+            self.coverage.hit("members", "partitions_doubled");
         }
         for change in &record.members {
             if let MemberChange::Left(gone) = change
@@ -141,14 +141,14 @@ impl World {
                 MemberChange::Joined(_) => "joined",
                 MemberChange::Set(set) => match (view.member(set.id).map(|m| m.state), set.state) {
                     (Some(MemberState::Joining), MemberState::Active) => "activated",
-                    (Some(MemberState::Active), MemberState::Leaving) => "told_to_leave",
-                    (_, MemberState::Lost) => "given_up",
+                    (Some(MemberState::Active), MemberState::Leaving) => "decommissioned",
+                    (_, MemberState::Lost) => "marked_lost",
                     _ => "set",
                 },
                 MemberChange::Left(gone) if self.operator.members.forgiven.contains(&gone.id) => {
                     match self.servers[self.server_of(gone.id)].state {
-                        State::Perished => "lost_one_gone",
-                        _ => "silent_one_gone",
+                        State::Perished => "lost_node_removed",
+                        _ => "silent_node_removed",
                     }
                 }
                 MemberChange::Left(_) => "left",
@@ -173,7 +173,7 @@ impl World {
                     let gone =
                         |id: NodeId| self.servers[self.server_of(id)].state == State::Perished;
                     if next.flatten().any(gone) {
-                        "aborted_for_a_lost_one"
+                        "aborted_for_a_lost_node"
                     } else {
                         "aborted"
                     }
@@ -275,7 +275,7 @@ impl World {
         let change = ChangeId::default();
         let missing = Missing::default();
         let more = reconcile::follow_uncut(&view, change, nothing, missing, limits);
-        let more = more.expect("there is a table for three members and more");
+        let more = more.expect("three or more members have a valid table");
         let active = |member: &Member| member.state == MemberState::Active;
         let there = self.servers.iter().filter(|at| at.state != State::Perished);
         let mut noted = there.map(|at| RangeOwnership::load(&at.store));

@@ -530,7 +530,10 @@ impl Histories {
         let mut applied = BTreeSet::new();
         for entry in log.iter().filter(|entry| entry.fate == Fate::Applied) {
             if !applied.insert(entry.op) {
-                return wrong("twin", format!("{key:?}: {:?} was applied twice", entry.op));
+                return wrong(
+                    "twice",
+                    format!("{key:?}: {:?} was applied twice", entry.op),
+                );
             }
             let reported = self.applied.get(&entry.op);
             if self.not_applied.contains(&entry.op)

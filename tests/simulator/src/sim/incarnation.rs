@@ -173,8 +173,8 @@ impl World {
     fn end_heartbeat_round(&mut self, server: usize, heartbeats: HeartbeatRound) {
         let is_old = std::mem::take(&mut self.servers[server].known.is_old);
         if is_old && !self.options.fault.takes_old_copies() {
-            self.log(|| format!("s{server} answers without what it had"));
-            self.coverage.hit("members", "old_copy_unnoticed");
+            self.log(|| format!("s{server} serves from a rolled-back disk"));
+            self.coverage.hit("members", "rollback_undetected");
             self.over = true;
             return;
         }
@@ -267,10 +267,10 @@ impl World {
             return self.oracle.fail("marks", why);
         }
         let before = at.known.refused_by.replace(speaker);
-        self.log(|| format!("s{server} ends: {why}"));
+        self.log(|| format!("s{server} exits: {why}"));
         let name = match why {
             Objection::OtherStore => "empty_disk_refused",
-            Objection::OldCopy => "old_copy_refused",
+            Objection::OldCopy => "rollback_refused",
         };
         self.coverage.hit("members", name);
         if before.is_some() {
@@ -346,8 +346,8 @@ impl World {
             self.operator.members.copy = Some(copy);
             return;
         }
-        self.log(|| format!("the disk of s{server} is as it was some time ago"));
-        self.coverage.hit("members", "disk_put_back");
+        self.log(|| format!("the disk of s{server} is rolled back"));
+        self.coverage.hit("members", "disk_rolled_back");
         self.crash(server);
         let at = &mut self.servers[server];
         at.store = copy.store.into();

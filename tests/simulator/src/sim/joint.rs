@@ -98,7 +98,7 @@ impl World {
         let lasts_us = self.operator.rng.random_range(STRANDED_US);
         let trouble = Trouble::Strand;
         self.schedule(lasts_us, Event::TroubleEnds { trouble, number });
-        self.coverage.hit("view", "owner_stranded");
+        self.coverage.hit("view", "replica_stranded");
         self.close_later();
     }
 
@@ -221,10 +221,10 @@ impl World {
         self.record_promises(server, view);
         self.record_owed(server, view, &changed.lost);
         if gained > 0 {
-            self.coverage.hit("view", "arc_gained");
+            self.coverage.hit("view", "range_gained");
         }
         if !changed.lost.is_empty() {
-            self.coverage.hit("view", "arc_lost");
+            self.coverage.hit("view", "range_lost");
             // Reads miss data that too few other replicas have until it has been drained.
             self.oracle.moved();
         }

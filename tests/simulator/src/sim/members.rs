@@ -157,7 +157,7 @@ impl World {
         }
         let command = Command::Join { server, replaces };
         self.operator.members.wishes.push_back(command);
-        self.log(|| format!("s{server} arrives, in the place of {replaces:?}"));
+        self.log(|| format!("s{server} joins, replacing {replaces:?}"));
     }
 
     /// Decommissions a spare member.
@@ -248,7 +248,7 @@ impl World {
         let id = self.servers[server].replica.node;
         self.operator.members.lost = Some(id);
         if self.scenario.decides_views && self.operator.view.tip.keepers.contains(&id) {
-            self.coverage.hit("members", "keeper_lost");
+            self.coverage.hit("members", "voter_lost");
         }
         self.servers[server].go_down(State::Perished);
         self.forgive(server);
@@ -380,7 +380,7 @@ impl World {
             Err(Rejection::Conflict(_)) => None,
             // No reachable node could replace the member as a voter, so the command is retried.
             Err(Rejection::Invalid(_)) => {
-                self.coverage.hit("members", "asked_again");
+                self.coverage.hit("members", "command_retried");
                 self.operator.members.wishes.push_back(command);
                 None
             }
@@ -391,7 +391,7 @@ impl World {
     pub(crate) fn record_copied(&mut self, server: usize) {
         let first = self.scenario.nodes * self.scenario.regions;
         if server >= first && self.scenario.elastic {
-            self.coverage.hit("members", "newcomer_copied");
+            self.coverage.hit("members", "joining_node_streamed");
         }
     }
 
@@ -420,7 +420,7 @@ impl World {
     pub(crate) fn record_unreachable(&mut self, server: usize) {
         let id = self.servers[server].replica.node;
         if self.operator.view.member(id).is_none() {
-            self.coverage.hit("members", "asked_one_that_left");
+            self.coverage.hit("members", "asked_removed_node");
         }
     }
 

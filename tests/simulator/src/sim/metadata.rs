@@ -427,7 +427,7 @@ impl World {
         let epoch = view.epoch;
         let now_us = self.now_us;
         self.trace
-            .line(now_us, || format!("s{server} acts under epoch {epoch}"));
+            .line(now_us, || format!("s{server} serves under epoch {epoch}"));
         let voters = &view.tip.keepers;
         let holds = |node: &&NodeId| {
             let part = &self.servers[self.server_of(**node)].part;
@@ -437,7 +437,7 @@ impl World {
             let why = format!("node {server} installs epoch {epoch}, which too few voters hold");
             self.oracle.fail("settled", why);
         }
-        self.coverage.hit("chain", "installed");
+        self.coverage.hit("metadata", "installed");
         if self.scenario.elastic {
             return self.act_under(server, epoch);
         }
@@ -459,15 +459,15 @@ impl World {
                 let why = format!("bucket number {} in epoch {}", bucket.number, view.epoch);
                 self.oracle.fail("number", why);
             }
-            self.coverage.hit("chain", "bucket_created");
+            self.coverage.hit("metadata", "bucket_created");
         }
         for bucket in &before.buckets {
             match view.bucket(bucket.number) {
                 None => {
                     self.oracle.bucket_deleted(bucket.number);
-                    self.coverage.hit("chain", "bucket_deleted");
+                    self.coverage.hit("metadata", "bucket_deleted");
                 }
-                Some(after) if after != bucket => self.coverage.hit("chain", "bucket_set"),
+                Some(after) if after != bucket => self.coverage.hit("metadata", "bucket_set"),
                 Some(_) => {}
             }
         }
@@ -604,7 +604,7 @@ impl World {
             part.begun |= part.answered > voters / 2;
         }
         if !records.is_empty() {
-            self.coverage.hit("chain", "caught_up");
+            self.coverage.hit("metadata", "caught_up");
             let offer = MetadataQuestion::Offer(Offer::new(records, newest, newest));
             self.ask_metadata(server, &offer, Then::Nothing);
         }
@@ -657,7 +657,7 @@ impl World {
     pub(crate) fn look_up(&mut self, server: usize) {
         if let Some(part) = &self.servers[server].part {
             let after = part.log.newest();
-            self.coverage.hit("chain", "looked_up");
+            self.coverage.hit("metadata", "looked_up");
             self.ask_voters(server, Message::Want(after));
         }
     }
@@ -682,7 +682,7 @@ impl World {
         let there = |node: &&NodeId| self.servers[self.server_of(**node)].state != State::Perished;
         // Epochs that only permanently lost voters knew cannot be learned any more.
         if voters.iter().filter(there).count() <= voters.len() / 2 {
-            return self.coverage.hit("chain", "keepers_lost");
+            return self.coverage.hit("metadata", "voters_lost");
         }
         for (server, at) in self.servers.iter().enumerate() {
             let Some(part) = &at.part else { return };
@@ -691,7 +691,7 @@ impl World {
             }
             if at.view.point() != view.point() || part.log.newest() != view.point() {
                 let why = format!("node {server} has not converged: {:?}", at.view.point());
-                return self.oracle.fail("chain", why);
+                return self.oracle.fail("metadata", why);
             }
             let made = |change| part.log.made(&at.store, change);
             // Nodes that joined later must know these changes too.

@@ -98,7 +98,7 @@ fn search(options: Options, hint: u64, seeds: u64, oracles: &[&str]) {
     assert!(first < seeds, "{fault:?} was not detected in {seeds} seeds");
     let oracle = attempt(seed(first), options).expect("the violation did not reproduce");
     println!(
-        "{fault:?}: noticed by `{oracle}` at seed {}, after {} seeds",
+        "{fault:?}: detected by `{oracle}` at seed {}, after {} seeds",
         seed(first),
         first + 1
     );

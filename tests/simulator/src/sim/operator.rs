@@ -126,7 +126,7 @@ impl World {
             return;
         };
         let now_us = self.now_us;
-        self.trace.line(now_us, || format!("trouble: {trouble:?}"));
+        self.trace.line(now_us, || format!("failure: {trouble:?}"));
         let server = self.operator.rng.random_range(0..self.servers.len());
         let until_us = now_us + self.operator.rng.random_range(10_000..600_000);
         match trouble {
@@ -423,10 +423,10 @@ impl World {
         self.operator.has_corrupted = true;
         self.oracle.promises_end();
         self.carried.forgive(None);
-        self.coverage.hit("fault", "damage");
+        self.coverage.hit("fault", "corruption");
         let now_us = self.now_us;
         self.trace.line(now_us, || {
-            format!("s{server} bit {bit} of {family:?} {storage_key:?}")
+            format!("s{server} flips bit {bit} of {family:?} {storage_key:?}")
         });
     }
 
@@ -441,7 +441,7 @@ impl World {
         self.servers[server].go_down(State::Perished);
         self.oracle.promises_end();
         self.carried.forgive(None);
-        self.coverage.hit("fault", "perish");
+        self.coverage.hit("fault", "permanent_loss");
     }
 
     /// Makes a node's clock jump by seconds or minutes. The node detects this a little later.
@@ -459,9 +459,9 @@ impl World {
         } else {
             -off_ms
         };
-        self.coverage.hit("fault", "server_clock_off");
+        self.coverage.hit("fault", "node_clock_off");
         if off_ms > MINUTE_MS {
-            self.coverage.hit("fault", "server_clock_minutes_off");
+            self.coverage.hit("fault", "node_clock_minutes_off");
         }
         self.clock_later();
     }
@@ -480,7 +480,7 @@ impl World {
         };
         if self.servers[server].clock_trusted {
             self.servers[server].clock_trusted = false;
-            self.coverage.hit("fault", "server_clock_distrusted");
+            self.coverage.hit("fault", "node_clock_distrusted");
             self.clock_later();
         } else {
             self.set_clock_right(server);

@@ -128,7 +128,7 @@ impl World {
                 self.coverage.hit("purge", "floor_inherited");
             }
             if new.stale && !old.stale {
-                self.coverage.hit("recovery", "outrun");
+                self.coverage.hit("recovery", "merged_writes_lost");
             }
         }
     }

@@ -141,7 +141,7 @@ impl World {
         let number = self.next_number();
         let questions: Vec<_> = round.questions().collect();
         for (replica, operations) in questions {
-            self.coverage.hit("upkeep", "handed_over");
+            self.coverage.hit("background", "drain_sent");
             self.ask_peer(server, number, replica, operations);
         }
         let asked = Asked::Drain(round);

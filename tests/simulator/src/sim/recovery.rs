@@ -59,7 +59,7 @@ impl World {
         let (lost, left) = voters.split_at(least);
         let [down, by, ..] = *left else { return false };
         others.extend(lost);
-        self.log(|| format!("{others:?} are lost, {down} is away"));
+        self.log(|| format!("{others:?} are lost, {down} is down"));
         for id in others {
             let server = self.server_of(id);
             self.servers[server].go_down(State::Perished);
@@ -162,7 +162,7 @@ impl World {
 
     /// Restarts the nodes that were down, once the forced reconfiguration has succeeded.
     pub(crate) fn resume_after_recovery(&mut self) {
-        self.coverage.hit("members", "begun_anew");
+        self.coverage.hit("members", "forced_reconfiguration");
         for server in 0..self.servers.len() {
             let at = &self.servers[server];
             if at.state == State::Down {

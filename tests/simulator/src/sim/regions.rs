@@ -115,7 +115,7 @@ impl World {
         let number = self.next_number();
         let regions = self.scenario.regions;
         let is_near = self.server_of(node) % regions == server % regions;
-        let name = if is_near { "spread" } else { "forwarded" };
+        let name = if is_near { "relayed" } else { "forwarded" };
         self.coverage.hit("regions", name);
         self.ask_peer(server, number, node, request.operations.clone());
         let asked = &mut self.servers[server].background.asked;

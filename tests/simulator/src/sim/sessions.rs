@@ -180,7 +180,7 @@ impl World {
             let token = token.expect("few keys fit");
             let token = Token::decode(&token).expect("just encoded");
             steps.memory = Session::from_token(token);
-            self.coverage.hit("path", "session_handed_on");
+            self.coverage.hit("path", "session_transferred");
         }
     }
 }

@@ -174,7 +174,7 @@ impl World {
         };
         self.oracle.counted(op, self.answered(client, op));
         self.follow(&app_call);
-        self.coverage.hit("outcome", "minted");
+        self.coverage.hit("outcome", "dot_assigned");
         self.oracle.causal.written(op);
         let (_, level) = self.floor_of(client, op);
         let key = (app_call.bucket.number, app_call.key);
@@ -193,7 +193,7 @@ impl World {
                 self.coverage.hit("outcome", "context_from_put");
                 self.remember(key, Memory { context, seen });
             }
-            None => self.coverage.hit("outcome", "minted_beside_others"),
+            None => self.coverage.hit("outcome", "dot_beside_siblings"),
         }
     }
 

@@ -440,7 +440,7 @@ impl World {
         let by_reserved = asked.by_reserved && asked.prepared.is_empty();
         let name = match ask {
             Ask::Read { stale: true, .. } if done.stale => "stale_read",
-            Ask::Read { stale: true, .. } => "stale_read_went_on",
+            Ask::Read { stale: true, .. } => "stale_read_continued",
             Ask::Read { .. } | Ask::Look { .. } if asked.prepared.is_empty() => "clean_read",
             Ask::Read { .. } | Ask::Look { .. } => "round_read",
             Ask::Touch { .. } if done.written.is_none() => "not_touched",
@@ -534,7 +534,7 @@ impl World {
             self.check(checked);
         } else {
             let name = match error.outcome() {
-                Some(Outcome::NotApplied) if conflict => "refused_for_good",
+                Some(Outcome::NotApplied) if conflict => "refused_permanently",
                 Some(Outcome::NotApplied) => "not_applied",
                 Some(Outcome::Unknown) => "unknown",
                 None => "failed",

@@ -96,7 +96,7 @@ impl World {
         self.record_members(&before, record);
         self.record_lists(&before, record);
         if !record.lists.is_empty() {
-            self.coverage.hit("members", "moved_by_keepers");
+            self.coverage.hit("members", "moved_by_voters");
         }
         let view = Arc::new(view);
         self.know_view(&view);

@@ -4,10 +4,10 @@
 use annulet_simulator::metadata_model::{Broken, Scenario};
 
 const TWO_DECIDED: &str = "two records were decided";
-const TOO_FEW: &str = "a server acts under an epoch that too few";
-const STUCK: &str = "a majority of the keepers is alive";
-const LEFT_SILENTLY: &str = "a server left an epoch";
-const UNDONE: &str = "a server that was alive holds what";
+const TOO_FEW: &str = "a node serves under an epoch that too few";
+const STUCK: &str = "a majority of the voters is up";
+const LEFT_SILENTLY: &str = "a node abandoned an epoch";
+const UNDONE: &str = "a running node holds an epoch";
 const DIVERGED: &str = "two nodes continue";
 
 /// Competing proposals either replace the only voter or keep it.

@@ -101,7 +101,7 @@ mod faults {
     fn forced_reconfiguration_without_fencing_is_detected() {
         let noticed = (0..10_000).find_map(|seed| {
             let why = World::new(seed, Kind::Unsealed).run().err()?;
-            why.starts_with("sealed").then_some((seed, why))
+            why.starts_with("fenced").then_some((seed, why))
         });
         println!("{:?}", noticed.expect("the fault is detected"));
     }

@@ -81,7 +81,7 @@ fn assert_detected(broken: Broken, scenario: &Scenario) {
         Err(why) => {
             let steps = why.lines().count() - 1;
             assert!(
-                why.starts_with("what ") || why.starts_with("two lists"),
+                why.starts_with("lost write") || why.starts_with("two lists"),
                 "{why}"
             );
             eprintln!("detected after {steps} steps");

@@ -144,9 +144,9 @@ fn hints() -> Cases {
     let unpushed = without_pushes;
     let [late, retried] = [put().at_fallback(), put().times(2).at_fallback()];
     vec![
-        ("minted by a fallback", hinted(&[late, read_put()])),
+        ("coordinated by a fallback", hinted(&[late, read_put()])),
         (
-            "by an owner and a fallback",
+            "by a replica and a fallback",
             unpushed(hinted(&[retried, read_put()])),
         ),
         ("two by a fallback", hinted(&[late, late])),
@@ -163,7 +163,7 @@ fn hints() -> Cases {
             hinted(&[late, delete(), read_put()]),
         ),
         (
-            "by an owner and a fallback, a delete",
+            "by a replica and a fallback, a delete",
             hinted(&[retried, delete()]),
         ),
         (
@@ -384,6 +384,6 @@ fn faults_replicating_a_record_without_its_base_is_detected() {
     assert_detected(
         Broken::BaseIgnored,
         &scenario,
-        "owners do not come to the same",
+        "the replicas do not converge",
     );
 }

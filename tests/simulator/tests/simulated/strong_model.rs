@@ -51,7 +51,7 @@ fn cases() -> Vec<(&'static str, Vec<Vec<Act>>, u8, u8)> {
             1,
         ),
         case(
-            "a write and who asks about it",
+            "a write and a resolve of it",
             &[put(0)],
             &[Act::Resolve(0)],
             2,

@@ -129,7 +129,7 @@ fn merge_that_ignores_the_base_is_detected() {
 
 #[test]
 fn retrying_a_put_under_a_new_op_id_is_detected() {
-    noticed(6, Fault::Client(Client::OpIdForgotten), &["twin"]);
+    noticed(6, Fault::Client(Client::OpIdForgotten), &["twice"]);
 }
 
 #[test]
@@ -311,7 +311,7 @@ fn proposal_falsely_reported_as_not_applied_is_detected() {
 }
 
 /// The oracles that detect faults in `strong` buckets.
-const STRONG: &[&str] = &["linearizable", "monotonic", "not-applied", "twin"];
+const STRONG: &[&str] = &["linearizable", "monotonic", "not-applied", "twice"];
 
 #[test]
 fn batched_read_that_trusts_the_first_replica_is_detected() {
