@@ -105,7 +105,7 @@ impl Server {
     async fn build(
         config: Config,
         listener: Option<TcpListener>,
-        open: impl FnOnce(&Config, Owner) -> Result<(DataDirectory, Arc<dyn Engine>), DirectoryError>,
+        open: impl FnOnce(&Config, Owner) -> Result<OpenedStore, DirectoryError>,
     ) -> Result<Self, ServerError> {
         config.validate().map_err(ServerError::Config)?;
         let first = FirstView::of(&config)?;
@@ -257,6 +257,9 @@ impl Server {
 
 /// The future that opens a server.
 type Opening = Pin<Box<dyn Future<Output = Result<Server, ServerError>> + Send>>;
+
+/// A data directory and the storage engine that is open in it.
+type OpenedStore = (DataDirectory, Arc<dyn Engine>);
 
 /// The long-running tasks of a server.
 struct Tasks {

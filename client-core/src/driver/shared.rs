@@ -319,8 +319,8 @@ impl Shared {
         self.carry_out(out);
     }
 
-    /// Includes a batch in [`on_closing`](Self::on_closing) until the returned guard is dropped, because some
-    /// of its parts may continue in the background.
+    /// Includes a batch in [`on_closing`](Self::on_closing) until the returned guard is dropped,
+    /// because some of its parts may continue in the background.
     pub(crate) fn register_batch(&self, target: Weak<dyn Target>) -> BatchGuard<'_> {
         let address = target.as_ptr().addr();
         self.later().parted.insert(address, Sleeper::Kept(target));

@@ -5,8 +5,8 @@
 //! the events that concern it. Totals such as the next wake-up are maintained incrementally, so no
 //! event has to visit every part.
 //!
-//! Each result goes to the batch's [`Callback`] as soon as it is known. The batch completes with the
-//! last.
+//! Each result goes to the batch's [`Callback`] as soon as it is known. The batch completes with
+//! the last.
 //!
 //! # Layout
 //! - [`read`]: gets that also share their messages

@@ -69,8 +69,8 @@ use votes::Votes;
 
 /// How long to wait for a replica once the round has been preempted.
 const PREEMPTED_MS: u64 = 20;
-/// As `PREEMPTED_MS`, for a reply that may decide a write's outcome. Queued clients fill the key's log
-/// so fast that a later read might be too late.
+/// As `PREEMPTED_MS`, for a reply that may decide a write's outcome. Queued clients fill the key's
+/// log so fast that a later read might be too late.
 const DECIDING_MS: u64 = 200;
 /// After this long without progress in a round, a replica or a competing client may be down.
 const STOPPED_MS: u64 = 500;

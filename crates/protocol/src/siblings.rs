@@ -396,8 +396,8 @@ impl Siblings {
     }
 
     /// Adds a value under a new dot of `actor`, and replaces the siblings that `context` covers.
-    /// `stamp` is from the actor's clock, `again` is [`SiblingDot::again`], and `bytes_max` limits the
-    /// total size of the values.
+    /// `stamp` is from the actor's clock, `again` is [`SiblingDot::again`], and `bytes_max` limits
+    /// the total size of the values.
     ///
     /// # Errors
     /// If the put is refused. The context may have been merged already, so discard the record.

@@ -150,7 +150,7 @@ fn size(mode: Mode, entry: Bytes, now_ms: u64) -> Option<u64> {
         Mode::Siblings => {
             let stored = layout::siblings::decode(entry).ok()?;
             let live = stored.record.without_expired(now_ms);
-            // Values that are stored separately have only a total size, which includes expired ones.
+            // Separately stored values have only a total size, which includes expired ones.
             let separate = stored.separate.map(|separate| separate.value_bytes);
             (live.iter().len() > 0).then(|| separate.unwrap_or(live.value_bytes() as u64))
         }

@@ -238,7 +238,10 @@ async fn fetch(state: &Arc<State>, mut request: PageRequest) {
             handle_corruption(state, &request, &refusal);
         }
         other => {
-            tracing::debug!(owner = %source, ?other, "a replica did not return a page of a token range");
+            tracing::debug!(
+                owner = %source, ?other,
+                "a replica did not return a page of a token range"
+            );
             asked.end();
             state.background.streamer().handle_failure(&request);
         }

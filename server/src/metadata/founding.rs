@@ -20,7 +20,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
-/// The route at which a starting node reports its [`StartupReport`]. A running node does not have it.
+/// The route at which a starting node serves its [`StartupReport`]. A running node lacks it.
 pub(crate) const PATH: &str = "/v1/peer/founding";
 
 /// What a starting node tells its peers.

@@ -60,8 +60,8 @@ impl Bucket {
         twice(move || self.each_store(|store| store.invalidate_prefix(prefix)))
     }
 
-    /// As [`Bucket::writing`], for a batch: each write finishes just before `callback` gets its result.
-    /// The starts are by index, with `None` for a write that will not be sent.
+    /// As [`Bucket::writing`], for a batch: each write finishes just before `callback` gets its
+    /// result. The starts are by index, with `None` for a write that will not be sent.
     pub(in crate::bucket) fn writing_batch<'a>(
         &self,
         starts: impl Iterator<Item = Option<&'a OpContext>>,

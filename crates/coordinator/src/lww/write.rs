@@ -139,9 +139,9 @@ impl WriteOperation {
         Self::of(start, Change::Merge(record), round)
     }
 
-    /// Replaces `start` for a record that `assigner` has already stored. If `assigner` is a fallback,
-    /// the write is already complete and replicates in the background. Otherwise it is told once
-    /// every replica has the dot `assigned`.
+    /// Replaces `start` for a record that `assigner` has already stored. If `assigner` is a
+    /// fallback, the write is already complete and replicates in the background. Otherwise it is
+    /// told once every replica has the dot `assigned`.
     pub(crate) fn start_replication(
         &mut self,
         core: &mut Core,

@@ -19,8 +19,8 @@ const BACKOFF_MS_MAX: u64 = 500;
 /// The longest pause before reconnecting to an unreachable node.
 pub const RECONNECT_MS_MAX: u64 = 1_000;
 /// The most attempts per replica, for one operation under one view. Their backoff spans one to two
-/// seconds. That exceeds [`RECONNECT_MS_MAX`], so the operation tries to connect at least once. After
-/// that it gives up on the replica instead of waiting for the deadline.
+/// seconds. That exceeds [`RECONNECT_MS_MAX`], so the operation tries to connect at least once.
+/// After that it gives up on the replica instead of waiting for the deadline.
 pub const TRIES_MAX: u32 = 11;
 
 /// The number of retries that a client may still make.

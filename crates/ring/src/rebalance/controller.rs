@@ -302,7 +302,10 @@ impl Controller {
                 silence.misses = silence.misses.saturating_add(1);
             }
         }
-        let fills_up = |answer: &MetadataAnswer| matches!(answer, MetadataAnswer::Copied(said) if said.fills_up);
+        let fills_up = |answer: &MetadataAnswer| match answer {
+            MetadataAnswer::Copied(said) => said.fills_up,
+            _ => false,
+        };
         let filling = answers.iter().filter(|(_, answer)| fills_up(answer));
         self.filling
             .extend(filling.map(|(node, _)| (*node, now_ms)));

@@ -334,8 +334,8 @@ impl Reason {
                 lag_ms / 1_000
             ),
             Self::HandingOver(token_ranges) => format!(
-                "the node has yet to drain {token_ranges} token ranges that it no longer replicates: this \
-                 proceeds automatically while their replicas are up"
+                "the node has yet to drain {token_ranges} token ranges that it no longer \
+                 replicates: this proceeds automatically while their replicas are up"
             ),
             Self::Undecided => "the node does not yet know the outcome of a metadata change: try \
                                 again in a moment"

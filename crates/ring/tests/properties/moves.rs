@@ -197,7 +197,8 @@ proptest! {
         }
         lists.sort_by(|a, b| a.region.cmp(&b.region));
         let mut over = some_over.into_iter().cycle();
-        run_moves(lists, &everybody[..], &members[..], &spec(64, lengths.1), |_| over.next().unwrap());
+        let after = spec(64, lengths.1);
+        run_moves(lists, &everybody, &members, &after, |_| over.next().unwrap());
     }
 
     #[test]
@@ -217,7 +218,8 @@ proptest! {
         }
         let at_once = rebalance(&present(&before), &members, &spec(256, 3)).unwrap();
         let least = moved(&before[0], &at_once[0]);
-        let (_, copied) = run_moves(present(&before), &everybody[..], &members[..], &spec(256, 3), |count| count / 3);
+        let (_, copied) =
+            run_moves(present(&before), &everybody, &members, &spec(256, 3), |count| count / 3);
         prop_assert!(copied as f64 <= 1.05 * least as f64 + 2.0, "{copied} of {least}");
     }
 }

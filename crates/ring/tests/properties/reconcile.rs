@@ -1,5 +1,6 @@
 //! Tests of a cluster that grows, shrinks and changes, driven only by the reconciler's epochs.
 
+use crate::support::members::{member, set};
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::ids::{ChangeId, ClusterId, NodeId};
 use annulet_protocol::metadata::{EpochRecord, MemberChange, MemberSettings};
@@ -18,27 +19,6 @@ const LIMITS: Limits = Limits {
     arriving: 10,
     giving: 20,
 };
-
-fn member(id: u64, capacity: u32, zone: u8, region: u8) -> Member {
-    Member {
-        id: NodeId(id),
-        address: format!("host-{id}:7400"),
-        capacity,
-        zone: format!("z{zone}"),
-        region: format!("r{region}"),
-        state: MemberState::Joining,
-    }
-}
-
-fn set(member: &Member, state: MemberState) -> MemberChange {
-    MemberChange::Set(MemberSettings {
-        id: member.id,
-        address: member.address.clone(),
-        capacity: member.capacity,
-        zone: member.zone.clone(),
-        state,
-    })
-}
 
 struct Cluster {
     view: View,

@@ -90,7 +90,10 @@ async fn ask(state: &Arc<State>, inquiry: &Inquiry) -> Vec<(NodeId, Answer)> {
             match ask_one(&state, replica, read).await {
                 Ok(answer) => Some((replica, answer)),
                 Err(why) => {
-                    tracing::debug!(owner = %replica, %why, "failed to read a replica's copy for repair");
+                    tracing::debug!(
+                        owner = %replica, %why,
+                        "failed to read a replica's copy for repair"
+                    );
                     None
                 }
             }

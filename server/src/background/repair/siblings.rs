@@ -87,7 +87,10 @@ async fn ask_all(state: &Arc<State>, round: &Round) -> Vec<(NodeId, Vec<Answer>)
                     Some((replica, answers))
                 }
                 Err(why) => {
-                    tracing::debug!(owner = %replica, %why, "background replication to a replica failed");
+                    tracing::debug!(
+                        owner = %replica, %why,
+                        "background replication to a replica failed"
+                    );
                     None
                 }
             }

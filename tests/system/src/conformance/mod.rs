@@ -3,8 +3,8 @@
 //! the same file.
 //!
 //! # Layout
-//! - [`Fixture`]: the clusters and profiles of a run; programs in any language find them through the
-//!   file that [`FIXTURE_VARIABLE`] names
+//! - [`Fixture`]: the clusters and profiles of a run; programs in any language find them through
+//!   the file that [`FIXTURE_VARIABLE`] names
 //! - [`run`]: runs all cases through the façade; [`shown`]: results and their expected values
 
 mod runner;

@@ -7,6 +7,7 @@ use proptest::prelude::*;
 
 pub(crate) mod cheapest;
 pub(crate) mod large;
+pub(crate) mod members;
 
 pub(crate) fn node(capacity: u32, zone: &str) -> Candidate {
     Candidate {
