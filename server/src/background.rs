@@ -67,7 +67,6 @@ const FULL_BACKOFF: Duration = Duration::from_secs(1);
 /// A longer forwarding lag is reported as a problem.
 const FORWARDING_LAG_MS: u64 = 10_000;
 
-/// A background task.
 type BackgroundTask = for<'a> fn(&'a Arc<State>) -> BoxFuture<'a, ()>;
 /// All tasks, with their names in the log.
 const TASKS: &[(&str, BackgroundTask)] = &[

@@ -49,7 +49,6 @@ use tokio::time::timeout;
 /// The most peers that [`heartbeats`] asks at a time.
 const ASKED_MAX: usize = 64;
 const HEARTBEAT_PATH: &str = "/v1/peer/hello";
-/// The timeout of one heartbeat.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(heartbeat::TIMEOUT_MS);
 /// The number of rounds for which a peer's reply is remembered.
 const ROUNDS_KEPT: u32 = 12;

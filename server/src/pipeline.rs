@@ -337,12 +337,11 @@ impl Pipeline {
         &self,
         mutations: Vec<Mutation>,
     ) -> Result<Option<Vec<Answer>>, Failed> {
-        self.record_within(mutations, BACKGROUND_WRITE_TIMEOUT)
-            .await
+        self.apply_within(mutations, BACKGROUND_WRITE_TIMEOUT).await
     }
 
     /// The timeout starts after the reads, which a retry would only repeat.
-    async fn record_within(
+    async fn apply_within(
         &self,
         mutations: Vec<Mutation>,
         timeout: Duration,

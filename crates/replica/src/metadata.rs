@@ -250,7 +250,7 @@ impl MetadataLog {
             record: accepted.map(|accepted| accepted.value.clone()),
         });
         Step {
-            batch: self.record_votes(),
+            batch: self.votes_batch(),
             ..Step::answer(answer)
         }
     }
@@ -281,12 +281,12 @@ impl MetadataLog {
             return Step::answer(rejected(rejection));
         }
         Step {
-            batch: self.record_votes(),
+            batch: self.votes_batch(),
             ..Step::answer(MetadataAnswer::Accepted(Granted {}))
         }
     }
 
-    fn record_votes(&self) -> Batch {
+    fn votes_batch(&self) -> Batch {
         if fault!(self, VotesForgotten) {
             return Batch::new();
         }

@@ -61,7 +61,6 @@ pub(crate) struct Links {
     extra_max: usize,
 }
 
-/// The limits of a pool.
 #[derive(Clone, Copy, Debug)]
 struct PoolLimits {
     count_max: usize,

@@ -584,7 +584,7 @@ async fn note_past_its_deadline_is_not_written() {
             rests_on: 0,
         };
         let pipeline = &bench.pipeline;
-        pipeline.record_within(vec![Mutation::Task(note)], timeout)
+        pipeline.apply_within(vec![Mutation::Task(note)], timeout)
     };
     assert_eq!(note(Duration::ZERO).await, Ok(None));
     assert!(bench.probe.inner.entries(Family::Notes).is_empty());

@@ -12,7 +12,7 @@ use crate::error::{Error, ErrorKind};
 use annulet_ring::placement::replicas::Nodes;
 
 /// A replica that is silent for this many times the usual wait blocks the recovery of another.
-const PATIENCES: u64 = 4;
+const WAIT_FACTOR: u64 = 4;
 
 impl<S: Replies> Reading<S> {
     /// Makes the read fail where an evicting bucket would report a miss without knowing.
@@ -72,7 +72,7 @@ impl<S: Replies> Reading<S> {
                 ReplicaState::Idle | ReplicaState::Done | ReplicaState::Lost => {}
             }
         }
-        let suspect_after_ms = PATIENCES * self.replicas.suspect_after_ms();
+        let suspect_after_ms = WAIT_FACTOR * self.replicas.suspect_after_ms();
         let is_asking = self.phase == Phase::Ask && !self.completed;
         asked_ms
             .filter(|_| is_asking)

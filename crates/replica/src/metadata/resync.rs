@@ -130,7 +130,7 @@ impl MetadataLog {
         let before = self.clone();
         let (merged, holders) = self.merge(reports);
         if self.votes != before.votes {
-            step.batch.extend(self.record_votes());
+            step.batch.extend(self.votes_batch());
         }
         if self.sealed != before.sealed {
             let key = layout::sealed_for_key();

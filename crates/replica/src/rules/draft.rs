@@ -239,7 +239,7 @@ impl Draft {
     }
 
     /// Replaces a background replication entry with the keys that remain, or deletes it if none do.
-    pub(super) fn record_left(&mut self, note: &Bytes, left: &BTreeMap<Bytes, Stamp>) {
+    pub(super) fn rewrite_unreplicated(&mut self, note: &Bytes, left: &BTreeMap<Bytes, Stamp>) {
         self.batch.push(if left.is_empty() {
             Change::Delete(Family::Notes, note.clone())
         } else {

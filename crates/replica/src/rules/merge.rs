@@ -41,7 +41,7 @@ impl Replica {
                 return Ok(Answer::Written(Written::default()));
             }
             Mutation::Task(Task::Replicated { key, left }) => {
-                draft.record_left(key, left);
+                draft.rewrite_unreplicated(key, left);
                 return Ok(Answer::Written(Written::default()));
             }
             _ => {}

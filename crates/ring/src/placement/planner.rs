@@ -253,7 +253,6 @@ impl Region {
         }
     }
 
-    /// The zone of each node.
     fn zone_of_nodes(&self) -> Vec<u32> {
         (0u32..)
             .zip(&self.zones)

@@ -272,7 +272,6 @@ impl Cluster {
     }
 }
 
-/// An operator's command.
 #[derive(Clone, Debug)]
 enum OperatorCommand {
     Join(u32, u8, u8),

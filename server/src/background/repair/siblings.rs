@@ -81,9 +81,20 @@ async fn ask_all(state: &Arc<State>, round: &Round) -> Vec<(NodeId, Vec<Answer>)
         let count = operations.len() as u64;
         let state = state.clone();
         asked.spawn(async move {
-            match ask(&state, replica, operations, REQUEST_TIMEOUT, ANSWER_BYTES_MAX).await {
+            match ask(
+                &state,
+                replica,
+                operations,
+                REQUEST_TIMEOUT,
+                ANSWER_BYTES_MAX,
+            )
+            .await
+            {
                 Ok(answers) => {
-                    state.metrics.background_replications.inc_by(if sent { count } else { 0 });
+                    state
+                        .metrics
+                        .background_replications
+                        .inc_by(if sent { count } else { 0 });
                     Some((replica, answers))
                 }
                 Err(why) => {
