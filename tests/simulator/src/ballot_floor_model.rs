@@ -32,7 +32,7 @@ pub const RESERVED: u8 = 0;
 const CALLS_MAX: usize = 5;
 const ROUNDS_MAX: usize = 2;
 
-/// What a call asks for.
+/// The request of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request {
     /// Sets a value.
@@ -56,7 +56,7 @@ pub enum Request {
 /// A request, and the ballot of each of its rounds as a time in milliseconds, at most 150.
 pub type Call = (Request, &'static [u8]);
 
-/// What is explored.
+/// The scenario to explore.
 #[derive(Clone, Debug, Default)]
 pub struct Scenario {
     /// The calls of each client: at most five in all, of at most two rounds each.

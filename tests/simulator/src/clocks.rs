@@ -14,7 +14,7 @@
 //! | `lost` | a read returns the last acknowledged write, until its TTL ends |
 //! | `expired` | a read returns nothing after that |
 //! | `writable` | operations succeed while a majority of the replicas has the right time |
-//! | `reported` | a node that reaches its peers reports true time, whatever its own clock says |
+//! | `reported` | a node that reaches its peers reports true time, regardless of its own clock |
 //! | `closed` | no range is closed in the future |
 //! | `restored` | repair restores a value that one replica dropped too early |
 //! | `autonomous` | the safe time of a minority that restarts while it is cut off keeps advancing |

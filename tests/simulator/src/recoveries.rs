@@ -322,7 +322,7 @@ impl World {
     fn stop(&mut self, at: usize, record: Option<Bytes>, why: &str) {
         self.seen.stopped += 1;
         self.servers[at].state = State::Stopped;
-        self.drop_courses(at);
+        self.drop_procedures(at);
         if !self.recovers {
             self.fail(format!(
                 "forks: {at} stops, although no reconfiguration was forced: {why}"
@@ -355,7 +355,7 @@ impl World {
         Some((begins.generation, begins.change))
     }
 
-    fn drop_courses(&mut self, at: usize) {
+    fn drop_procedures(&mut self, at: usize) {
         for course in &mut self.courses {
             if course.as_ref().is_some_and(|(on, _)| *on == at) {
                 *course = None;
@@ -379,7 +379,7 @@ impl World {
         let mut proposer = match log.unfinished() {
             Some(Unfinished::Held(record)) => Proposer::spreading(&view, record),
             Some(Unfinished::Accepted(_)) | None => {
-                let Some(record) = self.wanted(at, &view, number) else {
+                let Some(record) = self.next_record(at, &view, number) else {
                     return;
                 };
                 let proposer = Incarnation([at as u8; 16]);
@@ -403,10 +403,10 @@ impl World {
         let mut recovery = Recovery::new(node, id, base, true, true);
         let effects = recovery.start();
         let number = self.begin(at, Procedure::Recovery(recovery));
-        self.go_on(number, effects);
+        self.run_recovery_effects(number, effects);
     }
 
-    fn go_on(&mut self, number: usize, effects: Vec<recovery::Effect>) {
+    fn run_recovery_effects(&mut self, number: usize, effects: Vec<recovery::Effect>) {
         for effect in effects {
             let Some((at, Procedure::Recovery(_))) = self.courses[number] else {
                 return;
@@ -427,7 +427,7 @@ impl World {
                         Some(MetadataAnswer::Holds(_)) => recovery.handle_taken(),
                         other => recovery.handle_not_taken(format!("{other:?}")),
                     };
-                    self.go_on(number, effects);
+                    self.run_recovery_effects(number, effects);
                 }
                 recovery::Effect::Done(report) => {
                     self.courses[number] = None;
@@ -508,7 +508,7 @@ impl World {
         }
     }
 
-    /// Tells all nodes that they may serve under a record.
+    /// Notifies all nodes that they may serve under a record.
     fn settled(&mut self, at: usize, record: Bytes) {
         self.seen.settled += 1;
         let point = EpochRecord::decode(&record).expect("a record").point();
@@ -532,7 +532,7 @@ impl World {
             }
             Some(Some((_, Procedure::Recovery(recovery)))) => {
                 let effects = recovery.handle_failure(question, "no answer".into());
-                self.go_on(number, effects);
+                self.run_recovery_effects(number, effects);
             }
             Some(None) | None => {}
         }
@@ -569,7 +569,7 @@ impl World {
                             _ => Relation::Same,
                         };
                         let effects = recovery.handle_answer(question, answer, relation);
-                        self.go_on(number, effects);
+                        self.run_recovery_effects(number, effects);
                     }
                 }
             }
@@ -595,7 +595,7 @@ impl World {
         if !is_same {
             self.fail(format!("start: {at} has a different view after a restart"));
         }
-        self.drop_courses(at);
+        self.drop_procedures(at);
     }
 
     /// A node learns another node's epoch, and fetches the records that it lacks.
@@ -641,12 +641,12 @@ impl World {
         let messages = self.messages.len();
         match self.rng.random_range(0..64) {
             0 | 1 => self.propose(server),
-            62 => self.comes(server),
+            62 => self.start_new_node(server),
             2 => self.recover(server),
             3 if state == State::Up => self.crash(server),
             4 if state == State::Up => {
                 self.servers[server].state = State::Down;
-                self.drop_courses(server);
+                self.drop_procedures(server);
             }
             5 if state == State::Down => {
                 self.crash(server);
@@ -682,7 +682,7 @@ impl World {
             }
         }
         self.quiet();
-        self.goes_on();
+        self.check_liveness();
         match self.broken {
             Some(why) => Err(why),
             None => Ok(self.seen),
@@ -728,7 +728,7 @@ impl World {
         let others: Vec<_> = (0..self.servers.len()).filter(has_diverged).collect();
         for other in &others {
             self.servers[*other].state = State::Down;
-            self.drop_courses(*other);
+            self.drop_procedures(*other);
         }
         self.recover(at);
         self.deliver_all();

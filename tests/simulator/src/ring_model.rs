@@ -48,7 +48,7 @@ use annulet_ring::rebalance::sources::Sources;
 use state::{ACTS_MAX, NODES_MAX, State};
 use steps::Step;
 
-/// What an operation does.
+/// The kind of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     /// A timestamped write to all replicas.
@@ -224,7 +224,7 @@ pub enum Broken {
     PromisesNotCopied,
     /// A copied value is ignored if its ballot is below the node's promise.
     LowCopyIgnored,
-    /// A fast read is answered whatever was promised since.
+    /// A fast read is answered regardless of later promises.
     PromisesIgnored,
     /// A promise up to the reserved ballot counts as the reservation.
     ReservationStretched,

@@ -43,7 +43,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 use steps::Step;
 
-/// What an operation does.
+/// The kind of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Adds a value.

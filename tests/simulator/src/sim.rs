@@ -8,7 +8,7 @@
 //! This also finds bugs that need one fault to be frequent and another to be absent.
 //!
 //! # Layout
-//! - `scenario`: what a seed draws; `before`: the history of some keys at the start
+//! - `scenario`: the parameters that a seed draws; `before`: the initial history of some keys
 //! - `world`: virtual time and events; `queue`: their order
 //! - `network`: message loss, delay and duplication; `encoding`: encoding by two versions
 //! - `server`: a replica and its queue; `disk`: syncs and the replies that wait for them;
@@ -28,7 +28,7 @@
 //! - `scans`, `sessions`, `siblings`, `strong`: the workloads and checks of these features;
 //!   `renewals`: touches of siblings; `size_limit`: eviction and quotas; `regions`: homed
 //!   buckets, forwarding and cuts between regions
-//! - `noticed`: whether a deliberate fault is detected
+//! - `detection`: whether a deliberate fault is detected
 //! - `oracle`: the checks of last-write-wins keys; `causal`: of siblings; `histories`: of strong
 //!   keys; `touches`: of TTL renewals; `levels`: which quorums overlap
 //! - `coverage`: which situations occurred; `trace`: the log of a run
@@ -90,6 +90,8 @@ mod client;
 mod corruption;
 mod coverage;
 mod deaths;
+#[cfg(feature = "faults")]
+pub mod detection;
 pub mod directed;
 mod disk;
 mod encoding;
@@ -104,8 +106,6 @@ mod losses;
 mod members;
 mod metadata;
 mod network;
-#[cfg(feature = "faults")]
-pub mod noticed;
 mod operator;
 mod oracle;
 mod probe;
@@ -230,7 +230,7 @@ impl Fault {
     }
 
     /// Whether a decommissioning node is removed before it has drained its data.
-    fn forgets_leavers(self) -> bool {
+    fn removes_before_drain(self) -> bool {
         #[cfg(feature = "faults")]
         return self.of_lists(ListsFault::GoneEarly);
         #[cfg(not(feature = "faults"))]
@@ -246,7 +246,7 @@ impl Fault {
     }
 
     /// Whether a rolled-back disk is accepted as current, or an empty disk as the original.
-    fn takes_old_copies(self) -> bool {
+    fn accepts_rolled_back_disks(self) -> bool {
         #[cfg(feature = "faults")]
         return self.of_lists(ListsFault::OldReturns) || self.returns_empty();
         #[cfg(not(feature = "faults"))]

@@ -35,7 +35,7 @@ const STEP_MS: u64 = 10;
 const ROUND_TRIP_MS: u64 = 70;
 /// A request fails if no byte moves for this long, as in the server.
 const STALL_MS: u64 = 5_000;
-/// The time that senders get to notice that a cut has ended.
+/// The time that senders get to detect that a cut has ended.
 const NOTICE_MS: u64 = STALL_MS + 2_000;
 /// A region has caught up if no small write has waited for longer than this.
 const LAG_MS_MAX: u64 = 3_000;

@@ -38,7 +38,7 @@ struct Progress {
     round: u8,
     /// The answers in this phase.
     answers: [Option<Id>; REPLICAS],
-    /// What each round proposed. Its accepts stay in the network.
+    /// The proposal of each round. Its accepts stay in the network.
     proposals: [Option<Id>; ROUNDS_MAX],
     /// The first proposal by which the write may have taken effect.
     tried: Option<Id>,

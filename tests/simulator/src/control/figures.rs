@@ -46,11 +46,11 @@ pub fn measure(view: &View, loss: f64, costs: Costs) -> Figures {
     let mut world = World::new(view.clone(), network, costs.apply_ms);
     let controller = index(view.tip.keepers[0]);
     let (summary, survey_ms) = world.survey(controller);
-    let mut epochs = vec![spread_epoch(&mut world, controller)];
+    let mut epochs = vec![propagate_epoch(&mut world, controller)];
     world.run_for(MINUTE_MS.saturating_sub(world.now_ms));
     let hosts = world.network.hosts.iter();
     let traffic = Spread::of(hosts.map(|host| host.bytes as f64 / seconds(world.now_ms)));
-    epochs.extend((1..EPOCHS).map(|_| spread_epoch(&mut world, controller)));
+    epochs.extend((1..EPOCHS).map(|_| propagate_epoch(&mut world, controller)));
     Figures {
         epoch: Spread::of(epochs),
         detection: Spread::of(detect_deaths(&mut world)),
@@ -60,7 +60,7 @@ pub fn measure(view: &View, loss: f64, costs: Costs) -> Figures {
     }
 }
 
-fn spread_epoch(world: &mut World, proposer: usize) -> f64 {
+fn propagate_epoch(world: &mut World, proposer: usize) -> f64 {
     let bucket = Bucket::new(0, &format!("bucket-{}", world.view.epoch));
     let command = BucketCommand::Create(bucket);
     let record = metadata::propose(&world.view, ChangeId::default(), &command);

@@ -140,7 +140,7 @@ impl Network {
         }
     }
 
-    /// The time until a request arrives, or until its sender gives up.
+    /// The time until a request arrives, or until its sender times out.
     pub(super) fn send(
         &mut self,
         from: usize,

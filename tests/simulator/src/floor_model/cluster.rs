@@ -30,7 +30,7 @@ pub(crate) enum Background {
     Pull(u8, u8),
     /// It reads the marks of the peers that answer, which can raise its floor.
     Poll(u8, [bool; 2]),
-    /// It purges what its floor allows.
+    /// It purges the dead records below its floor.
     Purge(u8),
 }
 

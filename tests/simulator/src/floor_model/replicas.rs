@@ -135,7 +135,7 @@ impl Replicas {
         *self.marked.entry((node, marks)).or_insert(after)
     }
 
-    /// Scans the range, which purges what the floor allows.
+    /// Scans the range, which purges the dead records below the floor.
     pub(super) fn scan(&mut self, node: Node) -> Node {
         if let Some(after) = self.scanned.get(&node) {
             return *after;

@@ -251,7 +251,7 @@ impl<'a> Lww<'a> {
         *self.restored.entry((node, witnessed)).or_insert(after)
     }
 
-    /// Records what a step has stored and purged.
+    /// Tracks the records that a step has stored and purged.
     fn observe(&mut self, before: &State, mut after: State) -> State {
         for at in 0..REPLICAS {
             let old = before.cluster.nodes[at];
@@ -270,7 +270,7 @@ impl<'a> Lww<'a> {
         after
     }
 
-    /// Checks that a round of the proof would spread the newest record, or purge it if it is dead.
+    /// Checks that a round of the proof would replicate the newest record, or purge it if dead.
     fn check_convergence(&mut self, state: &State, newest: Rank) -> Result<(), Violation> {
         let converged = self.converged.entry(state.cluster.nodes);
         let nodes = *converged.or_insert_with(|| state.cluster.converged(&mut self.replicas));

@@ -29,7 +29,7 @@ impl Search<'_> {
         if !early && self.acts_early(state) {
             return Some(TOO_FEW);
         }
-        if !recovers && !self.may_go_on(state, self.newest(state)?) {
+        if !recovers && !self.can_make_progress(state, self.newest(state)?) {
             return Some(STUCK);
         }
         if recovers && self.all_asked(state) && self.is_disjoint(state) {
@@ -90,7 +90,7 @@ impl Search<'_> {
 
     /// Whether a successor of `newest` can be decided. Some majority of its voters must be up, and
     /// the record with the highest ballot among their votes must allow progress too.
-    fn may_go_on(&self, state: &State, newest: u8) -> bool {
+    fn can_make_progress(&self, state: &State, newest: u8) -> bool {
         let voters = self.voters(state, newest);
         let live = voters & self.up(state);
         // Every subset of the live voters.
@@ -104,7 +104,7 @@ impl Search<'_> {
             let votes = votes.map(|(_, node)| (node.accepted, node.value));
             match votes.max() {
                 None | Some((0, _)) => true,
-                Some((_, accepted)) => self.may_go_on(state, accepted),
+                Some((_, accepted)) => self.can_make_progress(state, accepted),
             }
         })
     }

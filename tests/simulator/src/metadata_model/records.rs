@@ -1,6 +1,6 @@
 //! Records of the metadata log: their predecessors, and their relation to a node's log.
 
-use super::state::{Course, Life, PROPOSALS_MAX, State};
+use super::state::{Life, PROPOSALS_MAX, RecoveryPhase, State};
 use super::{Broken, Search, is_majority};
 use annulet_protocol::ids::EpochHash;
 use annulet_protocol::metadata::EpochId;
@@ -26,13 +26,13 @@ pub(super) enum Fit {
     /// The node's log contains the record.
     Known,
     /// The record extends the node's log.
-    GoesOn,
+    Extends,
     Fork,
 }
 
 /// How a node receives a record.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Taking {
+pub(super) enum Delivery {
     /// The record is offered to a running node.
     Offered,
     /// A returning node asks for the record.
@@ -63,7 +63,7 @@ impl Search<'_> {
     /// All records: the first epoch, the proposed ones, and those that recoveries have written.
     pub(super) fn records<'s>(&self, state: &'s State) -> impl Iterator<Item = u8> + use<'s> {
         let written = (RECOVERED..).zip(&state.recoveries);
-        let written = written.filter(|(_, recovery)| recovery.course == Course::Written);
+        let written = written.filter(|(_, recovery)| recovery.course == RecoveryPhase::Written);
         (0..self.scenario.records.len() as u8).chain(written.map(|(record, _)| record))
     }
 
@@ -127,7 +127,7 @@ impl Search<'_> {
             return Fit::Known;
         }
         match relation(record, newest) {
-            Relation::Same | Relation::Behind => Fit::GoesOn,
+            Relation::Same | Relation::Behind => Fit::Extends,
             Relation::Ahead | Relation::Fork | Relation::Abandoned => Fit::Fork,
         }
     }
@@ -144,13 +144,13 @@ impl Search<'_> {
 
     /// The nodes that hold a record, or held it until they lost their disk.
     pub(super) fn holders(&self, state: &State, record: u8) -> u8 {
-        state.nodes_that(|node| self.holds(state, node.newest, record))
+        state.nodes_where(|node| self.holds(state, node.newest, record))
     }
 
     /// The nodes that are up.
     pub(super) fn up(&self, state: &State) -> u8 {
         let all = (1 << self.nodes) - 1;
-        all & state.nodes_that(|node| node.life == Life::Up)
+        all & state.nodes_where(|node| node.life == Life::Up)
     }
 
     /// Whether a set of nodes counts as a majority of a record's voters.
@@ -161,7 +161,7 @@ impl Search<'_> {
     }
 
     /// Offers a node a record with all its predecessors. Returns whether the node then holds it.
-    pub(super) fn take(&self, state: &mut State, node: usize, record: u8, how: Taking) -> bool {
+    pub(super) fn take(&self, state: &mut State, node: usize, record: u8, how: Delivery) -> bool {
         let here = state.nodes[node];
         let generation = self.generation(state, record);
         let fit = self.fit(state, here.newest, record);
@@ -178,7 +178,7 @@ impl Search<'_> {
             if generation < self.generation(state, here.newest) {
                 return false;
             }
-            if how == Taking::Offered && self.all_asked(state) {
+            if how == Delivery::Offered && self.all_asked(state) {
                 state.broken = Some(UNDONE);
             }
             state.nodes[node].life = Life::Stopped;
@@ -203,7 +203,7 @@ impl Search<'_> {
     /// Whether every recovery has asked all live nodes.
     pub(super) fn all_asked(&self, state: &State) -> bool {
         let mut written = state.recoveries.iter();
-        written.all(|recovery| recovery.course != Course::Written || recovery.full)
+        written.all(|recovery| recovery.course != RecoveryPhase::Written || recovery.full)
     }
 }
 

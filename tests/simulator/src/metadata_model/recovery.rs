@@ -1,7 +1,7 @@
 //! The steps of recoveries (forced reconfigurations) and of returning nodes.
 
-use super::records::{Fit, RECOVERED, Taking};
-use super::state::{Course, Life, Recovery, State};
+use super::records::{Delivery, Fit, RECOVERED};
+use super::state::{Life, Recovery, RecoveryPhase, State};
 use super::steps::{Step, Steps};
 use super::{Broken, Search, has};
 
@@ -18,7 +18,7 @@ impl Search<'_> {
         let running = &state.recoveries[recovery];
         // Recoveries are interchangeable, so they begin in index order.
         let waits = recovery > 0 && state.recoveries[recovery - 1].generation == 0;
-        if running.course != Course::Asking || state.deaths == 0 || waits {
+        if running.course != RecoveryPhase::Asking || state.deaths == 0 || waits {
             return;
         }
         let up = self.up(state);
@@ -31,7 +31,7 @@ impl Search<'_> {
         if running.asked != 0 && (full || self.scenario.partial) {
             let mut after = *state;
             let written = &mut after.recoveries[recovery];
-            written.course = Course::Written;
+            written.course = RecoveryPhase::Written;
             written.full = full;
             written.voters = voters(running.asked);
             out.push((Step::Write(recovery as u8), after));
@@ -71,16 +71,16 @@ impl Search<'_> {
         let first = running.asked == 0;
         running.asked |= 1 << node;
         let fit = if first {
-            Fit::GoesOn
+            Fit::Extends
         } else {
             self.fit(state, running.newest, here.newest)
         };
         match fit {
             Fit::Fork => {
-                running.course = Course::Shown;
+                running.course = RecoveryPhase::Shown;
                 return Some(after);
             }
-            Fit::GoesOn => {
+            Fit::Extends => {
                 running.newest = here.newest;
                 running.ballot = 0;
                 running.value = 0;
@@ -96,7 +96,7 @@ impl Search<'_> {
 
     /// A crashed node returns with its disk. After a recovery, it asks a node that holds the newest
     /// recovered record.
-    pub(super) fn come_back(&self, state: &State, node: usize, out: &mut Steps) {
+    pub(super) fn rejoin(&self, state: &State, node: usize, out: &mut Steps) {
         if !self.scenario.returns {
             return;
         }
@@ -112,7 +112,7 @@ impl Search<'_> {
         for by in (0..self.nodes).filter(|by| has(reported_by, *by)) {
             let mut after = *state;
             let record = state.nodes[by].newest;
-            if self.take(&mut after, node, record, Taking::Returning) {
+            if self.take(&mut after, node, record, Delivery::Returning) {
                 after.nodes[node].life = Life::Up;
             }
             if after.nodes[node].life != Life::Dead {

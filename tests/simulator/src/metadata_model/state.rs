@@ -67,7 +67,7 @@ pub(super) struct Proposal {
 
 /// The progress of a recovery.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Course {
+pub(super) enum RecoveryPhase {
     #[default]
     Asking,
     /// Its record is written.
@@ -79,7 +79,7 @@ pub(super) enum Course {
 /// A recovery.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Recovery {
-    pub(super) course: Course,
+    pub(super) course: RecoveryPhase,
     pub(super) generation: u8,
     /// The nodes that replied.
     pub(super) asked: u8,
@@ -141,7 +141,7 @@ fn number(ballot: Ballot) -> u8 {
 
 impl State {
     /// The nodes that satisfy a predicate, as bits.
-    pub(super) fn nodes_that(&self, is: impl Fn(&Node) -> bool) -> u8 {
+    pub(super) fn nodes_where(&self, is: impl Fn(&Node) -> bool) -> u8 {
         let nodes = (0..).zip(&self.nodes).filter(|(_, node)| is(node));
         nodes.fold(0, |set, (at, _): (u8, _)| set | 1 << at)
     }

@@ -1,6 +1,6 @@
 //! The steps of proposals and nodes. The steps of recoveries are in `recovery`.
 
-use super::records::Taking;
+use super::records::Delivery;
 use super::state::{Life, Phase, State, ballot};
 use super::{Broken, Search, has};
 use annulet_replica::acceptor::Accepted;
@@ -59,7 +59,7 @@ impl Search<'_> {
                     self.leave(state, node, out);
                     self.die(state, node, out);
                 }
-                Life::Dead => self.come_back(state, node, out),
+                Life::Dead => self.rejoin(state, node, out),
                 Life::Left | Life::Stopped => {}
             }
         }
@@ -129,7 +129,7 @@ impl Search<'_> {
             next = self.before(state, next);
         }
         let mut after = *state;
-        self.take(&mut after, by.node, next, Taking::Offered);
+        self.take(&mut after, by.node, next, Delivery::Offered);
         end(&mut after, proposal);
         out.push((Step::Decided(proposal as u8, node as u8), after));
     }
@@ -213,7 +213,7 @@ impl Search<'_> {
                 }
             }
             Phase::Accepting => {
-                self.take(&mut after, by.node, running.value, Taking::Offered);
+                self.take(&mut after, by.node, running.value, Delivery::Offered);
                 end(&mut after, proposal);
             }
             Phase::Waiting | Phase::Over => return,
@@ -230,7 +230,7 @@ impl Search<'_> {
             if !reported || self.holds(state, here.newest, record) {
                 continue;
             }
-            let taken = self.take(&mut after, node, record, Taking::Offered);
+            let taken = self.take(&mut after, node, record, Delivery::Offered);
             if taken || after.nodes[node].life == Life::Stopped {
                 out.push((Step::Take(node as u8, record), after));
             }

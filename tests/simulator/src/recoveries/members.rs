@@ -22,7 +22,12 @@ const LIMITS: Limits = Limits {
 
 impl World {
     /// The record that a node proposes to follow its view, or `None` if it has nothing to propose.
-    pub(super) fn wanted(&mut self, at: usize, view: &View, number: u64) -> Option<EpochRecord> {
+    pub(super) fn next_record(
+        &mut self,
+        at: usize,
+        view: &View,
+        number: u64,
+    ) -> Option<EpochRecord> {
         let change = ChangeId(u128::from(number).to_be_bytes());
         let node = self.servers[at].node;
         if view.member(node).is_none() {
@@ -90,7 +95,7 @@ impl World {
     }
 
     /// Starts a new node with the view of node `by`.
-    pub(super) fn comes(&mut self, by: usize) {
+    pub(super) fn start_new_node(&mut self, by: usize) {
         let full = self.servers.len() >= SERVERS_MAX;
         if full || !self.members || self.servers[by].state != State::Up {
             return;
@@ -118,7 +123,7 @@ impl World {
         if server.was_member && !is_member {
             server.state = State::Left;
             self.seen.left += 1;
-            self.drop_courses(at);
+            self.drop_procedures(at);
         } else {
             server.was_member |= is_member;
         }
@@ -131,12 +136,12 @@ impl World {
         let member = server.log.newest_view().member(server.node);
         if member.is_some_and(|member| member.state == MemberState::Leaving) {
             server.state = State::Left;
-            self.drop_courses(at);
+            self.drop_procedures(at);
         }
     }
 
     /// Checks that an epoch can be decided if no node was lost and all nodes are up again.
-    pub(super) fn goes_on(&mut self) {
+    pub(super) fn check_liveness(&mut self) {
         if self.recovers || self.broken.is_some() {
             return;
         }

@@ -17,7 +17,7 @@ pub(super) enum Step {
     Deliver(u8, u8),
     Conclude(u8),
     /// An operation continues under a later epoch with the replies that it already has.
-    GoOn(u8, u8),
+    SwitchEpoch(u8, u8),
     /// The target and the source.
     Copy(u8, u8),
     /// The source and the target.
@@ -59,7 +59,7 @@ impl Search<'_> {
                 Phase::Asking | Phase::Sending | Phase::Over | Phase::Left => {
                     self.deliver(state, op, out);
                     self.conclude(state, op, out);
-                    self.go_on(state, op, out);
+                    self.switch_epoch(state, op, out);
                 }
             }
         }
@@ -102,7 +102,7 @@ impl Search<'_> {
             };
             let gains = self.copies(new, node) && !has(after.current, node);
             let loses = !has(after.replicas(), node);
-            let empties = if self.keeps_what_it_loses() {
+            let empties = if self.retains_lost_key() {
                 gains && self.breaks(Broken::EmptiedEarly)
             } else {
                 gains || loses
@@ -115,14 +115,14 @@ impl Search<'_> {
 
     /// Whether a former replica keeps the key until the replicas have all of its data. Only
     /// single-replica writes need that. Otherwise the key is dropped at once, for fewer states.
-    fn keeps_what_it_loses(&self) -> bool {
+    fn retains_lost_key(&self) -> bool {
         let mut acts = self.acts.iter();
         acts.any(|act| act.alone && act.kind == Kind::Write)
     }
 
     /// A former replica drops the key.
     fn drop(&self, state: &State, out: &mut Steps) {
-        if !self.keeps_what_it_loses() {
+        if !self.retains_lost_key() {
             return;
         }
         for (node, at) in state.nodes.iter().enumerate() {
@@ -460,12 +460,12 @@ impl Search<'_> {
                 }
             }
             Kind::Change | Kind::FastRead => {
-                if !goes_on_from(running.value, bound) {
+                if !has_prefix(running.value, bound) {
                     state.broken = Some(OLDER);
                 }
-                if goes_on_from(running.value, completed) {
+                if has_prefix(running.value, completed) {
                     state.completed = running.value;
-                } else if !goes_on_from(completed, running.value) {
+                } else if !has_prefix(completed, running.value) {
                     state.broken = Some(FORKED);
                 }
             }
@@ -473,7 +473,7 @@ impl Search<'_> {
     }
 
     /// An operation moves to a later epoch and still counts the replies from the earlier one.
-    fn go_on(&self, state: &State, op: usize, out: &mut Steps) {
+    fn switch_epoch(&self, state: &State, op: usize, out: &mut Steps) {
         let running = &state.ops[op];
         let waits = match self.acts[op].kind {
             Kind::Write => running.phase == Phase::Sending,
@@ -486,7 +486,7 @@ impl Search<'_> {
         for epoch in running.epoch + 1..=state.decided {
             let mut after = *state;
             after.ops[op].epoch = epoch;
-            out.push((Step::GoOn(op as u8, epoch), after));
+            out.push((Step::SwitchEpoch(op as u8, epoch), after));
         }
     }
 
@@ -584,7 +584,7 @@ fn has_item(mut list: u8, item: u8) -> bool {
     list > 0
 }
 
-fn goes_on_from(mut list: u8, start: u8) -> bool {
+fn has_prefix(mut list: u8, start: u8) -> bool {
     while list > start {
         list /= 4;
     }

@@ -295,7 +295,7 @@ impl Model {
         }
         if let (Act::Write(number, _), true) = (act, at.act + 1 < self.clients[client].len()) {
             let mut after = state.clone();
-            self.give_up(&mut after, client, *number);
+            self.abandon(&mut after, client, *number);
             after.record(format!("client {client} abandons {act:?}"));
             next.push(after);
         }
@@ -499,7 +499,7 @@ impl Model {
     }
 
     /// Ends a write without a result. It is not applied if no replica can have accepted it.
-    fn give_up(&self, state: &mut State, client: usize, number: u8) {
+    fn abandon(&self, state: &mut State, client: usize, number: u8) {
         self.leave(state, client);
         if !state.clients[client].exposed {
             state.denied |= 1 << number;

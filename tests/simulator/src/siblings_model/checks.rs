@@ -31,7 +31,7 @@ impl Search<'_> {
         } else {
             [reached, seen_by(state, reached)]
         };
-        let back = self.may_come_back(state);
+        let back = self.may_resurrect(state);
         nothing("lost", needed & puts & !replaced & !shown)?;
         nothing("alive although overwritten", shown & gone & !back)?;
         for [a, b] in PAIRS {
@@ -93,7 +93,7 @@ impl Search<'_> {
     }
 
     /// Operations that were assigned two dots and may have been forgotten by now.
-    fn may_come_back(&self, state: &State) -> Ops {
+    fn may_resurrect(&self, state: &State) -> Ops {
         let twice = |op: &usize| {
             let assigned = self
                 .attempts(*op)

@@ -215,7 +215,7 @@ impl Search<'_> {
             }
             Step::Hold { from } => state.held = state.records[usize::from(from)],
             Step::Late { to } => self.take(&mut state, usize::from(to), before.held),
-            Step::Drop => self.drop_kept(&mut state)?,
+            Step::Drop => self.drop_hint(&mut state)?,
             Step::Sync => sync(&mut state),
             Step::Crash => self.crash(&mut state),
             Step::Compare => {
@@ -409,7 +409,7 @@ impl Search<'_> {
     }
 
     /// Drops the hint once one replica has it, since replicas exchange their records.
-    fn drop_kept(&mut self, state: &mut State) -> Option<()> {
+    fn drop_hint(&mut self, state: &mut State) -> Option<()> {
         let kept = state.records[FALLBACK];
         let has = (0..REPLICAS).any(|at| {
             let record = state.records[at];

@@ -136,7 +136,7 @@ impl World {
         let life = self.servers[server].life;
         let delay_us = self.rng.random_range(0..EVERY_US);
         self.schedule(delay_us, Event::Background { server, life });
-        // Its heartbeats tell the other nodes that it is back.
+        // Its heartbeats notify the other nodes that it is back.
         let node = self.servers[server].replica.node;
         for other in &mut self.servers {
             other.background.replayer.handle_sign_of_life(node);
@@ -314,7 +314,7 @@ impl World {
             operations,
         };
         let life = at.life;
-        let bytes = self.said(server, &request);
+        let bytes = self.encode_as(server, &request);
         let target = self.server_of(to);
         let link = Link::Peer(server, target);
         let (copies, transfer_us) = self.network.transfer(link, bytes.len(), self.now_us);
@@ -390,7 +390,7 @@ impl World {
         if let Asked::Page(app_call) = asked {
             let app_call = app_call.clone();
             self.servers[server].background.asked.remove(&number);
-            return self.page_comes(server, &app_call, reply.results);
+            return self.page_arrives(server, &app_call, reply.results);
         }
         match self.servers[server].background.asked.remove(&number) {
             Some(Asked::HintBatch(batch)) => {
@@ -431,7 +431,7 @@ impl World {
             Some(Asked::Comparison(scope, peer)) => self.compared(server, scope, peer, None),
             Some(Asked::Marks(peer)) => self.marks_arrive(server, peer, &[]),
             Some(Asked::Page(app_call)) => at.background.copier.handle_failure(&app_call),
-            Some(Asked::Drain(round)) => self.handover_ends(server, round),
+            Some(Asked::Drain(round)) => self.finish_drain(server, round),
             Some(Asked::Round(round)) => {
                 at.background.spreader.handle_answers(&round, now_ms);
                 let (tasks, next) = round.end();

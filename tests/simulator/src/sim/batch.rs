@@ -145,7 +145,7 @@ impl World {
         };
         for (companion, nodes, result) in ended.map(with_nodes).collect::<Vec<_>>() {
             let Companion { op, key, .. } = companion;
-            self.oracle.went_by(op, self.lists_epoch(client, key));
+            self.oracle.used_lists(op, self.lists_epoch(client, key));
             let name = match result {
                 Ok(done) => {
                     let mut counts = PerRegion::default();
@@ -208,7 +208,7 @@ impl World {
         let key = (app_call.bucket.number, key);
         let home = client % self.scenario.regions;
         if let Some(needs) = Needs::of(level, Side::Write, self.oracle.replica_count(key), home) {
-            let lags = self.somebody_lags();
+            let lags = self.any_node_lags();
             self.oracle.lags(lags);
             self.oracle.begin(op, key, needs);
         }

@@ -2,7 +2,7 @@
 //! races that thousands of runs do not produce.
 
 use super::finale::READ_TIMEOUT_MS;
-use super::histories::{Asked, What};
+use super::histories::{Asked, OpKind};
 use super::levels::{Needs, Side};
 use super::scenario::Micros;
 use super::server::Return;
@@ -172,7 +172,7 @@ impl World {
             value: value.clone(),
             held: None,
         };
-        let what = What::Write(Op::Cas {
+        let what = OpKind::Write(Op::Cas {
             condition: Wanted::Absent,
             value: Some(value),
         });

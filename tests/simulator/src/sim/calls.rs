@@ -115,12 +115,12 @@ impl World {
             let delay_us = self.rng.random_range(100..3_000);
             return self.schedule(delay_us, Event::CallNotSent { client, life, call });
         }
-        let bytes = self.said(client, &request);
+        let bytes = self.encode_as(client, &request);
         let fate = self.network.fate(link);
         match fate.copies.len() {
             0 => self.coverage.hit("network", "request_lost"),
             1 => {}
-            _ => self.record_doubled(&request, client, call),
+            _ => self.record_duplicate(&request, client, call),
         }
         if fate.spike {
             self.coverage.hit("network", "delay_spike");
@@ -137,7 +137,7 @@ impl World {
         }
     }
 
-    fn record_doubled(&mut self, request: &Request, client: usize, call: u64) {
+    fn record_duplicate(&mut self, request: &Request, client: usize, call: u64) {
         self.coverage.hit("network", "request_duplicated");
         let messages = &self.clients[client].calls[&call].messages;
         for (operation, (op, ..)) in request.operations.iter().zip(messages) {
@@ -334,7 +334,7 @@ impl World {
         let up = self.servers[server].state == State::Up;
         match (there.copies.first(), back.copies.first()) {
             (Some(there), Some(back)) if up => {
-                let bytes = self.said(server, self.servers[server].view.as_ref());
+                let bytes = self.encode_as(server, self.servers[server].view.as_ref());
                 let event = Event::ViewArrives {
                     client,
                     life,

@@ -59,13 +59,13 @@ struct Key {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Fact {
     needs: Needs,
-    what: What,
+    what: FactKind,
     /// The epoch that set the preference lists which the operation used.
     since: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum What {
+enum FactKind {
     /// A put or a delete, which implies all that it has seen.
     Write(u64),
     /// A value that was overwritten.
@@ -107,7 +107,7 @@ pub(crate) struct Shown<'a> {
 }
 
 /// The result of a check. An error holds the oracle's name and a description.
-pub(crate) type Wrong = Result<(), (&'static str, String)>;
+pub(crate) type CheckResult = Result<(), (&'static str, String)>;
 
 impl Causal {
     pub(crate) fn know(&mut self, key: KeyId, replicas: PerRegion, group: bool) {
@@ -135,7 +135,7 @@ impl Causal {
     }
 
     /// Records the epoch that set the preference lists which a finishing operation used.
-    pub(crate) fn went_by(&mut self, op: u64, since: u64) {
+    pub(crate) fn used_lists(&mut self, op: u64, since: u64) {
         if let Some(pending) = self.pending.get_mut(&op) {
             pending.since = since;
         }
@@ -235,7 +235,7 @@ impl Causal {
     pub(crate) fn written(&mut self, op: u64) {
         if let Some(pending) = self.pending.remove(&op) {
             let needs = pending.needs;
-            self.settle(&pending, needs, What::Write(op));
+            self.settle(&pending, needs, FactKind::Write(op));
         }
     }
 
@@ -246,7 +246,7 @@ impl Causal {
     }
 
     /// A node assigned a dot to this value.
-    pub(crate) fn stored(&mut self, value: &Bytes) -> Wrong {
+    pub(crate) fn stored(&mut self, value: &Bytes) -> CheckResult {
         let Some(put) = self.puts.get(value).copied() else {
             return Ok(());
         };
@@ -257,7 +257,7 @@ impl Causal {
     }
 
     /// A write failed and was reported as not applied.
-    pub(crate) fn not_applied(&mut self, op: u64) -> Wrong {
+    pub(crate) fn not_applied(&mut self, op: u64) -> CheckResult {
         self.pending.remove(&op);
         self.not_applied.insert(op);
         if self.stored.contains(&op) {
@@ -267,7 +267,7 @@ impl Causal {
         }
     }
 
-    fn check_applied(&self, op: u64) -> Wrong {
+    fn check_applied(&self, op: u64) -> CheckResult {
         if self.not_applied.contains(&op) && !self.doubled.contains(&op) {
             let why = format!("put {op} was reported as not applied, but a node stored it");
             return Err(("not-applied", why));
@@ -282,7 +282,7 @@ impl Causal {
 
     /// Checks the values that a node removed in a merge. A node with a slow clock removes values
     /// that have expired on other nodes, so `now_ms` is the latest of all clocks.
-    pub(crate) fn dropped(&self, values: &BTreeSet<Bytes>, now_ms: u64) -> Wrong {
+    pub(crate) fn dropped(&self, values: &BTreeSet<Bytes>, now_ms: u64) -> CheckResult {
         for put in values.iter().filter_map(|value| self.puts.get(value)) {
             let over = put.expires_at_ms.is_some_and(|end| end <= now_ms);
             if !over && !self.overwritten.contains(&put.number) {
@@ -293,8 +293,8 @@ impl Causal {
         Ok(())
     }
 
-    /// A read returned. Checks it against what was known when it began.
-    pub(crate) fn read(&mut self, op: u64, shown: &Shown<'_>, replicas: PerRegion) -> Wrong {
+    /// Checks a completed read against the facts known when it began.
+    pub(crate) fn read(&mut self, op: u64, shown: &Shown<'_>, replicas: PerRegion) -> CheckResult {
         let Some(pending) = self.pending.remove(&op) else {
             return Ok(());
         };
@@ -314,20 +314,20 @@ impl Causal {
                 continue;
             }
             self.check_fact(op, *fact, &lasting, shown)?;
-            if let What::Write(write) = fact.what
+            if let FactKind::Write(write) = fact.what
                 && !numbers.contains(&write)
             {
-                found.insert(What::Gone(write));
+                found.insert(FactKind::Gone(write));
             }
         }
-        found.extend(numbers.iter().map(|number| What::Write(*number)));
+        found.extend(numbers.iter().map(|number| FactKind::Write(*number)));
         for what in found {
             self.settle(&pending, held, what);
         }
         Ok(())
     }
 
-    fn check_fact(&self, op: u64, fact: Fact, numbers: &Writes, shown: &Shown<'_>) -> Wrong {
+    fn check_fact(&self, op: u64, fact: Fact, numbers: &Writes, shown: &Shown<'_>) -> CheckResult {
         let of = |write: u64| self.numbered.get(&write);
         let returned = |why: &str, gone: u64| {
             let ends = of(gone).and_then(|put| put.expires_at_ms);
@@ -338,7 +338,7 @@ impl Causal {
             Err(("resurrected", why))
         };
         match fact.what {
-            What::Gone(write) if numbers.contains(&write) => {
+            FactKind::Gone(write) if numbers.contains(&write) => {
                 // A value that has expired by some clock leaves no trace, so a late duplicate may
                 // store it again. `check_values` checks that no reader receives it too late.
                 let ends = of(write).and_then(|put| put.expires_at_ms);
@@ -348,8 +348,8 @@ impl Causal {
                     returned("an earlier read found it gone", write)
                 }
             }
-            What::Gone(_) => Ok(()),
-            What::Write(write) => {
+            FactKind::Gone(_) => Ok(()),
+            FactKind::Write(write) => {
                 // A read returns few values, and a write may have seen many.
                 let before = self.seen.get(&write);
                 let has_seen = |put: &&u64| before.is_some_and(|before| before.contains(*put));
@@ -404,7 +404,7 @@ impl Causal {
         Ok(numbers)
     }
 
-    fn settle(&mut self, pending: &Pending, needs: Needs, what: What) {
+    fn settle(&mut self, pending: &Pending, needs: Needs, what: FactKind) {
         let Some(key) = self.keys.get_mut(&pending.key) else {
             return;
         };
@@ -457,10 +457,10 @@ mod tests {
         let write = Write::seal(key.0, b"key", OpId::default(), value, None);
         causal.begin(1, key, needs(Level::Quorum, Side::Write));
         causal.put(1, &write, Writes::new());
-        causal.went_by(1, 5);
+        causal.used_lists(1, 5);
         causal.written(1);
         causal.begin(2, key, needs(level, Side::Read));
-        causal.went_by(2, since);
+        causal.used_lists(2, since);
         let nothing = Shown {
             all: Vec::new(),
             live: Vec::new(),

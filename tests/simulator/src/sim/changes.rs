@@ -46,16 +46,16 @@ pub(crate) struct Change {
 impl World {
     /// Sends a bucket command to a node, and sometimes the same or another command to a second
     /// node at the same time.
-    pub(crate) fn ask_for_change(&mut self, deletes: bool) {
+    pub(crate) fn request_change(&mut self, deletes: bool) {
         let command = self.draw_command(deletes);
         let change = self.new_change(command);
-        self.hand_in(change.clone());
+        self.submit_change(change.clone());
         match self.operator.rng.random_range(0..6) {
-            0 => self.hand_in(change),
+            0 => self.submit_change(change),
             1 => {
                 let command = self.draw_command(!deletes);
                 let other = self.new_change(command);
-                self.hand_in(other);
+                self.submit_change(other);
             }
             _ => {}
         }
@@ -96,7 +96,7 @@ impl World {
         })
     }
 
-    fn hand_in(&mut self, change: Change) {
+    fn submit_change(&mut self, change: Change) {
         let server = self.operator.rng.random_range(0..self.servers.len());
         self.begin_change(server, change);
     }

@@ -1,4 +1,4 @@
-//! Corruption in simulated stores: what a store holds for a key, and whether it is intact.
+//! Corruption in simulated stores: the stored record of a key, and whether it is intact.
 
 use super::server::Server;
 use super::strong::{is_strong, stored, value_separate};

@@ -28,7 +28,7 @@ enum Purpose {
     AssignDot,
     /// Replicates a coordinated write to the other replicas.
     Replicated,
-    /// Tells the coordinating replica that the others have the write.
+    /// Confirms to the coordinating replica that the others have the write.
     Confirm,
     Repair,
     /// Stores a hint for an unreachable replica.

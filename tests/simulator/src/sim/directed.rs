@@ -190,7 +190,7 @@ impl Stage {
         self.send(&self.replicas.clone(), Source::FirstHand, write);
     }
 
-    /// Deletes another key, so that a proof begins which covers every write minted so far.
+    /// Deletes another key, so that a proof begins which covers every write made so far.
     fn demand_proof(&mut self) {
         let tombstone = self.new_record(1, false, None);
         self.send_to_all(&tombstone);

@@ -16,7 +16,7 @@ const READ: &str = "a node's metadata log message is well-formed";
 
 impl World {
     /// Encodes a message in the version of this node or client.
-    pub(crate) fn said<M: Serialize>(&self, speaker: usize, message: &M) -> Bytes {
+    pub(crate) fn encode_as<M: Serialize>(&self, speaker: usize, message: &M) -> Bytes {
         let bytes = codec::encode(message);
         if self.options.two_versions && speaker % 2 == 1 {
             later(&bytes).into()
@@ -27,7 +27,7 @@ impl World {
 
     /// A node's metadata log message as its peers decode it. The message is encoded only in
     /// mixed-version runs, and is otherwise returned unchanged.
-    pub(crate) fn heard(&self, speaker: usize, message: Message) -> Message {
+    pub(crate) fn relay(&self, speaker: usize, message: Message) -> Message {
         match message {
             Message::Ask {
                 life,
@@ -38,7 +38,7 @@ impl World {
                 life,
                 attempt,
                 question,
-                asked: self.question_heard(speaker, asked),
+                asked: self.relay_question(speaker, asked),
             },
             Message::Answer {
                 life,
@@ -49,12 +49,12 @@ impl World {
                 life,
                 attempt,
                 question,
-                answer: self.answer_heard(speaker, answer),
+                answer: self.relay_answer(speaker, answer),
             },
-            Message::Probe(id, asked) => Message::Probe(id, self.question_heard(speaker, asked)),
-            Message::Report(id, answer) => Message::Report(id, self.answer_heard(speaker, answer)),
+            Message::Probe(id, asked) => Message::Probe(id, self.relay_question(speaker, asked)),
+            Message::Report(id, answer) => Message::Report(id, self.relay_answer(speaker, answer)),
             Message::Deltas(deltas) if self.options.two_versions => {
-                let bytes = self.said(speaker, &deltas);
+                let bytes = self.encode_as(speaker, &deltas);
                 Message::Deltas(codec::decode_deltas(&bytes).expect(READ))
             }
             // A node's log position travels in its heartbeats and in its request paths.
@@ -62,8 +62,8 @@ impl World {
         }
     }
 
-    /// Like `heard`, for a request.
-    pub(crate) fn question_heard(
+    /// Like `relay`, for a request.
+    pub(crate) fn relay_question(
         &self,
         speaker: usize,
         question: MetadataQuestion,
@@ -72,12 +72,12 @@ impl World {
             return question;
         }
         let cluster = self.operator.view.cluster;
-        let bytes = self.said(speaker, &MetadataRequest { cluster, question });
+        let bytes = self.encode_as(speaker, &MetadataRequest { cluster, question });
         codec::decode_metadata_request(&bytes).expect(READ).question
     }
 
-    /// Like `heard`, for a reply.
-    pub(crate) fn answer_heard(&self, speaker: usize, answer: MetadataAnswer) -> MetadataAnswer {
+    /// Like `relay`, for a reply.
+    pub(crate) fn relay_answer(&self, speaker: usize, answer: MetadataAnswer) -> MetadataAnswer {
         if !self.options.two_versions {
             return answer;
         }
@@ -86,7 +86,7 @@ impl World {
             node: self.servers[speaker].replica.node,
             answer,
         };
-        let bytes = self.said(speaker, &reply);
+        let bytes = self.encode_as(speaker, &reply);
         codec::decode_metadata_reply(&bytes).expect(READ).answer
     }
 }

@@ -47,7 +47,7 @@ impl World {
         loop {
             next = match next {
                 Effect::Ask(members, question) => {
-                    let question = self.question_heard(voter.unwrap_or_default(), question);
+                    let question = self.relay_question(voter.unwrap_or_default(), question);
                     let answers = self.answers(members, &question);
                     look.handle_answers(self.controller(voter), answers, now_ms)
                 }
@@ -66,12 +66,12 @@ impl World {
         let there = members.into_iter().filter(|id| self.is_up(*id));
         let answer = |id| match asked {
             MetadataQuestion::Copies(_) => MetadataAnswer::Copied(CopiesOver {
-                hands_over: !self.has_nothing(id) && !self.options.fault.forgets_leavers(),
+                hands_over: !self.is_drained(id) && !self.options.fault.removes_before_drain(),
                 ..self.copies_of(id)
             }),
             _ => MetadataAnswer::Holds(self.servers[self.server_of(id)].view.point()),
         };
-        let heard = |id| self.answer_heard(self.server_of(id), answer(id));
+        let heard = |id| self.relay_answer(self.server_of(id), answer(id));
         there.map(|id| (id, heard(id))).collect()
     }
 
@@ -109,7 +109,7 @@ impl World {
             if let MemberChange::Left(gone) = change
                 && !found.handed.contains(&gone.id)
             {
-                self.give_up(gone.id);
+                self.mark_lost(gone.id);
             }
         }
         Some(record)
@@ -122,14 +122,14 @@ impl World {
     }
 
     /// Stops waiting for a member. Its remaining data is not handed off.
-    fn give_up(&mut self, id: NodeId) {
+    fn mark_lost(&mut self, id: NodeId) {
         let server = self.server_of(id);
         self.carried.forgive(Some(server));
         self.operator.members.forgiven.push(id);
     }
 
     /// Whether a node has drained all its ranges and delivered all its hints.
-    fn has_nothing(&self, id: NodeId) -> bool {
+    fn is_drained(&self, id: NodeId) -> bool {
         let store = &self.servers[self.server_of(id)].store;
         drain::is_over(store).expect("metadata is never corrupt here")
     }
@@ -216,7 +216,7 @@ impl World {
             self.carried.forgive(Some(server));
             self.oracle.promises_end();
         } else {
-            self.check_kept(server);
+            self.check_hinted_writes(server);
         }
         self.log(|| format!("s{server} has left"));
         for from in returns {
@@ -225,7 +225,7 @@ impl World {
     }
 
     /// Checks that writes acknowledged as hints on a removed node now exist elsewhere.
-    fn check_kept(&mut self, server: usize) {
+    fn check_hinted_writes(&mut self, server: usize) {
         let store = &self.servers[server].store;
         let tally = Tally::of(store).expect("metadata is never corrupt here");
         let waiting = tally.waiting.keys().map(|replica| {
@@ -285,7 +285,7 @@ impl World {
             && !self.is_impaired()
             // The ranges that were lost last may still have to be drained.
             && noted.all(|noted| noted == Ok(RangeOwnership::default()));
-        if still && more.is_none() && self.is_spread() {
+        if still && more.is_none() && self.is_propagated() {
             return true;
         }
         self.unblock_recoveries();

@@ -10,7 +10,7 @@
 
 mod increments;
 
-use super::causal::Wrong;
+use super::causal::CheckResult;
 use super::oracle::KeyId;
 use super::scenario::Micros;
 use annulet_coordinator::strong::{Resolved, StrongDone};
@@ -58,7 +58,7 @@ pub(crate) struct Histories {
 pub(crate) struct Asked {
     pub(crate) key: KeyId,
     pub(crate) name: ids::OpId,
-    pub(crate) what: What,
+    pub(crate) what: OpKind,
     /// The caller: one incarnation of a client.
     pub(crate) process: u64,
     pub(crate) start_us: Micros,
@@ -77,7 +77,7 @@ pub(crate) struct Asked {
 
 /// The kind of an operation on a key.
 #[derive(Clone, Debug)]
-pub(crate) enum What {
+pub(crate) enum OpKind {
     /// Reads the value or its existence: from any replica if `stale`, otherwise the newest.
     Read { stale: bool },
     /// A put or a delete, with any condition.
@@ -112,7 +112,7 @@ impl Asked {
         key: KeyId,
         expires: bool,
         name: ids::OpId,
-        what: What,
+        what: OpKind,
         process: u64,
         start_us: Micros,
     ) -> Self {
@@ -144,7 +144,7 @@ impl Asked {
     }
 }
 
-fn wrong(oracle: &'static str, why: String) -> Wrong {
+fn wrong(oracle: &'static str, why: String) -> CheckResult {
     Err((oracle, why))
 }
 
@@ -168,7 +168,7 @@ impl Histories {
     }
 
     /// Records and checks a proposal.
-    pub(crate) fn proposes(&mut self, op: u64, accept: &Accept) -> Wrong {
+    pub(crate) fn proposes(&mut self, op: u64, accept: &Accept) -> CheckResult {
         let Some(asked) = self.under_way.get_mut(&op) else {
             return Ok(());
         };
@@ -209,7 +209,7 @@ impl Histories {
     }
 
     /// A read returned.
-    pub(crate) fn read(&mut self, op: u64, done: &StrongDone, read_time: ReadTime) -> Wrong {
+    pub(crate) fn read(&mut self, op: u64, done: &StrongDone, read_time: ReadTime) -> CheckResult {
         let Some(asked) = self.under_way.remove(&op) else {
             return Ok(());
         };
@@ -221,7 +221,7 @@ impl Histories {
         if is_floor && head.kind == Kind::Tombstone && head.version.number <= read_time.floor.0 {
             self.found_nothing(op, &asked, read_time)?;
             return match asked.what {
-                What::Read { stale: true } => Ok(()),
+                OpKind::Read { stale: true } => Ok(()),
                 _ => self.sees(op, &asked, head.version, false),
             };
         }
@@ -239,7 +239,7 @@ impl Histories {
             return wrong("phantom", why);
         }
         self.check_end(op, &asked, &head, done.live, read_time)?;
-        if matches!(asked.what, What::Read { stale: true }) {
+        if matches!(asked.what, OpKind::Read { stale: true }) {
             return Ok(());
         }
         self.sees(op, &asked, head.version, false)?;
@@ -270,8 +270,8 @@ impl Histories {
         }
     }
 
-    fn found_nothing(&mut self, op: u64, asked: &Asked, read_time: ReadTime) -> Wrong {
-        if !matches!(asked.what, What::Read { stale: true }) {
+    fn found_nothing(&mut self, op: u64, asked: &Asked, read_time: ReadTime) -> CheckResult {
+        if !matches!(asked.what, OpKind::Read { stale: true }) {
             if !self.may_be_purged(asked, read_time) {
                 self.sees(op, asked, Ballot::default(), false)?;
             }
@@ -303,7 +303,7 @@ impl Histories {
         head: &Head,
         live: bool,
         read_time: ReadTime,
-    ) -> Wrong {
+    ) -> CheckResult {
         if !self
             .ends
             .contains(&(asked.key, head.version, head.expires_at_ms))
@@ -319,7 +319,7 @@ impl Histories {
         let over = head
             .expires_at_ms
             .is_some_and(|end| end + margin_ms < at_ms);
-        let settled = matches!(asked.what, What::Read { stale: false });
+        let settled = matches!(asked.what, OpKind::Read { stale: false });
         if live && over || settled && !live && head.kind == Kind::Value {
             let why = format!("read {op} at {at_ms} has live={live} for {head:?}");
             return wrong("expired", why);
@@ -328,7 +328,7 @@ impl Histories {
     }
 
     /// Records a version that an operation read or created, and checks that it is monotonic.
-    fn sees(&mut self, op: u64, asked: &Asked, version: Ballot, made: bool) -> Wrong {
+    fn sees(&mut self, op: u64, asked: &Asked, version: Ballot, made: bool) -> CheckResult {
         let highest = self.highest.entry(asked.key).or_default();
         *highest = version.max(*highest);
         if version < asked.floor || made && version == asked.floor {
@@ -347,9 +347,9 @@ impl Histories {
 
     fn answered(&mut self, op: u64, asked: &Asked, answer: Answer, now_us: Micros) {
         let what = match &asked.what {
-            What::Read { .. } => Op::Get,
-            What::Write(write) => write.clone(),
-            What::Touch | What::Resolve { .. } => return,
+            OpKind::Read { .. } => Op::Get,
+            OpKind::Write(write) => write.clone(),
+            OpKind::Touch | OpKind::Resolve { .. } => return,
         };
         if !asked.expires {
             let outcome = annulet_history::Outcome::Ok(answer);
@@ -359,11 +359,11 @@ impl Histories {
     }
 
     /// A write was applied.
-    pub(crate) fn written(&mut self, op: u64, version: Ballot, now_us: Micros) -> Wrong {
+    pub(crate) fn written(&mut self, op: u64, version: Ballot, now_us: Micros) -> CheckResult {
         let Some(asked) = self.under_way.remove(&op) else {
             return Ok(());
         };
-        let made = !matches!(asked.what, What::Touch);
+        let made = !matches!(asked.what, OpKind::Touch);
         if !self.proposed.contains_key(&(asked.key, version)) {
             return wrong(
                 "phantom",
@@ -380,12 +380,12 @@ impl Histories {
     }
 
     /// The condition of a write did not hold.
-    pub(crate) fn not_held(&mut self, op: u64, now_us: Micros) -> Wrong {
+    pub(crate) fn not_held(&mut self, op: u64, now_us: Micros) -> CheckResult {
         let Some(asked) = self.under_way.remove(&op) else {
             return Ok(());
         };
         self.is_not_applied(op, asked.name)?;
-        if !matches!(asked.what, What::Write(Op::Cas { .. })) {
+        if !matches!(asked.what, OpKind::Write(Op::Cas { .. })) {
             return wrong(
                 "not-applied",
                 format!("{op} reports a failed condition, but has no condition"),
@@ -402,14 +402,14 @@ impl Histories {
         outcome: Option<Outcome>,
         name: Option<OpId>,
         now_us: Micros,
-    ) -> Wrong {
+    ) -> CheckResult {
         let Some(asked) = self.under_way.remove(&op) else {
             return Ok(());
         };
         let what = match &asked.what {
-            What::Read { .. } | What::Resolve { .. } => return Ok(()),
-            What::Write(write) => Some(write.clone()),
-            What::Touch => None,
+            OpKind::Read { .. } | OpKind::Resolve { .. } => return Ok(()),
+            OpKind::Write(write) => Some(write.clone()),
+            OpKind::Touch => None,
         };
         let said = match (outcome, name) {
             (Some(Outcome::NotApplied), _) if asked.doubled => annulet_history::Outcome::Unknown,
@@ -435,7 +435,7 @@ impl Histories {
     }
 
     /// A write was reported as not applied, which is final.
-    fn is_not_applied(&mut self, op: u64, name: ids::OpId) -> Wrong {
+    fn is_not_applied(&mut self, op: u64, name: ids::OpId) -> CheckResult {
         self.not_applied.insert(name);
         if self.shown.contains(&name) {
             wrong(
@@ -452,7 +452,7 @@ impl Histories {
         let Some(asked) = self.under_way.remove(&op) else {
             return;
         };
-        if let (What::Write(write), false) = (&asked.what, asked.expires) {
+        if let (OpKind::Write(write), false) = (&asked.what, asked.expires) {
             let unknown = annulet_history::Outcome::Unknown;
             self.operations
                 .insert(op, asked.over(write.clone(), None, unknown));
@@ -460,11 +460,16 @@ impl Histories {
     }
 
     /// The unknown outcome of a write was resolved.
-    pub(crate) fn resolved(&mut self, op: u64, said: &Resolved<Ballot>, now_us: Micros) -> Wrong {
+    pub(crate) fn resolved(
+        &mut self,
+        op: u64,
+        said: &Resolved<Ballot>,
+        now_us: Micros,
+    ) -> CheckResult {
         let Some(asked) = self.under_way.remove(&op) else {
             return Ok(());
         };
-        let What::Resolve { write } = asked.what else {
+        let OpKind::Resolve { write } = asked.what else {
             return Ok(());
         };
         let Some((name, before)) = self.resolved.get(&write).cloned() else {
@@ -502,7 +507,7 @@ impl Histories {
         }
     }
 
-    fn applied_after_all(&self, write: u64, name: ids::OpId) -> Wrong {
+    fn applied_after_all(&self, write: u64, name: ids::OpId) -> CheckResult {
         if self.not_applied.contains(&name) {
             wrong(
                 "not-applied",
@@ -526,14 +531,11 @@ impl Histories {
 
     /// Checks the operation log that a majority holds at the end: each operation was applied at
     /// most once, and none that was reported as not applied.
-    pub(crate) fn remembers(&self, key: KeyId, log: &Log) -> Wrong {
+    pub(crate) fn remembers(&self, key: KeyId, log: &Log) -> CheckResult {
         let mut applied = BTreeSet::new();
         for entry in log.iter().filter(|entry| entry.fate == Fate::Applied) {
             if !applied.insert(entry.op) {
-                return wrong(
-                    "twice",
-                    format!("{key:?}: {:?} was applied twice", entry.op),
-                );
+                return wrong("twice", format!("{key:?}: {:?} applied twice", entry.op));
             }
             let reported = self.applied.get(&entry.op);
             if self.not_applied.contains(&entry.op)
@@ -553,7 +555,7 @@ impl Histories {
     }
 
     /// Checks that the whole history is linearizable.
-    pub(crate) fn check(&mut self) -> Wrong {
+    pub(crate) fn check(&mut self) -> CheckResult {
         for op in self.under_way.keys().copied().collect::<Vec<_>>() {
             self.forget(op);
         }

@@ -123,11 +123,11 @@ impl World {
         at.known.greets = Some((now_us, BTreeSet::new()));
         let life = at.life;
         self.begin_marks(server);
-        self.greet_first(server, life);
+        self.send_startup_heartbeats(server, life);
     }
 
     /// Sends heartbeats to the peers that have not answered, until this node may serve.
-    pub(crate) fn greet_first(&mut self, server: usize, life: u32) {
+    pub(crate) fn send_startup_heartbeats(&mut self, server: usize, life: u32) {
         let at = &self.servers[server];
         let greets = at.known.greets.clone().filter(|_| at.life == life);
         let Some((since_us, mut heard)) = greets else {
@@ -135,7 +135,7 @@ impl World {
         };
         let others = self.other_members(server);
         for other in &others {
-            if !heard.contains(other) && self.greet(server, *other) {
+            if !heard.contains(other) && self.exchange_heartbeats(server, *other) {
                 heard.insert(*other);
             }
             if self.servers[server].life != life {
@@ -166,13 +166,13 @@ impl World {
             return self.end_heartbeat_round(server, heartbeats);
         }
         self.servers[server].known.greets = Some((since_us, heard));
-        self.schedule(HEARTBEAT_RETRY_US, Event::ServerGreets { server, life });
+        self.schedule(HEARTBEAT_RETRY_US, Event::StartupRound { server, life });
     }
 
     /// Finishes the startup heartbeats after no peer has objected.
     fn end_heartbeat_round(&mut self, server: usize, heartbeats: HeartbeatRound) {
         let is_old = std::mem::take(&mut self.servers[server].known.is_old);
-        if is_old && !self.options.fault.takes_old_copies() {
+        if is_old && !self.options.fault.accepts_rolled_back_disks() {
             self.log(|| format!("s{server} serves from a rolled-back disk"));
             self.coverage.hit("members", "rollback_undetected");
             self.over = true;
@@ -195,7 +195,7 @@ impl World {
             self.servers[server].age();
         }
         for other in self.other_members(server) {
-            self.greet(server, other);
+            self.exchange_heartbeats(server, other);
         }
     }
 
@@ -213,13 +213,13 @@ impl World {
     }
 
     /// Exchanges heartbeats between two nodes. Returns whether `other` answered.
-    fn greet(&mut self, server: usize, other: usize) -> bool {
-        self.hears(other, server) && self.hears(server, other)
+    fn exchange_heartbeats(&mut self, server: usize, other: usize) -> bool {
+        self.receive_heartbeat(other, server) && self.receive_heartbeat(server, other)
     }
 
     /// Delivers a heartbeat with the store incarnations that `speaker` knows for itself and for
     /// the receiver. Returns whether the receiver got it and keeps running.
-    fn hears(&mut self, server: usize, speaker: usize) -> bool {
+    fn receive_heartbeat(&mut self, server: usize, speaker: usize) -> bool {
         let rests = self.servers[server].stalled_until_us > self.now_us;
         if !self.listens(server) || rests {
             return false;
@@ -244,8 +244,8 @@ impl World {
         let reported = at.own_mark().zip(known);
         let refused_before = at.known.refused_by == Some(speaker);
         match reported.and_then(|(own, known)| incarnation::objection(own, known)) {
-            Some(why) if !self.options.fault.takes_old_copies() => {
-                self.end_for(server, speaker, why);
+            Some(why) if !self.options.fault.accepts_rolled_back_disks() => {
+                self.stop_rejected_node(server, speaker, why);
                 false
             }
             None if refused_before => {
@@ -260,7 +260,7 @@ impl World {
 
     /// Stops a node that a peer reports as having lost data. It is then restarted unchanged, or
     /// replaced.
-    fn end_for(&mut self, server: usize, speaker: usize, why: Objection) {
+    fn stop_rejected_node(&mut self, server: usize, speaker: usize, why: Objection) {
         let at = &mut self.servers[server];
         if !at.known.is_old {
             let why = format!("node {server} has lost no data, but is rejected: {why}");
@@ -292,7 +292,7 @@ impl World {
     /// file gives it its former id. Returns whether it did.
     pub(crate) fn empty_disk(&mut self, server: usize) -> bool {
         let listed = self.scenario.nodes * self.scenario.regions;
-        let may = self.scenario.returns_disks && !self.options.fault.takes_old_copies();
+        let may = self.scenario.returns_disks && !self.options.fault.accepts_rolled_back_disks();
         // A node that is sending its startup heartbeats has already read its disk.
         let greets = self.servers[server].known.greets.is_some();
         if !may || greets || server >= listed || self.operator.rng.random_bool(0.5) {
@@ -324,7 +324,7 @@ impl World {
     /// Takes a snapshot of a disk, or restores the last snapshot to its node.
     pub(crate) fn copy_disk(&mut self) {
         if let Some(copy) = self.operator.members.copy.take() {
-            return self.put_back(copy);
+            return self.roll_back_disk(copy);
         }
         let servers = self.servers.iter().enumerate();
         let up: Vec<_> = servers.filter(|(_, at)| at.state == State::Up).collect();
@@ -333,7 +333,7 @@ impl World {
     }
 
     /// Crashes a node and rolls its disk back. If the node is not up, the snapshot is discarded.
-    fn put_back(&mut self, copy: DiskCopy) {
+    fn roll_back_disk(&mut self, copy: DiskCopy) {
         let server = copy.server;
         let at = &self.servers[server];
         if at.state != State::Up {
@@ -342,7 +342,7 @@ impl World {
         let id = at.replica.node;
         let (_, own) = at.mark_at_start(&copy.store);
         let is_old = self.is_refused(server, own);
-        if !is_old || !self.may_lose_a_disk() || !self.can_do_without(id) {
+        if !is_old || !self.may_lose_a_disk() || !self.is_replaceable(id) {
             self.operator.members.copy = Some(copy);
             return;
         }

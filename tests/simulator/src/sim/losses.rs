@@ -56,7 +56,7 @@ impl World {
             && others.all(|(other, at)| other == server || !at.is_recovering())
     }
 
-    /// Decides what a node that has just crashed finds at the end of its log. `may_tear`: all its
+    /// Decides the state of the log tail of a node that has just crashed. `may_tear`: all its
     /// unsynced records are lost, so the last record is a synced one.
     pub(crate) fn end_log(&mut self, server: usize, may_tear: bool) {
         let Some(repair) = self.scenario.repair else {
@@ -106,7 +106,7 @@ impl World {
         }
     }
 
-    /// A node that starts records what it has to recover, before it serves anything.
+    /// A starting node records the ranges that it must recover before it serves requests.
     pub(crate) fn record_losses(&mut self, server: usize) {
         self.check_stored_fingerprints(server);
         if self.scenario.repair.is_none() {

@@ -200,7 +200,7 @@ impl World {
     }
 
     /// Whether enough other nodes remain to replace this one.
-    pub(crate) fn can_do_without(&self, id: NodeId) -> bool {
+    pub(crate) fn is_replaceable(&self, id: NodeId) -> bool {
         self.spare().contains(&id) || !self.staying().contains(&id)
     }
 
@@ -221,7 +221,7 @@ impl World {
             Some(id) => Some(**id),
             None => there.choose(rng).copied(),
         };
-        let Some(id) = id.filter(|id| self.can_do_without(*id)) else {
+        let Some(id) = id.filter(|id| self.is_replaceable(*id)) else {
             return;
         };
         let server = self.server_of(id);
@@ -292,7 +292,7 @@ impl World {
             return;
         }
         let Some(record) = self.record_after(None, &view, change) else {
-            return self.record_rest(&view);
+            return self.record_idle(&view);
         };
         let next = metadata::apply(&view, &record);
         let next = next.expect("a record that was made for this view");
@@ -304,11 +304,11 @@ impl World {
         });
         self.record_members(&view, &record);
         self.record_lists(&view, &record);
-        self.spread_view("planned", next);
+        self.propagate_view("planned", next);
     }
 
     /// Called when a view has no next step. If nothing is in progress, the controller goes idle.
-    fn record_rest(&mut self, view: &View) {
+    fn record_idle(&mut self, view: &View) {
         let is_active = |member: &Member| member.state == MemberState::Active;
         if view.table.joint.is_empty() && view.members.iter().all(is_active) {
             // The simulator draws the time of the next check at random.
@@ -325,7 +325,7 @@ impl World {
     ) -> Option<EpochRecord> {
         let wishes = !self.operator.members.wishes.is_empty();
         if wishes && self.operator.rng.random_bool(0.5) {
-            let wished = self.wished(view, change);
+            let wished = self.next_command_record(view, change);
             if wished.is_some() {
                 return wished;
             }
@@ -334,7 +334,7 @@ impl World {
     }
 
     /// The epoch record for the next pending command, if that command can be applied.
-    fn wished(&mut self, view: &View, change: ChangeId) -> Option<EpochRecord> {
+    fn next_command_record(&mut self, view: &View, change: ChangeId) -> Option<EpochRecord> {
         let command = self.operator.members.wishes.pop_front()?;
         let absent = self.absent(view);
         let made = match command.clone() {

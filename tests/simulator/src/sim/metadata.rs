@@ -203,7 +203,7 @@ impl Part {
             begun: true,
             answered: 0,
         };
-        part.break_a_rule();
+        part.inject_fault();
         part
     }
 
@@ -228,7 +228,7 @@ impl Part {
         };
     }
 
-    fn break_a_rule(&mut self) {
+    fn inject_fault(&mut self) {
         #[cfg(feature = "faults")]
         if let Fault::Metadata(fault) = self.fault {
             self.log.fault = Some(fault);
@@ -507,7 +507,7 @@ impl World {
 
     /// Sends a message from one node to another.
     pub(crate) fn send_metadata(&mut self, from: usize, to: usize, message: Message) {
-        let message = self.heard(from, message);
+        let message = self.relay(from, message);
         for delay_us in self.network.fate(Link::Peer(from, to)).copies {
             let event = MetadataEvent::Arrives {
                 server: to,

@@ -165,8 +165,8 @@ impl World {
                 view.table.epoch = view.epoch;
                 true
             }),
-            Trouble::AddBucket if self.scenario.decides_views => self.ask_for_change(false),
-            Trouble::DeleteBucket if self.scenario.decides_views => self.ask_for_change(true),
+            Trouble::AddBucket if self.scenario.decides_views => self.request_change(false),
+            Trouble::DeleteBucket if self.scenario.decides_views => self.request_change(true),
             Trouble::AddBucket => self.add_bucket(),
             Trouble::DeleteBucket => self.delete_bucket(),
             Trouble::Joint => self.change_lists(),
@@ -197,7 +197,7 @@ impl World {
                     self.servers[server].disk_full = false;
                 }
             }
-            Trouble::ServerClock => self.clock_noticed(),
+            Trouble::ServerClock => self.clock_skew_detected(),
             _ => {}
         }
     }
@@ -474,7 +474,7 @@ impl World {
     }
 
     /// On the first call the node distrusts its clock. On the second the clock is corrected.
-    fn clock_noticed(&mut self) {
+    fn clock_skew_detected(&mut self) {
         let Some((server, _)) = self.operator.clock else {
             return;
         };

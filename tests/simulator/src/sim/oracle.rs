@@ -78,12 +78,12 @@ struct Key {
     versions: BTreeMap<Version, (u64, Kind)>,
     /// The newest record that a replica has purged.
     purged: Option<Freshness>,
-    buried: Option<Buried>,
+    buried: Option<Purged>,
 }
 
 /// A purged version, and the epoch that set the preference lists under which it was purged.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Buried {
+pub(crate) struct Purged {
     pub(crate) version: Version,
     pub(crate) since: u64,
 }
@@ -164,11 +164,11 @@ impl Oracle {
     }
 
     /// Records the epoch that set the preference lists which a finishing operation used.
-    pub(crate) fn went_by(&mut self, op: u64, since: u64) {
+    pub(crate) fn used_lists(&mut self, op: u64, since: u64) {
         if let Some(pending) = self.pending.get_mut(&op) {
             pending.since = since;
         }
-        self.causal.went_by(op, since);
+        self.causal.used_lists(op, since);
     }
 
     /// A write's record, as it is first sent.
@@ -320,7 +320,7 @@ impl Oracle {
         }
     }
 
-    /// A read returned. Checks it against what was known when it began.
+    /// Checks a completed read against the facts known when it began.
     pub(crate) fn read(&mut self, op: u64, done: &ReadDone, exists: bool, at_ms: u64) {
         let head = done.head.as_ref();
         let live = done.live;
@@ -473,12 +473,12 @@ impl Oracle {
         let version = head.version;
         key.purged = key.purged.max(Some(freshness(head)));
         if key.buried.is_none_or(|buried| buried.version < version) {
-            key.buried = since.map(|since| Buried { version, since }).or(key.buried);
+            key.buried = since.map(|since| Purged { version, since }).or(key.buried);
         }
     }
 
     /// For each key, the newest version that must never be served again.
-    pub(crate) fn buried(&self) -> impl Iterator<Item = (KeyId, Buried)> {
+    pub(crate) fn buried(&self) -> impl Iterator<Item = (KeyId, Purged)> {
         let keys = self.keys.iter();
         keys.filter_map(|(id, key)| Some((*id, key.buried?)))
     }
@@ -496,7 +496,7 @@ impl Oracle {
         purged >= Some(fresh) || is_closed && (is_delete || is_over)
     }
 
-    /// A crash lost what was not synced. `alone`: the other replicas keep their copies until this
+    /// A crash lost the unsynced writes. `alone`: the other replicas keep their copies until this
     /// one has recovered.
     pub(crate) fn lost_unsynced(&mut self, alone: bool) {
         self.losses += 1;
@@ -583,10 +583,10 @@ mod tests {
         let record = Record::seal(key.0, b"key", origin, Some(Bytes::new()), None);
         oracle.begin(1, key, needs(Level::Quorum, Side::Write));
         oracle.begun(1, &record);
-        oracle.went_by(1, 5);
+        oracle.used_lists(1, 5);
         oracle.written(1, record.head.version);
         oracle.begin(2, key, needs(level, Side::Read));
-        oracle.went_by(2, since);
+        oracle.used_lists(2, since);
         let nothing = ReadDone {
             head: None,
             value: None,

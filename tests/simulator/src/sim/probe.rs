@@ -68,9 +68,9 @@ impl World {
         let read =
             |bucket, key: &[u8]| Operation::Read(Read::new(bucket, Bytes::copy_from_slice(key)));
         let write = |stamp_ms, bucket, key: &[u8], bytes| self.forge(stamp_ms, bucket, key, bytes);
-        let own = key_owned(&view, self.servers[server].replica.node, GROUP, true);
-        let of_siblings = key_owned(&view, self.servers[server].replica.node, SIBLINGS, true);
-        let of_strong = key_owned(&view, self.servers[server].replica.node, STRONG[0], true);
+        let own = find_key(&view, self.servers[server].replica.node, GROUP, true);
+        let of_siblings = find_key(&view, self.servers[server].replica.node, SIBLINGS, true);
+        let of_strong = find_key(&view, self.servers[server].replica.node, STRONG[0], true);
         let mut operations = Vec::new();
         let (operation, kind) = match drawn {
             0 => (Operation::Unknown, RefusalKind::Unsupported),
@@ -92,7 +92,7 @@ impl World {
                 (bad, RefusalKind::BadChecksum)
             }
             6 => {
-                let foreign = key_owned(&view, self.servers[server].replica.node, NARROW, false)?;
+                let foreign = find_key(&view, self.servers[server].replica.node, NARROW, false)?;
                 (read(NARROW, &foreign), RefusalKind::NotReplica)
             }
             // Bucket numbers that are no longer in use, or not in use yet.
@@ -277,7 +277,7 @@ impl World {
 }
 
 /// A key of a bucket for which a node is a replica, or is not, as `own` selects.
-fn key_owned(
+fn find_key(
     view: &annulet_protocol::view::View,
     node: annulet_protocol::ids::NodeId,
     bucket: u32,

@@ -49,7 +49,7 @@ impl World {
         self.record_tasks(server, stale);
         self.inherit(server);
         self.ask_for_pages(server);
-        self.hand_over(server);
+        self.begin_drain(server);
     }
 
     pub(crate) fn ask_for_pages(&mut self, server: usize) {
@@ -80,7 +80,7 @@ impl World {
     }
 
     /// Handles a replica's answer to a page request: the page, or a refusal.
-    pub(crate) fn page_comes(
+    pub(crate) fn page_arrives(
         &mut self,
         server: usize,
         app_call: &PageRequest,
@@ -115,7 +115,7 @@ impl World {
         self.ask_for_pages(server);
     }
 
-    fn hand_over(&mut self, server: usize) {
+    fn begin_drain(&mut self, server: usize) {
         let now_ms = self.server_ms(server);
         let at = &mut self.servers[server];
         let written = at.store.mark();
@@ -130,13 +130,13 @@ impl World {
         let round = handover.round(&at.store, &view, own, &noted, now_ms);
         // Corrupt records are not drained.
         if let Ok(Some(round)) = round {
-            self.handover_goes_on(server, round);
+            self.continue_drain(server, round);
         }
     }
 
-    fn handover_goes_on(&mut self, server: usize, round: Round) {
+    fn continue_drain(&mut self, server: usize, round: Round) {
         if round.is_empty() {
-            return self.handover_ends(server, round);
+            return self.finish_drain(server, round);
         }
         let number = self.next_number();
         let questions: Vec<_> = round.questions().collect();
@@ -148,10 +148,10 @@ impl World {
         self.servers[server].background.asked.insert(number, asked);
     }
 
-    pub(crate) fn handover_ends(&mut self, server: usize, round: Round) {
+    pub(crate) fn finish_drain(&mut self, server: usize, round: Round) {
         let at = &self.servers[server];
         match round.end(&at.store, &at.view) {
-            Ok(next) => self.handover_goes_on(server, next),
+            Ok(next) => self.continue_drain(server, next),
             Err(ended) => {
                 let now_ms = self.server_ms(server);
                 let handover = &mut self.servers[server].background.handover;

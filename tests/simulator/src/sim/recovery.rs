@@ -68,7 +68,7 @@ impl World {
         let at = &mut self.servers[down];
         at.store.sync().expect("a store in memory does not fail");
         at.go_down(State::Down);
-        self.give_keys_up(&view);
+        self.mark_unrecoverable(&view);
         self.recover(self.server_of(by));
         let members = &mut self.operator.members;
         members.looks = 0;
@@ -78,7 +78,7 @@ impl World {
     }
 
     /// Exempts from all guarantees the keys that have lost too many replicas.
-    fn give_keys_up(&mut self, view: &View) {
+    fn mark_unrecoverable(&mut self, view: &View) {
         for bucket in &view.buckets {
             for key in 0..self.scenario.keys {
                 let is_lost = match bucket.mode {
@@ -138,7 +138,7 @@ impl World {
         node: NodeId,
         asked: MetadataQuestion,
     ) -> Option<(MetadataAnswer, Relation)> {
-        let asked = self.question_heard(by, asked);
+        let asked = self.relay_question(by, asked);
         let server = self.server_of(node);
         let at = &mut self.servers[server];
         if at.state != State::Up {
@@ -148,7 +148,7 @@ impl World {
         let step = step.expect("metadata is never corrupt here");
         let written = at.store.write(step.batch).and_then(|()| at.store.sync());
         written.expect("a store in memory does not fail");
-        let answer = self.answer_heard(server, step.answer);
+        let answer = self.relay_answer(server, step.answer);
         let at = &self.servers[by];
         let relation = match &answer {
             MetadataAnswer::Stands(stands) => {

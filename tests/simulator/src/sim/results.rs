@@ -162,7 +162,7 @@ impl World {
         );
         let app_call = running.app_call.clone();
         let since = self.lists_epoch(client, (app_call.bucket.number, app_call.key));
-        self.oracle.went_by(op, since);
+        self.oracle.used_lists(op, since);
         Some((exists, app_call))
     }
 

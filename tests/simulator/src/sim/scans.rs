@@ -6,7 +6,7 @@
 
 use super::causal::Shown;
 use super::client::{Machine, Running};
-use super::histories::{Asked, What};
+use super::histories::{Asked, OpKind};
 use super::levels::Needs;
 use super::strong::Ask;
 use super::workload::{Action, AppCall};
@@ -72,7 +72,7 @@ impl World {
         entries: u32,
     ) -> Result<Machine, Error> {
         let scan = scan(start, partition, entries)?;
-        let scan = if self.heeds_session(client) {
+        let scan = if self.uses_session(client) {
             scan.in_session(&self.steps.entry(client).or_default().memory)?
         } else {
             scan
@@ -80,14 +80,14 @@ impl World {
         Ok(Machine::Scan(scan))
     }
 
-    fn heeds_session(&self, client: usize) -> bool {
+    fn uses_session(&self, client: usize) -> bool {
         self.scans_in_session(client) && !self.options.fault.scans_alone()
     }
 
     /// The effective consistency level. A scan in a session reads at least a quorum.
     pub(crate) fn level_in_session(&self, client: usize, action: &Action, level: Level) -> Level {
         match action {
-            Action::Scan { .. } if self.heeds_session(client) => Level::Quorum,
+            Action::Scan { .. } if self.uses_session(client) => Level::Quorum,
             _ => level,
         }
     }
@@ -161,8 +161,8 @@ impl World {
         let process = (client as u64) << 32 | u64::from(self.clients[client].life);
         for (number, key) in &scanned {
             let key = (app_call.bucket.number, *key);
-            let what = What::Read { stale: false };
-            let asked = Asked::new(key, self.has_ends(key.0), name, what, process, now_us);
+            let what = OpKind::Read { stale: false };
+            let asked = Asked::new(key, self.expires(key.0), name, what, process, now_us);
             self.histories.begin(*number, asked);
         }
         let deadline_us = self.at_mono(client, deadline_ms);
@@ -200,7 +200,7 @@ impl World {
             let covered = done.cursor.as_ref().is_none_or(|cursor| at <= *cursor);
             reached.extend(covered.then_some(key));
             let since = self.lists_epoch(client, (bucket, key));
-            self.oracle.went_by(number, since);
+            self.oracle.used_lists(number, since);
             let name = match app_call.bucket.mode {
                 _ if !covered => "scan_cut",
                 _ if done.unsettled.contains(&bytes) => "scan_unsettled",
@@ -221,12 +221,12 @@ impl World {
             self.forget_scanned(number);
         }
         if self.scans_in_session(client) {
-            self.give_out(client, op, &app_call, done, &reached);
+            self.return_entries(client, op, &app_call, done, &reached);
         }
     }
 
     /// Returns a page's entries for these keys through the client's session.
-    fn give_out(
+    fn return_entries(
         &mut self,
         client: usize,
         op: u64,
@@ -238,7 +238,7 @@ impl World {
             return;
         };
         let now = self.client_now(client);
-        let heeds = self.heeds_session(client);
+        let heeds = self.uses_session(client);
         let core = &self.clients[client].core;
         let after = start_cursor(core.view(), partition);
         let mut part = Part::new(core.view(), after, done, core.judged_ms(now), false);
@@ -254,7 +254,7 @@ impl World {
         for key in keys.iter().copied() {
             let name = key_bytes(key);
             let found = part.iter().find(|found| *key_of(found) == name);
-            self.give_out_key(client, op, app_call, key, found);
+            self.return_entry(client, op, app_call, key, found);
         }
         let steps = self.steps.entry(client).or_default();
         while !part.is_empty() {
@@ -264,7 +264,7 @@ impl World {
 
     /// Checks that a returned entry is at least as new as the session's state. A key that needs a
     /// separate read is read through the session.
-    fn give_out_key(
+    fn return_entry(
         &mut self,
         client: usize,
         op: u64,

@@ -661,7 +661,7 @@ impl World {
             results,
             read_only: Vec::new(),
         };
-        self.send_back(server, from, Ok(self.said(server, &reply)));
+        self.send_back(server, from, Ok(self.encode_as(server, &reply)));
     }
 
     fn reject(&mut self, server: usize, from: Return, kind: FailureKind) {
@@ -671,7 +671,7 @@ impl World {
             message: "rejected as a whole".into(),
             retry_after_ms: overloaded.then(|| self.rng.random_range(1..80)),
         };
-        self.send_back(server, from, Err(self.said(server, &failure)));
+        self.send_back(server, from, Err(self.encode_as(server, &failure)));
     }
 
     /// `Ok`: a reply; `Err`: a failure.

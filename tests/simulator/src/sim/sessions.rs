@@ -1,7 +1,7 @@
 //! The oracle for sessions: a read never returns anything older than the session has written or
 //! read.
 
-use super::causal::Wrong;
+use super::causal::CheckResult;
 use super::oracle::KeyId;
 use super::world::{World, key_bytes};
 use annulet_coordinator::session::Session;
@@ -44,15 +44,15 @@ pub(crate) struct Floor {
     register: Registers,
 }
 
-/// What a session learns about siblings from an operation.
+/// An operation's effect on a session's knowledge of siblings.
 #[derive(Clone, Debug)]
 pub(crate) enum News {
-    /// The puts in `standing` are live. All others known at the start of the read are removed.
+    /// The puts in `live` are live. All others known at the start of the read are removed.
     Read {
         known: BTreeSet<u64>,
         live: BTreeSet<u64>,
     },
-    /// The put `stands`, if any, is live. The puts that the write had seen are removed.
+    /// The put in `stands`, if any, is live. The puts that the write had seen are removed.
     Written {
         stands: Option<u64>,
         seen: BTreeSet<u64>,
@@ -188,7 +188,7 @@ impl World {
 impl Floor {
     /// Checks a read's result against the session's state at the start of the read.
     /// An absent key counts as a version at the bucket's purge floor.
-    pub(crate) fn check(&self, op: u64, shown: Option<Version>, purged: Stamp) -> Wrong {
+    pub(crate) fn check(&self, op: u64, shown: Option<Version>, purged: Stamp) -> CheckResult {
         let is_purged = shown.is_none() && self.version.is_some_and(|seen| seen.stamp <= purged);
         if shown < self.version && !is_purged {
             let seen = self.version;
@@ -199,7 +199,7 @@ impl Floor {
     }
 
     /// Like `check`, for a `strong` bucket. `stale` means that a single replica answered.
-    pub(crate) fn check_register(&self, op: u64, shown: Ballot, stale: bool) -> Wrong {
+    pub(crate) fn check_register(&self, op: u64, shown: Ballot, stale: bool) -> CheckResult {
         let Registers {
             agreed,
             shown: before,
@@ -211,15 +211,15 @@ impl Floor {
         Ok(())
     }
 
-    /// Like `check`, for siblings. `shown` holds the puts in the record, and `returned` those returned
-    /// to the application. `is_over` reports whether a value may be gone by now.
+    /// Like `check`, for siblings. `shown` holds the puts in the record, and `returned` those
+    /// returned to the application. `is_over` reports whether a value may be gone by now.
     pub(crate) fn check_siblings(
         &self,
         op: u64,
         shown: &BTreeSet<u64>,
         returned: &BTreeSet<u64>,
         is_over: impl Fn(u64) -> bool,
-    ) -> Wrong {
+    ) -> CheckResult {
         // An expired value leaves no trace, so a late duplicate may be assigned a new dot. The
         // value is then in the record, but is never returned.
         let again = self.gone.intersection(returned).next();

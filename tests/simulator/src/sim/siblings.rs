@@ -1,6 +1,6 @@
 //! Client operations on `siblings` buckets, and the checks of their results.
 
-use super::causal::{Shown, Wrong};
+use super::causal::{CheckResult, Shown};
 use super::client::Machine;
 use super::corruption::held_siblings;
 use super::sessions::{Floor, News};
@@ -263,7 +263,7 @@ impl World {
         }
     }
 
-    pub(crate) fn check(&mut self, checked: Wrong) {
+    pub(crate) fn check(&mut self, checked: CheckResult) {
         if let Err((oracle, why)) = checked {
             self.oracle.fail(oracle, why);
         }

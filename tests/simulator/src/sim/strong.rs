@@ -2,7 +2,7 @@
 
 use super::Fault;
 use super::client::{Machine, Running};
-use super::histories::{Asked, ReadTime, What};
+use super::histories::{Asked, OpKind, ReadTime};
 use super::oracle::KeyId;
 use super::server::State;
 use super::views::learned;
@@ -116,7 +116,7 @@ pub(crate) fn is_strong(bucket: u32) -> bool {
 
 impl World {
     /// Whether values of this strong bucket expire in this run.
-    pub(crate) fn has_ends(&self, bucket: u32) -> bool {
+    pub(crate) fn expires(&self, bucket: u32) -> bool {
         self.scenario.strong_ends && bucket == STRONG[1]
     }
 
@@ -127,7 +127,7 @@ impl World {
             return Action::Strong(Ask::Delete { condition });
         }
         let open = self.histories.open(id);
-        let ends = self.has_ends(bucket.number);
+        let ends = self.expires(bucket.number);
         let resolves = self.scenario.resolves;
         let version = self.recall_version(id);
         let rng = &mut self.rng;
@@ -291,7 +291,7 @@ impl World {
             machine = machine.at_least(known);
         }
         let process = (client as u64) << 32 | u64::from(self.clients[client].life);
-        let asked = Asked::new(key, self.has_ends(key.0), name, what, process, self.now_us);
+        let asked = Asked::new(key, self.expires(key.0), name, what, process, self.now_us);
         self.histories.begin(op, asked);
         let mut running = Running::new(Machine::Strong(machine), app_call, deadline_us);
         running.floor = floor;
@@ -381,7 +381,7 @@ impl World {
         match result {
             Ok(done) => {
                 self.record_done(op, &ask, &done);
-                self.session_goes_on(client, op, &app_call, &ask, &done);
+                self.advance_session(client, op, &app_call, &ask, &done);
                 let checked = match (&ask, done.written, &done.resolved) {
                     (Ask::Read { .. } | Ask::Look { .. }, _, _) => {
                         self.histories.read(op, &done, context)
@@ -397,14 +397,14 @@ impl World {
                     }
                 };
                 self.check(checked);
-                self.go_on(client, &app_call, ask, &done);
+                self.follow_up(client, &app_call, ask, &done);
             }
             Err(error) => self.strong_failed((client, op), app_call, ask, &error),
         }
     }
 
     /// Checks that a session's read is not stale, and records the version that the session saw.
-    fn session_goes_on(
+    fn advance_session(
         &mut self,
         client: usize,
         op: u64,
@@ -463,7 +463,7 @@ impl World {
     }
 
     /// Continues the update that an operation belongs to, or may schedule a follow-up operation.
-    fn go_on(&mut self, client: usize, app_call: &AppCall, ask: Ask, done: &StrongDone) {
+    fn follow_up(&mut self, client: usize, app_call: &AppCall, ask: Ask, done: &StrongDone) {
         if let Ask::Look {
             update: Some(mut update),
         } = ask
@@ -667,11 +667,11 @@ impl World {
 }
 
 /// The history entry for an operation.
-fn history_entry(ask: &Ask, task: &Task) -> What {
+fn history_entry(ask: &Ask, task: &Task) -> OpKind {
     let write = |value: Option<Bytes>, condition: &Condition| {
         let condition = match condition {
             Condition::Always => {
-                return What::Write(match value {
+                return OpKind::Write(match value {
                     Some(value) => Op::Put { value },
                     None => Op::Delete,
                 });
@@ -680,7 +680,7 @@ fn history_entry(ask: &Ask, task: &Task) -> What {
             Condition::VersionAndExpiry(..) => unreachable!("no workload uses this condition"),
             Condition::Version(version) => Wanted::Version(version.to_string()),
         };
-        What::Write(Op::Cas { condition, value })
+        OpKind::Write(Op::Cas { condition, value })
     };
     match (task, ask) {
         (
@@ -690,10 +690,10 @@ fn history_entry(ask: &Ask, task: &Task) -> What {
             _,
         ) => write(Some(value.clone()), condition),
         (Task::Write(Change::Delete { condition }), _) => write(None, condition),
-        (Task::Write(_), _) => What::Touch,
-        (Task::Resolve(_), Ask::Resolve { write, .. }) => What::Resolve { write: *write },
-        (Task::Read { stale, .. }, _) => What::Read { stale: *stale },
-        (Task::Resolve(_), _) => What::Read { stale: true },
+        (Task::Write(_), _) => OpKind::Touch,
+        (Task::Resolve(_), Ask::Resolve { write, .. }) => OpKind::Resolve { write: *write },
+        (Task::Read { stale, .. }, _) => OpKind::Read { stale: *stale },
+        (Task::Resolve(_), _) => OpKind::Read { stale: true },
     }
 }
 

@@ -1,6 +1,6 @@
 //! The oracle for touches: a touch reported as not applied must not set an expiry on any node.
 
-use super::causal::Wrong;
+use super::causal::CheckResult;
 use annulet_protocol::record::{Expiry, Version};
 use annulet_protocol::timestamp::Stamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +36,7 @@ impl Touches {
     }
 
     /// Records that a node stored this expiry.
-    pub(crate) fn stored(&mut self, version: Version, expiry: Option<Expiry>) -> Wrong {
+    pub(crate) fn stored(&mut self, version: Version, expiry: Option<Expiry>) -> CheckResult {
         let Some(end) = expiry.map(|expiry| end(version, expiry)) else {
             return Ok(());
         };
@@ -45,7 +45,7 @@ impl Touches {
     }
 
     /// Records that a touch failed and was reported as not applied.
-    pub(crate) fn not_applied(&mut self, op: u64) -> Wrong {
+    pub(crate) fn not_applied(&mut self, op: u64) -> CheckResult {
         let Some(end) = self.sent.get(&op).copied() else {
             return Ok(());
         };
@@ -53,7 +53,7 @@ impl Touches {
         self.check(&end)
     }
 
-    fn check(&self, end: &End) -> Wrong {
+    fn check(&self, end: &End) -> CheckResult {
         let both = self.not_applied.contains(end) && self.stored.contains(end);
         if both && !self.doubled.contains(end) {
             let why = format!("a touch was reported as not applied, but a node stored {end:?}");

@@ -42,7 +42,7 @@ impl World {
             return;
         }
         view.validate().expect("the changed view is valid");
-        self.spread_view(name, view);
+        self.propagate_view(name, view);
     }
 
     /// Whether the next view may be created, which needs a node that has installed the latest one.
@@ -52,11 +52,11 @@ impl World {
         let mut up = self.servers.iter().filter(|at| at.state == State::Up);
         let known = up.any(|at| at.view.epoch == epoch);
         let hurries = self.operator.rng.random_bool(self.scenario.start_early);
-        known && (hurries || self.is_spread())
+        known && (hurries || self.is_propagated())
     }
 
     /// Whether the latest view has reached every running node.
-    pub(crate) fn is_spread(&self) -> bool {
+    pub(crate) fn is_propagated(&self) -> bool {
         let epoch = self.operator.view.epoch;
         let mut there = self.servers.iter().filter(|at| at.is_running());
         there.all(|at| at.view.epoch == epoch)
@@ -64,7 +64,7 @@ impl World {
 
     /// Whether a node, running or down, is so far behind that it may accept writes for a range
     /// that has already moved.
-    pub(crate) fn somebody_lags(&self) -> bool {
+    pub(crate) fn any_node_lags(&self) -> bool {
         let epoch = self.operator.view.epoch;
         let servers = self.servers.iter();
         let mut left = servers.filter(|at| at.state != State::Perished);
@@ -81,7 +81,7 @@ impl World {
     }
 
     /// Propagates a new view to all nodes.
-    pub(crate) fn spread_view(&mut self, name: &'static str, view: View) {
+    pub(crate) fn propagate_view(&mut self, name: &'static str, view: View) {
         let epoch = view.epoch;
         let view = Arc::new(view);
         self.know_keys(&view);

@@ -254,7 +254,7 @@ impl World {
         if let Some(needs) = needs {
             running.scanned = self.begin_scanned(client, &running.app_call, needs);
         }
-        let lags = self.somebody_lags();
+        let lags = self.any_node_lags();
         self.oracle.lags(lags);
         match needs {
             Some(needs) if siblings => {
@@ -343,16 +343,14 @@ impl World {
     /// The core refused before anything was sent.
     fn refused(&mut self, app_call: &AppCall, error: &Error) {
         self.coverage.hit("outcome", "invalid_input");
-        let replicas = self
-            .oracle
-            .replica_count((app_call.bucket.number, app_call.key))
-            .iter()
-            .sum::<u8>();
+        let key = (app_call.bucket.number, app_call.key);
+        let replicas = self.oracle.replica_count(key).iter().sum::<u8>();
         let most = match app_call.level {
             Some(Level::Explicit { read, write }) => read.max(write),
             _ => 0,
         };
-        let long = matches!(app_call.action, Action::Put { bytes, .. } if bytes > VALUE_BYTES_MAX as usize);
+        let limit = VALUE_BYTES_MAX as usize;
+        let long = matches!(app_call.action, Action::Put { bytes, .. } if bytes > limit);
         let due = long || most > replicas;
         if error.kind() != ErrorKind::InvalidInput || !due {
             self.oracle

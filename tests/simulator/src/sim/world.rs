@@ -83,7 +83,7 @@ pub(crate) enum Event {
         server: usize,
         life: u32,
     },
-    ServerGreets {
+    StartupRound {
         server: usize,
         life: u32,
     },
@@ -352,7 +352,7 @@ impl World {
             } => self.sync_done(server, life, mark, point),
             Event::CrashNow { server } => self.crash(server),
             Event::Restart { server, life } => self.restart(server, life),
-            Event::ServerGreets { server, life } => self.greet_first(server, life),
+            Event::StartupRound { server, life } => self.send_startup_heartbeats(server, life),
             Event::Stopped { server, life } => self.stopped(server, life),
             Event::ReplyArrives {
                 client,

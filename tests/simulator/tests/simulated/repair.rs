@@ -76,10 +76,10 @@ fn a_seed_with_repair_replays_exactly() {
 mod faults {
     use annulet_coordinator::client::Fault::ConditionFirst;
     use annulet_simulator::sim::Fault;
-    use annulet_simulator::sim::noticed::noticed_with_repair;
+    use annulet_simulator::sim::detection::assert_detected_with_repair;
 
     #[test]
     fn applying_an_increment_twice_is_detected() {
-        noticed_with_repair(430, Fault::Client(ConditionFirst), &["increment"]);
+        assert_detected_with_repair(430, Fault::Client(ConditionFirst), &["increment"]);
     }
 }

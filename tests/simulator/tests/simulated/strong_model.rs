@@ -117,7 +117,7 @@ mod faults {
 
     /// Panics unless some case detects this client fault. The search starts at case `hint`, which
     /// is known to detect it.
-    fn noticed(fault: Fault, hint: usize) {
+    fn assert_detected(fault: Fault, hint: usize) {
         let count = cases().len();
         let noticed = (0..count).find(|turn| {
             let (_, mut clients, rounds, learns) = cases().swap_remove((hint + turn) % count);
@@ -133,16 +133,16 @@ mod faults {
 
     #[test]
     fn long_tier_reads_that_ignore_promises_are_detected() {
-        noticed(Fault::PromisesIgnored, 3);
+        assert_detected(Fault::PromisesIgnored, 3);
     }
 
     #[test]
     fn long_tier_mistaking_a_promise_for_a_reservation_is_detected() {
-        noticed(Fault::ReservationStretched, 3);
+        assert_detected(Fault::ReservationStretched, 3);
     }
 
     #[test]
     fn checking_the_condition_before_the_op_id_is_detected() {
-        noticed(Fault::ConditionFirst, 1);
+        assert_detected(Fault::ConditionFirst, 1);
     }
 }

@@ -60,7 +60,7 @@ mod faults {
     use annulet_replica::rules::Fault as OwnerFault;
 
     /// Whether some history exposes the fault. The search starts at a seed that is known to.
-    fn is_noticed(hint: u64, change: impl Fn(&mut Setup)) -> bool {
+    fn is_detected(hint: u64, change: impl Fn(&mut Setup)) -> bool {
         let all = SEEDS * 10;
         let found = (hint..all).chain(0..hint).find(|seed| {
             let mut setup = Setup::new(*seed);
@@ -83,7 +83,7 @@ mod faults {
             (Fault::OneAccepts, 9),
         ]
         .into_iter()
-        .filter(|(fault, hint)| !is_noticed(*hint, |setup| setup.client_fault = Some(*fault)))
+        .filter(|(fault, hint)| !is_detected(*hint, |setup| setup.client_fault = Some(*fault)))
         .collect();
         assert_eq!(missed, []);
     }
@@ -91,6 +91,6 @@ mod faults {
     #[test]
     fn replica_that_breaks_its_promises_is_detected() {
         let fault = OwnerFault::AcceptUnpromised;
-        assert!(is_noticed(0, |setup| setup.replica_fault = Some(fault)));
+        assert!(is_detected(0, |setup| setup.replica_fault = Some(fault)));
     }
 }

@@ -1,4 +1,4 @@
-//! Checks removals against what really happened.
+//! Checks removals against the failures that really occurred.
 //!
 //! | oracle | rule |
 //! |---|---|

@@ -4,8 +4,8 @@
 //! Equal sums can still recur, whereas the linearizability checker needs unique values. It
 //! therefore sees an increment as a write of a label, conditional on the version that was added to.
 
-use super::{Histories, What, wrong};
-use crate::sim::causal::Wrong;
+use super::{Histories, OpKind, wrong};
+use crate::sim::causal::CheckResult;
 use crate::sim::oracle::KeyId;
 use crate::sim::scenario::Micros;
 use annulet_coordinator::strong::StrongDone;
@@ -45,7 +45,7 @@ impl Increments {
     }
 
     /// Checks a proposal of a new value, if an increment made it.
-    pub(super) fn check_proposal(&mut self, key: KeyId, accept: &Accept) -> Wrong {
+    pub(super) fn check_proposal(&mut self, key: KeyId, accept: &Accept) -> CheckResult {
         let by = accept.head.op;
         let Some((_, amounts)) = self.calls.get(&by) else {
             // A put of a number starts a counter too.
@@ -89,7 +89,12 @@ impl Histories {
     }
 
     /// Checks the result of an increment.
-    pub(crate) fn incremented(&mut self, op: u64, done: &StrongDone, now_us: Micros) -> Wrong {
+    pub(crate) fn incremented(
+        &mut self,
+        op: u64,
+        done: &StrongDone,
+        now_us: Micros,
+    ) -> CheckResult {
         let Some(asked) = self.under_way.get_mut(&op) else {
             return Ok(());
         };
@@ -112,7 +117,7 @@ impl Histories {
         }
         let mut condition = (round.before == 0).then_some(Condition::Absent);
         if let Some((base, writer)) = round.base.filter(|_| !asked.expires) {
-            // The read tells the checker the version of a write whose answer was lost.
+            // The read gives the checker the version of a write whose answer was lost.
             let found = Outcome::Ok(Answer::Found {
                 value: increments.calls[&writer].0.clone(),
                 version: Some(base.to_string()),
@@ -124,13 +129,13 @@ impl Histories {
         }
         if let Some(condition) = condition {
             let value = Some(label);
-            asked.what = What::Write(Op::Cas { condition, value });
+            asked.what = OpKind::Write(Op::Cas { condition, value });
         }
         self.written(op, version, now_us)
     }
 
     /// An increment may only be declined because the key holds a value that is not a counter.
-    fn declined(&mut self, op: u64, done: &StrongDone, now_us: Micros) -> Wrong {
+    fn declined(&mut self, op: u64, done: &StrongDone, now_us: Micros) -> CheckResult {
         let is_text = done.head.is_some_and(|head| {
             head.kind == super::Kind::Value && self.increments.label(head.op).is_none()
         });

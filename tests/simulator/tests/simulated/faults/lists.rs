@@ -9,32 +9,32 @@ use annulet_protocol::view::{Member, MemberState, View};
 use annulet_replica::rebalance::stream::{Fault as Copy, Streamer};
 use annulet_replica::rules::Fault as Replica;
 use annulet_ring::cluster::Plan;
-use annulet_simulator::sim::noticed::{LOST, noticed};
+use annulet_simulator::sim::detection::{LOST, assert_detected};
 use annulet_simulator::sim::{Fault, ListsFault};
 
 #[test]
 fn serving_a_newer_epoch_from_a_stale_view_is_detected() {
-    noticed(7_490, Fault::Replica(Replica::BehindServes), LOST);
+    assert_detected(7_490, Fault::Replica(Replica::BehindServes), LOST);
 }
 
 #[test]
 fn streaming_from_only_one_replica_is_detected() {
-    noticed(22, Fault::Copy(Copy::OneCopy), LOST);
+    assert_detected(22, Fault::Copy(Copy::OneCopy), LOST);
 }
 
 #[test]
 fn streaming_from_an_unfenced_replica_is_detected() {
-    noticed(6_173, Fault::Replica(Replica::CopiedUnfenced), LOST);
+    assert_detected(6_173, Fault::Replica(Replica::CopiedUnfenced), LOST);
 }
 
 #[test]
 fn closing_a_move_before_all_replicas_finish_is_detected() {
-    noticed(190, Fault::Lists(ListsFault::ClosedEarly), LOST);
+    assert_detected(190, Fault::Lists(ListsFault::ClosedEarly), LOST);
 }
 
 #[test]
 fn remaining_replica_that_skips_catch_up_is_detected() {
-    noticed(772, Fault::Copy(Copy::StayerSkips), LOST);
+    assert_detected(772, Fault::Copy(Copy::StayerSkips), LOST);
 }
 
 /// A view with one partition on nodes 1 to 3, in which node 4 is replacing node 1. Node 1 is the
@@ -99,7 +99,7 @@ fn finishes_without_the_only_replica(fault: Option<Copy>) -> bool {
 
 #[test]
 fn streaming_from_a_list_majority_instead_of_each_prefix_is_detected() {
-    noticed(1_101, Fault::Copy(Copy::ListMajority), LOST);
+    assert_detected(1_101, Fault::Copy(Copy::ListMajority), LOST);
 }
 
 /// Tests `ListMajority` without a cluster, because few runs keep a replica down for a whole move.
@@ -111,26 +111,26 @@ fn stream_skips_a_buckets_only_replica_only_under_the_fault() {
 
 #[test]
 fn reusing_stream_progress_after_retargeting_is_detected() {
-    noticed(5_362, Fault::Copy(Copy::OldCopy), LOST);
+    assert_detected(5_362, Fault::Copy(Copy::OldCopy), LOST);
 }
 
 #[test]
 fn keeping_stale_data_in_a_gained_range_is_detected() {
     let oracles = ["ghost", "phantom", "resurrected"];
-    noticed(0, Fault::Lists(ListsFault::RangeKept), &oracles);
+    assert_detected(0, Fault::Lists(ListsFault::RangeKept), &oracles);
 }
 
 #[test]
 fn clearing_a_regained_range_before_its_drain_is_detected() {
-    noticed(3_187, Fault::Lists(ListsFault::EmptiedEarly), &["carried"]);
+    assert_detected(3_187, Fault::Lists(ListsFault::EmptiedEarly), &["carried"]);
 }
 
 #[test]
 fn streaming_without_paxos_promises_is_detected() {
-    noticed(3, Fault::Replica(Replica::PromisesLeft), &["carried"]);
+    assert_detected(3, Fault::Replica(Replica::PromisesLeft), &["carried"]);
 }
 
 #[test]
 fn dropping_a_range_without_draining_it_is_detected() {
-    noticed(603, Fault::Lists(ListsFault::DroppedEarly), &["carried"]);
+    assert_detected(603, Fault::Lists(ListsFault::DroppedEarly), &["carried"]);
 }

@@ -1,40 +1,40 @@
 //! Injected faults in joining, decommissioning and replacing nodes. Each must be detected.
 
 use annulet_replica::rebalance::stream::Fault as Copy;
-use annulet_simulator::sim::noticed::{LOST, noticed_among_members};
+use annulet_simulator::sim::detection::{LOST, assert_detected_with_members};
 use annulet_simulator::sim::{Fault, ListsFault};
 
 #[test]
 fn joining_node_that_streams_from_one_replica_is_detected() {
-    noticed_among_members(1_533, Fault::Copy(Copy::OneCopy), LOST);
+    assert_detected_with_members(1_533, Fault::Copy(Copy::OneCopy), LOST);
 }
 
 #[test]
 fn empty_node_that_returns_under_its_old_id_is_detected() {
-    noticed_among_members(5, Fault::Lists(ListsFault::EmptyReturns), LOST);
+    assert_detected_with_members(5, Fault::Lists(ListsFault::EmptyReturns), LOST);
 }
 
 #[test]
 fn serving_from_a_rolled_back_disk_is_detected() {
-    noticed_among_members(2_704, Fault::Lists(ListsFault::OldReturns), LOST);
+    assert_detected_with_members(2_704, Fault::Lists(ListsFault::OldReturns), LOST);
 }
 
 #[test]
 fn closing_a_move_to_a_joining_node_early_is_detected() {
-    noticed_among_members(323, Fault::Lists(ListsFault::ClosedEarly), LOST);
+    assert_detected_with_members(323, Fault::Lists(ListsFault::ClosedEarly), LOST);
 }
 
 #[test]
 fn removing_a_node_before_it_has_drained_is_detected() {
-    noticed_among_members(588, Fault::Lists(ListsFault::GoneEarly), &["carried"]);
+    assert_detected_with_members(588, Fault::Lists(ListsFault::GoneEarly), &["carried"]);
 }
 
 #[test]
 fn decommissioning_node_that_drops_undrained_data_is_detected() {
-    noticed_among_members(118, Fault::Lists(ListsFault::DroppedEarly), &["carried"]);
+    assert_detected_with_members(118, Fault::Lists(ListsFault::DroppedEarly), &["carried"]);
 }
 
 #[test]
 fn losing_the_epoch_fence_in_a_crash_is_detected() {
-    noticed_among_members(4_243, Fault::Lists(ListsFault::FenceForgotten), LOST);
+    assert_detected_with_members(4_243, Fault::Lists(ListsFault::FenceForgotten), LOST);
 }

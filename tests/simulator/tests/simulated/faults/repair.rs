@@ -2,11 +2,11 @@
 
 use annulet_replica::metadata::Fault as MetadataFault;
 use annulet_replica::rules::Fault as Replica;
+use annulet_simulator::sim::detection::assert_detected_with_repair;
 use annulet_simulator::sim::directed::{self, Stage, Step, purging, recovery};
-use annulet_simulator::sim::noticed::noticed_with_repair;
 use annulet_simulator::sim::{Fault, RepairFault as Repair};
 
-fn noticed_in(script: fn(&mut Stage) -> Step, fault: Fault, oracle: &str) {
+fn assert_detected_in(script: fn(&mut Stage) -> Step, fault: Fault, oracle: &str) {
     if let Err(violation) = directed::run(script, Fault::None) {
         panic!(
             "without a fault: {}: {}",
@@ -21,7 +21,7 @@ fn noticed_in(script: fn(&mut Stage) -> Step, fault: Fault, oracle: &str) {
 
 #[test]
 fn storing_a_write_below_the_closed_mark_is_detected() {
-    noticed_with_repair(
+    assert_detected_with_repair(
         155,
         Fault::Replica(Replica::ClosedIgnored),
         &["resurrected"],
@@ -30,7 +30,7 @@ fn storing_a_write_below_the_closed_mark_is_detected() {
 
 #[test]
 fn storing_a_late_hint_is_detected() {
-    noticed_with_repair(
+    assert_detected_with_repair(
         26,
         Fault::Replica(Replica::LateHintsTaken),
         &["resurrected"],
@@ -39,19 +39,19 @@ fn storing_a_late_hint_is_detected() {
 
 #[test]
 fn purged_strong_key_that_looks_unwritten_is_detected() {
-    noticed_with_repair(1, Fault::Replica(Replica::PurgeForgotten), &["not-applied"]);
+    assert_detected_with_repair(1, Fault::Replica(Replica::PurgeForgotten), &["not-applied"]);
 }
 
 #[test]
 fn purge_proof_from_only_a_majority_is_detected() {
     let fault = Fault::Replica(Replica::ProvedByMajority);
-    noticed_in(purging::a_replica_lags, fault, "resurrected");
+    assert_detected_in(purging::a_replica_lags, fault, "resurrected");
 }
 
 #[test]
 fn merging_from_a_replica_that_has_not_closed_is_detected() {
     let fault = Fault::Replica(Replica::SourceOpen);
-    noticed_in(
+    assert_detected_in(
         purging::a_delete_reaches_an_open_replica,
         fault,
         "resurrected",
@@ -61,7 +61,7 @@ fn merging_from_a_replica_that_has_not_closed_is_detected() {
 #[test]
 fn raising_the_floor_unilaterally_is_detected() {
     let fault = Fault::Replica(Replica::FloorAlone);
-    noticed_in(
+    assert_detected_in(
         purging::a_delete_reaches_an_open_replica,
         fault,
         "resurrected",
@@ -71,7 +71,7 @@ fn raising_the_floor_unilaterally_is_detected() {
 #[test]
 fn merging_a_late_write_into_an_existing_key_is_detected() {
     let fault = Fault::Repair(Repair::PresentMerged);
-    noticed_in(
+    assert_detected_in(
         purging::a_delete_arrives_below_the_floor,
         fault,
         "resurrected",
@@ -81,13 +81,13 @@ fn merging_a_late_write_into_an_existing_key_is_detected() {
 #[test]
 fn slow_transfer_that_undoes_a_delete_is_detected() {
     let fault = Fault::Replica(Replica::SourceMarkIgnored);
-    noticed_in(purging::a_transfer_outlasts_a_purge, fault, "resurrected");
+    assert_detected_in(purging::a_transfer_outlasts_a_purge, fault, "resurrected");
 }
 
 #[test]
 fn losing_the_closed_mark_in_a_crash_is_detected() {
     let fault = Fault::Replica(Replica::ClosedVolatile);
-    noticed_in(
+    assert_detected_in(
         purging::a_purged_value_arrives_after_a_restart,
         fault,
         "resurrected",
@@ -97,19 +97,19 @@ fn losing_the_closed_mark_in_a_crash_is_detected() {
 #[test]
 fn renewal_that_resurrects_a_purged_value_is_detected() {
     let fault = Fault::Replica(Replica::JudgedByRenewal);
-    noticed_in(purging::a_purged_value_is_renewed, fault, "resurrected");
+    assert_detected_in(purging::a_purged_value_is_renewed, fault, "resurrected");
 }
 
 #[test]
 fn renewing_a_value_that_expired_below_the_closed_mark_is_detected() {
     let fault = Fault::Replica(Replica::ExpiredRenewed);
-    noticed_in(purging::an_expired_value_is_renewed, fault, "resurrected");
+    assert_detected_in(purging::an_expired_value_is_renewed, fault, "resurrected");
 }
 
 #[test]
 fn new_replica_that_does_not_inherit_the_marks_is_detected() {
     let fault = Fault::Replica(Replica::MarksNotInherited);
-    noticed_in(
+    assert_detected_in(
         purging::a_purged_value_reaches_a_future_replica,
         fault,
         "resurrected",
@@ -119,7 +119,7 @@ fn new_replica_that_does_not_inherit_the_marks_is_detected() {
 #[test]
 fn storing_a_late_drained_record_is_detected() {
     let fault = Fault::Replica(Replica::LateHintsTaken);
-    noticed_in(
+    assert_detected_in(
         purging::a_former_replica_drains_a_purged_value,
         fault,
         "resurrected",
@@ -129,7 +129,7 @@ fn storing_a_late_drained_record_is_detected() {
 #[test]
 fn keeping_an_old_record_in_a_regained_range_is_detected() {
     let fault = Fault::Replica(Replica::OldRecordsKept);
-    noticed_in(
+    assert_detected_in(
         purging::a_former_replica_regains_a_purged_value,
         fault,
         "resurrected",
@@ -139,19 +139,19 @@ fn keeping_an_old_record_in_a_regained_range_is_detected() {
 #[test]
 fn purging_that_ignores_hints_is_detected() {
     let fault = Fault::Replica(Replica::HintsNotAwaited);
-    noticed_in(purging::a_hint_outlasts_the_grace, fault, "handed-over");
+    assert_detected_in(purging::a_hint_outlasts_the_grace, fault, "handed-over");
 }
 
 #[test]
 fn purging_that_ignores_former_replicas_is_detected() {
     let fault = Fault::Replica(Replica::DrainsNotAwaited);
-    noticed_in(purging::a_drain_outlasts_the_grace, fault, "carried");
+    assert_detected_in(purging::a_drain_outlasts_the_grace, fault, "carried");
 }
 
 #[test]
 fn discarding_an_undrained_write_in_a_regained_range_is_detected() {
     let fault = Fault::Replica(Replica::UnseenWritesDiscarded);
-    noticed_in(
+    assert_detected_in(
         purging::a_range_is_regained_before_its_drain,
         fault,
         "carried",
@@ -161,31 +161,31 @@ fn discarding_an_undrained_write_in_a_regained_range_is_detected() {
 #[test]
 fn serving_before_recovery_completes_is_detected() {
     let fault = Fault::Replica(Replica::UnrecoveredServes);
-    noticed_in(recovery::a_log_is_torn, fault, "lost");
+    assert_detected_in(recovery::a_log_is_torn, fault, "lost");
 }
 
 #[test]
 fn recovering_from_only_one_replica_is_detected() {
     let fault = Fault::Replica(Replica::RecoveredFromOne);
-    noticed_in(recovery::a_log_is_torn, fault, "lost");
+    assert_detected_in(recovery::a_log_is_torn, fault, "lost");
 }
 
 #[test]
 fn restoring_from_only_one_replica_is_detected() {
     let fault = Fault::Repair(Repair::RestoredFromOne);
-    noticed_in(recovery::a_record_is_corrupt, fault, "lost");
+    assert_detected_in(recovery::a_record_is_corrupt, fault, "lost");
 }
 
 #[test]
 fn counting_a_corrupt_record_as_absent_is_detected() {
     let fault = Fault::Repair(Repair::CorruptCounted);
-    noticed_in(recovery::a_record_is_corrupt, fault, "lost");
+    assert_detected_in(recovery::a_record_is_corrupt, fault, "lost");
 }
 
 #[test]
 fn restore_that_ignores_in_flight_writes_is_detected() {
     let fault = Fault::Repair(Repair::RestoredAtOnce);
-    noticed_in(
+    assert_detected_in(
         recovery::a_record_is_corrupted_during_its_write,
         fault,
         "lost",
@@ -195,13 +195,13 @@ fn restore_that_ignores_in_flight_writes_is_detected() {
 #[test]
 fn unrestored_corrupt_record_below_the_floor_is_detected() {
     let fault = Fault::Replica(Replica::RestoredAboveFloor);
-    noticed_in(recovery::an_old_record_is_corrupt, fault, "lost");
+    assert_detected_in(recovery::an_old_record_is_corrupt, fault, "lost");
 }
 
 #[test]
 fn restore_that_ignores_the_floor_of_an_absent_key_is_detected() {
     let fault = Fault::Repair(Repair::RestoredBesideAbsent);
-    noticed_in(
+    assert_detected_in(
         recovery::a_tombstone_is_purged_during_its_restore,
         fault,
         "resurrected",
@@ -211,5 +211,5 @@ fn restore_that_ignores_the_floor_of_an_absent_key_is_detected() {
 #[test]
 fn metadata_voter_that_recovers_from_too_few_peers_is_detected() {
     let fault = Fault::Metadata(MetadataFault::RecoversEarly);
-    noticed_in(recovery::a_vote_is_torn, fault, "agreement");
+    assert_detected_in(recovery::a_vote_is_torn, fault, "agreement");
 }

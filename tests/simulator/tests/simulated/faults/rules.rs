@@ -4,11 +4,11 @@ use annulet_coordinator::client::Fault as Client;
 use annulet_replica::metadata::Fault as MetadataFault;
 use annulet_replica::rules::Fault as Replica;
 use annulet_simulator::sim::Fault;
-use annulet_simulator::sim::noticed::{noticed, noticed_among_batches};
+use annulet_simulator::sim::detection::{assert_detected, assert_detected_with_batches};
 
 #[test]
 fn acknowledging_before_the_sync_is_detected() {
-    noticed(
+    assert_detected(
         28,
         Fault::Replica(Replica::AckBeforeSync),
         &["lost", "monotonic", "resurrected"],
@@ -17,7 +17,7 @@ fn acknowledging_before_the_sync_is_detected() {
 
 #[test]
 fn reading_unsynced_data_is_detected() {
-    noticed(
+    assert_detected(
         3_285,
         Fault::Replica(Replica::ReadsPassTheGate),
         &["monotonic", "resurrected"],
@@ -26,24 +26,24 @@ fn reading_unsynced_data_is_detected() {
 
 #[test]
 fn accepting_far_future_timestamps_is_detected() {
-    noticed(1, Fault::Replica(Replica::SkewAccepted), &["skew"]);
+    assert_detected(1, Fault::Replica(Replica::SkewAccepted), &["skew"]);
 }
 
 #[test]
 fn delete_without_a_tombstone_is_detected() {
     let oracles = ["resurrected", "lost", "monotonic", "convergence"];
-    noticed(1, Fault::Replica(Replica::TombstoneDropped), &oracles);
+    assert_detected(1, Fault::Replica(Replica::TombstoneDropped), &oracles);
 }
 
 #[test]
 fn overwriting_a_newer_record_is_detected() {
     let oracles = ["lost", "monotonic", "resurrected", "convergence"];
-    noticed(2, Fault::Replica(Replica::StaleOverwrites), &oracles);
+    assert_detected(2, Fault::Replica(Replica::StaleOverwrites), &oracles);
 }
 
 #[test]
 fn serving_requests_from_a_stale_epoch_is_detected() {
-    noticed(
+    assert_detected(
         0,
         Fault::Replica(Replica::Unfenced),
         &["probe", "lost", "monotonic"],
@@ -52,7 +52,7 @@ fn serving_requests_from_a_stale_epoch_is_detected() {
 
 #[test]
 fn merging_corrupt_records_is_detected() {
-    noticed(
+    assert_detected(
         1,
         Fault::Replica(Replica::ChecksumIgnored),
         &["probe", "phantom"],
@@ -61,60 +61,60 @@ fn merging_corrupt_records_is_detected() {
 
 #[test]
 fn accepting_writes_on_a_full_disk_is_detected() {
-    noticed(5, Fault::Replica(Replica::FullDiskIgnored), &["full"]);
+    assert_detected(5, Fault::Replica(Replica::FullDiskIgnored), &["full"]);
 }
 
 #[test]
 fn acknowledging_a_hint_without_storing_it_is_detected() {
     let oracles = ["handed-over"];
-    noticed(2_980, Fault::Replica(Replica::HintsForgotten), &oracles);
+    assert_detected(2_980, Fault::Replica(Replica::HintsForgotten), &oracles);
 }
 
 #[test]
 fn touch_that_overrides_a_later_touch_is_detected() {
     let oracles = ["lost", "monotonic", "convergence"];
-    noticed(429, Fault::Replica(Replica::TouchRewinds), &oracles);
+    assert_detected(429, Fault::Replica(Replica::TouchRewinds), &oracles);
 }
 
 #[test]
 fn restamping_a_put_above_its_own_delete_is_detected() {
-    noticed(1, Fault::Client(Client::RestampedBlindly), &["resurrected"]);
+    assert_detected(1, Fault::Client(Client::RestampedBlindly), &["resurrected"]);
 }
 
 #[test]
 fn counting_hints_towards_a_strict_quorum_is_detected() {
-    noticed(1, Fault::Client(Client::HintsCounted), &["quorum"]);
+    assert_detected(1, Fault::Client(Client::HintsCounted), &["quorum"]);
 }
 
 #[test]
 fn value_returned_with_another_records_header_is_detected() {
-    noticed(199, Fault::Client(Client::DigestTrusted), &["phantom"]);
+    assert_detected(199, Fault::Client(Client::DigestTrusted), &["phantom"]);
 }
 
 #[test]
 fn scanning_past_a_truncated_reply_is_detected() {
     let oracles = ["lost", "monotonic", "phantom"];
-    noticed(266, Fault::Client(Client::CutIgnored), &oracles);
+    assert_detected(266, Fault::Client(Client::CutIgnored), &oracles);
 }
 
 #[test]
 fn stale_read_in_a_session_is_detected() {
-    noticed(674, Fault::Client(Client::SessionIgnored), &["session"]);
+    assert_detected(674, Fault::Client(Client::SessionIgnored), &["session"]);
 }
 
 #[test]
 fn scan_that_ignores_its_session_is_detected() {
-    noticed(7, Fault::ScanAlone, &["session"]);
+    assert_detected(7, Fault::ScanAlone, &["session"]);
 }
 
 #[test]
 fn reusing_an_actor_id_after_a_restart_is_detected() {
-    noticed(1_049, Fault::IncarnationKept, &["dropped"]);
+    assert_detected(1_049, Fault::IncarnationKept, &["dropped"]);
 }
 
 #[test]
 fn new_dot_for_a_late_retry_of_an_overwritten_put_is_detected() {
-    noticed(
+    assert_detected(
         668,
         Fault::Replica(Replica::LateDotAssigned),
         &["resurrected"],
@@ -124,27 +124,27 @@ fn new_dot_for_a_late_retry_of_an_overwritten_put_is_detected() {
 #[test]
 fn merge_that_ignores_the_base_is_detected() {
     let oracles = ["resurrected", "convergence"];
-    noticed(830, Fault::Replica(Replica::BaseIgnored), &oracles);
+    assert_detected(830, Fault::Replica(Replica::BaseIgnored), &oracles);
 }
 
 #[test]
 fn retrying_a_put_under_a_new_op_id_is_detected() {
-    noticed(6, Fault::Client(Client::OpIdForgotten), &["twice"]);
+    assert_detected(6, Fault::Client(Client::OpIdForgotten), &["twice"]);
 }
 
 #[test]
 fn replicating_a_sibling_without_its_record_is_detected() {
-    noticed(4, Fault::Client(Client::DotAlone), &["dropped", "lost"]);
+    assert_detected(4, Fault::Client(Client::DotAlone), &["dropped", "lost"]);
 }
 
 #[test]
 fn cancelling_background_replication_early_is_detected() {
-    noticed(469, Fault::Client(Client::ReplicatedEarly), &["spread"]);
+    assert_detected(469, Fault::Client(Client::ReplicatedEarly), &["spread"]);
 }
 
 #[test]
 fn context_that_covers_unseen_siblings_is_detected() {
-    noticed(
+    assert_detected(
         9,
         Fault::Client(Client::SiblingsHidden),
         &["dropped", "lost"],
@@ -153,7 +153,7 @@ fn context_that_covers_unseen_siblings_is_detected() {
 
 #[test]
 fn skipping_read_repair_is_detected() {
-    noticed(
+    assert_detected(
         7,
         Fault::Client(Client::RepairOff),
         &["monotonic", "resurrected", "convergence"],
@@ -162,7 +162,7 @@ fn skipping_read_repair_is_detected() {
 
 #[test]
 fn read_repair_of_too_few_replicas_is_detected() {
-    noticed(
+    assert_detected(
         4_081,
         Fault::Client(Client::RepairOfWrites),
         &["monotonic", "resurrected"],
@@ -171,7 +171,7 @@ fn read_repair_of_too_few_replicas_is_detected() {
 
 #[test]
 fn returning_before_read_repair_completes_is_detected() {
-    noticed(
+    assert_detected(
         2,
         Fault::Client(Client::RepairNotAwaited),
         &["monotonic", "resurrected"],
@@ -180,12 +180,12 @@ fn returning_before_read_repair_completes_is_detected() {
 
 #[test]
 fn returning_expired_values_is_detected() {
-    noticed(1, Fault::Client(Client::ExpiryIgnored), &["expired"]);
+    assert_detected(1, Fault::Client(Client::ExpiryIgnored), &["expired"]);
 }
 
 #[test]
 fn counting_a_replica_twice_is_detected() {
-    noticed(
+    assert_detected(
         2,
         Fault::Client(Client::DuplicateCounted),
         &["quorum", "lost"],
@@ -194,47 +194,47 @@ fn counting_a_replica_twice_is_detected() {
 
 #[test]
 fn quorum_that_mixes_two_epochs_is_detected() {
-    noticed(2, Fault::Client(Client::EpochsMixed), &["quorum"]);
+    assert_detected(2, Fault::Client(Client::EpochsMixed), &["quorum"]);
 }
 
 #[test]
 fn joint_read_of_only_the_old_replicas_is_detected() {
     let oracles = ["monotonic", "resurrected", "dropped"];
-    noticed(9_708, Fault::Client(Client::CurrentListsRead), &oracles);
+    assert_detected(9_708, Fault::Client(Client::CurrentListsRead), &oracles);
 }
 
 #[test]
 fn joint_read_of_only_the_new_replicas_is_detected() {
     let oracles = ["monotonic", "resurrected", "dropped", "newcomer"];
-    noticed(0, Fault::Client(Client::NextListsRead), &oracles);
+    assert_detected(0, Fault::Client(Client::NextListsRead), &oracles);
 }
 
 #[test]
 fn single_replica_read_from_a_future_replica_is_detected() {
     let oracles = ["newcomer", "lost", "monotonic", "resurrected"];
-    noticed(1_481, Fault::Client(Client::NewcomerAlone), &oracles);
+    assert_detected(1_481, Fault::Client(Client::NewcomerAlone), &oracles);
 }
 
 #[test]
 fn joint_write_to_only_the_old_replicas_is_detected() {
     let oracles = ["monotonic", "resurrected", "lost", "linearizable"];
-    noticed(3_643, Fault::Client(Client::CurrentListsWritten), &oracles);
+    assert_detected(3_643, Fault::Client(Client::CurrentListsWritten), &oracles);
 }
 
 #[test]
 fn write_falsely_reported_as_not_applied_is_detected() {
-    noticed(25, Fault::Client(Client::OutcomeGuessed), &["not-applied"]);
+    assert_detected(25, Fault::Client(Client::OutcomeGuessed), &["not-applied"]);
 }
 
 #[test]
 fn client_that_returns_corrupt_values_is_detected() {
-    noticed(2_827, Fault::Client(Client::ChecksumIgnored), &["phantom"]);
+    assert_detected(2_827, Fault::Client(Client::ChecksumIgnored), &["phantom"]);
 }
 
 #[test]
 fn losing_metadata_votes_in_a_crash_is_detected() {
     let oracles = ["promise", "agreement"];
-    noticed(
+    assert_detected(
         381,
         Fault::Metadata(MetadataFault::VotesForgotten),
         &oracles,
@@ -244,7 +244,7 @@ fn losing_metadata_votes_in_a_crash_is_detected() {
 #[test]
 fn accepting_an_epoch_below_the_promised_ballot_is_detected() {
     let oracles = ["promise", "agreement"];
-    noticed(
+    assert_detected(
         72,
         Fault::Metadata(MetadataFault::AcceptsBelowPromises),
         &oracles,
@@ -253,7 +253,7 @@ fn accepting_an_epoch_below_the_promised_ballot_is_detected() {
 
 #[test]
 fn applying_an_epoch_before_its_voters_hold_it_is_detected() {
-    noticed(
+    assert_detected(
         7,
         Fault::Metadata(MetadataFault::ActsUnsettled),
         &["settled"],
@@ -262,52 +262,52 @@ fn applying_an_epoch_before_its_voters_hold_it_is_detected() {
 
 #[test]
 fn accepting_a_proposal_below_the_promised_ballot_is_detected() {
-    noticed(0, Fault::Replica(Replica::AcceptUnpromised), STRONG);
+    assert_detected(0, Fault::Replica(Replica::AcceptUnpromised), STRONG);
 }
 
 #[test]
 fn losing_paxos_promises_in_a_crash_is_detected() {
-    noticed(958, Fault::Replica(Replica::PromisesForgotten), STRONG);
+    assert_detected(958, Fault::Replica(Replica::PromisesForgotten), STRONG);
 }
 
 #[test]
 fn strong_read_that_ignores_a_round_in_progress_is_detected() {
-    noticed(570, Fault::Client(Client::PromisesIgnored), STRONG);
+    assert_detected(570, Fault::Client(Client::PromisesIgnored), STRONG);
 }
 
 #[test]
 fn mistaking_a_promise_for_a_reservation_is_detected() {
-    noticed(98, Fault::Client(Client::ReservationStretched), STRONG);
+    assert_detected(98, Fault::Client(Client::ReservationStretched), STRONG);
 }
 
 #[test]
 fn using_a_reserved_ballot_too_early_is_detected() {
-    noticed(519, Fault::Client(Client::ReservedEarly), STRONG);
+    assert_detected(519, Fault::Client(Client::ReservedEarly), STRONG);
 }
 
 #[test]
 fn checking_the_condition_before_the_op_id_is_detected() {
-    noticed(3, Fault::Client(Client::ConditionFirst), STRONG);
+    assert_detected(3, Fault::Client(Client::ConditionFirst), STRONG);
 }
 
 #[test]
 fn reporting_an_uncommitted_expiry_is_detected() {
-    noticed(21, Fault::Client(Client::ExpiryUnsettled), &["expired"]);
+    assert_detected(21, Fault::Client(Client::ExpiryUnsettled), &["expired"]);
 }
 
 #[test]
 fn strong_read_of_uncommitted_state_is_detected() {
-    noticed(46, Fault::Client(Client::ReadUnsettled), STRONG);
+    assert_detected(46, Fault::Client(Client::ReadUnsettled), STRONG);
 }
 
 #[test]
 fn committing_a_round_on_one_acceptance_is_detected() {
-    noticed(4, Fault::Client(Client::OneAccepts), STRONG);
+    assert_detected(4, Fault::Client(Client::OneAccepts), STRONG);
 }
 
 #[test]
 fn proposal_falsely_reported_as_not_applied_is_detected() {
-    noticed(226, Fault::Client(Client::ProposalForgotten), STRONG);
+    assert_detected(226, Fault::Client(Client::ProposalForgotten), STRONG);
 }
 
 /// The oracles that detect faults in `strong` buckets.
@@ -316,10 +316,10 @@ const STRONG: &[&str] = &["linearizable", "monotonic", "not-applied", "twice"];
 #[test]
 fn batched_read_that_trusts_the_first_replica_is_detected() {
     let oracles = ["lost", "monotonic", "resurrected"];
-    noticed_among_batches(27, Fault::Client(Client::HeadsNotCompared), &oracles);
+    assert_detected_with_batches(27, Fault::Client(Client::HeadsNotCompared), &oracles);
 }
 
 #[test]
 fn sharing_one_reply_among_bundled_writes_is_detected() {
-    noticed_among_batches(91, Fault::Client(Client::BundleReplyShared), &["quorum"]);
+    assert_detected_with_batches(91, Fault::Client(Client::BundleReplyShared), &["quorum"]);
 }

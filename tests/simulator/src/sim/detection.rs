@@ -24,7 +24,7 @@ pub const LOST: &[&str] = &[
 ///
 /// # Panics
 /// If no seed does.
-pub fn noticed(hint: u64, fault: Fault, oracles: &[&str]) {
+pub fn assert_detected(hint: u64, fault: Fault, oracles: &[&str]) {
     let options = Options {
         fault,
         ..Options::default()
@@ -32,11 +32,11 @@ pub fn noticed(hint: u64, fault: Fault, oracles: &[&str]) {
     search(options, hint, SEEDS, oracles);
 }
 
-/// The same as [`noticed`] in runs with membership changes.
+/// The same as [`assert_detected`] in runs with membership changes.
 ///
 /// # Panics
 /// If none does.
-pub fn noticed_among_members(hint: u64, fault: Fault, oracles: &[&str]) {
+pub fn assert_detected_with_members(hint: u64, fault: Fault, oracles: &[&str]) {
     let options = Options {
         fault,
         elastic: true,
@@ -45,11 +45,11 @@ pub fn noticed_among_members(hint: u64, fault: Fault, oracles: &[&str]) {
     search(options, hint, SEEDS, oracles);
 }
 
-/// The same as [`noticed`] in runs with batches.
+/// The same as [`assert_detected`] in runs with batches.
 ///
 /// # Panics
 /// If none does.
-pub fn noticed_among_batches(hint: u64, fault: Fault, oracles: &[&str]) {
+pub fn assert_detected_with_batches(hint: u64, fault: Fault, oracles: &[&str]) {
     let options = Options {
         fault,
         batches: true,
@@ -58,11 +58,11 @@ pub fn noticed_among_batches(hint: u64, fault: Fault, oracles: &[&str]) {
     search(options, hint, SEEDS, oracles);
 }
 
-/// The same as [`noticed`] in runs with anti-entropy, crash recovery and purging.
+/// The same as [`assert_detected`] in runs with anti-entropy, crash recovery and purging.
 ///
 /// # Panics
 /// If none does.
-pub fn noticed_with_repair(hint: u64, fault: Fault, oracles: &[&str]) {
+pub fn assert_detected_with_repair(hint: u64, fault: Fault, oracles: &[&str]) {
     let options = Options {
         fault,
         repair: true,
