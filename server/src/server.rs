@@ -30,7 +30,7 @@ use annulet_protocol::codec::request_bytes_max;
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::view::View;
 use annulet_replica::metadata::incarnation::{self, StoreIncarnations};
-use annulet_replica::metadata::open::{OpenError, Opened, is_begun, open as open_chain};
+use annulet_replica::metadata::open::{OpenError, Opened, is_begun, open as open_stored_log};
 use annulet_replica::metadata::{MetadataLog, resync};
 use annulet_replica::rebalance::ownership::RangeOwnership;
 use annulet_replica::repair::marks::Loss;
@@ -479,7 +479,7 @@ fn open_log(
         mut batch,
         ignored,
         left,
-    } = open_chain(&store, node, file)?;
+    } = open_stored_log(&store, node, file)?;
     if left {
         return Err(ServerError::Left { node });
     }

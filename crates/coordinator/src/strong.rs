@@ -104,7 +104,7 @@ impl Task {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    Look,
+    Read,
     Prepare,
     Fetch,
     Accept,
@@ -169,7 +169,7 @@ pub struct StrongOperation {
     /// Whether a read since that round left its outcome undecided.
     is_open: bool,
     /// The number of times that a read found another round in progress.
-    open_looks: u32,
+    open_reads: u32,
     /// The round that the last such read found in its prepare phase.
     begun: Option<Ballot>,
     completed: bool,
@@ -243,7 +243,7 @@ impl StrongOperation {
             far_ms: 0,
             round_ms: 0,
             is_open: false,
-            open_looks: 0,
+            open_reads: 0,
             begun: None,
             completed: false,
         })
@@ -284,7 +284,7 @@ impl StrongOperation {
 
     /// Whether the replies must include the key's operation log.
     fn wants_log(&self) -> bool {
-        self.phase == Phase::Prepare || self.phase == Phase::Look && !self.is_read()
+        self.phase == Phase::Prepare || self.phase == Phase::Read && !self.is_read()
     }
 
     /// Whether the caller wants the value.
@@ -309,7 +309,7 @@ impl StrongOperation {
         }
         let is_open = std::mem::take(&mut self.is_open);
         if self.is_read() || self.has_waited() || self.exposed && !is_open {
-            self.begin_look(now, effects)
+            self.begin_read(now, effects)
         } else {
             self.begin_round(core, now, effects)
         }
@@ -318,7 +318,7 @@ impl StrongOperation {
     /// Starts a round, under a reserved ballot if there is one.
     fn begin_round(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
         self.leave();
-        self.cancel_looks(effects);
+        self.cancel_reads(effects);
         self.proposal = None;
         self.accepted.clear();
         self.preempted = false;
@@ -390,7 +390,7 @@ impl StrongOperation {
     fn operation(&self, node: NodeId) -> Option<Operation> {
         let (bucket, key) = self.slot();
         match self.phase {
-            Phase::Look | Phase::Fetch => Some(Operation::ReadRegister(ReadRegister {
+            Phase::Read | Phase::Fetch => Some(Operation::ReadRegister(ReadRegister {
                 bucket,
                 key,
                 value_bytes_max: self.value_bytes_max(),
@@ -470,7 +470,7 @@ impl StrongOperation {
             is_lost || hurries && silent(node)
         };
         let possible = match self.phase {
-            Phase::Look | Phase::Prepare | Phase::Accept => self.quorum.is_possible(lost),
+            Phase::Read | Phase::Prepare | Phase::Accept => self.quorum.is_possible(lost),
             Phase::Fetch => self.replicas.iter().any(|o| o.state != ReplicaState::Lost),
             Phase::Delegate | Phase::Queue | Phase::Pause { .. } | Phase::Over => true,
         };
@@ -505,18 +505,18 @@ impl StrongOperation {
 
     /// The read requests in flight.
     fn looks(&self) -> impl Iterator<Item = (NodeId, Attempt)> + '_ {
-        let looks = matches!(self.phase, Phase::Look | Phase::Fetch);
+        let looks = matches!(self.phase, Phase::Read | Phase::Fetch);
         self.replicas.outstanding().filter(move |_| looks)
     }
 
-    fn cancel_looks(&self, effects: &mut Effects<StrongDone>) {
+    fn cancel_reads(&self, effects: &mut Effects<StrongDone>) {
         let looks = self.looks();
         effects.extend(looks.map(|(node, attempt)| Effect::Cancel(node, attempt)));
     }
 
     fn fail(&mut self, error: Error, effects: &mut Effects<StrongDone>) {
         self.leave();
-        self.cancel_looks(effects);
+        self.cancel_reads(effects);
         self.stop_waiting(effects);
         let error = self.failed(error);
         self.complete(Err(error), effects);
@@ -532,7 +532,7 @@ impl StrongOperation {
     /// Advances the current phase as far as the replies allow.
     fn advance(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
         match self.phase {
-            Phase::Look => self.evaluate_look(core, now, effects),
+            Phase::Read => self.evaluate_read(core, now, effects),
             Phase::Prepare => self.evaluate_promises(core, now, effects),
             Phase::Fetch => self.fetch_further(core, now, effects),
             Phase::Accept => self.give_up_if_stuck(core, now, effects),
@@ -550,7 +550,7 @@ impl StrongOperation {
         effects: &mut Effects<StrongDone>,
     ) {
         match (answer, self.phase) {
-            (Answer::Promise(promise), Phase::Look | Phase::Prepare) => {
+            (Answer::Promise(promise), Phase::Read | Phase::Prepare) => {
                 self.take_promise(node, *promise);
             }
             (Answer::Promise(promise), Phase::Fetch) => self.take_value(node, *promise),

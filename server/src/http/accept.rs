@@ -159,7 +159,7 @@ fn serve_requests(
     );
     let is_known = matches!(*caller, Caller::Known { .. });
     if is_known {
-        slot.record_known();
+        slot.mark_authenticated();
     }
     let h2 = session.alpn_protocol() == Some(ALPN_H2);
     let service = Service {

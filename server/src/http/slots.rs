@@ -218,7 +218,7 @@ pub(super) struct Slot {
 
 impl Slot {
     /// Marks the connection as authenticated.
-    pub(super) fn record_known(&self) {
+    pub(super) fn mark_authenticated(&self) {
         self.activity.known.store(true, Ordering::Relaxed);
     }
 

@@ -97,7 +97,7 @@ impl StrongOperation {
         if wait_ms == 0 {
             return self.begin_round(core, now, effects);
         }
-        self.cancel_looks(effects);
+        self.cancel_reads(effects);
         self.is_open = true;
         self.phase = Phase::Pause {
             until_ms: now.mono_ms + wait_ms,

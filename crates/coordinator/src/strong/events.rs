@@ -104,7 +104,7 @@ impl Coordinator for StrongOperation {
             return effects;
         }
         self.leave();
-        self.cancel_looks(&mut effects);
+        self.cancel_reads(&mut effects);
         self.stop_waiting(&mut effects);
         if self.completed {
             // The remaining replicas catch up in a later round.
@@ -161,7 +161,7 @@ impl Coordinator for StrongOperation {
         for node in self.replicas.due(now.mono_ms) {
             match self.phase {
                 // Idle again: it is asked if it is still wanted.
-                Phase::Look | Phase::Fetch | Phase::Delegate => {
+                Phase::Read | Phase::Fetch | Phase::Delegate => {
                     self.replicas.set(node, ReplicaState::Idle);
                 }
                 _ => self.send(node, now, &mut effects),
@@ -226,10 +226,10 @@ impl Coordinator for StrongOperation {
 
 impl StrongOperation {
     fn suspect_after_ms(&self) -> u64 {
-        let is_patient = self.may_queue && self.queue_until_ms.is_none();
+        let may_wait = self.may_queue && self.queue_until_ms.is_none();
         match self.phase {
-            Phase::Look | Phase::Fetch => self.replicas.suspect_after_ms(),
-            Phase::Accept if self.preempted && is_patient && self.carries() && !self.exposed => {
+            Phase::Read | Phase::Fetch => self.replicas.suspect_after_ms(),
+            Phase::Accept if self.preempted && may_wait && self.carries() && !self.exposed => {
                 DECIDING_MS + self.far_ms
             }
             // Wait briefly to see whether the remaining replicas refuse too.

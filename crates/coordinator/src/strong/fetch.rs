@@ -77,7 +77,7 @@ impl StrongOperation {
         match (self.votes.value().cloned(), &mut self.proposal) {
             (Some(value), Some(proposal)) => {
                 proposal.complete(value);
-                self.cancel_looks(effects);
+                self.cancel_reads(effects);
                 self.begin_accept(core, now, effects);
             }
             (Some(_), None) => self.show(core, now, effects),

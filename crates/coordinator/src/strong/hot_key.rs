@@ -84,7 +84,7 @@ impl StrongOperation {
             core.proposer.record_round(&self.slot(), true);
         }
         self.record_contention(now.mono_ms);
-        self.cancel_looks(effects);
+        self.cancel_reads(effects);
         self.wait_for_turn(core, now);
     }
 

@@ -174,7 +174,7 @@ impl StrongOperation {
     pub(super) fn timeout(&mut self, now_ms: u64) -> Error {
         let is_recent = |at_ms| now_ms <= at_ms + 2 * STOPPED_MS;
         let is_repeated = matches!(self.phase, Phase::Pause { .. } | Phase::Queue)
-            || self.lost_rounds + self.open_looks > 1
+            || self.lost_rounds + self.open_reads > 1
             || self.has_waited();
         if !(self.contended_ms.is_some_and(is_recent) && is_repeated) {
             return self.replicas.timeout(TOO_FEW);

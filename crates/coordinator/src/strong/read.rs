@@ -31,27 +31,27 @@ impl StrongOperation {
         self
     }
 
-    pub(super) fn begin_look(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
-        self.phase = Phase::Look;
+    pub(super) fn begin_read(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
+        self.phase = Phase::Read;
         // Discard the previous round's state, so that it does not affect this phase.
         self.preempted = false;
         self.proposal = None;
         self.votes.clear();
         self.replicas.restart(self.order.iter().copied());
-        self.look_further(now, effects);
+        self.read_further(now, effects);
     }
 
     /// Asks as many replicas as the quorum still needs.
-    pub(super) fn look_further(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
+    pub(super) fn read_further(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
         for node in self.order.clone() {
             let idle = self.replicas.is(node, |state| state == ReplicaState::Idle);
-            if idle && self.wants_look(node) {
+            if idle && self.wants_read(node) {
                 self.send(node, now, effects);
             }
         }
     }
 
-    fn wants_look(&self, node: NodeId) -> bool {
+    fn wants_read(&self, node: NodeId) -> bool {
         // If a quorum has replied and disagrees, another replica may complete a clean one.
         let answered = self.quorum.is_met(|node| self.votes.has(node));
         // A write needs its outcome before the log forgets it, so it uses the fastest replicas.
@@ -76,7 +76,7 @@ impl StrongOperation {
     }
 
     /// Evaluates the replies to a read once a quorum has replied.
-    pub(super) fn evaluate_look(
+    pub(super) fn evaluate_read(
         &mut self,
         core: &mut Core,
         now: Now,
@@ -90,18 +90,18 @@ impl StrongOperation {
                 return self.show(core, now, effects);
             }
             if !self.may_become_clean(core) {
-                self.cancel_looks(effects);
-                return self.look_again(core, now, effects);
+                self.cancel_reads(effects);
+                return self.read_again(core, now, effects);
             }
         }
-        self.look_further(now, effects);
+        self.read_further(now, effects);
         self.give_up_if_stuck(core, now, effects);
     }
 
     /// Waits for a competing round, and after several waits runs a round to commit the state. That
     /// preempts the other round, so one that has just begun gets more time. Otherwise frequent
     /// reads near the replicas could starve a distant writer.
-    fn look_again(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
+    fn read_again(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
         self.record_contention(now.mono_ms);
         if self.is_update && self.join_queue(core, now, effects) {
             return;
@@ -111,11 +111,11 @@ impl StrongOperation {
         let now_ms = core.clock.corrected_ms(now);
         // Ballots are drawn from the clock.
         let is_new = |b: Ballot| Stamp(b.number).millis().abs_diff(now_ms) < STOPPED_MS;
-        let looks = (self.open_looks + 1) % LOOKS;
+        let looks = (self.open_reads + 1) % LOOKS;
         if looks == 0 && is_same && begun.is_some_and(is_new) {
             return self.pause(now, LOOKS);
         }
-        self.open_looks += 1;
+        self.open_reads += 1;
         match looks {
             0 => self.begin_round(core, now, effects),
             looks => self.pause(now, looks),
@@ -135,7 +135,7 @@ impl StrongOperation {
                 let found = Proposal::new(core, at, &basis, &turn, &self.change);
                 let result = self.outcome(&found, turn.now_ms);
                 self.exposed = false;
-                self.cancel_looks(effects);
+                self.cancel_reads(effects);
                 self.complete(result, effects);
                 self.phase = Phase::Over;
                 return;
@@ -175,12 +175,12 @@ impl StrongOperation {
                 Err(error) => return self.fail(error, effects),
             }
             // This replica's reply counts towards the quorum.
-            return self.evaluate_look(core, now, effects);
+            return self.evaluate_read(core, now, effects);
         }
         if !stale && self.must_settle(core, now, head.as_ref()) {
             return self.begin_round(core, now, effects);
         }
-        self.cancel_looks(effects);
+        self.cancel_reads(effects);
         let live = head.is_some_and(|head| head.is_live(core.clock.reached_ms(now)));
         let value = self.votes.value().cloned().filter(|_| live);
         if live && self.wants_value() && value.is_none() {
@@ -212,10 +212,10 @@ impl StrongOperation {
             ReplicaState::Done | ReplicaState::InFlight { .. } => true,
             ReplicaState::Idle | ReplicaState::Waiting { .. } | ReplicaState::Lost => false,
         };
-        let waits = self.open_looks % LOOKS == LOOKS - 1;
+        let waits = self.open_reads % LOOKS == LOOKS - 1;
         match (self.phase, waits || self.replicas.iter().any(asked)) {
-            (Phase::Look, _) if !self.wants_value() => Some(0),
-            (Phase::Look, true) if !self.is_stale_read() => Some(SHIPPED_BYTES_MAX as u32),
+            (Phase::Read, _) if !self.wants_value() => Some(0),
+            (Phase::Read, true) if !self.is_stale_read() => Some(SHIPPED_BYTES_MAX as u32),
             (_, _) => self.start.read_bytes_max,
         }
     }

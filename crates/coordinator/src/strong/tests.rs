@@ -307,7 +307,7 @@ fn read_asks_a_third_replica_when_one_is_stale() {
 }
 
 /// The replicas report another client's open round until the read starts its own.
-fn look_three_times(rig: &mut StrongRig, open: &Promise) {
+fn read_three_times(rig: &mut StrongRig, open: &Promise) {
     for _ in 0..3 {
         for node in asked(rig) {
             rig.answer(node, answer(open.clone()));
@@ -320,7 +320,7 @@ fn look_three_times(rig: &mut StrongRig, open: &Promise) {
 fn unclean_read_is_retried_and_then_runs_its_own_round() {
     let mut rig = start(read());
     let open = shows(5, &SHORT, Some(ballot(8)));
-    look_three_times(&mut rig, &open);
+    read_three_times(&mut rig, &open);
     let prepares = rig.sent.len();
     assert_eq!(rig.sent_since(prepares - 3)[0].1, "prepare");
     assert!(rig.ballot() > ballot(8));
@@ -497,7 +497,7 @@ fn expiry_during_a_fetch_is_committed_before_the_read_returns() {
 fn expiry_during_a_read_round_is_committed_by_another_round() {
     let mut rig = start(read());
     let open = shows_until(NOW.wall_ms + 100, &SHORT, Some(ballot(8)));
-    look_three_times(&mut rig, &open);
+    read_three_times(&mut rig, &open);
     for node in [1, 2] {
         rig.promise(node, &open);
     }
@@ -730,7 +730,7 @@ fn read_after_a_preempted_round_waits_for_slow_replicas() {
 fn preempted_read_returns_the_newer_value() {
     let mut rig = start(read());
     let open = shows(5, &SHORT, Some(ballot(8)));
-    look_three_times(&mut rig, &open);
+    read_three_times(&mut rig, &open);
     rig.promise(1, &open);
     rig.promise(2, &open);
     let far = u64::MAX / 2;

@@ -58,7 +58,7 @@ async fn longest_idle_connection_is_evicted_first() {
 async fn anonymous_connections_are_evicted_before_authenticated_ones() {
     let slots = slots(3);
     let known = slot_last_used(&slots, 10).await;
-    known.record_known();
+    known.mark_authenticated();
     let stranger = slot_last_used(&slots, 20).await;
     assert!(slots.evict_idle());
     assert_eq!(notified(&[&known, &stranger]).await, [1]);

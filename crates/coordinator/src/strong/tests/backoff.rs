@@ -122,7 +122,7 @@ fn preempted_read_retries_soon_despite_contention() {
     let slot = (BUCKET, Bytes::from_static(KEY));
     (0..20).for_each(|_| core.proposer.record_round(&slot, true));
     let mut rig = start_in(core, read());
-    look_three_times(&mut rig, &shows(5, &SHORT, Some(ballot(8))));
+    read_three_times(&mut rig, &shows(5, &SHORT, Some(ballot(8))));
     let sent = rig.sent.len();
     for node in [1, 2] {
         rig.answer(node, preempted(9));

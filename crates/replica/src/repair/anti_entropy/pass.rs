@@ -455,7 +455,7 @@ impl Compared {
             } else if let Some(state) = report.state.filter(|_| !is_silent) {
                 let floor = self.range_state.marks.floor;
                 let pulled_ms = peers.pulled_ms(*peer, self.range);
-                let is_patient = pulled_ms.is_some_and(|ms| local.mono_ms < ms + postpone_ms_max)
+                let may_wait = pulled_ms.is_some_and(|ms| local.mono_ms < ms + postpone_ms_max)
                     && self.range_state.loss.is_none()
                     && self.outrun.is_none();
                 match local.totals(self.range).zip(state.fingerprint) {
@@ -468,7 +468,7 @@ impl Compared {
                     Some(_) if state.recovering && !self.sets_marks => {}
                     // Most of the difference is then records that one side has yet to purge.
                     Some((own, _))
-                        if is_patient
+                        if may_wait
                             && (state.purging || state.floor != floor || own.due <= floor) =>
                     {
                         self.postponed = true;
