@@ -263,7 +263,7 @@ pub(crate) async fn status(state: &Arc<State>) -> Result<StatusReply, StoreError
         let report = StatusReport {
             node: state.node,
             epoch: view.epoch,
-            stored_bytes: usage.memtables + usage.tables + usage.blobs,
+            stored_bytes: usage.unflushed + usage.tables + usage.blobs,
             copies: streamer.states(&view, state.node),
             copied_bytes_per_second: rate.bytes,
             copied_ppm_per_second: rate.copied_ppm,

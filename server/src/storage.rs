@@ -144,6 +144,8 @@ pub enum Stall {
 pub struct Usage {
     /// Memtables.
     pub memtables: u64,
+    /// The data in the memtables, without their fixed overhead.
+    pub unflushed: u64,
     /// SST files.
     pub tables: u64,
     /// Blob files, which hold large values.

@@ -70,6 +70,7 @@ pub struct RocksStore {
     in_memory: ReadOptions,
     block_hits: hit_rate::HitRate,
     blob_compression: Compression,
+    memtable_filter_bytes: u64,
     space: engine::Space,
     /// When an unreadable key was last logged.
     logged: Mutex<Option<Instant>>,
@@ -142,6 +143,7 @@ impl RocksStore {
             in_memory,
             block_hits: Default::default(),
             blob_compression,
+            memtable_filter_bytes: options::memtable_filter_bytes(sizes),
             space: engine::Space::default(),
             logged: Mutex::default(),
         };

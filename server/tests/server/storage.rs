@@ -189,6 +189,18 @@ fn synced_writes_survive_reopening() {
 }
 
 #[test]
+fn unflushed_bytes_follow_the_data_and_omit_the_memtable_filter() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = open(directory.path());
+    let empty = store.usage();
+    assert!(empty.memtables > 100_000, "{empty:?}");
+    assert!(empty.unflushed < 20_000, "{empty:?}");
+    let value = put(Family::Values, "a", noise().slice(..100_000));
+    store.write(vec![value]).unwrap();
+    assert!(store.usage().unflushed > 100_000);
+}
+
+#[test]
 fn large_values_are_stored_in_blob_files() {
     let directory = tempfile::tempdir().unwrap();
     let store = open(directory.path());

@@ -104,8 +104,10 @@ impl Engine for RocksStore {
     }
 
     fn usage(&self) -> Usage {
+        let memtables = self.sum(CUR_SIZE_ALL_MEM_TABLES);
         Usage {
-            memtables: self.sum(CUR_SIZE_ALL_MEM_TABLES),
+            memtables,
+            unflushed: memtables.saturating_sub(self.memtable_filter_bytes),
             tables: self.sum(LIVE_SST_FILES_SIZE),
             blobs: WITH_BLOBS
                 .map(|family| self.number(family, LIVE_BLOB_FILE_SIZE))

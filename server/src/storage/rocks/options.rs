@@ -20,6 +20,8 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 const POINTER_JOB_FILES: u64 = 8;
 /// Filter bits per key, for about 1% false positives.
 const FILTER_BITS: f64 = 10.0;
+/// The size of the Bloom filter of the records' memtable, as a share of the memtable's limit.
+const MEMTABLE_FILTER_SHARE: f64 = 0.05;
 /// The total log size that forces the oldest memtables to flush, which bounds recovery time.
 const WAL_BYTES_MAX: u64 = 256 << 20;
 /// The bytes written between two requests to the kernel to start writeback.
@@ -150,16 +152,25 @@ fn file_bytes(sizes: Sizes) -> u64 {
     FILE_BYTES_MAX.min(sizes.write_buffer as u64)
 }
 
+fn records_memtable_bytes(sizes: Sizes) -> usize {
+    sizes.write_buffer / 4 * 3
+}
+
+/// The memory that the records' memtable takes for its filter, even while it is empty.
+pub(super) fn memtable_filter_bytes(sizes: Sizes) -> u64 {
+    (records_memtable_bytes(sizes) as f64 * MEMTABLE_FILTER_SHARE) as u64
+}
+
 fn records_options(sizes: Sizes, cache: &Cache) -> Options {
     let mut options = family_options(sizes, cache);
     // Records are short and often overwritten. A large memtable absorbs overwrites, and level 0 is
     // compacted rarely and not worth compressing.
-    options.set_write_buffer_size(sizes.write_buffer / 4 * 3);
+    options.set_write_buffer_size(records_memtable_bytes(sizes));
     options.set_level_zero_file_num_compaction_trigger(NEWEST_FILES);
     options.set_compression_per_level(&[DBCompressionType::None, DBCompressionType::Lz4]);
     // Most writes first look for a record that is not there.
     options.set_memtable_whole_key_filtering(true);
-    options.set_memtable_prefix_bloom_ratio(0.05);
+    options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_SHARE);
     options
 }
 
