@@ -66,7 +66,7 @@ mod plan;
 #[doc(hidden)]
 pub mod quarantine;
 mod recover;
-mod regions;
+pub(crate) mod regions;
 mod repair;
 mod revoke;
 mod summary;

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
@@ -31,3 +32,28 @@ def test_an_old_client_sees_a_bucket_only_while_it_has_no_home(
         old("bucket create other --mode strong")
         cluster.cli("bucket", "set", "homed", "--regions", "all")
         assert old("get k --bucket homed") == "v"
+
+
+@pytest.mark.parametrize("nodes", ["released", "current"])
+def test_regions_change_together_with_other_settings_between_versions(
+    current: Build, tmp_path: Path, nodes: str
+) -> None:
+    released = Build.released("0.4.0")
+    server, client = (released, current) if nodes == "released" else (current, released)
+    lay_out(server, tmp_path / "cluster", partitions=8)
+    with Cluster(server, tmp_path / "cluster") as cluster:
+        cluster.start(*NODES)
+
+        def run(command: str, code: int = 0) -> str:
+            return client.run(*command.split(), profile=cluster.profile, code=code).stdout
+
+        def settings() -> tuple[object, object]:
+            shown = json.loads(run("bucket show pinned --json"))
+            return bool(shown["regions"]), shown["ttl_ms"]
+
+        run("bucket create pinned --mode strong")
+        if client is current:
+            run("bucket set pinned --regions current --read one", code=2)
+            assert settings() == (False, None)
+        run("bucket set pinned --regions current --ttl 1m")
+        assert settings() == (True, 60_000)

@@ -180,6 +180,7 @@ async fn create(client: &Client, args: CreateArgs, common: &Common) -> Result<Ex
         },
         grace: args.grace,
         regions: args.regions,
+        ..BucketSpec::default()
     };
     args.eviction.check(spec.max_bytes.or(spec.cache))?;
     let created = client.create_bucket_with(args.name, &spec).await;
@@ -211,11 +212,11 @@ async fn set(client: &Client, args: SetArgs, common: &Common) -> Result<Exit, Fa
     let before = client.view();
     let limit = before.size_limit(number).map(|limit| limit.max_bytes);
     args.eviction.check(changes.max_bytes.unwrap_or(limit))?;
-    if !args.regions.is_empty() {
-        let pinned = client.set_bucket_regions(&args.name, &args.regions).await;
-        pinned.map_err(refused)?;
-    }
-    let changed = client.set_bucket(&args.name, &changes).await;
+    let spec = BucketSpec {
+        regions: args.regions,
+        ..(&changes).try_into()?
+    };
+    let changed = client.set_bucket_with(&args.name, &spec).await;
     let bucket = changed.map_err(refused)?;
     let view = client.view();
     let old_ms = before.grace_ms(number);

@@ -10,14 +10,14 @@ use crate::options::Ttl;
 use crate::system;
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::bucket::{Bucket as BucketPolicy, Durability, Mode};
+use annulet_protocol::bucket_settings::{BucketAction, ConfigureBucket, Requirement};
 use annulet_protocol::codec;
-use annulet_protocol::features::{self, PURGE, REGIONS, SIZE_LIMIT};
 use annulet_protocol::level::Level;
 use annulet_protocol::metadata::{
-    BucketCommand, BucketReply, BucketRequest, DeleteBucket, SetBucket, SetWithGrace, number_of,
+    BucketCommand, BucketReply, BucketRequest, DeleteBucket, number_of,
 };
 use annulet_protocol::siblings::merges::Merge;
-use annulet_protocol::size_limit::{SetWithLimit, SizeLimit};
+use annulet_ring::metadata::{Rejection, propose};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -244,7 +244,12 @@ impl Client {
             0 => DEFAULT_REPLICAS,
             longest => DEFAULT_REPLICAS.min(longest),
         };
-        let made = self.change(spec.command(&name, default_replicas)?).await;
+        let create = BucketAction::Create(ConfigureBucket {
+            settings: spec.for_new(&name, default_replicas)?,
+            name: name.clone(),
+            number: None,
+        });
+        let made = self.change(create).await;
         let is_conflict = |error: &Error| error.kind() == ErrorKind::Conflict;
         if made.as_ref().err().is_none_or(is_conflict) {
             self.shared().forget_missing(&name).await;
@@ -252,7 +257,7 @@ impl Client {
         made
     }
 
-    /// Changes a bucket's policy and returns the new policy.
+    /// [`Client::set_bucket_with`] for the settings in [`BucketChanges`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -275,45 +280,76 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The same as [`Client::create_bucket_with`]. Also `InvalidInput` if the bucket does not
-    /// exist, and `Conflict` if it was deleted or recreated concurrently.
+    /// The same as [`Client::set_bucket_with`].
     pub async fn set_bucket(&self, name: &str, changes: &BucketChanges) -> Result<BucketPolicy> {
-        let ttl_ms = match changes.ttl {
-            Ttl::Bucket => None,
-            Ttl::Never => Some(0),
-            Ttl::After(ttl) => Some(milliseconds(ttl)?),
-            Ttl::Until(_) => {
-                let why = "a bucket's TTL must be a duration, not a point in time";
-                return Err(Error::new(ErrorKind::InvalidInput, why));
-            }
-        };
+        self.set_bucket_with(name, &changes.try_into()?).await
+    }
+
+    /// Changes the settings that `spec` gives, and returns the new policy. They take effect
+    /// together or not at all.
+    ///
+    /// Mode, replication factor, durability and merge are fixed. Existing values keep their expiry,
+    /// and [home regions](Client::set_bucket_regions) cannot move data. Turning eviction on
+    /// shortens a longer grace period to five minutes, unless `grace` is set too.
+    ///
+    /// While the cluster has nodes older than 0.5, a change of `regions` takes a request of its own.
+    /// The whole change is validated first, but an outage can then leave only the regions changed.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let name = format!("example-set-with-{}", std::process::id());
+    /// use annulet::{Level, admin::BucketSpec};
+    ///
+    /// client.create_bucket_with(&name, &BucketSpec::cache(1 << 30)).await?;
+    /// let changes = BucketSpec {
+    ///     read_level: Some(Level::One),
+    ///     no_size_limit: true,
+    ///     ..BucketSpec::default()
+    /// };
+    /// client.set_bucket_with(&name, &changes).await?;
+    /// assert_eq!(client.bucket_spec(&name).await?.max_bytes, None);
+    /// # client.delete_bucket(&name).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// The same as [`Client::create_bucket_with`]. Also `InvalidInput` if the bucket does not
+    /// exist or a fixed setting differs, and `Conflict` if it was deleted or recreated
+    /// concurrently.
+    pub async fn set_bucket_with(&self, name: &str, spec: &BucketSpec) -> Result<BucketPolicy> {
         let bucket = self.existing(name).await?;
-        if let Some(Some(max_bytes)) = changes.max_bytes {
-            // On the wire, a limit of 0 would remove the limit.
-            SizeLimit::new(max_bytes, false)
-                .check(&bucket)
-                .map_err(invalid)?;
-        }
-        let set = SetBucket {
+        let set = BucketAction::Set(ConfigureBucket {
             name: name.into(),
             number: Some(bucket.number),
-            read_level: changes.read_level,
-            write_level: changes.write_level,
-            ttl_ms,
-        };
-        let command = match changes.grace.map(grace_ms).transpose()? {
-            grace_ms if changes.max_bytes.is_some() || changes.evict.is_some() => {
-                BucketCommand::SetWithLimit(SetWithLimit {
-                    set,
-                    grace_ms,
-                    max_bytes: changes.max_bytes.map(|limit| limit.unwrap_or(0)),
-                    evict: changes.evict,
-                })
-            }
-            Some(grace_ms) => BucketCommand::SetWithGrace(SetWithGrace { set, grace_ms }),
-            None => BucketCommand::Set(set),
-        };
-        self.change(command).await
+            settings: spec.for_existing(&bucket)?,
+        });
+        self.change(set).await
+    }
+
+    /// Reads all settings of a bucket. They can create another bucket like it.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// let settings = client.bucket_spec("default").await?;
+    /// assert_eq!(settings.mode, Some(annulet::Mode::Lww));
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// The same as [`Client::find_bucket`]. Also `InvalidInput` if the bucket does not exist.
+    pub async fn bucket_spec(&self, name: &str) -> Result<BucketSpec> {
+        let found = self.existing(name).await?;
+        let view = self.view();
+        Ok(BucketSpec::of(
+            view.bucket(found.number).unwrap_or(&found),
+            &view,
+        ))
     }
 
     /// Permanently deletes a bucket and all of its data. A bucket created later with the same name
@@ -342,7 +378,7 @@ impl Client {
             name: name.into(),
             number,
         };
-        self.change(BucketCommand::Delete(delete)).await?;
+        self.change(BucketAction::Delete(delete)).await?;
         Ok(())
     }
 
@@ -430,12 +466,37 @@ impl Client {
     }
 
     /// Commits a bucket change through any node, and refreshes the view to include it.
-    pub(super) async fn change(&self, command: BucketCommand) -> Result<BucketPolicy> {
-        let shared = self.shared();
-        shared.ready().await?;
-        if let Some((setting, level)) = required_level(&command) {
+    async fn change(&self, action: BucketAction) -> Result<BucketPolicy> {
+        self.shared().ready().await?;
+        if let Some(Requirement { setting, level }) = action.requirement() {
             self.check_level(setting, level).await?;
         }
+        let (first, second) = action.clone().commands_at(self.view().feature_level());
+        let Some(second) = second else {
+            return self.send_command(first).await;
+        };
+        self.check_whole(action)?;
+        self.send_command(first).await?;
+        self.send_command(second).await
+    }
+
+    /// Validates an action as a node would, so that the second of its commands is not refused.
+    fn check_whole(&self, action: BucketAction) -> Result<()> {
+        let mut view = (*self.view()).clone();
+        // The node raises the level ahead of a command that needs it.
+        let required = action.requirement().map_or(0, |required| required.level);
+        let level = view.feature_level().max(required);
+        view.tip.features.set_level(level);
+        let (kind, why) = match propose(&view, system::change()?, &action.command()) {
+            Ok(_) => return Ok(()),
+            Err(Rejection::Conflict(why)) => (ErrorKind::Conflict, why),
+            Err(Rejection::Invalid(why)) => (ErrorKind::InvalidInput, why),
+        };
+        Err(Error::new(kind, why).with_outcome(Outcome::NotApplied))
+    }
+
+    async fn send_command(&self, command: BucketCommand) -> Result<BucketPolicy> {
+        let shared = self.shared();
         let request = BucketRequest {
             cluster: self.view().cluster,
             change: system::change()?,
@@ -455,41 +516,6 @@ impl Client {
 /// The default replication factor.
 const DEFAULT_REPLICAS: u8 = 3;
 
-/// The setting for which a command needs a feature level, and that level.
-fn required_level(command: &BucketCommand) -> Option<(&'static str, u32)> {
-    match command {
-        BucketCommand::CreateWithLimit(_) | BucketCommand::SetWithLimit(_) => {
-            Some(("a size limit", SIZE_LIMIT))
-        }
-        BucketCommand::CreateWithRegions(_) | BucketCommand::SetRegions(_) => {
-            Some(("a list of regions", REGIONS))
-        }
-        BucketCommand::CreateWithGrace(_) | BucketCommand::SetWithGrace(_) => {
-            Some(("a grace period", PURGE))
-        }
-        BucketCommand::Create(_)
-        | BucketCommand::Set(_)
-        | BucketCommand::Delete(_)
-        | BucketCommand::Unknown => None,
-    }
-}
-
 fn invalid(why: String) -> Error {
     Error::new(ErrorKind::InvalidInput, why)
-}
-
-fn grace_ms(grace: Duration) -> Result<u64> {
-    let ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
-    features::check_grace_ms(ms).map_err(invalid)?;
-    Ok(ms)
-}
-
-fn milliseconds(ttl: Duration) -> Result<u64> {
-    match u64::try_from(ttl.as_millis()) {
-        Ok(ms) if ms > 0 => Ok(ms),
-        Ok(_) | Err(_) => Err(Error::new(
-            ErrorKind::InvalidInput,
-            "a TTL must be at least 1 ms and less than 2^64 ms",
-        )),
-    }
 }

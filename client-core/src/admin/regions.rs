@@ -1,12 +1,12 @@
 //! Setting the home regions of a bucket, and the regions that a cluster allows.
 
+use crate::admin::BucketSpec;
 use crate::client::Client;
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::bucket::Bucket as BucketPolicy;
 use annulet_protocol::features::REGIONS;
 use annulet_protocol::members::MemberCommand;
-use annulet_protocol::metadata::BucketCommand;
-use annulet_protocol::regions::{AllowedRegions, SetRegions, check_names};
+use annulet_protocol::regions::{ALL, AllowedRegions, check_names};
 
 impl Client {
     /// Sets the [home regions](crate::admin::BucketSpec::regions) of a bucket. It moves no data, so
@@ -32,12 +32,11 @@ impl Client {
     /// The same as [`Client::set_bucket`]. Also `InvalidInput` if a region is unknown, or if the
     /// change would move data.
     pub async fn set_bucket_regions(&self, name: &str, regions: &[String]) -> Result<BucketPolicy> {
-        let set = SetRegions {
-            name: name.into(),
-            regions: region_names(regions)?,
-            number: self.existing(name).await?.number,
+        let spec = BucketSpec {
+            regions: or_all(regions),
+            ..BucketSpec::default()
         };
-        self.change(BucketCommand::SetRegions(set)).await
+        self.set_bucket_with(name, &spec).await
     }
 
     /// Sets the regions in which nodes may join, so that a misspelt name cannot start a region.
@@ -73,4 +72,13 @@ pub(super) fn region_names(given: &[String]) -> Result<Vec<String>> {
     names.dedup();
     check_names(&names).map_err(|why| Error::new(ErrorKind::InvalidInput, why))?;
     Ok(names)
+}
+
+/// An empty list that was passed explicitly means all regions.
+pub(crate) fn or_all(regions: &[String]) -> Vec<String> {
+    if regions.is_empty() {
+        vec![ALL.into()]
+    } else {
+        regions.to_vec()
+    }
 }

@@ -111,7 +111,7 @@ impl Client {
         }
     }
 
-    /// Changes a bucket, see [`crate::Client::set_bucket`].
+    /// Changes a bucket, see [`crate::Client::set_bucket_with`].
     ///
     /// # Errors
     /// As the linked method.
@@ -122,13 +122,9 @@ impl Client {
     ) -> impl Future<Output = Result<BucketPolicy>> + Send + 'static {
         let owned = Arc::clone(&self.owned);
         async move {
-            let regions = &changes.regions;
             let changes = changes.read()?;
             let client = owned.get()?;
-            if let Some(regions) = regions {
-                client.set_bucket_regions(&name, regions).await?;
-            }
-            let set = client.set_bucket(&name, &changes).await?;
+            let set = client.set_bucket_with(&name, &changes).await?;
             Ok(BucketPolicy::of(set, &client.view()))
         }
     }

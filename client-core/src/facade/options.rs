@@ -2,6 +2,7 @@
 //! times as floating-point milliseconds. This module validates and converts them. It defines no
 //! defaults of its own for options that are unset.
 
+use crate::admin::regions::or_all;
 use crate::admin::{BucketSpec, buckets as policy};
 use crate::options::{self, Context, Ttl};
 use crate::scan;
@@ -169,7 +170,7 @@ pub struct BucketChanges {
     pub max_bytes: Option<f64>,
     /// See [`crate::BucketChanges::evict`].
     pub evict: Option<bool>,
-    /// See [`crate::Client::set_bucket_regions`]. It is applied before the other changes.
+    /// See [`crate::Client::set_bucket_regions`].
     pub regions: Option<Vec<String>>,
 }
 
@@ -303,13 +304,15 @@ impl BucketOptions {
             evict: self.evict,
             cache: size_limit(self.cache)?,
             regions: self.regions.clone().unwrap_or_default(),
+            no_ttl: false,
+            no_size_limit: false,
         })
     }
 }
 
 impl BucketChanges {
-    pub(super) fn read(&self) -> Result<policy::BucketChanges> {
-        Ok(policy::BucketChanges {
+    pub(super) fn read(&self) -> Result<BucketSpec> {
+        let changes = policy::BucketChanges {
             ttl: self.ttl_ms.map(ttl).transpose()?.unwrap_or_default(),
             read_level: parsed(self.read_level.as_deref())?,
             write_level: parsed(self.write_level.as_deref())?,
@@ -319,6 +322,10 @@ impl BucketChanges {
                 bytes => size_limit(bytes)?.map(Some),
             },
             evict: self.evict,
+        };
+        Ok(BucketSpec {
+            regions: self.regions.as_deref().map(or_all).unwrap_or_default(),
+            ..(&changes).try_into()?
         })
     }
 }
@@ -445,10 +452,7 @@ mod tests {
             ScanOptions::default().read(),
             Ok(scan::ScanOptions::default())
         );
-        assert_eq!(
-            BucketChanges::default().read(),
-            Ok(policy::BucketChanges::default())
-        );
+        assert_eq!(BucketChanges::default().read(), Ok(BucketSpec::default()));
         let policy = BucketSpec::new(Mode::Lww);
         assert_eq!(BucketOptions::default().read(), Ok(policy));
         let given = WriteOptions {

@@ -32,8 +32,10 @@ pub const AUTO_REMOVE: u32 = PURGE;
 pub const SIZE_LIMIT: u32 = 3;
 /// Adds home regions of buckets, allowed regions, local moves and forwarding between regions.
 pub const REGIONS: u32 = 4;
+/// Adds the commands that carry any of a bucket's settings.
+pub const BUCKET_SETTINGS: u32 = 5;
 /// The highest level that this version supports.
-pub const SUPPORTED: u32 = REGIONS;
+pub const SUPPORTED: u32 = BUCKET_SETTINGS;
 
 /// The part of a view that the levels above [`BASE`] add. At that level it is not encoded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,6 +14,7 @@
 //! - [`register`]: `strong` records, whose writes have a total order; [`ballot`]: Paxos ballots
 //! - [`session`]: session tokens, which record what a client has seen
 //! - [`bucket`]: namespaces and their policy; [`level`]: consistency levels
+//! - [`bucket_settings`]: the settings that a command gives a bucket
 //! - [`size_limit`]: quotas and the limits of evicting buckets; [`regions`]: home regions
 //! - [`view`]: the nodes, partition table and buckets of one epoch
 //! - [`features`]: the cluster's feature level, and the settings that depend on it
@@ -36,6 +37,7 @@ pub mod ballot;
 pub mod batch;
 mod bounded;
 pub mod bucket;
+pub mod bucket_settings;
 pub mod codec;
 pub mod delegate;
 pub mod features;

@@ -13,6 +13,7 @@ use crate::auto_remove::AutoRemoveChange;
 use crate::ballot::Ballot;
 use crate::bounded;
 use crate::bucket::Bucket;
+use crate::bucket_settings::ConfigureBucket;
 use crate::codec::{self, DecodeError};
 use crate::ids::{ChangeId, ClusterId, EpochHash, NodeId};
 use crate::level::Level;
@@ -180,7 +181,7 @@ tagged! {
         /// The bucket is created.
         Created(Bucket) = "created",
         /// Its settings change.
-        Set(BucketSettings) = "set",
+        Set(BucketDefaults) = "set",
         /// It is deleted. Its number is never reused.
         Deleted(BucketGone) = "deleted",
         /// Its grace period changes. Requires feature level [`PURGE`](crate::features::PURGE).
@@ -203,7 +204,7 @@ pub struct BucketGrace {
 
 /// The new values of a bucket's default levels and TTL.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BucketSettings {
+pub struct BucketDefaults {
     /// The bucket.
     pub number: u32,
     /// The default consistency level of reads.
@@ -473,8 +474,13 @@ pub struct BucketRequest {
 }
 
 tagged! {
-    /// A bucket command.
+    /// A bucket command. Clients use those that `create_with` and `set_with` replace only below
+    /// feature level [`BUCKET_SETTINGS`](crate::features::BUCKET_SETTINGS).
     pub enum BucketCommand {
+        /// Creates a bucket with any settings.
+        CreateWith(ConfigureBucket) = "create_with",
+        /// Changes any settings of a bucket, in one epoch.
+        SetWith(ConfigureBucket) = "set_with",
         /// Creates a bucket. The cluster assigns its number, and ignores the one given.
         Create(Bucket) = "create",
         /// Changes a bucket's settings.

@@ -27,6 +27,7 @@
 //! [`reconcile`]: crate::rebalance::reconcile
 //! [`controller`]: crate::rebalance::controller
 
+mod buckets;
 mod command;
 pub mod features;
 mod members;
@@ -34,7 +35,6 @@ mod preference_lists;
 pub mod proposer;
 pub mod recovery;
 pub mod regions;
-mod size_limit;
 #[cfg(test)]
 mod tests;
 pub(crate) mod voters;
@@ -50,9 +50,9 @@ use annulet_protocol::metadata::{
 use annulet_protocol::regions::BucketRegions;
 use annulet_protocol::size_limit::BucketLimit;
 use annulet_protocol::view::{MemberState, Tip, View};
+pub use buckets::default_grace_ms;
 pub use command::{
-    Rejection, activate, default_grace_ms, propose, propose_join, propose_member, propose_removals,
-    taken_by,
+    Rejection, activate, propose, propose_join, propose_member, propose_removals, taken_by,
 };
 pub(crate) use preference_lists::check_length;
 

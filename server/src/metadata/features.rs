@@ -4,7 +4,8 @@
 use super::propose::{self, NotMade};
 use crate::state::State;
 use crate::{peers, random};
-use annulet_protocol::features::{PURGE, REGIONS, SIZE_LIMIT};
+use annulet_protocol::bucket_settings::{BucketAction, Requirement};
+use annulet_protocol::features::PURGE;
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::message::Heartbeat;
 use annulet_protocol::metadata::BucketCommand;
@@ -72,21 +73,18 @@ pub(super) async fn try_raise(state: &Arc<State>) {
 /// # Errors
 /// [`NotMade`], with the nodes to upgrade if the command needs a higher level.
 pub(super) async fn prepare(state: &Arc<State>, command: &BucketCommand) -> Result<(), NotMade> {
-    let is_required = match command {
-        BucketCommand::CreateWithLimit(_) | BucketCommand::SetWithLimit(_) => {
-            return reach(state, SIZE_LIMIT, Some("a size limit")).await;
-        }
-        BucketCommand::CreateWithRegions(_) | BucketCommand::SetRegions(_) => {
-            return reach(state, REGIONS, Some("a list of regions")).await;
-        }
-        BucketCommand::CreateWithGrace(_) | BucketCommand::SetWithGrace(_) => true,
-        BucketCommand::Create(bucket) if default_grace_ms(bucket).is_some() => false,
-        BucketCommand::Create(_)
-        | BucketCommand::Set(_)
-        | BucketCommand::Delete(_)
-        | BucketCommand::Unknown => return Ok(()),
+    let Some(action) = command.action() else {
+        return Ok(());
     };
-    reach(state, PURGE, is_required.then_some("a grace period")).await
+    if let Some(Requirement { setting, level }) = action.requirement() {
+        return reach(state, level, Some(setting)).await;
+    }
+    if let BucketAction::Create(create) = &action
+        && default_grace_ms(&create.settings.new_bucket(0, &create.name)).is_some()
+    {
+        return reach(state, PURGE, None).await;
+    }
+    Ok(())
 }
 
 /// Tries to raise the cluster to `level`. It is an error if that fails and a `setting` requires it.

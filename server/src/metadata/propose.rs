@@ -10,13 +10,14 @@ use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Bucket;
+use annulet_protocol::bucket_settings::BucketAction;
 use annulet_protocol::codec::{self, METADATA_BYTES_MAX};
 use annulet_protocol::features::{AUTO_REMOVE, REGIONS, REVOCATION};
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::members::{LeaveMember, MemberCommand, MemberReply, MemberRequest};
 use annulet_protocol::metadata::{
-    BucketChange, BucketCommand, BucketReply, BucketRequest, Copies, EpochId, EpochRecord,
-    MetadataAnswer, MetadataQuestion, MetadataRequest, Offer,
+    BucketChange, BucketReply, BucketRequest, Copies, EpochId, EpochRecord, MetadataAnswer,
+    MetadataQuestion, MetadataRequest, Offer,
 };
 use annulet_protocol::view::{Member, MemberState, View};
 use annulet_replica::metadata::Unfinished;
@@ -312,18 +313,8 @@ fn reply(
             return Err(NotMade::Failed);
         }
     };
-    let name = match &request.command {
-        BucketCommand::Create(bucket) => &bucket.name,
-        BucketCommand::Set(set) => &set.name,
-        BucketCommand::Delete(delete) => &delete.name,
-        BucketCommand::CreateWithGrace(create) => &create.bucket.name,
-        BucketCommand::SetWithGrace(change) => &change.set.name,
-        BucketCommand::CreateWithLimit(create) => &create.bucket.name,
-        BucketCommand::SetWithLimit(change) => &change.set.name,
-        BucketCommand::CreateWithRegions(create) => &create.bucket.name,
-        BucketCommand::SetRegions(change) => &change.name,
-        BucketCommand::Unknown => "",
-    };
+    let action = request.command.action();
+    let name = action.as_ref().map_or("", BucketAction::name);
     let bucket = view.bucket(number).cloned().or(made);
     let bucket = bucket.unwrap_or_else(|| Bucket::new(number, name));
     Ok(BucketReply {

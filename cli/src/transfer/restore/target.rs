@@ -193,7 +193,6 @@ impl Target<'_> {
         }
         let spec = BucketSpec {
             mode: Some(policy.mode),
-            cache: None,
             max_bytes,
             evict,
             replicas: Some(policy.replicas),
@@ -204,6 +203,7 @@ impl Target<'_> {
             merge: policy.merge,
             grace,
             regions: policy.regions.clone(),
+            ..BucketSpec::default()
         };
         client.create_bucket_with(&policy.name, &spec).await
     }

@@ -1,18 +1,24 @@
-//! The settings of a new bucket, and their defaults.
+//! A bucket's settings in the public API, and the defaults of a new bucket.
 
-use super::{BucketOptions, grace_ms, invalid, milliseconds};
+use super::{BucketChanges, BucketOptions, invalid};
 use crate::admin::regions::region_names;
-use annulet_coordinator::Result;
+use crate::options::Ttl;
+use annulet_coordinator::{Error, Result};
 use annulet_protocol::bucket::{Bucket as BucketPolicy, Durability, Mode};
+use annulet_protocol::bucket_settings::BucketSettings;
+use annulet_protocol::features;
 use annulet_protocol::level::Level;
-use annulet_protocol::metadata::{BucketCommand, CreateWithGrace};
-use annulet_protocol::regions::{ALL, CreateWithRegions};
+use annulet_protocol::regions::ALL;
 use annulet_protocol::siblings::merges::Merge;
-use annulet_protocol::size_limit::{CreateWithLimit, EVICTING_GRACE_MS, SizeLimit};
+use annulet_protocol::size_limit::{EVICTING_GRACE_MS, SizeLimit};
+use annulet_protocol::view::View;
 use std::time::Duration;
 
-/// All settings of a new bucket, for [`create_bucket_with`](crate::Client::create_bucket_with).
-/// `None` selects a setting's default. Later releases may add fields, so build it with `..`.
+/// All settings of a bucket. Later releases may add fields, so build it with `..`.
+///
+/// In [`create_bucket_with`](crate::Client::create_bucket_with), `None` selects a setting's
+/// default. In [`set_bucket_with`](crate::Client::set_bucket_with), it keeps the setting's value.
+/// [`bucket_spec`](crate::Client::bucket_spec) reads the settings of an existing bucket.
 ///
 /// ```
 /// use annulet::{Mode, admin::BucketSpec};
@@ -32,6 +38,8 @@ pub struct BucketSpec {
     /// The limit on the bytes of the keys and values in one copy of the bucket: at least 1 KiB and
     /// less than 8 PiB. The default is no limit.
     pub max_bytes: Option<u64>,
+    /// The bucket has no size limit, and does not evict. Use it to remove a limit.
+    pub no_size_limit: bool,
     /// Whether the bucket evicts its least recently used values at the limit, which requires mode
     /// `lww`. By default the limit is a quota: writes that grow the bucket fail with `Overloaded`.
     pub evict: Option<bool>,
@@ -45,6 +53,8 @@ pub struct BucketSpec {
     pub write_level: Option<Level>,
     /// The TTL of writes that specify none. By default, values never expire.
     pub ttl: Option<Duration>,
+    /// The bucket has no default TTL. Use it to remove one.
+    pub no_ttl: bool,
     /// The function with which reads merge siblings automatically. Only for mode `siblings`.
     pub merge: Option<Merge>,
     /// The [grace period](crate::Client::create_bucket_with_grace). For an evicting bucket, the
@@ -91,59 +101,140 @@ impl BucketSpec {
         }
     }
 
-    /// Validates the settings, and returns the command with the lowest feature level that has them.
-    pub(super) fn command(&self, name: &str, default_replicas: u8) -> Result<BucketCommand> {
-        let is_cache = self.cache.is_some();
-        let no_mode = || invalid(format!("bucket `{name}` needs either `mode` or `cache`"));
-        let mode = self.mode.or(is_cache.then_some(Mode::Lww));
-        let durability = self.durability.or(is_cache.then_some(Durability::Async));
-        let bucket = BucketPolicy {
-            mode: mode.ok_or_else(no_mode)?,
-            replicas: self.replicas.unwrap_or(default_replicas),
-            durability: durability.unwrap_or(Durability::Group),
-            read_level: self.read_level.unwrap_or(Level::Quorum),
-            write_level: self.write_level.unwrap_or(Level::Quorum),
-            ttl_ms: self.ttl.map(milliseconds).transpose()?,
-            merge: self.merge,
-            ..BucketPolicy::new(0, name)
-        };
-        let limit = self.limit(&bucket).map_err(invalid)?;
-        bucket.validate().map_err(invalid)?;
-        let grace_ms = self.grace.map(grace_ms).transpose()?;
-        if !self.regions.is_empty() && self.regions != [ALL] {
-            return Ok(BucketCommand::CreateWithRegions(CreateWithRegions {
-                bucket,
-                grace_ms: grace_ms.or(is_cache.then_some(EVICTING_GRACE_MS)),
-                limit,
-                regions: region_names(&self.regions)?,
-            }));
+    /// The settings of a bucket in a view.
+    pub(super) fn of(bucket: &BucketPolicy, view: &View) -> Self {
+        let limit = view.size_limit(bucket.number);
+        Self {
+            mode: Some(bucket.mode),
+            cache: None,
+            max_bytes: limit.map(|limit| limit.max_bytes),
+            no_size_limit: limit.is_none(),
+            evict: limit.map(|limit| limit.evict),
+            replicas: Some(bucket.replicas),
+            durability: Some(bucket.durability),
+            read_level: Some(bucket.read_level),
+            write_level: Some(bucket.write_level),
+            ttl: bucket.ttl_ms.map(Duration::from_millis),
+            no_ttl: bucket.ttl_ms.is_none(),
+            merge: bucket.merge,
+            grace: Some(Duration::from_millis(view.grace_ms(bucket.number))),
+            regions: view.bucket_regions(bucket.number).to_vec(),
         }
-        Ok(match (limit, grace_ms) {
-            (Some(limit), _) => BucketCommand::CreateWithLimit(CreateWithLimit {
-                bucket,
-                grace_ms: grace_ms.or(is_cache.then_some(EVICTING_GRACE_MS)),
-                limit,
-            }),
-            (None, Some(grace_ms)) => {
-                BucketCommand::CreateWithGrace(CreateWithGrace { bucket, grace_ms })
-            }
-            (None, None) => BucketCommand::Create(bucket),
-        })
     }
 
-    fn limit(&self, bucket: &BucketPolicy) -> std::result::Result<Option<SizeLimit>, String> {
-        let evict = self.evict.unwrap_or(self.cache.is_some());
-        match self.max_bytes.or(self.cache) {
-            Some(max_bytes) => {
-                let limit = SizeLimit::new(max_bytes, evict);
-                limit.check(bucket).map(|()| Some(limit))
-            }
-            None if evict => Err(format!(
-                "bucket `{}` cannot evict without a size limit",
-                bucket.name
-            )),
-            None => Ok(None),
+    /// The validated settings of a new bucket. They omit whatever would needlessly require a higher
+    /// feature level.
+    pub(super) fn for_new(&self, name: &str, default_replicas: u8) -> Result<BucketSettings> {
+        let mut settings = self.settings()?;
+        settings.replicas.get_or_insert(default_replicas);
+        if let Some(bytes) = self.cache {
+            settings.mode.get_or_insert(Mode::Lww);
+            settings.durability.get_or_insert(Durability::Async);
+            settings.max_bytes.get_or_insert(bytes);
+            settings.evict.get_or_insert(true);
+            settings.grace_ms.get_or_insert(EVICTING_GRACE_MS);
         }
+        if settings.mode.is_none() {
+            let why = format!("bucket `{name}` needs either `mode` or `cache`");
+            return Err(invalid(why));
+        }
+        let bucket = settings.new_bucket(0, name);
+        let evict = settings.evict == Some(true);
+        match settings.max_bytes {
+            Some(bytes) => SizeLimit::new(bytes, evict).check(&bucket),
+            None if evict => Err(format!("bucket `{name}` cannot evict without a size limit")),
+            None => Ok(()),
+        }
+        .and_then(|()| bucket.validate())
+        .map_err(invalid)?;
+        settings.evict = evict.then_some(true);
+        if settings.regions == [ALL] {
+            settings.regions.clear();
+        }
+        Ok(settings)
+    }
+
+    /// The validated changes of an existing bucket.
+    pub(super) fn for_existing(&self, bucket: &BucketPolicy) -> Result<BucketSettings> {
+        if self.cache.is_some() {
+            let why = "`cache` applies only to a new bucket: set `max_bytes` and `evict`";
+            return Err(invalid(why.into()));
+        }
+        let mut settings = self.settings()?;
+        settings.check_fixed(bucket).map_err(invalid)?;
+        if let Some(bytes) = self.max_bytes {
+            // On the wire, a limit of 0 would remove the limit.
+            let limit = SizeLimit::new(bytes, false);
+            limit.check(bucket).map_err(invalid)?;
+        }
+        if self.no_size_limit {
+            settings.max_bytes = Some(0);
+        }
+        if self.no_ttl {
+            settings.ttl_ms = Some(0);
+        }
+        Ok(settings)
+    }
+
+    fn settings(&self) -> Result<BucketSettings> {
+        if self.no_ttl && self.ttl.is_some() {
+            return Err(invalid("`no_ttl` contradicts `ttl`".into()));
+        }
+        if self.no_size_limit && self.max_bytes.or(self.cache).is_some() {
+            let why = "`no_size_limit` contradicts `max_bytes` and `cache`";
+            return Err(invalid(why.into()));
+        }
+        Ok(BucketSettings {
+            mode: self.mode,
+            replicas: self.replicas,
+            durability: self.durability,
+            merge: self.merge,
+            read_level: self.read_level,
+            write_level: self.write_level,
+            ttl_ms: self.ttl.map(ttl_ms).transpose()?,
+            grace_ms: self.grace.map(grace_ms).transpose()?,
+            max_bytes: self.max_bytes,
+            evict: self.evict,
+            regions: region_names(&self.regions)?,
+        })
+    }
+}
+
+fn grace_ms(grace: Duration) -> Result<u64> {
+    let ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
+    features::check_grace_ms(ms).map_err(invalid)?;
+    Ok(ms)
+}
+
+fn ttl_ms(ttl: Duration) -> Result<u64> {
+    let ms = u64::try_from(ttl.as_millis()).ok().filter(|ms| *ms > 0);
+    ms.ok_or_else(|| invalid("a TTL must be at least 1 ms and less than 2^64 ms".into()))
+}
+
+impl TryFrom<&BucketChanges> for BucketSpec {
+    type Error = Error;
+
+    /// Fails with `InvalidInput` if the TTL is a point in time.
+    fn try_from(changes: &BucketChanges) -> Result<Self> {
+        let ttl = match changes.ttl {
+            Ttl::Bucket | Ttl::Never => None,
+            Ttl::After(ttl) => Some(ttl),
+            Ttl::Until(_) => {
+                let why = "a bucket's TTL must be a duration, not a point in time";
+                return Err(invalid(why.into()));
+            }
+        };
+        Ok(Self {
+            ttl,
+            no_ttl: changes.ttl == Ttl::Never,
+            read_level: changes.read_level,
+            write_level: changes.write_level,
+            grace: changes.grace,
+            max_bytes: changes.max_bytes.flatten(),
+            no_size_limit: changes.max_bytes == Some(None),
+            evict: changes.evict,
+            ..Self::default()
+        })
     }
 }
 
@@ -164,11 +255,20 @@ impl From<&BucketOptions> for BucketSpec {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use annulet_protocol::bucket_settings::{BucketAction, ConfigureBucket};
+    use annulet_protocol::metadata::BucketCommand;
+    use annulet_protocol::size_limit::CreateWithLimit;
 
+    /// The command for a cluster of older nodes.
     fn cache(change: fn(&mut BucketSpec)) -> Result<BucketCommand> {
         let mut spec = BucketSpec::cache(4096);
         change(&mut spec);
-        spec.command("b", 3)
+        let action = BucketAction::Create(ConfigureBucket {
+            name: "b".into(),
+            number: None,
+            settings: spec.for_new("b", 3)?,
+        });
+        Ok(action.commands_at(features::BASE).0)
     }
 
     #[test]
@@ -214,6 +314,11 @@ mod tests {
         check(|s| s.cache = Some(0), "at least 1 KiB");
         check(|s| s.cache = Some(1 << 53), "less than 8 PiB");
         check(|s| s.mode = Some(Mode::Strong), "requires mode lww");
+        check(|s| s.no_size_limit = true, "contradicts");
+        check(
+            |s| (s.no_ttl, s.ttl) = (true, Some(Duration::from_secs(1))),
+            "contradicts",
+        );
         check(
             |s| (s.cache, s.mode, s.evict) = (None, Some(Mode::Lww), Some(true)),
             "without a size limit",

@@ -7,7 +7,7 @@ use annulet_protocol::ids::{ChangeId, ClusterId, EpochHash, Incarnation, NodeId,
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Load, Operation, Reply, Request, Source, Write};
 use annulet_protocol::metadata::{
-    BucketChange, BucketGone, BucketSettings, EpochRecord, ListChange, ListPlace, MemberChange,
+    BucketChange, BucketDefaults, BucketGone, EpochRecord, ListChange, ListPlace, MemberChange,
     MemberGone, MemberSettings, NextList, Step,
 };
 use annulet_protocol::record::{Origin, Record};
@@ -101,7 +101,7 @@ pub(super) fn epoch_record() -> EpochRecord {
         change: ChangeId([0xab; 16]),
         buckets: vec![
             BucketChange::Created(Bucket::new(4, "carts")),
-            BucketChange::Set(BucketSettings {
+            BucketChange::Set(BucketDefaults {
                 number: 3,
                 read_level: Level::One,
                 write_level: Level::All,

@@ -1,19 +1,11 @@
 //! Turns a bucket or membership command into an epoch record on top of a view, if it still applies.
 
-use super::{ApplyError, apply, features, regions, size_limit, voters};
+use super::{ApplyError, apply, buckets, features, regions, voters};
 use annulet_protocol::auto_remove::{AutoRemoveChange, Removal, Removals};
-use annulet_protocol::bucket::{Bucket, Mode};
-use annulet_protocol::features::PURGE;
 use annulet_protocol::ids::{ChangeId, NodeId};
-use annulet_protocol::level::Level;
-use annulet_protocol::limits::{GRACE_FROM_TTL_MS_MIN, GRACE_MS};
 use annulet_protocol::members::{LeaveMember, MemberCommand, SetListLength, SetMember};
-use annulet_protocol::metadata::{
-    BucketChange, BucketCommand, BucketGone, BucketGrace, BucketSettings, CreateWithGrace,
-    DeleteBucket, EpochRecord, MemberChange, MemberSettings, SetBucket, SetWithGrace,
-};
-use annulet_protocol::regions::{AllowedRegions, BucketRegions};
-use annulet_protocol::size_limit::BucketLimit;
+use annulet_protocol::metadata::{BucketCommand, EpochRecord, MemberChange, MemberSettings};
+use annulet_protocol::regions::AllowedRegions;
 use annulet_protocol::view::{Member, MemberState, View};
 use std::collections::BTreeSet;
 
@@ -37,10 +29,11 @@ pub fn propose(
     change: ChangeId,
     command: &BucketCommand,
 ) -> Result<EpochRecord, Rejection> {
+    let action = command.action().ok_or_else(unknown)?;
     check(
         view,
         EpochRecord {
-            buckets: bucket_changes(view, command)?,
+            buckets: buckets::changes(view, &action)?,
             ..after(view, change)
         },
     )
@@ -185,13 +178,6 @@ pub fn activate(view: &View, change: ChangeId, ready: &[NodeId]) -> Option<Epoch
         members,
         ..after(view, change)
     })
-}
-
-/// The grace period that a new bucket derives from its default TTL, if that is shorter than the
-/// default grace period.
-pub fn default_grace_ms(bucket: &Bucket) -> Option<u64> {
-    let ttl_ms = bucket.ttl_ms.filter(|ttl_ms| *ttl_ms < GRACE_MS)?;
-    Some(ttl_ms.max(GRACE_FROM_TTL_MS_MIN))
 }
 
 pub(super) fn after(view: &View, change: ChangeId) -> EpochRecord {
@@ -364,116 +350,4 @@ fn joined(
 
 fn unknown() -> Rejection {
     Rejection::Invalid("this node's version does not support the change".into())
-}
-
-fn bucket_changes(view: &View, command: &BucketCommand) -> Result<Vec<BucketChange>, Rejection> {
-    let mut new_limit = None;
-    let mut new_regions = None;
-    let ((number, change), grace_ms) = match command {
-        BucketCommand::Create(bucket) => {
-            let grace_ms = default_grace_ms(bucket).filter(|_| view.feature_level() >= PURGE);
-            (created(view, bucket)?, grace_ms)
-        }
-        BucketCommand::CreateWithGrace(CreateWithGrace { bucket, grace_ms }) => {
-            (created(view, bucket)?, Some(*grace_ms))
-        }
-        BucketCommand::Set(set) => (changed(view, set)?, None),
-        BucketCommand::SetWithGrace(SetWithGrace { set, grace_ms }) => {
-            (changed(view, set)?, Some(*grace_ms))
-        }
-        BucketCommand::CreateWithLimit(create) => {
-            new_limit = Some(Some(create.limit));
-            let of_limit = size_limit::initial_grace_ms(&create.bucket, Some(create.limit));
-            let grace_ms = create.grace_ms.or(of_limit);
-            (created(view, &create.bucket)?, grace_ms)
-        }
-        BucketCommand::SetWithLimit(set) => {
-            let (number, change) = changed(view, &set.set)?;
-            let (limit, grace_ms) = size_limit::after_change(view, number, set)?;
-            new_limit = Some(limit);
-            ((number, change), grace_ms)
-        }
-        BucketCommand::CreateWithRegions(create) => {
-            let change = created(view, &create.bucket)?;
-            new_limit = create.limit.map(Some);
-            new_regions = Some(regions::of_new_bucket(view, &create.regions)?);
-            let of_limit = size_limit::initial_grace_ms(&create.bucket, create.limit);
-            (change, create.grace_ms.or(of_limit))
-        }
-        BucketCommand::SetRegions(set) => {
-            let bucket = named(view, &set.name, Some(set.number))?;
-            let regions = regions::after_change(view, bucket, &set.regions)?;
-            let number = bucket.number;
-            return Ok(vec![BucketChange::Regions(BucketRegions {
-                number,
-                regions,
-            })]);
-        }
-        BucketCommand::Delete(DeleteBucket { name, number }) => {
-            let number = named(view, name, *number)?.number;
-            ((number, BucketChange::Deleted(BucketGone { number })), None)
-        }
-        BucketCommand::Unknown => return Err(unknown()),
-    };
-    let grace = grace_ms.map(|grace_ms| BucketChange::Grace(BucketGrace { number, grace_ms }));
-    let limit = new_limit.map(|limit| BucketChange::Limit(BucketLimit { number, limit }));
-    let homes = new_regions.map(|regions| BucketChange::Regions(BucketRegions { number, regions }));
-    let settings = [limit, grace, homes].into_iter().flatten();
-    Ok([change].into_iter().chain(settings).collect())
-}
-
-/// The number of a new bucket, and the change that creates it.
-fn created(view: &View, bucket: &Bucket) -> Result<(u32, BucketChange), Rejection> {
-    if view.bucket_named(&bucket.name).is_some() {
-        let why = format!("bucket `{}` already exists", bucket.name);
-        return Err(Rejection::Conflict(why));
-    }
-    check_levels(bucket.mode, [bucket.read_level, bucket.write_level])?;
-    let number = view.tip.next_bucket;
-    let bucket = Bucket {
-        number,
-        ..bucket.clone()
-    };
-    Ok((number, BucketChange::Created(bucket)))
-}
-
-/// The number of an existing bucket, and the change of its settings.
-fn changed(view: &View, set: &SetBucket) -> Result<(u32, BucketChange), Rejection> {
-    let SetBucket {
-        name,
-        number,
-        read_level,
-        write_level,
-        ttl_ms,
-    } = set;
-    let bucket = named(view, name, *number)?;
-    check_levels(bucket.mode, read_level.iter().chain(write_level).copied())?;
-    let settings = BucketSettings {
-        number: bucket.number,
-        read_level: read_level.unwrap_or(bucket.read_level),
-        write_level: write_level.unwrap_or(bucket.write_level),
-        ttl_ms: ttl_ms.map_or(bucket.ttl_ms, |ms| (ms > 0).then_some(ms)),
-    };
-    Ok((bucket.number, BucketChange::Set(settings)))
-}
-
-fn named<'a>(view: &'a View, name: &str, number: Option<u32>) -> Result<&'a Bucket, Rejection> {
-    let found = view.bucket_named(name);
-    let found = found.filter(|bucket| number.is_none_or(|number| bucket.number == number));
-    found.ok_or_else(|| Rejection::Conflict(format!("bucket `{name}` no longer exists")))
-}
-
-/// Rejects levels other than `quorum` for a strong bucket, where they would have no effect.
-fn check_levels(mode: Mode, levels: impl IntoIterator<Item = Level>) -> Result<(), Rejection> {
-    let mut levels = levels.into_iter();
-    match levels.find(|level| mode == Mode::Strong && *level != Level::Quorum) {
-        None => Ok(()),
-        Some(level) => {
-            let why = format!(
-                "a strong bucket takes no level, but `{level}` was given: its operations always \
-                 use a majority of the replicas"
-            );
-            Err(Rejection::Invalid(why))
-        }
-    }
 }

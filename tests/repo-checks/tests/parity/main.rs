@@ -163,6 +163,7 @@ const RUST_ONLY: [(&str, &[&str]); 4] = [
             "compact",
             "top_keys",
             "trust_clocks",
+            "bucket_spec",
             // In the packages it is an option of `create_bucket`.
             "create_bucket_with_grace",
             "feature_status",

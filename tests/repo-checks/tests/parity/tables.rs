@@ -14,8 +14,9 @@ const SECTIONS: [&str; 5] = [
 ];
 
 /// Calls that a README shows in a newer form: the language, the facade's name and that form.
-const PREFERRED: [(&str, &str, &str); 5] = [
+const PREFERRED: [(&str, &str, &str); 6] = [
     ("Rust", "create_bucket", "create_bucket_with("),
+    ("Rust", "set_bucket", "set_bucket_with("),
     ("Rust", "multi_delete", "delete_many("),
     ("Rust", "multi_get", "get_many("),
     ("Rust", "multi_put", "put_many("),

@@ -1,8 +1,9 @@
 //! Creating, changing and deleting buckets on a running cluster, also while nodes are killed.
 
+use annulet::admin::BucketSpec;
 use annulet::{BucketChanges, BucketOptions, Client, Error, ErrorKind, Level, Mode, Outcome};
 use annulet::{Profile, Ttl};
-use annulet_protocol::features::SUPPORTED;
+use annulet_protocol::features::{REGIONS, SUPPORTED};
 use annulet_tests::cluster::calls::{read_at, until, write_at};
 use annulet_tests::cluster::relay::Passage;
 use annulet_tests::cluster::{Cluster, Options, wire};
@@ -480,4 +481,59 @@ async fn a_grace_is_accepted_by_a_cluster_that_just_started_and_survives_restart
     }
     cluster.start_all().await;
     assert_eq!(cluster.client().await.view().grace_ms(1), 60_000);
+}
+
+/// Changes regions together with other settings, first with one that is refused.
+async fn check_change_is_whole(level: u32) {
+    let mut cluster = Cluster::prepared(Options::servers(1));
+    let path = cluster.directory().join("cluster.toml");
+    let text = std::fs::read_to_string(&path).unwrap();
+    std::fs::write(path, format!("feature_level_max = {level}\n{text}")).unwrap();
+    cluster.restart(0).await;
+    let admin = cluster.admin().await;
+    until("the level is reached", async || {
+        admin.feature_status().await.level == level
+    })
+    .await;
+    let before = admin.bucket_spec("strong").await.unwrap();
+    let pin = BucketSpec {
+        regions: vec!["current".into()],
+        ttl: Some(Duration::from_secs(60)),
+        ..BucketSpec::default()
+    };
+    let mistakes: [fn(&mut BucketSpec); 4] = [
+        |spec| spec.read_level = Some(Level::One),
+        |spec| spec.evict = Some(true),
+        |spec| spec.replicas = Some(7),
+        |spec| spec.regions = vec!["mars".into()],
+    ];
+    for mistake in mistakes {
+        let mut spec = pin.clone();
+        mistake(&mut spec);
+        let error = admin.set_bucket_with("strong", &spec).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
+        assert_eq!(
+            admin.bucket_spec("strong").await.unwrap(),
+            before,
+            "{error}"
+        );
+    }
+
+    admin.set_bucket_with("strong", &pin).await.unwrap();
+    let after = admin.bucket_spec("strong").await.unwrap();
+    assert_eq!((after.ttl, after.regions.len()), (pin.ttl, 1));
+    admin.create_bucket_with("copy", &after).await.unwrap();
+    assert_eq!(admin.bucket_spec("copy").await.unwrap(), after);
+    admin.set_bucket_with("copy", &before).await.unwrap();
+    assert_eq!(admin.bucket_spec("copy").await.unwrap().ttl, None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refused_change_of_regions_and_other_settings_changes_nothing() {
+    check_change_is_whole(SUPPORTED).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refused_change_changes_nothing_below_the_level_of_the_single_command() {
+    check_change_is_whole(REGIONS).await;
 }

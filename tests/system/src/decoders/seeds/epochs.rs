@@ -4,7 +4,8 @@ use super::Seeds;
 use super::examples::revoke;
 use super::fixtures::{CLUSTER, ballot, epoch_record, grown};
 use super::messages::{changed, oversized, without_names};
-use annulet_protocol::bucket::{Bucket, Mode};
+use annulet_protocol::bucket::{Bucket, Durability, Mode};
+use annulet_protocol::bucket_settings::{BucketSettings, ConfigureBucket};
 use annulet_protocol::codec::encode;
 use annulet_protocol::features::{PURGE, REGIONS, SIZE_LIMIT};
 use annulet_protocol::ids::{ChangeId, NodeId};
@@ -58,6 +59,7 @@ pub(super) fn add(seeds: &mut Seeds) {
     add_questions(seeds);
     add_answers(seeds);
     add_buckets(seeds);
+    add_bucket_settings(seeds);
     add_limits(seeds);
     add_regions(seeds);
     add_members(seeds);
@@ -336,6 +338,37 @@ fn add_limits(seeds: &mut Seeds) {
     for (file, command) in [
         ("create_with_limit", BucketCommand::CreateWithLimit(create)),
         ("set_with_limit", BucketCommand::SetWithLimit(set)),
+    ] {
+        let request = BucketRequest {
+            cluster: CLUSTER,
+            change: ChangeId([0xab; 16]),
+            command,
+        };
+        seeds.add("bucket_request", file, encode(&request));
+    }
+}
+
+fn add_bucket_settings(seeds: &mut Seeds) {
+    let configure = ConfigureBucket {
+        name: "carts".into(),
+        number: Some(4),
+        settings: BucketSettings {
+            mode: Some(Mode::Siblings),
+            replicas: Some(3),
+            durability: Some(Durability::Async),
+            merge: Some(Merge::Union),
+            read_level: Some(Level::One),
+            write_level: Some(Level::All),
+            ttl_ms: Some(60_000),
+            grace_ms: Some(60_000),
+            max_bytes: Some(4096),
+            evict: Some(false),
+            regions: vec!["eu".into()],
+        },
+    };
+    for (file, command) in [
+        ("create_with", BucketCommand::CreateWith(configure.clone())),
+        ("set_with", BucketCommand::SetWith(configure)),
     ] {
         let request = BucketRequest {
             cluster: CLUSTER,

@@ -1,0 +1,169 @@
+//! The one type in which commands carry a bucket's settings.
+//!
+//! A new setting is a new field, and needs no new command. An older node would ignore the field, so
+//! [`BucketSettings::requirement`] must name a feature level for it.
+//!
+//! # Layout
+//! - `released`: conversions from and to the commands of releases up to 0.4.0
+
+mod released;
+
+use crate::bounded;
+use crate::bucket::{Bucket, Durability, Mode};
+use crate::features::{PURGE, REGIONS, SIZE_LIMIT};
+use crate::level::Level;
+use crate::limits::REGIONS_MAX;
+use crate::metadata::DeleteBucket;
+use crate::siblings::merges::Merge;
+use serde::{Deserialize, Serialize};
+
+/// Any of a bucket's settings. An omitted one gets its default in a new bucket, and keeps its value
+/// in an existing one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketSettings {
+    /// How concurrent writes are handled. It is fixed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<Mode>,
+    /// The replication factor in each region. It is fixed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<u8>,
+    /// When a write is acknowledged. It is fixed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub durability: Option<Durability>,
+    /// The built-in merge of a `siblings` bucket. It is fixed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub merge: Option<Merge>,
+    /// The default consistency level of reads.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_level: Option<Level>,
+    /// The default consistency level of writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub write_level: Option<Level>,
+    /// The default TTL, in milliseconds. 0 removes that of an existing bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl_ms: Option<u64>,
+    /// The grace period, in milliseconds. Turning eviction on without one shortens it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace_ms: Option<u64>,
+    /// The size limit, in bytes. 0 removes that of an existing bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_bytes: Option<u64>,
+    /// Whether the bucket evicts at its size limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evict: Option<bool>,
+    /// The home regions, or [`CURRENT`](crate::regions::CURRENT) or [`ALL`](crate::regions::ALL).
+    #[serde(
+        default,
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<REGIONS_MAX, _, _>"
+    )]
+    pub regions: Vec<String>,
+}
+
+/// A feature level that a setting needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Requirement {
+    /// The setting, as an error message names it.
+    pub setting: &'static str,
+    /// The lowest level that has it.
+    pub level: u32,
+}
+
+impl BucketSettings {
+    /// The highest feature level that one of the settings needs, unless the base level will do.
+    pub fn requirement(&self) -> Option<Requirement> {
+        let (setting, level) = if !self.regions.is_empty() {
+            ("a list of regions", REGIONS)
+        } else if self.has_size_limit() {
+            ("a size limit", SIZE_LIMIT)
+        } else if self.grace_ms.is_some() {
+            ("a grace period", PURGE)
+        } else {
+            return None;
+        };
+        Some(Requirement { setting, level })
+    }
+
+    /// Whether they set or remove the size limit, or say how it is enforced.
+    pub fn has_size_limit(&self) -> bool {
+        self.max_bytes.is_some() || self.evict.is_some()
+    }
+
+    /// The policy of a new bucket with these settings.
+    pub fn new_bucket(&self, number: u32, name: &str) -> Bucket {
+        let default = Bucket::new(number, name);
+        Bucket {
+            mode: self.mode.unwrap_or(default.mode),
+            replicas: self.replicas.unwrap_or(default.replicas),
+            durability: self.durability.unwrap_or(default.durability),
+            read_level: self.read_level.unwrap_or(default.read_level),
+            write_level: self.write_level.unwrap_or(default.write_level),
+            ttl_ms: self.ttl_ms,
+            merge: self.merge,
+            ..default
+        }
+    }
+
+    /// Checks that the fixed settings are either omitted or those of an existing bucket.
+    ///
+    /// # Errors
+    /// Names a setting that differs.
+    pub fn check_fixed(&self, bucket: &Bucket) -> Result<(), String> {
+        let setting = if self.mode.is_some_and(|mode| mode != bucket.mode) {
+            "mode"
+        } else if self.replicas.is_some_and(|count| count != bucket.replicas) {
+            "replication factor"
+        } else if self.durability.is_some_and(|one| one != bucket.durability) {
+            "durability"
+        } else if self.merge.is_some() && self.merge != bucket.merge {
+            "merge"
+        } else {
+            return Ok(());
+        };
+        Err(format!(
+            "the {setting} of bucket `{}` cannot be changed",
+            bucket.name
+        ))
+    }
+}
+
+/// Gives settings to a new or an existing bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfigureBucket {
+    /// The bucket's name.
+    pub name: String,
+    /// The number of an existing bucket, so that one that was recreated meanwhile is not affected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub number: Option<u32>,
+    /// The settings, which take effect together or not at all.
+    pub settings: BucketSettings,
+}
+
+/// What a [bucket command](crate::metadata::BucketCommand) of any release asks for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BucketAction {
+    /// Create a bucket.
+    Create(ConfigureBucket),
+    /// Change an existing one.
+    Set(ConfigureBucket),
+    /// Delete one.
+    Delete(DeleteBucket),
+}
+
+impl BucketAction {
+    /// The bucket's name.
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Create(configure) | Self::Set(configure) => &configure.name,
+            Self::Delete(delete) => &delete.name,
+        }
+    }
+
+    /// See [`BucketSettings::requirement`].
+    pub fn requirement(&self) -> Option<Requirement> {
+        match self {
+            Self::Create(configure) | Self::Set(configure) => configure.settings.requirement(),
+            Self::Delete(_) => None,
+        }
+    }
+}
