@@ -118,7 +118,7 @@ named! {
         Settling = "settling",
         /// Fewer than three neighbors, or only those of one zone, confirm that it is unreachable.
         Unconfirmed = "unconfirmed",
-        /// The rest of its region has fewer zones than replicas.
+        /// The rest of its region has fewer than three zones, and fewer than replicas.
         TooFewZones = "too_few_zones",
         /// The nodes that would take its data lack the disk space.
         NoSpace = "no_space",
@@ -147,7 +147,7 @@ impl Hold {
                  watch"
             }
             Self::Unconfirmed => "too few of its neighbors, or only those of one zone, confirm it",
-            Self::TooFewZones => "the rest of its region has fewer zones than replicas",
+            Self::TooFewZones => "the rest of its region has too few zones",
             Self::NoSpace => "the nodes that would take its data lack the disk space",
             Self::Other => "a newer version has a reason that this one does not know",
         }

@@ -44,7 +44,7 @@ use annulet_protocol::level::Level;
 use annulet_ring::placement::layout::Layout;
 use annulet_ring::placement::replicas::{Lists, Nodes, RegionReplicas, ReplicaSet};
 use annulet_ring::quorum::{Quorum, Side};
-use annulet_ring::rebalance::sources::Sources;
+use annulet_ring::rebalance::sources::{CopyRules, Sources};
 use state::{ACTS_MAX, NODES_MAX, State};
 use steps::Step;
 
@@ -232,6 +232,8 @@ pub enum Broken {
     ReservedEarly,
     /// In a local move, a new replica reads only a majority of its own region.
     LocalMajority,
+    /// A move closes without its silent replicas, although the others are no majority.
+    SilentMajority,
 }
 
 /// An epoch: the lists as sets of nodes, and which sets are quorums of them.
@@ -241,6 +243,8 @@ struct Epoch {
     next: Option<u8>,
     /// The nodes to copy from.
     sources: u8,
+    /// The next replicas that the move does not wait for.
+    skipped: u8,
     /// Whether a set of copied sources is enough, for a current replica and for a new one.
     enough_to_stay: Vec<bool>,
     enough_to_join: Vec<bool>,
@@ -263,6 +267,8 @@ pub struct Scenario {
     pushes: bool,
     /// The nodes of the second region.
     remote: u8,
+    /// The nodes that the controller takes for dead.
+    silent: u8,
     level: Level,
 }
 
@@ -296,7 +302,34 @@ impl Scenario {
             acts: acts.to_vec(),
             pushes: false,
             remote: set(&remote, usize::MAX),
+            silent: 0,
             level: Level::Quorum,
+        }
+    }
+
+    /// Makes the controller take these nodes for dead. They still take any step, because they may
+    /// return or only be cut off from it.
+    #[must_use]
+    pub fn with_silent(self, names: &str) -> Self {
+        let silent = names.bytes().fold(0, |set, name| set | 1 << (name - b'A'));
+        Self { silent, ..self }
+    }
+
+    /// The silent nodes that a move between these lists does not wait for.
+    fn skipped(&self, current: u8, next: u8, broken: Option<Broken>) -> u8 {
+        let local = |set: u8| -> Vec<usize> {
+            let nodes = 0..NODES_MAX;
+            nodes
+                .filter(|node| (set & !self.remote) >> node & 1 == 1)
+                .collect()
+        };
+        let is_silent = |node: usize| self.silent >> node & 1 == 1;
+        let rules = CopyRules::everywhere([u8::MAX]);
+        let skips = rules.can_close_without("", &local(current), &local(next), is_silent);
+        if skips || broken == Some(Broken::SilentMajority) {
+            next & self.silent
+        } else {
+            0
         }
     }
 
@@ -410,6 +443,7 @@ impl Epoch {
             current,
             next,
             sources,
+            skipped: next.map_or(0, |next| scenario.skipped(current, next, broken)),
             enough_to_stay: suffice(Sources::Region("local")),
             enough_to_join: suffice(match broken {
                 Some(Broken::LocalMajority) => Sources::Region("local"),
@@ -443,11 +477,18 @@ fn nodes(epochs: &[Epoch]) -> usize {
 
 /// Groups the nodes that are in the same lists in every epoch.
 fn alike(epochs: &[Epoch], remote: u8) -> Vec<Vec<usize>> {
-    let stands = |node: usize| -> Vec<[bool; 4]> {
+    let stands = |node: usize| -> Vec<[bool; 5]> {
         let stands = |set: u8| set >> node & 1 == 1;
         let of = |epoch: &Epoch| {
             let Epoch { current, next, .. } = *epoch;
-            [current, next.unwrap_or(0), epoch.sources, remote].map(stands)
+            [
+                current,
+                next.unwrap_or(0),
+                epoch.sources,
+                epoch.skipped,
+                remote,
+            ]
+            .map(stands)
         };
         epochs.iter().map(of).collect()
     };

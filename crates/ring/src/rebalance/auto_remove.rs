@@ -27,6 +27,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The fewest neighbors that must confirm a silence, and the fewest zones that they must span.
 const WITNESSES_MIN: usize = 3;
 const WITNESS_ZONES_MIN: usize = 2;
+/// So many zones are enough for any number of replicas: none then has a majority of a partition.
+const ZONES_NEEDED_MAX: usize = 3;
 
 /// The controller's state between surveys. A node that becomes the controller starts a new one.
 #[derive(Clone, Copy, Debug, Default)]
@@ -115,14 +117,13 @@ pub fn is_removable(view: &View, node: NodeId) -> bool {
 pub fn obstacle(view: &View) -> Option<String> {
     let summary = ClusterSummary::default();
     let zones = Zones::of(view, &summary);
-    let replicas = zones.replicas;
+    let needed = zones.needed().max(WITNESS_ZONES_MIN);
     zones.regions.iter().find_map(|(region, zones)| {
         let place = match *region {
             "" => String::from("the cluster"),
             region => format!("region `{region}`"),
         };
-        if zones.len() < replicas.max(WITNESS_ZONES_MIN) {
-            let needed = replicas.max(WITNESS_ZONES_MIN);
+        if zones.len() < needed {
             return Some(format!(
                 "{place} has fewer than {needed} zones, so its nodes are not removed"
             ));
@@ -203,6 +204,11 @@ impl<'a> Zones<'a> {
         zones
     }
 
+    /// The fewest zones that a region must keep.
+    fn needed(&self) -> usize {
+        self.replicas.min(ZONES_NEEDED_MAX)
+    }
+
     fn any_is_unreachable(&self) -> bool {
         let mut zones = self.regions.values().flat_map(BTreeMap::values);
         zones.any(|zone| zone.reachable == 0)
@@ -217,9 +223,9 @@ impl<'a> Zones<'a> {
     /// leaving already, and counts the member among those.
     fn reserve(&mut self, member: &'a Member) -> Result<(), Hold> {
         let region = self.regions.get(member.region.as_str());
-        let region = region.filter(|zones| zones.len() >= self.replicas);
+        let region = region.filter(|zones| zones.len() >= self.needed());
         let region = region.ok_or(Hold::TooFewZones)?;
-        // With no more zones than replicas, the data can only move within its zone.
+        // With no more zones than replicas, the data may have to stay within its zone.
         let takes_part = |zone: &str| region.len() > self.replicas || zone == member.zone;
         let sum = |total: fn(&Zone) -> u128| -> u128 {
             let zones = region.iter().filter(|(name, _)| takes_part(name));

@@ -114,8 +114,8 @@ pub struct Look {
     asked_ms: u64,
     /// The replicas of the planned moves that have been asked so far.
     replicas: BTreeSet<NodeId>,
-    /// See [`Findings::done`].
-    done: Vec<u32>,
+    /// The nodes' reports of what they have streamed.
+    reports: BTreeMap<NodeId, CopiesOver>,
     /// See [`Findings::handed`]. Until the replies arrive, it holds all candidates.
     handed: Vec<NodeId>,
 }
@@ -333,10 +333,11 @@ impl Controller {
             }
         };
         let lost = self.silent.iter().filter(long);
+        let lost: Vec<_> = lost.map(|(node, _)| *node).collect();
         Findings {
-            done: look.done.clone(),
+            done: copied(&look.view, &look.reports, &lost),
             handed: look.handed.clone(),
-            lost: lost.map(|(node, _)| *node).collect(),
+            lost,
             silent: self.unanswered(),
             filling: self.filling.keys().copied().collect(),
         }
@@ -367,7 +368,7 @@ impl Look {
             asked: joining.clone(),
             asked_ms: now_ms,
             replicas: BTreeSet::new(),
-            done: Vec::new(),
+            reports: BTreeMap::new(),
             handed: Vec::new(),
         };
         let rest = controller.rest.take();
@@ -487,7 +488,7 @@ impl Look {
                 controller.handing.insert(*node);
             }
         }
-        self.done = copied(&self.view, &said);
+        self.reports = said;
     }
 }
 
@@ -499,8 +500,9 @@ fn least_recently_asked(asked: impl Iterator<Item = (NodeId, u64)>) -> Vec<NodeI
     asked.map(|(node, _)| node).collect()
 }
 
-/// The joint partitions whose next replicas all report that they have finished streaming.
-pub fn copied(view: &View, said: &BTreeMap<NodeId, CopiesOver>) -> Vec<u32> {
+/// The joint partitions whose [awaited](reconcile::awaited) replicas all report that they have
+/// finished streaming.
+pub fn copied(view: &View, said: &BTreeMap<NodeId, CopiesOver>, lost: &[NodeId]) -> Vec<u32> {
     let of_this = said.iter().filter(|(_, said)| said.is_of(view));
     let places = |said: &CopiesOver| -> BTreeSet<(u32, u64)> {
         let over = said.over.iter();
@@ -510,7 +512,7 @@ pub fn copied(view: &View, said: &BTreeMap<NodeId, CopiesOver>) -> Vec<u32> {
     let is_done = |joint: &&Joint| {
         let place = (joint.partition, view.table.lists_epoch(joint.partition));
         let has = |node| over.get(&node).is_some_and(|over| over.contains(&place));
-        reconcile::awaited(view, joint).into_iter().all(has)
+        reconcile::awaited(view, joint, lost).into_iter().all(has)
     };
     let done = view.table.joint.iter().filter(is_done);
     done.map(|joint| joint.partition).collect()

@@ -234,17 +234,43 @@ fn close_moves(
     changes
 }
 
-/// The next replicas that must report that they have streamed a joint partition. A node whose loss
-/// was accepted is exempt: if two replicas of a list are lost, one stays in the next list.
-pub fn awaited(view: &View, joint: &Joint) -> Vec<NodeId> {
+/// The next replicas that must report that they have streamed a joint partition.
+///
+/// If two replicas of a list are dead, one stays in the next list. It is exempt if its loss was
+/// accepted. It is also exempt if it is leaving, is among the sorted `lost` nodes, and
+/// [the others suffice](CopyRules::rebuilds_without).
+pub fn awaited(view: &View, joint: &Joint, lost: &[NodeId]) -> Vec<NodeId> {
     let current = current_lists(view, joint.partition).into_iter().flatten();
     let current: BTreeSet<_> = current.collect();
     let is_local = is_local(view, joint);
+    let skipped = skipped(view, joint, lost);
     let next = view.table.regions.iter().zip(next_lists(view, joint));
     let next = next.filter(|(table, _)| !is_local || table.region == joint.region);
     next.flat_map(|(_, list)| list)
         .filter(|node| !(is_in(view, *node, MemberState::Lost) && current.contains(node)))
+        .filter(|node| !skipped.contains(node))
         .collect()
+}
+
+/// The dead nodes in a move's next list, if it can close without them.
+fn skipped(view: &View, joint: &Joint, lost: &[NodeId]) -> Vec<NodeId> {
+    let missing = Missing {
+        lost,
+        ..Missing::default()
+    };
+    let is_dead = |index: u32| node_status(view, missing, index as usize).is_lost();
+    let dead = joint.next.iter().filter(|index| is_dead(**index));
+    let dead = dead.filter_map(|index| view.members.get(*index as usize));
+    let mut dead: Vec<_> = dead.map(|member| member.id).collect();
+    if !dead.is_empty() {
+        let table = view.table.regions.iter().find(|t| t.region == joint.region);
+        let current = table.into_iter().flat_map(|t| t.list(joint.partition));
+        let current: Vec<_> = current.map(|index| index as u32).collect();
+        if !CopyRules::of(view).rebuilds_without(&joint.region, &current, &joint.next, is_dead) {
+            dead.clear();
+        }
+    }
+    dead
 }
 
 fn is_in(view: &View, node: NodeId, state: MemberState) -> bool {
@@ -275,7 +301,7 @@ pub fn waiting(view: &View, silent: &[NodeId]) -> Result<BTreeMap<NodeId, usize>
     let rules = CopyRules::of(view);
     for joint in view.table.joint.iter().cloned().chain(opened) {
         let mut needed = lacking(view, &joint, &rules, &silent);
-        needed.extend(awaited(view, &joint));
+        needed.extend(awaited(view, &joint, &[]));
         needed.retain(|node| silent.contains(node) && is_in(view, *node, MemberState::Active));
         for node in needed {
             *waiting.entry(node).or_default() += 1;

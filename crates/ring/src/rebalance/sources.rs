@@ -7,10 +7,13 @@
 //!
 //! A list that shrinks takes a holder away without a replacement, and a new region has no local
 //! source. In such a move, every next replica of every region reads a majority of each region.
+//!
+//! A move replaces one node, so if two replicas are dead, one of them stays in the next list. The
+//! move can [close without it](CopyRules::can_close_without) if the others are a majority.
 
 use crate::placement::layout::Layout;
 use crate::placement::replicas::{Nodes, current_lists};
-use crate::quorum::is_enough_to_copy;
+use crate::quorum::{is_enough_to_copy, majority};
 use annulet_protocol::features::REGIONS;
 use annulet_protocol::placement::Joint;
 use annulet_protocol::view::View;
@@ -88,6 +91,44 @@ impl<'a> CopyRules<'a> {
             Sources::EachRegion
         }
     }
+
+    /// Whether a move of a region's list can close although its absent nodes have not streamed.
+    ///
+    /// For each bucket, they must be replicas already, and the others must be a majority of both
+    /// lists. Every majority of the next list then includes a node that has streamed, and so has
+    /// every `quorum` write and Paxos promise.
+    pub fn can_close_without<T: Copy + PartialEq>(
+        &self,
+        region: &str,
+        current: &[T],
+        next: &[T],
+        is_absent: impl Fn(T) -> bool,
+    ) -> bool {
+        let has_majority = |list: &[T]| {
+            list.iter().filter(|node| !is_absent(**node)).count() >= majority(list.len())
+        };
+        self.layouts.iter().all(|layout| {
+            let [current, next] = [current, next].map(|list| layout.prefix(region, list));
+            let mut absent = next.iter().filter(|node| is_absent(**node)).peekable();
+            absent.peek().is_none()
+                || absent.all(|node| current.contains(node))
+                    && has_majority(current)
+                    && has_majority(next)
+        })
+    }
+
+    /// Whether a move removes a dead node, and need not wait for the dead nodes that stay. Other
+    /// moves wait, so that a rebuild goes first.
+    pub fn rebuilds_without<T: Copy + PartialEq>(
+        &self,
+        region: &str,
+        current: &[T],
+        next: &[T],
+        is_dead: impl Fn(T) -> bool,
+    ) -> bool {
+        let is_removed = |node: &T| is_dead(*node) && !next.contains(node);
+        current.iter().any(is_removed) && self.can_close_without(region, current, next, &is_dead)
+    }
 }
 
 /// Whether the move of a joint partition is local.
@@ -143,5 +184,30 @@ mod tests {
             assert!(!are_enough(sources, &["eu".into()], &[1, 2, 3, 4]));
         }
         assert!(are_enough(Sources::RegionAndAll("eu"), &["us".into()], &[]));
+    }
+
+    #[test]
+    fn rebuild_skips_a_dead_replica_only_if_every_bucket_keeps_a_majority() {
+        // Nodes 8 and 9 are dead.
+        let check = |replicas: &[u8], current: &[u8], next: &[u8]| {
+            let rules = CopyRules::everywhere(replicas.iter().copied());
+            rules.rebuilds_without("", current, next, |node| node >= 8)
+        };
+        assert!(check(&[5], &[1, 8, 2, 9, 3], &[1, 4, 2, 9, 3]));
+        assert!(check(&[3, 5], &[1, 8, 2, 9, 3], &[1, 4, 2, 9, 3]));
+        assert!(check(&[5], &[1, 8, 2, 9, 3], &[1, 2, 9, 3]));
+        assert!(
+            !check(&[3, 5], &[1, 8, 9, 2, 3], &[1, 4, 9, 2, 3]),
+            "a minority of three"
+        );
+        assert!(
+            !check(&[3, 5], &[1, 8, 2, 9, 3], &[1, 2, 9, 3]),
+            "9 gains a bucket"
+        );
+        assert!(!check(&[3], &[1, 8, 9], &[1, 4, 9]), "a minority of three");
+        assert!(
+            !check(&[5], &[1, 8, 2, 9, 3], &[4, 8, 2, 9, 3]),
+            "not a rebuild"
+        );
     }
 }

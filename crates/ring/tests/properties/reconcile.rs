@@ -127,7 +127,9 @@ impl Cluster {
             list.collect::<Vec<_>>()
         });
         let buckets = &self.view.buckets;
-        let mut awaited = reconcile::awaited(&self.view, joint).into_iter();
+        let mut lost = self.lost.clone();
+        lost.sort_unstable();
+        let mut awaited = reconcile::awaited(&self.view, joint, &lost).into_iter();
         awaited.all(|node| self.is_there(node))
             && lists.all(|list| {
                 buckets

@@ -205,7 +205,7 @@ impl Search<'_> {
             let closes = if self.breaks(Broken::ClosedEarly) {
                 is_majority(next, done | next & epoch.current)
             } else {
-                done == next
+                done | epoch.skipped == next
             };
             if !closes {
                 return;

@@ -158,7 +158,7 @@ impl World {
         let said = replicas.into_iter().map(|id| (id, self.copies_of(id)));
         let said: BTreeMap<_, _> = said.collect();
         if !self.options.fault.closes_early() {
-            return controller::copied(view, &said);
+            return controller::copied(view, &said, &[]);
         }
         let has_one = |joint: &&Joint| {
             let place = ListPlace {

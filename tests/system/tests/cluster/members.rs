@@ -509,3 +509,47 @@ async fn long_tier_scaling_from_one_to_nine_to_four_nodes_loses_no_data() {
     let ok = recorded.count(|outcome| matches!(outcome, Outcome::Ok(_)));
     assert!(ok > 500, "history too short: {ok} successful operations");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn long_tier_five_replicas_are_rebuilt_after_two_nodes_die_unless_a_smaller_bucket_blocks() {
+    let mut cluster = Cluster::start(7).await;
+    let admin = cluster.admin().await;
+    let smaller = admin.buckets().await.unwrap();
+    admin.set_list_length(5).await.unwrap();
+    until_lists_have(&admin, 5).await;
+    until_balanced(&admin, 7).await;
+    let names = ["five", "strong five"];
+    for (name, mode) in names.into_iter().zip([Mode::Lww, Mode::Strong]) {
+        let five = BucketOptions {
+            replicas: Some(5),
+            ..BucketOptions::new(mode)
+        };
+        admin.create_bucket(name, &five).await.unwrap();
+        put_all(&admin, name, "before").await;
+    }
+    for node in [5, 6] {
+        cluster.kill(node);
+    }
+    for node in [5, 6] {
+        let id = id_of(&admin, &cluster.address(node));
+        let is_leaving = async || admin.remove_member(id).await.is_ok();
+        until_within(MOVES, "the decommission starts", is_leaving).await;
+    }
+
+    let (_, status) = cluster.status(&[]);
+    assert!(status.contains("bucket default (replicas 3)"), "{status}");
+    assert!(!status.contains("(replicas 5)"), "{status}");
+    for bucket in smaller {
+        admin.delete_bucket(&bucket.name).await.unwrap();
+    }
+    let (_, status) = cluster.status(&[]);
+    assert!(!status.contains("BLOCKED"), "{status}");
+    until_balanced(&admin, 5).await;
+
+    // The rebuilt lists again survive two failures.
+    cluster.kill(3);
+    cluster.kill(4);
+    for name in names {
+        expect_all(&admin, name, "before").await;
+    }
+}

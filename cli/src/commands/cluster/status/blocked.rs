@@ -20,7 +20,7 @@ pub(super) struct HeldUp {
     to_stay: Vec<NodeId>,
     /// The buckets that have too few replicas without both groups.
     buckets: Vec<BucketLoss>,
-    /// The number of partitions with several replicas in `to_go`.
+    /// The number of partitions in which several replicas in `to_go` wait for each other.
     shared: usize,
     /// Only other regions lack replicas, so accepting the loss of `to_go` would not help.
     is_remote: bool,
@@ -155,20 +155,53 @@ fn local_moves<'a>(view: &'a View, to_go: &[NodeId]) -> Option<BTreeMap<&'a str,
     is_local.then_some(by_region)
 }
 
-/// The number of partitions with several replicas on these nodes, across all regions.
+/// The number of partitions in which several replicas on these nodes wait for each other.
 fn shared(view: &View, members: &[NodeId]) -> usize {
+    let rules = CopyRules::of(view);
     let is_one: Vec<_> = view
         .members
         .iter()
         .map(|m| members.contains(&m.id))
         .collect();
-    let owned = |partition: &u32| {
+    let is_dead = |at: usize| is_one.get(at) == Some(&true);
+    let is_blocked = |partition: &u32| {
         let lists = view.table.regions.iter();
-        let replicas = lists.flat_map(|table| table.list(*partition));
-        replicas.filter(|at| is_one.get(*at) == Some(&true)).count()
+        let lists = lists.map(|table| (&table.region, Vec::from_iter(table.list(*partition))));
+        let mut affected = lists.filter(|(_, list)| list.iter().copied().any(is_dead));
+        match (affected.next(), affected.next()) {
+            (None, _) => false,
+            (Some((region, list)), None) => {
+                list.iter().filter(|at| is_dead(**at)).count() > 1
+                    && !can_rebuild(view, &rules, region, list, is_dead)
+            }
+            (Some(_), Some(_)) => true,
+        }
     };
-    let partitions = 0..view.table.partitions;
-    partitions.filter(|partition| owned(partition) > 1).count()
+    (0..view.table.partitions).filter(is_blocked).count()
+}
+
+/// Whether the dead nodes of a list can leave it one after the other. They are replaced while the
+/// region has spare nodes, and then removed.
+fn can_rebuild(
+    view: &View,
+    rules: &CopyRules<'_>,
+    region: &str,
+    mut list: Vec<usize>,
+    is_dead: impl Fn(usize) -> bool,
+) -> bool {
+    let members = view.members.iter().enumerate();
+    let staying = members.filter(|(_, m)| m.state == MemberState::Active && m.region == region);
+    let mut staying = staying.map(|(at, _)| at);
+    while let Some(position) = list.iter().position(|at| is_dead(*at)) {
+        let mut next = list.clone();
+        let spare = staying.find(|at| !list.contains(at));
+        next.splice(position..=position, spare);
+        if !rules.can_close_without(region, &list, &next, &is_dead) {
+            return false;
+        }
+        list = next;
+    }
+    true
 }
 
 #[cfg(test)]

@@ -82,7 +82,7 @@ impl NodeStatus {
     }
 
     /// Whether moves must not wait for it.
-    fn is_lost(self) -> bool {
+    pub(crate) fn is_lost(self) -> bool {
         matches!(self, Self::Lost | Self::LossAccepted)
     }
 }
@@ -308,11 +308,8 @@ impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
         let lists = lists.map(|lists| (lists.region.as_str(), lists.list(one.partition)));
         let lists: Vec<_> = lists.collect();
         let own = lists.iter().find(|(region, _)| *region == one.region);
-        let sources = self.rules.sources(
-            &one.region,
-            own.map_or(0, |(_, list)| list.len()),
-            one.next.len(),
-        );
+        let own = own.map_or(&[][..], |(_, list)| *list);
+        let sources = self.rules.sources(&one.region, own.len(), one.next.len());
         let others = lists.iter().filter(|(region, _)| *region != one.region);
         let mut others = others.flat_map(|(_, list)| *list);
         let is_down = |replica: &u32| (self.status)(*replica) == NodeStatus::Down;
@@ -324,13 +321,18 @@ impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
             layouts.all(|layout| sources.are_enough(*layout, &lists, has, is_loss_accepted))
         };
         let copies = can_copy(NodeStatus::answers);
+        let is_dead = |replica| (self.status)(replica).is_lost();
+        let skips_lost = || {
+            self.rules
+                .rebuilds_without(&one.region, own, &one.next, is_dead)
+        };
         if sources == Sources::EachRegion
             && others.any(|replica| is_down(replica) || is_lost(replica))
             || one.next.iter().any(is_down)
             || !copies && can_copy(|status| !status.is_lost())
         {
             Prospect::Waits
-        } else if !copies || one.next.iter().any(is_lost) {
+        } else if !copies || one.next.iter().any(is_lost) && !skips_lost() {
             Prospect::HeldUp
         } else {
             Prospect::Open

@@ -227,6 +227,18 @@ fn the_rest_needs_as_many_zones_as_replicas() {
 }
 
 #[test]
+fn three_zones_are_enough_for_five_replicas() {
+    let with_five = |zones| {
+        let mut cluster = Cluster::new(12, zones);
+        cluster.view.table.list_length = 5;
+        cluster
+    };
+    assert_eq!(obstacle(&with_five(3).view), None);
+    check(&with_five(3).wait(&[1, 2]), &[1, 2], &[]);
+    check(&with_five(2).wait(&[1]), &[], &[(1, Hold::TooFewZones)]);
+}
+
+#[test]
 fn the_rest_needs_the_space_for_all_nodes_that_leave() {
     // With three zones, the two other nodes of the zone take the data.
     let mut cluster = Cluster::new(12, 3);

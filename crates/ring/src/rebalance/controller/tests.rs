@@ -182,7 +182,7 @@ fn move_finishes_when_every_future_replica_confirms_it() {
         record.is_some_and(|record| record.lists.contains(&ListChange::Closed(place)))
     };
     assert!(is_closed(None));
-    let replicas = reconcile::awaited(&view, joint);
+    let replicas = reconcile::awaited(&view, joint, &[]);
     assert_eq!(replicas.len(), 3);
     for replica in replicas {
         assert!(
@@ -368,7 +368,7 @@ fn down_nodes_are_retried_with_backoff_in_bounded_batches() {
 #[test]
 fn every_pass_polls_the_replicas_except_those_in_backoff() {
     let view = moving();
-    let replicas = reconcile::awaited(&view, &view.table.joint[0]);
+    let replicas = reconcile::awaited(&view, &view.table.joint[0], &[]);
     let (down, others) = replicas.split_first().unwrap();
     let mut controller = Controller::default();
     controller.record(&[*down], &[], 0);
