@@ -30,7 +30,7 @@
 //!
 //! # Layout
 //! - `accept`: connections; `handshake`: TLS; `slots`: the connection limit and eviction
-//! - `tasks`: the requests of a connection; `coalesce`: its writes; `unread`: stalled replies
+//! - `tasks`: the requests of a connection; `unread`: stalled replies
 //! - `frames`: connections that were upgraded from HTTP/1.1
 //! - `repoll`: keeps a connection on its thread; `body`: request bodies
 //! - `ops`: data requests; `metadata`: the metadata log; `status`: this node's status
@@ -41,7 +41,6 @@
 
 pub(crate) mod accept;
 mod body;
-mod coalesce;
 mod frames;
 mod handshake;
 pub(crate) mod key_queue;

@@ -2,7 +2,6 @@
 //! the node stops.
 
 use super::body::{Arriving, Source};
-use super::coalesce::Coalescing;
 use super::slots::{Closing, Requests, Slot, Slots, UnderWay};
 use super::tasks::{Begun, Tasks};
 use super::unread::{Unread, Waiting};
@@ -179,7 +178,7 @@ fn serve_requests(
         state.limits.streams.min(ANONYMOUS_STREAMS)
     };
     let mut tasks = Tasks::default();
-    let io = TokioIo::new(Coalescing::new(stream));
+    let io = TokioIo::new(stream);
     let mut settings = http2_settings(streams, tasks.begun());
     if is_known || state.open_data {
         settings.max_pending_accept_reset_streams(CANCELLED_MAX);

@@ -1,9 +1,8 @@
 //! Runs the requests of an HTTP/2 connection on the connection's own task.
 //!
-//! With a task per request, each reply would wake the connection and cost a system call and a TLS
-//! record. Here all ready requests run first, and the connection then writes their replies
-//! together. No task outlives the connection. A client that needs more than one core of a node
-//! opens another connection.
+//! With a task per request, each part of a body and each reply would wake another task. Here all
+//! ready requests run first, and the connection then writes their replies. No task outlives the
+//! connection. A client that needs more than one core of a node opens another connection.
 
 use super::repoll::repolling;
 use futures_util::StreamExt;
