@@ -144,7 +144,8 @@ pub enum Stall {
 pub struct Usage {
     /// Memtables.
     pub memtables: u64,
-    /// The data in the memtables, without their fixed overhead.
+    /// The part of the memtables that holds records, values and hints. It grows in blocks of up to
+    /// 1 MiB.
     pub unflushed: u64,
     /// SST files.
     pub tables: u64,

@@ -189,12 +189,16 @@ fn synced_writes_survive_reopening() {
 }
 
 #[test]
-fn unflushed_bytes_follow_the_data_and_omit_the_memtable_filter() {
+fn unflushed_bytes_follow_the_data_and_omit_notes_and_the_filter() {
     let directory = tempfile::tempdir().unwrap();
     let store = open(directory.path());
-    let empty = store.usage();
-    assert!(empty.memtables > 100_000, "{empty:?}");
-    assert!(empty.unflushed < 20_000, "{empty:?}");
+    let note = put(Family::Notes, "a", noise().slice(..10_000));
+    store
+        .write(vec![note, put(Family::Records, "a", "1")])
+        .unwrap();
+    let small = store.usage();
+    assert!(small.memtables > 300_000, "{small:?}");
+    assert!(small.unflushed < 20_000, "{small:?}");
     let value = put(Family::Values, "a", noise().slice(..100_000));
     store.write(vec![value]).unwrap();
     assert!(store.usage().unflushed > 100_000);

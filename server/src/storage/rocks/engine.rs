@@ -104,10 +104,11 @@ impl Engine for RocksStore {
     }
 
     fn usage(&self) -> Usage {
-        let memtables = self.sum(CUR_SIZE_ALL_MEM_TABLES);
+        let memory = |family| self.number(family, CUR_SIZE_ALL_MEM_TABLES);
+        let records = memory(Family::Records).saturating_sub(self.memtable_filter_bytes);
         Usage {
-            memtables,
-            unflushed: memtables.saturating_sub(self.memtable_filter_bytes),
+            memtables: self.sum(CUR_SIZE_ALL_MEM_TABLES),
+            unflushed: records + memory(Family::Values) + memory(Family::Hints),
             tables: self.sum(LIVE_SST_FILES_SIZE),
             blobs: WITH_BLOBS
                 .map(|family| self.number(family, LIVE_BLOB_FILE_SIZE))

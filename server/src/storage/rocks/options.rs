@@ -156,7 +156,7 @@ fn records_memtable_bytes(sizes: Sizes) -> usize {
     sizes.write_buffer / 4 * 3
 }
 
-/// The memory that the records' memtable takes for its filter, even while it is empty.
+/// The memory that the records' memtable takes for its filter, however few records it holds.
 pub(super) fn memtable_filter_bytes(sizes: Sizes) -> u64 {
     (records_memtable_bytes(sizes) as f64 * MEMTABLE_FILTER_SHARE) as u64
 }
