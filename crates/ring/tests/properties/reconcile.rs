@@ -501,9 +501,9 @@ fn lost_node_in_one_region_does_not_block_moves_in_another() {
     cluster.check_settled();
 }
 
-/// Loses one node and, while it is being replaced, another replica of the same partitions. Each
-/// decommission blocks the other until the loss of the first node is accepted.
-fn lose_two(regions: &[u8], length: u8) {
+/// Loses one node and, while it is being replaced, another replica of the same partitions.
+/// Returns the cluster and the first node.
+fn lose_two(regions: &[u8], length: u8) -> (Cluster, Member) {
     let mut cluster = Cluster::bootstrapped();
     cluster.ask(&OperatorCommand::Length(length));
     cluster.view.buckets[0].replicas = length;
@@ -521,26 +521,32 @@ fn lose_two(regions: &[u8], length: u8) {
     cluster.converge(1).unwrap();
     cluster.lost.push(second.id);
     cluster.change(vec![set(second, MemberState::Leaving)]);
+    (cluster, first.clone())
+}
+
+#[test]
+fn accepting_one_of_two_losses_in_two_regions_unblocks_the_moves() {
+    let (mut cluster, first) = lose_two(&[0, 0, 0, 1, 1, 1, 1], 3);
     let rounds = cluster.converge(200).unwrap();
     assert_eq!(rounds, 200, "moves should block until a loss is accepted");
-    cluster.change(vec![set(first, MemberState::Lost)]);
+    cluster.change(vec![set(&first, MemberState::Lost)]);
     let rounds = cluster.converge(1_000).unwrap();
     assert!(
         rounds < 1_000,
         "accepting one loss did not unblock the moves"
     );
     cluster.check_settled();
-    assert_eq!(cluster.view.members.len(), regions.len() - 1);
+    assert_eq!(cluster.view.members.len(), 6);
 }
 
 #[test]
-fn accepting_one_of_two_losses_in_two_regions_unblocks_the_moves() {
-    lose_two(&[0, 0, 0, 1, 1, 1, 1], 3);
-}
-
-#[test]
-fn accepting_one_of_two_losses_in_a_list_of_five_unblocks_the_moves() {
-    lose_two(&[0; 7], 5);
+fn two_losses_in_a_list_of_five_are_rebuilt_with_or_without_spare_nodes() {
+    for joined in 4..=7 {
+        let (mut cluster, _) = lose_two(&vec![0; joined], 5);
+        assert!(cluster.converge(200).unwrap() < 200, "{joined} joined");
+        cluster.check_settled();
+        assert_eq!(cluster.view.members.len(), joined - 1);
+    }
 }
 
 #[test]
