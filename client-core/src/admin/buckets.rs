@@ -292,7 +292,7 @@ impl Client {
     /// and [home regions](Client::set_bucket_regions) cannot move data. Turning eviction on
     /// shortens a longer grace period to five minutes, unless `grace` is set too.
     ///
-    /// While the cluster has nodes older than 0.5, a change of `regions` takes a request of its own.
+    /// While the cluster has nodes older than 0.5, a change of `regions` is a separate request.
     /// The whole change is validated first, but an outage can then leave only the regions changed.
     ///
     /// ```
