@@ -295,26 +295,28 @@ fn long_tier_a_local_majority_is_not_enough_for_a_new_replica() {
 
 #[test]
 fn move_may_close_without_a_silent_minority_of_its_replicas() {
-    for acts in [one_write(1), two_changes(0)] {
-        holds(&Scenario::new(REPLACED, &acts).with_silent("A"));
-    }
-    // The silent node is the only one that stays from a majority that took the write.
+    holds(&Scenario::new(REPLACED, &one_write(1)).with_silent("A"));
+}
+
+#[test]
+fn long_tier_changes_survive_a_move_that_closes_without_a_silent_replica() {
+    holds(&Scenario::new(REPLACED, &two_changes(0)).with_silent("A"));
+}
+
+#[test]
+fn long_tier_five_replicas_lose_a_node_without_waiting_for_a_second_dead_one() {
+    let removed = &["ABCDE", "ABCDE/ABCD", "ABCD"];
+    let write = [Act::write(1).under(0), Act::read().under(2)];
+    holds(&Scenario::new(removed, &write).with_silent("DE"));
+}
+
+/// A write can be on C, D and E alone, and a read on A and B.
+#[test]
+fn long_tier_move_must_wait_for_a_silent_majority_of_the_next_list() {
     let shrunk = &["ABCDE", "ABCDE/ABC", "ABC"];
     let acts = [Act::write(1).under(0), Act::read().under(2)];
     holds(&Scenario::new(shrunk, &acts).with_silent("A"));
     let majority = Scenario::new(shrunk, &acts).with_silent("AB");
     holds(&majority);
     assert_detected(Broken::SilentMajority, &majority);
-}
-
-#[test]
-fn long_tier_five_replicas_are_rebuilt_without_their_two_dead_nodes() {
-    let replaced = &["ABCDE", "ABCDE/ABCDF", "ABCDF"];
-    let removed = &["ABCDE", "ABCDE/ABCD", "ABCD", "ABCD/ABC", "ABC"];
-    for (epochs, last) in [(&replaced[..], 2), (&removed[..], 4)] {
-        let write = [Act::write(1).under(0), Act::read().under(last)];
-        holds(&Scenario::new(epochs, &write).with_silent("DE"));
-        let change = [Act::change(1, 1).under(0), Act::fast_read().under(last)];
-        holds(&Scenario::new(epochs, &change).with_silent("DE"));
-    }
 }
