@@ -4641,7 +4641,7 @@ private let initializationResult: InitializationResult = {
     if bindings_contract_version != scaffolding_contract_version {
         return InitializationResult.contractVersionMismatch
     }
-    if (uniffi_annulet_swift_checksum_func_connect() != 11594) {
+    if (uniffi_annulet_swift_checksum_func_connect() != 60875) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_func_counter_add() != 6892) {
@@ -4656,70 +4656,70 @@ private let initializationResult: InitializationResult = {
     if (uniffi_annulet_swift_checksum_func_set_of() != 3431) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_begin_merge() != 37958) {
+    if (uniffi_annulet_swift_checksum_method_bucket_begin_merge() != 52123) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_begin_update() != 721) {
+    if (uniffi_annulet_swift_checksum_method_bucket_begin_update() != 48354) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_bucket_cached() != 65164) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_clear() != 23550) {
+    if (uniffi_annulet_swift_checksum_method_bucket_clear() != 62458) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_delete() != 21199) {
+    if (uniffi_annulet_swift_checksum_method_bucket_delete() != 30084) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_delete_if_version() != 64518) {
+    if (uniffi_annulet_swift_checksum_method_bucket_delete_if_version() != 37243) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_delete_prefix() != 4904) {
+    if (uniffi_annulet_swift_checksum_method_bucket_delete_prefix() != 10896) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_exists() != 27724) {
+    if (uniffi_annulet_swift_checksum_method_bucket_exists() != 54034) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_get() != 30414) {
+    if (uniffi_annulet_swift_checksum_method_bucket_get() != 17029) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_hit() != 32281) {
+    if (uniffi_annulet_swift_checksum_method_bucket_hit() != 36342) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_increment() != 10107) {
+    if (uniffi_annulet_swift_checksum_method_bucket_increment() != 2412) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_bucket_lock() != 64591) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_multi_delete() != 31989) {
+    if (uniffi_annulet_swift_checksum_method_bucket_multi_delete() != 16348) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_multi_get() != 48718) {
+    if (uniffi_annulet_swift_checksum_method_bucket_multi_get() != 30284) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_multi_put() != 34051) {
+    if (uniffi_annulet_swift_checksum_method_bucket_multi_put() != 36176) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_put() != 7539) {
+    if (uniffi_annulet_swift_checksum_method_bucket_put() != 38621) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_put_if_absent() != 40547) {
+    if (uniffi_annulet_swift_checksum_method_bucket_put_if_absent() != 60685) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_put_if_version() != 3934) {
+    if (uniffi_annulet_swift_checksum_method_bucket_put_if_version() != 61017) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_remove() != 1944) {
+    if (uniffi_annulet_swift_checksum_method_bucket_remove() != 13811) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_bucket_resolve() != 40263) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_scan() != 49341) {
+    if (uniffi_annulet_swift_checksum_method_bucket_scan() != 64894) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_touch() != 6312) {
+    if (uniffi_annulet_swift_checksum_method_bucket_touch() != 50877) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_bucket_watch() != 40187) {
@@ -4731,7 +4731,7 @@ private let initializationResult: InitializationResult = {
     if (uniffi_annulet_swift_checksum_method_client_buckets() != 9089) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_client_create_bucket() != 33925) {
+    if (uniffi_annulet_swift_checksum_method_client_create_bucket() != 45608) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_client_default_bucket() != 15080) {
@@ -4746,7 +4746,7 @@ private let initializationResult: InitializationResult = {
     if (uniffi_annulet_swift_checksum_method_client_session_from() != 49123) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_client_set_bucket() != 12090) {
+    if (uniffi_annulet_swift_checksum_method_client_set_bucket() != 16448) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_client_shutdown() != 21208) {
