@@ -233,7 +233,7 @@ pub(super) fn to_json(view: &View, plan: &RebalancePlan) -> Value {
 /// The cause as a JSON value. Scripts may compare these strings, so they must not change.
 fn why_idle(cause: UnusableCause) -> &'static str {
     match cause {
-        UnusableCause::InEveryList => "it is an owner of every partition already",
+        UnusableCause::InEveryList => "it is a replica of every partition already",
         UnusableCause::ZoneInEveryList => {
             "its zone has a copy of every partition already, and copies are kept in different zones"
         }

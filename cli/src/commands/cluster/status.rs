@@ -18,7 +18,7 @@ use annulet::admin::{Member, MemberState, MemberStatus, MoveProgress, NodeId, Pr
 use annulet::{BucketPolicy, Client};
 use annulet_protocol::features::SURVEY;
 use annulet_protocol::regions::includes;
-use blocked::HeldUp;
+use blocked::Blocked;
 use clap::Args;
 use indicatif::BinaryBytes;
 use serde_json::{Value, json};
@@ -132,10 +132,10 @@ async fn show_all(client: &Client, json: bool) -> Result<Condition, Failure> {
     let silent = members.iter().filter(|member| member.state == "down");
     let silent: Vec<_> = silent.map(|member| member.id).collect();
     let unavailable = Unavailable::of(&view, &silent);
-    let held_up = HeldUp::of(client, &view, &silent).await?;
+    let blocked = Blocked::of(client, &view, &silent).await?;
     let is_unwell = |node: &MemberStatus| node.state != UP || !problems::of_node(node).is_empty();
     let condition = Condition {
-        has_outage: !unavailable.is_empty() || held_up.is_some(),
+        has_outage: !unavailable.is_empty() || blocked.is_some(),
         is_degraded: members.iter().any(is_unwell)
             || !problems::warnings(&view, &members, &repairs, &progress).is_empty(),
     };
@@ -143,7 +143,7 @@ async fn show_all(client: &Client, json: bool) -> Result<Condition, Failure> {
     if json {
         let mut json = to_json(&view, &members, &repairs, &progress, &lacking);
         json["unavailable"] = unavailable.to_json(&view);
-        json["held_up"] = json!(held_up.as_ref().map(HeldUp::to_json));
+        json["held_up"] = json!(blocked.as_ref().map(Blocked::to_json));
         json["purge_delays"] = repair::delays_json(&view, &repairs);
         json["features"] = features::to_json(&features);
         json["auto_remove"] = auto_remove::to_json(&view, &holds);
@@ -160,7 +160,7 @@ async fn show_all(client: &Client, json: bool) -> Result<Condition, Failure> {
     notes.extend(super::plan::unused_now(&view));
     text(&view, &members, &notes, &progress, &lacking)?;
     unavailable.show(&view)?;
-    held_up.iter().try_for_each(|held_up| held_up.show(&view))?;
+    blocked.iter().try_for_each(|one| one.show(&view))?;
     Ok(condition)
 }
 

@@ -303,7 +303,7 @@ impl Controller {
             }
         }
         let fills_up = |answer: &MetadataAnswer| match answer {
-            MetadataAnswer::Copied(said) => said.fills_up,
+            MetadataAnswer::Copied(report) => report.fills_up,
             _ => false,
         };
         let filling = answers.iter().filter(|(_, answer)| fills_up(answer));
@@ -470,25 +470,25 @@ impl Look {
     }
 
     fn take_copies(&mut self, controller: &mut Controller, answers: Vec<(NodeId, MetadataAnswer)>) {
-        let said = answers
+        let reports = answers
             .into_iter()
             .filter_map(|(node, answer)| match answer {
-                MetadataAnswer::Copied(said) => Some((node, said)),
+                MetadataAnswer::Copied(report) => Some((node, report)),
                 _ => None,
             });
-        let said: BTreeMap<_, _> = said.collect();
+        let reports: BTreeMap<_, _> = reports.collect();
         let epoch = self.view.ordinal();
         let emptied = std::mem::take(&mut self.handed);
-        for (node, said) in &said {
+        for (node, report) in &reports {
             let member = self.view.member(*node);
-            if emptied.contains(node) && said.has_handed_over(epoch) {
+            if emptied.contains(node) && report.has_handed_over(epoch) {
                 self.handed.push(*node);
                 controller.handing.remove(node);
             } else if member.is_some_and(|member| member.state.is_to_go()) {
                 controller.handing.insert(*node);
             }
         }
-        self.reports = said;
+        self.reports = reports;
     }
 }
 
@@ -502,13 +502,15 @@ fn least_recently_asked(asked: impl Iterator<Item = (NodeId, u64)>) -> Vec<NodeI
 
 /// The joint partitions whose [awaited](reconcile::awaited) replicas all report that they have
 /// finished streaming.
-pub fn copied(view: &View, said: &BTreeMap<NodeId, CopiesOver>, lost: &[NodeId]) -> Vec<u32> {
-    let of_this = said.iter().filter(|(_, said)| said.is_of(view));
-    let places = |said: &CopiesOver| -> BTreeSet<(u32, u64)> {
-        let over = said.over.iter();
+pub fn copied(view: &View, reports: &BTreeMap<NodeId, CopiesOver>, lost: &[NodeId]) -> Vec<u32> {
+    let of_this = reports.iter().filter(|(_, report)| report.is_of(view));
+    let places = |report: &CopiesOver| -> BTreeSet<(u32, u64)> {
+        let over = report.over.iter();
         over.map(|place| (place.partition, place.since)).collect()
     };
-    let over: BTreeMap<_, _> = of_this.map(|(node, said)| (*node, places(said))).collect();
+    let over: BTreeMap<_, _> = of_this
+        .map(|(node, report)| (*node, places(report)))
+        .collect();
     let is_done = |joint: &&Joint| {
         let place = (joint.partition, view.table.lists_epoch(joint.partition));
         let has = |node| over.get(&node).is_some_and(|over| over.contains(&place));

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// A blocked decommission.
-pub(super) struct HeldUp {
+pub(super) struct Blocked {
     /// The leaving nodes that are unreachable; another node may have taken over the address. Nodes
     /// marked as lost are excluded, because no move waits for them.
     to_go: Vec<NodeId>,
@@ -26,7 +26,7 @@ pub(super) struct HeldUp {
     is_remote: bool,
 }
 
-impl HeldUp {
+impl Blocked {
     /// Returns `None` if no decommission is blocked while the `silent` nodes are unreachable.
     pub(super) async fn of(
         client: &Client,
@@ -56,25 +56,25 @@ impl HeldUp {
             groups = by_region.into_values().collect();
         }
         let shared = groups.iter().map(|group| shared(view, group)).max();
-        let mut held_up = Self {
+        let mut blocked = Self {
             shared: shared.unwrap_or(0),
             buckets: Vec::new(),
             to_go,
             to_stay,
             is_remote: false,
         };
-        let waits_for = held_up.waits_for();
+        let waits_for = blocked.waits_for();
         if !waits_for.is_empty() {
-            held_up.buckets = client.plan_loss(&waits_for).await?;
+            blocked.buckets = client.plan_loss(&waits_for).await?;
         }
-        let regions: Vec<_> = held_up.to_go.iter().map(|id| region(view, *id)).collect();
+        let regions: Vec<_> = blocked.to_go.iter().map(|id| region(view, *id)).collect();
         let mut local = waits_for.clone();
         local.retain(|id| regions.contains(&region(view, *id)));
-        if !local.is_empty() && local.len() < waits_for.len() && held_up.shared == 0 {
-            held_up.is_remote = client.plan_loss(&local).await?.is_empty();
+        if !local.is_empty() && local.len() < waits_for.len() && blocked.shared == 0 {
+            blocked.is_remote = client.plan_loss(&local).await?.is_empty();
         }
-        let waits = !held_up.buckets.is_empty() || held_up.shared > 0;
-        Ok(waits.then_some(held_up))
+        let waits = !blocked.buckets.is_empty() || blocked.shared > 0;
+        Ok(waits.then_some(blocked))
     }
 
     fn waits_for(&self) -> Vec<NodeId> {
@@ -239,7 +239,7 @@ mod tests {
     #[test]
     fn accept_loss_advice_lists_only_departing_nodes() {
         let [lost, also_lost, restarts, _] = MEMBERS;
-        let mut held_up = HeldUp {
+        let mut blocked = Blocked {
             to_go: vec![lost, also_lost],
             to_stay: vec![restarts],
             buckets: Vec::new(),
@@ -247,13 +247,13 @@ mod tests {
             is_remote: false,
         };
         let command = format!("`annulet cluster recover --accept-loss {lost},{also_lost}`");
-        let said = held_up.lines(4).join("\n");
+        let said = blocked.lines(4).join("\n");
         assert!(said.starts_with("BLOCKED: in 3 of 4 partitions"), "{said}");
         assert!(said.contains(&command), "{said}");
         let start = format!("Restart these nodes, which are not being decommissioned: {restarts}");
         assert!(said.contains(&start), "{said}");
-        held_up.to_go.clear();
-        let said = held_up.lines(4).join("\n");
+        blocked.to_go.clear();
+        let said = blocked.lines(4).join("\n");
         assert!(!said.contains("--accept-loss"), "{said}");
     }
 }

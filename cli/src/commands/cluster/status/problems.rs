@@ -1,6 +1,6 @@
 //! The problems that the status prints, as lines for the dashboard.
 
-use super::blocked::HeldUp;
+use super::blocked::Blocked;
 use super::unavailable::Unavailable;
 use super::{Lacking, corrupt, health, repair, under_replicated, unreadable, waits_for};
 use crate::failure::Failure;
@@ -18,8 +18,8 @@ pub(crate) async fn outages(
     let down = members.iter().filter(|member| member.state == "down");
     let down: Vec<_> = down.map(|member| member.id).collect();
     let mut lines = Unavailable::of(view, &down).lines(view);
-    let held_up = HeldUp::of(client, view, &down).await?;
-    lines.extend(held_up.map(|held_up| held_up.lines(view.table.partitions).join("\n")));
+    let blocked = Blocked::of(client, view, &down).await?;
+    lines.extend(blocked.map(|one| one.lines(view.table.partitions).join("\n")));
     Ok(lines)
 }
 

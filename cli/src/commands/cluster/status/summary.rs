@@ -1,6 +1,6 @@
 //! The status of a large cluster: totals by zone and the nodes with problems, from one request.
 
-use super::blocked::HeldUp;
+use super::blocked::Blocked;
 use super::unavailable::Unavailable;
 use super::{
     Condition, Lacking, addresses, auto_remove, counted, heading, named, regions, repair,
@@ -38,9 +38,9 @@ pub(super) async fn show(client: &Client, json: bool) -> Result<Condition, Failu
     summary.unreachable.retain(|id| view.member(*id).is_some());
     let progress = Progress::of(&view, &[]);
     let unavailable = Unavailable::of(&view, &summary.unreachable);
-    let held_up = HeldUp::of(client, &view, &summary.unreachable).await?;
+    let blocked = Blocked::of(client, &view, &summary.unreachable).await?;
     let condition = Condition {
-        has_outage: !unavailable.is_empty() || held_up.is_some(),
+        has_outage: !unavailable.is_empty() || blocked.is_some(),
         is_degraded: !summary.unreachable.is_empty()
             || !summary.problems.is_empty()
             || !under_replicated(&view).is_empty(),
@@ -48,7 +48,7 @@ pub(super) async fn show(client: &Client, json: bool) -> Result<Condition, Failu
     if json {
         let mut json = to_json(&view, &summary, &progress);
         json["unavailable"] = unavailable.to_json(&view);
-        json["held_up"] = json!(held_up.as_ref().map(HeldUp::to_json));
+        json["held_up"] = json!(blocked.as_ref().map(Blocked::to_json));
         regions::add_json(&mut json, &view, &summary);
         return output::json(&json).map(|()| condition);
     }
@@ -60,7 +60,7 @@ pub(super) async fn show(client: &Client, json: bool) -> Result<Condition, Failu
     let lines = lines(&view, &summary, &progress);
     lines.iter().try_for_each(|line| output::line(line))?;
     unavailable.show(&view)?;
-    held_up.iter().try_for_each(|held_up| held_up.show(&view))?;
+    blocked.iter().try_for_each(|one| one.show(&view))?;
     Ok(condition)
 }
 

@@ -136,7 +136,7 @@ enum Prospect {
     /// As soon as its data is streamed.
     Open,
     /// When a lost replica returns, or its loss is accepted.
-    HeldUp,
+    Blocked,
     /// When a node is back or has disk space again, or another region has replaced a lost one.
     Waits,
 }
@@ -251,13 +251,13 @@ fn drop_blocked(candidates: &mut Vec<CandidateMove<'_>>, has_room: bool) {
         *prospect == Prospect::Waits && *urgency != Urgency::Order
     };
     let reorders = !candidates.iter().any(is_blocked);
-    let mut held_up = 0;
+    let mut blocked = 0;
     candidates.retain(|(prospect, urgency, ..)| match prospect {
         _ if *urgency == Urgency::Order && !reorders => false,
         Prospect::Open => true,
-        Prospect::HeldUp => {
-            held_up += 1;
-            has_room && held_up <= Limits::TOTAL_BASE
+        Prospect::Blocked => {
+            blocked += 1;
+            has_room && blocked <= Limits::TOTAL_BASE
         }
         Prospect::Waits => false,
     });
@@ -297,7 +297,7 @@ impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
             let have = lists.map_or(&[][..], |lists| lists.list(one.partition));
             match self.prospect(one) {
                 Prospect::Open => budget.spend(have, &one.next),
-                Prospect::HeldUp | Prospect::Waits => budget.expect(have, &one.next),
+                Prospect::Blocked | Prospect::Waits => budget.expect(have, &one.next),
             }
         }
     }
@@ -333,7 +333,7 @@ impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
         {
             Prospect::Waits
         } else if !copies || one.next.iter().any(is_lost) && !skips_lost() {
-            Prospect::HeldUp
+            Prospect::Blocked
         } else {
             Prospect::Open
         }
