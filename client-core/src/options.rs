@@ -241,7 +241,7 @@ pub enum Ttl {
 /// carts.put("user:entry", "apples").await?;
 /// carts.put("user:entry", "pears").await?;
 /// if let Some(cart) = carts.get("user:entry").await? {
-/// Neither write had the other's context, so both are kept.
+///     // Neither write had the other's context, so both are kept.
 ///     assert_eq!(cart.siblings.len(), 2);
 ///     assert!(!cart.is_merged && !cart.context.is_empty());
 /// }

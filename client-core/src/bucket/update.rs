@@ -154,7 +154,7 @@ impl Bucket {
 /// loop {
 ///     let left = update.value().await?;
 ///     let left = left.and_then(|left| String::from_utf8_lossy(&left.value).parse::<u32>().ok());
-/// Deletes the key when the last item is taken.
+///     // Deletes the key when the last item is taken.
 ///     let next = left.filter(|left| *left > 1).map(|left| (left - 1).to_string().into());
 ///     if let Committed::Done(_) = update.commit(next).await? {
 ///         break;
