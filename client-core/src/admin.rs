@@ -4,6 +4,8 @@
 //! | Task | Calls | Types |
 //! |---|---|---|
 //! | Create a cache or a quota | [`create_bucket_with`] | [`BucketSpec`], [`SizeLimit`] |
+//! | Change a bucket's replicas or regions | [`move_bucket`] | [`BucketMoveSpec`] |
+//! | Erase deleted buckets | [`erase_deleted_buckets`] | [`BucketMoveStatus`] |
 //! | Inspect nodes | [`members`], [`view`] | [`MemberStatus`], [`View`] |
 //! | Inspect a large cluster | [`summary`] | [`ClusterSummary`] |
 //! | Read a node's metrics | [`node_metrics`] | |
@@ -36,6 +38,8 @@
 //! | `Point` | [`EpochId`] |
 //!
 //! [`create_bucket_with`]: crate::Client::create_bucket_with
+//! [`move_bucket`]: crate::Client::move_bucket
+//! [`erase_deleted_buckets`]: crate::Client::erase_deleted_buckets
 //! [`members`]: crate::Client::members
 //! [`view`]: crate::Client::view
 //! [`summary`]: crate::Client::summary
@@ -62,6 +66,7 @@ mod compact;
 mod features;
 mod members;
 mod metrics;
+mod moves;
 mod plan;
 #[doc(hidden)]
 pub mod quarantine;
@@ -113,6 +118,8 @@ pub use annulet_protocol::view::{Member, MemberState, View};
 #[doc(inline)]
 pub use annulet_ring::placement::loss::BucketLoss;
 #[doc(inline)]
+pub use annulet_ring::rebalance::bucket_plan::{BucketMovePlan, RegionPlan};
+#[doc(inline)]
 pub use annulet_ring::rebalance::plan::{
     JoiningNode, MemberPlan, PlanNode, RebalancePlan, RegionZones, RingChange, Transfer,
     UnusableCapacity, UnusableCause,
@@ -121,5 +128,6 @@ pub use auto_remove::AutoRemoveChanges;
 pub use buckets::BucketSpec;
 pub use features::FeatureStatus;
 pub use members::MemberChanges;
+pub use moves::{BucketMoveSpec, BucketMoveStatus, MovePhase};
 pub use plan::{MoveProgress, Progress, ReplicaProgress};
 pub use repair::{BucketSize, MemberRepair, Repair, RepairProgress, RepairState, RepairStatus};

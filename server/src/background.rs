@@ -8,11 +8,12 @@
 //!   siblings and corruption
 //! - [`delegate`]: read repair and Paxos rounds for read-only clients
 //! - `sweep`: removal of expired values; `size_limit`: quotas and eviction
-//! - `deleted`: removal of deleted buckets
+//! - `deleted`: removal of deleted buckets; `cleanup`: the end of a bucket move, and erasures
 //! - `health`: write stalls and background errors of the store; [`space`]: compaction
 //! - `request`: transfers to other nodes; `safe_to_stop`: whether this node can be stopped
 //! - `prepare_stop`: orders simultaneous stops
 
+mod cleanup;
 pub(crate) mod delegate;
 mod deleted;
 mod health;
@@ -32,6 +33,7 @@ use crate::metadata::reconcile;
 use crate::state::State;
 use crate::storage::Stall;
 use crate::storage::wrap::Plain;
+use annulet_protocol::erasure::Cleanup;
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::hints::{HintsReport, HintsWaiting, ListedHint, QUARANTINED_LISTED_MAX};
 use annulet_protocol::ids::NodeId;
@@ -79,6 +81,10 @@ const TASKS: &[(&str, BackgroundTask)] = &[
     ("expire", |state| Box::pin(sweep::run_under_pressure(state))),
     ("size_limits", |state| Box::pin(size_limit::run(state))),
     ("remove_buckets", |state| Box::pin(deleted::run(state))),
+    ("confirm_drain", |state| {
+        Box::pin(cleanup::confirm_drain(state))
+    }),
+    ("erase", |state| Box::pin(cleanup::erase(state))),
     ("reclaim", |state| Box::pin(space::run(state))),
     ("restore", |state| Box::pin(repair::corruption::run(state))),
     ("spread", |state| Box::pin(repair::siblings::run(state))),
@@ -111,6 +117,7 @@ pub(crate) struct Background {
     listing: Arc<tokio::sync::Mutex<()>>,
     /// Held during a requested compaction, so that further requests take no thread.
     compacting: Arc<tokio::sync::Mutex<()>>,
+    cleanup: cleanup::Confirmed,
     /// The cached result of the last safe-to-stop check.
     pub(crate) stop: safe_to_stop::Last,
     pub(crate) stop_intent: prepare_stop::Intent,
@@ -154,12 +161,18 @@ impl Background {
             inherited: tokio::sync::Notify::new(),
             listing: Arc::default(),
             compacting: Arc::default(),
+            cleanup: cleanup::Confirmed::default(),
             delegate: delegate::Delegate::new(),
             meters: size_limit::Meters::default(),
             stop: safe_to_stop::Last::default(),
             stop_intent: prepare_stop::Intent::default(),
             repair: repair::anti_entropy::Shared::default(),
         }
+    }
+
+    /// What this node has confirmed after bucket moves and deletions.
+    pub(crate) fn cleanup(&self) -> Cleanup {
+        self.cleanup.get()
     }
 
     /// The priority of the pages that a request asks for. A stream asks for one at a time.

@@ -270,6 +270,7 @@ async fn copies(state: &Arc<State>) -> Result<MetadataAnswer, Failed> {
             partitions: view.table.partitions,
             hands_over: !handed.unwrap_or(false),
             fills_up: state.pipeline.disk().state() != DiskState::Ok,
+            cleanup: state.background.cleanup(),
         })
     });
     looked.await.map_err(|_| Failed)

@@ -84,6 +84,15 @@ pub trait Engine: Store + Send + Sync {
         Ok(Reclaimed::Done)
     }
 
+    /// Does one step of rewriting all its files, so that none holds anything that was deleted before
+    /// the first step. `position` is empty for that, and otherwise what the last step reached.
+    ///
+    /// # Errors
+    /// If a flush or compaction fails.
+    fn erase(&self, _position: &[u8], _room: &dyn Fn() -> u64) -> Result<ErasureStep, StoreError> {
+        Ok(ErasureStep::Done)
+    }
+
     /// Flushes the memtables. All writes are then durable, even if the log is not synced, and the
     /// next start has no log to replay.
     ///
@@ -111,6 +120,19 @@ pub enum Reclaimed {
     /// Nothing is left that is worth the work.
     Done,
     /// The next step needs this many free bytes.
+    NeedsRoom(u64),
+    /// [`Engine::cancel`] was called.
+    Cancelled,
+}
+
+/// How a step of [`Engine::erase`] ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ErasureStep {
+    /// The next step starts at this position, which holds no key and stays valid after a restart.
+    Reached(Bytes),
+    /// All files were rewritten.
+    Done,
+    /// The step needs this many free bytes.
     NeedsRoom(u64),
     /// [`Engine::cancel`] was called.
     Cancelled,

@@ -1,5 +1,6 @@
-//! `annulet bucket`: creates, changes, deletes and shows buckets.
+//! `annulet bucket`: creates, changes, moves, deletes and shows buckets.
 
+pub(crate) mod moves;
 mod report;
 
 use crate::args::Common;
@@ -24,6 +25,10 @@ pub(crate) enum BucketCommand {
     /// Change a bucket's default TTL, size limit, grace period, consistency levels or home regions
     /// (requires an admin certificate)
     Set(SetArgs),
+    /// Move a bucket to other regions or another number of replicas, while it is in use (requires an
+    /// admin certificate)
+    #[command(after_help = moves::MOVE_HELP)]
+    Move(moves::MoveArgs),
     /// Permanently delete a bucket and all its data; asks for confirmation on a terminal (requires
     /// an admin certificate)
     Delete {
@@ -32,7 +37,13 @@ pub(crate) enum BucketCommand {
         /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
+        /// Then erase it from the files of all nodes, like `annulet bucket erase`
+        #[arg(long)]
+        erase: bool,
     },
+    /// Erase all deleted buckets from the files of all nodes, each of which rewrites its whole store
+    /// (requires an admin certificate)
+    Erase(moves::EraseArgs),
     /// List the buckets, with their settings and sizes
     #[command(after_help = LIST_HELP)]
     List,
@@ -61,7 +72,7 @@ pub(crate) struct CreateArgs {
     max_bytes: Option<usize>,
     #[command(flatten)]
     eviction: EvictionArgs,
-    /// Replication factor in each region, 1 to 7. Cannot be changed later [default: 3]
+    /// Replication factor in each region, 1 to 7; `bucket move` changes it [default: 3]
     #[arg(long, value_name = "N")]
     replicas: Option<u8>,
     /// Store the bucket only in these regions, or `current` for those that exist now. Clients
@@ -114,12 +125,14 @@ pub(crate) struct SetArgs {
     #[arg(long, value_name = "LEVEL")]
     write: Option<Level>,
     /// Home regions, which must be those that store the bucket now: `current` keeps it out of
-    /// regions that are added later, and `all` undoes that
+    /// regions that are added later, and `all` undoes that. To move data, use `bucket move`
     #[arg(long, value_name = "REGION", value_delimiter = ',')]
     regions: Vec<String>,
     // Parsed only to explain why they are refused.
-    #[arg(long = "mode", aliases = ["replicas", "merge", "durability"], hide = true)]
+    #[arg(long = "mode", aliases = ["merge", "durability"], hide = true)]
     immutable: Vec<String>,
+    #[arg(long, hide = true)]
+    replicas: Option<String>,
 }
 
 #[derive(Args, Debug)]
@@ -139,16 +152,24 @@ struct MaxBytes(Option<u64>);
 
 pub(crate) async fn run(command: BucketCommand, common: &Common) -> Result<Exit, Failure> {
     if matches!(&command, BucketCommand::Set(args) if !args.immutable.is_empty()) {
-        let why = "a bucket's mode, replicas, merge and durability cannot be changed";
+        let why = "a bucket's mode, merge and durability cannot be changed";
         return Err(Failure::usage(why).advise(
             "create another bucket, and copy the data with `annulet export` and `annulet import`",
         ));
+    }
+    if matches!(&command, BucketCommand::Set(args) if args.replicas.is_some()) {
+        let why = "changing a bucket's replicas moves data, which `bucket set` never does";
+        return Err(Failure::usage(why).advise("use `annulet bucket move NAME --replicas N`"));
     }
     let client = connect::client(common).await?;
     let result = match command {
         BucketCommand::Create(args) => create(&client, args, common).await,
         BucketCommand::Set(args) => set(&client, args, common).await,
-        BucketCommand::Delete { name, yes } => delete(&client, &name, yes, common).await,
+        BucketCommand::Move(args) => moves::run(&client, args, common).await,
+        BucketCommand::Delete { name, yes, erase } => {
+            delete(&client, &name, yes, erase, common).await
+        }
+        BucketCommand::Erase(args) => moves::erase(&client, &args, common).await,
         BucketCommand::List => list(&client, common).await,
         BucketCommand::Show { name } => match find(&client, &name).await? {
             Some(bucket) => show(&client, &bucket, common).await,
@@ -243,7 +264,13 @@ async fn set(client: &Client, args: SetArgs, common: &Common) -> Result<Exit, Fa
     print(&object, &report::settings_rows(&bucket, &view), common)
 }
 
-async fn delete(client: &Client, name: &str, yes: bool, common: &Common) -> Result<Exit, Failure> {
+async fn delete(
+    client: &Client,
+    name: &str,
+    yes: bool,
+    erase: bool,
+    common: &Common,
+) -> Result<Exit, Failure> {
     if find(client, name).await?.is_none() {
         return missing(name, common);
     }
@@ -259,10 +286,15 @@ async fn delete(client: &Client, name: &str, yes: bool, common: &Common) -> Resu
         }
     }
     client.delete_bucket(name).await.map_err(refused)?;
+    let object = json!({ "deleted": true, "name": name });
+    if !common.json {
+        output::line(&format!("bucket {name} is deleted, with all its data"))?;
+    }
+    if erase {
+        return moves::erase_after_deletion(client, object, common).await;
+    }
     if common.json {
-        output::json(&json!({ "deleted": true, "name": name }))?
-    } else {
-        output::line(&format!("bucket {name} is deleted, with all its data"))?
+        output::json(&object)?;
     }
     Ok(Exit::Done)
 }
@@ -330,6 +362,11 @@ async fn show(client: &Client, bucket: &Bucket, common: &Common) -> Result<Exit,
         None => report::settings_json(bucket, &view),
     };
     object["found"] = true.into();
+    if view.move_of(bucket.number).is_some() || view.erasure_of(Some(bucket.number)).is_some() {
+        let status = client.bucket_move_status(&bucket.name).await?;
+        rows.push(vec!["move".to_owned(), moves::describe(&status)]);
+        object["move"] = moves::to_json(&status);
+    }
     print(&object, &rows, common)
 }
 

@@ -3,7 +3,7 @@
 
 mod spec;
 
-use crate::admin::changes::make;
+use crate::admin::changes::{make, rejected};
 use crate::client::Client;
 use crate::net::host::Host;
 use crate::options::Ttl;
@@ -17,7 +17,7 @@ use annulet_protocol::metadata::{
     BucketCommand, BucketReply, BucketRequest, DeleteBucket, number_of,
 };
 use annulet_protocol::siblings::merges::Merge;
-use annulet_ring::metadata::{Rejection, propose};
+use annulet_ring::metadata::propose;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -466,7 +466,7 @@ impl Client {
     }
 
     /// Commits a bucket change through any node, and refreshes the view to include it.
-    async fn change(&self, action: BucketAction) -> Result<BucketPolicy> {
+    pub(super) async fn change(&self, action: BucketAction) -> Result<BucketPolicy> {
         self.shared().ready().await?;
         if let Some(Requirement { setting, level }) = action.requirement() {
             self.check_level(setting, level).await?;
@@ -487,12 +487,8 @@ impl Client {
         let required = action.requirement().map_or(0, |required| required.level);
         let level = view.feature_level().max(required);
         view.tip.features.set_level(level);
-        let (kind, why) = match propose(&view, system::change()?, &action.command()) {
-            Ok(_) => return Ok(()),
-            Err(Rejection::Conflict(why)) => (ErrorKind::Conflict, why),
-            Err(Rejection::Invalid(why)) => (ErrorKind::InvalidInput, why),
-        };
-        Err(Error::new(kind, why).with_outcome(Outcome::NotApplied))
+        let proposed = propose(&view, system::change()?, &action.command());
+        proposed.map(drop).map_err(rejected)
     }
 
     async fn send_command(&self, command: BucketCommand) -> Result<BucketPolicy> {

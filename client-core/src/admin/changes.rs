@@ -8,6 +8,7 @@ use annulet_coordinator::SendFailure;
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::codec::DecodeError;
 use annulet_protocol::ids::NodeId;
+use annulet_ring::metadata::Rejection;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -181,6 +182,15 @@ async fn post<R>(
             Err(SendFailure::Unanswered(why))
         })?;
     decode(&body).map_err(|error| SendFailure::Unanswered(error.to_string()))
+}
+
+/// The error for a command that the cluster would reject.
+pub(super) fn rejected(rejection: Rejection) -> Error {
+    let (kind, why) = match rejection {
+        Rejection::Conflict(why) => (ErrorKind::Conflict, why),
+        Rejection::Invalid(why) => (ErrorKind::InvalidInput, why),
+    };
+    Error::new(kind, why).with_outcome(Outcome::NotApplied)
 }
 
 #[cfg(test)]

@@ -76,7 +76,9 @@ impl Home {
             return (own, false);
         }
         let homes = view.bucket_regions(bucket);
-        if own.is_some() && !includes(homes, &self.region) {
+        // The regions of a moving bucket depend on the partition, so each quorum chooses its own.
+        let is_moving = view.move_of(bucket).is_some();
+        if own.is_some() && !includes(homes, &self.region) && !is_moving {
             (tables.iter().position(|t| homes.contains(&t.region)), false)
         } else {
             (own, view.feature_level() >= REGIONS)

@@ -10,7 +10,8 @@ mod released;
 
 use crate::bounded;
 use crate::bucket::{Bucket, Durability, Mode};
-use crate::features::{PURGE, REGIONS, SIZE_LIMIT};
+use crate::bucket_move::{CancelMove, MoveBucket};
+use crate::features::{BUCKET_MOVES, PURGE, REGIONS, SIZE_LIMIT};
 use crate::level::Level;
 use crate::limits::REGIONS_MAX;
 use crate::metadata::DeleteBucket;
@@ -24,7 +25,7 @@ pub struct BucketSettings {
     /// How concurrent writes are handled. It is fixed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<Mode>,
-    /// The replication factor in each region. It is fixed.
+    /// The replication factor in each region. Only a move changes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,
     /// When a write is acknowledged. It is fixed.
@@ -112,7 +113,11 @@ impl BucketSettings {
         let setting = if self.mode.is_some_and(|mode| mode != bucket.mode) {
             "mode"
         } else if self.replicas.is_some_and(|count| count != bucket.replicas) {
-            "replication factor"
+            return Err(format!(
+                "changing the replication factor of bucket `{}` moves data: use `annulet bucket \
+                 move`",
+                bucket.name
+            ));
         } else if self.durability.is_some_and(|one| one != bucket.durability) {
             "durability"
         } else if self.merge.is_some() && self.merge != bucket.merge {
@@ -148,6 +153,10 @@ pub enum BucketAction {
     Set(ConfigureBucket),
     /// Delete one.
     Delete(DeleteBucket),
+    /// Move one.
+    Move(MoveBucket),
+    /// Cancel its move.
+    CancelMove(CancelMove),
 }
 
 impl BucketAction {
@@ -156,6 +165,7 @@ impl BucketAction {
         match self {
             Self::Create(configure) | Self::Set(configure) => &configure.name,
             Self::Delete(delete) => &delete.name,
+            Self::Move(MoveBucket { name, .. }) | Self::CancelMove(CancelMove { name, .. }) => name,
         }
     }
 
@@ -164,6 +174,10 @@ impl BucketAction {
         match self {
             Self::Create(configure) | Self::Set(configure) => configure.settings.requirement(),
             Self::Delete(_) => None,
+            Self::Move(_) | Self::CancelMove(_) => Some(Requirement {
+                setting: "moving a bucket",
+                level: BUCKET_MOVES,
+            }),
         }
     }
 }

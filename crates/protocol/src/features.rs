@@ -9,9 +9,11 @@
 
 use crate::auto_remove::{AutoRemove, AutoRemoveChange};
 use crate::bounded;
+use crate::bucket_move::BucketMove;
+use crate::erasure::Erasure;
 use crate::ids::NodeId;
 use crate::limits::{BUCKETS_MAX, GRACE_MS, GRACE_MS_MAX, GRACE_MS_MIN, REGIONS_MAX, REVOKED_MAX};
-use crate::regions::{BucketRegions, check_names};
+use crate::regions::{BucketRegions, check_names, includes};
 use crate::revocation::{self, Revoke, RevokedCertificate};
 use crate::size_limit::{BucketLimit, SizeLimit};
 use crate::view::{Member, View};
@@ -34,6 +36,8 @@ pub const SIZE_LIMIT: u32 = 3;
 pub const REGIONS: u32 = 4;
 /// Adds the commands that carry any of a bucket's settings.
 pub const BUCKET_SETTINGS: u32 = 5;
+/// Adds bucket moves and erasures, in the same release.
+pub const BUCKET_MOVES: u32 = BUCKET_SETTINGS;
 /// The highest level that this version supports.
 pub const SUPPORTED: u32 = BUCKET_SETTINGS;
 
@@ -73,6 +77,15 @@ pub struct Features {
         deserialize_with = "bounded::list::<REGIONS_MAX, _, _>"
     )]
     allowed_regions: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    bucket_move: Option<Box<BucketMove>>,
+    /// Sorted by bucket.
+    #[serde(
+        default,
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<{ BUCKETS_MAX + 1 }, _, _>"
+    )]
+    erasures: Vec<Erasure>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,6 +104,8 @@ impl Default for Features {
             limits: Vec::new(),
             homes: Vec::new(),
             allowed_regions: Vec::new(),
+            bucket_move: None,
+            erasures: Vec::new(),
         }
     }
 }
@@ -133,6 +148,18 @@ impl Features {
         self.allowed_regions = regions;
     }
 
+    /// The bucket move in progress. Only epochs and tests call it.
+    #[doc(hidden)]
+    pub fn bucket_move_mut(&mut self) -> &mut Option<Box<BucketMove>> {
+        &mut self.bucket_move
+    }
+
+    /// The erasures, which must stay sorted by bucket. Only epochs and tests call it.
+    #[doc(hidden)]
+    pub fn erasures_mut(&mut self) -> &mut Vec<Erasure> {
+        &mut self.erasures
+    }
+
     /// Revokes a certificate. Only epochs and tests call it.
     pub fn revoke(&mut self, revoke: &Revoke) {
         revoke.apply(&mut self.revoked);
@@ -164,7 +191,9 @@ impl Features {
             limits,
             homes,
             allowed_regions,
+            ..
         } = self;
+        self.validate_moves(view)?;
         if *level < BASE {
             return Err(format!("the feature level must be at least {BASE}"));
         }
@@ -209,6 +238,25 @@ impl Features {
             check_grace_ms(ms)
         })
     }
+
+    fn validate_moves(&self, view: &View) -> Result<(), String> {
+        let Self {
+            level,
+            bucket_move,
+            erasures,
+            ..
+        } = self;
+        if *level < BUCKET_MOVES && (bucket_move.is_some() || !erasures.is_empty()) {
+            return Err(format!(
+                "moving or erasing a bucket requires feature level {BUCKET_MOVES}"
+            ));
+        }
+        if !erasures.is_sorted_by(|a, b| a.bucket < b.bucket) {
+            return Err("erasures are not sorted by bucket number".into());
+        }
+        erasures.iter().try_for_each(Erasure::validate)?;
+        bucket_move.iter().try_for_each(|one| one.validate(view))
+    }
 }
 
 impl View {
@@ -241,14 +289,27 @@ impl View {
     }
 
     /// Whether the bucket with this number may be stored on a node, which must be a member unless
-    /// the bucket has no home regions.
+    /// the bucket has no home regions. While the bucket moves, the regions of both layouts count.
     #[doc(hidden)]
     pub fn may_store(&self, bucket: u32, node: NodeId) -> bool {
-        let regions = self.bucket_regions(bucket);
-        regions.is_empty()
-            || self
-                .member(node)
-                .is_some_and(|m| regions.contains(&m.region))
+        let has_node = |regions: &[String]| {
+            let member = self.member(node);
+            regions.is_empty() || member.is_some_and(|m| includes(regions, &m.region))
+        };
+        let moving = self.move_of(bucket);
+        has_node(self.bucket_regions(bucket))
+            || moving.is_some_and(|moving| has_node(&moving.target.regions))
+    }
+
+    /// The bucket move that is in progress. The bucket keeps its settings until it has finished.
+    #[inline]
+    pub fn bucket_move(&self) -> Option<&BucketMove> {
+        self.tip.features.bucket_move.as_deref()
+    }
+
+    /// The erasures that are in progress, or that some node could not confirm.
+    pub fn erasures(&self) -> &[Erasure] {
+        &self.tip.features.erasures
     }
 
     /// The regions in which nodes may join, sorted. Empty if they may join in any.

@@ -15,6 +15,7 @@
 //! - [`session`]: session tokens, which record what a client has seen
 //! - [`bucket`]: namespaces and their policy; [`level`]: consistency levels
 //! - [`bucket_settings`]: the settings that a command gives a bucket
+//! - [`bucket_move`]: changing a bucket's replicas and regions; [`erasure`]: erasing a bucket
 //! - [`size_limit`]: quotas and the limits of evicting buckets; [`regions`]: home regions
 //! - [`view`]: the nodes, partition table and buckets of one epoch
 //! - [`features`]: the cluster's feature level, and the settings that depend on it
@@ -37,9 +38,11 @@ pub mod ballot;
 pub mod batch;
 mod bounded;
 pub mod bucket;
+pub mod bucket_move;
 pub mod bucket_settings;
 pub mod codec;
 pub mod delegate;
+pub mod erasure;
 pub mod features;
 pub mod frame;
 pub mod hash;

@@ -1,6 +1,7 @@
 //! Commands that change the cluster's membership and related settings.
 
 use crate::auto_remove::{SetAutoRemove, SetMaintenance};
+use crate::erasure::EraseDeleted;
 use crate::ids::{ChangeId, ClusterId, NodeId};
 use crate::names::tagged;
 use crate::regions::AllowedRegions;
@@ -45,6 +46,9 @@ tagged! {
         /// Sets the regions in which nodes may join. Requires feature level
         /// [`REGIONS`](crate::features::REGIONS).
         AllowRegions(AllowedRegions) = "allow_regions",
+        /// Erases all deleted buckets from the nodes' files. Requires feature level
+        /// [`BUCKET_MOVES`](crate::features::BUCKET_MOVES).
+        EraseDeleted(EraseDeleted) = "erase_deleted",
     }
 }
 

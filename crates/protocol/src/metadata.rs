@@ -13,8 +13,10 @@ use crate::auto_remove::AutoRemoveChange;
 use crate::ballot::Ballot;
 use crate::bounded;
 use crate::bucket::Bucket;
+use crate::bucket_move::{BucketLayout, CancelMove, MoveBucket};
 use crate::bucket_settings::ConfigureBucket;
 use crate::codec::{self, DecodeError};
+use crate::erasure::{Cleanup, EraseDeleted, Erased};
 use crate::ids::{ChangeId, ClusterId, EpochHash, NodeId};
 use crate::level::Level;
 use crate::limits::{
@@ -190,6 +192,16 @@ tagged! {
         Limit(BucketLimit) = "limit",
         /// Its home regions change.
         Regions(BucketRegions) = "regions",
+        /// It starts to [move](crate::bucket_move), or its cancelled move resumes.
+        Move(BucketLayout) = "move",
+        /// Its move is cancelled.
+        CancelMove(BucketGone) = "cancel_move",
+        /// Its move ends, and it is erased from the regions that it has left.
+        EndMove(BucketGone) = "end_move",
+        /// All deleted buckets are to be [erased](crate::erasure).
+        EraseDeleted(EraseDeleted) = "erase_deleted",
+        /// An erasure has finished.
+        Erased(Erased) = "erased",
     }
 }
 
@@ -216,7 +228,7 @@ pub struct BucketDefaults {
     pub ttl_ms: Option<u64>,
 }
 
-/// A deleted bucket.
+/// A bucket that is deleted, or whose move is cancelled or ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketGone {
     /// The bucket.
@@ -401,6 +413,9 @@ pub struct CopiesOver {
     /// The node's disk is filling up, so it should not be assigned more data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fills_up: bool,
+    /// The node's progress after bucket moves and deletions.
+    #[serde(default, skip_serializing_if = "Cleanup::is_none")]
+    pub cleanup: Cleanup,
 }
 
 impl CopiesOver {
@@ -500,6 +515,10 @@ tagged! {
         CreateWithRegions(CreateWithRegions) = "create_with_regions",
         /// Changes its home regions.
         SetRegions(SetRegions) = "set_regions",
+        /// Moves a bucket to other regions or another number of replicas.
+        Move(MoveBucket) = "move",
+        /// Cancels its move.
+        CancelMove(CancelMove) = "cancel_move",
     }
 }
 

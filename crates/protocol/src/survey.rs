@@ -7,7 +7,7 @@ use crate::auto_remove::Hold;
 use crate::bounded;
 use crate::codec::{self, DecodeError};
 use crate::ids::{ClusterId, NodeId};
-use crate::limits::{JOINT_MAX, MEMBERS_MAX, NAME_BYTES_MAX, VOTERS_MAX};
+use crate::limits::{BUCKETS_MAX, JOINT_MAX, MEMBERS_MAX, NAME_BYTES_MAX, VOTERS_MAX};
 use crate::limits::{REGIONS_MAX, REQUEST_OVERHEAD_BYTES};
 use crate::metadata::CopiesOver;
 use crate::names::{named, tagged};
@@ -146,6 +146,14 @@ pub struct ClusterSummary {
         deserialize_with = "bounded::list::<VOTERS_MAX, _, _>"
     )]
     pub controllers: Vec<ControllerSummary>,
+    /// The nodes that answered and have yet to drain or erase a bucket, by the epoch of the move or
+    /// of their oldest unfinished erasure.
+    #[serde(
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<{ BUCKETS_MAX + 2 }, _, _>"
+    )]
+    #[doc(hidden)]
+    pub cleaning: Vec<NodeGroup<u64>>,
 }
 
 /// The writes that the nodes of one region have yet to forward to another.
@@ -365,6 +373,7 @@ impl ClusterSummary {
         merge_sorted(&mut self.silences, other.silences, SILENCES_MAX);
         merge_groups(&mut self.problems, other.problems);
         merge_groups(&mut self.holds, other.holds);
+        merge_groups(&mut self.cleaning, other.cleaning);
         merge_sorted(&mut self.controllers, other.controllers, VOTERS_MAX);
         self.merge_forwarding(other.forwarding);
         self.epoch = self.epoch.max(other.epoch);

@@ -6,9 +6,11 @@
 //! - [`stream`]: clears a gained range and fetches it from its current replicas
 //! - [`page`]: reads one page of a range; [`entry`]: decodes and verifies one entry
 //! - [`drain`]: hands a lost range over to its new replicas before it is dropped
+//! - [`cleanup`]: confirms that a bucket has drained after its move, and that it is erased
 //! - [`rebuild`]: finds the partitions that have lost a replica, which have priority
 //! - [`throttle`]: limits the streaming rate to protect clients; [`rate`]: measures it
 
+pub mod cleanup;
 pub mod drain;
 pub mod entry;
 pub mod ownership;

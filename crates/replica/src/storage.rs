@@ -146,6 +146,25 @@ pub fn bucket_of(key: &[u8]) -> Option<u32> {
     parse_storage_key(key).map(|(_, bucket, _)| bucket)
 }
 
+/// Whether the key and value of any note with this tag satisfy `matches`.
+pub(crate) fn any_note(
+    store: &impl Store,
+    tag: u8,
+    matches: impl Fn(&Bytes, &Bytes) -> bool,
+) -> Result<bool, StoreError> {
+    let mut span = Span::prefix(&[tag], 4_096, 1 << 20);
+    loop {
+        let Slice { entries, cut } = store.range(Family::Notes, &span)?;
+        if entries.iter().any(|(key, value)| matches(key, value)) {
+            return Ok(true);
+        }
+        match entries.last().filter(|_| cut) {
+            Some((last, _)) => span = span.after(last),
+            None => return Ok(false),
+        }
+    }
+}
+
 /// The entries read from a span.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Slice {

@@ -13,6 +13,8 @@
 //! | lists converge on a balanced table, and leaving nodes are removed | [`reconcile`] |
 //! | which node proposes those steps, which nodes it asks first and waits for | [`controller`] |
 //! | a joint partition's current and next lists differ by one node | `preference_lists` |
+//! | one bucket moves at a time, and its settings change last | [`moves`] |
+//! | an erasure names the nodes that were removed before they confirmed it | `erasures` |
 //! | the feature level rises once all members support it, and never falls | [`features`] |
 //! | a bucket keeps a home region, and a misspelt region is refused | [`regions`] |
 //! | a command becomes a record on top of a view, if it still applies | [`propose`] |
@@ -29,8 +31,10 @@
 
 mod buckets;
 mod command;
+mod erasures;
 pub mod features;
 mod members;
+pub mod moves;
 mod preference_lists;
 pub mod proposer;
 pub mod recovery;
@@ -41,6 +45,7 @@ pub(crate) mod voters;
 
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::codec;
+use annulet_protocol::erasure::{Erased, Erasure};
 use annulet_protocol::features::{AUTO_REMOVE, PURGE, REGIONS, REVOCATION, SIZE_LIMIT};
 use annulet_protocol::ids::EpochHash;
 use annulet_protocol::limits::GRACE_MS;
@@ -51,10 +56,11 @@ use annulet_protocol::regions::BucketRegions;
 use annulet_protocol::size_limit::BucketLimit;
 use annulet_protocol::view::{MemberState, Tip, View};
 pub use buckets::default_grace_ms;
+pub(crate) use command::after;
 pub use command::{
     Rejection, activate, propose, propose_join, propose_member, propose_removals, taken_by,
 };
-pub(crate) use preference_lists::check_length;
+pub(crate) use preference_lists::{check_length, end_joint};
 
 /// Makes a view the start of a metadata log: chooses its voters and computes its hash. The hash
 /// omits the members' addresses, which may change without consensus.
@@ -235,6 +241,8 @@ fn change_bucket(view: &mut View, change: &BucketChange) -> Result<(), String> {
         }
         BucketChange::Deleted(BucketGone { number }) => {
             bucket_mut(view, *number)?;
+            moves::handle_deletion(view, *number);
+            erasures::handle_deletion(view, *number);
             view.buckets.retain(|bucket| bucket.number != *number);
             view.tip.features.set_grace_ms(*number, GRACE_MS);
             view.tip.features.set_size_limit(*number, None);
@@ -257,6 +265,11 @@ fn change_bucket(view: &mut View, change: &BucketChange) -> Result<(), String> {
             bucket_mut(view, *number)?;
             view.tip.features.set_grace_ms(*number, *grace_ms);
         }
+        BucketChange::Move(target) => moves::start(view, target)?,
+        BucketChange::CancelMove(BucketGone { number }) => moves::cancel(view, *number)?,
+        BucketChange::EndMove(BucketGone { number }) => moves::end(view, *number)?,
+        BucketChange::EraseDeleted(_) => erasures::start(view, Erasure::default()),
+        BucketChange::Erased(Erased { epoch }) => erasures::finish(view, *epoch)?,
         BucketChange::Unknown => return Err("the bucket change requires a newer version".into()),
     }
     Ok(())

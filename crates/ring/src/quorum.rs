@@ -69,7 +69,8 @@ impl Quorum {
     ///
     /// A joint partition needs a quorum of both its current and its next lists. Level `available`
     /// and reads at `one` use only the current lists, since an incoming replica may have almost no
-    /// data yet.
+    /// data yet. In a moving bucket, `local_quorum` uses the first region of lists that lack `home`,
+    /// as a client outside a bucket's home regions always does.
     ///
     /// # Errors
     /// If the current or the next lists cannot meet the level.
@@ -79,13 +80,19 @@ impl Quorum {
         replicas: &ReplicaSet,
         home: Option<usize>,
     ) -> Result<Self, LevelError> {
-        let current = Self::of_lists(level, side, &replicas.regions, home)?;
+        let of_lists = |lists: &Lists| {
+            let is_left =
+                |home| replicas.is_bucket_moving && lists.iter().all(|l| l.region != home);
+            let first = lists.first().filter(|_| home.is_some_and(is_left));
+            Self::of_lists(level, side, lists, first.map(|list| list.region).or(home))
+        };
+        let current = of_lists(&replicas.regions)?;
         let Some(next) = &replicas.next else {
             return Ok(current);
         };
         match (level, side) {
             (Level::Available, _) | (Level::One, Side::Read) => Ok(current),
-            _ => Ok(current.and(Self::of_lists(level, side, next, home)?)),
+            _ => Ok(current.and(of_lists(next)?)),
         }
     }
 

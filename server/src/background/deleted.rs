@@ -16,7 +16,7 @@ pub(super) async fn run(state: &Arc<State>) {
     let mut remover = BucketRemover::default();
     loop {
         let stepped = in_store(state, move |state| {
-            let tasks = remover.step(&Plain(state.pipeline.engine()), &state.view());
+            let tasks = remover.step(&Plain(state.pipeline.engine()), &state.view(), state.node);
             (remover, tasks)
         });
         let Some((stepped, tasks)) = stepped.await else {
@@ -28,7 +28,7 @@ pub(super) async fn run(state: &Arc<State>) {
                 let last = tasks.last().cloned();
                 apply_background(state, tasks.into_iter().map(Mutation::Task).collect()).await;
                 if let Some(Task::RemoveBucket { bucket }) = last {
-                    tracing::info!(bucket, "removed a deleted bucket's records");
+                    tracing::info!(bucket, "removed the records of a deleted or moved bucket");
                 }
                 continue;
             }

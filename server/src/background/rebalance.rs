@@ -490,6 +490,7 @@ mod tests {
             until: KeyHash(u64::MAX),
             least: 1,
             most: u8::MAX,
+            bucket: None,
         };
         let noted = RangeOwnership {
             lost: vec![lost],
@@ -520,6 +521,7 @@ mod tests {
             until: KeyHash(u64::MAX),
             least: 1,
             most: u8::MAX,
+            bucket: None,
         };
         let is_removed = || {
             let tasks = RangeClearer::default().step(&store, &state.view(), &[gained]);

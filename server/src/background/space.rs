@@ -85,18 +85,19 @@ pub(crate) async fn compact(state: &Arc<State>) -> Result<CompactReply, String> 
 }
 
 fn pass(state: &State, urgency: Urgency) -> Result<Reclaimed, StoreError> {
-    // As for writes, a filesystem that cannot report its space does not count as full.
-    let space = || {
-        state
-            .pipeline
-            .disk()
-            .space()
-            .map_or(u64::MAX, |space| space.free)
-    };
-    state.pipeline.engine().reclaim(urgency, &space)
+    state
+        .pipeline
+        .engine()
+        .reclaim(urgency, &|| free_bytes(state))
 }
 
-fn needs_room(bytes: u64) -> String {
+/// As for writes, a filesystem that cannot report its space does not count as full.
+pub(super) fn free_bytes(state: &State) -> u64 {
+    let space = state.pipeline.disk().space();
+    space.map_or(u64::MAX, |space| space.free)
+}
+
+pub(super) fn needs_room(bytes: u64) -> String {
     format!(
         "cannot reclaim disk space: the next compaction needs {} MiB free. Free that much on the \
          data disk, and keep `limits.disk_reserve_bytes` at ten times `write_buffer_bytes` or more",

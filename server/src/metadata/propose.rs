@@ -12,7 +12,7 @@ use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::bucket_settings::BucketAction;
 use annulet_protocol::codec::{self, METADATA_BYTES_MAX};
-use annulet_protocol::features::{AUTO_REMOVE, REGIONS, REVOCATION};
+use annulet_protocol::features::{AUTO_REMOVE, BUCKET_MOVES, REGIONS, REVOCATION};
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::members::{LeaveMember, MemberCommand, MemberReply, MemberRequest};
 use annulet_protocol::metadata::{
@@ -131,6 +131,9 @@ pub(crate) async fn change_member(
     if let MemberCommand::AllowRegions(_) = command {
         features::reach(state, REGIONS, Some("a list of regions")).await?;
     }
+    if let MemberCommand::EraseDeleted(_) = command {
+        features::reach(state, BUCKET_MOVES, Some("erasing a bucket")).await?;
+    }
     let absent = absent(state, &state.view());
     let own = |view: &View| {
         let record = metadata::propose_member(view, *change, command, &absent);
@@ -149,6 +152,7 @@ pub(crate) async fn change_member(
         MemberCommand::ListLength(_)
         | MemberCommand::Revoke(_)
         | MemberCommand::AutoRemove(_)
+        | MemberCommand::EraseDeleted(_)
         | MemberCommand::AllowRegions(_) => None,
         MemberCommand::Unknown => return Err(NotMade::Failed),
     };
@@ -308,10 +312,9 @@ fn reply(
         Some(BucketChange::Created(bucket)) => (bucket.number, Some(bucket.clone())),
         Some(BucketChange::Set(settings)) => (settings.number, None),
         Some(BucketChange::Regions(homes)) => (homes.number, None),
-        Some(BucketChange::Deleted(gone)) => (gone.number, None),
-        Some(BucketChange::Grace(_) | BucketChange::Limit(_) | BucketChange::Unknown) | None => {
-            return Err(NotMade::Failed);
-        }
+        Some(BucketChange::Deleted(of) | BucketChange::CancelMove(of)) => (of.number, None),
+        Some(BucketChange::Move(target)) => (target.number, None),
+        _ => return Err(NotMade::Failed),
     };
     let action = request.command.action();
     let name = action.as_ref().map_or("", BucketAction::name);

@@ -14,6 +14,7 @@ use annulet_protocol::survey::{
 };
 use annulet_ring::peers::survey::{BUDGET_MS, Request, Survey, is_asked, whole_cluster};
 use annulet_ring::rebalance::auto_remove::is_removable;
+use annulet_ring::rebalance::cleanup;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::sync::Arc;
@@ -169,6 +170,8 @@ async fn own_summary(state: &Arc<State>) -> Option<ClusterSummary> {
     summary.add_health(state.node, &member.region, &health);
     summary.silences = state.peers.heartbeats().silences();
     summary.silences.retain(|one| is_removable(&view, one.node));
+    let unconfirmed = cleanup::unconfirmed(&view, member, state.background.cleanup());
+    summary.cleaning = NodeGroup::all(unconfirmed.map(|epoch| (state.node, epoch)));
     summary.holds = state.metadata.holds.groups();
     summary.repair_lag_ms = repair.lags.iter().map(|lag| lag.lag_ms).max().unwrap_or(0);
     summary.copied_bytes_per_second = report.copied_bytes_per_second;

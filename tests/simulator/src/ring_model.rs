@@ -15,6 +15,9 @@
 //! | crash | a node forgets its epoch, if the epoch is not durable |
 //! | drop | a former replica deletes the key once the replicas have all of its data |
 //! | forget | all replicas hold the tombstone, purge it, and keep only its version as a floor |
+//! | replay | a node delivers its hint to a replica |
+//! | confirm | under the last epoch of a bucket move, a node reports that it has drained |
+//! | erase | all nodes have confirmed, and those outside the bucket's regions delete everything |
 //!
 //! A node that is down is modelled as one that takes no steps. Nodes that are in the same lists are
 //! interchangeable, so only one of the states that differ by their names is explored.
@@ -29,12 +32,16 @@
 //!
 //! A bucket with a lower replication factor uses a prefix of each list. It is therefore the same
 //! model with shorter lists, and a reordered list is a different list. All replicas learn at once
-//! that a tombstone can be purged; the proof of that is not modelled. Also not modelled: siblings,
-//! and the metadata voters, which are in [`metadata_model`](crate::metadata_model).
+//! that a tombstone can be purged; the proof of that is not modelled. Also not modelled: the
+//! metadata voters, which are in [`metadata_model`](crate::metadata_model). Siblings are a set of
+//! concurrent writes; their dots and contexts are in [`siblings_model`](crate::siblings_model).
 //!
 //! Nodes with lower-case names are in a second region. Moves are then local: only the first region
-//! copies, from the [sources](annulet_ring::rebalance::sources) that the product requires.
+//! copies, from the [sources](annulet_ring::rebalance::sources) that the product requires. In a
+//! [layout move](Scenario::switching), the lists are the bucket's replicas in two layouts, and all
+//! regions copy.
 
+mod cleanup;
 mod state;
 mod steps;
 
@@ -81,6 +88,8 @@ pub struct Act {
     alone: bool,
     /// It writes a tombstone.
     deletes: bool,
+    /// It is stored as a hint, and on no replica.
+    hinted: bool,
 }
 
 impl Act {
@@ -96,6 +105,7 @@ impl Act {
             under: None,
             alone: false,
             deletes: false,
+            hinted: false,
         }
     }
 
@@ -104,6 +114,14 @@ impl Act {
         Self {
             alone: true,
             ..Self::write(version)
+        }
+    }
+
+    /// A write that one fallback node acknowledges.
+    pub fn hint(version: u8) -> Self {
+        Self {
+            hinted: true,
+            ..Self::write_to_one(version)
         }
     }
 
@@ -234,6 +252,18 @@ pub enum Broken {
     LocalMajority,
     /// A move closes without its silent replicas, although the others are no majority.
     SilentMajority,
+    /// A layout move is taken for a local one, in which only the first region copies.
+    SwitchedLocally,
+    /// In a layout move, a majority of all replicas is read, and not one of each region.
+    MajorityOfAll,
+    /// A client writes to the bucket's first layout under every epoch, as an older one would.
+    OldLayoutWritten,
+    /// A node confirms that it has drained although it has a hint.
+    HintsNotAwaited,
+    /// A region that the bucket has left still takes hints.
+    LateHints,
+    /// A copy replaces a node's siblings if it has a higher one, and is not merged with them.
+    SiblingsReplaced,
 }
 
 /// An epoch: the lists as sets of nodes, and which sets are quorums of them.
@@ -270,6 +300,11 @@ pub struct Scenario {
     /// The nodes that the controller takes for dead.
     silent: u8,
     level: Level,
+    /// The clients' region, 0 or 1.
+    home: usize,
+    /// The moves are layout moves.
+    switches: bool,
+    has_siblings: bool,
 }
 
 impl Scenario {
@@ -304,6 +339,9 @@ impl Scenario {
             remote: set(&remote, usize::MAX),
             silent: 0,
             level: Level::Quorum,
+            home: 0,
+            switches: false,
+            has_siblings: false,
         }
     }
 
@@ -342,6 +380,45 @@ impl Scenario {
         }
     }
 
+    /// Puts the clients in the second region.
+    #[must_use]
+    pub fn seen_from_second_region(self) -> Self {
+        Self { home: 1, ..self }
+    }
+
+    /// Makes every move a layout move of the bucket.
+    #[must_use]
+    pub fn switching(self) -> Self {
+        Self {
+            switches: true,
+            ..self
+        }
+    }
+
+    /// Keeps concurrent writes as siblings. Their versions must be distinct powers of two.
+    #[must_use]
+    pub fn with_siblings(self) -> Self {
+        Self {
+            has_siblings: true,
+            ..self
+        }
+    }
+
+    /// The sources that a replica that stays, and a new one, must read.
+    fn sources(&self, broken: Option<Broken>) -> [Sources<'static>; 2] {
+        match broken {
+            Some(Broken::LocalMajority) => [Sources::Region("local"); 2],
+            // There is no region of that name, so only the majority of all is left.
+            Some(Broken::MajorityOfAll) => [Sources::RegionAndAll(""); 2],
+            _ if self.is_layout_move(broken) => [Sources::EachRegion; 2],
+            _ => [Sources::Region("local"), Sources::RegionAndAll("local")],
+        }
+    }
+
+    fn is_layout_move(&self, broken: Option<Broken>) -> bool {
+        self.switches && broken != Some(Broken::SwitchedLocally)
+    }
+
     /// Lets replicas push their values to each other.
     #[must_use]
     pub fn pushing(self) -> Self {
@@ -374,9 +451,14 @@ impl Scenario {
             nodes: nodes(&epochs),
             alike: alike(&epochs, self.remote),
             remote: self.remote,
+            idle: self.remote * u8::from(!self.is_layout_move(broken)),
             epochs,
         };
-        let first = State::default().named(&search.alike);
+        let first = State {
+            has_siblings: self.has_siblings,
+            ..State::default()
+        };
+        let first = first.named(&search.alike);
         explore(&mut search, first).map_err(|found| found.to_string())
     }
 }
@@ -418,10 +500,11 @@ impl Epoch {
         let stable = |set| ReplicaSet::stable(lists(set), 1);
         let joint = ReplicaSet {
             next: next.map(|next| Box::new(lists(next))),
+            is_bucket_moving: scenario.switches,
             ..stable(current)
         };
         let met = |level, side, replicas: &ReplicaSet| -> Vec<bool> {
-            let quorum = Quorum::of(level, side, replicas, Some(0)).expect("a quorum");
+            let quorum = Quorum::of(level, side, replicas, Some(scenario.home)).expect("a quorum");
             let sets = 0..1u64 << NODES_MAX;
             sets.map(|set| quorum.is_met(|node| set >> node.0 & 1 == 1))
                 .collect()
@@ -437,18 +520,17 @@ impl Epoch {
         };
         let written = match broken {
             Some(Broken::CurrentWritten) => stable(current),
+            Some(Broken::OldLayoutWritten) => stable(scenario.lists[0].0),
             _ => joint,
         };
+        let [enough_to_stay, enough_to_join] = scenario.sources(broken).map(suffice);
         Self {
             current,
             next,
             sources,
             skipped: next.map_or(0, |next| scenario.skipped(current, next, broken)),
-            enough_to_stay: suffice(Sources::Region("local")),
-            enough_to_join: suffice(match broken {
-                Some(Broken::LocalMajority) => Sources::Region("local"),
-                _ => Sources::RegionAndAll("local"),
-            }),
+            enough_to_stay,
+            enough_to_join,
             reads: met(scenario.level, Side::Read, &read),
             shows: met(Level::One, Side::Read, &shown),
             writes: met(scenario.level, Side::Write, &written),
@@ -512,6 +594,8 @@ struct Search<'a> {
     nodes: usize,
     /// The nodes of the second region.
     remote: u8,
+    /// Those of them that take no part in a move, except as sources of new replicas.
+    idle: u8,
     /// Groups of interchangeable nodes.
     alike: Vec<Vec<usize>>,
     epochs: Vec<Epoch>,

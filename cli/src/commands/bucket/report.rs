@@ -26,6 +26,7 @@ pub(super) fn settings_json(bucket: &BucketPolicy, view: &View) -> Value {
         "merge": bucket.merge.map(Merge::as_str),
         "max_bytes": limit.map(|limit| limit.max_bytes),
         "evict": limit.is_some_and(|limit| limit.evict),
+        "moving": view.move_of(bucket.number).is_some(),
     })
 }
 
@@ -145,13 +146,24 @@ fn size_limit(limit: Option<SizeLimit>) -> String {
 }
 
 fn regions(bucket: &BucketPolicy, view: &View) -> String {
-    let name = |name: &String| match name.as_str() {
+    homes(view.bucket_regions(bucket.number))
+}
+
+pub(super) fn homes(regions: &[String]) -> String {
+    match regions {
+        [] => "all".to_owned(),
+        names => names
+            .iter()
+            .map(|name| region_name(name))
+            .collect::<Vec<_>>()
+            .join(","),
+    }
+}
+
+pub(super) fn region_name(name: &str) -> String {
+    match name {
         "" => "(unnamed)".to_owned(),
         name => output::readable(name.as_bytes()),
-    };
-    match view.bucket_regions(bucket.number) {
-        [] => "all".to_owned(),
-        names => names.iter().map(name).collect::<Vec<_>>().join(","),
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub(super) mod auto_remove;
 mod blocked;
+pub(crate) mod bucket_moves;
 mod features;
 mod health;
 pub(crate) mod problems;
@@ -140,6 +141,7 @@ async fn show_all(client: &Client, json: bool) -> Result<Condition, Failure> {
             || !problems::warnings(&view, &members, &repairs, &progress).is_empty(),
     };
     let reported = regions::summary_of(&members);
+    let bucket_moves = bucket_moves::ask(client, &view).await;
     if json {
         let mut json = to_json(&view, &members, &repairs, &progress, &lacking);
         json["unavailable"] = unavailable.to_json(&view);
@@ -147,6 +149,7 @@ async fn show_all(client: &Client, json: bool) -> Result<Condition, Failure> {
         json["purge_delays"] = repair::delays_json(&view, &repairs);
         json["features"] = features::to_json(&features);
         json["auto_remove"] = auto_remove::to_json(&view, &holds);
+        json["bucket_moves"] = bucket_moves::to_json(&bucket_moves);
         regions::add_json(&mut json, &view, &reported);
         return output::json(&json).map(|()| condition);
     }
@@ -158,6 +161,7 @@ async fn show_all(client: &Client, json: bool) -> Result<Condition, Failure> {
     notes.extend(repair::problems(&view, &repairs));
     notes.extend(auto_remove::lines(&view, &holds));
     notes.extend(super::plan::unused_now(&view));
+    notes.extend(bucket_moves::lines(&bucket_moves));
     text(&view, &members, &notes, &progress, &lacking)?;
     unavailable.show(&view)?;
     blocked.iter().try_for_each(|one| one.show(&view))?;
@@ -414,7 +418,10 @@ fn moving(view: &View, progress: &Progress) -> Result<(), Failure> {
     if progress.is_still() {
         return Ok(());
     }
-    output::line(&still_to_do(progress))?;
+    let changes_lists = |one: &MoveProgress| view.switching(one.partition).is_none();
+    if progress.moves.is_empty() || progress.moves.iter().any(changes_lists) {
+        output::line(&still_to_do(progress))?;
+    }
     if progress.moves.is_empty() {
         return Ok(());
     }

@@ -2,9 +2,10 @@
 
 use super::status::{self, StatusArgs, counted, listed};
 use crate::args::Common;
+use crate::commands::bucket::moves::describe;
 use crate::failure::{Exit, Failure};
 use crate::{clock, connect, output, units};
-use annulet::admin::{MemberState, MemberStatus, Progress, View};
+use annulet::admin::{BucketMoveStatus, MemberState, MemberStatus, Progress, View};
 use annulet::{Client, Error, ErrorKind};
 use clap::Args;
 use std::time::Duration;
@@ -103,6 +104,7 @@ async fn obstacle(client: &Client, nodes: usize) -> Result<Option<String>, Error
     let progress = Progress::of(&view, &members);
     let found = membership_obstacle(&view, nodes)
         .or_else(|| some_of(unwell))
+        .or_else(|| bucket_move(&view))
         .or_else(|| (!progress.is_still()).then(|| rebalancing(&progress, &members)))
         .or_else(|| (view.point() != before.point()).then(|| "the cluster is changing".into()));
     if found.is_some() {
@@ -116,6 +118,12 @@ async fn obstacle(client: &Client, nodes: usize) -> Result<Option<String>, Error
     Ok(some_of(
         recovering.map(|member| format!("{} is recovering", member.address)),
     ))
+}
+
+/// An erasure moves nothing, so it is no obstacle.
+fn bucket_move(view: &View) -> Option<String> {
+    view.bucket_move()?;
+    BucketMoveStatus::all(view, None).first().map(describe)
 }
 
 fn membership_obstacle(view: &View, nodes: usize) -> Option<String> {

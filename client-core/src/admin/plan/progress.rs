@@ -6,7 +6,7 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::placement::Joint;
 use annulet_protocol::status::CopyState;
 use annulet_protocol::view::View;
-use annulet_ring::placement::replicas::{current_lists, next_lists};
+use annulet_ring::placement::replicas::{next_lists, source_lists};
 use annulet_ring::rebalance::plan::RebalancePlan;
 use annulet_ring::rebalance::reconcile;
 use std::collections::{BTreeMap, BTreeSet};
@@ -174,7 +174,11 @@ impl Progress {
                 .map(|joint| of_move(view, joint, &copy_states))
                 .collect()
         };
-        let arriving = moves.iter().flat_map(|one| &one.owners);
+        // The plan counts only moves of lists.
+        let of_lists = moves
+            .iter()
+            .filter(|one| view.switching(one.partition).is_none());
+        let arriving = of_lists.flat_map(|one| &one.owners);
         let arriving = arriving.filter(|replica| replica.is_new);
         let there: f64 = arriving.filter_map(|replica| replica.copied).sum();
         let left = |count: fn(&RebalancePlan) -> u64| still_to_do.as_ref().map_or(0, count);
@@ -237,7 +241,7 @@ fn copy_states(members: &[MemberStatus]) -> CopyStates {
 
 fn of_move(view: &View, joint: &Joint, copy_states: &CopyStates) -> MoveProgress {
     let since = view.table.lists_epoch(joint.partition);
-    let current: BTreeSet<_> = current_lists(view, joint.partition)
+    let current: BTreeSet<_> = source_lists(view, joint.partition)
         .into_iter()
         .flatten()
         .collect();
@@ -262,11 +266,18 @@ fn of_move(view: &View, joint: &Joint, copy_states: &CopyStates) -> MoveProgress
     let id = |index: usize| view.members.get(index).map(|member| member.id);
     let table = view.table.regions.iter().find(|t| t.region == joint.region);
     let from = table.into_iter().flat_map(|t| t.list(joint.partition));
+    let (from, to) = if view.switching(joint.partition).is_some() {
+        let next = next.iter().copied().collect();
+        (current.iter().copied().collect(), next)
+    } else {
+        let next = joint.next.iter().filter_map(|i| id(*i as usize));
+        (from.filter_map(id).collect(), next.collect())
+    };
     MoveProgress {
         partition: joint.partition,
         region: joint.region.clone(),
-        from: from.filter_map(id).collect(),
-        to: joint.next.iter().filter_map(|i| id(*i as usize)).collect(),
+        from,
+        to,
         owners: next.into_iter().map(replica).collect(),
     }
 }

@@ -21,6 +21,8 @@ impl BucketCommand {
             Self::CreateWith(configure) => BucketAction::Create(configure.clone()),
             Self::SetWith(configure) => BucketAction::Set(configure.clone()),
             Self::Delete(delete) => BucketAction::Delete(delete.clone()),
+            Self::Move(command) => BucketAction::Move(command.clone()),
+            Self::CancelMove(command) => BucketAction::CancelMove(command.clone()),
             Self::Create(bucket) => create(bucket, None, None, &[]),
             Self::CreateWithGrace(old) => create(&old.bucket, Some(old.grace_ms), None, &[]),
             Self::CreateWithLimit(old) => create(&old.bucket, old.grace_ms, Some(old.limit), &[]),
@@ -43,6 +45,8 @@ impl BucketAction {
             Self::Create(configure) => BucketCommand::CreateWith(configure),
             Self::Set(configure) => BucketCommand::SetWith(configure),
             Self::Delete(delete) => BucketCommand::Delete(delete),
+            Self::Move(command) => BucketCommand::Move(command),
+            Self::CancelMove(command) => BucketCommand::CancelMove(command),
         }
     }
 

@@ -17,6 +17,8 @@ pub enum ListChange {
     Closed(ListPlace),
     /// Abandons the move, and keeps the current list.
     Aborted(ListPlace),
+    /// Starts a [layout move](crate::bucket_move) of this partition, which keeps its lists.
+    Switching(u32),
 }
 
 /// The list that will replace one of a partition's preference lists.
@@ -69,6 +71,7 @@ impl ListChange {
         match self {
             Self::Opened(next) => next.partition,
             Self::Closed(place) | Self::Aborted(place) => place.partition,
+            Self::Switching(partition) => *partition,
         }
     }
 }
@@ -143,6 +146,7 @@ const REPLACED: u8 = 2;
 const INSERTED: u8 = 3;
 const REMOVED: u8 = 4;
 const SWAPPED: u8 = 5;
+const SWITCHING: u8 = 6;
 const KIND: u8 = 0b0000_0111;
 const POSITION_BITS: u32 = 3;
 /// The new replica is omitted, because it is the same as in the last change that added one.
@@ -189,6 +193,10 @@ fn write(bytes: &mut Vec<u8>, change: &ListChange, last: &mut Last) {
         ListChange::Opened(next) => (next.partition, &next.region, &next.step),
         ListChange::Closed(place) => return write_place(bytes, CLOSED, *place),
         ListChange::Aborted(place) => return write_place(bytes, ABORTED, *place),
+        ListChange::Switching(partition) => {
+            bytes.push(SWITCHING);
+            return write_number(bytes, (*partition).into());
+        }
     };
     let (kind, position) = match step {
         Step::Replaced { position, .. } => (REPLACED, position),
@@ -235,6 +243,9 @@ fn read(bytes: &mut &[u8], last: &mut Last) -> Option<ListChange> {
     let partition = u32::try_from(read_number(bytes)?).ok()?;
     let kind = head & KIND;
     let position = (head & !SAME_REPLICA & !OTHER_REGION) >> POSITION_BITS;
+    if kind == SWITCHING {
+        return Some(ListChange::Switching(partition));
+    }
     if matches!(kind, CLOSED | ABORTED) {
         let since = read_number(bytes)?;
         let place = ListPlace { partition, since };

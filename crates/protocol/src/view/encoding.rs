@@ -1,8 +1,9 @@
-//! The encoding of a view, which hides buckets with home regions from older clients.
+//! The encoding of a view, which hides from older clients the buckets that they would misplace.
 //!
-//! An older client ignores unknown fields, so it would count replicas in every region and send
-//! values there. Such a bucket is therefore encoded with all its settings in `homed_buckets`, and
-//! does not exist for that client.
+//! An older client ignores unknown fields. Before 0.4 it would count the replicas of a bucket with
+//! home regions in every region, and send values there. Up to 0.4 it would count quorums of a moving
+//! bucket in one layout. Such a bucket is therefore encoded with all its settings in `homed_buckets`
+//! or `moving_bucket`, and does not exist for that client.
 
 use super::{Members, Tip, View};
 use crate::bounded;
@@ -31,11 +32,13 @@ struct Encoded<'a> {
         skip_serializing_if = "Vec::is_empty",
         deserialize_with = "bounded::list::<BUCKETS_MAX, _, _>"
     )]
-    homed_buckets: Vec<HomedBucket>,
+    homed_buckets: Vec<HiddenBucket>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    moving_bucket: Option<HiddenBucket>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct HomedBucket {
+struct HiddenBucket {
     bucket: Bucket,
     #[serde(deserialize_with = "bounded::list::<REGIONS_MAX, _, _>")]
     regions: Vec<String>,
@@ -49,21 +52,28 @@ impl Serialize for View {
         let mut tip = self.tip.clone();
         let mut buckets = Vec::new();
         let mut homed_buckets = Vec::new();
+        let mut moving_bucket = None;
         for bucket in &self.buckets {
             let number = bucket.number;
             let regions = self.bucket_regions(bucket.number);
-            if regions.is_empty() {
+            let is_moving = self.move_of(number).is_some();
+            if regions.is_empty() && !is_moving {
                 buckets.push(Cow::Borrowed(bucket));
                 continue;
             }
             tip.features.set_grace_ms(number, GRACE_MS);
             tip.features.set_size_limit(number, None);
-            homed_buckets.push(HomedBucket {
+            let hidden = HiddenBucket {
                 bucket: bucket.clone(),
                 regions: regions.to_vec(),
                 grace_ms: self.grace_ms(number),
                 limit: self.size_limit(number),
-            });
+            };
+            if is_moving {
+                moving_bucket = Some(hidden);
+            } else {
+                homed_buckets.push(hidden);
+            }
         }
         let encoded = Encoded {
             cluster: self.cluster,
@@ -76,6 +86,7 @@ impl Serialize for View {
             buckets,
             tip,
             homed_buckets,
+            moving_bucket,
         };
         encoded.serialize(serializer)
     }
@@ -95,16 +106,20 @@ impl<'de> Deserialize<'de> for View {
             buckets: encoded.buckets.into_iter().map(Cow::into_owned).collect(),
             tip: encoded.tip,
         };
-        let has_homed = !encoded.homed_buckets.is_empty();
-        for homed in encoded.homed_buckets {
-            let number = homed.bucket.number;
+        let listed = view.buckets.len();
+        for hidden in encoded
+            .homed_buckets
+            .into_iter()
+            .chain(encoded.moving_bucket)
+        {
+            let number = hidden.bucket.number;
             let features = &mut view.tip.features;
-            features.set_grace_ms(number, homed.grace_ms);
-            features.set_size_limit(number, homed.limit);
-            features.set_bucket_regions(number, homed.regions);
-            view.buckets.push(homed.bucket);
+            features.set_grace_ms(number, hidden.grace_ms);
+            features.set_size_limit(number, hidden.limit);
+            features.set_bucket_regions(number, hidden.regions);
+            view.buckets.push(hidden.bucket);
         }
-        if has_homed {
+        if view.buckets.len() > listed {
             view.buckets.sort_by_key(|bucket| bucket.number);
         }
         Ok(view)

@@ -16,7 +16,7 @@
 use crate::rules::{RequestContext, Sent};
 use crate::storage::layout::siblings::{self as siblings_layout, Marks};
 use crate::storage::layout::{self, Stored, StoredValue};
-use crate::storage::{Family, Span, Store, StoreError};
+use crate::storage::{Family, Span, Store, StoreError, any_note, bucket_of};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::KEY_REPLICAS_MAX;
 use annulet_protocol::record::{Record, Version};
@@ -400,6 +400,18 @@ pub fn quarantined_after(
         (note, key)
     };
     Ok(notes.map(with_key).collect())
+}
+
+/// Whether any hint, pending or quarantined, belongs to one of these buckets.
+pub(crate) fn has_any(
+    store: &impl Store,
+    is_meant: impl Fn(u32) -> bool,
+) -> Result<bool, StoreError> {
+    let names = |note: &Bytes, _: &Bytes| {
+        let bucket = note.get(NOTE_BYTES..).and_then(bucket_of);
+        bucket.is_some_and(&is_meant)
+    };
+    Ok(any_note(store, WAITING, names)? || any_note(store, QUARANTINE_INDEX, names)?)
 }
 
 fn listed(store: &impl Store, span: Span) -> Result<Vec<Waiting>, StoreError> {

@@ -192,7 +192,7 @@ impl Drain {
             round.unreadable = Some(Box::new(gap));
         }
         for (key, entry) in entries {
-            self.add_record(view, own, holding, &key, entry, &mut round);
+            self.add_record(view, own, &key, entry, &mut round);
         }
         match reached {
             Some(after) => {
@@ -233,15 +233,7 @@ impl Drain {
     }
 
     /// Adds a record to a round, if it needs draining.
-    fn add_record(
-        &self,
-        view: &View,
-        own: NodeId,
-        holding: OwnershipChange,
-        key: &Bytes,
-        entry: Bytes,
-        round: &mut Round,
-    ) {
+    fn add_record(&self, view: &View, own: NodeId, key: &Bytes, entry: Bytes, round: &mut Round) {
         let Some((hash, number, name)) = parse_storage_key(key) else {
             return;
         };
@@ -251,7 +243,7 @@ impl Drain {
             return;
         };
         let replicas = ReplicaSet::of(view, bucket, hash);
-        if !holding.covers(bucket, hash) || replicas.contains(own) {
+        if replicas.contains(own) {
             return;
         }
         let key = key.clone();

@@ -14,6 +14,9 @@
 //! Gains and losses are recorded in the batch that makes the new view durable, so they survive a
 //! crash. An entry's key is two tag bytes, the range's first and last position (8 bytes each), and
 //! the lowest and highest replication factor of the affected buckets. Its value is empty.
+//!
+//! The replication factor of a moving bucket depends on the partition. An entry that is about one
+//! bucket, whatever its factor, therefore ends with that bucket's number (4 bytes).
 
 use crate::storage::{Batch, Change, Family, Span, Store, StoreError};
 use annulet_protocol::bucket::Bucket;
@@ -21,7 +24,9 @@ use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::placement::Table;
 use annulet_protocol::view::View;
+use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::{BufMut, Bytes, BytesMut};
+use std::cmp::Ordering;
 
 /// Key tags for ranges that are gained but not cleared, lost, and lost with corrupt leftovers.
 const GAINED: [u8; 2] = *b"Ag";
@@ -42,6 +47,8 @@ pub struct OwnershipChange {
     pub least: u8,
     /// The highest replication factor of the affected buckets.
     pub most: u8,
+    /// The only affected bucket, in place of the replication factors.
+    pub bucket: Option<u32>,
 }
 
 impl OwnershipChange {
@@ -52,13 +59,17 @@ impl OwnershipChange {
             until: hash,
             least: 1,
             most: u8::MAX,
+            bucket: None,
         }
     }
 
     /// Whether the change affects a key of a bucket.
     pub fn covers(&self, bucket: &Bucket, hash: KeyHash) -> bool {
-        (self.from..=self.until).contains(&hash)
-            && (self.least..=self.most).contains(&bucket.replicas)
+        let is_affected = match self.bucket {
+            Some(number) => number == bucket.number,
+            None => self.is_whole() || (self.least..=self.most).contains(&bucket.replicas),
+        };
+        is_affected && (self.from..=self.until).contains(&hash)
     }
 
     /// Whether the range overlaps `from..=until`.
@@ -74,7 +85,7 @@ impl OwnershipChange {
 
     /// Whether the change covers everything that the node holds in the range.
     pub fn is_whole(&self) -> bool {
-        self.most == u8::MAX
+        self.most == u8::MAX && self.bucket.is_none()
     }
 
     /// Whether the range is contained in that of `other`.
@@ -101,6 +112,9 @@ impl OwnershipChange {
         key.put_u64(self.from.0);
         key.put_u64(self.until.0);
         key.put_slice(&[self.least, self.most]);
+        if let Some(bucket) = self.bucket {
+            key.put_u32(bucket);
+        }
         key.freeze()
     }
 
@@ -123,12 +137,19 @@ impl OwnershipChange {
         let key = key.get(2..)?;
         let (from, key) = key.split_first_chunk::<8>()?;
         let (until, key) = key.split_first_chunk::<8>()?;
-        let [least, most] = *key else { return None };
+        let ([least, most], key) = key
+            .split_first_chunk::<2>()
+            .map(|(pair, key)| (*pair, key))?;
+        let bucket = match key {
+            [] => None,
+            number => Some(u32::from_be_bytes(number.try_into().ok()?)),
+        };
         Some(Self {
             from: KeyHash(u64::from_be_bytes(*from)),
             until: KeyHash(u64::from_be_bytes(*until)),
             least,
             most,
+            bucket,
         })
     }
 }
@@ -164,6 +185,7 @@ impl RangeOwnership {
         let was = own(before);
         let is = own(after);
         let doublings = after.table.partitions.max(1) / before.table.partitions.max(1);
+        let moving = after.bucket_move().map(|moving| moving.target.number);
         let compare = |partition: u32| {
             let then = first(&before.table, was, partition / doublings.max(1));
             let now = first(&after.table, is, partition);
@@ -174,11 +196,33 @@ impl RangeOwnership {
                 until,
                 least: least as u8,
                 most: (beyond - 1) as u8,
+                bucket: None,
             };
-            match now.cmp(&then) {
-                std::cmp::Ordering::Less => changed.unready.push(change(now, then)),
-                std::cmp::Ordering::Greater => changed.lost.push(change(then, now)),
-                std::cmp::Ordering::Equal => {}
+            let mut compare_bucket = |number| {
+                let only = OwnershipChange {
+                    bucket: Some(number),
+                    ..change(1, NEVER)
+                };
+                match [before, after].map(|view| replicates(view, number, from, node)) {
+                    [false, true] => changed.unready.push(only),
+                    [true, false] => changed.lost.push(only),
+                    _ => {}
+                }
+            };
+            // One record can end a move of the lists and start a layout move, or the reverse.
+            match (now.cmp(&then), moving) {
+                (Ordering::Less, Some(_)) if then != NEVER => {
+                    after
+                        .buckets
+                        .iter()
+                        .for_each(|one| compare_bucket(one.number));
+                }
+                (Ordering::Less, _) => changed.unready.push(change(now, then)),
+                (Ordering::Greater, _) => {
+                    moving.into_iter().for_each(compare_bucket);
+                    changed.lost.push(change(then, now));
+                }
+                (Ordering::Equal, _) => moving.into_iter().for_each(compare_bucket),
             }
         };
         changed_partitions(after).for_each(compare);
@@ -255,6 +299,12 @@ pub(crate) fn changed_partitions(view: &View) -> impl Iterator<Item = u32> {
         .iter()
         .filter(move |changed| !sets_all && changed.epoch == view.epoch);
     all.chain(some.map(|changed| changed.partition))
+}
+
+/// Whether a node is a current or next replica of a position in a bucket.
+pub(crate) fn replicates(view: &View, bucket: u32, at: KeyHash, node: NodeId) -> bool {
+    let bucket = view.bucket(bucket);
+    bucket.is_some_and(|bucket| ReplicaSet::of(view, bucket, at).contains(node))
 }
 
 /// The lowest replication factor at which a node is a current or next replica of a partition.

@@ -49,6 +49,14 @@ pub struct Gathered {
 }
 
 impl Between<'_> {
+    /// The bucket to which a layout move restricts the stream at a position.
+    fn only_bucket(&self, at: KeyHash) -> Option<u32> {
+        let bucket = self
+            .view
+            .switching(at.partition(self.view.table.partitions));
+        bucket.map(|bucket| bucket.number)
+    }
+
     /// Whether the source is a current replica of a key, and the target a next replica.
     fn takes(&self, bucket: &Bucket, hash: KeyHash) -> bool {
         let replicas = ReplicaSet::of(self.view, bucket, hash);
@@ -81,8 +89,10 @@ impl Between<'_> {
                 found.reached = Some(after);
                 return Ok(found);
             }
-            let span =
-                Span::token_range(from, until, entries_max.min(STEP), bytes_max).after(&after);
+            let span = Span {
+                bucket: self.only_bucket(from),
+                ..Span::token_range(from, until, entries_max.min(STEP), bytes_max).after(&after)
+            };
             let Slice { entries, cut } = store.range(Family::Records, &span)?;
             for (key, entry) in entries {
                 if !last.is_empty() && key > *last {
@@ -152,7 +162,9 @@ impl Between<'_> {
             return None;
         }
         let mut combined = Xxh3::new();
+        let only = self.only_bucket(token_range.0);
         let buckets = self.view.buckets.iter();
+        let buckets = buckets.filter(|bucket| only.is_none_or(|only| only == bucket.number));
         for bucket in buckets.filter(|bucket| self.takes(bucket, token_range.0)) {
             let totals =
                 fingerprints.totals(partitions, RangeId::from((bucket.number, partition)))?;

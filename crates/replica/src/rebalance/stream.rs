@@ -14,6 +14,9 @@
 //! In a [local move](sources), only the replicas in its region stream. They read other regions
 //! last, and only as far as a majority of all replicas needs them.
 //!
+//! In a layout move, the lists are the two sets of replicas of the moving bucket, and only that
+//! bucket is read.
+//!
 //! The position reached with each source is recorded in the same batch as the data received, so a
 //! stream resumes after a restart.
 //!
@@ -23,7 +26,7 @@
 //! - `progress`: the storage format of stream positions
 
 pub mod clear;
-mod progress;
+pub(super) mod progress;
 #[cfg(test)]
 mod tests;
 
@@ -46,7 +49,7 @@ use annulet_protocol::rebalance::{Copied, StreamRange};
 use annulet_protocol::status::CopyState;
 use annulet_protocol::view::{MemberState, View};
 use annulet_ring::placement::layout::Layout;
-use annulet_ring::placement::replicas::{Nodes, current_lists, next_lists};
+use annulet_ring::placement::replicas::{Nodes, current_lists, next_lists, source_lists};
 use annulet_ring::quorum::majority;
 use annulet_ring::rebalance::sources::{self, Sources, named_lists};
 use bytes::Bytes;
@@ -710,9 +713,9 @@ pub(crate) fn is_lost(view: &View, node: NodeId) -> bool {
     member.is_some_and(|member| member.state == MemberState::Lost)
 }
 
-/// The current replicas of a partition, in all regions.
+/// The current replicas of a partition, or of the bucket whose layout it is switching.
 pub(crate) fn current_replicas(view: &View, partition: u32) -> Nodes {
-    current_lists(view, partition)
+    source_lists(view, partition)
         .into_iter()
         .flatten()
         .collect()
@@ -738,13 +741,17 @@ fn is_in(view: &View, node: NodeId, region: &str) -> bool {
 
 /// The layouts in which a node is a next replica of a partition, each with whether it is new there.
 fn layouts<'a>(view: &'a View, own: NodeId, joint: &Joint) -> Vec<(Layout<'a>, bool)> {
+    if let Some(bucket) = view.switching(joint.partition) {
+        let is_new = !current_replicas(view, joint.partition).contains(&own);
+        return vec![(Layout::at(view, bucket, joint.partition), is_new)];
+    }
     let current = current_lists(view, joint.partition);
     let next = next_lists(view, joint);
     let holds = |layout: &Layout<'_>, lists: &[Nodes]| {
         let mut regions = view.table.regions.iter().zip(lists);
         regions.any(|(table, list)| layout.prefix(&table.region, list).contains(&own))
     };
-    let layouts = Layout::all(view).into_iter();
+    let layouts = Layout::all_at(view, joint.partition).into_iter();
     let layouts = layouts.filter(|layout| holds(layout, &next));
     layouts
         .map(|layout| (layout, !holds(&layout, &current)))

@@ -1,4 +1,5 @@
-//! Removes the records of deleted buckets, one bucket at a time.
+//! Removes the records of deleted buckets, and of those that are being erased from this node's
+//! region, one bucket at a time.
 //!
 //! A bucket's records are one range on disk, so one change removes them all. Its separate values
 //! are not, so they are deleted first, while the records that name them still exist. A restart
@@ -12,6 +13,7 @@ use crate::rules::Task;
 use crate::storage::{Family, Span, Store, StoreError, bucket_of};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::hash::{KeyHash, storage_key};
+use annulet_protocol::ids::NodeId;
 use annulet_protocol::view::View;
 use bytes::Bytes;
 
@@ -37,14 +39,16 @@ impl BucketRemover {
         &mut self,
         store: &impl Store,
         view: &View,
+        own: NodeId,
     ) -> Result<Option<Vec<Task>>, StoreError> {
         let resumed = self.after.take();
         let resumed = resumed.and_then(|after| Some((bucket_of(&after)?, after)));
+        let resumed = resumed.filter(|(bucket, _)| view.is_unwanted(*bucket, own));
         let (bucket, after) = match resumed {
             Some(position) => position,
             None => {
                 let mut buckets = store.buckets()?.into_iter();
-                let Some(bucket) = buckets.find(|bucket| view.had_bucket(*bucket)) else {
+                let Some(bucket) = buckets.find(|bucket| view.is_unwanted(*bucket, own)) else {
                     return Ok(None);
                 };
                 if store.is_surely_empty(Family::Values, &Span::prefix(&[], 1, 1)) {
@@ -109,11 +113,11 @@ mod tests {
         let mut remover = BucketRemover::default();
         let mut tasks = Vec::new();
         while !matches!(tasks.last(), Some(Task::RemoveBucket { .. })) {
-            tasks.extend(remover.step(&store, &view).unwrap().unwrap());
+            tasks.extend(remover.step(&store, &view, NodeId(1)).unwrap().unwrap());
         }
         assert_eq!(tasks, expected);
         store.write(vec![Change::DeleteBucket(1)]).unwrap();
-        assert_eq!(remover.step(&store, &view), Ok(None));
+        assert_eq!(remover.step(&store, &view, NodeId(1)), Ok(None));
         assert_eq!(store.entries(Family::Records).len(), 3 * STEP);
     }
 }

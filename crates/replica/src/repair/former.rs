@@ -7,7 +7,7 @@
 //! An entry's key is two tag bytes, the first and last position, the node and the epoch (8 bytes
 //! each). Its value is empty.
 
-use crate::rebalance::ownership::{changed_partitions, first};
+use crate::rebalance::ownership::{changed_partitions, first, replicates};
 use crate::storage::{Batch, Change, Family, Span, Store, StoreError};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
@@ -28,9 +28,16 @@ pub fn notes(before: &View, after: &View, own: NodeId) -> Batch {
         let parent = partition / doublings;
         let current = old.regions.iter().flat_map(|region| region.list(parent));
         let next = old.joint(parent).into_iter().flat_map(|joint| &joint.next);
+        let loses_bucket = |node| {
+            let moving = after.bucket_move().map(|moving| moving.target.number);
+            moving.is_some_and(|b| {
+                replicates(before, b, from, node) && !replicates(after, b, from, node)
+            })
+        };
         for place in current.chain(next.map(|place| *place as usize)) {
             if let Some(&node) = before.members.ids().get(place)
-                && first(new, after.place(node), partition) > first(old, Some(place), parent)
+                && (first(new, after.place(node), partition) > first(old, Some(place), parent)
+                    || loses_bucket(node))
             {
                 batch.push(put(&FormerReplica {
                     node,

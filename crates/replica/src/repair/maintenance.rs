@@ -197,7 +197,14 @@ pub(crate) fn ranges_of(
         .filter(|bucket| is_wanted(bucket.number));
     for bucket in buckets.filter(|bucket| view.may_store(bucket.number, node)) {
         let owned = places.iter();
-        let owned = owned.filter(|(_, place)| *place < usize::from(bucket.replicas));
+        let is_moving = view.move_of(bucket.number).is_some();
+        let owned = owned.filter(|(partition, place)| {
+            if !is_moving {
+                return *place < usize::from(bucket.replicas);
+            }
+            let (from, _) = KeyHash::token_range(*partition, table.partitions);
+            ReplicaSet::of(view, bucket, from).contains(node)
+        });
         ranges.extend(owned.map(|(partition, _)| RangeId::from((bucket.number, *partition))));
     }
     ranges

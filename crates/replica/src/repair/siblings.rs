@@ -20,7 +20,7 @@ mod round;
 pub use round::Round;
 
 use crate::rules::Task;
-use crate::storage::{Family, Span, Store, StoreError};
+use crate::storage::{Family, Span, Store, StoreError, any_note, bucket_of};
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
@@ -73,6 +73,17 @@ fn decode(mut value: Bytes) -> BTreeMap<Bytes, Stamp> {
         keys.insert(value.split_to(usize::from(length)), Stamp(stamp));
     }
     keys
+}
+
+/// Whether any entry lists a key of one of these buckets.
+pub(crate) fn has_any(
+    store: &impl Store,
+    is_meant: impl Fn(u32) -> bool,
+) -> Result<bool, StoreError> {
+    any_note(store, UNREPLICATED, |_, keys| {
+        let keys = decode(keys.clone());
+        keys.keys().filter_map(|key| bucket_of(key)).any(&is_meant)
+    })
 }
 
 /// The lowest possible entry key of this millisecond.

@@ -34,6 +34,7 @@ pub(super) const RING: OwnershipChange = OwnershipChange {
     until: KeyHash(u64::MAX),
     least: 1,
     most: u8::MAX,
+    bucket: None,
 };
 
 /// The position and settings of the sweep.

@@ -44,6 +44,7 @@ pub(crate) fn read_on(
     let position = parse_storage_key(after).map(|(hash, bucket, _)| (hash, bucket));
     let mut buckets = store.buckets()?;
     buckets.retain(|bucket| position.is_none_or(|(_, first)| *bucket >= first));
+    buckets.retain(|bucket| token_range.bucket.is_none_or(|only| only == *bucket));
     let start_of = |bucket: &u32| storage_key(token_range.from, *bucket, &[]);
     let mut entries = Vec::new();
     let mut bytes = 0;
@@ -162,6 +163,7 @@ mod tests {
             until: KeyHash(u64::MAX),
             least: 1,
             most: u8::MAX,
+            bucket: None,
         };
         let mut read = Vec::new();
         let mut gaps = Vec::new();

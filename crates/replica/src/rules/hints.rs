@@ -9,6 +9,7 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Hint, Refusal, RefusalKind, Written};
 use annulet_protocol::record::Record;
 use annulet_protocol::view::View;
+use annulet_ring::placement::layout::Layout;
 use annulet_ring::placement::replicas::ReplicaSet;
 use annulet_ring::rebalance::reconcile;
 use bytes::Bytes;
@@ -26,14 +27,14 @@ impl Replica {
             let why = "this node is being decommissioned and accepts no more hints";
             return Err(Refusal::new(RefusalKind::NotReplica, why));
         }
-        if !context.view.may_store(place.bucket.number, self.node) {
+        let targets = ReplicaSet::of(context.view, place.bucket, place.hash);
+        if !targets.contains(self.node) && !self.is_in_home_region(context.view, place) {
             let why = format!(
                 "bucket `{}` is not stored in this region",
                 place.bucket.name
             );
             return Err(Refusal::new(RefusalKind::NotReplica, why));
         }
-        let targets = ReplicaSet::of(context.view, place.bucket, place.hash);
         let mut seen = Vec::with_capacity(wanted.len());
         for target in wanted {
             let once = !seen.contains(target);
@@ -54,6 +55,18 @@ impl Replica {
         } else {
             Ok(())
         }
+    }
+
+    /// Whether the partition's current layout has this node's region. A region that a moving bucket
+    /// has left must take no more hints, or it could never report that it has none.
+    fn is_in_home_region(&self, view: &View, place: KeyLocation<'_>) -> bool {
+        let layout = Layout::at(
+            view,
+            place.bucket,
+            place.hash.partition(view.table.partitions),
+        );
+        let member = view.member(self.node);
+        member.is_some_and(|member| layout.covers(&member.region))
     }
 
     /// Whether this node may be removed as soon as it reports that it is drained. A hint accepted

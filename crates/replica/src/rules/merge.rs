@@ -5,8 +5,8 @@ use super::late::{self, Lateness};
 use super::pending::refuse_overdue_at_replica;
 use super::{Admitted, Mutation, Replica, RequestContext, Task, decode_stored, quota, refusal};
 use crate::repair::corruption::Copy;
-use crate::storage::StoreError;
 use crate::storage::layout::{Stored, StoredValue};
+use crate::storage::{StoreError, bucket_of};
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::message::{
     Answer, Lacking, Refusal, RefusalKind, Source, Touch, Write, Written,
@@ -30,7 +30,17 @@ impl Replica {
         draft: &mut Draft,
     ) -> Result<Answer, StoreError> {
         let key = &admitted.storage_key;
+        // A bucket that has left this region may have started to return since the task was made.
+        let is_wanted = |number| {
+            context.view.bucket(number).is_some() && !context.view.is_unwanted(number, self.node)
+        };
         match admitted.mutation {
+            Mutation::Task(Task::Remove { key }) if bucket_of(key).is_some_and(is_wanted) => {
+                return Ok(Answer::Written(Written::default()));
+            }
+            Mutation::Task(Task::RemoveBucket { bucket }) if is_wanted(*bucket) => {
+                return Ok(Answer::Written(Written::default()));
+            }
             // The entry is not decoded, so this works for any mode and for corrupt records.
             Mutation::Task(Task::Remove { .. }) => {
                 draft.remove(key);

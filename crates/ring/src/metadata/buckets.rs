@@ -1,6 +1,6 @@
 //! The changes of buckets that a command results in.
 
-use super::{Rejection, regions};
+use super::{Rejection, moves, regions};
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::bucket_settings::{BucketAction, BucketSettings, ConfigureBucket};
 use annulet_protocol::features::PURGE;
@@ -19,6 +19,23 @@ pub(super) fn changes(view: &View, action: &BucketAction) -> Result<Vec<BucketCh
         BucketAction::Delete(delete) => {
             let number = named(view, &delete.name, delete.number)?.number;
             Ok(vec![BucketChange::Deleted(BucketGone { number })])
+        }
+        BucketAction::Move(command) => {
+            let bucket = named(view, &command.name, Some(command.number))?;
+            Ok(vec![BucketChange::Move(moves::propose(
+                view, bucket, command,
+            )?)])
+        }
+        BucketAction::CancelMove(command) => {
+            let number = named(view, &command.name, Some(command.number))?.number;
+            if view
+                .move_of(number)
+                .is_none_or(|moving| moving.is_cancelled)
+            {
+                let why = format!("bucket `{}` has no move to cancel", command.name);
+                return Err(Rejection::Conflict(why));
+            }
+            Ok(vec![BucketChange::CancelMove(BucketGone { number })])
         }
     }
 }

@@ -4,7 +4,9 @@ use super::{ApplyError, apply, buckets, features, regions, voters};
 use annulet_protocol::auto_remove::{AutoRemoveChange, Removal, Removals};
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::members::{LeaveMember, MemberCommand, SetListLength, SetMember};
-use annulet_protocol::metadata::{BucketCommand, EpochRecord, MemberChange, MemberSettings};
+use annulet_protocol::metadata::{
+    BucketChange, BucketCommand, EpochRecord, MemberChange, MemberSettings,
+};
 use annulet_protocol::regions::AllowedRegions;
 use annulet_protocol::view::{Member, MemberState, View};
 use std::collections::BTreeSet;
@@ -180,7 +182,7 @@ pub fn activate(view: &View, change: ChangeId, ready: &[NodeId]) -> Option<Epoch
     })
 }
 
-pub(super) fn after(view: &View, change: ChangeId) -> EpochRecord {
+pub(crate) fn after(view: &View, change: ChangeId) -> EpochRecord {
     EpochRecord {
         generation: view.tip.generation,
         number: view.epoch.saturating_add(1),
@@ -208,6 +210,16 @@ fn settings(member: &Member, state: MemberState) -> MemberSettings {
     }
 }
 
+fn changed_settings(member: &Member, set: &SetMember) -> MemberSettings {
+    let settings = settings(member, member.state);
+    MemberSettings {
+        address: set.address.clone().unwrap_or(settings.address),
+        capacity: set.capacity.unwrap_or(settings.capacity),
+        zone: set.zone.clone().unwrap_or(settings.zone),
+        ..settings
+    }
+}
+
 /// Adds a command's change to a record.
 fn member_record(
     view: &View,
@@ -221,21 +233,7 @@ fn member_record(
     };
     let change = match command {
         MemberCommand::Join(member) => return propose_join(view, record.change, member, None),
-        MemberCommand::Set(SetMember {
-            id,
-            address,
-            capacity,
-            zone,
-        }) => {
-            let member = known(*id)?;
-            let settings = settings(member, member.state);
-            MemberChange::Set(MemberSettings {
-                address: address.clone().unwrap_or(settings.address),
-                capacity: capacity.unwrap_or(settings.capacity),
-                zone: zone.clone().unwrap_or(settings.zone),
-                ..settings
-            })
-        }
+        MemberCommand::Set(set) => MemberChange::Set(changed_settings(known(set.id)?, set)),
         MemberCommand::Leave(LeaveMember { id }) => {
             let member = known(*id)?;
             if member.state.is_to_go() {
@@ -278,6 +276,10 @@ fn member_record(
         MemberCommand::AllowRegions(allowed) => {
             let regions = regions::allowed(view, &allowed.regions)?;
             record.allowed_regions = Some(Box::new(AllowedRegions { regions }));
+            return Ok(record);
+        }
+        MemberCommand::EraseDeleted(erase) => {
+            record.buckets.push(BucketChange::EraseDeleted(*erase));
             return Ok(record);
         }
         MemberCommand::Unknown => return Err(unknown()),

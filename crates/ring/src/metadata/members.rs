@@ -1,5 +1,6 @@
 //! Applies an epoch's membership changes.
 
+use super::{erasures, moves};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::metadata::{MemberChange, MemberGone, MemberSettings};
 use annulet_protocol::placement::NOBODY;
@@ -16,7 +17,10 @@ pub(super) fn change(view: &mut View, changes: &[MemberChange]) -> Result<(), St
             MemberChange::Set(settings) => set(view, settings)?,
             MemberChange::Left(MemberGone { id }) => {
                 let at = place(view, *id)?;
+                let member = view.members[at].clone();
                 view.members.remove(at);
+                moves::handle_removal(view, &member);
+                erasures::handle_removal(view, &member);
                 view.tip.features.forget_node(*id);
             }
             MemberChange::Unknown => {

@@ -1,5 +1,6 @@
 //! Applies an epoch's changes to the preference lists.
 
+use crate::placement::layout::Layout;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::REPLICAS_MAX;
 use annulet_protocol::metadata::{ListChange, ListPlace, NextList, Step};
@@ -17,6 +18,9 @@ pub(super) fn double(view: &mut View) -> Result<(), String> {
         ));
     }
     view.table.halve();
+    if let Some(moving) = view.tip.features.bucket_move_mut() {
+        moving.halve(view.table.partitions);
+    }
     Ok(())
 }
 
@@ -35,13 +39,18 @@ pub(crate) fn check_length(view: &View, length: u8) -> Result<(), String> {
             "the maximum replication factor must be 1 to {REPLICAS_MAX}, not {length}"
         ));
     }
-    match view.buckets.iter().find(|b| b.replicas > length) {
-        None => Ok(()),
-        Some(bucket) => Err(format!(
-            "a maximum replication factor of {length} is too low: bucket `{}` has {} replicas",
-            bucket.name, bucket.replicas
-        )),
+    for bucket in &view.buckets {
+        let [replicas, other] = Layout::ends(view, bucket).map(|layout| layout.replicas);
+        let replicas = replicas.max(other);
+        if replicas > length {
+            return Err(format!(
+                "a maximum replication factor of {length} is too low: bucket `{}` has {replicas} \
+                 replicas",
+                bucket.name
+            ));
+        }
     }
+    Ok(())
 }
 
 /// Applies an epoch's list changes, which name nodes by their index in `before`, the previous
@@ -58,6 +67,7 @@ pub(super) fn change(
             ListChange::Opened(next) => open(view, next, before, epoch)?,
             ListChange::Closed(place) => emptied |= close_move(view, *place, true, epoch)?,
             ListChange::Aborted(place) => emptied |= close_move(view, *place, false, epoch)?,
+            ListChange::Switching(partition) => open_layout_move(view, *partition, epoch)?,
         }
     }
     if emptied {
@@ -79,6 +89,9 @@ fn open(view: &mut View, next: &NextList, before: &[NodeId], epoch: u64) -> Resu
     let other = view.table.joint(*partition);
     if other.is_some_and(|joint| joint.region != *region) {
         return refuse("is joint in another region");
+    }
+    if view.switching(*partition).is_some() {
+        return refuse("is switching the layout of a bucket");
     }
     let Some(step) = renamed(view, *step, before) else {
         return refuse("is assigned to a node that is not a member");
@@ -110,6 +123,45 @@ fn open(view: &mut View, next: &NextList, before: &[NodeId], epoch: u64) -> Resu
     Ok(())
 }
 
+fn open_layout_move(view: &mut View, partition: u32, epoch: u64) -> Result<(), String> {
+    let refuse = |why: &str| format!("partition {partition} cannot switch its layout: {why}");
+    let moving = view.bucket_move().filter(|one| one.is_pending(partition));
+    let bucket = moving.and_then(|moving| view.bucket(moving.target.number));
+    let bucket = bucket.ok_or_else(|| refuse("no bucket has to"))?;
+    if partition >= view.table.partitions || view.table.joint(partition).is_some() {
+        return Err(refuse("it is joint, or does not exist"));
+    }
+    let [_, to] = Layout::ends(view, bucket);
+    let tables = view.table.regions.iter();
+    let mut tables = tables.filter(|table| to.covers(&table.region));
+    let table = tables.find(|table| table.list(partition).next().is_some());
+    let table = table.ok_or_else(|| refuse("it would have no replica"))?;
+    let joint = Joint {
+        partition,
+        region: table.region.clone(),
+        next: current(table, partition).to_vec(),
+    };
+    view.table.open(joint, epoch);
+    Ok(())
+}
+
+/// Ends a partition's joint configuration, if it has one, and returns it. If `takes_effect`, the
+/// next list or layout replaces the current one.
+pub(crate) fn end_joint(
+    view: &mut View,
+    partition: u32,
+    takes_effect: bool,
+    epoch: u64,
+) -> Option<Joint> {
+    if takes_effect
+        && view.switching(partition).is_some()
+        && let Some(moving) = view.tip.features.bucket_move_mut()
+    {
+        moving.switch(partition);
+    }
+    view.table.settle(partition, takes_effect, epoch)
+}
+
 /// Completes or aborts a partition's move. Returns whether its list is now empty.
 fn close_move(view: &mut View, place: ListPlace, takes: bool, epoch: u64) -> Result<bool, String> {
     let ListPlace { partition, since } = place;
@@ -119,7 +171,7 @@ fn close_move(view: &mut View, place: ListPlace, takes: bool, epoch: u64) -> Res
             "partition {partition} is no longer in the joint configuration of epoch {since}"
         ));
     }
-    let joint = view.table.settle(partition, takes, epoch);
+    let joint = end_joint(view, partition, takes, epoch);
     let region = joint.map(|joint| joint.region).unwrap_or_default();
     let table = view.table.region_mut(&region);
     Ok(table.is_some_and(|table| table.list(partition).next().is_none()))

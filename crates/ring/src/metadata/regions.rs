@@ -1,6 +1,7 @@
 //! The rules for the regions of buckets and of joining nodes.
 
 use super::Rejection;
+use crate::placement::layout::Layout;
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::placement::RegionTable;
 use annulet_protocol::regions::{ALL, CURRENT, includes, listed, misspelt};
@@ -31,6 +32,12 @@ pub(super) fn after_change(
     names: &[String],
 ) -> Result<Vec<String>, Rejection> {
     let regions = resolve(view, names)?;
+    if view.move_of(bucket.number).is_some() && regions != view.bucket_regions(bucket.number) {
+        return Err(Rejection::Conflict(format!(
+            "bucket `{}` is moving: wait for the move to finish, or cancel it",
+            bucket.name
+        )));
+    }
     let in_use = |homes: &[String]| -> Vec<&str> {
         let populated = populated(view).into_iter();
         populated.filter(|name| includes(homes, name)).collect()
@@ -38,8 +45,8 @@ pub(super) fn after_change(
     let current = in_use(view.bucket_regions(bucket.number));
     if in_use(&regions) != current {
         return Err(Rejection::Invalid(format!(
-            "bucket `{}` is stored in {}, and this setting cannot move data: create another \
-             bucket, and copy the data with `annulet export` and `annulet import`",
+            "bucket `{}` is stored in {}, and this setting cannot move data: use `annulet bucket \
+             move`",
             bucket.name,
             listed(current)
         )));
@@ -112,11 +119,12 @@ pub fn check_join(view: &View, region: &str) -> Result<(), String> {
 /// Names a bucket that would not.
 pub(crate) fn check_homes(view: &View, staying: &BTreeSet<&str>) -> Result<(), String> {
     for bucket in &view.buckets {
-        let homes = view.bucket_regions(bucket.number);
-        if !homes.is_empty() && !homes.iter().any(|home| staying.contains(home.as_str())) {
+        let mut homes = Layout::in_use(view, bucket).map(|layout| layout.regions);
+        let is_kept = |homes: &[String]| staying.iter().any(|region| includes(homes, region));
+        if let Some(homes) = homes.find(|homes| !homes.is_empty() && !is_kept(homes)) {
             return Err(format!(
                 "no node would be left in {}, where bucket `{}` is stored: add a node there, or \
-                 delete the bucket first",
+                 move or delete the bucket first",
                 listed(homes),
                 bucket.name
             ));
@@ -133,7 +141,7 @@ fn populated(view: &View) -> BTreeSet<&str> {
 }
 
 /// The sorted regions that a command means. A region's name takes precedence over a keyword.
-fn resolve(view: &View, names: &[String]) -> Result<Vec<String>, Rejection> {
+pub(super) fn resolve(view: &View, names: &[String]) -> Result<Vec<String>, Rejection> {
     let known = populated(view);
     let regions: BTreeSet<&str> = match names {
         [only] if only == ALL && !known.contains(ALL) => return Ok(Vec::new()),

@@ -4,7 +4,7 @@
 
 use super::layout::Layout;
 use crate::quorum::majority;
-use annulet_protocol::bucket::Mode;
+use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use annulet_protocol::view::View;
@@ -52,9 +52,9 @@ pub fn losses(view: &View, is_gone: impl Fn(NodeId) -> bool) -> Vec<BucketLoss> 
     let gone: Vec<_> = view.members.iter().map(|m| is_gone(m.id)).collect();
     let mut by_layout = BTreeMap::new();
     let losses = view.buckets.iter().map(|bucket| {
-        let layout = Layout::of(view, bucket);
-        let find = || affected(view, &gone, layout);
-        let affected = by_layout.entry(layout).or_insert_with(find).clone();
+        let find = || affected(view, &gone, bucket);
+        let affected = by_layout.entry(Layout::ends(view, bucket));
+        let affected = affected.or_insert_with(find).clone();
         BucketLoss {
             bucket: bucket.name.clone(),
             replicas: bucket.replicas,
@@ -70,9 +70,10 @@ pub fn losses(view: &View, is_gone: impl Fn(NodeId) -> bool) -> Vec<BucketLoss> 
     losses.filter(|loss| !loss.partitions.is_empty()).collect()
 }
 
-fn affected(view: &View, gone: &[bool], layout: Layout<'_>) -> Affected {
+fn affected(view: &View, gone: &[bool], bucket: &Bucket) -> Affected {
     let mut affected = Affected::default();
     for partition in 0..view.table.partitions {
+        let layout = Layout::at(view, bucket, partition);
         let mut lacks = false;
         let mut all = 0;
         let mut left_in_all = 0;

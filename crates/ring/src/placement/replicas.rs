@@ -35,6 +35,8 @@ pub struct ReplicaSet {
     pub epoch: u64,
     /// The bucket has home regions, so its hints must stay in the regions of these lists.
     pub is_homed: bool,
+    /// The bucket is moving, so its partitions and lists may differ in their regions.
+    pub is_bucket_moving: bool,
 }
 
 impl ReplicaSet {
@@ -44,6 +46,9 @@ impl ReplicaSet {
     #[inline]
     pub fn of(view: &View, bucket: &Bucket, hash: KeyHash) -> Self {
         let partition = hash.partition(view.table.partitions);
+        if view.move_of(bucket.number).is_some() {
+            return Self::of_moving(view, bucket, partition);
+        }
         let most = usize::from(bucket.replicas);
         match three(view, partition).filter(|_| most > 0) {
             Some([first, second, third]) => {
@@ -56,6 +61,19 @@ impl ReplicaSet {
         }
     }
 
+    /// [`Self::of`] for the bucket that is moving.
+    #[cold]
+    fn of_moving(view: &View, bucket: &Bucket, partition: u32) -> Self {
+        let mut replicas = Self::of_any(view, Layout::at(view, bucket, partition), partition);
+        replicas.is_bucket_moving = true;
+        if view.switching(partition).is_some() {
+            let [_, to] = Layout::ends(view, bucket);
+            let next = Self::of_any(view, to, partition).regions;
+            replicas.next = (!have_same_nodes(&next, &replicas.regions)).then(|| Box::new(next));
+        }
+        replicas
+    }
+
     /// The general case of [`Self::of`].
     fn of_any(view: &View, layout: Layout<'_>, partition: u32) -> Self {
         let table = &view.table;
@@ -66,6 +84,7 @@ impl ReplicaSet {
             next: None,
             epoch: table.lists_epoch(partition),
             is_homed: !layout.regions.is_empty(),
+            is_bucket_moving: false,
         };
         let regions = table.regions.iter().enumerate();
         for (region, lists) in regions.filter(|(_, lists)| layout.covers(&lists.region)) {
@@ -91,6 +110,7 @@ impl ReplicaSet {
             next: None,
             epoch,
             is_homed: false,
+            is_bucket_moving: false,
         }
     }
 
@@ -192,8 +212,33 @@ pub fn current_lists(view: &View, partition: u32) -> Vec<Nodes> {
     lists.collect()
 }
 
-/// The full next lists of a joint partition, one per region.
+/// The parts of a partition's current lists that a layout uses, one per region.
+pub fn layout_lists(view: &View, layout: Layout<'_>, partition: u32) -> Vec<Nodes> {
+    let lists = view
+        .table
+        .regions
+        .iter()
+        .zip(current_lists(view, partition));
+    let prefixes = lists.map(|(table, list)| layout.prefix(&table.region, &list).into());
+    prefixes.collect()
+}
+
+/// The nodes that a partition's move reads from, by region: the full current lists, or in a layout
+/// move the current replicas of the moving bucket.
+pub fn source_lists(view: &View, partition: u32) -> Vec<Nodes> {
+    match view.switching(partition) {
+        Some(bucket) => layout_lists(view, Layout::at(view, bucket, partition), partition),
+        None => current_lists(view, partition),
+    }
+}
+
+/// The nodes that a partition moves to, by region: the full next lists, or in a layout move the next
+/// replicas of the moving bucket.
 pub fn next_lists(view: &View, joint: &Joint) -> Vec<Nodes> {
+    if let Some(bucket) = view.switching(joint.partition) {
+        let [_, to] = Layout::ends(view, bucket);
+        return layout_lists(view, to, joint.partition);
+    }
     let regions = view.table.regions.iter();
     let list = regions.map(|table| {
         if table.region == joint.region {

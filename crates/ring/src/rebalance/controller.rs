@@ -8,7 +8,7 @@
 //! 1. It asks joining nodes for their epoch. A node that has this view is given its share.
 //! 2. It asks the next replicas what they have streamed, their sources whether they are up, and
 //!    nodes without partitions whether they have drained all their data. From the replies it plans
-//!    the next step ([`reconcile`]).
+//!    the next step ([`reconcile`]), unless they end a bucket move or an erasure ([`cleanup`]).
 //! 3. It asks the replicas of the partitions that would start moving whether they are up and have
 //!    disk space. If one is down or short of space, it plans again. No move starts that would wait
 //!    for a node that is down, or copy data that other nodes still have to a disk that is filling
@@ -22,7 +22,8 @@
 //!
 //! The caller performs each [`Effect`] and reports the result.
 
-use super::reconcile;
+use super::cleanup::{self, Confirmations};
+use super::{reconcile, switch};
 use crate::metadata::activate;
 use crate::peers::overlay::SMALL_MAX;
 use crate::placement::planner::Limits;
@@ -58,6 +59,8 @@ const NODE_MOVES_MAX: usize = 16;
 const HANDING_MS: u64 = 600_000;
 /// The most unreachable nodes to retry in one pass, and likewise for nodes short of disk space.
 const RETRIED_MAX: usize = 64;
+/// The most nodes that one pass asks only to confirm a drain or an erasure, which can take hours.
+const CONFIRMING_MAX: usize = 256;
 /// A survey of thousands of nodes misses some by chance, so a node is asked in every pass until it
 /// has been missed this many times in a row.
 const MISSES_UNTIL_DOWN: u32 = 3;
@@ -90,6 +93,7 @@ pub struct Controller {
     soon_ms: u64,
     /// The rest of a step that exceeds one epoch. It applies only directly after the last part.
     rest: Option<EpochRecord>,
+    confirmations: Confirmations,
 }
 
 /// The period during which a node has not answered.
@@ -172,6 +176,7 @@ impl Default for Controller {
             still: None,
             soon_ms: SOON_MS,
             rest: None,
+            confirmations: Confirmations::default(),
         }
     }
 }
@@ -408,6 +413,11 @@ impl Look {
                 controller.retry_at_ms = now_ms + RETRY_BACKOFF * took_ms;
             }
             self.take_copies(controller, answers);
+            let confirmations = &mut controller.confirmations;
+            confirmations.record(&self.view, &self.reports);
+            if let Some(record) = confirmations.next_record(&self.view, self.change) {
+                return Effect::Done(Some(record));
+            }
             let waits_for_room = !controller.filling.is_empty() && controller.silent.is_empty();
             if waits_for_room && controller.is_still(&self.view) {
                 // The same nodes are short of space, so planning again would find nothing.
@@ -448,6 +458,9 @@ impl Look {
             asked.extend(current_lists(view, joint.partition).into_iter().flatten());
             asked.extend(next_lists(view, joint).into_iter().flatten());
         }
+        let awaited = controller.confirmations.awaited(view);
+        let awaited = awaited.filter(|node| !silent.contains_key(node));
+        asked.extend(awaited.take(CONFIRMING_MAX));
         asked.retain(|node| !silent.contains_key(node));
         self.handed = reconcile::emptied(view);
         // An unreachable draining node has minutes to return, and must not delay every pass.
@@ -520,12 +533,13 @@ pub fn copied(view: &View, reports: &BTreeMap<NodeId, CopiesOver>, lost: &[NodeI
     done.map(|joint| joint.partition).collect()
 }
 
-/// Whether a move, join or drain is in progress.
+/// Whether a move, join, drain or erasure is in progress.
 fn is_under_way(view: &View) -> bool {
     let joining = |state| state == MemberState::Joining;
     !view.table.joint.is_empty()
         || view.members.iter().any(|m| joining(m.state))
         || !reconcile::emptied(view).is_empty()
+        || cleanup::is_under_way(view)
 }
 
 /// The nodes that report having this view or a later one.
@@ -544,6 +558,9 @@ fn ready(view: &View, answers: &[(NodeId, MetadataAnswer)]) -> Vec<NodeId> {
 fn replicas_moved(view: &View, record: &EpochRecord) -> BTreeSet<NodeId> {
     let mut replicas = BTreeSet::new();
     for change in &record.lists {
+        if let ListChange::Switching(partition) = change {
+            replicas.extend(switch::participants(view, *partition));
+        }
         let ListChange::Opened(next) = change else {
             continue;
         };

@@ -228,7 +228,7 @@ impl RebalancePlan {
             list_length: length,
         };
         let present: Vec<_> = view.table.regions.iter().map(reconcile::present).collect();
-        let under_way: Vec<_> = view.table.joint.iter().map(reconcile::under_way).collect();
+        let under_way = reconcile::under_way(view);
         let then = present.iter().map(|lists| lists.after(&under_way));
         let then: Vec<_> = then.collect();
         let wanted = planner::rebalance(&then, &candidates.to_plan(), &spec)?;

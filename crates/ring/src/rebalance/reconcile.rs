@@ -6,7 +6,8 @@
 //! midway costs little more than the moves already started.
 
 use super::sources::{CopyRules, Sources, is_local, named_lists};
-use crate::metadata::voters;
+use super::switch;
+use crate::metadata::{end_joint, voters};
 use crate::placement::layout::Layout;
 use crate::placement::planner::{
     self, Candidate, Limits, Move, NodeStatus, PlanError, Present, TableSpec,
@@ -38,15 +39,15 @@ pub struct Missing<'a> {
 }
 
 impl Missing<'_> {
-    fn is_lost(self, node: NodeId) -> bool {
+    pub(super) fn is_lost(self, node: NodeId) -> bool {
         self.lost.binary_search(&node).is_ok()
     }
 
-    fn is_silent(self, node: NodeId) -> bool {
+    pub(super) fn is_silent(self, node: NodeId) -> bool {
         self.silent.binary_search(&node).is_ok()
     }
 
-    fn fills_up(self, node: NodeId) -> bool {
+    pub(super) fn fills_up(self, node: NodeId) -> bool {
         self.filling.binary_search(&node).is_ok()
     }
 }
@@ -109,7 +110,10 @@ pub fn follow_uncut(
     // Blocked moves do not count towards the limits, and there may be many.
     let room = JOINT_MAX.saturating_sub(after.table.joint.len());
     let room = room.min(changes_max - record.lists.len());
-    record.lists.extend(opened.into_iter().take(room));
+    let switching = switch::open(&after, &opened, missing, limits);
+    record
+        .lists
+        .extend(opened.into_iter().chain(switching).take(room));
     let changes = !record.lists.is_empty() || !record.members.is_empty();
     Ok((changes || !record.voters.is_empty()).then_some(record))
 }
@@ -157,6 +161,8 @@ pub(crate) fn list_length(view: &View) -> usize {
 /// - its incoming node is lost or no longer active,
 /// - it would shorten a list below the current target length, or
 /// - it waits for a lost node that could be replaced first, even in another region's list.
+///
+/// A layout move is aborted if it [must yield](switch::must_yield).
 fn close_moves(
     view: &mut View,
     done: &[u32],
@@ -216,9 +222,12 @@ fn close_moves(
             since: view.table.lists_epoch(joint.partition),
         };
         let is_futile = joint.next.iter().any(|i| arrives(joint, i) && !stays(i));
-        if is_short(joint) {
+        let is_done = done.contains(&joint.partition);
+        if view.switching(joint.partition).is_some() && !is_done {
+            switch::must_yield(view, joint.partition, missing).then_some(ListChange::Aborted(place))
+        } else if is_short(joint) {
             Some(ListChange::Aborted(place))
-        } else if done.contains(&joint.partition) {
+        } else if is_done {
             Some(ListChange::Closed(place))
         } else if is_futile || waits(joint) {
             Some(ListChange::Aborted(place))
@@ -229,7 +238,7 @@ fn close_moves(
     let changes: Vec<_> = changes.take(changes_max).collect();
     for change in &changes {
         let takes = matches!(change, ListChange::Closed(_));
-        view.table.settle(change.partition(), takes, epoch);
+        end_joint(view, change.partition(), takes, epoch);
     }
     changes
 }
@@ -240,6 +249,9 @@ fn close_moves(
 /// accepted. It is also exempt if it is leaving, is among the sorted `lost` nodes, and
 /// [the others suffice](CopyRules::rebuilds_without).
 pub fn awaited(view: &View, joint: &Joint, lost: &[NodeId]) -> Vec<NodeId> {
+    if view.switching(joint.partition).is_some() {
+        return next_lists(view, joint).into_iter().flatten().collect();
+    }
     let current = current_lists(view, joint.partition).into_iter().flatten();
     let current: BTreeSet<_> = current.collect();
     let is_local = is_local(view, joint);
@@ -266,7 +278,13 @@ fn skipped(view: &View, joint: &Joint, lost: &[NodeId]) -> Vec<NodeId> {
         let table = view.table.regions.iter().find(|t| t.region == joint.region);
         let current = table.into_iter().flat_map(|t| t.list(joint.partition));
         let current: Vec<_> = current.map(|index| index as u32).collect();
-        if !CopyRules::of(view).rebuilds_without(&joint.region, &current, &joint.next, is_dead) {
+        let rules = CopyRules::of(view);
+        if !rules.at(joint.partition).rebuilds_without(
+            &joint.region,
+            &current,
+            &joint.next,
+            is_dead,
+        ) {
             dead.clear();
         }
     }
@@ -300,7 +318,7 @@ pub fn waiting(view: &View, silent: &[NodeId]) -> Result<BTreeMap<NodeId, usize>
     let silent: BTreeSet<_> = silent.iter().copied().collect();
     let rules = CopyRules::of(view);
     for joint in view.table.joint.iter().cloned().chain(opened) {
-        let mut needed = lacking(view, &joint, &rules, &silent);
+        let mut needed = lacking(view, &joint, &rules.at(joint.partition), &silent);
         needed.extend(awaited(view, &joint, &[]));
         needed.retain(|node| silent.contains(node) && is_in(view, *node, MemberState::Active));
         for node in needed {
@@ -386,7 +404,7 @@ fn gone(view: &View, voters: &[NodeId], done: impl Fn(NodeId) -> bool) -> Vec<Me
     gone.take(MEMBER_CHANGES_MAX).collect()
 }
 
-fn node_status(view: &View, missing: Missing<'_>, index: usize) -> NodeStatus {
+pub(super) fn node_status(view: &View, missing: Missing<'_>, index: usize) -> NodeStatus {
     let Some(Member { id, state, .. }) = view.members.get(index) else {
         return NodeStatus::Leaves;
     };
@@ -415,7 +433,7 @@ fn open(view: &View, missing: Missing<'_>, limits: Limits) -> Result<Vec<ListCha
         list_length: list_length(view),
     };
     let present: Vec<_> = view.table.regions.iter().map(present).collect();
-    let under_way: Vec<_> = view.table.joint.iter().map(under_way).collect();
+    let under_way = under_way(view);
     let then: Cow<'_, [_]> = if under_way.is_empty() {
         Cow::Borrowed(&present)
     } else {
@@ -452,7 +470,8 @@ fn open(view: &View, missing: Missing<'_>, limits: Limits) -> Result<Vec<ListCha
         let mut affected = layouts.filter(|layout| layout.covers(&one.region));
         !one.next.is_empty() || affected.all(has_other)
     };
-    let opened = moves.into_iter().filter(is_owned).filter_map(|one| {
+    let can_open = |one: &Move| is_owned(one) && view.switching(one.partition).is_none();
+    let opened = moves.into_iter().filter(can_open).filter_map(|one| {
         let lists = present.iter().find(|lists| lists.region == one.region);
         let have = lists.map_or(&[][..], |lists| lists.list(one.partition));
         let step = Step::between(have, &one.next);
@@ -478,10 +497,14 @@ pub(crate) fn present(table: &RegionTable) -> Present {
     }
 }
 
-pub(crate) fn under_way(joint: &Joint) -> Move {
-    Move {
+/// The moves in progress that change a list.
+pub(crate) fn under_way(view: &View) -> Vec<Move> {
+    let joint = view.table.joint.iter();
+    let joint = joint.filter(|joint| view.switching(joint.partition).is_none());
+    let moves = joint.map(|joint| Move {
         region: joint.region.clone(),
         partition: joint.partition,
         next: joint.next.clone(),
-    }
+    });
+    moves.collect()
 }

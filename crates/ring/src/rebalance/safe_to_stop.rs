@@ -20,6 +20,7 @@ pub use turn::{Turn, reasons_to_wait};
 use crate::placement::layout::Layout;
 use crate::placement::replicas::{Nodes, current_lists, next_lists};
 use crate::quorum::majority;
+use annulet_protocol::bucket::Bucket;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{DiskState, Heartbeat};
 use annulet_protocol::metadata::{number_of, ordinal};
@@ -180,7 +181,10 @@ pub fn reasons(input: &StopInput<'_>) -> Vec<Reason> {
 fn each_version(view: &View, mut look: impl FnMut(u32, &[Nodes])) {
     for partition in 0..view.table.partitions {
         look(partition, &current_lists(view, partition));
-        if let Some(joint) = view.table.joint(partition) {
+        // A layout move keeps the lists.
+        if let Some(joint) = view.table.joint(partition)
+            && view.switching(partition).is_none()
+        {
             look(partition, &next_lists(view, joint));
         }
     }
@@ -348,7 +352,8 @@ impl Reason {
 const NAMED_MAX: usize = 5;
 
 fn buckets_of(view: &View, replicas: u8) -> String {
-    let buckets = || view.buckets.iter().filter(|b| b.replicas == replicas);
+    let has_factor = |b: &&Bucket| Layout::in_use(view, b).any(|one| one.replicas == replicas);
+    let buckets = || view.buckets.iter().filter(has_factor);
     let named: Vec<_> = buckets().take(NAMED_MAX).map(|b| b.name.as_str()).collect();
     match buckets().count() - named.len() {
         0 => named.join(", "),

@@ -6,7 +6,8 @@
 //! it can replace the leaving node in any majority that held one.
 //!
 //! A list that shrinks takes a holder away without a replacement, and a new region has no local
-//! source. In such a move, every next replica of every region reads a majority of each region.
+//! source. In such a move, every next replica of every region reads a majority of each region. The
+//! same holds for a layout move, which can replace any number of a bucket's replicas.
 //!
 //! A move replaces one node, so if two replicas are dead, one of them stays in the next list. The
 //! move can [close without it](CopyRules::can_close_without) if the others are a majority.
@@ -14,9 +15,11 @@
 use crate::placement::layout::Layout;
 use crate::placement::replicas::{Nodes, current_lists};
 use crate::quorum::{is_enough_to_copy, majority};
+use annulet_protocol::bucket::Bucket;
 use annulet_protocol::features::REGIONS;
 use annulet_protocol::placement::Joint;
 use annulet_protocol::view::View;
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 /// The majorities that a next replica must read.
@@ -64,15 +67,38 @@ pub struct CopyRules<'a> {
     pub layouts: BTreeSet<Layout<'a>>,
     /// Whether moves can be local.
     pub has_local_moves: bool,
+    /// The bucket that is moving, with the layouts of all others.
+    moving: Option<(&'a View, &'a Bucket, BTreeSet<Layout<'a>>)>,
 }
 
 impl<'a> CopyRules<'a> {
     /// The rules under a view.
     pub fn of(view: &'a View) -> Self {
+        let moving = view.bucket_move().map(|moving| moving.target.number);
+        let others = view.buckets.iter().filter(|b| Some(b.number) != moving);
+        let others = || others.map(|bucket| Layout::of(view, bucket)).collect();
+        let moving = moving.and_then(|number| view.bucket(number));
         Self {
             layouts: Layout::all(view),
             has_local_moves: has_local_moves(view),
+            moving: moving.map(|bucket| (view, bucket, others())),
         }
+    }
+
+    /// The rules for one partition, in which a moving bucket has only one of its layouts.
+    pub fn at(&self, partition: u32) -> Cow<'_, Self> {
+        let Some((view, bucket, others)) = &self.moving else {
+            return Cow::Borrowed(self);
+        };
+        let mut layouts = BTreeSet::from([Layout::at(view, bucket, partition)]);
+        if view.switching(partition).is_none() {
+            layouts.extend(others);
+        }
+        Cow::Owned(Self {
+            layouts,
+            has_local_moves: self.has_local_moves,
+            moving: None,
+        })
     }
 
     /// The rules for buckets with these numbers of replicas in every region, without local moves.
@@ -80,6 +106,7 @@ impl<'a> CopyRules<'a> {
         Self {
             layouts: replicas.into_iter().map(Layout::everywhere).collect(),
             has_local_moves: false,
+            moving: None,
         }
     }
 
@@ -135,7 +162,9 @@ impl<'a> CopyRules<'a> {
 pub fn is_local(view: &View, joint: &Joint) -> bool {
     let table = view.table.regions.iter().find(|t| t.region == joint.region);
     let current = table.map_or(0, |table| table.list(joint.partition).count());
-    has_local_moves(view) && keeps_replicas(current, joint.next.len())
+    has_local_moves(view)
+        && keeps_replicas(current, joint.next.len())
+        && view.switching(joint.partition).is_none()
 }
 
 /// The current lists of a partition, each with the name of its region.

@@ -2,9 +2,11 @@
 //!
 //! # Layout
 //! - `reclaim`: a pass that returns dead space; `blobs`: its part for large values
+//! - `erase`: a pass that rewrites every file
 //! - `garbage`: estimates of dead data; `files`: RocksDB's metadata
 
 mod blobs;
+mod erase;
 mod files;
 mod garbage;
 mod reclaim;
@@ -14,7 +16,8 @@ pub(super) use reclaim::Space;
 use super::keys::on_disk;
 use super::{RocksStore, failed};
 use crate::storage::{
-    Engine, Entry, Health, NOT_CACHED, Reclaimed, SHORT_BYTES_MAX, Stall, Urgency, Usage,
+    Engine, Entry, ErasureStep, Health, NOT_CACHED, Reclaimed, SHORT_BYTES_MAX, Stall, Urgency,
+    Usage,
 };
 use annulet_replica::storage::{Batch, Family, StoreError};
 use bytes::Bytes;
@@ -147,6 +150,10 @@ impl Engine for RocksStore {
 
     fn reclaim(&self, urgency: Urgency, room: &dyn Fn() -> u64) -> Result<Reclaimed, StoreError> {
         reclaim::run(self, urgency, room)
+    }
+
+    fn erase(&self, position: &[u8], room: &dyn Fn() -> u64) -> Result<ErasureStep, StoreError> {
+        erase::step(self, position, room)
     }
 
     fn flush_memtables(&self) -> Result<(), StoreError> {

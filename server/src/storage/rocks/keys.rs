@@ -21,6 +21,8 @@ const HEAD_BYTES: usize = HASH_BYTES + BUCKET_BYTES;
 pub(super) const BUCKET_NOTES: [u8; 2] = [0xff, b'b'];
 /// The note with the last storage key that the migration has copied.
 pub(super) const MIGRATED_NOTE: [u8; 2] = [0xff, b'm'];
+/// A note that never exists. Deleting it is a write without an effect.
+pub(super) const UNUSED_NOTE: [u8; 2] = [0xff, b'u'];
 
 /// The key under which RocksDB holds an entry. A key that is too short to name a bucket is
 /// unchanged.

@@ -30,6 +30,8 @@ const BYTES_PER_SYNC: u64 = 1 << 20;
 const POINTERS_BYTES: u64 = 2 << 20;
 /// The number of level 0 files that triggers a compaction.
 const NEWEST_FILES: i32 = 8;
+/// RocksDB's defaults for the size, and the growth in percent, at which it starts a new manifest.
+pub(super) const MANIFEST_LIMITS: [&std::ffi::CStr; 2] = [c"1073741824", c"500"];
 const INFO_LOG_BYTES_MAX: usize = 256 << 10;
 const INFO_LOGS_MAX: usize = 4;
 /// Concurrent flushes and compactions. Each needs temporary disk space, so further threads split a

@@ -30,6 +30,10 @@ pub(super) struct Node {
     pub(super) copied: u8,
     /// The key was deleted at this version and purged. Versions up to it are rejected.
     pub(super) floor: u8,
+    /// The version of its hint, or 0.
+    pub(super) hint: u8,
+    /// It has reported that it has drained.
+    pub(super) confirmed: bool,
 }
 
 /// The progress of an operation.
@@ -74,6 +78,8 @@ pub(super) struct State {
     /// The newest version that was acknowledged by a single replica.
     pub(super) alone: u8,
     pub(super) crashed: bool,
+    /// Versions are sets of concurrent writes, one bit each. It never changes.
+    pub(super) has_siblings: bool,
     /// The rule that is broken.
     pub(super) broken: Option<&'static str>,
 }
@@ -116,11 +122,20 @@ impl Node {
         }
     }
 
-    /// Stores a version, unless the node has one that is at least as new.
-    pub(super) fn take(&mut self, version: u8) {
+    /// Merges a version into the node's own.
+    pub(super) fn take(&mut self, version: u8, has_siblings: bool) {
         if version > self.floor {
-            self.accepted = self.accepted.max(version);
+            self.accepted = join(self.accepted, version, has_siblings);
         }
+    }
+}
+
+/// The newer of two versions, or the union of two sets of siblings.
+fn join(one: u8, other: u8, has_siblings: bool) -> u8 {
+    if has_siblings {
+        one | other
+    } else {
+        one.max(other)
     }
 }
 
@@ -139,7 +154,18 @@ fn number(ballot: Ballot) -> u8 {
 impl State {
     /// Whether a write that a single replica acknowledged is missing from every node.
     pub(super) fn is_gone(&self) -> bool {
-        self.nodes.iter().all(|at| at.accepted < self.alone)
+        let held = self.nodes.iter().flat_map(|at| [at.accepted, at.hint]);
+        self.lacks(held.fold(0, |all, one| self.join(all, one)), self.alone)
+    }
+
+    /// The merge of two versions.
+    pub(super) fn join(&self, one: u8, other: u8) -> u8 {
+        join(one, other, self.has_siblings)
+    }
+
+    /// Whether merging `other` into a version would change it.
+    pub(super) fn lacks(&self, version: u8, other: u8) -> bool {
+        self.join(version, other) != version
     }
 
     /// Whether the first `acts` operations have all completed or been abandoned.
@@ -176,7 +202,7 @@ impl State {
 
     /// A hash that identifies the state.
     pub(super) fn key(&self) -> u128 {
-        const NODE_BYTES: usize = 7 + ACTS_MAX;
+        const NODE_BYTES: usize = 9 + ACTS_MAX;
         const OP_BYTES: usize = 5;
         let mut bytes = [0; NODES_MAX * NODE_BYTES + ACTS_MAX * OP_BYTES + 4];
         let mut at = 0;
@@ -187,6 +213,7 @@ impl State {
         for node in &self.nodes {
             push(&[node.known, node.promised, node.accepted, node.reserved]);
             push(&[node.value, node.copied, node.floor]);
+            push(&[node.hint, u8::from(node.confirmed)]);
             push(&node.answers);
         }
         for op in &self.ops {

@@ -24,12 +24,16 @@ pub(super) enum Step {
     Push(u8, u8),
     Drop(u8),
     Forget,
+    /// The node with the hint, and the replica.
+    Replay(u8, u8),
+    Confirm(u8),
+    Erase,
 }
 
-type Steps = Vec<(Step, State)>;
+pub(super) type Steps = Vec<(Step, State)>;
 
 const OLDER: &str = "lost write: an operation returned an older result than an earlier one";
-const GONE: &str = "lost write: no node has a write that a single replica acknowledged";
+pub(super) const GONE: &str = "lost write: no node has a write that a single replica acknowledged";
 const FORKED: &str = "two lists were completed, and neither extends the other";
 
 impl Search<'_> {
@@ -69,16 +73,16 @@ impl Search<'_> {
         }
         self.drop(state, out);
         self.forget(state, out);
+        if self.acts.iter().any(|act| act.hinted) {
+            self.clean_up(state, out);
+        }
     }
 
     /// Whether a node has to copy the key under an epoch.
     fn copies(&self, epoch: u8, node: usize) -> bool {
         let epoch = &self.epochs[usize::from(epoch)];
         let stays = self.breaks(Broken::StaysUncopied) && has(epoch.current, node);
-        epoch
-            .next
-            .is_some_and(|next| has(next & !self.remote, node))
-            && !stays
+        epoch.next.is_some_and(|next| has(next & !self.idle, node)) && !stays
     }
 
     /// Advances a node to an epoch. The node clears the key when it gains or loses it, unless
@@ -132,8 +136,9 @@ impl Search<'_> {
             }
             let others = state.nodes.iter().enumerate();
             let mut others = others.filter(|(other, _)| has(replicas, *other));
-            let have =
-                others.all(|(_, other)| other.known == at.known && other.accepted >= at.accepted);
+            let have = others.all(|(_, other)| {
+                other.known == at.known && !state.lacks(other.accepted, at.accepted)
+            });
             if have || self.breaks(Broken::DroppedEarly) {
                 let mut after = *state;
                 after.nodes[node].empty();
@@ -168,7 +173,7 @@ impl Search<'_> {
     }
 
     /// Whether a node answers a request of an epoch, once it has caught up.
-    fn admits(&self, at: &mut Node, node: usize, epoch: u8) -> bool {
+    pub(super) fn admits(&self, at: &mut Node, node: usize, epoch: u8) -> bool {
         if self.breaks(Broken::Unfenced) {
             return true;
         }
@@ -281,7 +286,11 @@ impl Search<'_> {
             // It sent nothing.
             return;
         }
-        let replicas = self.epochs[usize::from(running.epoch)].replicas();
+        let replicas = if self.acts[op].hinted {
+            self.fallbacks(running.epoch)
+        } else {
+            self.epochs[usize::from(running.epoch)].replicas()
+        };
         for node in (0..self.nodes).filter(|node| has(replicas, *node)) {
             let answer = state.nodes[node].answers[op];
             let answered = if asking {
@@ -308,13 +317,14 @@ impl Search<'_> {
     fn ask(&self, state: &mut State, op: usize, node: usize) -> bool {
         let act = &self.acts[op];
         let first = state.nodes.iter().all(|at| at.answers[op] == 0);
+        let merged = state.join(state.ops[op].ballot, state.nodes[node].shown());
         let at = &mut state.nodes[node];
         let running = &mut state.ops[op];
         match act.kind {
             Kind::Write => return false,
             Kind::Read => {
                 at.answers[op] = 1 + at.shown();
-                running.ballot = running.ballot.max(at.shown());
+                running.ballot = merged;
             }
             Kind::Change => {
                 let mut acceptor = at.acceptor();
@@ -358,7 +368,8 @@ impl Search<'_> {
         let at = &mut state.nodes[node];
         let running = &state.ops[op];
         match act.kind {
-            Kind::Write | Kind::Read => at.take(running.ballot),
+            Kind::Write if act.hinted => at.hint = running.ballot,
+            Kind::Write | Kind::Read => at.take(running.ballot, state.has_siblings),
             Kind::Change => {
                 let mut acceptor = at.acceptor();
                 let accept = Accepted {
@@ -398,7 +409,9 @@ impl Search<'_> {
             }
             Phase::Sending => {
                 let taken = who(&|answer| answer & TOOK != 0);
-                let enough = if self.acts[op].alone {
+                let enough = if self.acts[op].hinted {
+                    taken != 0
+                } else if self.acts[op].alone {
                     epoch.takes[taken]
                 } else {
                     epoch.writes[taken]
@@ -443,20 +456,22 @@ impl Search<'_> {
 
     /// Completes an operation and checks its result.
     fn complete(&self, state: &mut State, op: usize) {
-        let running = &mut state.ops[op];
-        running.phase = Phase::Over;
+        state.ops[op].phase = Phase::Over;
+        let running = state.ops[op];
         let bound = running.bound;
         let completed = state.completed;
         match self.acts[op].kind {
             // Reads need not see a single-replica write yet.
-            Kind::Write if self.acts[op].alone => state.alone = state.alone.max(running.ballot),
+            Kind::Write if self.acts[op].alone => {
+                state.alone = state.join(state.alone, running.ballot)
+            }
             Kind::Write | Kind::Read => {
-                if self.acts[op].kind == Kind::Read && running.ballot < bound {
+                if self.acts[op].kind == Kind::Read && state.lacks(running.ballot, bound) {
                     state.broken = Some(OLDER);
                 }
                 // Other replicas may lack the version that a single replica returned.
                 if !self.acts[op].alone {
-                    state.completed = completed.max(running.ballot);
+                    state.completed = state.join(completed, running.ballot);
                 }
             }
             Kind::Change | Kind::FastRead => {
@@ -499,7 +514,7 @@ impl Search<'_> {
             }
             let lists = &self.epochs[usize::from(epoch)];
             let sources = if has(lists.current, to) {
-                lists.sources & !self.remote
+                lists.sources & !self.idle
             } else {
                 lists.sources
             };
@@ -517,7 +532,7 @@ impl Search<'_> {
                 if fenced {
                     let mut after = *state;
                     let promises = !self.breaks(Broken::PromisesNotCopied);
-                    self.merge(&mut after.nodes[to], source, promises);
+                    self.merge(&mut after, to, source, promises);
                     let target = &mut after.nodes[to];
                     target.floor = target.floor.max(source.floor);
                     target.copied |= 1 << from;
@@ -531,10 +546,10 @@ impl Search<'_> {
         for (from, source) in state.nodes.iter().enumerate() {
             let replicas = self.epochs[usize::from(source.known)].replicas();
             for to in (0..self.nodes).filter(|to| has(replicas, *to)) {
-                let newer = source.accepted > state.nodes[to].shown();
+                let newer = state.lacks(state.nodes[to].shown(), source.accepted);
                 let mut after = *state;
                 if newer && self.admits(&mut after.nodes[to], to, source.known) {
-                    self.merge(&mut after.nodes[to], source, false);
+                    self.merge(&mut after, to, source, false);
                     out.push((Step::Push(from as u8, to as u8), after));
                 }
             }
@@ -542,10 +557,12 @@ impl Search<'_> {
     }
 
     /// Merges one node's state into another's.
-    fn merge(&self, to: &mut Node, from: &Node, promises: bool) {
+    fn merge(&self, state: &mut State, to: usize, from: &Node, promises: bool) {
+        let to = &mut state.nodes[to];
         let is_strong = |kind| matches!(kind, Kind::Change | Kind::FastRead);
         if !self.acts.iter().any(|act| is_strong(act.kind)) {
-            return to.take(from.accepted);
+            let merges = state.has_siblings && !self.breaks(Broken::SiblingsReplaced);
+            return to.take(from.accepted, merges);
         }
         let mut acceptor = to.acceptor();
         let ignored = self.breaks(Broken::LowCopyIgnored) && from.accepted < to.promised;
@@ -560,7 +577,7 @@ impl Search<'_> {
     }
 }
 
-fn has(set: u8, node: usize) -> bool {
+pub(super) fn has(set: u8, node: usize) -> bool {
     set >> node & 1 == 1
 }
 

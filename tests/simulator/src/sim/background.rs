@@ -253,10 +253,14 @@ impl World {
         let found = at.background.sweep.step(&at.store, &view, safe_ms);
         let found = found.expect("a store in memory does not fail");
         at.background.corrupt.extend(found.corrupt);
-        let removals = at.background.remover.step(&at.store, &view);
+        let removals = at
+            .background
+            .remover
+            .step(&at.store, &view, at.replica.node);
         let removals = removals.expect("a store in memory does not fail");
         let mut tasks = found.tasks;
         tasks.extend(removals.into_iter().flatten());
+        tasks.extend(self.erase(server));
         self.record_tasks(server, tasks);
     }
 

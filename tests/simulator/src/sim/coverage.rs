@@ -613,6 +613,23 @@ impl Coverage {
         self.missing_of(pairs(&[("regions", REGIONS)]))
     }
 
+    /// The events that the runs with bucket moves must reach, and did not.
+    pub fn missing_of_bucket_moves(&self) -> Vec<String> {
+        const MOVES: &[&str] = &[
+            "switching",
+            "switched",
+            "yielded",
+            "moved",
+            "cancelled",
+            "resumed",
+            "moved_back",
+            "erased",
+            "lists_lengthened",
+            "members_changed",
+        ];
+        self.missing_of(pairs(&[("bucket_moves", MOVES)]))
+    }
+
     fn missing_of(
         &self,
         required: impl Iterator<Item = (&'static str, &'static str)>,

@@ -108,8 +108,11 @@ impl World {
                     continue;
                 }
                 let read = healthy as u8;
-                let replicas: u8 = self.oracle.replica_count((bucket.number, key)).iter().sum();
-                let level = if self.scenario.grows {
+                let replicas: u8 = match self.scenario.assumed_replicas(bucket.number) {
+                    Some(_) => read,
+                    None => self.oracle.replica_count((bucket.number, key)).iter().sum(),
+                };
+                let level = if self.scenario.grows || self.scenario.moves_buckets {
                     Level::All
                 } else {
                     Level::Explicit { read, write: 1 }

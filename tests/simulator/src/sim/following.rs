@@ -18,6 +18,7 @@ use annulet_replica::rebalance::ownership::RangeOwnership;
 use annulet_replica::storage::memory::MemoryStore;
 use annulet_ring::placement::planner::Limits;
 use annulet_ring::placement::replicas::next_lists;
+use annulet_ring::rebalance::cleanup;
 use annulet_ring::rebalance::controller::{Effect, Findings, Look};
 use annulet_ring::rebalance::reconcile::{self, Missing};
 use bytes::Bytes;
@@ -159,10 +160,11 @@ impl World {
     }
 
     pub(crate) fn record_lists(&mut self, view: &View, record: &EpochRecord) {
+        self.record_bucket_moves(view, record);
         let mut closing = Vec::new();
         for change in &record.lists {
             let name = match change {
-                ListChange::Opened(_) => "opened",
+                ListChange::Opened(_) | ListChange::Switching(_) => "opened",
                 ListChange::Closed(place) => {
                     closing.push(place.partition);
                     "closed"
@@ -280,6 +282,7 @@ impl World {
         let there = self.servers.iter().filter(|at| at.state != State::Perished);
         let mut noted = there.map(|at| RangeOwnership::load(&at.store));
         let still = view.table.joint.is_empty()
+            && !cleanup::is_under_way(&view)
             && self.operator.members.wishes.is_empty()
             && view.members.iter().all(active)
             && !self.is_impaired()

@@ -181,6 +181,7 @@ impl World {
             partitions: at.view.table.partitions,
             hands_over: false,
             fills_up: false,
+            cleanup: self.cleanup_of(self.server_of(id)),
         }
     }
 

@@ -13,7 +13,7 @@ use super::views::MANY;
 use super::world::{Event, World};
 use annulet_protocol::ids::{ChangeId, Incarnation, NodeId};
 use annulet_protocol::members::{LeaveMember, MemberCommand, SetMember};
-use annulet_protocol::metadata::EpochRecord;
+use annulet_protocol::metadata::{BucketCommand, EpochRecord};
 use annulet_protocol::placement::Joint;
 use annulet_protocol::view::{Member, MemberState, View};
 use annulet_replica::storage::Store;
@@ -67,6 +67,8 @@ pub(crate) enum Command {
     /// Accepts the loss of the data that only this member held.
     AcceptLoss(NodeId),
     Set(NodeId, u32),
+    /// It is tried once.
+    Bucket(BucketCommand),
 }
 
 /// A new controller with the simulator's timeouts.
@@ -298,8 +300,8 @@ impl World {
         let next = next.expect("a record that was made for this view");
         self.log(|| {
             format!(
-                "epoch {}: {:?} {:?}",
-                next.epoch, record.members, record.lists
+                "epoch {}: {:?} {:?} {:?}",
+                next.epoch, record.members, record.lists, record.buckets
             )
         });
         self.record_members(&view, &record);
@@ -350,6 +352,7 @@ impl World {
                 }
                 metadata::propose_join(view, change, &joins, replaces)
             }
+            Command::Bucket(command) => return metadata::propose(view, change, &command).ok(),
             Command::Leave(id) => {
                 let leave = MemberCommand::Leave(LeaveMember { id });
                 metadata::propose_member(view, change, &leave, &absent)

@@ -46,6 +46,7 @@ pub(crate) enum Trouble {
     LoseDisk,
     CopyDisk,
     SetCapacity,
+    MoveBucket,
     Throttle,
     Isolate,
     CutRegion,
@@ -179,6 +180,7 @@ impl World {
             Trouble::Isolate => self.isolate(server, until_us),
             Trouble::CutRegion | Trouble::CutLink => self.cut_region(server, trouble),
             Trouble::SetCapacity => self.set_capacity(),
+            Trouble::MoveBucket => self.move_bucket(),
         }
     }
 

@@ -63,6 +63,8 @@ pub(crate) struct Oracle {
     pub(crate) causal: Causal,
     /// Outcomes of touches.
     pub(crate) touches: Touches,
+    /// The numbers of replicas are [assumed](super::bucket_moves), so answers cannot be counted.
+    pub(crate) assumes_replicas: bool,
     violation: Option<(&'static str, String)>,
 }
 
@@ -191,7 +193,8 @@ impl Oracle {
     /// Checks that a successful operation had a quorum of answers from one epoch in each region.
     pub(crate) fn counted(&mut self, op: u64, answered: PerRegion) {
         let needs = self.pending.get(&op).map(|pending| pending.needs);
-        if let Some(needs) = needs.filter(|needs| !needs.is_met(answered)) {
+        if let Some(needs) = needs.filter(|needs| !needs.is_met(answered) && !self.assumes_replicas)
+        {
             let why = format!("operation {op} succeeds with {answered:?} of {needs:?}");
             self.fail("quorum", why);
         }

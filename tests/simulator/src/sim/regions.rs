@@ -5,15 +5,16 @@ use super::network::{Link, ThinLinks};
 use super::operator::Trouble;
 use super::scenario::Scenario;
 use super::server::{Server, State};
-use super::world::{Event, World, key_bytes};
+use super::world::{Event, World};
+use annulet_protocol::bucket::Bucket;
 use annulet_protocol::features;
-use annulet_protocol::hash::storage_key;
 use annulet_protocol::level::Level;
 use annulet_protocol::message::Answer;
 use annulet_protocol::view::View;
 use annulet_replica::hints::forward::queue::{self, Queued};
 use annulet_replica::hints::forward::{ForwardRequest, Outcome};
-use annulet_replica::storage::Family;
+use annulet_ring::placement::layout::Layout;
+use annulet_ring::rebalance::cleanup::is_awaited;
 use annulet_ring::rebalance::sources::is_local;
 use rand::Rng;
 use rand::seq::IndexedRandom;
@@ -150,22 +151,23 @@ impl World {
         if self.scenario.regions == 3 {
             self.coverage.hit("regions", "three");
         }
-        let store = &self.servers[server].store;
-        let entries = Family::ALL.map(|family| store.entries(family)).concat();
-        let region = server % self.scenario.regions;
-        let foreign = view
-            .buckets
-            .iter()
-            .filter(|b| self.replicas_of(b)[region] == 0);
-        let keys = foreign.flat_map(|b| (0..self.scenario.keys).map(move |key| (b.number, key)));
-        let is_stored = |&(bucket, key): &(u32, usize)| {
-            let name = key_bytes(key);
-            let stored = storage_key(view.hash(bucket, &name), bucket, &name);
-            let mut all = entries.iter().flat_map(|(key, value)| [key, value]);
-            all.any(|bytes| bytes.ends_with(&stored))
+        let node = self.servers[server].replica.node;
+        let member = view.member(node);
+        // A node that is lost or removed erases nothing.
+        if self.scenario.moves_buckets && !member.is_some_and(is_awaited) {
+            return;
+        }
+        let region = format!("r{}", server % self.scenario.regions);
+        let is_foreign = |bucket: &&Bucket| {
+            let erasure = view.erasure_of(Some(bucket.number));
+            !Layout::ends(&view, bucket)
+                .iter()
+                .any(|layout| layout.covers(&region))
+                && !erasure.is_some_and(|erasure| erasure.is_due_in(&region))
         };
-        let found = keys.into_iter().find(is_stored);
-        if let Some(key) = found {
+        let mut foreign = view.buckets.iter().filter(is_foreign);
+        let stored = |b: &Bucket| Some((b.number, self.stored_key(server, &view, b.number)?));
+        if let Some(key) = foreign.find_map(stored) {
             let why = format!("s{server} stores key {key:?} outside its home regions");
             self.oracle.fail("residency", why);
         }

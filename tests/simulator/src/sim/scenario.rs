@@ -34,6 +34,8 @@ pub(crate) struct Scenario {
     pub(crate) only_buckets: &'static [u32],
     /// The level of every operation that has one.
     pub(crate) only_level: Option<Level>,
+    /// Whether buckets move between layouts.
+    pub(crate) moves_buckets: bool,
     /// How often an operation resolves the unknown outcome of a write, if there is one.
     pub(crate) resolves: f64,
     /// How often a replica that accepts a value forwards it to another replica.
@@ -221,6 +223,7 @@ impl Scenario {
             strong: *[0.1, 0.2, 0.8].choose(rng).expect("not empty"),
             only_buckets: &[],
             only_level: None,
+            moves_buckets: false,
             resolves: *[0.02, 0.5].choose(rng).expect("not empty"),
             repairs: *[0.0, 0.3, 0.9].choose(rng).expect("not empty"),
             strong_ends: rng.random_bool(0.4),

@@ -22,6 +22,7 @@ impl Command {
                 .member(*id)
                 .is_none_or(|m| m.state == MemberState::Lost),
             Self::Set(id, capacity) => view.member(*id).is_none_or(|m| m.capacity == *capacity),
+            Self::Bucket(_) => false,
         }
     }
 }

@@ -191,6 +191,7 @@ impl World {
                 3 => Level::LocalQuorum,
                 4 => Level::EachQuorum,
                 5 => Level::Available,
+                _ if self.scenario.moves_buckets => Level::Quorum,
                 _ => Level::Explicit {
                     read: rng.random_range(1..=3),
                     write: rng.random_range(1..=3),

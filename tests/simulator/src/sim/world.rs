@@ -470,6 +470,9 @@ impl World {
 
     /// The number of replicas of a bucket's keys in each region.
     pub(crate) fn replicas_of(&self, bucket: &Bucket) -> PerRegion {
+        if let Some(assumed) = self.scenario.assumed_replicas(bucket.number) {
+            return assumed;
+        }
         let mut replicas = [0; REGIONS_MAX];
         let count = if self.scenario.grows {
             // The number that exists from the start. Requests always go to a majority of all
@@ -487,6 +490,7 @@ impl World {
 
     /// Registers the keys of a view's buckets with the oracle.
     pub(crate) fn know_keys(&mut self, view: &View) {
+        self.oracle.assumes_replicas = self.scenario.moves_buckets;
         for bucket in &view.buckets {
             let replicas = self.replicas_of(bucket);
             let group = bucket.durability == Durability::Group;
@@ -511,6 +515,10 @@ fn draw(seed: u64, mut options: Options) -> (Scenario, Options) {
         options.elastic = of_repair.random_bool(0.3);
         options.batches = of_repair.random_bool(0.2);
     }
+    if options.bucket_moves {
+        options.elastic = true;
+        options.regions = stream(seed, 6).random_bool(0.6);
+    }
     let mut of_scenario = stream(seed, 0);
     let drawn = Scenario::draw(&mut of_scenario);
     let mut scenario = if options.elastic {
@@ -520,11 +528,14 @@ fn draw(seed: u64, mut options: Options) -> (Scenario, Options) {
     };
     if options.regions {
         scenario.add_regions(&mut stream(seed, 5))
-    } else {
+    } else if !options.bucket_moves {
         scenario.devote(seed)
     }
     if options.repair {
         scenario.add_repair(&mut of_repair);
+    }
+    if options.bucket_moves {
+        scenario.add_bucket_moves();
     }
     (scenario, options)
 }
@@ -628,6 +639,9 @@ fn first_view(scenario: &Scenario, options: Options, rng: &mut ChaCha8Rng) -> Vi
     }
     if options.regions {
         super::regions::set_homes(&mut view, rng);
+    }
+    if options.bucket_moves {
+        view.tip.features.set_level(features::BUCKET_MOVES);
     }
     annulet_ring::metadata::begin(view)
 }

@@ -14,6 +14,7 @@ const SEEDS: Seeds = Seeds {
         repair: false,
         size_limits: false,
         regions: false,
+        bucket_moves: false,
     },
     count: 400,
     covered: 300,

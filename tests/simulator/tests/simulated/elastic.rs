@@ -16,6 +16,7 @@ const SEEDS: Seeds = Seeds {
         repair: false,
         size_limits: false,
         regions: false,
+        bucket_moves: false,
     },
     count: 1_600,
     covered: 500,

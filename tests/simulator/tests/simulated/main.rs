@@ -3,6 +3,7 @@
 
 mod ballot_floor_model;
 mod batch;
+mod bucket_moves;
 mod clocks;
 mod control;
 mod elastic;

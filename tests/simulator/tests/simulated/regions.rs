@@ -15,6 +15,7 @@ const SEEDS: Seeds = Seeds {
         repair: true,
         size_limits: false,
         regions: true,
+        bucket_moves: false,
     },
     count: 1_000,
     covered: 40,

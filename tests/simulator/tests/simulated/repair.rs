@@ -15,6 +15,7 @@ const SEEDS: Seeds = Seeds {
         repair: true,
         size_limits: false,
         regions: false,
+        bucket_moves: false,
     },
     // More than the other whole-cluster suites together, because the product runs this way.
     count: 6_400,

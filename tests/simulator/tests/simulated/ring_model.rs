@@ -1,6 +1,8 @@
 //! Model checks of a key whose partition moves, over every trace of a few operations. Plausible
 //! but incorrect rules must each produce a counterexample.
 
+mod layouts;
+
 use annulet_simulator::ring_model::{Act, Broken, Scenario};
 
 /// One replica is replaced by another.

@@ -16,6 +16,7 @@ const SEEDS: Seeds = Seeds {
         repair: false,
         size_limits: false,
         regions: false,
+        bucket_moves: false,
     },
     // Below 3,000, the coverage assertions do not check how often events occur.
     count: 3_600,

@@ -14,6 +14,7 @@ const SEEDS: Seeds = Seeds {
         repair: true,
         size_limits: true,
         regions: false,
+        bucket_moves: false,
     },
     count: 1_000,
     covered: 60,

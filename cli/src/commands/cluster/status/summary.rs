@@ -1,6 +1,7 @@
 //! The status of a large cluster: totals by zone and the nodes with problems, from one request.
 
 use super::blocked::Blocked;
+use super::bucket_moves;
 use super::unavailable::Unavailable;
 use super::{
     Condition, Lacking, addresses, auto_remove, counted, heading, named, regions, repair,
@@ -10,7 +11,7 @@ use crate::commands::cluster::plan;
 use crate::failure::Failure;
 use crate::output;
 use annulet::Client;
-use annulet::admin::{ClusterSummary, MemberState, Problem, Progress, View};
+use annulet::admin::{BucketMoveStatus, ClusterSummary, MemberState, Problem, Progress, View};
 use indicatif::BinaryBytes;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -45,10 +46,12 @@ pub(super) async fn show(client: &Client, json: bool) -> Result<Condition, Failu
             || !summary.problems.is_empty()
             || !under_replicated(&view).is_empty(),
     };
+    let moves = BucketMoveStatus::all(&view, Some(&summary));
     if json {
         let mut json = to_json(&view, &summary, &progress);
         json["unavailable"] = unavailable.to_json(&view);
         json["held_up"] = json!(blocked.as_ref().map(Blocked::to_json));
+        json["bucket_moves"] = bucket_moves::to_json(&moves);
         regions::add_json(&mut json, &view, &summary);
         return output::json(&json).map(|()| condition);
     }
@@ -57,7 +60,8 @@ pub(super) async fn show(client: &Client, json: bool) -> Result<Condition, Failu
     let up = format!("{} of {nodes} nodes up", nodes - down);
     output::line(&heading(&view, &up))?;
     output::table(&rows(&zones(&view, &summary)))?;
-    let lines = lines(&view, &summary, &progress);
+    let mut lines = lines(&view, &summary, &progress);
+    lines.extend(bucket_moves::lines(&moves));
     lines.iter().try_for_each(|line| output::line(line))?;
     unavailable.show(&view)?;
     blocked.iter().try_for_each(|one| one.show(&view))?;

@@ -35,6 +35,8 @@ struct BucketGroup<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Requirements<'a> {
     layout: Layout<'a>,
+    /// The partitions of a moving bucket differ in their layouts.
+    is_moving: bool,
     levels: [(Level, Side); 2],
     /// The index of the clients' region, if the quorums depend on it.
     home: Option<usize>,
@@ -148,6 +150,7 @@ impl<'a> Requirements<'a> {
         let layout = Layout::of(view, bucket);
         let requirements = |home| Self {
             layout,
+            is_moving: view.move_of(bucket.number).is_some(),
             levels: [(read, Side::Read), (write, Side::Write)],
             home,
         };

@@ -7,7 +7,7 @@
 //! [`Notes`]: crate::storage::Family::Notes
 
 use crate::repair::digest::Digest;
-use crate::storage::{Family, Slice, Span, Store, StoreError};
+use crate::storage::{Family, Slice, Span, Store, StoreError, any_note, bucket_of};
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
@@ -124,6 +124,14 @@ pub(super) fn read(
     let mut span = Span::prefix(&destination.prefix(), entries_max, SLICE.1);
     span.from = destination.first_key(from);
     store.range(Family::Notes, &span)
+}
+
+/// Whether any hint names a key of one of these buckets.
+pub(crate) fn has_any(
+    store: &impl Store,
+    is_meant: impl Fn(u32) -> bool,
+) -> Result<bool, StoreError> {
+    any_note(store, TAG, |_, key| bucket_of(key).is_some_and(&is_meant))
 }
 
 /// The hints that the node stored before this incarnation, summed for each destination.

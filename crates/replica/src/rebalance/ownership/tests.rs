@@ -21,6 +21,7 @@ fn whole(least: u8, most: u8) -> OwnershipChange {
         until: KeyHash(u64::MAX),
         least,
         most,
+        bucket: None,
     }
 }
 

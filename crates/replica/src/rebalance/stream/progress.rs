@@ -9,7 +9,7 @@
 
 use super::Job;
 use crate::storage::layout::{seal, unseal};
-use crate::storage::{Family, Span, Store, StoreError};
+use crate::storage::{Family, Span, Store, StoreError, bucket_of};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -67,4 +67,13 @@ pub(super) fn load(store: &impl Store) -> Result<Vec<(Job, Bytes, bool)>, StoreE
         Some((job, after, over))
     });
     Ok(read.collect())
+}
+
+/// Whether any stream has stopped at a key of one of these buckets.
+pub(crate) fn has_any(
+    store: &impl Store,
+    is_meant: impl Fn(u32) -> bool,
+) -> Result<bool, StoreError> {
+    let mut streams = load(store)?.into_iter();
+    Ok(streams.any(|(_, after, _)| bucket_of(&after).is_some_and(&is_meant)))
 }

@@ -263,7 +263,9 @@ fn holders_of(range: RangeId, formers: &[FormerReplica], view: &View) -> Option<
     let partitions = view.table.partitions;
     let token_range = (range.partition < partitions)
         .then(|| KeyHash::token_range(range.partition, partitions))?;
-    let replicas = ReplicaSet::of(view, view.bucket(range.bucket)?, token_range.0);
+    let mut replicas = ReplicaSet::of(view, view.bucket(range.bucket)?, token_range.0);
+    // The regions that a partition has left may still have hints.
+    replicas.is_homed &= !replicas.is_bucket_moving;
     let mut nodes: BTreeSet<_> = if view.members.len() <= ALL_MEMBERS_MAX {
         view.members.ids().iter().copied().collect()
     } else {

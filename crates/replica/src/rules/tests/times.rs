@@ -234,13 +234,19 @@ fn records_of_deleted_buckets_are_removed_but_not_of_future_buckets() {
     rig.write(&put(LAZY, "k", NOW_MS, text("v")));
     rig.view.buckets.retain(|bucket| bucket.number != GROUP);
     let mut remover = crate::repair::deleted::BucketRemover::default();
-    let tasks = remover.step(&rig.store, &rig.view).unwrap().unwrap();
+    let tasks = remover
+        .step(&rig.store, &rig.view, rig.replica.node)
+        .unwrap()
+        .unwrap();
     let tasks: Vec<_> = tasks.into_iter().map(Mutation::Task).collect();
     rig.mutate_all(EPOCH, &tasks);
     assert_eq!(rig.store.entries(Family::Records).len(), 1);
     assert_eq!(rig.store.entries(Family::Values), []);
     rig.view.buckets.clear();
-    assert_eq!(remover.step(&rig.store, &rig.view), Ok(None));
+    assert_eq!(
+        remover.step(&rig.store, &rig.view, rig.replica.node),
+        Ok(None)
+    );
 }
 
 #[test]

@@ -309,7 +309,8 @@ impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
         let lists: Vec<_> = lists.collect();
         let own = lists.iter().find(|(region, _)| *region == one.region);
         let own = own.map_or(&[][..], |(_, list)| *list);
-        let sources = self.rules.sources(&one.region, own.len(), one.next.len());
+        let rules = self.rules.at(one.partition);
+        let sources = rules.sources(&one.region, own.len(), one.next.len());
         let others = lists.iter().filter(|(region, _)| *region != one.region);
         let mut others = others.flat_map(|(_, list)| *list);
         let is_down = |replica: &u32| (self.status)(*replica) == NodeStatus::Down;
@@ -317,15 +318,12 @@ impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
         let can_copy = |stands: fn(NodeStatus) -> bool| {
             let has = |replica| stands((self.status)(replica));
             let is_loss_accepted = |replica| (self.status)(replica) == NodeStatus::LossAccepted;
-            let mut layouts = self.rules.layouts.iter();
+            let mut layouts = rules.layouts.iter();
             layouts.all(|layout| sources.are_enough(*layout, &lists, has, is_loss_accepted))
         };
         let copies = can_copy(NodeStatus::answers);
         let is_dead = |replica| (self.status)(replica).is_lost();
-        let skips_lost = || {
-            self.rules
-                .rebuilds_without(&one.region, own, &one.next, is_dead)
-        };
+        let skips_lost = || rules.rebuilds_without(&one.region, own, &one.next, is_dead);
         if sources == Sources::EachRegion
             && others.any(|replica| is_down(replica) || is_lost(replica))
             || one.next.iter().any(is_down)

@@ -33,10 +33,8 @@ impl Pass<'_> {
         let Some(last) = worth(&self.store.blob_files(family)) else {
             return Ok(());
         };
-        let rewritten = self.rewrite_up_to(family, last);
-        let configured = compression_option(self.store.blob_compression);
-        self.set(family, &[(GC_ENABLED, "false"), configured]);
-        rewritten
+        while self.rewrite_oldest(family, last)? {}
+        Ok(())
     }
 
     /// Whether compacting the pointers is likely to reveal enough dead values to be worth it.
@@ -68,42 +66,35 @@ impl Pass<'_> {
         sample.dead > 0 || (sample.live_bytes >= SAMPLE.bytes && sample.live < SAMPLE.entries / 4)
     }
 
-    /// Moves the live values out of all files up to number `last`, in steps that fit on the disk.
-    fn rewrite_up_to(&self, family: Family, last: u64) -> Result<(), Halt> {
-        loop {
-            let mut files = self.store.blob_files(family);
-            files.retain(|file| file.number <= last);
-            let Some(oldest) = files.first() else {
-                return Ok(());
-            };
-            let tables = self.store.tables(family);
-            let pointers = tables.job_bytes(0);
-            let moved = oldest.live() + oldest.live() / GROWTH_FRACTION;
-            let room = self.need(pointers + moved)? - pointers;
-            // Every step rewrites all pointers, so a large store takes larger ones.
-            let budget = (room / 2).min(STEP_BYTES.max(POINTERS_FACTOR * tables.bytes()));
-            let fitting = last_of_step(&files, budget);
-            let compression = self.compression_for(*oldest);
-            let step = files.iter().take_while(|file| {
-                file.number <= fitting && self.compression_for(**file) == compression
-            });
-            self.rewrite_step(
-                family,
-                &tables,
-                step.last().unwrap_or(oldest).number,
-                compression,
-            )?;
-            if self
-                .store
-                .blob_files(family)
-                .first()
-                .map(|file| file.number)
-                == Some(oldest.number)
-            {
-                // Some of its pointers were above the last level; the next pass moves them down.
-                return Ok(());
-            }
-        }
+    /// Moves the live values out of the oldest files up to number `last`, as many as fit on the
+    /// disk. Returns whether that deleted a file. It does not if some pointers were above the last
+    /// level, from where the next pass moves them down.
+    pub(super) fn rewrite_oldest(&self, family: Family, last: u64) -> Result<bool, Halt> {
+        let mut files = self.store.blob_files(family);
+        files.retain(|file| file.number <= last);
+        let Some(oldest) = files.first() else {
+            return Ok(false);
+        };
+        let tables = self.store.tables(family);
+        let pointers = tables.job_bytes(0);
+        let moved = oldest.live() + oldest.live() / GROWTH_FRACTION;
+        let room = self.need(pointers + moved)? - pointers;
+        // Every step rewrites all pointers, so a large store takes larger ones.
+        let budget = (room / 2).min(STEP_BYTES.max(POINTERS_FACTOR * tables.bytes()));
+        let fitting = last_of_step(&files, budget);
+        let compression = self.compression_for(*oldest);
+        let step = files.iter().take_while(|file| {
+            file.number <= fitting && self.compression_for(**file) == compression
+        });
+        let newest = step.last().unwrap_or(oldest).number;
+        let rewritten = self.rewrite_step(family, &tables, newest, compression);
+        let configured = compression_option(self.store.blob_compression);
+        self.set(family, &[(GC_ENABLED, "false"), configured]);
+        rewritten?;
+        let files = self.store.blob_files(family);
+        Ok(files
+            .first()
+            .is_none_or(|file| file.number != oldest.number))
     }
 
     /// The compression that a file's values are moved with.

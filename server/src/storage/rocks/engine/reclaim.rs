@@ -149,6 +149,26 @@ pub(super) fn run(
     }
 }
 
+/// Runs work that compacts everything it is given, after any pass that is running.
+pub(super) fn run_forced<T>(
+    store: &RocksStore,
+    room: &dyn Fn() -> u64,
+    work: impl FnOnce(&Pass<'_>) -> Result<T, Halt>,
+) -> Result<T, Halt> {
+    let _running = store.space.history();
+    let health = store.health();
+    if health.reclaim_suspended {
+        return Err(Halt::Failed(StoreError::Corrupt(SUSPENDED.into())));
+    }
+    work(&Pass {
+        store,
+        percent: 0,
+        room,
+        sequence: store.db.latest_sequence_number(),
+        background_errors: health.background_errors,
+    })
+}
+
 /// The file that suspends passes.
 pub(super) fn marker(store: &RocksStore) -> PathBuf {
     store.db.path().join("RECLAIM_SUSPENDED")
@@ -282,7 +302,7 @@ impl Pass<'_> {
 
     /// Writes a record without changes into the log file that a flush has started. After a crash,
     /// a log without records counts as emptied, and the node would recover for nothing.
-    fn mark_log(&self) -> Result<(), Halt> {
+    pub(super) fn mark_log(&self) -> Result<(), Halt> {
         let marked = self.store.write_together(&[]);
         marked
             .and_then(|()| self.store.sync())

@@ -13,6 +13,7 @@ fn holding(partitions: std::ops::RangeInclusive<u32>, least: u8, most: u8) -> Ow
         until: KeyHash::token_range(*partitions.end(), 2).1,
         least,
         most,
+        bucket: None,
     }
 }
 
