@@ -160,6 +160,28 @@ def lay_out_regions(build, root, regions):
     substitute(root / "profile.toml", r"\A", f'region = "{regions[0]}"\n')
 
 
+def move_a_bucket(cluster, current, released, load):
+    """A released client loses sight of a moving bucket, and of no other."""
+
+    def old(*words, code=0):
+        return released.run(*words, "--bucket", "after-1", profile=cluster.profile, code=code)
+
+    def move(*options):
+        current.run("bucket", "move", "after-1", *options, profile=cluster.profile)
+
+    old("put", "k", "before")
+    # The move cannot end while a member is down.
+    last = max(cluster.addresses)
+    cluster.stop(last)
+    move("--replicas=2", "--clients-upgraded", "--no-wait")
+    load.advance()
+    assert "after-1" in old("put", "k", "during", code=2).stderr
+    cluster.start(last, build=current)
+    move()
+    assert old("get", "k", "--level", "all").stdout == "before"
+    load.advance()
+
+
 @pytest.mark.parametrize("regions", [[], ["eu", "us", "ap"]], ids=["one-region", "three-regions"])
 def test_rolling_upgrade_under_load(current, released, tmp_path, regions):
     if regions:
@@ -195,6 +217,7 @@ def test_rolling_upgrade_under_load(current, released, tmp_path, regions):
                 wait_for("a purge", lambda: all(cluster.metric(n, PURGED) for n in NODES))
         assert cluster.await_feature_level(current) >= RELEASES[released.version].feature_level
         load.advance()
+        move_a_bucket(cluster, current, released, load)
         states = load.finish()
         wait_for("hinted handoff", lambda: cluster.hints() == 0)
         assert lost_writes(cluster, states) == []

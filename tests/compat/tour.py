@@ -138,6 +138,11 @@ class Tour:
             self.cli("bucket set default --max-bytes 1GiB --evict --grace 7d")
             assert self.cli("bucket show default")["evict"]
         self.cli("bucket delete brief --yes")
+        if self.are_at_least("0.5.0"):
+            move = "bucket move siblings --clients-upgraded --replicas"
+            assert self.cli(f"{move} 2")["status"]["phase"] == "done"
+            assert self.cli(f"{move} 3")["plan"]["regions"]
+            assert self.cli("bucket erase")["status"]["phase"] == "done"
         self.cli("bucket show brief", code=1)
         listed = {bucket["name"] for bucket in self.cli("bucket list")["buckets"]}
         assert listed == {"default", "strong", "siblings", "single"}

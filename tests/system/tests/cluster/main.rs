@@ -3,6 +3,7 @@
 
 mod access;
 mod auto_remove;
+mod bucket_moves;
 mod buckets;
 mod burst;
 mod check;
