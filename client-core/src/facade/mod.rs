@@ -34,6 +34,7 @@ mod runtime;
 mod steps;
 mod watch;
 
+pub use crate::admin::BucketMoveStatus;
 pub use crate::bucket::RawEntry;
 pub use crate::{Count, WatchEvent};
 #[doc(inline)]
@@ -45,8 +46,8 @@ pub use completions::Completions;
 pub use lock::Lock;
 pub use merges::{counter_add, counter_total, set_elements, set_of};
 pub use options::{
-    BucketChanges, BucketOptions, BucketPolicy, ConnectOptions, IncrementOptions, LockOptions,
-    ReadOptions, ScanOptions, WatchOptions, WriteOptions, op_id,
+    BucketChanges, BucketMoveOptions, BucketOptions, BucketPolicy, ConnectOptions,
+    IncrementOptions, LockOptions, ReadOptions, ScanOptions, WatchOptions, WriteOptions, op_id,
 };
 pub use origin::Origin;
 pub use process::{count_forks, forked, process};

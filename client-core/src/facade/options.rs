@@ -3,7 +3,7 @@
 //! defaults of its own for options that are unset.
 
 use crate::admin::regions::or_all;
-use crate::admin::{BucketSpec, buckets as policy};
+use crate::admin::{BucketMoveSpec, BucketSpec, buckets as policy};
 use crate::options::{self, Context, Ttl};
 use crate::scan;
 use annulet_coordinator::OpId;
@@ -174,6 +174,17 @@ pub struct BucketChanges {
     pub regions: Option<Vec<String>>,
 }
 
+/// Where to move a bucket, see [`BucketMoveSpec`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct BucketMoveOptions {
+    /// See [`BucketMoveSpec::replicas`].
+    pub replicas: Option<i64>,
+    /// The new home regions. An empty list means every region, as in [`BucketChanges`].
+    pub regions: Option<Vec<String>>,
+    /// See [`BucketMoveSpec::clients_upgraded`].
+    pub clients_upgraded: bool,
+}
+
 /// The policy of an existing bucket, see [`crate::BucketPolicy`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct BucketPolicy {
@@ -326,6 +337,20 @@ impl BucketChanges {
         Ok(BucketSpec {
             regions: self.regions.as_deref().map(or_all).unwrap_or_default(),
             ..(&changes).try_into()?
+        })
+    }
+}
+
+impl BucketMoveOptions {
+    pub(super) fn read(&self) -> Result<BucketMoveSpec> {
+        let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
+        let replicas = self
+            .replicas
+            .map(|given| whole::<u8>("number of replicas", given, 1));
+        Ok(BucketMoveSpec {
+            replicas: replicas.transpose().map_err(refused)?,
+            regions: self.regions.as_deref().map(or_all).unwrap_or_default(),
+            clients_upgraded: self.clients_upgraded,
         })
     }
 }
@@ -542,6 +567,18 @@ mod tests {
         };
         assert!(page.read().is_err());
         assert!(op_id("nobody").is_err());
+    }
+
+    #[test]
+    fn a_move_keeps_omitted_regions_and_reads_an_empty_list_as_all() {
+        let omitted = BucketMoveOptions::default();
+        assert_eq!(omitted.read(), Ok(BucketMoveSpec::default()));
+        let empty = BucketMoveOptions {
+            regions: Some(Vec::new()),
+            ..omitted
+        };
+        let regions = empty.read().map(|spec| spec.regions);
+        assert_eq!(regions, Ok(vec![String::from("all")]));
     }
 
     #[test]
