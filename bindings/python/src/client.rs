@@ -5,7 +5,7 @@ use crate::convert::{Binary, Credential, Milliseconds, SaturatingInt};
 use crate::errors::py_error;
 use crate::operation::Operation;
 use crate::values::IntoPython;
-use annulet::facade::{self, BucketChanges, BucketOptions, ConnectOptions};
+use annulet::facade::{self, BucketChanges, BucketMoveOptions, BucketOptions, ConnectOptions};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
@@ -176,6 +176,37 @@ impl Client {
 
     fn delete_bucket(&self, name: String) -> Operation {
         Operation::new(self.client.delete_bucket(name))
+    }
+
+    fn move_bucket(
+        &self,
+        name: String,
+        replicas: Option<SaturatingInt>,
+        regions: Option<Vec<String>>,
+        clients_upgraded: bool,
+    ) -> Operation {
+        let options = BucketMoveOptions {
+            replicas: replicas.map(|replicas| replicas.0),
+            regions,
+            clients_upgraded,
+        };
+        Operation::new(self.client.move_bucket(name, options))
+    }
+
+    fn cancel_bucket_move(&self, name: String) -> Operation {
+        Operation::new(self.client.cancel_bucket_move(name))
+    }
+
+    fn bucket_move_status(&self, name: String) -> Operation {
+        Operation::new(self.client.bucket_move_status(name))
+    }
+
+    fn erase_deleted_buckets(&self) -> Operation {
+        Operation::new(self.client.erase_deleted_buckets())
+    }
+
+    fn erasure_status(&self) -> Operation {
+        Operation::new(self.client.erasure_status())
     }
 
     fn buckets(&self) -> Operation {

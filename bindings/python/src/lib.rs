@@ -46,7 +46,7 @@ mod _annulet {
     #[pymodule_export]
     use crate::port::{Port, forked};
     #[pymodule_export]
-    use crate::values::{BucketPolicy, Count, Entry, ScanEntry, Written};
+    use crate::values::{BucketMoveStatus, BucketPolicy, Count, Entry, ScanEntry, Written};
     #[pymodule_export]
     use crate::watch::Watch;
 

@@ -111,6 +111,33 @@ pub(crate) struct BucketPolicy {
     regions: Vec<String>,
 }
 
+/// The progress of a bucket's move, or of the erasure of the deleted buckets.
+#[pyclass(frozen, get_all, module = "annulet")]
+pub(crate) struct BucketMoveStatus {
+    /// The bucket's name, or `None` for the erasure of the deleted buckets.
+    bucket: Option<String>,
+    /// `copying`, `draining`, `erasing`, or `done` if nothing is in progress.
+    phase: String,
+    /// Whether the move was cancelled, and the partitions are switching back.
+    is_cancelled: bool,
+    /// The replication factor in each region after the move.
+    replicas: u8,
+    /// The home regions after the move. Empty means every region.
+    regions: Vec<String>,
+    /// The number of partitions.
+    partitions: u32,
+    /// The number of partitions that have yet to switch to their new replicas.
+    partitions_left: u32,
+    /// The addresses of up to 64 nodes that are still draining or erasing.
+    waits_for: Vec<String>,
+    /// The addresses of up to 64 nodes that did not answer, and may block the phase.
+    unreachable: Vec<String>,
+    /// The addresses of up to 64 removed nodes whose disks may still hold the data.
+    unconfirmed: Vec<String>,
+    /// The number of nodes that were removed before they confirmed the erasure.
+    unconfirmed_count: u32,
+}
+
 /// The size from which a failed allocation must raise `MemoryError`. If a smaller one fails, the
 /// process has no memory left for anything.
 const FALLIBLE_BYTES_MIN: usize = 4 << 10;
@@ -380,6 +407,65 @@ impl BucketPolicy {
     }
 }
 
+#[pymethods]
+impl BucketMoveStatus {
+    #[new]
+    #[expect(clippy::too_many_arguments, reason = "one for each field")]
+    fn new(
+        bucket: Option<String>,
+        phase: String,
+        is_cancelled: bool,
+        replicas: u8,
+        regions: Vec<String>,
+        partitions: u32,
+        partitions_left: u32,
+        waits_for: Vec<String>,
+        unreachable: Vec<String>,
+        unconfirmed: Vec<String>,
+        unconfirmed_count: u32,
+    ) -> Self {
+        Self {
+            bucket,
+            phase,
+            is_cancelled,
+            replicas,
+            regions,
+            partitions,
+            partitions_left,
+            waits_for,
+            unreachable,
+            unconfirmed,
+            unconfirmed_count,
+        }
+    }
+
+    fn __reduce__<'py>(object: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
+        let this = object.get();
+        let fields = (
+            &this.bucket,
+            &this.phase,
+            this.is_cancelled,
+            this.replicas,
+            &this.regions,
+            this.partitions,
+            this.partitions_left,
+            &this.waits_for,
+            &this.unreachable,
+            &this.unconfirmed,
+            this.unconfirmed_count,
+        );
+        (object.get_type(), fields).into_bound_py_any(object.py())
+    }
+
+    fn __repr__(&self, py: Python<'_>) -> PyResult<String> {
+        let bucket = self.bucket.as_deref().into_bound_py_any(py)?.repr()?;
+        Ok(format!(
+            "BucketMoveStatus(bucket={bucket}, phase='{}', partitions_left={})",
+            self.phase, self.partitions_left
+        ))
+    }
+}
+
 impl IntoPython for annulet::Entry {
     fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let value = bytes(py, &self.value)?;
@@ -455,6 +541,25 @@ impl IntoPython for facade::BucketPolicy {
             regions: self.regions,
         };
         policy.into_bound_py_any(py)
+    }
+}
+
+impl IntoPython for facade::BucketMoveStatus {
+    fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        let status = BucketMoveStatus {
+            bucket: self.bucket,
+            phase: self.phase.as_str().into(),
+            is_cancelled: self.is_cancelled,
+            replicas: self.replicas,
+            regions: self.regions,
+            partitions: self.partitions,
+            partitions_left: self.partitions_left,
+            waits_for: self.waits_for,
+            unreachable: self.unreachable,
+            unconfirmed: self.unconfirmed,
+            unconfirmed_count: self.unconfirmed_count,
+        };
+        status.into_bound_py_any(py)
     }
 }
 

@@ -204,12 +204,12 @@ def odd_calls(client: Any, draw: random.Random) -> list[tuple[Any, list[Any], di
     session = client.session()
     buckets = [client.bucket(name) for name in ("plain", "strong", "carts")]
     buckets.append(buckets[0].cached(60, 1 << 20))
+    spared = ("close", "name", "create_bucket", "delete_bucket", "erase_deleted_buckets", "lock")
     calls: list[Any] = [
         getattr(of, name)
         for of in (*buckets, session.bucket("plain"), session, client)
         for name in dir(of)
-        if not name.startswith("_")
-        and name not in ("close", "name", "create_bucket", "delete_bucket", "lock")
+        if not name.startswith("_") and name not in spared
     ]
     # A lock on a key that another call has written would wait for its whole timeout.
     calls += [lambda *given, **_: buckets[1].lock(*given, timeout=0)]

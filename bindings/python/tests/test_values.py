@@ -33,6 +33,7 @@ def test_every_result_type_can_be_pickled(client: Any) -> None:
     results = [carts.put("pickled", value, ttl=600) for value in ("tent", "boots")]
     results += [carts.get("pickled"), *carts.scan_entries(prefix="pickled"), *client.buckets()]
     results.append(client.bucket("strong").increment_detailed("pickled", -3, ttl=600))
+    results += [client.bucket_move_status("carts"), client.erasure_status()]
     exported = (getattr(annulet, name) for name in annulet.__all__)
     native = {one for one in exported if isinstance(one, type) and one.__module__ == "annulet"}
     assert set(map(type, results)) == native

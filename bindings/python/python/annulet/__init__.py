@@ -18,6 +18,7 @@ from __future__ import annotations
 
 from . import sync
 from ._annulet import (
+    BucketMoveStatus,
     BucketPolicy,
     Count,
     Entry,
@@ -47,6 +48,7 @@ from ._watch import WatchEvent
 __all__ = [
     "DELETE",
     "Bucket",
+    "BucketMoveStatus",
     "BucketPolicy",
     "Client",
     "Closed",

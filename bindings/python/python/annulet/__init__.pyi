@@ -16,6 +16,7 @@ from typing import Any, Generic, Literal, TypeAlias, TypeVar, overload
 from typing_extensions import Buffer
 
 from . import sync as sync
+from ._annulet import BucketMoveStatus as BucketMoveStatus
 from ._annulet import BucketPolicy as BucketPolicy
 from ._annulet import Count as Count
 from ._annulet import Entry as Entry
@@ -41,6 +42,7 @@ from ._watch import WatchEvent as WatchEvent
 __all__ = [
     "DELETE",
     "Bucket",
+    "BucketMoveStatus",
     "BucketPolicy",
     "Client",
     "Closed",
@@ -130,8 +132,8 @@ class Client:
         - `cache`: a size in bytes. It sets `max_bytes`, `evict` and the other defaults of a cache.
         - `regions`: store the bucket only in these regions.
 
-        `mode`, `replicas`, `durability` and `merge` cannot be changed later. Raises `Conflict` if
-        the bucket exists, and `InvalidInput` if the policy is invalid.
+        `mode`, `durability` and `merge` cannot be changed later. Raises `Conflict` if the bucket
+        exists, and `InvalidInput` if the policy is invalid.
         """
     def set_bucket(
         self,
@@ -153,6 +155,38 @@ class Client:
         """
     def delete_bucket(self, name: str) -> _Call[None]:
         """Permanently deletes a bucket and its data. Requires the role `admin`."""
+    def move_bucket(
+        self,
+        name: str,
+        *,
+        replicas: int | None = None,
+        regions: Iterable[str] | None = None,
+        clients_upgraded: bool = False,
+    ) -> _Call[None]:
+        """Starts to move a bucket, which stays usable meanwhile. Requires the role `admin`.
+
+        - `replicas`: the new replication factor in each region, 1 to 7.
+        - `regions`: the new home regions, or `["current"]`. `["all"]` or `[]` means every region.
+        - `clients_upgraded`: must be true. It confirms that no client up to version 0.4 needs the
+          bucket. Such clients do not see it while it moves, and their backups omit it.
+
+        The cluster finishes the move in the background: see `bucket_move_status`. Raises `Conflict`
+        if another move is in progress, or if the bucket already has these settings.
+        """
+    def cancel_bucket_move(self, name: str) -> _Call[None]:
+        """Cancels a bucket's move, and moves its partitions back. Requires the role `admin`.
+
+        Raises `Conflict` if the bucket has no move to cancel.
+        """
+    def bucket_move_status(self, name: str) -> _Call[BucketMoveStatus]:
+        """Returns the progress of a bucket's move. The phase is `done` if there is none."""
+    def erase_deleted_buckets(self) -> _Call[None]:
+        """Starts to erase all deleted buckets from every node's files. Requires the role `admin`.
+
+        Each node rewrites its whole store: see `erasure_status`. Backups are not affected.
+        """
+    def erasure_status(self) -> _Call[BucketMoveStatus]:
+        """Returns the progress of `erase_deleted_buckets`."""
     def buckets(self) -> _Call[list[BucketPolicy]]:
         """Returns the policy of every bucket in the cluster."""
     def statistics(self) -> dict[str, int]:

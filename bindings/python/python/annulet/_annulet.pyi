@@ -1,7 +1,7 @@
 """The public part of the native module. tools/sync_stub.py copies its docstrings from src/."""
 
 from collections.abc import Iterable
-from typing import Any, final
+from typing import Any, Literal, final
 
 from typing_extensions import Buffer
 
@@ -180,6 +180,58 @@ class BucketPolicy:
     @property
     def regions(self) -> list[str]:
         """The home regions. Empty if the bucket is stored in every region."""
+
+@final
+class BucketMoveStatus:
+    """The progress of a bucket's move, or of the erasure of the deleted buckets."""
+
+    def __new__(
+        cls,
+        bucket: str | None,
+        phase: str,
+        is_cancelled: bool,
+        replicas: int,
+        regions: list[str],
+        partitions: int,
+        partitions_left: int,
+        waits_for: list[str],
+        unreachable: list[str],
+        unconfirmed: list[str],
+        unconfirmed_count: int,
+    ) -> BucketMoveStatus: ...
+    @property
+    def bucket(self) -> str | None:
+        """The bucket's name, or `None` for the erasure of the deleted buckets."""
+    @property
+    def phase(self) -> Literal["copying", "draining", "erasing", "done"]:
+        """`copying`, `draining`, `erasing`, or `done` if nothing is in progress."""
+    @property
+    def is_cancelled(self) -> bool:
+        """Whether the move was cancelled, and the partitions are switching back."""
+    @property
+    def replicas(self) -> int:
+        """The replication factor in each region after the move."""
+    @property
+    def regions(self) -> list[str]:
+        """The home regions after the move. Empty means every region."""
+    @property
+    def partitions(self) -> int:
+        """The number of partitions."""
+    @property
+    def partitions_left(self) -> int:
+        """The number of partitions that have yet to switch to their new replicas."""
+    @property
+    def waits_for(self) -> list[str]:
+        """The addresses of up to 64 nodes that are still draining or erasing."""
+    @property
+    def unreachable(self) -> list[str]:
+        """The addresses of up to 64 nodes that did not answer, and may block the phase."""
+    @property
+    def unconfirmed(self) -> list[str]:
+        """The addresses of up to 64 removed nodes whose disks may still hold the data."""
+    @property
+    def unconfirmed_count(self) -> int:
+        """The number of nodes that were removed before they confirmed the erasure."""
 
 def counter_total(value: Buffer | None) -> int:
     """Returns the total of a value from a bucket with merge `counter`, or 0 for `None`.

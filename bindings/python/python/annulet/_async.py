@@ -209,7 +209,18 @@ class Session(SessionCalls):
     _bucket = Bucket
 
 
-@coroutine_methods("buckets", "close", "create_bucket", "delete_bucket", "set_bucket")
+@coroutine_methods(
+    "bucket_move_status",
+    "buckets",
+    "cancel_bucket_move",
+    "close",
+    "create_bucket",
+    "delete_bucket",
+    "erase_deleted_buckets",
+    "erasure_status",
+    "move_bucket",
+    "set_bucket",
+)
 class Client(ClientCalls):
     __slots__ = ()
 

@@ -9,7 +9,7 @@ After changing a public docstring, run tools/sync_stub.py --write to copy it int
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Generator
+from collections.abc import Generator, Iterable
 from enum import Enum
 from threading import RLock
 from types import GenericAlias
@@ -460,8 +460,8 @@ class ClientCalls:
         - `cache`: a size in bytes. It sets `max_bytes`, `evict` and the other defaults of a cache.
         - `regions`: store the bucket only in these regions.
 
-        `mode`, `replicas`, `durability` and `merge` cannot be changed later. Raises `Conflict` if
-        the bucket exists, and `InvalidInput` if the policy is invalid.
+        `mode`, `durability` and `merge` cannot be changed later. Raises `Conflict` if the bucket
+        exists, and `InvalidInput` if the policy is invalid.
         """
         policy = (mode, replicas, durability, read_level, write_level, ttl, merge, grace)
         homes = None if regions is None else _many(regions, "region")
@@ -492,6 +492,49 @@ class ClientCalls:
     def delete_bucket(self, name):
         """Permanently deletes a bucket and its data. Requires the role `admin`."""
         return self._run(self._native.delete_bucket(name))
+
+    def move_bucket(
+        self,
+        name: str,
+        *,
+        replicas: int | None = None,
+        regions: Iterable[str] | None = None,
+        clients_upgraded: bool = False,
+    ) -> Any:
+        """Starts to move a bucket, which stays usable meanwhile. Requires the role `admin`.
+
+        - `replicas`: the new replication factor in each region, 1 to 7.
+        - `regions`: the new home regions, or `["current"]`. `["all"]` or `[]` means every region.
+        - `clients_upgraded`: must be true. It confirms that no client up to version 0.4 needs the
+          bucket. Such clients do not see it while it moves, and their backups omit it.
+
+        The cluster finishes the move in the background: see `bucket_move_status`. Raises `Conflict`
+        if another move is in progress, or if the bucket already has these settings.
+        """
+        homes = None if regions is None else _many(regions, "region")
+        return self._run(self._native.move_bucket(name, replicas, homes, clients_upgraded))
+
+    def cancel_bucket_move(self, name: str) -> Any:
+        """Cancels a bucket's move, and moves its partitions back. Requires the role `admin`.
+
+        Raises `Conflict` if the bucket has no move to cancel.
+        """
+        return self._run(self._native.cancel_bucket_move(name))
+
+    def bucket_move_status(self, name: str) -> Any:
+        """Returns the progress of a bucket's move. The phase is `done` if there is none."""
+        return self._run(self._native.bucket_move_status(name))
+
+    def erase_deleted_buckets(self) -> Any:
+        """Starts to erase all deleted buckets from every node's files. Requires the role `admin`.
+
+        Each node rewrites its whole store: see `erasure_status`. Backups are not affected.
+        """
+        return self._run(self._native.erase_deleted_buckets())
+
+    def erasure_status(self) -> Any:
+        """Returns the progress of `erase_deleted_buckets`."""
+        return self._run(self._native.erasure_status())
 
     def buckets(self):
         """Returns the policy of every bucket in the cluster."""

@@ -8,6 +8,7 @@ from functools import wraps
 
 from . import _annulet, _calls
 from ._annulet import (
+    BucketMoveStatus,
     BucketPolicy,
     Count,
     Entry,
@@ -44,6 +45,7 @@ from ._watch import WatchCalls, WatchEvent
 __all__ = [
     "DELETE",
     "Bucket",
+    "BucketMoveStatus",
     "BucketPolicy",
     "Client",
     "Closed",

@@ -25,7 +25,17 @@ _Method = Callable[..., Any]
 # The cluster's name, and the host and port of the first seed.
 _Origin = tuple[str, str, int] | None
 
-_CLIENT_CALLS = ("buckets", "create_bucket", "delete_bucket", "set_bucket")
+_CLIENT_CALLS = (
+    "bucket_move_status",
+    "buckets",
+    "cancel_bucket_move",
+    "create_bucket",
+    "delete_bucket",
+    "erase_deleted_buckets",
+    "erasure_status",
+    "move_bucket",
+    "set_bucket",
+)
 _SCANS = ("scan", "scan_entries")
 # These only create a handle.
 _UNTRACED = ("cached", "watch")
