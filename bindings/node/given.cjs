@@ -225,6 +225,7 @@ const TAKERS = {
   cert: text,
   checkOneIn: whole,
   circuitBreaker: flag,
+  clientsUpgraded: flag,
   connectTimeoutMs: number,
   connectionsMax: whole,
   context: bytes,

@@ -46,6 +46,7 @@ const setting = options(
   'regions',
   'signal',
 )
+const moving = options('replicas', 'regions', 'clientsUpgraded', 'signal')
 const counting = options('ttlMs', 'expiresAtMs', 'timeoutMs', 'mustExist', 'signal')
 const caching = options('maxStaleMs', 'maxBytes')
 const multiGetting = options('level', 'timeoutMs', 'stale', 'throwOnError', 'signal')
@@ -443,6 +444,32 @@ class Client {
     return run(aborting, given, read.nothing, (id) =>
       this.#native.deleteBucket(port, id, words('a name', name)),
     )
+  }
+
+  moveBucket(name, given) {
+    return run(moving, given, read.nothing, (id, { replicas, regions, clientsUpgraded }) =>
+      this.#native.moveBucket(port, id, words('a name', name), replicas, regions, clientsUpgraded),
+    )
+  }
+
+  cancelBucketMove(name, given) {
+    return run(aborting, given, read.nothing, (id) =>
+      this.#native.cancelBucketMove(port, id, words('a name', name)),
+    )
+  }
+
+  bucketMoveStatus(name, given) {
+    return run(aborting, given, read.moveStatus, (id) =>
+      this.#native.bucketMoveStatus(port, id, words('a name', name)),
+    )
+  }
+
+  eraseDeletedBuckets(given) {
+    return run(aborting, given, read.nothing, (id) => this.#native.eraseDeletedBuckets(port, id))
+  }
+
+  erasureStatus(given) {
+    return run(aborting, given, read.moveStatus, (id) => this.#native.erasureStatus(port, id))
   }
 
   buckets(given) {

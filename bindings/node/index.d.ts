@@ -40,6 +40,8 @@ export type Mode = 'lww' | 'siblings' | 'strong'
 export type Durability = 'group' | 'async'
 /** The built-in merge that reads apply to siblings. */
 export type Merge = 'union' | 'max' | 'counter' | 'lww'
+/** The phases of a bucket move, in order. */
+export type MovePhase = 'copying' | 'draining' | 'erasing' | 'done'
 
 /** The kind of an error; see `AnnuletError`. */
 export type ErrorCode =
@@ -205,6 +207,32 @@ export declare class BucketPolicy {
   readonly regions: string[]
 }
 
+/** The progress of a bucket's move, or of the erasure of the deleted buckets. */
+export interface BucketMoveStatus {
+  /** The bucket's name, or `null` for the erasure of the deleted buckets. */
+  readonly bucket: string | null
+  /** `copying`, `draining`, `erasing`, or `done` if nothing is in progress. */
+  readonly phase: MovePhase
+  /** Whether the move was cancelled, and the partitions are switching back. */
+  readonly isCancelled: boolean
+  /** The replication factor in each region after the move. */
+  readonly replicas: number
+  /** The home regions after the move. Empty means every region. */
+  readonly regions: string[]
+  /** The number of partitions. */
+  readonly partitions: number
+  /** The number of partitions that have yet to switch to their new replicas. */
+  readonly partitionsLeft: number
+  /** The addresses of up to 64 nodes that are still draining or erasing. */
+  readonly waitsFor: string[]
+  /** The addresses of up to 64 nodes that did not answer, and may block the phase. */
+  readonly unreachable: string[]
+  /** The addresses of up to 64 removed nodes whose disks may still hold the data. */
+  readonly unconfirmed: string[]
+  /** The number of nodes that were removed before they confirmed the erasure. */
+  readonly unconfirmedCount: number
+}
+
 export interface CallOptions {
   /** Cancels the call when aborted. A write that has started may still be applied. */
   signal?: AbortSignal | undefined
@@ -303,7 +331,7 @@ export interface ScanOptions extends LevelOptions {
 export interface CreateBucketOptions extends CallOptions {
   /** The default is `lww`. It cannot be changed later. */
   mode?: Mode | undefined
-  /** The replication factor in each region, 1 to 7; by default 3. It cannot be changed later. */
+  /** The replication factor in each region, 1 to 7; by default 3. `moveBucket` changes it. */
   replicas?: number | undefined
   /** The default is `group`. It cannot be changed later. */
   durability?: Durability | undefined
@@ -342,6 +370,18 @@ export interface SetBucketOptions extends CallOptions {
   evict?: boolean | undefined
   /** The home regions, if that moves no data. `['current']` keeps it out of future regions. */
   regions?: readonly string[] | undefined
+}
+
+export interface MoveBucketOptions extends CallOptions {
+  /** The new replication factor in each region, 1 to 7. */
+  replicas?: number | undefined
+  /** The new home regions, or `['current']`. `['all']` or `[]` means every region. */
+  regions?: readonly string[] | undefined
+  /**
+   * Must be `true`. It confirms that no client up to version 0.4 needs the bucket. Such clients do
+   * not see it while it moves, and their backups omit it.
+   */
+  clientsUpgraded?: boolean | undefined
 }
 
 export interface ConnectOptions extends CallOptions {
@@ -464,6 +504,27 @@ export declare class Client implements AsyncDisposable {
   setBucket(name: string, options?: SetBucketOptions): Promise<BucketPolicy>
   /** Permanently deletes a bucket and its data. Requires the role `admin`. */
   deleteBucket(name: string, options?: CallOptions): Promise<void>
+  /**
+   * Starts to move a bucket, which stays usable meanwhile. Requires the role `admin`.
+   *
+   * The cluster finishes the move in the background: see `bucketMoveStatus`. Rejects with
+   * `Conflict` if another move is in progress, or if the bucket already has these settings.
+   */
+  moveBucket(name: string, options?: MoveBucketOptions): Promise<void>
+  /**
+   * Cancels a bucket's move, and moves its partitions back. Requires the role `admin`. Rejects with
+   * `Conflict` if the bucket has no move to cancel.
+   */
+  cancelBucketMove(name: string, options?: CallOptions): Promise<void>
+  /** Returns the progress of a bucket's move. The phase is `done` if there is none. */
+  bucketMoveStatus(name: string, options?: CallOptions): Promise<BucketMoveStatus>
+  /**
+   * Starts to erase all deleted buckets from every node's files. Requires the role `admin`. Each
+   * node rewrites its whole store: see `erasureStatus`. Backups are not affected.
+   */
+  eraseDeletedBuckets(options?: CallOptions): Promise<void>
+  /** Returns the progress of `eraseDeletedBuckets`. */
+  erasureStatus(options?: CallOptions): Promise<BucketMoveStatus>
   /** Returns the policy of every bucket in the cluster. */
   buckets(options?: CallOptions): Promise<BucketPolicy[]>
   /** Returns this client's counters by name, such as `reads`, `writes` and `errors`. */

@@ -15,7 +15,10 @@ const { version } = require('./package.json')
 const [KIND_CLIENT, STATUS_ERROR] = [2, 2]
 const BATCHES = ['multiGet', 'multiPut', 'multiDelete']
 const SCANS = ['scan', 'scanEntries']
-const ADMINISTRATION = ['createBucket', 'setBucket', 'deleteBucket', 'buckets']
+const ADMINISTRATION = [
+  'createBucket', 'setBucket', 'deleteBucket', 'buckets',
+  'moveBucket', 'cancelBucketMove', 'bucketMoveStatus', 'eraseDeletedBuckets', 'erasureStatus',
+]
 /** For these, `Conflict` is an answer: the condition does not hold, or the lock is taken. */
 const CONDITIONAL = [
   'deleteIfVersion', 'increment', 'incrementDetailed', 'lock', 'putIfAbsent', 'putIfVersion',

@@ -108,6 +108,19 @@ const entry = (parcel) => new Entry(parcel)
 const scanEntry = (parcel) => new ScanEntry(parcel)
 const written = (parcel) => new Written(parcel)
 const policy = (parcel) => new BucketPolicy(parcel)
+const moveStatus = (parcel) => ({
+  bucket: parcel.maybe(text),
+  phase: parcel.text(),
+  isCancelled: parcel.flag(),
+  replicas: parcel.count(),
+  regions: parcel.list(text),
+  partitions: parcel.count(),
+  partitionsLeft: parcel.count(),
+  waitsFor: parcel.list(text),
+  unreachable: parcel.list(text),
+  unconfirmed: parcel.list(text),
+  unconfirmedCount: parcel.count(),
+})
 const resolved = (parcel) => ({ outcome: parcel.text(), version: parcel.maybe(text) })
 const count = (parcel) => [parcel.text(), parcel.number()]
 const counter = (parcel) => ({ value: parcel.integer(), expiresAtMs: parcel.maybe(number) })
@@ -142,6 +155,7 @@ module.exports = {
     flag,
     handle,
     list: list(bytes),
+    moveStatus,
     nothing,
     number,
     numberedPage,

@@ -4,7 +4,7 @@ use crate::bucket::Bucket;
 use crate::port::Port;
 use crate::result_buffer::ResultBuffer;
 use crate::values::{Encode, encoded};
-use annulet::facade::{self, BucketChanges, BucketOptions, ConnectOptions};
+use annulet::facade::{self, BucketChanges, BucketMoveOptions, BucketOptions, ConnectOptions};
 use napi::bindgen_prelude::*;
 use napi_derive::napi;
 
@@ -183,6 +183,44 @@ impl Client {
     #[napi]
     pub fn delete_bucket(&self, port: &Port, id: u32, name: String) {
         port.begin(id, self.client.delete_bucket(name));
+    }
+
+    #[napi]
+    pub fn move_bucket(
+        &self,
+        port: &Port,
+        id: u32,
+        name: String,
+        replicas: Option<i64>,
+        regions: Option<Vec<String>>,
+        clients_upgraded: bool,
+    ) {
+        let options = BucketMoveOptions {
+            replicas,
+            regions,
+            clients_upgraded,
+        };
+        port.begin(id, self.client.move_bucket(name, options));
+    }
+
+    #[napi]
+    pub fn cancel_bucket_move(&self, port: &Port, id: u32, name: String) {
+        port.begin(id, self.client.cancel_bucket_move(name));
+    }
+
+    #[napi]
+    pub fn bucket_move_status(&self, port: &Port, id: u32, name: String) {
+        port.begin(id, self.client.bucket_move_status(name));
+    }
+
+    #[napi]
+    pub fn erase_deleted_buckets(&self, port: &Port, id: u32) {
+        port.begin(id, self.client.erase_deleted_buckets());
+    }
+
+    #[napi]
+    pub fn erasure_status(&self, port: &Port, id: u32) {
+        port.begin(id, self.client.erasure_status());
     }
 
     #[napi]

@@ -129,8 +129,28 @@ impl Encode for facade::BucketPolicy {
         milliseconds(buffer, self.grace_ms);
         self.max_bytes.encode_into(buffer);
         buffer.flag(self.evict);
-        buffer.list(self.regions.iter().map(String::as_str), ResultBuffer::text);
+        texts(buffer, &self.regions);
     }
+}
+
+impl Encode for facade::BucketMoveStatus {
+    fn encode_into(self, buffer: &mut ResultBuffer) {
+        buffer.maybe(self.bucket.as_deref(), ResultBuffer::text);
+        buffer.text(self.phase.as_str());
+        buffer.flag(self.is_cancelled);
+        buffer.count(self.replicas.into());
+        texts(buffer, &self.regions);
+        buffer.count(self.partitions as usize);
+        buffer.count(self.partitions_left as usize);
+        texts(buffer, &self.waits_for);
+        texts(buffer, &self.unreachable);
+        texts(buffer, &self.unconfirmed);
+        buffer.count(self.unconfirmed_count as usize);
+    }
+}
+
+fn texts(buffer: &mut ResultBuffer, all: &[String]) {
+    buffer.list(all.iter().map(String::as_str), ResultBuffer::text);
 }
 
 impl Encode for facade::Committed {

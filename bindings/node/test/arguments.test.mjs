@@ -202,6 +202,9 @@ test('text that has no UTF-8 is refused wherever text goes in', async () => {
     (half) => client.createBucket(half),
     (half) => client.setBucket(half),
     (half) => client.deleteBucket(half),
+    (half) => client.moveBucket(half),
+    (half) => client.cancelBucketMove(half),
+    (half) => client.bucketMoveStatus(half),
     (half) => connect({ profile: half }),
     (half) => connect({ profile, zone: half }),
     (half) => connect({ profile, region: half }),
@@ -295,6 +298,7 @@ test('odd arguments at random harm nobody', { timeout: 120_000 }, async () => {
   const buckets = [bucket, client.bucket('strong'), client.bucket('carts'), session.bucket('plain')]
   buckets.push(bucket.cached(60_000, 1 << 20))
   const spared = new Set(['constructor', 'close', 'createBucket', 'deleteBucket', 'name'])
+  spared.add('eraseDeletedBuckets')
   const calls = [...buckets, session, client].flatMap((of) =>
     Object.getOwnPropertyNames(Object.getPrototypeOf(of))
       .filter((name) => !spared.has(name))

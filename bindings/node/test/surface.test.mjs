@@ -35,6 +35,8 @@ const BEFORE = {
   buckets: [],
   clear: [],
   deleteIfVersion: ['k', 'v'],
+  eraseDeletedBuckets: [],
+  erasureStatus: [],
   getMerged: ['k', () => Buffer.alloc(0)],
   increment: ['k', 1],
   incrementDetailed: ['k', 1],
@@ -95,7 +97,8 @@ test('options that are not given are left to the core', () => {
   assert.ok(all.size > 15, `${all.size}`)
   const made = Object.entries(options(...all)()).filter(([, value]) => value !== undefined)
   const flags = { circuitBreaker: false, lazy: false, mustExist: false, stale: false }
-  assert.deepEqual(Object.fromEntries(made), { ...flags, failover: false, throwOnError: false })
+  const others = { clientsUpgraded: false, failover: false, throwOnError: false }
+  assert.deepEqual(Object.fromEntries(made), { ...flags, ...others })
 })
 
 test('what the types need is named for whoever compiles, and asked of nobody else', () => {

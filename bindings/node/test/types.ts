@@ -1,7 +1,7 @@
 // What users write, as the compiler sees it; `tsc` checks it, nothing runs it.
 
 import { AnnuletError, connect, counterAdd, counterTotal, setElements, setOf } from 'annulet'
-import type { Bucket, Entry, Written } from 'annulet'
+import type { Bucket, BucketMoveStatus, Client, Entry, Written } from 'annulet'
 
 export async function carts(signal: AbortSignal): Promise<void> {
   await using client = await connect({ profile: 'profile.toml', timeoutMs: 500 })
@@ -78,4 +78,16 @@ export async function narrowed(bucket: Bucket, throwOnError: boolean): Promise<v
   for (const entry of await bucket.multiGet(['a'], { throwOnError })) entry?.text()
   // @ts-expect-error: both limits are required
   bucket.cached({ maxStaleMs: 1_000 })
+}
+
+export async function moves(client: Client, signal: AbortSignal): Promise<void> {
+  await client.moveBucket('orders', { replicas: 5, regions: ['eu'], clientsUpgraded: true, signal })
+  const status: BucketMoveStatus = await client.bucketMoveStatus('orders')
+  if (status.phase === 'copying') await client.cancelBucketMove('orders')
+  await client.eraseDeletedBuckets({ signal })
+  for (const address of (await client.erasureStatus()).waitsFor) address.at(0)
+  // @ts-expect-error: a misspelt phase
+  if (status.phase === 'finished') return
+  // @ts-expect-error: a status is read-only
+  status.partitionsLeft = 0
 }
