@@ -1,9 +1,9 @@
 //! A client and its sessions.
 
 use crate::bucket::Bucket;
-use crate::options::{BucketChanges, BucketOptions, ConnectOptions};
+use crate::options::{BucketChanges, BucketMoveOptions, BucketOptions, ConnectOptions};
 use crate::token::Token;
-use crate::values::{BucketPolicy, Failure};
+use crate::values::{BucketMoveStatus, BucketPolicy, Failure};
 use annulet::facade;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -70,6 +70,37 @@ impl Client {
 
     async fn delete_bucket(&self, token: Arc<Token>, name: String) -> Result<(), Failure> {
         token.run(self.client.delete_bucket(name)).await
+    }
+
+    async fn move_bucket(
+        &self,
+        token: Arc<Token>,
+        name: String,
+        options: BucketMoveOptions,
+    ) -> Result<(), Failure> {
+        let start = self.client.move_bucket(name, options.into());
+        token.run(start).await
+    }
+
+    async fn cancel_bucket_move(&self, token: Arc<Token>, name: String) -> Result<(), Failure> {
+        token.run(self.client.cancel_bucket_move(name)).await
+    }
+
+    async fn bucket_move_status(
+        &self,
+        token: Arc<Token>,
+        name: String,
+    ) -> Result<BucketMoveStatus, Failure> {
+        let status = self.client.bucket_move_status(name);
+        Ok(token.run(status).await?.into())
+    }
+
+    async fn erase_deleted_buckets(&self, token: Arc<Token>) -> Result<(), Failure> {
+        token.run(self.client.erase_deleted_buckets()).await
+    }
+
+    async fn erasure_status(&self, token: Arc<Token>) -> Result<BucketMoveStatus, Failure> {
+        Ok(token.run(self.client.erasure_status()).await?.into())
     }
 
     async fn buckets(&self, token: Arc<Token>) -> Result<Vec<BucketPolicy>, Failure> {

@@ -105,6 +105,14 @@ pub(crate) struct BucketChanges {
     regions: Option<Vec<String>>,
 }
 
+/// See [`facade::BucketMoveOptions`].
+#[derive(uniffi::Record)]
+pub(crate) struct BucketMoveOptions {
+    replicas: Option<i64>,
+    regions: Option<Vec<String>>,
+    clients_upgraded: bool,
+}
+
 /// A key and value of a multi-put.
 #[derive(uniffi::Record)]
 pub(crate) struct Pair {
@@ -201,6 +209,16 @@ impl From<BucketChanges> for facade::BucketChanges {
             max_bytes: options.max_bytes,
             evict: options.evict,
             regions: options.regions,
+        }
+    }
+}
+
+impl From<BucketMoveOptions> for facade::BucketMoveOptions {
+    fn from(options: BucketMoveOptions) -> Self {
+        Self {
+            replicas: options.replicas,
+            regions: options.regions,
+            clients_upgraded: options.clients_upgraded,
         }
     }
 }

@@ -121,6 +121,22 @@ pub(crate) struct BucketPolicy {
     regions: Vec<String>,
 }
 
+/// See [`facade::BucketMoveStatus`].
+#[derive(uniffi::Record)]
+pub(crate) struct BucketMoveStatus {
+    bucket: Option<String>,
+    phase: String,
+    is_cancelled: bool,
+    replicas: u8,
+    regions: Vec<String>,
+    partitions: u32,
+    partitions_left: u32,
+    waits_for: Vec<String>,
+    unreachable: Vec<String>,
+    unconfirmed: Vec<String>,
+    unconfirmed_count: u32,
+}
+
 /// See [`facade::Committed`].
 #[derive(uniffi::Enum)]
 pub(crate) enum Committed {
@@ -276,6 +292,24 @@ impl From<facade::BucketPolicy> for BucketPolicy {
             max_bytes,
             evict,
             regions,
+        }
+    }
+}
+
+impl From<facade::BucketMoveStatus> for BucketMoveStatus {
+    fn from(status: facade::BucketMoveStatus) -> Self {
+        Self {
+            bucket: status.bucket,
+            phase: status.phase.as_str().into(),
+            is_cancelled: status.is_cancelled,
+            replicas: status.replicas,
+            regions: status.regions,
+            partitions: status.partitions,
+            partitions_left: status.partitions_left,
+            waits_for: status.waits_for,
+            unreachable: status.unreachable,
+            unconfirmed: status.unconfirmed,
+            unconfirmed_count: status.unconfirmed_count,
         }
     }
 }

@@ -89,7 +89,7 @@ public final class Client: Sendable {
 
     /// Creates a bucket. Requires the role `admin`.
     ///
-    /// `mode`, `replicas`, `durability` and `merge` cannot be changed later.
+    /// `mode`, `durability` and `merge` cannot be changed later.
     ///
     /// - Parameters:
     ///   - name: The bucket's name, of 1 to 64 characters.
@@ -154,6 +154,53 @@ public final class Client: Sendable {
     /// Permanently deletes a bucket and its data. Requires the role `admin`.
     public func deleteBucket(_ name: String) async throws {
         try await run { try await self.native.deleteBucket(token: $0, name: name) }
+    }
+
+    /// Starts to move a bucket, which stays usable meanwhile. Requires the role `admin`.
+    ///
+    /// The cluster finishes the move in the background: see ``bucketMoveStatus(_:)``.
+    ///
+    /// - Parameters:
+    ///   - name: The bucket's name.
+    ///   - replicas: The new replication factor in each region, 1 to 7.
+    ///   - regions: The new home regions, or `["current"]`. `["all"]` or `[]` means every region.
+    ///   - clientsUpgraded: Must be `true`. It confirms that no client up to version 0.4 needs the
+    ///     bucket. Such clients do not see it while it moves, and their backups omit it.
+    /// - Throws: ``AnnuletError`` of kind `conflict` if another move is in progress, or if the
+    ///   bucket already has these settings.
+    public func moveBucket(
+        _ name: String, replicas: Int? = nil, regions: [String]? = nil,
+        clientsUpgraded: Bool = false
+    ) async throws {
+        let options = BucketMoveOptions(
+            replicas: replicas.map(Int64.init), regions: regions, clientsUpgraded: clientsUpgraded)
+        try await run { try await self.native.moveBucket(token: $0, name: name, options: options) }
+    }
+
+    /// Cancels a bucket's move, and moves its partitions back. Requires the role `admin`.
+    ///
+    /// - Throws: ``AnnuletError`` of kind `conflict` if the bucket has no move to cancel.
+    public func cancelBucketMove(_ name: String) async throws {
+        try await run { try await self.native.cancelBucketMove(token: $0, name: name) }
+    }
+
+    /// Returns the progress of a bucket's move. The phase is `done` if there is none.
+    public func bucketMoveStatus(_ name: String) async throws -> BucketMoveStatus {
+        let status = try await run { try await self.native.bucketMoveStatus(token: $0, name: name) }
+        return BucketMoveStatus(status)
+    }
+
+    /// Starts to erase all deleted buckets from every node's files. Requires the role `admin`.
+    ///
+    /// Each node rewrites its whole store: see ``erasureStatus()``. Backups are not affected.
+    public func eraseDeletedBuckets() async throws {
+        try await run { try await self.native.eraseDeletedBuckets(token: $0) }
+    }
+
+    /// Returns the progress of ``eraseDeletedBuckets()``.
+    public func erasureStatus() async throws -> BucketMoveStatus {
+        let status = try await run { try await self.native.erasureStatus(token: $0) }
+        return BucketMoveStatus(status)
     }
 
     /// Returns the policy of every bucket in the cluster.
