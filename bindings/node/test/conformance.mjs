@@ -1,8 +1,13 @@
 // Runs the cases that all languages have in common.
 
 import assert from 'node:assert/strict'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { AnnuletError, connect, counterAdd, counterTotal, setElements, setOf } from 'annulet'
 import { sendOrRelay } from './scene.mjs'
+
+/** A step with `until` polls for that phase, for at least two minutes. */
+const POLLS_MAX = 1_200
+const POLL_MS = 100
 
 /** Bytes as a case writes them. */
 function written(value) {
@@ -57,6 +62,16 @@ async function nextState(watch) {
   if (done) return null
   const { state, entry, error } = value
   return { state, value: entry && entry.value, retryable: error && error.retryable }
+}
+
+/** Fetches the status of a move or an erasure, until it has the phase that `until` names. */
+async function polled({ until }, fetchStatus) {
+  let status = await fetchStatus()
+  for (let poll = 0; poll < POLLS_MAX && until !== undefined && status.phase !== until; poll++) {
+    await sleep(POLL_MS)
+    status = await fetchStatus()
+  }
+  return status
 }
 
 class Runner {
@@ -214,6 +229,18 @@ class Runner {
       }
       case 'delete_bucket':
         return client.deleteBucket(this.name(step, 'name'))
+      case 'move_bucket': {
+        const options = this.options(step, 'replicas', 'regions', 'clients_upgraded')
+        return client.moveBucket(this.name(step, 'name'), options)
+      }
+      case 'cancel_bucket_move':
+        return client.cancelBucketMove(this.name(step, 'name'))
+      case 'bucket_move_status':
+        return polled(step, () => client.bucketMoveStatus(this.name(step, 'name')))
+      case 'erase_deleted_buckets':
+        return client.eraseDeletedBuckets()
+      case 'erasure_status':
+        return polled(step, () => client.erasureStatus())
       case 'buckets': {
         const all = await client.buckets()
         if (step.lists === undefined) return all

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import math
 from collections.abc import Iterator
@@ -12,6 +13,10 @@ import annulet.sync
 from servers import relay_signal, send
 
 Step = dict[str, Any]
+
+# A step with `until` polls for that phase, for at least two minutes.
+POLLS_MAX = 1_200
+POLL_SECONDS = 0.1
 
 
 def written(value: Any) -> bytes:
@@ -231,9 +236,11 @@ class Runner:
             return await self.session(step, client)
         if do.startswith(("counter_", "set_of", "set_elements")):
             return self.merge(step)
+        if do in ("cancel_bucket_move", "erase_deleted_buckets") or do.endswith("_status"):
+            return await self.polled(step, client)
         if do.endswith("_bucket"):
             names = ("mode", "replicas", "durability", "read_level", "write_level", "merge")
-            limits = ("max_bytes", "evict", "cache", "regions")
+            limits = ("max_bytes", "evict", "cache", "regions", "clients_upgraded")
             options = {name: step[name] for name in names + limits if name in step}
             if step.get("max_bytes") == "infinite":
                 options["max_bytes"] = math.inf
@@ -245,6 +252,18 @@ class Runner:
         if "through" in step:
             return await self.in_bucket(step, self.caches[step["through"]])
         return await self.in_bucket(step, of.bucket(self.name(step, "bucket")))
+
+    async def polled(self, step: Step, client: Any) -> Any:
+        """Makes a call that has no options, and repeats it until the phase that `until` names."""
+        call = getattr(client, step["do"])
+        arguments = [self.name(step, "name")] if "name" in step else []
+        shown = await self.settle(call(*arguments))
+        for _ in range(POLLS_MAX):
+            if "until" not in step or shown.phase == step["until"]:
+                break
+            await asyncio.sleep(POLL_SECONDS)
+            shown = await self.settle(call(*arguments))
+        return shown
 
     async def in_watch(self, do: str, watch: Any) -> Any:
         is_async = self.module is annulet

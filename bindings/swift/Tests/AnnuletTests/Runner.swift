@@ -4,6 +4,9 @@ import Foundation
 /// Runs the cases that all languages have in common. They share a client.
 actor Runner {
     private static let run = "swift"
+    /// A step with `until` polls for that phase, for at least two minutes.
+    private static let pollsMax = 1_200
+    private static let pollInterval = Duration.milliseconds(100)
     private var clients: [String: Client] = [:]
     private var sessions: [String: Session] = [:]
     private var locks: [String: Lock] = [:]
@@ -250,6 +253,10 @@ actor Runner {
             return .parts(["value": .bytes(try setOf(elements(step)))])
         case "create_bucket", "set_bucket", "delete_bucket", "buckets":
             return try await administer(action, step, client)
+        case "move_bucket", "cancel_bucket_move", "erase_deleted_buckets":
+            return try await administer(action, step, client)
+        case "bucket_move_status", "erasure_status":
+            return try await pollStatus(step, client)
         default:
             return try await act(action, step, handle(step, client))
         }
@@ -308,6 +315,17 @@ actor Runner {
         case "delete_bucket":
             try await client.deleteBucket(name(step, "name"))
             return .nothing
+        case "move_bucket":
+            try await client.moveBucket(
+                name(step, "name"), replicas: whole(step, "replicas"), regions: regions,
+                clientsUpgraded: step["clients_upgraded"] == .flag(true))
+            return .nothing
+        case "cancel_bucket_move":
+            try await client.cancelBucketMove(name(step, "name"))
+            return .nothing
+        case "erase_deleted_buckets":
+            try await client.eraseDeletedBuckets()
+            return .nothing
         default:
             let all = try await client.buckets()
             guard let lists = step["lists"] else { return .policies(all) }
@@ -315,6 +333,21 @@ actor Runner {
             let found = all.first { $0.name == wanted }
             return found.map(Shown.policy) ?? .nothing
         }
+    }
+
+    private func fetchStatus(_ step: Json, _ client: Client) async throws -> BucketMoveStatus {
+        if step["do"] == .text("erasure_status") { return try await client.erasureStatus() }
+        return try await client.bucketMoveStatus(name(step, "name"))
+    }
+
+    private func pollStatus(_ step: Json, _ client: Client) async throws -> Shown {
+        var status = try await fetchStatus(step, client)
+        for _ in 0..<Self.pollsMax {
+            guard let phase = step["until"]?.text, phase != status.phase else { break }
+            try await Task.sleep(for: Self.pollInterval)
+            status = try await fetchStatus(step, client)
+        }
+        return .moveStatus(status)
     }
 
     private func act(_ action: String, _ step: Json, _ bucket: Bucket) async throws -> Shown {

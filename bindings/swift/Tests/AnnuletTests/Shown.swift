@@ -9,6 +9,7 @@ enum Shown {
     case written(Written)
     case policy(BucketPolicy)
     case policies([BucketPolicy])
+    case moveStatus(BucketMoveStatus)
     case statistics([String: UInt64])
     case parts([String: Part])
     case failed(AnnuletError)
@@ -21,6 +22,7 @@ enum Shown {
             case .entry(let entry): entry.parts
             case .written(let written): written.parts
             case .policy(let policy): policy.parts
+            case .moveStatus(let status): status.parts
             case .statistics(let counts): counts.mapValues { .number(Double($0)) }
             case .parts(let parts): parts
             case .failed(let error): error.parts
@@ -42,6 +44,7 @@ enum Part: Equatable {
 
     init(_ text: String?) { self = text.map(Part.text) ?? .null }
     init(_ bytes: Data?) { self = bytes.map(Part.bytes) ?? .null }
+    init(names: [String]) { self = .values(names.map { Data($0.utf8) }) }
 }
 
 struct Unexpected: Error, CustomStringConvertible {
@@ -84,6 +87,20 @@ extension BucketPolicy {
             "grace_ms": .number(grace / .milliseconds(1)),
             "max_bytes": limit ?? .null, "evict": .flag(evict),
             "regions": .values(regions.map { Data($0.utf8) }),
+        ]
+    }
+}
+
+extension BucketMoveStatus {
+    fileprivate var parts: [String: Part] {
+        [
+            "bucket": Part(bucket), "phase": .text(phase), "is_cancelled": .flag(isCancelled),
+            "replicas": .number(Double(replicas)), "regions": Part(names: regions),
+            "partitions": .number(Double(partitions)),
+            "partitions_left": .number(Double(partitionsLeft)),
+            "waits_for": Part(names: waitsFor), "unreachable": Part(names: unreachable),
+            "unconfirmed": Part(names: unconfirmed),
+            "unconfirmed_count": .number(Double(unconfirmedCount)),
         ]
     }
 }

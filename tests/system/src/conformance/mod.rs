@@ -65,7 +65,8 @@ pub struct Fixture {
     pub spare: Cluster,
     /// A node whose disk is full.
     pub full: Cluster,
-    /// A cluster in which one node's capacity may be raised.
+    /// A cluster in which one node's capacity may be raised, and cases move and erase buckets. It
+    /// runs one bucket move at a time, so each case waits for its own to finish.
     pub moving: Cluster,
 }
 

@@ -1,6 +1,7 @@
 //! Runs the cases through the façade that all bindings wrap.
 
 mod caching;
+mod moves;
 mod primitives;
 
 use super::shown::{Item, Items, Shown, bytes, expect, short};
@@ -156,6 +157,8 @@ impl Runner<'_> {
                 Ok(Shown::None)
             }
             "create_bucket" | "set_bucket" | "delete_bucket" | "buckets" => self.policy(step),
+            "move_bucket" | "cancel_bucket_move" | "erase_deleted_buckets" => self.moves(step),
+            "bucket_move_status" | "erasure_status" => self.move_status(step),
             "scan" => self.scan(step),
             "multi_get" | "multi_put" | "multi_delete" => self.multi(step),
             "get" | "exists" | "get_merged" => self.read(step),

@@ -1,6 +1,6 @@
 //! The results of operations, and their comparison with a case's expectations.
 
-use annulet::facade::BucketPolicy;
+use annulet::facade::{BucketMoveStatus, BucketPolicy};
 use annulet::{Entry, Error, Resolved, Statistics, Written};
 use bytes::Bytes;
 use serde_json::{Map, Value};
@@ -78,11 +78,32 @@ impl From<BucketPolicy> for Shown {
             ("grace_ms", Item::Number(bucket.grace_ms)),
             ("max_bytes", number(bucket.max_bytes)),
             ("evict", Item::Flag(bucket.evict)),
-            (
-                "regions",
-                Item::Set(bucket.regions.into_iter().map(Bytes::from).collect()),
-            ),
+            ("regions", names(bucket.regions)),
             ("merge", bucket.merge.map_or(Item::None, Item::Text)),
+        ]))
+    }
+}
+
+impl From<BucketMoveStatus> for Shown {
+    fn from(status: BucketMoveStatus) -> Self {
+        Self::Items(Items::from([
+            ("bucket", status.bucket.map_or(Item::None, Item::Text)),
+            ("phase", Item::Text(status.phase.as_str().into())),
+            ("is_cancelled", Item::Flag(status.is_cancelled)),
+            ("replicas", Item::Number(status.replicas.into())),
+            ("regions", names(status.regions)),
+            ("partitions", Item::Number(status.partitions.into())),
+            (
+                "partitions_left",
+                Item::Number(status.partitions_left.into()),
+            ),
+            ("waits_for", names(status.waits_for)),
+            ("unreachable", names(status.unreachable)),
+            ("unconfirmed", names(status.unconfirmed)),
+            (
+                "unconfirmed_count",
+                Item::Number(status.unconfirmed_count.into()),
+            ),
         ]))
     }
 }
@@ -155,6 +176,10 @@ impl From<()> for Shown {
 
 fn number(number: Option<u64>) -> Item {
     number.map_or(Item::None, Item::Number)
+}
+
+fn names(all: Vec<String>) -> Item {
+    Item::Set(all.into_iter().map(Bytes::from).collect())
 }
 
 /// Parses a case's notation for bytes: text, `{"hex": digits}` or `{"repeat": text, "times": n}`.
