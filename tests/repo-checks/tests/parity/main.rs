@@ -174,6 +174,7 @@ const RUST_ONLY: [(&str, &[&str]); 4] = [
             "newest_view",
             "node_metrics",
             "plan",
+            "plan_bucket_move",
             "plan_loss",
             "plan_recovery",
             "progress",

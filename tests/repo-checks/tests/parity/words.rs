@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 const SWIFT: &str = "bindings/swift/Sources/Annulet/Policy.swift";
 const NODE: &str = "bindings/node/index.d.ts";
 const PYTHON: &str = "bindings/python/python/annulet/__init__.pyi";
+const PYTHON_NATIVE: &str = "bindings/python/python/annulet/_annulet.pyi";
 const PYTHON_ERRORS: &str = "bindings/python/python/annulet/_errors.py";
 
 fn words<T: ToString>(all: &[T]) -> BTreeSet<String> {
@@ -34,6 +35,12 @@ fn outcomes() -> BTreeSet<String> {
 fn resolved() -> BTreeSet<String> {
     let file = "crates/coordinator/src/strong/outcome.rs";
     words(&variants(file, "Resolved<V = String>"))
+}
+
+/// The phases of a bucket move.
+fn phases() -> BTreeSet<String> {
+    let file = "client-core/src/admin/moves/status.rs";
+    words(&variants(file, "MovePhase"))
 }
 
 /// The quoted words that are listed after the text `before`.
@@ -77,10 +84,12 @@ fn python_and_node_literal_types_match_the_names_in_the_core() {
         (PYTHON, " merge: Literal[", words(Merge::ALL)),
         (PYTHON, "tuple[Literal[", resolved()),
         (PYTHON_ERRORS, " outcome: Literal[", outcomes()),
+        (PYTHON_NATIVE, "def phase(self) -> Literal[", phases()),
         (NODE, "export type Level =", levels()),
         (NODE, "export type Mode =", words(Mode::ALL)),
         (NODE, "export type Durability =", words(Durability::ALL)),
         (NODE, "export type Merge =", words(Merge::ALL)),
+        (NODE, "export type MovePhase =", phases()),
         (NODE, " readonly outcome:", outcomes()),
         (NODE, "Promise<{ outcome:", resolved()),
     ] {
