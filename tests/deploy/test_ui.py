@@ -11,6 +11,8 @@ import socket
 import subprocess
 import sys
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -18,6 +20,7 @@ from harness import (
     NODES,
     PATIENCE,
     ROOT,
+    Build,
     Cluster,
     await_output,
     lay_out,
@@ -175,6 +178,44 @@ def test_a_node_is_killed_and_another_joins(current, tmp_path, page, expect):
             expect(health).to_have_text("Stale")
             expect(page.get_by_role("alert")).to_contain_text("check that it is still running")
             screenshot(page, "stale")
+
+
+def test_a_bucket_move_shows_its_progress(
+    current: Build, tmp_path: Path, page: Any, expect: Any
+) -> None:
+    with cluster_in(current, tmp_path / "cluster", "abc") as cluster:
+        cluster.start(*NODES)
+        cluster.cli("bucket", "create", MARKUP, "--mode", "lww")
+        cluster.await_feature_level(current)
+        with dashboard(cluster) as (_, link):
+            page.goto(link)
+            panel, bar = page.locator("#bucket-moves"), page.get_by_label("Bucket move progress")
+            expect(page.locator("#health")).to_have_text("Healthy")
+            expect(panel).to_be_hidden()
+
+            # While node 3 is down, only partitions that drop it can switch, and no erasure ends.
+            cluster.kill(3)
+            cluster.cli("bucket", "move", MARKUP, "--replicas=2", "--clients-upgraded", "--no-wait")
+            cluster.cli("bucket", "erase", "--no-wait")
+            moving = re.escape(f"bucket {MARKUP} is moving to 2 replicas in every region")
+            copying = re.compile(rf"^{moving}: \d+ of 256 partitions left$")
+            erasing = "the deleted buckets are being erased"
+            expect(panel.get_by_role("listitem")).to_have_text([copying, erasing])
+            expect(bar).to_have_count(1)
+            expect(bar).to_have_attribute("value", re.compile(r"^0\.\d+$"))
+            expect(page.locator("#rebalance")).to_be_hidden()
+            screenshot(page, "bucket-move")
+            page.get_by_role("link", name="Buckets").click()
+            expect(bucket_cells(page, MARKUP, "Name").locator(".pill")).to_have_text("moving")
+            expect(page.locator("#buckets .pill")).to_have_count(1)
+            assert page.locator("main img").count() == 0
+
+            cluster.start(3)
+            expect(bucket_cells(page, MARKUP, "Replicas")).to_have_text("2")
+            expect(page.locator("#buckets .pill")).to_have_count(0)
+            page.get_by_role("link", name="Cluster").click()
+            expect(tile(page, "Nodes up")).to_be_visible()
+            expect(panel).to_be_hidden()
 
 
 def test_a_link_signs_in_all_tabs_of_one_browser(current, tmp_path, browser, page, expect):

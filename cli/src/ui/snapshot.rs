@@ -5,7 +5,9 @@ use super::traffic::Traffic;
 use crate::commands::bucket;
 use crate::commands::cluster::status::{counted, problems, regions};
 use annulet::BucketPolicy;
-use annulet::admin::{MemberStatus, MoveProgress, NodeId, Progress, RepairStatus, View};
+use annulet::admin::{
+    BucketMoveStatus, MemberStatus, MoveProgress, NodeId, Progress, RepairStatus, View,
+};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,7 +63,8 @@ impl Timeline {
             "warnings": shortened(&warnings),
             "nodes": nodes(&poll, &self.traffic),
             "rings": rings(view, &poll.members),
-            "rebalance": self.rebalance(view, &progress),
+            "rebalance": self.rebalance(view, progress),
+            "bucket_moves": bucket_moves(view),
             "history": self.traffic.history,
         });
         regions::add_json(&mut status, view, &regions::summary_of(&poll.members));
@@ -73,7 +76,10 @@ impl Timeline {
         }
     }
 
-    fn rebalance(&mut self, view: &View, progress: &Progress) -> Value {
+    fn rebalance(&mut self, view: &View, mut progress: Progress) -> Value {
+        // The partitions that switch for a bucket move are not part of `replicas_left`.
+        let changes_lists = |one: &MoveProgress| view.switching(one.partition).is_none();
+        progress.moves.retain(changes_lists);
         if progress.is_still() {
             self.copies_total = 0.0;
             return Value::Null;
@@ -186,6 +192,23 @@ fn a_move(view: &View, one: &MoveProgress) -> Value {
     })
 }
 
+/// The bucket move and the erasures that are in progress. The move comes first.
+fn bucket_moves(view: &View) -> Value {
+    let all = BucketMoveStatus::all(view, None);
+    let entry = |status: &BucketMoveStatus| {
+        json!({
+            "description": bucket::moves::describe(status),
+            "phase": status.phase.as_str(),
+            "partitions": status.partitions,
+            "partitions_left": status.partitions_left,
+        })
+    };
+    json!({
+        "listed": all.iter().take(MOVES_MAX).map(entry).collect::<Vec<_>>(),
+        "more": all.len().saturating_sub(MOVES_MAX),
+    })
+}
+
 fn buckets(view: &View, repairs: &RepairStatus) -> Value {
     let sizes = repairs.bucket_sizes();
     let with_size =
@@ -209,6 +232,119 @@ const EXPIRY_WARNING_DAYS: u64 = 30;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use annulet_protocol::bucket::Bucket;
+    use annulet_protocol::bucket_move::{BucketLayout, BucketMove};
+    use annulet_protocol::erasure::Erasure;
+    use annulet_protocol::ids::ClusterId;
+    use annulet_protocol::placement::Joint;
+    use annulet_server::cluster_file::{ClusterFile, DEFAULT_BUCKET_NUMBER, MemberEntry};
+
+    /// Three nodes and 256 partitions.
+    fn balanced_view() -> View {
+        let member = |id: u64| MemberEntry {
+            id: NodeId(id),
+            address: format!("kv-{id}:7400"),
+            capacity: 1,
+            zone: String::new(),
+            region: String::new(),
+        };
+        let members = (1..=3).map(member).collect();
+        let file = ClusterFile::new(ClusterId([1; 16]), "test", members);
+        file.view().unwrap()
+    }
+
+    /// The default bucket is moving to two replicas, and its first partitions have switched.
+    fn moving_view(switched: u32) -> View {
+        let mut view = balanced_view();
+        let target = BucketLayout {
+            number: DEFAULT_BUCKET_NUMBER,
+            replicas: 2,
+            regions: Vec::new(),
+        };
+        let mut moving = BucketMove::new(target, view.epoch, view.table.partitions);
+        (0..switched).for_each(|partition| moving.switch(partition));
+        *view.tip.features.bucket_move_mut() = Some(Box::new(moving));
+        view
+    }
+
+    /// Makes a partition joint. Its next list is the current one, rotated by `rotation`.
+    fn open_joint(view: &mut View, partition: u32, rotation: usize) {
+        let list = view.table.regions[0].list(partition);
+        let mut next: Vec<u32> = list.map(|index| index as u32).collect();
+        next.rotate_left(rotation);
+        let joint = Joint {
+            partition,
+            region: String::new(),
+            next,
+        };
+        view.table.open(joint, view.epoch);
+    }
+
+    fn status_of(view: &View) -> Value {
+        let poll = Poll {
+            view: Arc::new(view.clone()),
+            members: Vec::new(),
+            repairs: RepairStatus::default(),
+            metrics: BTreeMap::new(),
+            hints_by_target: BTreeMap::new(),
+            outages: Vec::new(),
+            interval: Duration::from_secs(2),
+            time_ms: 0,
+        };
+        let snapshot = Timeline::default().advance(poll, 1);
+        serde_json::from_slice(&snapshot.status).unwrap()
+    }
+
+    #[test]
+    fn a_bucket_move_is_listed_with_its_phase_and_progress() {
+        let idle = status_of(&balanced_view());
+        assert_eq!(idle["bucket_moves"], json!({ "listed": [], "more": 0 }));
+        let moving = "bucket default is moving to 2 replicas in every region";
+        for (switched, phase, detail) in [
+            (64, "copying", "192 of 256 partitions left"),
+            (256, "draining", "its former replicas are draining"),
+        ] {
+            let entry = json!({
+                "description": format!("{moving}: {detail}"),
+                "phase": phase,
+                "partitions": 256,
+                "partitions_left": 256 - switched,
+            });
+            let expected = json!({ "listed": [entry], "more": 0 });
+            assert_eq!(status_of(&moving_view(switched))["bucket_moves"], expected);
+        }
+    }
+
+    #[test]
+    fn at_most_five_moves_and_erasures_are_listed() {
+        let mut view = moving_view(0);
+        for number in 2..=7 {
+            view.buckets.push(Bucket::new(number, "erased"));
+            let mut erasure = Erasure::default();
+            erasure.bucket = Some(number);
+            view.tip.features.erasures_mut().push(erasure);
+        }
+        let moves = bucket_moves(&view);
+        let listed = moves["listed"].as_array().unwrap().iter();
+        let phases: Vec<_> = listed.map(|one| one["phase"].as_str().unwrap()).collect();
+        assert_eq!(
+            phases,
+            ["copying", "erasing", "erasing", "erasing", "erasing"]
+        );
+        assert_eq!(moves["more"], 2);
+    }
+
+    #[test]
+    fn partitions_that_switch_for_a_bucket_move_are_not_a_rebalance() {
+        let mut view = moving_view(0);
+        open_joint(&mut view, 0, 0);
+        assert!(view.switching(0).is_some());
+        assert_eq!(status_of(&view)["rebalance"], Value::Null);
+        open_joint(&mut view, 1, 1);
+        let status = status_of(&view);
+        assert_eq!(status["rebalance"]["moving"], 1);
+        assert_eq!(status["rebalance"]["moves"][0]["partition"], 1);
+    }
 
     #[test]
     fn a_certificate_is_a_problem_in_its_last_month() {

@@ -15,9 +15,10 @@ export function showBuckets(latest) {
 }
 
 /** @param {Bucket} bucket */
-function nameCell({ name }) {
+function nameCell({ name, moving }) {
   const attributes = { class: 'link name', 'data-bucket': name, title: 'Browse its keys' }
-  return html('button', attributes, format.visible(name))
+  const mark = moving && html('span', { class: 'pill busy' }, 'moving')
+  return html('div', { class: 'bucket' }, html('button', attributes, format.visible(name)), mark)
 }
 
 /** @param {number | null} bytes */

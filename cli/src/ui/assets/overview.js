@@ -1,6 +1,6 @@
-// The cluster's health, its problems, its headline figures and the rebalance.
+// The cluster's health, its problems, its headline figures, the rebalance and the bucket moves.
 
-/** @import { Backlog, Member, Rebalance, Status } from './types.js' */
+/** @import { Backlog, BucketMove, BucketMoves, Member, Rebalance, Status } from './types.js' */
 import { byId, html, update, withCode } from './dom.js'
 import * as format from './format.js'
 import { diskUsed } from './nodes.js'
@@ -14,6 +14,8 @@ export function showOverview(status) {
   update(byId('tiles', HTMLElement), ...tiles(status))
   rebalanceCard.hidden = status.rebalance === null
   update(rebalanceCard, ...(status.rebalance ? rebalance(status.rebalance) : []))
+  bucketMovesCard.hidden = status.bucket_moves.listed.length === 0
+  update(bucketMovesCard, ...bucketMoves(status.bucket_moves))
 }
 
 /**
@@ -158,6 +160,21 @@ function move({ partition, from, to, copied }) {
   )
 }
 
+/** @param {BucketMoves} moves */
+function bucketMoves({ listed: shown, more }) {
+  const rest = more > 0 && html('li', { class: 'muted' }, `and ${format.count(more)} more`)
+  return [
+    html('div', { class: 'heading' }, html('h2', {}, 'Bucket moves and erasures')),
+    html('ul', {}, ...shown.map(bucketMove), rest),
+  ]
+}
+
+/** @param {BucketMove} move */
+function bucketMove({ description, phase, partitions, partitions_left: left }) {
+  const bar = { value: 1 - left / partitions, 'aria-label': 'Bucket move progress' }
+  return html('li', {}, format.visible(description), phase === 'copying' && html('progress', bar))
+}
+
 /** @param {Member} node */
 function isDown(node) {
   return node.state === 'down'
@@ -178,3 +195,4 @@ const KINDS_MAX = 10
 
 const problemList = byId('problems', HTMLElement)
 const rebalanceCard = byId('rebalance', HTMLElement)
+const bucketMovesCard = byId('bucket-moves', HTMLElement)

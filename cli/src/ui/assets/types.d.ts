@@ -12,6 +12,7 @@ export interface Status {
   nodes: Member[]
   rings: Ring[]
   rebalance: Rebalance | null
+  bucket_moves: BucketMoves
   forwarding: Backlog[]
   history: { time_ms: number; rates: Rates | null }[]
 }
@@ -75,6 +76,21 @@ export interface Rebalance {
   moves: { partition: number; from: string[]; to: string[]; copied: number | null }[]
 }
 
+/** The bucket move and the erasures that are in progress. */
+export interface BucketMoves {
+  listed: BucketMove[]
+  /** The number of further erasures. */
+  more: number
+}
+
+export interface BucketMove {
+  /** One line of plain text, which can contain the names of a bucket and of regions. */
+  description: string
+  phase: 'copying' | 'draining' | 'erasing'
+  partitions: number
+  partitions_left: number
+}
+
 export interface Bucket {
   name: string
   mode: string
@@ -86,6 +102,8 @@ export interface Bucket {
   ttl_ms: number | null
   max_bytes: number | null
   evict: boolean
+  /** Until the move ends, `replicas` and `regions` are the settings from before it. */
+  moving: boolean
   keys: number | null
   bytes: number | null
   evictions: number | null
