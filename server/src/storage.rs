@@ -84,8 +84,9 @@ pub trait Engine: Store + Send + Sync {
         Ok(Reclaimed::Done)
     }
 
-    /// Does one step of rewriting all its files, so that none holds anything that was deleted before
-    /// the first step. `position` is empty for that, and otherwise what the last step reached.
+    /// Does one step of rewriting all its files, so that none holds anything that was deleted
+    /// before the first step. `position` is empty for that, and otherwise what the last step
+    /// reached.
     ///
     /// # Errors
     /// If a flush or compaction fails.

@@ -25,8 +25,8 @@ pub(crate) enum BucketCommand {
     /// Change a bucket's default TTL, size limit, grace period, consistency levels or home regions
     /// (requires an admin certificate)
     Set(SetArgs),
-    /// Move a bucket to other regions or another number of replicas, while it is in use (requires an
-    /// admin certificate)
+    /// Move a bucket to other regions or another number of replicas, while it is in use (requires
+    /// an admin certificate)
     #[command(after_help = moves::MOVE_HELP)]
     Move(moves::MoveArgs),
     /// Permanently delete a bucket and all its data; asks for confirmation on a terminal (requires
@@ -41,8 +41,8 @@ pub(crate) enum BucketCommand {
         #[arg(long)]
         erase: bool,
     },
-    /// Erase all deleted buckets from the files of all nodes, each of which rewrites its whole store
-    /// (requires an admin certificate)
+    /// Erase all deleted buckets from the files of all nodes, each of which rewrites its whole
+    /// store (requires an admin certificate)
     Erase(moves::EraseArgs),
     /// List the buckets, with their settings and sizes
     #[command(after_help = LIST_HELP)]

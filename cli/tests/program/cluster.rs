@@ -399,6 +399,7 @@ fn buckets_change(dev: &Dev) {
         "merge",
         "max_bytes",
         "evict",
+        "moving",
         "created",
     ];
     assert_eq!(fields(&made), expected);

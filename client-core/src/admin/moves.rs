@@ -36,8 +36,8 @@ pub struct BucketMoveSpec {
 impl Client {
     /// Starts to move a bucket to other regions, or to another number of replicas. It returns at
     /// once, and the cluster finishes the move by itself, one partition after another: see
-    /// [`Client::bucket_move_status`]. Calls on the bucket go on and keep their guarantees. Repeating
-    /// the call changes nothing, except that it resumes the move if that was cancelled.
+    /// [`Client::bucket_move_status`]. Calls on the bucket go on and keep their guarantees.
+    /// Repeating the call changes nothing, except that it resumes the move if that was cancelled.
     ///
     /// A partition that is moving between regions needs a quorum in both. It requires the `admin`
     /// role and feature level 5.
@@ -51,7 +51,11 @@ impl Client {
     /// # client.create_bucket(&name, &annulet::BucketOptions::new(annulet::Mode::Lww)).await?;
     /// use annulet::admin::{BucketMoveSpec, MovePhase};
     ///
-    /// let spec = BucketMoveSpec { replicas: Some(1), clients_upgraded: true, ..Default::default() };
+    /// let spec = BucketMoveSpec {
+    ///     replicas: Some(1),
+    ///     clients_upgraded: true,
+    ///     ..Default::default()
+    /// };
     /// println!("{} bytes to copy", client.plan_bucket_move(&name, &spec).await?.copied_bytes);
     /// client.move_bucket(&name, &spec).await?;
     /// while client.bucket_move_status(&name).await?.phase != MovePhase::Done {
@@ -76,8 +80,8 @@ impl Client {
         // A move that resumes has copied a part already, which the plan would count twice.
         if let Some(full) = plan.regions.iter().find(|r| !r.fits() && moving.is_none()) {
             let why = format!(
-                "cannot move bucket `{name}`: it adds {} MiB, but the reachable nodes{} have {} MiB \
-                 to spare; add nodes or free disk space",
+                "cannot move bucket `{name}`: it adds {} MiB, but the reachable nodes{} have {} \
+                 MiB to spare; add nodes or free disk space",
                 full.added_bytes().div_ceil(1 << 20),
                 match full.region.as_str() {
                     "" => String::new(),
@@ -165,8 +169,8 @@ impl Client {
     }
 
     /// Starts to erase all buckets that have been deleted so far from every file of every node.
-    /// Each node rewrites its whole store, at a pace that protects clients. Backups are not affected.
-    /// It requires the `admin` role and feature level 5.
+    /// Each node rewrites its whole store, at a pace that protects clients. Backups are not
+    /// affected. It requires the `admin` role and feature level 5.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

@@ -54,6 +54,8 @@ pub enum Fault {
     FloorAlone,
     /// Marks take effect without being stored.
     ClosedVolatile,
+    /// The task that removes the records of a deleted bucket also acts on a live one.
+    LiveRecordRemoved,
     /// A future replica serves and streams without the marks.
     MarksNotInherited,
     /// A replica keeps records whose tombstones the others may have purged.

@@ -69,8 +69,8 @@ impl Quorum {
     ///
     /// A joint partition needs a quorum of both its current and its next lists. Level `available`
     /// and reads at `one` use only the current lists, since an incoming replica may have almost no
-    /// data yet. In a moving bucket, `local_quorum` uses the first region of lists that lack `home`,
-    /// as a client outside a bucket's home regions always does.
+    /// data yet. In a moving bucket, `local_quorum` uses the first region of lists that lack
+    /// `home`, as a client outside a bucket's home regions always does.
     ///
     /// # Errors
     /// If the current or the next lists cannot meet the level.

@@ -76,7 +76,7 @@
 //! | `anti-entropy` | after quiet the replicas converge, without any client |
 //! | `purged` | after quiet no dead record is left, unless a replica is gone or corrupt |
 //! | `residency` | no key of a bucket is stored outside its home regions, not even in a hint |
-//! | `erased` | once all nodes have confirmed an erasure, none of them stores a key of that bucket |
+//! | `erased` | once all nodes have confirmed an erasure, none stores a key of that bucket |
 //! | `forwarded` | after quiet no forwarding hint is left, unless a replica is gone or corrupt |
 //! | `recovery` | after quiet every node has recovered from its crashes |
 
@@ -161,8 +161,8 @@ pub struct Options {
     pub size_limits: bool,
     /// Several regions, with homed buckets, forwarding and local moves. It requires `repair`.
     pub regions: bool,
-    /// Buckets move between layouts, and are erased. It requires `repair`, and implies `elastic`. The
-    /// seed decides `regions`.
+    /// Buckets move between layouts, and are erased. It requires `repair`, and implies `elastic`.
+    /// The seed decides `regions`.
     pub bucket_moves: bool,
 }
 

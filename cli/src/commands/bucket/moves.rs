@@ -17,8 +17,8 @@ use std::time::Duration;
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 
-pub(super) const MOVE_HELP: &str = "Reads and writes go on during the move. The cluster finishes it \
-    by itself, so this command can be interrupted: without options, it follows the move again.\n\
+pub(super) const MOVE_HELP: &str = "Reads and writes go on during the move. The cluster finishes \
+    it by itself, so this command can be interrupted: without options, it follows the move again.\n\
     It exits with 1 if a node was removed before it confirmed that it had erased the bucket.";
 
 #[derive(Args, Debug)]
@@ -122,8 +122,8 @@ fn check_acknowledged(args: &MoveArgs) -> Result<(), Failure> {
     if args.clients_upgraded {
         return Ok(());
     }
-    let why = "clients up to version 0.4 do not see a bucket while it moves: their calls on it fail, \
-               and their backups omit it";
+    let why = "clients up to version 0.4 do not see a bucket while it moves: their calls on it \
+               fail, and their backups omit it";
     Err(Failure::usage(why).advise(
         "upgrade all clients, gateways and backup jobs first, then repeat this with \
          --clients-upgraded",
@@ -202,7 +202,8 @@ fn plan_lines(plan: &BucketMovePlan) -> Vec<String> {
                 .to_owned(),
         );
         lines.push(
-            "at local_quorum, clients of different regions may stop seeing each other's latest writes"
+            "at local_quorum, clients of different regions may stop seeing each other's \
+             latest writes"
                 .to_owned(),
         );
     }
@@ -217,7 +218,8 @@ fn plan_lines(plan: &BucketMovePlan) -> Vec<String> {
     lines
 }
 
-/// Reports the progress of a bucket's move, or of the erasure of the deleted buckets, until it ends.
+/// Reports the progress of a bucket's move, or of the erasure of the deleted buckets, until it
+/// ends.
 async fn follow(
     client: &Client,
     name: Option<&str>,

@@ -44,8 +44,8 @@ pub struct BucketMoveStatus {
     pub partitions_left: u32,
     /// The addresses of up to 64 nodes that are still draining or erasing.
     pub waits_for: Vec<String>,
-    /// The addresses of up to 64 nodes that did not answer. The phase may need them to return, or to
-    /// be removed.
+    /// The addresses of up to 64 nodes that did not answer. The phase may need them to return, or
+    /// to be removed.
     pub unreachable: Vec<String>,
     /// The addresses of up to 64 nodes that were removed before they confirmed the erasure. Their
     /// disks may still hold the bucket.
@@ -77,7 +77,8 @@ impl fmt::Display for MovePhase {
 }
 
 impl BucketMoveStatus {
-    /// The moves and erasures that are in progress. Without a summary, they name no nodes to wait for.
+    /// The moves and erasures that are in progress. Without a summary, they name no nodes to wait
+    /// for.
     ///
     /// ```
     /// # fn show(view: &annulet::admin::View) {
@@ -132,7 +133,8 @@ impl BucketMoveStatus {
         status
     }
 
-    /// Names the nodes that take part, and are unreachable or have yet to confirm one of these epochs.
+    /// Names the nodes that take part, and are unreachable or have yet to confirm one of these
+    /// epochs.
     fn name_nodes(
         &mut self,
         view: &View,

@@ -1,9 +1,9 @@
 //! The encoding of a view, which hides from older clients the buckets that they would misplace.
 //!
 //! An older client ignores unknown fields. Before 0.4 it would count the replicas of a bucket with
-//! home regions in every region, and send values there. Up to 0.4 it would count quorums of a moving
-//! bucket in one layout. Such a bucket is therefore encoded with all its settings in `homed_buckets`
-//! or `moving_bucket`, and does not exist for that client.
+//! home regions in every region, and send values there. Up to 0.4 it would count quorums of a
+//! moving bucket in one layout. Such a bucket is therefore encoded with all its settings in
+//! `homed_buckets` or `moving_bucket`, and does not exist for that client.
 
 use super::{Members, Tip, View};
 use crate::bounded;

@@ -1,6 +1,7 @@
 //! Pinned encodings of every message, which older nodes and clients must be able to read.
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
+mod bucket_move;
 mod bucket_settings;
 mod copy;
 mod data;

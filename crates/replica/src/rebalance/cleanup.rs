@@ -20,8 +20,9 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 const KEY: Bytes = Bytes::from_static(b"Ae");
 
-/// The epoch of the bucket move, if all its partitions have switched and this node has nothing of it
-/// left to hand off. A node of the bucket's regions may keep hints, since purging waits for those.
+/// The epoch of the bucket move, if all its partitions have switched and this node has nothing of
+/// it left to hand off. A node of the bucket's regions may keep hints, since purging waits for
+/// those.
 ///
 /// # Errors
 /// If the store cannot be read.
@@ -76,8 +77,8 @@ impl Eraser {
         self.erased
     }
 
-    /// The position from which the engine must rewrite its files now, if it must. It is empty at the
-    /// start of a pass. [`Eraser::handle_step`] follows.
+    /// The position from which the engine must rewrite its files now, if it must. It is empty at
+    /// the start of a pass. [`Eraser::handle_step`] follows.
     ///
     /// # Errors
     /// If the store cannot be read.
@@ -100,8 +101,8 @@ impl Eraser {
         Ok(Some(self.position.clone()))
     }
 
-    /// Takes the position that a step has reached, or `None` at the end of the pass. Returns the task
-    /// that stores the progress.
+    /// Takes the position that a step has reached, or `None` at the end of the pass. Returns the
+    /// task that stores the progress.
     pub fn handle_step(&mut self, reached: Option<Bytes>) -> Task {
         if reached.is_none() {
             self.erased = self.erasing;

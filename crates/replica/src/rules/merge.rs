@@ -32,7 +32,9 @@ impl Replica {
         let key = &admitted.storage_key;
         // A bucket that has left this region may have started to return since the task was made.
         let is_wanted = |number| {
-            context.view.bucket(number).is_some() && !context.view.is_unwanted(number, self.node)
+            context.view.bucket(number).is_some()
+                && !context.view.is_unwanted(number, self.node)
+                && !fault!(self, LiveRecordRemoved)
         };
         match admitted.mutation {
             Mutation::Task(Task::Remove { key }) if bucket_of(key).is_some_and(is_wanted) => {

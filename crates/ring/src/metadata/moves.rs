@@ -1,5 +1,5 @@
-//! The rules for [bucket moves](annulet_protocol::bucket_move): which ones may start, and how epochs
-//! start, cancel and end them.
+//! The rules for [bucket moves](annulet_protocol::bucket_move): which ones may start, and how
+//! epochs start, cancel and end them.
 
 use super::{Rejection, bucket_mut, end_joint, erasures, regions};
 use crate::placement::layout::Layout;

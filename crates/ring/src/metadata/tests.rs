@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 mod command;
 mod features;
 mod members;
+mod moves;
 mod settings;
 mod size_limit;
 

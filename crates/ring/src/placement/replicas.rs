@@ -232,8 +232,8 @@ pub fn source_lists(view: &View, partition: u32) -> Vec<Nodes> {
     }
 }
 
-/// The nodes that a partition moves to, by region: the full next lists, or in a layout move the next
-/// replicas of the moving bucket.
+/// The nodes that a partition moves to, by region: the full next lists, or in a layout move the
+/// next replicas of the moving bucket.
 pub fn next_lists(view: &View, joint: &Joint) -> Vec<Nodes> {
     if let Some(bucket) = view.switching(joint.partition) {
         let [_, to] = Layout::ends(view, bucket);

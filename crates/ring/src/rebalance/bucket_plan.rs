@@ -16,8 +16,8 @@ pub struct BucketMovePlan {
     pub replicas: u8,
     /// The home regions afterwards, sorted. Empty means every region.
     pub homes: Vec<String>,
-    /// The size of one copy of the bucket's records. `None` until a node has indexed the bucket; the
-    /// other sizes then assume that it is empty.
+    /// The size of one copy of the bucket's records. `None` until a node has indexed the bucket;
+    /// the other sizes then assume that it is empty.
     pub bucket_bytes: Option<u64>,
     /// The bytes that the new replicas receive.
     pub copied_bytes: u64,

@@ -1,8 +1,8 @@
 //! Runs in which the operator moves buckets between layouts, and cancels and resumes those moves.
 //!
 //! The oracles count replicas, whose number now changes. They take every such bucket to have three
-//! in each region. Two levels overlap in that layout only if they do in all, and explicit numbers are
-//! not used.
+//! in each region. Two levels overlap in that layout only if they do in all, and explicit numbers
+//! are not used.
 
 use super::levels::{PerRegion, REGIONS_MAX};
 use super::members::Command;
@@ -26,7 +26,8 @@ use rand::seq::{IndexedRandom, IteratorRandom};
 const INTACT: &str = "notes are never corrupt here";
 
 impl Scenario {
-    /// Makes about a quarter of the operator's actions bucket moves. The controller plans all moves.
+    /// Makes about a quarter of the operator's actions bucket moves. The controller plans all
+    /// moves.
     pub(crate) fn add_bucket_moves(&mut self) {
         self.moves_buckets = true;
         self.troubles.retain(|trouble| *trouble != Trouble::Joint);

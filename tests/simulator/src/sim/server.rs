@@ -155,6 +155,10 @@ impl Server {
             #[cfg(feature = "faults")]
             Fault::Replica(fault) => replica.fault = Some(fault),
             #[cfg(feature = "faults")]
+            Fault::Repair(super::RepairFault::EvictedLocally) => {
+                replica.fault = Some(annulet_replica::rules::Fault::LiveRecordRemoved);
+            }
+            #[cfg(feature = "faults")]
             _ => {}
         }
         Self {

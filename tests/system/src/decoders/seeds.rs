@@ -4,6 +4,7 @@
 //! Seeds are stored in `tests/system/corpus` with the fuzzer's findings, so that the fuzzer can
 //! read them and a format change shows up as changed files.
 
+mod bucket_moves;
 mod epochs;
 mod examples;
 mod fixtures;
@@ -34,6 +35,7 @@ pub fn all() -> Vec<Seed> {
     let mut seeds = Seeds::default();
     messages::add(&mut seeds);
     epochs::add(&mut seeds);
+    bucket_moves::add(&mut seeds);
     status::add(&mut seeds);
     repair::add(&mut seeds);
     survey::add(&mut seeds);

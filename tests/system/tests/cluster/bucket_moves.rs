@@ -62,7 +62,10 @@ impl Marks {
             let bytes = std::fs::read(path).unwrap_or_default();
             bytes.windows(PIECE).any(|part| pieces.contains(part))
         };
-        files(directory).into_iter().filter(has_piece).collect()
+        // The ballast is large, and nothing is ever written to it.
+        let written = files(directory).into_iter();
+        let written = written.filter(|path| !path.ends_with("ballast"));
+        written.filter(has_piece).collect()
     }
 }
 
@@ -315,6 +318,8 @@ async fn long_tier_buckets_of_every_mode_leave_a_region_without_a_trace() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_tier_cancelled_move_returns_and_a_removed_node_is_named() {
     let (mut cluster, admin) = start(&["eu", "us"], 4).await;
+    // With a single replica, removing a dead node would need its loss to be accepted.
+    admin.delete_bucket("single").await.unwrap();
     create_in_eu(&admin, "orders", Mode::Lww).await;
     let marks = Marks::new(8);
     marks.write(&admin, "orders").await;

@@ -100,7 +100,8 @@ fn list_changes_have_a_compact_pinned_encoding() {
 #[test]
 fn malformed_list_changes_are_refused() {
     for (bad, what) in [
-        (&[0x06, 0x01][..], "an unknown kind"),
+        (&[0x07, 0x01][..], "an unknown kind"),
+        (&[0x0e, 0x01], "a position in a layout move"),
         (&[0x00], "no partition"),
         (&[0x00, 0x80], "half a partition"),
         (&[0x00, 0x01], "no epoch"),

@@ -352,7 +352,8 @@ fn removed_key_is_dropped_from_its_note() {
     rig.assign_dots(&["gone", "k"]);
     let hash = rig.view.hash(SIBLINGS, b"gone");
     let key = storage_key(hash, SIBLINGS, b"gone");
-    rig.apply_task(vec![Task::Remove { key }]);
+    let removal = crate::storage::Change::Delete(Family::Records, key);
+    rig.store.write(vec![removal]).unwrap();
     rig.now_ms += 2 * spreader.client_has_ms;
     let (asked, tasks) = round(&rig, &mut spreader);
     assert_eq!(keys(&asked), ["k"]);

@@ -97,9 +97,14 @@ fn fixed_setting_may_be_repeated_but_not_changed() {
     };
     check(|s| (s.mode, s.replicas) = (Some(Mode::Lww), Some(3)), None);
     check(|s| s.mode = Some(Mode::Strong), Some("mode"));
-    check(|s| s.replicas = Some(1), Some("replication factor"));
     check(
         |s| s.durability = Some(Durability::Async),
         Some("durability"),
     );
+    let fewer = change_default(BucketSettings {
+        replicas: Some(1),
+        ..BucketSettings::default()
+    });
+    let refused = step(&at_level_4(), &fewer.command());
+    assert!(matches!(refused, Err(Rejection::Invalid(why)) if why.contains("annulet bucket move")));
 }

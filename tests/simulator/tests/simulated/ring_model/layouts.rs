@@ -40,14 +40,17 @@ fn small_layout_moves_keep_quorum_writes_and_paxos_rounds() {
 
 #[test]
 fn long_tier_layout_moves_keep_quorum_writes() {
-    for epochs in [
-        THREE_TO_FIVE,
-        FIVE_TO_THREE,
-        TO_ANOTHER_REGION,
-        REGION_ADDED,
-        REGION_LEFT,
-    ] {
+    for epochs in [REGION_ADDED, REGION_LEFT] {
         holds(&switching(epochs, &one_write(1)));
+    }
+    // With five or six nodes, one scenario for all epochs has too many states.
+    for epochs in [THREE_TO_FIVE, FIVE_TO_THREE, TO_ANOTHER_REGION] {
+        for (written, read) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)] {
+            let acts = [Act::write(1).under(written), Act::read().under(read)];
+            let checked = switching(epochs, &acts).check(None);
+            let tried = checked.unwrap_or_else(|why| panic!("{why}"));
+            assert!(tried.goals > 0, "{epochs:?}: {written}, {read}");
+        }
     }
 }
 
@@ -57,12 +60,14 @@ fn long_tier_layout_moves_keep_paxos_rounds() {
     let overtaken = [Act::change(1, 1).under(2), Act::change(2, 2).under(0)];
     for epochs in [THREE_TO_FIVE, FIVE_TO_THREE, TO_ANOTHER_REGION] {
         holds(&switching(epochs, &across));
-        holds(&switching(epochs, &overtaken));
+        // The lower ballot must be refused, so no trace completes both.
+        let checked = switching(epochs, &overtaken).check(None);
+        checked.unwrap_or_else(|why| panic!("{why}"));
     }
 }
 
 #[test]
-fn clients_of_either_region_read_their_local_writes_across_a_layout_move() {
+fn long_tier_clients_of_either_region_read_their_local_writes_across_a_layout_move() {
     for epochs in [
         SMALL_TO_ANOTHER_REGION,
         REGION_ADDED,
@@ -112,10 +117,8 @@ fn weaker_rules_for_layout_moves_are_detected() {
     let moved = |acts: &[Act]| switching(SMALL_TO_ANOTHER_REGION, acts);
     assert_detected(Broken::SwitchedLocally, &moved(&one_write(1)));
     assert_detected(Broken::CurrentWritten, &moved(&one_write(1)));
-    assert_detected(
-        Broken::DroppedEarly,
-        &moved(&[Act::write_to_one(1)]).pushing(),
-    );
+    let with_unread_replica = switching(&["ABC", "ABC/d", "d"], &[Act::write_to_one(1)]);
+    assert_detected(Broken::DroppedEarly, &with_unread_replica.pushing());
     assert_detected(Broken::HintsNotAwaited, &moved(&[Act::hint(1)]).pushing());
     assert_detected(Broken::LateHints, &moved(&[Act::hint(1)]).pushing());
     assert_detected(Broken::MajorityOfAll, &written_in_the_region_that_is_left());

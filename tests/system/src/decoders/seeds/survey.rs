@@ -42,6 +42,7 @@ fn summary() -> ClusterSummary {
     summary.silences = vec![(NodeId(9), NodeId(1), 20_000).into()];
     summary.problems = NodeGroup::all([(NodeId(2), Problem::DiskFull)]);
     summary.holds = NodeGroup::all([(NodeId(9), Hold::Waiting)]);
+    summary.cleaning = NodeGroup::all([(NodeId(2), 5)]);
     summary.epoch = 7;
     summary.repair_lag_ms = 5_000;
     summary
