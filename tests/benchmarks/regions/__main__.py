@@ -13,7 +13,7 @@ from functools import partial
 from compare.processes import run_main
 from figures import Case, Figure, run_cases
 from harness import Build
-from regions import clients, links
+from regions import clients, links, moves
 from regions.clients import await_keys, fill, names
 from regions.links import VALUE
 from regions.sites import REGIONS, ROUND_TRIP, SETTLE_SECONDS, sites
@@ -169,7 +169,8 @@ def contend(build: Build, scale: float) -> Iterator[Figure]:
 
 
 PERFECT_LINKS = (session, rebuild, join, new_region, copies, killed, sustain, heal, contend)
-CASES: dict[str, Case] = {case.__name__: case for case in (*PERFECT_LINKS, thin, lossy)}
+MOVES = (moves.replicas, moves.home, moves.home_thin)
+CASES: dict[str, Case] = {case.__name__: case for case in (*PERFECT_LINKS, thin, lossy, *MOVES)}
 
 if __name__ == "__main__":
     run_main(partial(run_cases, CASES, __doc__))

@@ -12,6 +12,7 @@ import statistics
 import time
 from contextlib import closing
 from pathlib import Path
+from typing import NamedTuple
 
 from annulet import sync
 
@@ -19,15 +20,21 @@ BATCH = 50
 PATIENCE = 180
 
 
+class Call(NamedTuple):
+    start: float
+    seconds: float
+    has_failed: bool
+
+
 def names(prefix: str, count: int) -> list[str]:
     return [f"{prefix}-{number}" for number in range(count)]
 
 
-def fill(keys: list[str], size: int, level: str | None = None) -> None:
+def fill(keys: list[str], size: int, level: str | None = None, bucket: str = "default") -> None:
     with sync.connect(timeout=20) as client:
         for first in range(0, len(keys), BATCH):
             entries = {key: os.urandom(size) for key in keys[first : first + BATCH]}
-            results = client.bucket("default").multi_put(entries, level=level)
+            results = client.bucket(bucket).multi_put(entries, level=level)
             assert all(isinstance(result, sync.Written) for result in results), results
 
 
@@ -53,6 +60,25 @@ def put_at_rate(size: int, bytes_per_second: float, stop: Path) -> int:
             count += 1
             time.sleep(max(0, start + count * size / bytes_per_second - time.monotonic()))
     return count
+
+
+def use(bucket: str, keys: list[str], size: int, rate: float, stop: Path) -> list[Call]:
+    """Gets and puts random keys in turn, at up to `rate` calls a second, until the file exists."""
+    calls: list[Call] = []
+    with sync.connect() as client:
+        handle = client.bucket(bucket)
+        handle.get(keys[0], timeout=10)
+        while not stop.exists():
+            key, value, start = random.choice(keys), os.urandom(size), time.monotonic()
+            try:
+                handle.put(key, value) if len(calls) % 2 else handle.get(key)
+                has_failed = False
+            except sync.Error as error:
+                print(f"{key} failed after {time.monotonic() - start:.2f} s: {error!r}")
+                has_failed = True
+            calls.append(Call(start, time.monotonic() - start, has_failed))
+            time.sleep(max(0, start + 1 / rate - time.monotonic()))
+    return calls
 
 
 def put_sessions(bucket: str, count: int) -> None:

@@ -31,7 +31,7 @@ mod faults {
     use super::*;
     use annulet_simulator::sim::{RepairFault, run};
 
-    const PINNED: u64 = 364;
+    const PINNED: u64 = 446;
 
     #[test]
     fn dropping_the_record_exposes_an_older_version() {
