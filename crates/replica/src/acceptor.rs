@@ -107,9 +107,8 @@ impl<V: PartialEq> Acceptor<V> {
         Ok(())
     }
 
-    /// Adopts another acceptor's value, through repair or streaming, and returns whether anything
-    /// changed. A higher promise stays. A reserved ballot is not adopted, because it is valid only
-    /// where the accept itself arrived.
+    /// Adopts another acceptor's value, without its reserved ballot, and returns whether anything
+    /// changed. A higher promise stays.
     pub fn learn(&mut self, ballot: Ballot, value: V) -> bool {
         let known = self.accepted.as_ref().map(|accepted| accepted.ballot);
         if known.is_some_and(|known| known >= ballot) {
@@ -123,6 +122,17 @@ impl<V: PartialEq> Acceptor<V> {
             next,
         });
         true
+    }
+
+    /// Adopts another acceptor's value as if its accept arrived late, so with its reserved ballot.
+    /// If a higher promise forbids that, the value is only [learned](Self::learn).
+    pub fn adopt(&mut self, accepted: &Accepted<V>)
+    where
+        V: Clone,
+    {
+        if self.accept(accepted.clone()).is_err() {
+            self.learn(accepted.ballot, accepted.value.clone());
+        }
     }
 
     /// Adopts another acceptor's promise, which a replacement must honour.

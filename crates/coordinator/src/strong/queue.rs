@@ -200,8 +200,9 @@ impl StrongOperation {
         let now_ms = now.mono_ms;
         let key = hot.keys.get(&self.start.hash);
         let is_hot = key.is_some_and(|key| now_ms < key.hot_until_ms);
-        let has_turn =
-            matches!(self.queue_state, QueueState::Holding(turn) if now_ms < turn.expires_ms);
+        // A read starts again with each turn, so on a slow link it would outlast them all.
+        let has_turn = matches!(self.queue_state, QueueState::Holding(turn)
+            if now_ms < turn.expires_ms || self.is_read());
         let is_wanted = (is_hot || self.contended_ms.is_some()) && self.tried.is_none();
         if !is_wanted || has_turn || !self.may_queue || now_ms >= self.end_of_wait_ms() {
             return None;

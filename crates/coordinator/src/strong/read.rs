@@ -1,5 +1,6 @@
 //! The read phase of a strong read: asks a quorum what it has accepted, and checks for agreement.
 
+use super::queue::QueueState;
 use super::round::{Basis, Proposal, SHIPPED_BYTES_MAX, Tried};
 use super::{Phase, STOPPED_MS, StrongDone, StrongOperation, Task};
 use crate::Effects;
@@ -111,7 +112,13 @@ impl StrongOperation {
         let now_ms = core.clock.corrected_ms(now);
         // Ballots are drawn from the clock.
         let is_new = |b: Ballot| Stamp(b.number).millis().abs_diff(now_ms) < STOPPED_MS;
-        let looks = (self.open_reads + 1) % LOOKS;
+        // Outside an update, a read asks for a turn only when it has waited long enough.
+        let has_waited = !self.is_update && matches!(self.queue_state, QueueState::Holding(_));
+        let looks = if has_waited {
+            0
+        } else {
+            (self.open_reads + 1) % LOOKS
+        };
         if looks == 0 && is_same && begun.is_some_and(is_new) {
             return self.pause(now, LOOKS);
         }

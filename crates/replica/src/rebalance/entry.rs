@@ -1,5 +1,6 @@
 //! Decodes and verifies a stored entry that is streamed, drained or delivered from a hint.
 
+use crate::acceptor::Accepted;
 use crate::hints::store::HintRecord;
 use crate::rebalance::drain::digest::RecordDigest;
 use crate::storage::layout::register::{self as register_layout, StoredRegister};
@@ -24,8 +25,8 @@ pub enum StreamedEntry {
     Record(Head, Option<Bytes>),
     /// A key's siblings.
     Siblings(Siblings),
-    /// A strong key's promised ballot, and its accepted ballot, register and value.
-    Register(Ballot, Option<(Ballot, StoredRegister, Bytes)>),
+    /// A strong key's promised ballot, and its accepted register with the value.
+    Register(Ballot, Option<(Accepted<StoredRegister>, Bytes)>),
 }
 
 impl StreamedEntry {
@@ -67,12 +68,12 @@ impl StreamedEntry {
                 replicas: Vec::new(),
                 forward: false,
             }),
-            Self::Register(_, Some((ballot, register, value))) => {
-                let StoredRegister { register, .. } = register;
+            Self::Register(_, Some((accepted, value))) => {
+                let register = &accepted.value.register;
                 Operation::Learn(Box::new(Learn {
                     bucket,
                     key,
-                    ballot: *ballot,
+                    ballot: accepted.ballot,
                     head: register.head,
                     log: register.log.clone(),
                     value: value.clone(),
@@ -155,6 +156,6 @@ fn read_register(
     let sound = register.verify(bucket, name);
     let sound = sound.and_then(|()| head.verify_value(bucket, name, &value));
     sound.map_err(|corruption: Corruption| corruption.to_string())?;
-    let accepted = (accepted.ballot, accepted.value.clone(), value);
+    let accepted = (accepted.clone(), value);
     Ok(StreamedEntry::Register(stored.promised(), Some(accepted)))
 }

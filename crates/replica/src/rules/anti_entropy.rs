@@ -6,7 +6,6 @@ use super::draft::{Draft, Held};
 use super::rebalance::merge_record;
 use super::strong::decode_register;
 use super::{Admitted, KeyLocation, ReadAnswers, Replica, RequestContext, refusal};
-use crate::acceptor::Accepted;
 use crate::rebalance::entry::StreamedEntry;
 use crate::rebalance::page::stored;
 use crate::repair::digest::{Digest, register_dead_at};
@@ -405,15 +404,8 @@ fn merge_register(
     let mut acceptor = current.clone();
     let mut value = None;
     if let Some(accepted) = theirs.accepted() {
-        let Accepted {
-            ballot,
-            value: register,
-            ..
-        } = accepted;
-        // With its reserved ballot, unless that would hide a promise that this acceptor gave.
-        if acceptor.accept(accepted.clone()).is_err() {
-            acceptor.learn(*ballot, register.clone());
-        }
+        acceptor.adopt(accepted);
+        let register = &accepted.value;
         let separate = entry.value.clone().filter(|_| register.is_separate());
         let separate = separate.map(|bytes| register::decode_value(bytes, &register.register.head));
         value = separate.transpose().map_err(StoreError::Corrupt)?;

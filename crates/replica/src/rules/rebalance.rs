@@ -8,6 +8,7 @@ use super::draft::{Draft, Held};
 use super::siblings::load;
 use super::strong::decode_register;
 use super::{Admitted, KeyLocation, Replica, RequestContext, decode_stored, merge, refusal};
+use crate::acceptor::Accepted;
 use crate::rebalance::entry::StreamedEntry;
 use crate::rebalance::page::Between;
 use crate::repair::digest::record_dead_at;
@@ -237,7 +238,7 @@ impl Replica {
         &self,
         key: &Bytes,
         promised: Ballot,
-        accepted: Option<(Ballot, StoredRegister, Bytes)>,
+        accepted: Option<(Accepted<StoredRegister>, Bytes)>,
         found: Result<Option<Bytes>, StoreError>,
         draft: &mut Draft,
     ) -> Result<bool, StoreError> {
@@ -247,10 +248,11 @@ impl Replica {
         };
         let mut acceptor = current.clone();
         let mut streamed = None;
-        if let Some((ballot, register, value)) = accepted
-            && acceptor.learn(ballot, register)
-        {
-            streamed = Some(value);
+        // Without the reserved ballot, the promise of it would look like an unfinished round, and
+        // the first read of each key would have to settle it.
+        if let Some((accepted, value)) = accepted {
+            acceptor.adopt(&accepted);
+            streamed = Some(value).filter(|_| acceptor.accepted() != current.accepted());
         }
         if !fault!(self, PromisesLeft) {
             acceptor.promise_too(promised);

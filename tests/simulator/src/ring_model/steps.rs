@@ -566,8 +566,10 @@ impl Search<'_> {
         }
         let mut acceptor = to.acceptor();
         let ignored = self.breaks(Broken::LowCopyIgnored) && from.accepted < to.promised;
-        if from.accepted > 0 && !ignored {
-            acceptor.learn(ballot(from.accepted), from.value);
+        match from.acceptor().accepted().filter(|_| !ignored) {
+            Some(accepted) if promises => acceptor.adopt(accepted),
+            Some(accepted) => drop(acceptor.learn(accepted.ballot, accepted.value)),
+            None => {}
         }
         if promises {
             // The acceptor refuses if it has already promised at least this ballot.

@@ -230,3 +230,31 @@ fn a_write_of_a_lock_does_not_spend_its_lease_on_a_silent_queue() {
         assert_eq!(last(&rig).1, "prepare");
     }
 }
+
+#[test]
+fn distant_read_settles_a_key_although_its_turn_expires() {
+    for is_update in [false, true] {
+        let mut rig = begin(core(), read(), is_update);
+        let unsettled = answer(shows(5, &SHORT, Some(ballot(6))));
+        let (mut answered, mut reads) = (0, 0);
+        while last(&rig).1 != "prepare" {
+            assert!(reads < 4, "{:?}", rig.sent_since(0));
+            let is_queued = last(&rig).1 == "queue";
+            rig.pass(if is_queued { 0 } else { 200 });
+            let asked = rig.sent_since(answered);
+            answered += asked.len();
+            for (node, _) in asked.into_iter().take(2) {
+                rig.answer(
+                    node,
+                    if is_queued {
+                        grant(0)
+                    } else {
+                        unsettled.clone()
+                    },
+                );
+            }
+            reads += u32::from(!is_queued);
+            rig.pass(30);
+        }
+    }
+}

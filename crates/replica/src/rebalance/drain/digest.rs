@@ -105,7 +105,7 @@ impl From<&StreamedEntry> for RecordDigest {
             StreamedEntry::Record(head, _) => Self::Record(*head),
             StreamedEntry::Siblings(record) => Self::Siblings(record.fingerprint()),
             StreamedEntry::Register(_, accepted) => {
-                Self::Register(accepted.as_ref().map(|(ballot, ..)| *ballot))
+                Self::Register(accepted.as_ref().map(|(accepted, _)| accepted.ballot))
             }
         }
     }

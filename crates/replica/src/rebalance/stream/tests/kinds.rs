@@ -2,7 +2,7 @@
 
 use super::*;
 use annulet_protocol::record::Expiry;
-use annulet_protocol::register::message::{Accept, Learn, ReadRegister};
+use annulet_protocol::register::message::{Accept, Learn, Promise, ReadRegister};
 use annulet_protocol::register::{Change as Turned, Condition, Register, Turn};
 use annulet_protocol::siblings::message::AssignDot;
 use annulet_protocol::siblings::{Siblings, Write as Value};
@@ -131,7 +131,7 @@ fn learn(cluster: &Cluster, server: usize, number: u64, value: &str) {
 }
 
 #[test]
-fn register_accepted_with_a_reserved_ballot_is_streamed_once() {
+fn register_accepted_with_a_reserved_ballot_is_streamed_once_with_that_ballot() {
     let mut cluster = Cluster::new();
     let made = accepted(5, "v");
     let accept = Accept {
@@ -151,17 +151,11 @@ fn register_accepted_with_a_reserved_ballot_is_streamed_once() {
     }
     cluster.open(&[0, 1, 3]);
     assert_eq!(cluster.copy(&mut Streamer::default(), 4), 1);
+    let promise = read_on_new_replica(&cluster);
+    assert_eq!(promise.accepted.unwrap().next, Some(promise.promised));
 }
 
-#[test]
-fn new_replica_receives_the_last_accepted_value_despite_a_higher_promise() {
-    let mut cluster = Cluster::new();
-    learn(&cluster, 1, 5, "old");
-    learn(&cluster, 2, 7, "new");
-    cluster.open(&[0, 1, 3]);
-    let promise = cluster.prepare(4, "k", 9);
-    assert!(matches!(promise, Answer::Promise(_)), "{promise:?}");
-    copy_all(&cluster);
+fn read_on_new_replica(cluster: &Cluster) -> Promise {
     let read = ReadRegister {
         bucket: STRONG,
         key: KEY,
@@ -173,6 +167,19 @@ fn new_replica_receives_the_last_accepted_value_despite_a_higher_promise() {
     let [Answer::Promise(promise)] = &read.answers[..] else {
         panic!("{:?}", read.answers)
     };
+    (**promise).clone()
+}
+
+#[test]
+fn new_replica_receives_the_last_accepted_value_despite_a_higher_promise() {
+    let mut cluster = Cluster::new();
+    learn(&cluster, 1, 5, "old");
+    learn(&cluster, 2, 7, "new");
+    cluster.open(&[0, 1, 3]);
+    let promise = cluster.prepare(4, "k", 9);
+    assert!(matches!(promise, Answer::Promise(_)), "{promise:?}");
+    copy_all(&cluster);
+    let promise = read_on_new_replica(&cluster);
     assert_eq!(promise.promised, ballot(9));
     let shown = promise
         .accepted
