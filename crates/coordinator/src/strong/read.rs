@@ -103,6 +103,9 @@ impl StrongOperation {
     /// preempts the other round, so one that has just begun gets more time. Otherwise frequent
     /// reads near the replicas could starve a distant writer.
     fn read_again(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
+        if self.lost_rounds == 0 && self.is_being_streamed() {
+            return self.begin_round(core, now, effects);
+        }
         self.record_contention(now.mono_ms);
         if self.is_update && self.join_queue(core, now, effects) {
             return;
@@ -127,6 +130,17 @@ impl StrongOperation {
             0 => self.begin_round(core, now, effects),
             looks => self.pause(now, looks),
         }
+    }
+
+    /// Whether the replies disagree because a bucket move has yet to bring the key to a new
+    /// replica. Waiting would then only add round trips.
+    fn is_being_streamed(&self) -> bool {
+        let replicas = self.start.replicas();
+        let is_new = |node: &NodeId| replicas.regions.iter().all(|l| !l.nodes.contains(node));
+        let mut new = self.order.iter().copied().filter(is_new);
+        replicas.is_bucket_moving
+            && self.votes.begun().is_none()
+            && new.any(|node| self.votes.is_empty_at(node))
     }
 
     /// Decides the outcome of a write that may have been accepted. A clean quorum can show that it

@@ -36,6 +36,12 @@ impl Votes {
         self.list.iter().any(|(seen, _)| *seen == node)
     }
 
+    /// Whether a replica has replied that it has accepted nothing.
+    pub fn is_empty_at(&self, node: NodeId) -> bool {
+        let mut replies = self.list.iter();
+        replies.any(|(seen, promise)| *seen == node && promise.accepted.is_none())
+    }
+
     /// The state accepted under the highest ballot. Given a quorum, it is the last committed state
     /// or a successor of it.
     pub fn highest(&self) -> Option<&Shown> {
