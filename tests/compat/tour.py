@@ -138,7 +138,7 @@ class Tour:
             self.cli("bucket set default --max-bytes 1GiB --evict --grace 7d")
             assert self.cli("bucket show default")["evict"]
         self.cli("bucket delete brief --yes")
-        if self.are_at_least("0.5.0"):
+        if self.client.version is None and self.server.version is None:
             move = "bucket move siblings --clients-upgraded --replicas"
             assert self.cli(f"{move} 2")["status"]["phase"] == "done"
             assert self.cli(f"{move} 3")["plan"]["regions"]

@@ -481,6 +481,22 @@ fileprivate struct FfiConverterUInt8: FfiConverterPrimitive {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
+fileprivate struct FfiConverterUInt32: FfiConverterPrimitive {
+    typealias FfiType = UInt32
+    typealias SwiftType = UInt32
+
+    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> UInt32 {
+        return try lift(readInt(&buf))
+    }
+
+    public static func write(_ value: SwiftType, into buf: inout [UInt8]) {
+        writeInt(&buf, lower(value))
+    }
+}
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
 fileprivate struct FfiConverterUInt64: FfiConverterPrimitive {
     typealias FfiType = UInt64
     typealias SwiftType = UInt64
@@ -1140,13 +1156,23 @@ public protocol ClientProtocol: AnyObject, Sendable {
      */
     func bucket(name: String)  -> Bucket
     
+    func bucketMoveStatus(token: Token, name: String) async throws  -> BucketMoveStatus
+    
     func buckets(token: Token) async throws  -> [BucketPolicy]
+    
+    func cancelBucketMove(token: Token, name: String) async throws 
     
     func createBucket(token: Token, name: String, options: BucketOptions) async throws  -> BucketPolicy
     
     func defaultBucket()  -> String
     
     func deleteBucket(token: Token, name: String) async throws 
+    
+    func eraseDeletedBuckets(token: Token) async throws 
+    
+    func erasureStatus(token: Token) async throws  -> BucketMoveStatus
+    
+    func moveBucket(token: Token, name: String, options: BucketMoveOptions) async throws 
     
     func session()  -> Session
     
@@ -1231,6 +1257,22 @@ open func bucket(name: String) -> Bucket  {
 })
 }
     
+open func bucketMoveStatus(token: Token, name: String)async throws  -> BucketMoveStatus  {
+    return
+        try  await uniffiRustCallAsync(
+            rustFutureFunc: {
+                uniffi_annulet_swift_fn_method_client_bucket_move_status(
+                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterString.lower(name)
+                )
+            },
+            pollFunc: ffi_annulet_swift_rust_future_poll_rust_buffer,
+            completeFunc: ffi_annulet_swift_rust_future_complete_rust_buffer,
+            freeFunc: ffi_annulet_swift_rust_future_free_rust_buffer,
+            liftFunc: FfiConverterTypeBucketMoveStatus_lift,
+            errorHandler: FfiConverterTypeFailure_lift
+        )
+}
+    
 open func buckets(token: Token)async throws  -> [BucketPolicy]  {
     return
         try  await uniffiRustCallAsync(
@@ -1243,6 +1285,22 @@ open func buckets(token: Token)async throws  -> [BucketPolicy]  {
             completeFunc: ffi_annulet_swift_rust_future_complete_rust_buffer,
             freeFunc: ffi_annulet_swift_rust_future_free_rust_buffer,
             liftFunc: FfiConverterSequenceTypeBucketPolicy.lift,
+            errorHandler: FfiConverterTypeFailure_lift
+        )
+}
+    
+open func cancelBucketMove(token: Token, name: String)async throws   {
+    return
+        try  await uniffiRustCallAsync(
+            rustFutureFunc: {
+                uniffi_annulet_swift_fn_method_client_cancel_bucket_move(
+                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterString.lower(name)
+                )
+            },
+            pollFunc: ffi_annulet_swift_rust_future_poll_void,
+            completeFunc: ffi_annulet_swift_rust_future_complete_void,
+            freeFunc: ffi_annulet_swift_rust_future_free_void,
+            liftFunc: { $0 },
             errorHandler: FfiConverterTypeFailure_lift
         )
 }
@@ -1278,6 +1336,54 @@ open func deleteBucket(token: Token, name: String)async throws   {
             rustFutureFunc: {
                 uniffi_annulet_swift_fn_method_client_delete_bucket(
                         self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterString.lower(name)
+                )
+            },
+            pollFunc: ffi_annulet_swift_rust_future_poll_void,
+            completeFunc: ffi_annulet_swift_rust_future_complete_void,
+            freeFunc: ffi_annulet_swift_rust_future_free_void,
+            liftFunc: { $0 },
+            errorHandler: FfiConverterTypeFailure_lift
+        )
+}
+    
+open func eraseDeletedBuckets(token: Token)async throws   {
+    return
+        try  await uniffiRustCallAsync(
+            rustFutureFunc: {
+                uniffi_annulet_swift_fn_method_client_erase_deleted_buckets(
+                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token)
+                )
+            },
+            pollFunc: ffi_annulet_swift_rust_future_poll_void,
+            completeFunc: ffi_annulet_swift_rust_future_complete_void,
+            freeFunc: ffi_annulet_swift_rust_future_free_void,
+            liftFunc: { $0 },
+            errorHandler: FfiConverterTypeFailure_lift
+        )
+}
+    
+open func erasureStatus(token: Token)async throws  -> BucketMoveStatus  {
+    return
+        try  await uniffiRustCallAsync(
+            rustFutureFunc: {
+                uniffi_annulet_swift_fn_method_client_erasure_status(
+                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token)
+                )
+            },
+            pollFunc: ffi_annulet_swift_rust_future_poll_rust_buffer,
+            completeFunc: ffi_annulet_swift_rust_future_complete_rust_buffer,
+            freeFunc: ffi_annulet_swift_rust_future_free_rust_buffer,
+            liftFunc: FfiConverterTypeBucketMoveStatus_lift,
+            errorHandler: FfiConverterTypeFailure_lift
+        )
+}
+    
+open func moveBucket(token: Token, name: String, options: BucketMoveOptions)async throws   {
+    return
+        try  await uniffiRustCallAsync(
+            rustFutureFunc: {
+                uniffi_annulet_swift_fn_method_client_move_bucket(
+                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterString.lower(name),FfiConverterTypeBucketMoveOptions_lower(options)
                 )
             },
             pollFunc: ffi_annulet_swift_rust_future_poll_void,
@@ -2480,6 +2586,160 @@ public func FfiConverterTypeBucketChanges_lift(_ buf: RustBuffer) throws -> Buck
 #endif
 public func FfiConverterTypeBucketChanges_lower(_ value: BucketChanges) -> RustBuffer {
     return FfiConverterTypeBucketChanges.lower(value)
+}
+
+
+/**
+ * See [`facade::BucketMoveOptions`].
+ */
+public struct BucketMoveOptions: Equatable, Hashable {
+    public var replicas: Int64?
+    public var regions: [String]?
+    public var clientsUpgraded: Bool
+
+    // Default memberwise initializers are never public by default, so we
+    // declare one manually.
+    public init(replicas: Int64?, regions: [String]?, clientsUpgraded: Bool) {
+        self.replicas = replicas
+        self.regions = regions
+        self.clientsUpgraded = clientsUpgraded
+    }
+
+    
+
+    
+}
+
+#if compiler(>=6)
+extension BucketMoveOptions: Sendable {}
+#endif
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public struct FfiConverterTypeBucketMoveOptions: FfiConverterRustBuffer {
+    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> BucketMoveOptions {
+        return
+            try BucketMoveOptions(
+                replicas: FfiConverterOptionInt64.read(from: &buf), 
+                regions: FfiConverterOptionSequenceString.read(from: &buf), 
+                clientsUpgraded: FfiConverterBool.read(from: &buf)
+        )
+    }
+
+    public static func write(_ value: BucketMoveOptions, into buf: inout [UInt8]) {
+        FfiConverterOptionInt64.write(value.replicas, into: &buf)
+        FfiConverterOptionSequenceString.write(value.regions, into: &buf)
+        FfiConverterBool.write(value.clientsUpgraded, into: &buf)
+    }
+}
+
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public func FfiConverterTypeBucketMoveOptions_lift(_ buf: RustBuffer) throws -> BucketMoveOptions {
+    return try FfiConverterTypeBucketMoveOptions.lift(buf)
+}
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public func FfiConverterTypeBucketMoveOptions_lower(_ value: BucketMoveOptions) -> RustBuffer {
+    return FfiConverterTypeBucketMoveOptions.lower(value)
+}
+
+
+/**
+ * See [`facade::BucketMoveStatus`].
+ */
+public struct BucketMoveStatus: Equatable, Hashable {
+    public var bucket: String?
+    public var phase: String
+    public var isCancelled: Bool
+    public var replicas: UInt8
+    public var regions: [String]
+    public var partitions: UInt32
+    public var partitionsLeft: UInt32
+    public var waitsFor: [String]
+    public var unreachable: [String]
+    public var unconfirmed: [String]
+    public var unconfirmedCount: UInt32
+
+    // Default memberwise initializers are never public by default, so we
+    // declare one manually.
+    public init(bucket: String?, phase: String, isCancelled: Bool, replicas: UInt8, regions: [String], partitions: UInt32, partitionsLeft: UInt32, waitsFor: [String], unreachable: [String], unconfirmed: [String], unconfirmedCount: UInt32) {
+        self.bucket = bucket
+        self.phase = phase
+        self.isCancelled = isCancelled
+        self.replicas = replicas
+        self.regions = regions
+        self.partitions = partitions
+        self.partitionsLeft = partitionsLeft
+        self.waitsFor = waitsFor
+        self.unreachable = unreachable
+        self.unconfirmed = unconfirmed
+        self.unconfirmedCount = unconfirmedCount
+    }
+
+    
+
+    
+}
+
+#if compiler(>=6)
+extension BucketMoveStatus: Sendable {}
+#endif
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public struct FfiConverterTypeBucketMoveStatus: FfiConverterRustBuffer {
+    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> BucketMoveStatus {
+        return
+            try BucketMoveStatus(
+                bucket: FfiConverterOptionString.read(from: &buf), 
+                phase: FfiConverterString.read(from: &buf), 
+                isCancelled: FfiConverterBool.read(from: &buf), 
+                replicas: FfiConverterUInt8.read(from: &buf), 
+                regions: FfiConverterSequenceString.read(from: &buf), 
+                partitions: FfiConverterUInt32.read(from: &buf), 
+                partitionsLeft: FfiConverterUInt32.read(from: &buf), 
+                waitsFor: FfiConverterSequenceString.read(from: &buf), 
+                unreachable: FfiConverterSequenceString.read(from: &buf), 
+                unconfirmed: FfiConverterSequenceString.read(from: &buf), 
+                unconfirmedCount: FfiConverterUInt32.read(from: &buf)
+        )
+    }
+
+    public static func write(_ value: BucketMoveStatus, into buf: inout [UInt8]) {
+        FfiConverterOptionString.write(value.bucket, into: &buf)
+        FfiConverterString.write(value.phase, into: &buf)
+        FfiConverterBool.write(value.isCancelled, into: &buf)
+        FfiConverterUInt8.write(value.replicas, into: &buf)
+        FfiConverterSequenceString.write(value.regions, into: &buf)
+        FfiConverterUInt32.write(value.partitions, into: &buf)
+        FfiConverterUInt32.write(value.partitionsLeft, into: &buf)
+        FfiConverterSequenceString.write(value.waitsFor, into: &buf)
+        FfiConverterSequenceString.write(value.unreachable, into: &buf)
+        FfiConverterSequenceString.write(value.unconfirmed, into: &buf)
+        FfiConverterUInt32.write(value.unconfirmedCount, into: &buf)
+    }
+}
+
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public func FfiConverterTypeBucketMoveStatus_lift(_ buf: RustBuffer) throws -> BucketMoveStatus {
+    return try FfiConverterTypeBucketMoveStatus.lift(buf)
+}
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public func FfiConverterTypeBucketMoveStatus_lower(_ value: BucketMoveStatus) -> RustBuffer {
+    return FfiConverterTypeBucketMoveStatus.lower(value)
 }
 
 
@@ -4728,7 +4988,13 @@ private let initializationResult: InitializationResult = {
     if (uniffi_annulet_swift_checksum_method_client_bucket() != 40802) {
         return InitializationResult.apiChecksumMismatch
     }
+    if (uniffi_annulet_swift_checksum_method_client_bucket_move_status() != 33366) {
+        return InitializationResult.apiChecksumMismatch
+    }
     if (uniffi_annulet_swift_checksum_method_client_buckets() != 9089) {
+        return InitializationResult.apiChecksumMismatch
+    }
+    if (uniffi_annulet_swift_checksum_method_client_cancel_bucket_move() != 30530) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_client_create_bucket() != 45608) {
@@ -4738,6 +5004,15 @@ private let initializationResult: InitializationResult = {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_client_delete_bucket() != 58749) {
+        return InitializationResult.apiChecksumMismatch
+    }
+    if (uniffi_annulet_swift_checksum_method_client_erase_deleted_buckets() != 25506) {
+        return InitializationResult.apiChecksumMismatch
+    }
+    if (uniffi_annulet_swift_checksum_method_client_erasure_status() != 64683) {
+        return InitializationResult.apiChecksumMismatch
+    }
+    if (uniffi_annulet_swift_checksum_method_client_move_bucket() != 29396) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_client_session() != 62963) {

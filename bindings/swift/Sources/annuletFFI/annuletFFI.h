@@ -383,9 +383,19 @@ void uniffi_annulet_swift_fn_free_client(uint64_t handle, RustCallStatus *_Nonnu
 uint64_t uniffi_annulet_swift_fn_method_client_bucket(uint64_t ptr, RustBuffer name, RustCallStatus *_Nonnull out_status
 );
 #endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_BUCKET_MOVE_STATUS
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_BUCKET_MOVE_STATUS
+uint64_t uniffi_annulet_swift_fn_method_client_bucket_move_status(uint64_t ptr, uint64_t token, RustBuffer name
+);
+#endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_BUCKETS
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_BUCKETS
 uint64_t uniffi_annulet_swift_fn_method_client_buckets(uint64_t ptr, uint64_t token
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_CANCEL_BUCKET_MOVE
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_CANCEL_BUCKET_MOVE
+uint64_t uniffi_annulet_swift_fn_method_client_cancel_bucket_move(uint64_t ptr, uint64_t token, RustBuffer name
 );
 #endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_CREATE_BUCKET
@@ -401,6 +411,21 @@ RustBuffer uniffi_annulet_swift_fn_method_client_default_bucket(uint64_t ptr, Ru
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_DELETE_BUCKET
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_DELETE_BUCKET
 uint64_t uniffi_annulet_swift_fn_method_client_delete_bucket(uint64_t ptr, uint64_t token, RustBuffer name
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_ERASE_DELETED_BUCKETS
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_ERASE_DELETED_BUCKETS
+uint64_t uniffi_annulet_swift_fn_method_client_erase_deleted_buckets(uint64_t ptr, uint64_t token
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_ERASURE_STATUS
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_ERASURE_STATUS
+uint64_t uniffi_annulet_swift_fn_method_client_erasure_status(uint64_t ptr, uint64_t token
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_MOVE_BUCKET
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_MOVE_BUCKET
+uint64_t uniffi_annulet_swift_fn_method_client_move_bucket(uint64_t ptr, uint64_t token, RustBuffer name, RustBuffer options
 );
 #endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_SESSION
@@ -1033,9 +1058,21 @@ uint16_t uniffi_annulet_swift_checksum_method_client_bucket(void
     
 );
 #endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_BUCKET_MOVE_STATUS
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_BUCKET_MOVE_STATUS
+uint16_t uniffi_annulet_swift_checksum_method_client_bucket_move_status(void
+    
+);
+#endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_BUCKETS
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_BUCKETS
 uint16_t uniffi_annulet_swift_checksum_method_client_buckets(void
+    
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_CANCEL_BUCKET_MOVE
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_CANCEL_BUCKET_MOVE
+uint16_t uniffi_annulet_swift_checksum_method_client_cancel_bucket_move(void
     
 );
 #endif
@@ -1054,6 +1091,24 @@ uint16_t uniffi_annulet_swift_checksum_method_client_default_bucket(void
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_DELETE_BUCKET
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_DELETE_BUCKET
 uint16_t uniffi_annulet_swift_checksum_method_client_delete_bucket(void
+    
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_ERASE_DELETED_BUCKETS
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_ERASE_DELETED_BUCKETS
+uint16_t uniffi_annulet_swift_checksum_method_client_erase_deleted_buckets(void
+    
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_ERASURE_STATUS
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_ERASURE_STATUS
+uint16_t uniffi_annulet_swift_checksum_method_client_erasure_status(void
+    
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_MOVE_BUCKET
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_MOVE_BUCKET
+uint16_t uniffi_annulet_swift_checksum_method_client_move_bucket(void
     
 );
 #endif
