@@ -16,10 +16,11 @@ use annulet_protocol::hash::storage_key;
 use annulet_protocol::metadata::{BucketChange, BucketCommand, EpochRecord, ListChange};
 use annulet_protocol::regions::ALL;
 use annulet_protocol::view::View;
+use annulet_replica::hints::store::quarantined_after;
 use annulet_replica::rebalance::cleanup::{Eraser, drained};
 use annulet_replica::rules::Task;
-use annulet_replica::storage::{Family, Store};
-use annulet_ring::rebalance::cleanup::is_awaited;
+use annulet_replica::storage::{Family, Store, bucket_of};
+use annulet_ring::rebalance::cleanup::{draining, is_awaited};
 use rand::Rng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 
@@ -97,6 +98,28 @@ impl World {
             drained: drained.unwrap_or(0),
             erased: Eraser::load(&at.store).expect(INTACT).erased(),
         }
+    }
+
+    /// Whether only quarantined hints keep a move from ending. They wait for an operator.
+    pub(crate) fn move_waits_for_quarantine(&self, view: &View) -> bool {
+        let Some((moving, epoch)) = view.bucket_move().zip(draining(view)) else {
+            return false;
+        };
+        let has_quarantined = |server: usize| {
+            let hints = quarantined_after(&self.servers[server].store, b"", usize::MAX);
+            let mut buckets = hints
+                .expect(INTACT)
+                .into_iter()
+                .map(|one| bucket_of(&one.1));
+            buckets.any(|bucket| bucket == Some(moving.target.number))
+        };
+        let servers = view.members.iter().map(|member| self.server_of(member.id));
+        let mut awaited = servers
+            .filter(|server| self.cleanup_of(*server).drained < epoch)
+            .peekable();
+        view.erasures().iter().all(|erasure| erasure.is_finished)
+            && awaited.peek().is_some()
+            && awaited.all(has_quarantined)
     }
 
     /// Does a node's erasures in one step, if they are due. Returns the task that records that.

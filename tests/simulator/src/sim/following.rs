@@ -281,14 +281,18 @@ impl World {
         let active = |member: &Member| member.state == MemberState::Active;
         let there = self.servers.iter().filter(|at| at.state != State::Perished);
         let mut noted = there.map(|at| RangeOwnership::load(&at.store));
+        let waits_for_operator = self.move_waits_for_quarantine(&view);
         let still = view.table.joint.is_empty()
-            && !cleanup::is_under_way(&view)
+            && (waits_for_operator || !cleanup::is_under_way(&view))
             && self.operator.members.wishes.is_empty()
             && view.members.iter().all(active)
             && !self.is_impaired()
             // The ranges that were lost last may still have to be drained.
             && noted.all(|noted| noted == Ok(RangeOwnership::default()));
         if still && more.is_none() && self.is_propagated() {
+            if waits_for_operator {
+                self.coverage.hit("exemption", "move_waits_for_quarantine");
+            }
             return true;
         }
         self.unblock_recoveries();
