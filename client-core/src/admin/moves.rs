@@ -36,7 +36,7 @@ pub struct BucketMoveSpec {
 impl Client {
     /// Starts to move a bucket to other regions, or to another number of replicas. It returns at
     /// once, and the cluster finishes the move by itself, one partition after another: see
-    /// [`Client::bucket_move_status`]. Calls on the bucket go on and keep their guarantees.
+    /// [`Client::bucket_move_status`]. Calls on the bucket continue and keep their guarantees.
     /// Repeating the call changes nothing, except that it resumes the move if that was cancelled.
     ///
     /// A partition that is moving between regions needs a quorum in both. It requires the `admin`

@@ -17,8 +17,9 @@ use std::time::Duration;
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 
-pub(super) const MOVE_HELP: &str = "Reads and writes go on during the move. The cluster finishes \
-    it by itself, so this command can be interrupted: without options, it follows the move again.\n\
+pub(super) const MOVE_HELP: &str = "Reads and writes continue during the move. The cluster \
+    finishes it by itself, so this command can be interrupted: without options, it follows the \
+    move again.\n\
     It exits with 1 if a node was removed before it confirmed that it had erased the bucket.";
 
 #[derive(Args, Debug)]
