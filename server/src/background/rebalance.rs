@@ -92,16 +92,17 @@ pub(super) async fn run(state: &Arc<State>) {
     }
 }
 
-/// Probes the leaving replicas of this node's moves, to find out which moves are rebuilds.
+/// Probes replicas, to find out which of this node's moves are rebuilds and which sources are down.
 pub(super) async fn probe(state: &Arc<State>) {
     loop {
         tokio::time::sleep(Duration::from_millis(PROBE_EVERY_MS)).await;
-        let suspects = state.background.streamer().rebuilds.suspects();
+        let suspects = state.background.streamer().suspects(clock::now_ms());
         let answers = held_by(state, suspects.clone()).await;
         let rebuilds = &mut state.background.streamer().rebuilds;
+        let leaving = rebuilds.suspects();
         for node in suspects {
             let has_answered = answers.contains_key(&node);
-            if !has_answered && !rebuilds.is_dead(node) {
+            if !has_answered && !rebuilds.is_dead(node) && leaving.contains(&node) {
                 tracing::info!(%node, "rebuilding the replicas of an unreachable node");
             }
             rebuilds.handle_probe(node, has_answered);

@@ -2,7 +2,8 @@
 //!
 //! A view does not tell a dead node from one that is decommissioned while it runs. Senders and
 //! receivers therefore each probe the leaving replicas of their own moves. The result affects the
-//! order and the rate of pages, and how often a source that no majority needs is retried.
+//! order and the rate of pages. Receivers also probe slow and failing sources, and do not wait for
+//! an unreachable one that no majority needs.
 
 use super::stream::{current_replicas, is_next_replica};
 use super::throttle::Priority;
@@ -19,7 +20,7 @@ pub const PROBE_EVERY_MS: u64 = 1_000;
 pub struct Rebuilds {
     /// The leaving replicas of each moving token range, by its first position.
     leaving: BTreeMap<KeyHash, Vec<NodeId>>,
-    /// The leaving nodes that did not answer their last probe.
+    /// The nodes that did not answer their last probe.
     dead: BTreeSet<NodeId>,
 }
 
@@ -27,7 +28,7 @@ impl Rebuilds {
     /// Takes a new view.
     pub fn follow(&mut self, view: &View, own: NodeId) {
         let leaves = |node: &NodeId| view.member(*node).is_some_and(|m| m.state.is_to_go());
-        self.dead.retain(leaves);
+        self.dead.retain(|node| view.member(*node).is_some());
         self.leaving.clear();
         for joint in &view.table.joint {
             let replicas = current_replicas(view, joint.partition);
@@ -39,7 +40,7 @@ impl Rebuilds {
         }
     }
 
-    /// The nodes to probe.
+    /// The leaving replicas.
     pub fn suspects(&self) -> Vec<NodeId> {
         let nodes: BTreeSet<_> = self.leaving.values().flatten().copied().collect();
         nodes.into_iter().collect()
@@ -54,7 +55,7 @@ impl Rebuilds {
         }
     }
 
-    /// Whether a node is leaving and did not answer its last probe.
+    /// Whether a node did not answer its last probe.
     pub fn is_dead(&self, node: NodeId) -> bool {
         self.dead.contains(&node)
     }

@@ -331,9 +331,22 @@ impl Streamer {
         !is_near(job) && same_range.any(|(other, p)| is_awaited(other) && is_advancing(p))
     }
 
-    /// Whether a source is marked lost, and has failed since. No stream waits for it.
+    /// Whether a source has failed, and is marked lost or does not answer probes. No stream that
+    /// has a majority waits for it, because a hung source would cost each range a timeout.
     fn is_gone(&self, source: NodeId) -> bool {
-        self.lost.contains(&source) && self.failing.contains(&source)
+        self.failing.contains(&source)
+            && (self.lost.contains(&source) || self.rebuilds.is_dead(source))
+    }
+
+    /// The nodes to probe: leaving replicas, and sources that have failed or are slow to answer.
+    pub fn suspects(&self, now_ms: u64) -> Vec<NodeId> {
+        let jobs = self.jobs.iter().filter(|(job, progress)| {
+            let is_slow = progress.busy && progress.is_due(now_ms, self.pause_ms);
+            is_slow || self.failing.contains(&job.source)
+        });
+        let mut nodes: BTreeSet<_> = jobs.map(|(job, _)| job.source).collect();
+        nodes.extend(self.rebuilds.suspects());
+        nodes.into_iter().collect()
     }
 
     /// Whether a source that is gone should wait, so that its timeout does not delay the others.
@@ -420,6 +433,7 @@ impl Streamer {
             return;
         };
         self.failing.remove(&request.source);
+        self.rebuilds.handle_probe(request.source, true);
         let noted = value.clone().map(progress::decode);
         if let (Some(progress), Some(Ok((after, over)))) =
             (self.jobs.get_mut(&request.job()), noted)

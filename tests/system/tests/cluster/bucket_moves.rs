@@ -369,3 +369,19 @@ async fn long_tier_cancelled_move_returns_and_a_removed_node_is_named() {
     assert!(code == Some(1) && text.contains(&named), "{text}");
     marks.expect_stored(&admin, "orders").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn long_tier_hung_replica_does_not_stall_every_partition_of_a_move() {
+    let (cluster, admin) = start(&["eu", "us"], 3).await;
+    create_in_eu(&admin, "orders", Mode::Strong).await;
+    let marks = Marks::new(9);
+    marks.write(&admin, "orders").await;
+    cluster.signal(1, "STOP");
+    let spec = to(None, &["us"]);
+    admin.move_bucket("orders", &spec).await.unwrap();
+    reach(&admin, "orders", MovePhase::Draining).await;
+    marks.expect_stored(&admin, "orders").await;
+    cluster.signal(1, "CONT");
+    reach(&admin, "orders", MovePhase::Done).await;
+    marks.expect_stored(&admin, "orders").await;
+}

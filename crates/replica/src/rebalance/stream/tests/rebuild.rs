@@ -65,3 +65,42 @@ fn a_dead_source_is_tried_once_and_still_does_not_count_towards_the_majority() {
         assert_eq!(cluster.done(&streamer, 4), is_done);
     }
 }
+
+#[test]
+fn a_hung_source_costs_one_timeout_and_is_read_again_when_it_returns() {
+    const HUNG: NodeId = NodeId(2);
+    const OWN: NodeId = NodeId(4);
+    let mut cluster = Cluster::new();
+    let mut streamer = Streamer::default();
+    // Streams a new move until a request goes to the hung source.
+    let mut stream = |streamer: &mut Streamer| {
+        cluster.view = View {
+            epoch: cluster.view.epoch,
+            ..view()
+        };
+        cluster.open(&[0, 1, 3]);
+        streamer.follow(&cluster.view, OWN);
+        loop {
+            let request = cluster.next(streamer, 4, NOW_MS).unwrap();
+            if request.source == HUNG {
+                return (request, cluster.done(streamer, 4));
+            }
+            cluster.take(streamer, 4, &request);
+        }
+    };
+    let (request, is_done) = stream(&mut streamer);
+    assert!(!is_done);
+    assert_eq!(streamer.suspects(NOW_MS), []);
+    assert_eq!(streamer.suspects(NOW_MS + 1_000), [HUNG]);
+    streamer.rebuilds.handle_probe(HUNG, false);
+    streamer.handle_failure(&request);
+
+    for _ in 0..3 {
+        let (_, is_done) = stream(&mut streamer);
+        assert!(is_done, "a later move waited for the hung source");
+        assert_eq!(streamer.suspects(NOW_MS), [HUNG]);
+    }
+    streamer.rebuilds.handle_probe(HUNG, true);
+    let (_, is_done) = stream(&mut streamer);
+    assert!(!is_done, "a source that answers was skipped");
+}
