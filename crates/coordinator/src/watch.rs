@@ -174,6 +174,10 @@ impl Watches {
         if wants_all && !self.wants_all {
             self.feeds.values_mut().for_each(Feed::interrupt);
         }
+        if !wants_all {
+            // No cache is left to invalidate.
+            self.gaps = Gaps::default();
+        }
         self.wants_all = wants_all;
     }
 

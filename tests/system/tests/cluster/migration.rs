@@ -183,7 +183,7 @@ async fn long_tier_a_deleted_bucket_is_removed_with_its_values_even_after_a_kill
     admin.delete_bucket("single").await.unwrap();
     cluster.kill(0);
     cluster.restart(0).await;
-    let said = format!("removed a deleted bucket's records bucket={number}");
+    let said = format!("removed the records of a deleted or moved bucket bucket={number}");
     until("the records are removed", async || {
         cluster.log(0).contains(&said)
     })
