@@ -731,7 +731,7 @@ fn too_far_ahead(
     // A record from an earlier write of the same batch counts as stored.
     let mut taken: Vec<(u32, &Bytes, u64)> = Vec::new();
     for ((_, write), answer) in writes.iter().zip(answers) {
-        let (Mutation::Write(write), Answer::Written(_)) = (write, answer) else {
+        let (Mutation::Write(write), Answer::Written(written)) = (write, answer) else {
             continue;
         };
         let bucket = write.bucket;
@@ -752,7 +752,11 @@ fn too_far_ahead(
                 return Some(head);
             }
         }
-        taken.push((bucket, key, stamp_ms));
+        if written.superseded.is_none() {
+            taken.push((bucket, key, head.newest().millis()));
+        } else {
+            taken.push((bucket, key, stamp_ms));
+        }
     }
     None
 }

@@ -23,7 +23,7 @@ const SEEDS: Seeds = Seeds {
 
 #[test]
 fn evicting_seeds_keep_every_promise() {
-    SEEDS.run_with_pins(&[92]);
+    SEEDS.run_with_pins(&[92, 645_650_566]);
 }
 
 #[cfg(feature = "faults")]
