@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from statistics import median
 from typing import NamedTuple
@@ -41,11 +42,14 @@ def measure(build: Build, scale: float, value_bytes: int, loads: list[Load]) -> 
         annulet.fill()
         kvrocks.fill()
         reads_per_call: list[float] = []
+        failed: Counter[Load] = Counter()
 
         def rate(store: ColdAnnulet | ColdKvrocks, load: Load) -> float:
             with disks.use(load.disk):
                 before = disks.reads()
-                report = store.bench(load.workload, load.callers)
+                bench = annulet.saturate if store is annulet else kvrocks.bench
+                report = bench(load.workload, load.callers)
+                failed[load] += report["errors"]
                 calls = report["ops_per_second"] * (SECONDS + WARMUP_MS / 1000)
                 if store is annulet:
                     reads_per_call.append((disks.reads() - before) / calls)
@@ -77,3 +81,5 @@ def measure(build: Build, scale: float, value_bytes: int, loads: list[Load]) -> 
                 yield Figure(text, f"at least {load.target}", median(ratios) >= load.target)
             else:
                 print(text)
+            if failed[load]:
+                yield Figure(f"  {failed[load]:,} of those calls to Annulet failed", "none", False)

@@ -58,6 +58,12 @@ class ColdAnnulet(Annulet):
     def bench(self, workload: str, callers: int, **options: object) -> Report:
         return checked(parse_report(run(self.command(workload, callers, **options), env=self.env)))
 
+    def saturate(self, workload: str, callers: int) -> Report:
+        """Like `bench`, but calls may fail, as they do in a write stall. The report counts them."""
+        report = parse_report(run(self.command(workload, callers), env=self.env))
+        checked(report | {"errors": 0})
+        return report
+
 
 class ColdKvrocks(Kvrocks):
     """A worker blocks while it reads, so each caller gets a connection of its own."""
