@@ -5,7 +5,7 @@
 //! Records and views contain only what the cluster's level allows. The level never falls.
 //!
 //! To add a level, add a constant, raise [`SUPPORTED`], and check [`View::feature_level`] wherever
-//! the new behaviour starts. A released level never gains anything: levels up to 4 are released.
+//! the new behaviour starts. A released level never gains anything: levels up to 5 are released.
 
 use crate::auto_remove::{AutoRemove, AutoRemoveChange};
 use crate::bounded;
