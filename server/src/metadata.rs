@@ -262,7 +262,8 @@ async fn copies(state: &Arc<State>) -> Result<MetadataAnswer, Failed> {
     let looked = tokio::task::spawn_blocking(move || {
         // The store may already reflect a later view, so this errs towards reporting pending work.
         let view = state.view();
-        let over = state.background.streamer().done(&view, state.node);
+        let marks = state.pipeline.ranges().marks();
+        let over = state.background.streamer().done(&view, &marks, state.node);
         let handed = quarantine::may_leave(&Plain(state.pipeline.engine()));
         MetadataAnswer::Copied(CopiesOver {
             over,
@@ -270,6 +271,7 @@ async fn copies(state: &Arc<State>) -> Result<MetadataAnswer, Failed> {
             partitions: view.table.partitions,
             hands_over: !handed.unwrap_or(false),
             fills_up: state.pipeline.disk().state() != DiskState::Ok,
+            recovers: marks.loss().is_some(),
             cleanup: state.background.cleanup(),
         })
     });

@@ -1,11 +1,13 @@
-//! The check before a decommission: whether enough nodes remain for every bucket's replicas.
+//! The check before a decommission, or before a bucket move is cancelled: whether enough nodes
+//! remain for every bucket's replicas.
 
 use super::cluster::status::{counted, listed};
 use crate::confirm::confirmed;
 use crate::failure::Failure;
 use crate::output;
 use annulet::admin::{NodeId, View};
-use annulet_protocol::regions::includes;
+use annulet_ring::metadata::moves;
+use annulet_ring::placement::layout::Layout;
 use clap::Args;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
@@ -27,18 +29,35 @@ impl RedundancyArgs {
         json: bool,
     ) -> Result<Vec<String>, Failure> {
         let warnings = warnings(leaving, view);
-        if json || warnings.is_empty() {
-            return Ok(warnings);
-        }
-        warnings.iter().for_each(|line| output::warning(line));
-        let is_terminal = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
-        if is_terminal && !self.yes && !confirmed("leave")? {
-            let why = "nothing was changed because the decommission was not confirmed";
-            let advice = "add a node first, type `leave` at the prompt, or pass --yes";
-            return Err(Failure::usage(why).advise(advice));
+        if !json {
+            confirm(&warnings, "leave", self.yes)?;
         }
         Ok(warnings)
     }
+}
+
+/// Prints the warnings. If there are any, it asks for `word` on a terminal, unless `yes` is set.
+pub(super) fn confirm(warnings: &[String], word: &str, yes: bool) -> Result<(), Failure> {
+    warnings.iter().for_each(|line| output::warning(line));
+    let is_terminal = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
+    if !warnings.is_empty() && is_terminal && !yes && !confirmed(word)? {
+        let why = "nothing was changed because the command was not confirmed";
+        let advice = format!("add a node first, type `{word}` at the prompt, or pass --yes");
+        return Err(Failure::usage(why).advise(advice));
+    }
+    Ok(())
+}
+
+/// The warning if cancelling a bucket's move takes its partitions back to too few nodes.
+pub(super) fn of_cancel(view: &View, number: u32) -> Option<String> {
+    let moving = view.move_of(number).filter(|moving| !moving.is_cancelled)?;
+    let [own, target] = Layout::ends(view, view.bucket(number)?);
+    let has_switched = moving.pending(view.table.partitions) < view.table.partitions;
+    let shortage = moves::shortage(view, target, own).filter(|_| has_switched)?;
+    let shortage = output::readable(shortage.to_string().as_bytes());
+    Some(format!(
+        "the partitions that move back will have fewer copies: {shortage}"
+    ))
 }
 
 /// One line for each region that this change leaves with too few nodes.
@@ -52,10 +71,10 @@ fn warnings(leaving: &[NodeId], view: &View) -> Vec<String> {
     let regions: BTreeSet<_> = removed.iter().map(|node| node.region.as_str()).collect();
     let warning = |region: &str| {
         let nodes = staying.iter().filter(|node| node.region == region).count();
+        let is_short = |one: Layout<'_>| one.covers(region) && usize::from(one.replicas) > nodes;
         let buckets = view.buckets.iter();
         let names: Vec<_> = buckets
-            .filter(|bucket| includes(view.bucket_regions(bucket.number), region))
-            .filter(|bucket| usize::from(bucket.replicas) > nodes)
+            .filter(|bucket| Layout::in_use(view, bucket).any(is_short))
             .map(|bucket| output::readable(bucket.name.as_bytes()))
             .collect();
         let place = match region {

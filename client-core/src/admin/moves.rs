@@ -133,7 +133,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The same as [`Client::set_bucket`]. Also `Conflict` if the bucket has no move to cancel.
+    /// The same as [`Client::set_bucket`]. Also `Conflict` if the bucket has no move to cancel, and
+    /// `InvalidInput` if its former regions have no active node.
     pub async fn cancel_bucket_move(&self, name: &str) -> Result<()> {
         let cancel = CancelMove {
             name: name.into(),

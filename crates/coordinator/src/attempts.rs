@@ -300,6 +300,9 @@ impl Replicas {
         verdict: Verdict,
         was_sent: bool,
     ) {
+        // A new replica needs the current ones to get ready, so an outage ends the wait for it.
+        let awaits = matches!(verdict, Verdict::Await(_))
+            && self.list.iter().all(|one| one.state != ReplicaState::Lost);
         let Some(replica) = self.get_mut(node) else {
             return;
         };
@@ -308,10 +311,12 @@ impl Replicas {
         let (after, is_retry) = match verdict {
             Verdict::Lost => (None, false),
             Verdict::Again(after) => (Some(after), was_sent),
+            Verdict::Await(after) => (Some(Some(after)), false),
             Verdict::Refresh => (Some(None), false),
         };
+        let has_tries = replica.tries < TRIES_MAX || awaits;
         replica.state = match after {
-            Some(after) if replica.tries < TRIES_MAX && (!is_retry || core.retries.spend()) => {
+            Some(after) if has_tries && (!is_retry || core.retries.spend()) => {
                 ReplicaState::Waiting {
                     until_ms: now.mono_ms + backoff_ms(&start.op, replica.tries, after),
                 }
@@ -551,6 +556,9 @@ pub(super) fn travel_ms(bytes: usize) -> u64 {
 enum Verdict {
     /// Retry, after the node's requested delay in milliseconds if there is one.
     Again(Option<u32>),
+    /// A new replica is getting ready: retry until the deadline, after this many milliseconds or
+    /// more.
+    Await(u32),
     /// Get a newer view, then start over.
     Refresh,
     /// Do not retry.
@@ -564,9 +572,10 @@ fn evaluate_refusal(refusal: &Refusal) -> Verdict {
             Verdict::Refresh
         }
         // The server will catch up, drain or restart.
-        RefusalKind::Behind | RefusalKind::Overloaded | RefusalKind::Stopping => {
-            Verdict::Again(refusal.retry_after_ms)
-        }
+        RefusalKind::Behind => refusal
+            .retry_after_ms
+            .map_or(Verdict::Again(None), Verdict::Await),
+        RefusalKind::Overloaded | RefusalKind::Stopping => Verdict::Again(refusal.retry_after_ms),
         // It expired in a queue. Retry if any time is left.
         RefusalKind::TooLate => Verdict::Again(None),
         // The same message would be refused again.

@@ -396,6 +396,17 @@ impl Refusal {
         }
     }
 
+    /// The refusal of a new replica that will be ready shortly. The delay tells clients that
+    /// retrying is worth it and loads no struggling node.
+    pub fn unready() -> Self {
+        const RETRY_MS: u32 = 10;
+        let why = "this node is a new replica of the key and is not ready yet";
+        Self {
+            retry_after_ms: Some(RETRY_MS),
+            ..Self::new(RefusalKind::Behind, why)
+        }
+    }
+
     /// The refusal of a node that may have lost acknowledged writes in a crash.
     pub fn recovering() -> Self {
         let why = "this node is recovering from a crash, and must first compare its data with the \

@@ -413,6 +413,9 @@ pub struct CopiesOver {
     /// The node's disk is filling up, so it should not be assigned more data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fills_up: bool,
+    /// The node is recovering from a crash, so moves cannot read it. Nodes before 0.6.0 omit it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub recovers: bool,
     /// The node's progress after bucket moves and deletions.
     #[serde(default, skip_serializing_if = "Cleanup::is_none")]
     pub cleanup: Cleanup,

@@ -98,6 +98,8 @@ pub enum Fault {
     ListMajority,
     /// Progress made under an earlier next list counts for the current one.
     OldCopy,
+    /// A replica that has yet to recover from a crash reports its streams as complete.
+    UnrecoveredCounted,
     /// A drain drops its records without comparing them.
     DroppedEarly,
 }

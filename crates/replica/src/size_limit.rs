@@ -3,6 +3,10 @@
 //! Nodes do not add up a bucket's size. Keys are spread evenly over the ring, so each node compares
 //! the ranges that it replicates with their share of the limit.
 //!
+//! A node that is gaining or losing a bucket has few ranges, which can exceed their share by
+//! chance. It uses the share of all the ranges that it will have or had, so the bucket can exceed
+//! its limit until the data has moved.
+//!
 //! # Layout
 //! - this file: a node's share of a bucket, and its usage
 //! - [`eviction`]: the choice of values to evict; [`recency`]: the times of recent reads
@@ -12,10 +16,16 @@ pub mod eviction;
 pub mod expiry;
 pub mod recency;
 
+use crate::rebalance::stream::{current_replicas, is_next_replica};
 use crate::repair::anti_entropy::Local;
 use crate::repair::maintenance::{range_state_in, ranges_of, read};
 use crate::storage::{Slice, Store};
+use annulet_protocol::bucket::Bucket;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::placement::Joint;
 use annulet_protocol::repair::RangeId;
+use annulet_protocol::view::{Member, MemberState, View};
+use annulet_ring::placement::layout::Layout;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -72,6 +82,8 @@ impl Usage {
 #[derive(Clone, Debug, Default)]
 pub struct Share {
     ranges: VecDeque<RangeId>,
+    /// The number of ranges before or after the move that the node takes part in, or 0.
+    settled_ranges: u64,
     /// The storage key that the cursor has reached.
     after: Bytes,
 }
@@ -100,6 +112,12 @@ impl Share {
             let share = shares.entry(range.bucket).or_default();
             share.ranges.push_back(range);
         }
+        let region = RegionPart::of(view, node);
+        for (number, share) in &mut shares {
+            let settled = view.bucket(*number).zip(region.as_ref());
+            let settled = settled.map(|(bucket, region)| region.settled_ranges(view, bucket));
+            share.settled_ranges = settled.unwrap_or(0);
+        }
         shares
     }
 
@@ -116,9 +134,10 @@ impl Share {
             entries += totals.entries;
         }
         let all = self.ranges.len() as u64;
+        let shared = all.max(self.settled_ranges);
         Usage {
             bytes: scale(bytes, all, indexed),
-            limit_bytes: scale(max_bytes, all, local.partitions().into()),
+            limit_bytes: scale(max_bytes, shared, local.partitions().into()),
             keys: scale(keys, all, indexed),
             headers: scale(entries.saturating_sub(keys), all, indexed),
             is_estimate: indexed < all,
@@ -139,6 +158,46 @@ impl Share {
         let last = page.entries.last().filter(|_| page.cut);
         self.after = last.map(|(key, _)| key.clone()).unwrap_or_default();
         page
+    }
+}
+
+/// A node's part of its region.
+struct RegionPart<'a> {
+    node: &'a Member,
+    /// The capacity of the active nodes and this one.
+    capacity: u64,
+    /// The node is leaving, or a partition is moving to it.
+    is_rebalancing: bool,
+}
+
+impl<'a> RegionPart<'a> {
+    fn of(view: &'a View, id: NodeId) -> Option<Self> {
+        let node = view.member(id)?;
+        let members = view.members.iter().filter(|one| one.region == node.region);
+        let members = members.filter(|one| one.state == MemberState::Active || one.id == id);
+        let gains = |joint: &Joint| {
+            is_next_replica(view, id, joint)
+                && !current_replicas(view, joint.partition).contains(&id)
+                && view.switching(joint.partition).is_none()
+        };
+        Some(Self {
+            node,
+            capacity: members.map(|one| u64::from(one.capacity)).sum(),
+            is_rebalancing: node.state.is_to_go() || view.table.joint.iter().any(gains),
+        })
+    }
+
+    /// The most ranges of a bucket that the node's capacity gives it at either end of a move. It is
+    /// 0 if neither the node nor the bucket is moving.
+    fn settled_ranges(&self, view: &View, bucket: &Bucket) -> u64 {
+        if !self.is_rebalancing && view.move_of(bucket.number).is_none() {
+            return 0;
+        }
+        let layouts = Layout::in_use(view, bucket).filter(|one| one.covers(&self.node.region));
+        let replicas = layouts.map(|layout| layout.replicas).max().unwrap_or(0);
+        let partitions = u64::from(view.table.partitions);
+        let all = partitions * u64::from(replicas);
+        scale(all, self.node.capacity.into(), self.capacity).min(partitions)
     }
 }
 

@@ -44,7 +44,11 @@ pub(super) async fn run(state: &Arc<State>) {
         Streamer::load(&Plain(state.pipeline.engine()))
     });
     match loaded.await {
-        Some(Ok(streamer)) => *state.background.streamer() = streamer,
+        Some(Ok(mut streamer)) => {
+            let marks = state.pipeline.ranges().marks();
+            streamer.restart_unrecovered(&state.view(), &marks, state.node);
+            *state.background.streamer() = streamer;
+        }
         Some(Err(error)) => {
             // Only progress is lost, so streaming starts over.
             tracing::error!(%error, "failed to read streaming progress");

@@ -34,6 +34,36 @@ pub(super) async fn ask(
     stall: Duration,
     answer_bytes_max: usize,
 ) -> Result<Vec<Answer>, String> {
+    let limits = (stall, answer_bytes_max);
+    transfer(
+        state,
+        replica,
+        operations,
+        limits,
+        Some(&state.background.wan_limit),
+    )
+    .await
+}
+
+/// Like [`ask`], for a small question that clients are waiting on. It does not queue behind the
+/// other transfers for the WAN limit.
+pub(super) async fn ask_urgently(
+    state: &State,
+    replica: NodeId,
+    operations: Vec<Operation>,
+    limits: (Duration, usize),
+) -> Result<Vec<Answer>, String> {
+    transfer(state, replica, operations, limits, None).await
+}
+
+async fn transfer(
+    state: &State,
+    replica: NodeId,
+    operations: Vec<Operation>,
+    limits: (Duration, usize),
+    wan_limit: Option<&WanLimit>,
+) -> Result<Vec<Answer>, String> {
+    let (stall, answer_bytes_max) = limits;
     let view = &state.view();
     if operations.is_empty() || replica == state.node {
         return answer(state, view.ordinal(), operations, stall).await;
@@ -45,7 +75,7 @@ pub(super) async fn ask(
     let count = request.operations.len();
     let is_repair = matches!(request.operations[0], Operation::Repair(_));
     drop(request);
-    let limit = Some(&state.background.wan_limit).filter(|_| is_far);
+    let limit = wan_limit.filter(|_| is_far);
     if let Some(limit) = limit {
         limit.admit(sent_bytes).await;
     }
@@ -54,8 +84,10 @@ pub(super) async fn ask(
     let body = state.links.transfer(view, replica, PATH, message, limits);
     let body = body.await?;
     let bytes = (sent_bytes + body.len()) as u64;
-    if let Some(limit) = limit {
+    if is_far {
         state.metrics.forwarding.wan_bytes.inc_by(bytes);
+    }
+    if let Some(limit) = limit {
         limit.admit(body.len()).await;
     }
     if is_repair {

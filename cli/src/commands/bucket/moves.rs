@@ -4,6 +4,7 @@ use super::report::{homes, region_name};
 use super::{find, missing, refused};
 use crate::args::Common;
 use crate::commands::cluster::status::{counted, listed};
+use crate::commands::redundancy;
 use crate::failure::{Exit, Failure};
 use crate::{clock, output};
 use annulet::admin::{BucketMovePlan, BucketMoveSpec, BucketMoveStatus, MovePhase, RegionPlan};
@@ -42,6 +43,10 @@ pub(crate) struct MoveArgs {
     /// Cancel the bucket's move: the partitions that have switched move back
     #[arg(long, conflicts_with_all = ["replicas", "regions", "dry_run"])]
     cancel: bool,
+    /// Do not ask for confirmation if cancelling leaves the bucket with fewer copies. Without a
+    /// terminal, or with --json, there is no prompt
+    #[arg(long, requires = "cancel")]
+    yes: bool,
     /// Show the progress once, and do not wait for the end
     #[arg(long)]
     no_wait: bool,
@@ -68,6 +73,12 @@ pub(super) async fn run(client: &Client, args: MoveArgs, common: &Common) -> Res
     };
     let mut object = json!({});
     if args.cancel {
+        let warnings = Vec::from_iter(redundancy::of_cancel(&client.view(), bucket.number));
+        if common.json {
+            object["warnings"] = json!(warnings);
+        } else {
+            redundancy::confirm(&warnings, "cancel", args.yes)?;
+        }
         client
             .cancel_bucket_move(name)
             .await
@@ -301,6 +312,9 @@ pub(crate) fn describe(status: &BucketMoveStatus) -> String {
         (None, MovePhase::Erasing) => "the deleted buckets are being erased".to_owned(),
         (None, _) => "no erasure of deleted buckets is left to do".to_owned(),
     };
+    if let Some(shortage) = &status.shortage {
+        line += &format!("; {}", output::readable(shortage.as_bytes()));
+    }
     if !status.waits_for.is_empty() {
         line += &format!("; waiting for {}", listed(&status.waits_for));
     }
@@ -331,5 +345,6 @@ pub(crate) fn to_json(status: &BucketMoveStatus) -> Value {
         "unreachable": status.unreachable,
         "unconfirmed": status.unconfirmed,
         "unconfirmed_count": status.unconfirmed_count,
+        "shortage": status.shortage,
     })
 }

@@ -4,6 +4,7 @@ use annulet_protocol::erasure::Erasure;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::survey::{ClusterSummary, NAMED_MAX};
 use annulet_protocol::view::{Member, View};
+use annulet_ring::metadata::moves;
 use annulet_ring::placement::layout::Layout;
 use annulet_ring::rebalance::cleanup::is_awaited;
 use std::collections::BTreeSet;
@@ -52,6 +53,9 @@ pub struct BucketMoveStatus {
     pub unconfirmed: Vec<String>,
     /// The number of such nodes.
     pub unconfirmed_count: u32,
+    /// Set if a region has fewer active nodes than `replicas`: says which, and whether the move
+    /// waits for more or the bucket has fewer copies there. The text may change.
+    pub shortage: Option<String>,
 }
 
 impl MovePhase {
@@ -107,6 +111,13 @@ impl BucketMoveStatus {
             let [_, to] = Layout::ends(view, bucket);
             status.bucket = Some(bucket.name.clone());
             (status.replicas, status.regions) = (to.replicas, to.regions.to_vec());
+            let hold = view.move_of(bucket.number).and_then(|_| moves::hold(view));
+            status.shortage = match hold {
+                Some(hold) => Some(format!("it waits, because {hold}: add nodes, or cancel it")),
+                None => moves::short_regions(view, to)
+                    .next()
+                    .map(|short| format!("{short}, so it has fewer copies until you add nodes")),
+            };
         }
         let erasure = view.erasure_of(number);
         if let Some(moving) = number.and_then(|number| view.move_of(number)) {

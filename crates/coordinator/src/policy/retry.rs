@@ -20,7 +20,8 @@ const BACKOFF_MS_MAX: u64 = 500;
 pub const RECONNECT_MS_MAX: u64 = 1_000;
 /// The most attempts per replica, for one operation under one view. Their backoff spans one to two
 /// seconds. That exceeds [`RECONNECT_MS_MAX`], so the operation tries to connect at least once.
-/// After that it gives up on the replica instead of waiting for the deadline.
+/// After that it gives up on the replica instead of waiting for the deadline, unless that is a new
+/// replica that is getting ready.
 pub const TRIES_MAX: u32 = 11;
 
 /// The number of retries that a client may still make.

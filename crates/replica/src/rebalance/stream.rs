@@ -11,6 +11,8 @@
 //! whole stream runs under the epoch that set the lists, and progress made under any other epoch
 //! does not count.
 //!
+//! A replica that is recovering from a crash serves no page, and reports no stream as complete.
+//!
 //! In a [local move](sources), only the replicas in its region stream. They read other regions
 //! last, and only as far as a majority of all replicas needs them.
 //!
@@ -24,9 +26,11 @@
 //! - this file: what to request next, and what is complete
 //! - [`clear`]: removes stale data before streaming starts
 //! - `progress`: the storage format of stream positions
+//! - `roles`: which nodes are sources and which receive
 
 pub mod clear;
 pub(super) mod progress;
+mod roles;
 #[cfg(test)]
 mod tests;
 
@@ -36,6 +40,7 @@ use crate::rebalance::ownership::OwnershipChange;
 use crate::rebalance::page::Between;
 use crate::rebalance::rebuild::Rebuilds;
 use crate::repair::fingerprints::Fingerprints;
+use crate::repair::marks::RangeMarks;
 use crate::rules::{Task, is_corruption};
 use crate::storage::{Store, StoreError};
 use crate::transfer::Window;
@@ -47,12 +52,14 @@ use annulet_protocol::metadata::ListPlace;
 use annulet_protocol::placement::Joint;
 use annulet_protocol::rebalance::{Copied, StreamRange};
 use annulet_protocol::status::CopyState;
-use annulet_protocol::view::{MemberState, View};
+use annulet_protocol::view::View;
 use annulet_ring::placement::layout::Layout;
-use annulet_ring::placement::replicas::{Nodes, current_lists, next_lists, source_lists};
+use annulet_ring::placement::replicas::Nodes;
 use annulet_ring::quorum::majority;
 use annulet_ring::rebalance::sources::{self, Sources, named_lists};
 use bytes::Bytes;
+pub(crate) use roles::{current_replicas, is_lost, is_next_replica, is_unrecovered_source};
+use roles::{is_in, is_streaming, is_unrecovered_successor, layouts, majorities};
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -169,6 +176,23 @@ impl Streamer {
             streamer.jobs.insert(job, progress);
         }
         Ok(streamer)
+    }
+
+    /// Starts the loaded streams again where this node becomes the only replica after a crash. It
+    /// may have lost writes that it accepted during the move, which only the sources still have.
+    pub fn restart_unrecovered(&mut self, view: &View, marks: &RangeMarks, own: NodeId) {
+        if fault!(self, UnrecoveredCounted) {
+            return;
+        }
+        for (job, progress) in &mut self.jobs {
+            // The partition may have been split since.
+            let partitions = view.table.partitions;
+            let parts = job.from.partition(partitions)..=job.until.partition(partitions);
+            let mut starts = parts.map(|partition| KeyHash::token_range(partition, partitions).0);
+            if starts.any(|at| is_unrecovered_successor(view, marks, own, at)) {
+                *progress = Progress::default();
+            }
+        }
     }
 
     /// Updates the streams for a new view. Returns tasks that delete obsolete progress entries.
@@ -499,11 +523,16 @@ impl Streamer {
         found
     }
 
-    /// The partitions that this node has finished streaming.
-    pub fn done(&self, view: &View, own: NodeId) -> Vec<ListPlace> {
+    /// The partitions that this node has finished streaming. Progress outlasts a crash and some
+    /// writes may not, so a partition counts only once it is recovered.
+    pub fn done(&self, view: &View, marks: &RangeMarks, own: NodeId) -> Vec<ListPlace> {
+        let is_recovered = |joint: &Joint| {
+            let (from, _) = KeyHash::token_range(joint.partition, view.table.partitions);
+            !is_unrecovered_source(view, marks, own, from) || fault!(self, UnrecoveredCounted)
+        };
         let joint = view.table.joint.iter();
         let owned = joint.filter(|joint| is_next_replica(view, own, joint));
-        let over = owned.filter(|joint| self.is_over(view, own, joint));
+        let over = owned.filter(|joint| self.is_over(view, own, joint) && is_recovered(joint));
         over.map(|joint| ListPlace {
             partition: joint.partition,
             since: view.table.lists_epoch(joint.partition),
@@ -719,68 +748,4 @@ fn part(job: &Job, whole: &Progress) -> Progress {
 
 fn cmp_progress(one: &Progress, other: &Progress) -> std::cmp::Ordering {
     (one.over, &one.after).cmp(&(other.over, &other.after))
-}
-
-/// Whether an operator has accepted the loss of a node, so that nothing waits for its data.
-pub(crate) fn is_lost(view: &View, node: NodeId) -> bool {
-    let member = view.member(node);
-    member.is_some_and(|member| member.state == MemberState::Lost)
-}
-
-/// The current replicas of a partition, or of the bucket whose layout it is switching.
-pub(crate) fn current_replicas(view: &View, partition: u32) -> Nodes {
-    source_lists(view, partition)
-        .into_iter()
-        .flatten()
-        .collect()
-}
-
-/// Whether a node is in the next preference lists of a joint partition.
-pub(crate) fn is_next_replica(view: &View, own: NodeId, joint: &Joint) -> bool {
-    next_lists(view, joint)
-        .iter()
-        .any(|list| list.contains(&own))
-}
-
-/// Whether a node takes part in the move of a joint partition.
-fn is_streaming(view: &View, own: NodeId, joint: &Joint) -> bool {
-    is_next_replica(view, own, joint)
-        && (is_in(view, own, &joint.region) || !sources::is_local(view, joint))
-}
-
-fn is_in(view: &View, node: NodeId, region: &str) -> bool {
-    view.member(node)
-        .is_some_and(|member| member.region == region)
-}
-
-/// The layouts in which a node is a next replica of a partition, each with whether it is new there.
-fn layouts<'a>(view: &'a View, own: NodeId, joint: &Joint) -> Vec<(Layout<'a>, bool)> {
-    if let Some(bucket) = view.switching(joint.partition) {
-        let is_new = !current_replicas(view, joint.partition).contains(&own);
-        return vec![(Layout::at(view, bucket, joint.partition), is_new)];
-    }
-    let current = current_lists(view, joint.partition);
-    let next = next_lists(view, joint);
-    let holds = |layout: &Layout<'_>, lists: &[Nodes]| {
-        let mut regions = view.table.regions.iter().zip(lists);
-        regions.any(|(table, list)| layout.prefix(&table.region, list).contains(&own))
-    };
-    let layouts = Layout::all_at(view, joint.partition).into_iter();
-    let layouts = layouts.filter(|layout| holds(layout, &next));
-    layouts
-        .map(|layout| (layout, !holds(&layout, &current)))
-        .collect()
-}
-
-/// The current replicas in all regions, for each layout to which a node is new.
-fn majorities(view: &View, own: NodeId, joint: &Joint) -> Vec<Nodes> {
-    let lists = named_lists(view, joint.partition);
-    let replicas = |(layout, _): (Layout<'_>, bool)| {
-        let prefixes = lists
-            .iter()
-            .map(|(region, list)| layout.prefix(region, list));
-        prefixes.flatten().copied().collect()
-    };
-    let new = layouts(view, own, joint).into_iter();
-    new.filter(|(_, is_new)| *is_new).map(replicas).collect()
 }

@@ -3,6 +3,10 @@
 //! The replicas may have purged the tombstone that supersedes such a write, so it is not stored.
 //! A write that the replica already holds, or holds a successor of, is not late. Neither is the
 //! renewal of a live record, however old its version is.
+//!
+//! A future replica lacks old records until its stream brings them, and calls need it meanwhile.
+//! All current replicas merged a timestamp before any purged up to it, so nothing above its
+//! inherited `merged` mark was purged, and the stream brings every write at or below that mark.
 
 use super::{Replica, RequestContext};
 use crate::repair::digest::record_dead_at;
@@ -21,6 +25,15 @@ pub(super) enum Lateness {
     Covered,
     /// Reject it.
     Late,
+}
+
+/// The tenure under which the replicas of a key assign dots now.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Tenure {
+    /// The epoch that set the preference lists.
+    pub(super) epoch: u64,
+    /// No crash can make a replica lose a dot that it assigned, as it can in an `async` bucket.
+    pub(super) is_durable: bool,
 }
 
 impl Replica {
@@ -54,6 +67,13 @@ impl Replica {
             _ if !is_late(version) => Lateness::InTime,
             _ if fault!(self, JudgedByRenewal) && !is_late(renewed) => Lateness::InTime,
             Some(current) if head.freshness(current).is_le() => Lateness::InTime,
+            _ if source == Source::Repair && !range_state.complete => {
+                if renewed <= range_state.marks.merged {
+                    Lateness::Covered
+                } else {
+                    Lateness::InTime
+                }
+            }
             // Once `closed` has passed the expiry, another replica may purge the record.
             Some(current) if current.version == head.version => {
                 let is_over = is_late(record_dead_at(current)) && !fault!(self, ExpiredRenewed);
@@ -66,11 +86,8 @@ impl Replica {
             _ if source == Source::FirstHand => Lateness::Late,
             None if is_merged && !head.is_live(context.safe_ms) => Lateness::Covered,
             _ if range_state.complete => Lateness::Late,
-            // A future replica is still streaming. Every current replica has the records at or
-            // below the floor. A client saw a later renewal at a current replica, because hints
-            // carry none.
+            // Every current replica has the records at or below the floor.
             _ if renewed <= range_state.marks.floor => Lateness::Covered,
-            _ if source == Source::Repair && renewed > version => Lateness::InTime,
             _ => Lateness::Late,
         }
     }
@@ -78,16 +95,24 @@ impl Replica {
     /// Judges a `siblings` record against the stored one, whose base includes the floor.
     ///
     /// [`Lateness::Covered`] means that the merge goes ahead, but drops a value that this replica
-    /// may never have seen. A dot with the `tenure` of the current replicas is no such value: one
-    /// of them stored it, and all merged it before the floor passed it, so it was overwritten.
+    /// may never have seen. A durable dot with the `tenure` of the current replicas is no such
+    /// value: one of them stored it, and all merged it before the floor passed it, so it was
+    /// overwritten.
     pub(super) fn siblings_lateness(
         &self,
         range_state: LocalRangeState,
         source: Source,
         incoming: &Siblings,
         held: &Siblings,
-        tenure: Option<u64>,
+        tenure: Tenure,
     ) -> Lateness {
+        // A record with a dot of the joint lists has passed through a replica that had merged all
+        // deletes up to the floor.
+        let mut dots = incoming.iter().flat_map(|sibling| &sibling.dots);
+        if !range_state.complete && dots.any(|one| one.dot.actor.tenure == tenure.epoch) {
+            return Lateness::InTime;
+        }
+        let is_repair_of_future = source == Source::Repair && !range_state.complete;
         // A future replica cannot tell which old values were purged. A sender whose base has
         // reached the floor can.
         let is_informed = range_state.complete || incoming.base() >= range_state.marks.floor;
@@ -95,12 +120,14 @@ impl Replica {
             let dots = || sibling.dots.iter().map(|sibling_dot| sibling_dot.dot);
             let is_proved = is_informed && dots().all(|dot| dot.stamp <= incoming.base());
             let is_old = self.is_late(range_state, source, sibling.earliest());
-            if !is_old || is_proved || held.has_done(&sibling.write.op) {
+            // If it was overwritten, the stream brings a vector that still says so.
+            let is_traceable = is_repair_of_future && sibling.earliest() > range_state.marks.floor;
+            if !is_old || is_proved || is_traceable || held.has_done(&sibling.write.op) {
                 return Lateness::InTime;
             }
             if !dots().all(|dot| held.knows(&dot)) {
                 Lateness::Late
-            } else if dots().any(|dot| Some(dot.actor.tenure) == tenure) {
+            } else if tenure.is_durable && dots().any(|dot| dot.actor.tenure == tenure.epoch) {
                 Lateness::InTime
             } else if dots().all(|dot| dot.stamp <= held.base()) {
                 Lateness::Covered

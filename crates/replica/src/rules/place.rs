@@ -69,8 +69,7 @@ impl Replica {
         let unready = |gained: &OwnershipChange| gained.covers(bucket, hash);
         let awaits_marks = range_state.awaits_marks && !fault!(self, MarksNotInherited);
         if awaits_marks || context.unready.iter().any(unready) {
-            let why = "this node is a new replica of the key and is not ready yet";
-            return Err(Refusal::new(RefusalKind::Behind, why));
+            return Err(Refusal::unready());
         }
         Ok(KeyLocation {
             range_state,

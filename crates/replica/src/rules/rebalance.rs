@@ -11,6 +11,7 @@ use super::{Admitted, KeyLocation, Replica, RequestContext, decode_stored, merge
 use crate::acceptor::Accepted;
 use crate::rebalance::entry::StreamedEntry;
 use crate::rebalance::page::Between;
+use crate::rebalance::stream::is_unrecovered_source;
 use crate::repair::digest::record_dead_at;
 use crate::repair::fingerprints::Fingerprints;
 use crate::repair::marks::Loss;
@@ -78,7 +79,9 @@ impl Replica {
             context.marks.loss_in(bucket, marks) == Some(Loss::Synced)
                 && ReplicaSet::of(view, bucket, asked.from).contains(self.node)
         };
-        if view.buckets.iter().any(has_lost) && !fault!(self, UnrecoveredServes) {
+        let is_recovering = view.buckets.iter().any(has_lost)
+            || is_unrecovered_source(view, context.marks, self.node, asked.from);
+        if is_recovering && !fault!(self, UnrecoveredServes) {
             return Err(Refusal::recovering());
         }
         let between = Between {

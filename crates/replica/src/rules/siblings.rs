@@ -9,7 +9,7 @@
 //! | a merge drops nothing that its writer has not seen | `Siblings::merge` |
 
 use super::draft::{Draft, Held};
-use super::late::{self, Lateness};
+use super::late::{self, Lateness, Tenure};
 use super::{
     AHEAD_MS_MAX, Admitted, KeyLocation, Mutation, Replica, RequestContext, Task, bad, refusal,
 };
@@ -183,9 +183,10 @@ impl Replica {
                 assigned(assign, &after.record)
             }
             Mutation::Merge(merge) => {
-                // In an `async` bucket, a crash can make a replica lose a dot that it assigned.
-                let is_durable = admitted.place.is_some_and(|place| self.is_durable(place));
-                let tenure = is_durable.then(|| lists_epoch(context, admitted));
+                let tenure = Tenure {
+                    epoch: lists_epoch(context, admitted),
+                    is_durable: admitted.place.is_some_and(|place| self.is_durable(place)),
+                };
                 match self.absorb(
                     context,
                     range_state,
@@ -224,7 +225,7 @@ impl Replica {
         source: Source,
         record: &Siblings,
         held: &mut Siblings,
-        tenure: Option<u64>,
+        tenure: Tenure,
     ) -> Result<Answer, Refusal> {
         let incoming = Incoming {
             record,
@@ -236,6 +237,12 @@ impl Replica {
             return Err(refusal);
         }
         let answer = match self.siblings_lateness(range_state, source, record, held, tenure) {
+            // The sender has yet to learn the floor, so only the stream can tell what is live.
+            Lateness::Late if source == Source::Repair && !range_state.complete => {
+                let is_streamed = record.newest() <= range_state.marks.merged;
+                let answer = is_streamed.then(|| Answer::Written(Written::default()));
+                return answer.ok_or_else(Refusal::unready);
+            }
             Lateness::Late => return Err(late::refuse(context, range_state, source)),
             // The newer values are merged, and the sender quarantines the record for the old one.
             Lateness::Covered if source == Source::Handoff => {

@@ -27,14 +27,9 @@ pub(super) fn changes(view: &View, action: &BucketAction) -> Result<Vec<BucketCh
             )?)])
         }
         BucketAction::CancelMove(command) => {
-            let number = named(view, &command.name, Some(command.number))?.number;
-            if view
-                .move_of(number)
-                .is_none_or(|moving| moving.is_cancelled)
-            {
-                let why = format!("bucket `{}` has no move to cancel", command.name);
-                return Err(Rejection::Conflict(why));
-            }
+            let bucket = named(view, &command.name, Some(command.number))?;
+            moves::check_cancel(view, bucket)?;
+            let number = bucket.number;
             Ok(vec![BucketChange::CancelMove(BucketGone { number })])
         }
     }

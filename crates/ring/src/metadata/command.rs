@@ -241,7 +241,7 @@ fn member_record(
                     "node {id} is already being decommissioned"
                 )));
             }
-            check_left(view, *id)?;
+            check_left(view, *id, regions::check_homes)?;
             MemberChange::Set(settings(member, MemberState::Leaving))
         }
         MemberCommand::CancelLeave(LeaveMember { id }) => kept(view, known(*id)?)?,
@@ -252,7 +252,7 @@ fn member_record(
                     "node {id} is already marked as lost"
                 )));
             }
-            check_left(view, *id)?;
+            check_left(view, *id, regions::check_destinations)?;
             MemberChange::Set(settings(member, MemberState::Lost))
         }
         MemberCommand::ListLength(SetListLength { length }) => {
@@ -315,15 +315,20 @@ fn with_auto_remove(record: EpochRecord, change: AutoRemoveChange) -> EpochRecor
     }
 }
 
-/// Checks that every bucket has a node left without this one.
-fn check_left(view: &View, id: NodeId) -> Result<(), Rejection> {
+/// Checks that every bucket has a node left without this one. `check` judges the regions that keep
+/// nodes.
+fn check_left(
+    view: &View,
+    id: NodeId,
+    check: fn(&View, &BTreeSet<&str>) -> Result<(), String>,
+) -> Result<(), Rejection> {
     let stays = |other: &&Member| other.id != id && other.state == MemberState::Active;
     let staying = view.members.iter().filter(stays);
     let staying: BTreeSet<_> = staying.map(|other| other.region.as_str()).collect();
     let checked = if staying.is_empty() {
         Err("no node would be left to hold data".into())
     } else {
-        regions::check_homes(view, &staying)
+        check(view, &staying)
     };
     checked.map_err(|why| Rejection::Invalid(format!("cannot remove node {id}: {why}")))
 }

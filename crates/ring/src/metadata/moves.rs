@@ -8,8 +8,32 @@ use annulet_protocol::bucket::Bucket;
 use annulet_protocol::bucket_move::{BucketLayout, BucketMove, MoveBucket};
 use annulet_protocol::erasure::Erasure;
 use annulet_protocol::level::Level;
+use annulet_protocol::regions::listed;
 use annulet_protocol::view::{Member, MemberState, View};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// A region with fewer active nodes than a bucket has replicas.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Shortage {
+    region: String,
+    nodes: usize,
+    replicas: u8,
+}
+
+impl fmt::Display for Shortage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} replicas need as many active nodes, but ",
+            self.replicas
+        )?;
+        match self.region.as_str() {
+            "" => write!(f, "the cluster has {}", self.nodes),
+            region => write!(f, "region `{region}` has {}", self.nodes),
+        }
+    }
+}
 
 /// The layout that a command asks for.
 ///
@@ -55,7 +79,10 @@ pub fn check(view: &View, bucket: &Bucket, target: &BucketLayout) -> Result<(), 
         let why = format!("bucket `{name}` already has these replicas and regions");
         return Err(Rejection::Conflict(why));
     }
-    let checked = check_nodes(view, from, to).and_then(|()| check_levels(view, bucket, from, to));
+    let checked = match shortage(view, from, to) {
+        Some(shortage) => Err(format!("{shortage}; add nodes, or ask for fewer replicas")),
+        None => check_levels(view, bucket, from, to),
+    };
     checked.map_err(|why| Rejection::Invalid(format!("cannot move bucket `{name}`: {why}")))
 }
 
@@ -67,6 +94,63 @@ pub fn active_nodes<'a>(view: &'a View, layout: Layout<'_>) -> BTreeMap<&'a str,
         *nodes.entry(member.region.as_str()).or_default() += 1;
     }
     nodes
+}
+
+/// Why the nodes are too few for a moving bucket's partitions to switch from one layout to the
+/// other. `None` if they suffice.
+pub fn shortage(view: &View, from: Layout<'_>, to: Layout<'_>) -> Option<Shortage> {
+    let leaves = active_nodes(view, from).into_keys().any(|r| !to.covers(r));
+    // A region that is short of nodes may stay so if the bucket neither grows nor leaves another.
+    let is_as_before =
+        |region: &str| from.covers(region) && to.replicas <= from.replicas && !leaves;
+    let is_gone = |one: &Shortage| one.nodes == 0 && from.covers(&one.region);
+    short_regions(view, to).find(|one| !is_as_before(&one.region) && !is_gone(one))
+}
+
+/// Why no partition of the moving bucket may switch now. A cancelled move is not held, because its
+/// region may have been short of nodes from the start, and the other one may be lost.
+pub fn hold(view: &View) -> Option<Shortage> {
+    let moving = view.bucket_move().filter(|moving| !moving.is_cancelled)?;
+    let [from, to] = Layout::ends(view, view.bucket(moving.target.number)?);
+    shortage(view, from, to).filter(|_| moving.pending(view.table.partitions) > 0)
+}
+
+/// The regions that have fewer active nodes than a layout has replicas.
+pub fn short_regions<'a>(
+    view: &'a View,
+    layout: Layout<'a>,
+) -> impl Iterator<Item = Shortage> + 'a {
+    let mut nodes = active_nodes(view, layout);
+    for region in layout.regions {
+        nodes.entry(region).or_default();
+    }
+    let shortages = nodes.into_iter().map(move |(region, nodes)| Shortage {
+        region: region.into(),
+        nodes,
+        replicas: layout.replicas,
+    });
+    shortages.filter(|one| one.nodes < one.replicas.into())
+}
+
+/// Checks that a bucket has a move to cancel, and a node to return to.
+pub(super) fn check_cancel(view: &View, bucket: &Bucket) -> Result<(), Rejection> {
+    let name = &bucket.name;
+    if view
+        .move_of(bucket.number)
+        .is_none_or(|one| one.is_cancelled)
+    {
+        let why = format!("bucket `{name}` has no move to cancel");
+        return Err(Rejection::Conflict(why));
+    }
+    let own = Layout::of(view, bucket);
+    if active_nodes(view, own).is_empty() {
+        return Err(Rejection::Invalid(format!(
+            "cannot cancel the move of bucket `{name}`: {} has no active node to return to; add \
+             nodes there, or let the move finish",
+            listed(own.regions)
+        )));
+    }
+    Ok(())
 }
 
 pub(super) fn propose(
@@ -84,27 +168,6 @@ pub(super) fn propose(
         )));
     }
     Ok(target)
-}
-
-/// Refuses a move that would end with fewer replicas than it asks for. A region that is short of
-/// nodes may stay so if the bucket neither grows nor leaves another.
-fn check_nodes(view: &View, from: Layout<'_>, to: Layout<'_>) -> Result<(), String> {
-    let leaves = active_nodes(view, from).into_keys().any(|r| !to.covers(r));
-    for (region, nodes) in active_nodes(view, to) {
-        let is_as_before = from.covers(region) && to.replicas <= from.replicas && !leaves;
-        if nodes < to.replicas.into() && !is_as_before {
-            let place = match region {
-                "" => "the cluster".into(),
-                _ => format!("region `{region}`"),
-            };
-            return Err(format!(
-                "{} replicas need as many active nodes, but {place} has {nodes}; add nodes, or ask \
-                 for fewer replicas",
-                to.replicas
-            ));
-        }
-    }
-    Ok(())
 }
 
 /// Refuses a move after which default levels with explicit numbers cannot be met, or no longer

@@ -118,19 +118,45 @@ pub fn check_join(view: &View, region: &str) -> Result<(), String> {
 /// # Errors
 /// Names a bucket that would not.
 pub(crate) fn check_homes(view: &View, staying: &BTreeSet<&str>) -> Result<(), String> {
-    for bucket in &view.buckets {
-        let mut homes = Layout::in_use(view, bucket).map(|layout| layout.regions);
-        let is_kept = |homes: &[String]| staying.iter().any(|region| includes(homes, region));
-        if let Some(homes) = homes.find(|homes| !homes.is_empty() && !is_kept(homes)) {
-            return Err(format!(
-                "no node would be left in {}, where bucket `{}` is stored: add a node there, or \
-                 move or delete the bucket first",
-                listed(homes),
-                bucket.name
-            ));
-        }
+    check_destinations(view, staying)?;
+    let mut buckets = view.buckets.iter();
+    buckets.try_for_each(|bucket| {
+        Layout::in_use(view, bucket).try_for_each(|one| check_home(view, bucket, one, staying))
+    })
+}
+
+/// Like [`check_homes`], but a bucket may lose the regions that it is moving out of.
+pub(super) fn check_destinations(view: &View, staying: &BTreeSet<&str>) -> Result<(), String> {
+    view.buckets.iter().try_for_each(|bucket| {
+        let [_, to] = Layout::ends(view, bucket);
+        check_home(view, bucket, to, staying)
+    })
+}
+
+fn check_home(
+    view: &View,
+    bucket: &Bucket,
+    layout: Layout<'_>,
+    staying: &BTreeSet<&str>,
+) -> Result<(), String> {
+    if layout.regions.is_empty() || staying.iter().any(|region| layout.covers(region)) {
+        return Ok(());
     }
-    Ok(())
+    let [_, to] = Layout::ends(view, bucket);
+    let advice = match view.move_of(bucket.number) {
+        None => "move or delete the bucket first",
+        Some(_) if layout != to => {
+            "wait for the bucket's move; if the region is permanently lost, accept the loss of its \
+             nodes with `annulet cluster recover --accept-loss`"
+        }
+        Some(moving) if moving.is_cancelled => "resume the bucket's move first",
+        Some(_) => "cancel the bucket's move first",
+    };
+    Err(format!(
+        "no node would be left in {}, where bucket `{}` is stored: add a node there, or {advice}",
+        listed(layout.regions),
+        bucket.name
+    ))
 }
 
 /// The regions that may hold data. A node that has left the table may still be draining.

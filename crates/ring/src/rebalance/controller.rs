@@ -82,6 +82,8 @@ pub struct Controller {
     silent: BTreeMap<NodeId, Silence>,
     /// The nodes that last reported being short of disk space, with the time of the report.
     filling: BTreeMap<NodeId, u64>,
+    /// The nodes that last reported a recovery from a crash, with the time of the report.
+    recovering: BTreeMap<NodeId, u64>,
     /// The earliest time to retry unreachable nodes.
     retry_at_ms: u64,
     /// The time of the last pass, and the pause that followed it.
@@ -156,7 +158,8 @@ pub struct Findings {
     pub handed: Vec<NodeId>,
     /// The nodes that have been unreachable for too long to wait for.
     pub lost: Vec<NodeId>,
-    /// The nodes that did not answer their last request, including the `lost` ones.
+    /// The nodes that did not answer their last request, including the `lost` ones. While a node is
+    /// lost, the recovering nodes count too: they may be waiting for it, and serve no move.
     pub silent: Vec<NodeId>,
     /// The nodes that are short of disk space.
     pub filling: Vec<NodeId>,
@@ -170,6 +173,7 @@ impl Default for Controller {
             handing: BTreeSet::new(),
             silent: BTreeMap::new(),
             filling: BTreeMap::new(),
+            recovering: BTreeMap::new(),
             retry_at_ms: 0,
             last_pass_ms: 0,
             pause_ms: EVERY_MS,
@@ -289,12 +293,14 @@ impl Controller {
         least_recently_asked(down.map(|(node, silence)| (*node, silence.until_ms)))
     }
 
-    /// Records which of the `asked` nodes answered, and which are short of disk space.
+    /// Records which of the `asked` nodes answered, and which are short of disk space or
+    /// recovering.
     fn record(&mut self, asked: &[NodeId], answers: &[(NodeId, MetadataAnswer)], now_ms: u64) {
         self.last_pass_ms = now_ms;
         let there: BTreeSet<_> = answers.iter().map(|(from, _)| from).collect();
         for node in asked {
             self.filling.remove(node);
+            self.recovering.remove(node);
             if there.contains(node) {
                 self.silent.remove(node);
             } else {
@@ -307,13 +313,13 @@ impl Controller {
                 silence.misses = silence.misses.saturating_add(1);
             }
         }
-        let fills_up = |answer: &MetadataAnswer| match answer {
-            MetadataAnswer::Copied(report) => report.fills_up,
-            _ => false,
-        };
-        let filling = answers.iter().filter(|(_, answer)| fills_up(answer));
-        self.filling
-            .extend(filling.map(|(node, _)| (*node, now_ms)));
+        for (node, answer) in answers {
+            if let MetadataAnswer::Copied(report) = answer {
+                let entry = (*node, now_ms);
+                self.filling.extend(report.fills_up.then_some(entry));
+                self.recovering.extend(report.recovers.then_some(entry));
+            }
+        }
     }
 
     fn findings(&self, look: &Look) -> Findings {
@@ -339,11 +345,16 @@ impl Controller {
         };
         let lost = self.silent.iter().filter(long);
         let lost: Vec<_> = lost.map(|(node, _)| *node).collect();
+        let mut silent = self.unanswered();
+        if !lost.is_empty() {
+            silent.extend(self.recovering.keys());
+            silent.sort_unstable();
+        }
         Findings {
             done: copied(&look.view, &look.reports, &lost),
             handed: look.handed.clone(),
             lost,
-            silent: self.unanswered(),
+            silent,
             filling: self.filling.keys().copied().collect(),
         }
     }
@@ -449,6 +460,9 @@ impl Look {
             .filling
             .retain(|node, _| view.member(*node).is_some());
         controller
+            .recovering
+            .retain(|node, _| view.member(*node).is_some());
+        controller
             .handing
             .retain(|node| view.member(*node).is_some());
         let silent = &mut controller.silent;
@@ -472,10 +486,11 @@ impl Look {
             let missed = missed.filter(|(_, silence)| silence.misses < MISSES_UNTIL_DOWN);
             asked.extend(missed.map(|(node, _)| *node));
         }
-        // Poll nodes that are short of space, so that their moves start soon after it is freed.
-        let filling = controller.filling.iter();
-        let filling = filling.map(|(node, said_ms)| (*node, *said_ms));
-        asked.extend(least_recently_asked(filling));
+        // Poll nodes that are short of space or recovering, so that their moves start soon after.
+        for nodes in [&controller.filling, &controller.recovering] {
+            let nodes = nodes.iter().map(|(node, said_ms)| (*node, *said_ms));
+            asked.extend(least_recently_asked(nodes));
+        }
         self.stage = Stage::Copies;
         self.asked = asked.into_iter().collect();
         self.asked_ms = now_ms;

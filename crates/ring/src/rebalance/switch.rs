@@ -4,11 +4,14 @@
 //! rebuild, and one that would delay a rebuild or wait for an unreachable node is aborted. The
 //! partition then needs only its current replicas again.
 //!
+//! No partition switches while the target has [too few nodes](hold). A partition whose replicas are
+//! all marked as lost cannot be rebuilt where it is, so it switches without them.
+//!
 //! [moving bucket]: annulet_protocol::bucket_move
 
 use super::reconcile::{Missing, list_length, node_status};
 use super::sources::{Sources, named_lists};
-use crate::metadata::moves::active_nodes;
+use crate::metadata::moves::{active_nodes, hold};
 use crate::placement::layout::Layout;
 use crate::placement::planner::Limits;
 use crate::placement::replicas::{Nodes, layout_lists};
@@ -29,7 +32,7 @@ pub(super) fn open(
     };
     let joint = view.table.joint.iter().map(|joint| joint.partition);
     let busy: BTreeSet<_> = joint.chain(opened.iter().map(|c| c.partition())).collect();
-    if busy.iter().any(|at| needs_rebuild(view, *at, missing)) {
+    if hold(view).is_some() || busy.iter().any(|at| switch.awaits_rebuild(*at, missing)) {
         return Vec::new();
     }
     let mut loads = BTreeMap::<NodeId, usize>::new();
@@ -46,7 +49,7 @@ pub(super) fn open(
             && switch.is_filled(*partition, &lengths)
             && switch.has_space(*partition, missing)
             && switch.can_finish(*partition, |node| missing.is_silent(node))
-            && !needs_rebuild(view, *partition, missing);
+            && !switch.awaits_rebuild(*partition, missing);
         for node in nodes.into_iter().filter(|_| can_open) {
             *loads.entry(node).or_default() += 1;
         }
@@ -61,19 +64,19 @@ pub(super) fn open(
 
 /// Whether the layout move of a partition must be aborted.
 pub(super) fn must_yield(view: &View, partition: u32, missing: Missing<'_>) -> bool {
-    let can_finish = |switch: Switch<'_>| switch.can_finish(partition, |n| missing.is_lost(n));
-    needs_rebuild(view, partition, missing) || !Switch::of(view).is_some_and(can_finish)
+    let Some(switch) = Switch::of(view) else {
+        return true;
+    };
+    // Beside a node that has long been down, a recovering or silent one may not return soon either.
+    let has_lost = switch.nodes(partition).iter().any(|n| missing.is_lost(*n));
+    let is_down = |node| missing.is_lost(node) || has_lost && missing.is_silent(node);
+    switch.awaits_rebuild(partition, missing) || !switch.can_finish(partition, is_down)
 }
 
 /// The current and next replicas of the moving bucket in a partition that has yet to switch.
 pub(super) fn participants(view: &View, partition: u32) -> Nodes {
     let nodes = Switch::of(view).map(|switch| switch.nodes(partition));
     nodes.unwrap_or_default()
-}
-
-fn needs_rebuild(view: &View, partition: u32, missing: Missing<'_>) -> bool {
-    let mut replicas = view.table.regions.iter().flat_map(|t| t.list(partition));
-    replicas.any(|index| node_status(view, missing, index).is_lost())
 }
 
 /// The direction in which the partitions switch.
@@ -102,6 +105,25 @@ impl<'a> Switch<'a> {
         nodes.sort_unstable();
         nodes.dedup();
         nodes
+    }
+
+    /// Whether a partition has lost a replica, and its rebuild goes first.
+    fn awaits_rebuild(&self, partition: u32, missing: Missing<'_>) -> bool {
+        let tables = self.view.table.regions.iter();
+        let mut replicas = tables.flat_map(|table| table.list(partition));
+        replicas.any(|index| node_status(self.view, missing, index).is_lost())
+            && !self.is_stranded(partition)
+    }
+
+    /// Whether a partition has yet to switch, and the loss of all its replicas was accepted.
+    fn is_stranded(&self, partition: u32) -> bool {
+        let is_lost = |node: &NodeId| {
+            let member = self.view.member(*node);
+            member.is_some_and(|member| member.state == MemberState::Lost)
+        };
+        let moving = self.view.bucket_move();
+        moving.is_some_and(|moving| moving.is_pending(partition))
+            && self.replicas(self.from, partition).iter().all(is_lost)
     }
 
     /// The number of next replicas in each region that has active nodes, once its lists are filled.
@@ -137,6 +159,7 @@ impl<'a> Switch<'a> {
         };
         let lists = named_lists(self.view, partition);
         self.replicas(self.to, partition).iter().all(stays)
-            && Sources::EachRegion.are_enough(self.from, &lists, is_up, |_| false)
+            && (self.is_stranded(partition)
+                || Sources::EachRegion.are_enough(self.from, &lists, is_up, |_| false))
     }
 }

@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 /// The time that a peer has to begin an answer from memory, and from disk under its throttle.
-const QUICK_ANSWER: Duration = Duration::from_secs(5);
+pub(super) const QUICK_ANSWER: Duration = Duration::from_secs(5);
 const SLOW_ANSWER: Duration = Duration::from_secs(30);
 /// The most peers that are asked at a time.
 const ASKED_MAX: usize = 32;
@@ -331,11 +331,7 @@ impl Runner {
 }
 
 /// Asks a peer under the throttle. `None`: the request failed.
-pub(in crate::background) async fn ask_peer(
-    state: &State,
-    peer: NodeId,
-    operations: Vec<Operation>,
-) -> Option<Vec<Answer>> {
+async fn ask_peer(state: &State, peer: NodeId, operations: Vec<Operation>) -> Option<Vec<Answer>> {
     let cost = operations.iter().map(|operation| match operation {
         Operation::Repair(question) => question.cost_bytes(),
         _ => 0,

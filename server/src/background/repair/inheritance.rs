@@ -1,8 +1,10 @@
 //! Fetches the purge marks of the ranges that are moving to this node.
 
-use super::anti_entropy::{ask_peer, maintain};
+use super::anti_entropy::{QUICK_ANSWER, maintain};
 use crate::background::in_store;
+use crate::background::request::ask_urgently;
 use crate::state::State;
+use annulet_protocol::limits::PAGE_BYTES_MAX;
 use annulet_replica::repair::inheritance::Inheritance;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,12 +42,16 @@ async fn inherit(state: &Arc<State>, mut inheritance: Inheritance) -> Option<boo
     let mut asked = JoinSet::new();
     for (peer, operations) in inheritance.questions() {
         let state = Arc::clone(state);
-        asked.spawn(async move { (peer, ask_peer(&state, peer, operations).await) });
+        // The range refuses calls until the answers are here.
+        let limits = (QUICK_ANSWER, 2 * operations.len() * PAGE_BYTES_MAX as usize);
+        asked.spawn(async move { (peer, ask_urgently(&state, peer, operations, limits).await) });
     }
     while !inheritance.is_answered()
         && let Some(answered) = asked.join_next().await
     {
         let (peer, answers) = answered.ok()?;
+        let answers =
+            answers.inspect_err(|why| tracing::debug!(%peer, %why, "failed to get marks"));
         inheritance.take(peer, &answers.unwrap_or_default());
     }
     // Cancelling the other requests would reset their streams.

@@ -176,11 +176,12 @@ impl World {
     pub(crate) fn copies_of(&self, id: NodeId) -> CopiesOver {
         let at = &self.servers[self.server_of(id)];
         CopiesOver {
-            over: at.background.copier.done(&at.view, id),
+            over: at.background.copier.done(&at.view, &at.marks, id),
             epoch: at.view.ordinal(),
             partitions: at.view.table.partitions,
             hands_over: false,
             fills_up: false,
+            recovers: at.marks.loss().is_some(),
             cleanup: self.cleanup_of(self.server_of(id)),
         }
     }

@@ -33,6 +33,8 @@ impl World {
         at.background.copier = copier;
         #[cfg(feature = "faults")]
         (at.background.copier.fault = fault);
+        let streamer = &mut at.background.copier;
+        streamer.restart_unrecovered(&at.view, &at.marks, at.replica.node);
         let noted = RangeOwnership::load(&at.store).expect("metadata is never corrupt here");
         at.unready = noted.unready;
     }

@@ -4,9 +4,12 @@
 use crate::commands::membership;
 use crate::failure::{Exit, Failure};
 use crate::output;
-use annulet::admin::{BucketLoss, Member, MemberState, View};
+use annulet::admin::{BucketLoss, Member, MemberState, NodeId, View};
 use annulet::{Client, ErrorKind};
+use annulet_protocol::survey::Problem;
+use annulet_ring::placement::replicas::current_lists;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 /// The most partitions that are listed per bucket. `--json` lists all.
 const NAMED: usize = 8;
@@ -15,6 +18,8 @@ const NAMED: usize = 8;
 pub(super) struct Loss {
     members: Vec<Member>,
     buckets: Vec<BucketLoss>,
+    /// The nodes that wait for them to recover from a crash.
+    recovering: Vec<NodeId>,
 }
 
 impl Loss {
@@ -29,7 +34,12 @@ impl Loss {
         members.dedup_by_key(|member| member.id);
         let ids: Vec<_> = members.iter().map(|member| member.id).collect();
         let buckets = client.plan_loss(&ids).await?;
-        Ok(Self { members, buckets })
+        let recovering = recovering_beside(client, &view, &ids).await;
+        Ok(Self {
+            members,
+            buckets,
+            recovering,
+        })
     }
 
     /// Prints the consequences of accepting the loss.
@@ -40,7 +50,14 @@ impl Loss {
              {}.",
             addresses.join(", ")
         ))?;
-        if self.buckets.is_empty() {
+        for member in self.recovering.iter().filter_map(|id| view.member(*id)) {
+            output::line(&format!(
+                "{} is recovering from a crash: the writes that it lost, and that only these nodes \
+                 had, stay lost.",
+                member.address
+            ))?;
+        }
+        if self.buckets.is_empty() && self.recovering.is_empty() {
             output::line(
                 "Every partition keeps a majority of its replicas: no write acknowledged by a \
                  quorum is lost.",
@@ -96,6 +113,28 @@ impl Loss {
 
 const AGAIN: &str =
     "nodes already marked as lost remain so; run the same command again for the rest";
+
+/// The nodes that are recovering from a crash, and share a partition with one of the `gone` nodes.
+/// None if no node answers.
+pub(in crate::commands::cluster) async fn recovering_beside(
+    client: &Client,
+    view: &View,
+    gone: &[NodeId],
+) -> Vec<NodeId> {
+    let problems = client.summary().await.unwrap_or_default().problems;
+    let groups = problems
+        .iter()
+        .filter(|one| one.kind == Problem::Recovering);
+    let mut recovering: Vec<_> = groups.flat_map(|group| &group.nodes).copied().collect();
+    if recovering.is_empty() {
+        return recovering;
+    }
+    let lists = (0..view.table.partitions).map(|at| current_lists(view, at).concat());
+    let shared = lists.filter(|nodes| nodes.iter().any(|node| gone.contains(node)));
+    let neighbors: BTreeSet<_> = shared.flatten().collect();
+    recovering.retain(|node| neighbors.contains(node));
+    recovering
+}
 
 pub(in crate::commands::cluster) fn to_json(loss: &BucketLoss) -> Value {
     json!({

@@ -1,5 +1,6 @@
 //! Detects decommissions that unreachable nodes block: either the remaining replicas of a partition
-//! have no majority, or several of its replicas are leaving and wait for each other.
+//! have no majority, one of them cannot recover from a crash, or several are leaving and wait for
+//! each other.
 
 use super::super::recover::loss;
 use crate::failure::Failure;
@@ -22,6 +23,8 @@ pub(super) struct Blocked {
     buckets: Vec<BucketLoss>,
     /// The number of partitions in which several replicas in `to_go` wait for each other.
     shared: usize,
+    /// The nodes that are recovering from a crash, and share a partition with one in `to_go`.
+    recovering: Vec<NodeId>,
     /// Only other regions lack replicas, so accepting the loss of `to_go` would not help.
     is_remote: bool,
 }
@@ -59,6 +62,7 @@ impl Blocked {
         let mut blocked = Self {
             shared: shared.unwrap_or(0),
             buckets: Vec::new(),
+            recovering: loss::recovering_beside(client, view, &to_go).await,
             to_go,
             to_stay,
             is_remote: false,
@@ -73,7 +77,8 @@ impl Blocked {
         if !local.is_empty() && local.len() < waits_for.len() && blocked.shared == 0 {
             blocked.is_remote = client.plan_loss(&local).await?.is_empty();
         }
-        let waits = !blocked.buckets.is_empty() || blocked.shared > 0;
+        let waits =
+            !blocked.buckets.is_empty() || blocked.shared > 0 || !blocked.recovering.is_empty();
         Ok(waits.then_some(blocked))
     }
 
@@ -105,6 +110,13 @@ impl Blocked {
                 self.shared
             ));
         }
+        if !self.recovering.is_empty() {
+            lines.push(format!(
+                "BLOCKED: {} may have lost writes in a crash, and cannot recover them without \
+                 unreachable nodes that are being decommissioned: {to_go}",
+                ids(&self.recovering).join(",")
+            ));
+        }
         lines.push(
             "  The rebalance resumes when these nodes are reachable from the rest of the cluster."
                 .into(),
@@ -129,6 +141,7 @@ impl Blocked {
             "to_leave": ids(&self.to_go),
             "buckets": self.buckets.iter().map(loss::to_json).collect::<Vec<_>>(),
             "shared_partitions": self.shared,
+            "recovering": ids(&self.recovering),
         })
     }
 }
@@ -244,6 +257,7 @@ mod tests {
             to_stay: vec![restarts],
             buckets: Vec::new(),
             shared: 3,
+            recovering: Vec::new(),
             is_remote: false,
         };
         let command = format!("`annulet cluster recover --accept-loss {lost},{also_lost}`");

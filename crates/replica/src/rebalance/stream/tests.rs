@@ -7,12 +7,12 @@ mod kinds;
 mod pages;
 mod quarantine;
 mod rebuild;
+mod recovery;
 mod turns;
 
 use super::clear::RangeClearer;
 use super::*;
 use crate::rebalance::ownership::RangeOwnership;
-use crate::repair::marks::RangeMarks;
 use crate::rules::{Mutation, ReadAnswers, Replica, RequestContext};
 use crate::storage::memory::MemoryStore;
 use crate::storage::{Change, Family};
@@ -34,6 +34,8 @@ struct Cluster {
     view: View,
     servers: Vec<(Replica, MemoryStore)>,
     fingerprints: [Fingerprints; 4],
+    /// They apply to pages and reports only.
+    marks: [RangeMarks; 4],
     unready: Vec<OwnershipChange>,
 }
 
@@ -60,6 +62,7 @@ impl Cluster {
             view: view(),
             servers: (1..=4).map(server).collect(),
             fingerprints: Default::default(),
+            marks: Default::default(),
             unready: Vec::new(),
         }
     }
@@ -141,7 +144,11 @@ impl Cluster {
         let (replica, store) = &self.servers[app_call.source.0 as usize - 1];
         let asked = [(self.view.epoch, &app_call.asked)];
         let fingerprints = &self.fingerprints[app_call.source.0 as usize - 1];
-        replica.copy(store, self.context(), fingerprints, asked)
+        let context = RequestContext {
+            marks: &self.marks[app_call.source.0 as usize - 1],
+            ..self.context()
+        };
+        replica.copy(store, context, fingerprints, asked)
     }
 
     fn ask(&self, app_call: &PageRequest) -> Answer {
@@ -183,7 +190,9 @@ impl Cluster {
     }
 
     fn done(&self, copier: &Streamer, server: usize) -> bool {
-        !copier.done(&self.view, NodeId(server as u64)).is_empty()
+        !copier
+            .done(&self.view, &self.marks[server - 1], NodeId(server as u64))
+            .is_empty()
     }
 }
 
@@ -375,7 +384,7 @@ fn streaming_needs_a_majority_in_every_region() {
                 progress.failures = 1;
             }
         }
-        let over = !copier.done(&view, NodeId(own)).is_empty();
+        let over = !copier.done(&view, RangeMarks::NONE, NodeId(own)).is_empty();
         assert_eq!(over, done, "{own} streamed from {reported:?}");
     }
     let mut copier = Streamer::default();

@@ -8,7 +8,7 @@ use crate::rebalance::stream::is_lost;
 use crate::repair::budget::{PurgeDemand, ReadBudget};
 use crate::repair::digest::NEVER;
 use crate::repair::maintenance::MarkChange;
-use crate::repair::marks::Marks;
+use crate::repair::marks::{Loss, Marks};
 use crate::repair::proof::{Closing, Report};
 use crate::rules::RequestContext;
 use annulet_protocol::features;
@@ -257,6 +257,9 @@ fn delay_by_time(
 ///
 /// A quorum that counted this replica has majority - 1 other members, so any n - majority + 1 of
 /// the others include one of them. That must hold across all regions and within this node's own.
+///
+/// A replica whose loss was accepted is not needed. A cache also does without one that is being
+/// decommissioned and does not answer, because the rebuild of all buckets waits for its recovery.
 fn recovered<S>(local: &Local<'_, S>, compared: &Compared) -> Marks {
     let view = local.context.view;
     let node = local.replica.node;
@@ -271,6 +274,13 @@ fn recovered<S>(local: &Local<'_, S>, compared: &Compared) -> Marks {
         marks.merged = floor;
         marks.floor = floor;
     }
+    let is_cache =
+        view.evicts(compared.range.bucket) && compared.range_state.loss == Some(Loss::Async);
+    let is_given_up = |other: NodeId| {
+        let is_leaving = view.member(other).is_some_and(|one| one.state.is_to_go());
+        let mut silent = compared.peers.iter().filter(|(_, one)| one.state.is_none());
+        is_lost(view, other) || is_cache && is_leaving && silent.any(|(peer, _)| *peer == other)
+    };
     let is_enough = |replicas: &[NodeId]| {
         let has = |peer: &&NodeId| pulled().any(|(node, _)| node == *peer);
         let others = || replicas.iter().filter(|other| **other != node);
@@ -279,7 +289,7 @@ fn recovered<S>(local: &Local<'_, S>, compared: &Compared) -> Marks {
         } else {
             replicas.len() - replicas.len() / 2
         };
-        let mut left = others().filter(|other| !is_lost(view, **other));
+        let mut left = others().filter(|other| !is_given_up(**other));
         others().filter(has).count() >= needed || left.all(|other| has(&other))
     };
     let lists = || compared.replicas.regions.iter().map(|list| &list.nodes);

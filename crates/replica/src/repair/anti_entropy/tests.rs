@@ -1,6 +1,7 @@
 //! Tests of anti-entropy over direct calls. Nodes 1, 2 and 3 replicate one partition; 4 is spare.
 
 mod comparison;
+mod future;
 mod holders;
 mod idle;
 mod pacing;

@@ -10,6 +10,7 @@ use annulet_protocol::codec::{decode_view, encode};
 use annulet_protocol::erasure::Erased;
 use annulet_protocol::features::{BUCKET_MOVES, REGIONS};
 use annulet_protocol::hash::KeyHash;
+use annulet_protocol::members::{LeaveMember, MemberCommand};
 use annulet_protocol::metadata::BucketGone;
 use annulet_protocol::survey::ZoneSummary;
 
@@ -242,4 +243,81 @@ fn plan_counts_the_bytes_that_each_region_receives() {
     assert_eq!((moved.copied_bytes, moved.wan_bytes), (300, 300));
     assert_eq!(moved.regions[0].stored_bytes_after, 100);
     assert!(!moved.regions[1].fits());
+}
+
+fn member_step(view: &View, command: MemberCommand) -> Result<View, Rejection> {
+    let record = propose_member(view, CHANGE, &command, &[])?;
+    Ok(apply(view, &record).unwrap())
+}
+
+fn leave(id: u64) -> MemberCommand {
+    MemberCommand::Leave(LeaveMember { id: NodeId(id) })
+}
+
+fn accept_loss(id: u64) -> MemberCommand {
+    MemberCommand::AcceptLoss(LeaveMember { id: NodeId(id) })
+}
+
+fn after_all(view: View, command: fn(u64) -> MemberCommand, ids: &[u64]) -> View {
+    let next = |view: View, id: &u64| member_step(&view, command(*id)).unwrap();
+    ids.iter().fold(view, next)
+}
+
+#[test]
+fn no_partition_switches_while_the_target_has_too_few_nodes() {
+    let started = step(&cluster(), &to(None, &["us"])).unwrap();
+    let waiting = switched(after_all(started, leave, &[7, 8]));
+    assert_eq!(layouts(&waiting, 1), [("eu", 3)]);
+    let why = crate::metadata::moves::hold(&waiting).unwrap().to_string();
+    assert!(why.contains("region `us` has 1"), "{why}");
+    assert!(end(&step(&waiting, &cancel()).unwrap()).is_ok());
+}
+
+#[test]
+fn cancelled_move_returns_to_a_region_that_was_short_of_nodes() {
+    let short = switched(after_all(cluster(), leave, &[3, 4, 5]));
+    let midway = after_epochs(step(&short, &to(None, &["us"])).unwrap(), 3);
+    assert_eq!(layouts(&midway, 1), [("eu", 2), ("us", 3)]);
+    let ended = end(&switched(step(&midway, &cancel()).unwrap())).unwrap();
+    assert_eq!(layouts(&ended, 1), [("eu", 2)]);
+}
+
+#[test]
+fn move_cannot_be_cancelled_into_a_region_without_nodes() {
+    let draining = switched(step(&cluster(), &to(None, &["us"])).unwrap());
+    let emptied = after_all(draining, leave, &[1, 2, 3, 4, 5]);
+    assert!(refusal(&emptied, &cancel()).contains("no active node"));
+}
+
+#[test]
+fn partitions_return_from_a_lost_target_once_its_loss_is_accepted() {
+    let midway = after_epochs(step(&cluster(), &to(None, &["us"])).unwrap(), 3);
+    let last = after_all(midway, accept_loss, &[6, 7]);
+    let refused = member_step(&last, accept_loss(8)).unwrap_err().to_string();
+    assert!(refused.contains("cancel the bucket's move"), "{refused}");
+    let cancelled = step(&last, &cancel()).unwrap();
+    let refused = member_step(&cancelled, leave(8)).unwrap_err().to_string();
+    assert!(refused.contains("--accept-loss"), "{refused}");
+    let ended = end(&switched(after_all(cancelled, accept_loss, &[8]))).unwrap();
+    assert_eq!(layouts(&ended, 1), [("eu", 3)]);
+    assert_eq!(layouts(&ended, 2), [("eu", 3)]);
+}
+
+#[test]
+fn layout_move_frees_its_slot_if_a_recovering_source_waits_for_a_dead_one() {
+    let midway = after_epochs(step(&cluster(), &to(None, &["us"])).unwrap(), 1);
+    let is_affected = |view: &View, partition: u32| {
+        let list: Vec<_> = view.table.regions[0].list(partition).collect();
+        view.switching(partition).is_some() && list.contains(&0) && list.contains(&1)
+    };
+    let missing = Missing {
+        lost: &[NodeId(1)],
+        silent: &[NodeId(1), NodeId(2)],
+        absent: &[NodeId(1)],
+        filling: &[],
+    };
+    let view = reconciled(&midway, false, missing).unwrap();
+    assert!((0..PARTITIONS).any(|partition| is_affected(&midway, partition)));
+    assert!(!(0..PARTITIONS).any(|partition| is_affected(&view, partition)));
+    assert_eq!(view.table.joint.len(), midway.table.joint.len());
 }

@@ -7,6 +7,7 @@ use annulet_protocol::placement::Joint;
 use annulet_protocol::rebalance::Copied;
 use annulet_protocol::view::{Member, MemberState, View};
 use annulet_replica::rebalance::stream::{Fault as Copy, Streamer};
+use annulet_replica::repair::marks::RangeMarks;
 use annulet_replica::rules::Fault as Replica;
 use annulet_ring::cluster::Plan;
 use annulet_simulator::sim::detection::{LOST, assert_detected};
@@ -94,7 +95,7 @@ fn finishes_without_the_only_replica(fault: Option<Copy>) -> bool {
         let written = vec![Answer::Written(Written::default()); tasks.len()];
         copier.handle_done(&app_call, &tasks, &written);
     }
-    !copier.done(&view, own).is_empty()
+    !copier.done(&view, RangeMarks::NONE, own).is_empty()
 }
 
 #[test]

@@ -154,6 +154,7 @@ fn add_answers(seeds: &mut Seeds) {
         partitions: 8,
         hands_over,
         fills_up: false,
+        recovers: false,
         cleanup: Default::default(),
     };
     for (name, answer) in [

@@ -115,3 +115,22 @@ fn the_scans_and_pulls_of_a_recovery_have_the_priority_of_a_rebuild() {
         assert_eq!(urgent.count(), questions, "a list and a fetch");
     }
 }
+
+#[test]
+fn only_a_cache_recovers_without_a_silent_replica_that_is_being_decommissioned() {
+    for (evicts, state, recovers) in [
+        (true, MemberState::Leaving, true),
+        (true, MemberState::Active, false),
+        (false, MemberState::Leaving, false),
+    ] {
+        let mut cluster = Cluster::new();
+        let limit = annulet_protocol::size_limit::SizeLimit::new(1 << 20, evicts);
+        cluster.view.tip.features.set_size_limit(ASYNC, Some(limit));
+        cluster.view.members[2].state = state;
+        cluster.node(3).is_up = false;
+        cluster.restart(1, Some(Loss::Async));
+        cluster.run(10);
+        let is_over = cluster.nodes[&1].marks.loss().is_none();
+        assert_eq!(is_over, recovers, "{evicts} {state:?}");
+    }
+}

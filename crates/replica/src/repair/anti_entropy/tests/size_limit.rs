@@ -6,9 +6,11 @@ use crate::size_limit::eviction::{Evictions, Evictor};
 use crate::size_limit::expiry::{ExpirySearch, KEPT_MS};
 use crate::size_limit::recency::{self, Recency};
 use crate::size_limit::{Share, Usage};
+use annulet_protocol::bucket_move::{BucketLayout, BucketMove};
 use annulet_protocol::message::{Hint, Refusal, Touch};
 use annulet_protocol::record::Expiry;
 use annulet_protocol::size_limit::SizeLimit;
+use annulet_protocol::view::MemberState;
 
 const MAX_BYTES: u64 = 50_000;
 /// With its key, a value of this length counts 100 bytes.
@@ -421,4 +423,34 @@ fn purging_is_not_throttled_while_headers_outnumber_values() {
     assert!(!is_throttled(&cluster));
     cluster.view.tip.features.set_size_limit(LWW, None);
     assert!(is_throttled(&cluster));
+}
+
+#[test]
+fn a_node_with_few_partitions_of_a_moving_bucket_keeps_its_whole_share() {
+    const PARTITIONS: u32 = 1_024;
+    let limit_bytes = |view: &View| {
+        let node = Node::new(1);
+        let local = node.local(view, 0);
+        let share = Share::all(&local, |_| true).remove(&LWW).unwrap();
+        share.usage(&local, MAX_BYTES).limit_bytes
+    };
+    let stable = crate::testing::many(4, vec![Bucket::new(LWW, "lww")]);
+    assert_eq!(limit_bytes(&stable), MAX_BYTES * 3 / 4);
+
+    // All partitions but the first eight have left the nodes' region.
+    let mut moving = stable.clone();
+    let target = BucketLayout {
+        number: LWW,
+        replicas: 3,
+        regions: vec!["us".into()],
+    };
+    let mut bucket_move = BucketMove::new(target, moving.epoch, PARTITIONS);
+    (8..PARTITIONS).for_each(|partition| bucket_move.switch(partition));
+    *moving.tip.features.bucket_move_mut() = Some(Box::new(bucket_move));
+    assert_eq!(limit_bytes(&moving), MAX_BYTES * 3 / 4);
+
+    let mut leaving = stable;
+    leaving.members[0].state = MemberState::Leaving;
+    (8..PARTITIONS).for_each(|partition| leaving.table.regions[0].set(partition, &[1, 2, 3]));
+    assert_eq!(limit_bytes(&leaving), MAX_BYTES * 3 / 4);
 }
