@@ -102,7 +102,9 @@ impl<V: PartialEq> Acceptor<V> {
         if ballot < self.promised {
             return Err(Rejection::Promised(self.promised));
         }
-        self.promised = accept.next.unwrap_or(ballot).max(ballot);
+        let promised = accept.next.unwrap_or(ballot).max(ballot);
+        debug_assert!(promised >= self.promised, "a promise never falls");
+        self.promised = promised;
         self.accepted = Some(accept);
         Ok(())
     }

@@ -36,6 +36,17 @@ macro_rules! fault {
     }};
 }
 
+/// Asserts a rule in builds with assertions, unless a test has injected a bug, which has to reach
+/// its oracle. The rule must hold whatever the network or the disk supplies.
+macro_rules! invariant {
+    ($holder:expr, $rule:expr, $message:literal) => {{
+        #[cfg(feature = "faults")]
+        debug_assert!($holder.fault.is_some() || $rule, $message);
+        #[cfg(not(feature = "faults"))]
+        debug_assert!($rule, $message);
+    }};
+}
+
 pub mod acceptor;
 #[cfg(feature = "faults")]
 mod faults;

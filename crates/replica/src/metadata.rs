@@ -244,6 +244,11 @@ impl MetadataLog {
         if let Err(rejection) = self.votes.prepare(*ballot) {
             return Step::answer(rejected(rejection));
         }
+        invariant!(
+            self,
+            self.may_vote(),
+            "only a recovered voter without a fence promises"
+        );
         let accepted = self.votes.accepted();
         let answer = MetadataAnswer::Promised(Promised {
             ballot: accepted.map_or_else(Default::default, |accepted| accepted.ballot),
@@ -256,6 +261,11 @@ impl MetadataLog {
     }
 
     fn accept(&mut self, Accept { ballot, record, .. }: &Accept) -> Step {
+        invariant!(
+            self,
+            self.may_vote(),
+            "only a recovered voter without a fence accepts"
+        );
         // An invalid record must never be decided, because no node could apply it.
         let sound = EpochRecord::decode(record)
             .map_err(|error| error.to_string())
@@ -284,6 +294,10 @@ impl MetadataLog {
             batch: self.votes_batch(),
             ..Step::answer(MetadataAnswer::Accepted(Granted {}))
         }
+    }
+
+    fn may_vote(&self) -> bool {
+        !self.is_sealed() && !self.is_recovering && self.end().tip.keepers.contains(&self.node)
     }
 
     fn votes_batch(&self) -> Batch {
@@ -410,6 +424,10 @@ impl MetadataLog {
         let noted = RangeOwnership::load(store)?;
         let corrupt = ownership::corrupt(store)?;
         for (_, view) in std::mem::take(&mut self.held) {
+            debug_assert!(
+                view.epoch == self.view.epoch + 1,
+                "epochs take effect in order"
+            );
             let key = layout::settled_key();
             let value = layout::encode_number(view.epoch);
             step.batch.push(Change::Put(Family::Notes, key, value));

@@ -372,6 +372,19 @@ impl Replica {
                     let before = found.clone();
                     let changes = draft.changes();
                     let answer = self.decide_own(store, context, &admitted, found, &mut draft)?;
+                    if let Some(place) = admitted.place.filter(|_| draft.changes() > changes) {
+                        invariant!(
+                            self,
+                            !place.range_state.awaits_marks,
+                            "a future replica stores nothing before it has its marks"
+                        );
+                        invariant!(
+                            self,
+                            !self.is_durable(place)
+                                || draft.needs_sync && draft.touched.last() == Some(&place.hash),
+                            "a change of a durable key is synced before any reply shows it"
+                        );
+                    }
                     draft.record_replaced(&admitted.storage_key, before, changes);
                     if matches!(answer, Answer::Written(_)) {
                         self.forward(context, &admitted, &mut draft);

@@ -131,10 +131,23 @@ pub fn apply(view: &View, record: &EpochRecord) -> Result<View, ApplyError> {
     } else {
         change(&mut next, record, view).and_then(|()| check(&next, record))
     };
-    match changed {
-        Ok(()) => Ok(next),
-        Err(why) => Err(ApplyError::Unsound { number, why }),
-    }
+    changed.map_err(|why| ApplyError::Unsound { number, why })?;
+    debug_assert!(
+        next.feature_level() >= view.feature_level(),
+        "the feature level never falls"
+    );
+    debug_assert!(
+        next.table.partitions >= view.table.partitions,
+        "partitions never merge"
+    );
+    debug_assert!(
+        view.buckets.iter().all(|before| {
+            let after = next.bucket(before.number);
+            after.is_none_or(|one| one.mode == before.mode && one.durability == before.durability)
+        }),
+        "a bucket keeps its mode and durability"
+    );
+    Ok(next)
 }
 
 /// Whether a record names voters and changes nothing else but the generation.

@@ -146,6 +146,13 @@ impl Quorum {
                 return Err(LevelError::TooFewReplicas { level, need, have });
             }
         }
+        debug_assert!(
+            !matches!(
+                level,
+                Level::Quorum | Level::LocalQuorum | Level::EachQuorum
+            ) || shares.iter().all(|one| 2 * one.need > one.replicas.len()),
+            "two quorums of the same replicas overlap"
+        );
         Ok(Self { shares })
     }
 

@@ -192,6 +192,10 @@ impl Writer {
         }
         if let Some(view) = view {
             let current = &self.shared.parts.current;
+            debug_assert!(
+                view.view.ordinal() >= current.load().view.ordinal(),
+                "a node never returns to an earlier epoch"
+            );
             let mut unready = current.load().unready.to_vec();
             unready.extend(gained);
             current.set(view.with_unready(unready));

@@ -396,6 +396,10 @@ impl Streamer {
         let pause_ms = self.pause_ms;
         let job = self.due(unready, now_ms)?;
         let progress = self.jobs.get_mut(&job)?;
+        debug_assert!(
+            !progress.busy && !progress.over,
+            "one page of a stream is in flight"
+        );
         progress.due_ms = now_ms + pause_ms;
         progress.busy = true;
         let window = self.far.get(&job.source);

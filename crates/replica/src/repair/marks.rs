@@ -44,6 +44,18 @@ pub struct Marks {
     pub recovered: bool,
 }
 
+impl Marks {
+    /// Whether these marks can follow `earlier` under the same preference lists: none falls, and
+    /// they stay in order.
+    pub(crate) fn can_follow(&self, earlier: &Self) -> bool {
+        let is_ordered = |marks: &Self| marks.closed >= marks.merged && marks.merged >= marks.floor;
+        self.closed >= earlier.closed
+            && self.merged >= earlier.merged
+            && self.floor >= earlier.floor
+            && (is_ordered(self) || !is_ordered(earlier))
+    }
+}
+
 /// The acknowledged state that a node may have lost in a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Loss {

@@ -70,6 +70,7 @@ impl Replica {
             };
             marks.closed = own.closed.max(closed.min(closing.limit));
         }
+        invariant!(self, marks.can_follow(&own), "marks rise, in order");
         marks
     }
 }

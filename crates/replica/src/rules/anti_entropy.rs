@@ -286,6 +286,7 @@ impl Replica {
         draft: &mut Draft,
     ) -> Result<Answer, StoreError> {
         let key = &admitted.storage_key;
+        debug_assert!(place.range_state.complete, "only a current replica pulls");
         let floor = place.range_state.floor();
         let changed = match StreamedEntry::read(place.bucket.mode, entry) {
             Err(why) => return Ok(Answer::Refused(Refusal::new(RefusalKind::BadChecksum, why))),
@@ -381,6 +382,7 @@ fn merge_siblings(
         record: merged,
         ..held.clone()
     };
+    debug_assert!(after.knows_all_of(&held), "a merge forgets no dot");
     draft.put_siblings(key, after, &held, place.range_state);
     Ok(true)
 }
@@ -411,6 +413,10 @@ fn merge_register(
         value = separate.transpose().map_err(StoreError::Corrupt)?;
     }
     acceptor.promise_too(theirs.promised());
+    debug_assert!(
+        acceptor.promised() >= current.promised(),
+        "a promise never falls"
+    );
     if acceptor == current {
         return Ok(false);
     }

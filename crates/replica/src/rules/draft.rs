@@ -58,6 +58,14 @@ pub(crate) struct Held {
     pub(crate) marks: Marks,
 }
 
+impl Held {
+    /// Whether its vector and base cover those of an earlier state.
+    pub(super) fn knows_all_of(&self, earlier: &Self) -> bool {
+        self.record.base() >= earlier.record.base()
+            && earlier.record.vector().all(|dot| self.record.knows(&dot))
+    }
+}
+
 impl Draft {
     pub(super) fn new(count: usize) -> Self {
         Self {

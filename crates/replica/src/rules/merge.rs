@@ -149,6 +149,12 @@ impl Replica {
             // Other mutations are handled earlier or elsewhere.
             _ => false,
         };
+        invariant!(
+            self,
+            held.zip(draft.record(key))
+                .is_none_or(|(held, now)| now.head.freshness(held).is_ge()),
+            "a record is never replaced by an older one"
+        );
         draft.touched.extend(hash);
         draft.needs_sync |= changed && durable;
         let newer = current.map(|stored| stored.head.version);

@@ -260,6 +260,11 @@ impl Replica {
         if !fault!(self, PromisesLeft) {
             acceptor.promise_too(promised);
         }
+        invariant!(
+            self,
+            acceptor.promised() >= current.promised().max(promised),
+            "a streamed acceptor keeps the promises of both sides"
+        );
         if acceptor == current {
             return Ok(false);
         }
@@ -329,6 +334,7 @@ fn copy_siblings(
         record: held.record.merge(record),
         ..held.clone()
     };
+    debug_assert!(after.knows_all_of(&held), "a merge forgets no dot");
     if after.record == held.record {
         return Ok(false);
     }

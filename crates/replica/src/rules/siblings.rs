@@ -207,6 +207,7 @@ impl Replica {
             // Other mutations are not routed here.
             _ => return Answer::Written(Written::default()),
         };
+        invariant!(self, after.knows_all_of(&held), "a write forgets no dot");
         // A higher base alone tells a replica nothing about a key that it does not have.
         let changed = after.record != held.record && !(is_purged && after.record.is_nothing());
         if changed {

@@ -197,6 +197,21 @@ impl Replica {
         if !fault!(self, AckBeforeSync) && !forgets {
             draft.touched.extend(admitted.place.map(|place| place.hash));
         }
+        invariant!(
+            self,
+            acceptor.promised() >= before.promised(),
+            "a promise never falls"
+        );
+        invariant!(
+            self,
+            acceptor == before || !is_late(acceptor.promised()),
+            "no ballot at or below the closed mark changes an acceptor"
+        );
+        invariant!(
+            self,
+            acceptor == before || !matches!(answer, Answer::Refused(_) | Answer::Preempted(_)),
+            "a rejection changes no acceptor"
+        );
         if acceptor != before {
             draft.needs_sync |= !fault!(self, AckBeforeSync) && !forgets;
             let value = match admitted.mutation {

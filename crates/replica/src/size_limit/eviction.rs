@@ -424,6 +424,10 @@ impl Evictions {
             EVICTED_AT_MS,
             stamp,
         ));
+        debug_assert!(
+            context.view.evicts(number),
+            "only an evicting bucket evicts"
+        );
         let value = Bytes::new();
         let write = Operation::Write(Write {
             bucket: number,

@@ -50,6 +50,10 @@ impl DurabilityBarrier {
 
     /// Records that all batches up to `point` are durable.
     pub fn synced(&mut self, point: SyncPoint) {
+        debug_assert!(
+            point.0 <= self.begun,
+            "a batch is registered before its sync"
+        );
         self.synced = self.synced.max(point.0);
         let synced = self.synced;
         self.pending.retain(|_, batch| *batch > synced);

@@ -95,6 +95,11 @@ impl Policy<'_> {
             } else {
                 self.proved(local, compared, safe_ms, findings)
             };
+            invariant!(
+                local.replica,
+                marks.can_follow(&own),
+                "marks rise, in order"
+            );
             findings.start_early |= compared.postponed || marks != own;
             changes.extend((marks != own).then_some(MarkChange {
                 range: compared.range,
