@@ -8,7 +8,8 @@
 //! This also finds bugs that need one fault to be frequent and another to be absent.
 //!
 //! # Layout
-//! - `scenario`: the parameters that a seed draws; `before`: the initial history of some keys
+//! - `features`: the features that a seed combines; `scenario`: the parameters that it draws;
+//!   `before`: the initial history of some keys
 //! - `world`: virtual time and events; `queue`: their order
 //! - `network`: message loss, delay and duplication; `encoding`: encoding by two versions
 //! - `server`: a replica and its queue; `disk`: syncs and the replies that wait for them;
@@ -53,6 +54,8 @@
 //! | `full` | no node with a full disk accepts a new value |
 //! | `deadline` | every operation finishes by its deadline, exactly once, and sends nothing after |
 //! | `quorum` | an operation succeeds only with enough distinct replicas, all under one view |
+//! | `layouts` | an operation on a switching partition has a quorum of both layouts |
+//! | `copies` | a partition that switches keeps its copies, or gets as many as the move asked for |
 //! | `newcomer` | a read of a joint partition never relies only on pending replicas |
 //! | `level` | a level is refused immediately if and only if no quorum can meet it |
 //! | `one-stamp` | every message of a write carries the same record |
@@ -97,6 +100,7 @@ pub mod detection;
 pub mod directed;
 mod disk;
 mod encoding;
+mod features;
 mod finale;
 mod following;
 mod histories;
@@ -155,7 +159,8 @@ pub struct Options {
     pub two_versions: bool,
     /// Last-write-wins gets and writes outside sessions run in batches.
     pub batches: bool,
-    /// Anti-entropy, crash recovery and purging run. The seed then decides `elastic` and `batches`.
+    /// Anti-entropy, crash recovery and purging run, at the newest feature level. The seed then
+    /// decides `elastic` and `batches`.
     pub repair: bool,
     /// Buckets evict or have quotas. It requires `repair`.
     pub size_limits: bool,
@@ -164,6 +169,25 @@ pub struct Options {
     /// Buckets move between layouts, and are erased. It requires `repair`, and implies `elastic`.
     /// The seed decides `regions`.
     pub bucket_moves: bool,
+    /// The seed adds any of the features above, cancelled decommissions, and a feature level that
+    /// rises during the run. It implies `repair`.
+    pub mixes_features: bool,
+}
+
+impl Options {
+    /// The default, as a constant.
+    pub const PLAIN: Self = Self {
+        traced: false,
+        fault: Fault::None,
+        elastic: false,
+        two_versions: false,
+        batches: false,
+        repair: false,
+        size_limits: false,
+        regions: false,
+        bucket_moves: false,
+        mixes_features: false,
+    };
 }
 
 /// A rule broken on purpose.

@@ -93,7 +93,8 @@ impl World {
                 let acceptor = stored(&at.store, &place).ok().flatten();
                 acceptor.is_some_and(|acceptor| acceptor.promised() >= by_majority)
                     || at.marks.at(bucket, hash).closed.0 >= by_majority.number
-                    || self.operator.torn == Some(self.server_of(**node))
+                    // It recovers from the other replicas, if there are any.
+|| self.operator.torn == Some(self.server_of(**node)) && next.len() > 1
             };
             let keep = next.iter().filter(keeps).count();
             let forgot = next.len() - keep;

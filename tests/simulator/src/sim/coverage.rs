@@ -488,6 +488,8 @@ const REQUIRED_OF_REPAIR: &[(&str, &[&str])] = &[
         ],
     ),
     ("call", &["siblings_touch", "siblings_touch_closed"]),
+    ("features", &["level_rising"]),
+    ("members", &["decommission_cancelled"]),
 ];
 
 impl Coverage {
@@ -610,7 +612,10 @@ impl Coverage {
             "local_move",
             "three",
         ];
-        self.missing_of(pairs(&[("regions", REGIONS)]))
+        self.missing_of(pairs(&[
+            ("regions", REGIONS),
+            ("limits", &["evicted_in_a_homed_bucket"]),
+        ]))
     }
 
     /// The events that the runs with bucket moves must reach, and did not.
@@ -626,8 +631,13 @@ impl Coverage {
             "erased",
             "lists_lengthened",
             "members_changed",
+            "to_one_replica",
+            "held",
         ];
-        self.missing_of(pairs(&[("bucket_moves", MOVES)]))
+        self.missing_of(pairs(&[
+            ("bucket_moves", MOVES),
+            ("limits", &["evicted_in_a_moving_bucket"]),
+        ]))
     }
 
     fn missing_of(

@@ -71,6 +71,20 @@ pub fn assert_detected_with_repair(hint: u64, fault: Fault, oracles: &[&str]) {
     search(options, hint, SEEDS, oracles);
 }
 
+/// The same as [`assert_detected`] in runs with bucket moves.
+///
+/// # Panics
+/// If none does.
+pub fn assert_detected_with_moves(hint: u64, fault: Fault, oracles: &[&str]) {
+    let options = Options {
+        fault,
+        repair: true,
+        bucket_moves: true,
+        ..Options::default()
+    };
+    search(options, hint, SEEDS, oracles);
+}
+
 /// Searches `seeds` seeds, starting at `hint` and wrapping around.
 fn search(options: Options, hint: u64, seeds: u64, oracles: &[&str]) {
     let fault = options.fault;

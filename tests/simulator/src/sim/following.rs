@@ -143,6 +143,7 @@ impl World {
                 MemberChange::Set(set) => match (view.member(set.id).map(|m| m.state), set.state) {
                     (Some(MemberState::Joining), MemberState::Active) => "activated",
                     (Some(MemberState::Active), MemberState::Leaving) => "decommissioned",
+                    (Some(MemberState::Leaving), MemberState::Active) => "decommission_cancelled",
                     (_, MemberState::Lost) => "marked_lost",
                     _ => "set",
                 },
@@ -296,6 +297,7 @@ impl World {
             return true;
         }
         self.unblock_recoveries();
+        self.cancel_held_move();
         let looks = &mut self.operator.members.looks;
         *looks += 1;
         if *looks > RECHECKS_MAX {

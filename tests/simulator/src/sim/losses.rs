@@ -2,12 +2,14 @@
 //!
 //! A torn tail is either an unsynced record, which any number of nodes may drop at once, or the
 //! last synced record. The protocol tolerates the loss of one copy, so no second node loses a
-//! synced record or a disk until the first has recovered.
+//! synced record or a disk until the first has recovered. Nor does a node that is the only
+//! replica of a key in its region.
 
 use super::members::Command;
 use super::operator::Trouble;
 use super::server::{Server, State};
 use super::world::World;
+use annulet_protocol::features;
 use annulet_protocol::view::MemberState;
 use annulet_replica::metadata::resync;
 use annulet_replica::repair::marks::Loss;
@@ -51,7 +53,9 @@ impl World {
         let scenario = &self.scenario;
         let is_stable = !scenario.elastic && !risks.iter().any(|t| scenario.troubles.contains(t));
         let mut others = self.servers.iter().enumerate();
+        let lowest = self.servers.iter().map(|at| at.view.feature_level()).min();
         scenario.repair.is_some()
+            && lowest >= Some(features::PURGE)
             && is_stable
             && others.all(|(other, at)| other == server || !at.is_recovering())
     }
@@ -64,7 +68,7 @@ impl World {
         };
         let is_torn = self.operator.rng.random_bool(repair.tears) && self.can_recover_metadata();
         let is_tolerated = self.may_lose_a_disk() || self.operator.torn == Some(server);
-        let is_tolerated = is_tolerated && !self.has_lost_a_disk();
+        let is_tolerated = is_tolerated && !self.has_lost_a_disk() && !self.is_sole_replica(server);
         let at = &mut self.servers[server];
         at.suspects = at.suspects.max(Loss::after(is_torn, true, &at.view));
         if !is_torn {
@@ -93,10 +97,10 @@ impl World {
         }
     }
 
-    /// A node with a torn log waits even for a replica whose disk is lost, and so does the move
+    /// A recovering node waits even for a replica whose disk is lost, and so does the move
     /// that replaces that replica. The operator then accepts the loss.
     pub(crate) fn unblock_recoveries(&mut self) {
-        let is_blocked = |at: &Server| at.is_recovering() && at.marks.loss() == Some(Loss::Synced);
+        let is_blocked = |at: &Server| at.is_recovering() && at.marks.loss().is_some();
         let members = &mut self.operator.members;
         let lost = members.lost.and_then(|id| self.operator.view.member(id));
         let lost = lost.filter(|member| member.state != MemberState::Lost);

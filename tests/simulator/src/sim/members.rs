@@ -20,7 +20,7 @@ use annulet_replica::storage::Store;
 use annulet_ring::metadata::{self, Rejection};
 use annulet_ring::rebalance::controller::Controller;
 use rand::Rng;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, IteratorRandom};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
@@ -64,6 +64,7 @@ pub(crate) enum Command {
         replaces: Option<NodeId>,
     },
     Leave(NodeId),
+    CancelLeave(NodeId),
     /// Accepts the loss of the data that only this member held.
     AcceptLoss(NodeId),
     Set(NodeId, u32),
@@ -100,8 +101,7 @@ impl World {
             wishes.iter().any(leave)
         };
         let stays = |member: &&Member| {
-            let at = &self.servers[self.server_of(member.id)];
-            let there = at.state != State::Perished && !at.known.is_old;
+            let there = !self.has_lost_its_disk(member.id);
             member.state == MemberState::Active && there && !leaves(member.id)
         };
         view.members.iter().filter(stays).map(|m| m.id).collect()
@@ -168,6 +168,23 @@ impl World {
         let one = spare.choose(&mut self.operator.rng);
         let wishes = &mut self.operator.members.wishes;
         wishes.extend(one.map(|id| Command::Leave(*id)));
+    }
+
+    /// Cancels a decommission that is in progress.
+    pub(crate) fn cancel_departure(&mut self) {
+        let members = self.operator.view.members.iter();
+        let leaving = members.filter(|member| member.state == MemberState::Leaving);
+        let one = leaving
+            .choose(&mut self.operator.rng)
+            .map(|member| member.id);
+        let wishes = &mut self.operator.members.wishes;
+        wishes.extend(one.map(Command::CancelLeave));
+    }
+
+    /// Whether a node is gone for ever, or has returned with an old disk.
+    pub(crate) fn has_lost_its_disk(&self, id: NodeId) -> bool {
+        let at = &self.servers[self.server_of(id)];
+        at.state == State::Perished || at.known.is_old
     }
 
     /// Changes a member's capacity.
@@ -356,6 +373,11 @@ impl World {
             Command::Leave(id) => {
                 let leave = MemberCommand::Leave(LeaveMember { id });
                 metadata::propose_member(view, change, &leave, &absent)
+            }
+            Command::CancelLeave(id) if self.has_lost_its_disk(id) => return None,
+            Command::CancelLeave(id) => {
+                let cancel = MemberCommand::CancelLeave(LeaveMember { id });
+                metadata::propose_member(view, change, &cancel, &absent)
             }
             Command::AcceptLoss(id) => {
                 let lost = MemberCommand::AcceptLoss(LeaveMember { id });

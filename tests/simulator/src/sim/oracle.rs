@@ -63,7 +63,7 @@ pub(crate) struct Oracle {
     pub(crate) causal: Causal,
     /// Outcomes of touches.
     pub(crate) touches: Touches,
-    /// The numbers of replicas are [assumed](super::bucket_moves), so answers cannot be counted.
+    /// The numbers of replicas are [assumed](super::bucket_moves), so answers are counted there.
     pub(crate) assumes_replicas: bool,
     violation: Option<(&'static str, String)>,
 }
@@ -286,6 +286,24 @@ impl Oracle {
             let why =
                 format!("hinted write {op} of {key:?} was not delivered: replicas hold {head:?}");
             self.fail("handed-over", why);
+        }
+    }
+
+    /// Checks that the node that becomes a key's only replica has what a majority acknowledged.
+    pub(crate) fn check_sole_copy(&mut self, id: KeyId, head: Option<Head>, at_ms: u64) {
+        let Some(key) = self.keys.get(&id) else {
+            return;
+        };
+        let facts = key.facts.iter();
+        let facts = facts.filter(|(needs, _)| needs.is_majority(key.replica_count));
+        if let Some(fact) = facts.map(|(_, fact)| *fact).max_by_key(|fact| fact.fresh)
+            && head.as_ref().map(freshness) < Some(fact.fresh)
+            && !self.may_be_purged(id, fact.fresh, at_ms)
+        {
+            self.fail(
+                "lost",
+                format!("the only replica of {id:?} has {head:?}, not {fact:?}"),
+            );
         }
     }
 

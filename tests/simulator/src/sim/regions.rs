@@ -7,7 +7,6 @@ use super::scenario::Scenario;
 use super::server::{Server, State};
 use super::world::{Event, World};
 use annulet_protocol::bucket::Bucket;
-use annulet_protocol::features;
 use annulet_protocol::level::Level;
 use annulet_protocol::message::Answer;
 use annulet_protocol::view::View;
@@ -47,7 +46,6 @@ impl Scenario {
 
 /// Gives about half of the buckets one or two home regions.
 pub(crate) fn set_homes(view: &mut View, rng: &mut ChaCha8Rng) {
-    view.tip.features.set_level(features::REGIONS);
     for bucket in &view.buckets {
         let count = *[0, 0, 1, 2].choose(rng).expect("not empty");
         let tables = view.table.regions.choose_multiple(rng, count);

@@ -11,7 +11,7 @@ use rand::Rng;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 
-/// The settings of such a run. The cluster is at the feature level that purges.
+/// The settings of such a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Repair {
     pub(crate) timing: Timing,
@@ -161,8 +161,8 @@ impl Scenario {
         }
     }
 
-    /// A torn log loses one copy, so there must be another, and nothing else may lose that.
-    fn tear_logs(&mut self, rng: &mut ChaCha8Rng) {
+    /// A torn log loses one copy, so buckets start with another, and nothing else may lose that.
+    pub(super) fn tear_logs(&mut self, rng: &mut ChaCha8Rng) {
         self.replicas_min = self.replicas_min.max(2);
         let losses = [Trouble::Corruption, Trouble::Perish];
         self.troubles.retain(|trouble| !losses.contains(trouble));

@@ -27,7 +27,7 @@ impl World {
                 self.oracle.forget(op);
             }
             Ok(done) => {
-                self.oracle.counted(op, self.answered(client, op));
+                self.check_answers(client, op);
                 self.follow(&app_call);
                 let name = match &done.head {
                     None => "absent",
@@ -61,7 +61,7 @@ impl World {
         };
         match result {
             Ok(done) => {
-                self.oracle.counted(op, self.answered(client, op));
+                self.check_answers(client, op);
                 self.follow(&app_call);
                 let superseded = done.superseded.is_some();
                 let name = if superseded { "superseded" } else { "written" };
@@ -110,7 +110,7 @@ impl World {
                 superseded,
                 ..
             }) => {
-                self.oracle.counted(op, self.answered(client, op));
+                self.check_answers(client, op);
                 self.follow(&app_call);
                 let name = match superseded {
                     Some(_) => "touch_superseded",

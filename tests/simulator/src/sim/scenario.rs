@@ -36,6 +36,10 @@ pub(crate) struct Scenario {
     pub(crate) only_level: Option<Level>,
     /// Whether buckets move between layouts.
     pub(crate) moves_buckets: bool,
+    /// Whether they only move between three replicas and one.
+    pub(crate) shrinks_buckets: bool,
+    /// How far below the newest feature level a run with anti-entropy starts.
+    pub(crate) levels_behind: u32,
     /// How often an operation resolves the unknown outcome of a write, if there is one.
     pub(crate) resolves: f64,
     /// How often a replica that accepts a value forwards it to another replica.
@@ -221,9 +225,6 @@ impl Scenario {
             keys: rng.random_range(1..=4),
             scans: 0.08,
             strong: *[0.1, 0.2, 0.8].choose(rng).expect("not empty"),
-            only_buckets: &[],
-            only_level: None,
-            moves_buckets: false,
             resolves: *[0.02, 0.5].choose(rng).expect("not empty"),
             repairs: *[0.0, 0.3, 0.9].choose(rng).expect("not empty"),
             strong_ends: rng.random_bool(0.4),
@@ -242,12 +243,6 @@ impl Scenario {
             start_early: *[0.0, 0.3, 1.0].choose(rng).expect("not empty"),
             troubles: troubles.filter(|_| rng.random_bool(likely)).collect(),
             trouble_gap_us: *[40_000, 150_000, 500_000].choose(rng).expect("not empty"),
-            decides_views: false,
-            elastic: false,
-            grows: false,
-            loses_disks: false,
-            returns_disks: false,
-            proposer_dies: 0.0,
             crash_after_ack,
             from_the_future,
             expired_kept_ms: 0,
@@ -255,10 +250,8 @@ impl Scenario {
             plain_level: *[0.2, 0.6, 1.0].choose(rng).expect("not empty"),
             follow: rate_of(rng, 0.7),
             sessions: rng.random_bool(0.5),
-            scans_in_sessions: false,
-            past: Past::default(),
             replicas_min: 1,
-            repair: None,
+            ..Self::default()
         };
         drawn.special(rng)
     }

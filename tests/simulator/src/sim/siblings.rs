@@ -117,7 +117,7 @@ impl World {
                 return self.oracle.causal.forget(op);
             }
         };
-        self.oracle.counted(op, self.answered(client, op));
+        self.check_answers(client, op);
         self.follow(&app_call);
         if exists {
             // `exists` judges values as a get does, but returns none.
@@ -172,7 +172,7 @@ impl World {
             Ok(done) => done,
             Err(error) => return self.siblings_failed(op, &error, &app_call),
         };
-        self.oracle.counted(op, self.answered(client, op));
+        self.check_answers(client, op);
         self.follow(&app_call);
         self.coverage.hit("outcome", "dot_assigned");
         self.oracle.causal.written(op);
@@ -212,7 +212,7 @@ impl World {
                 self.oracle.causal.forget(op);
             }
             Ok(context) => {
-                self.oracle.counted(op, self.answered(client, op));
+                self.check_answers(client, op);
                 self.follow(&app_call);
                 self.coverage.hit("outcome", "siblings_deleted");
                 self.oracle.causal.written(op);

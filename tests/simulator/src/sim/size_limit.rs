@@ -5,7 +5,6 @@
 
 use super::repair_faults::RepairFault;
 use super::world::{GROUP, LAZY, NARROW, SIBLINGS, STRONG, World};
-use annulet_protocol::features;
 use annulet_protocol::hash::storage_key;
 use annulet_protocol::message::{Operation, Write};
 use annulet_protocol::size_limit::{BYTES_MIN, SizeLimit};
@@ -22,7 +21,6 @@ const WITH_QUOTA: [u32; 3] = [3, SIBLINGS, STRONG[0]];
 /// Gives most buckets a limit.
 pub(crate) fn set_limits(view: &mut View) {
     let features = &mut view.tip.features;
-    features.set_level(features::SIZE_LIMIT);
     for bucket in EVICTING.into_iter().chain(WITH_QUOTA) {
         let limit = SizeLimit::new(BYTES_MIN, EVICTING.contains(&bucket));
         features.set_size_limit(bucket, Some(limit));
@@ -92,6 +90,14 @@ impl World {
         let cases = [
             (true, "evicted"),
             (is_moving, "evicted_during_a_move"),
+            (
+                at.view.move_of(bucket).is_some(),
+                "evicted_in_a_moving_bucket",
+            ),
+            (
+                !at.view.bucket_regions(bucket).is_empty(),
+                "evicted_in_a_homed_bucket",
+            ),
             (head.version.stamp <= floor, "evicted_below_the_floor"),
             (at.is_recovering(), "evicted_after_a_crash"),
         ];

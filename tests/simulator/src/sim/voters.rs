@@ -18,6 +18,9 @@ impl Command {
         match self {
             Self::Join { server, .. } => view.member(member(*server, 1).id).is_some(),
             Self::Leave(id) => view.member(*id).is_none_or(|m| m.state.is_to_go()),
+            Self::CancelLeave(id) => view
+                .member(*id)
+                .is_none_or(|m| m.state != MemberState::Leaving),
             Self::AcceptLoss(id) => view
                 .member(*id)
                 .is_none_or(|m| m.state == MemberState::Lost),
@@ -91,8 +94,13 @@ impl World {
         let before = Arc::clone(&self.operator.view);
         let view = metadata::apply(&before, record).expect("a record that was decided");
         self.log(|| {
-            let EpochRecord { members, lists, .. } = record;
-            format!("epoch {}: {members:?} {lists:?}", view.epoch)
+            let EpochRecord {
+                members,
+                lists,
+                buckets,
+                ..
+            } = record;
+            format!("epoch {}: {members:?} {lists:?} {buckets:?}", view.epoch)
         });
         self.record_members(&before, record);
         self.record_lists(&before, record);
@@ -103,10 +111,16 @@ impl World {
         self.know_view(&view);
         let lost = record.members.iter().filter_map(|change| match change {
             MemberChange::Joined(member) => Some(member.id),
+            MemberChange::Set(set) => {
+                let was = before.member(set.id).map(|member| member.state);
+                (was == Some(MemberState::Leaving) && set.state == MemberState::Active)
+                    .then_some(set.id)
+            }
             _ => None,
         });
         let lost = lost.filter(|id| self.servers[self.server_of(*id)].state == State::Perished);
-        // A node that lost its disk before its join was decided must be decommissioned.
+        // A node that lost its disk before its join, or the cancellation of its decommission, was
+        // decided must be decommissioned.
         let lost: Vec<_> = lost.map(Command::Leave).collect();
         let wishes = &mut self.operator.members.wishes;
         wishes.retain(|command| !command.is_granted(&view));

@@ -44,9 +44,6 @@ use std::sync::Arc;
 const BEGINNING_MS: u64 = 1_700_000_000_000;
 /// A run with more events than this is in a livelock.
 const EVENTS_MAX: u64 = 2_000_000;
-/// The random stream that completes scenarios. Any would work, but with this one nearly all seeds
-/// pinned by the fault tests keep the cluster that detects their fault.
-const COMPLETING: u64 = 53;
 /// Longest value in bytes.
 pub(crate) const VALUE_BYTES_MAX: u32 = 64 << 10;
 
@@ -148,6 +145,7 @@ pub(crate) enum Event {
     },
     ListsClose,
     MembersTurn,
+    RaiseLevel,
     Replace {
         server: usize,
     },
@@ -225,11 +223,12 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(seed: u64, options: Options) -> Self {
-        let (scenario, options) = draw(seed, options);
+        let (scenario, options) = super::features::draw(seed, options);
         let mut world = Self::of(seed, scenario, options);
         world.schedule(1_000, Event::Trouble);
         world.schedule(5_000, Event::Probes);
         world.begin_members();
+        world.begin_upgrade();
         world.begin_before();
         world
     }
@@ -379,6 +378,7 @@ impl World {
             Event::ViewInstalls { server, epoch } => self.view_installs(server, epoch),
             Event::ListsClose => self.close_lists(),
             Event::MembersTurn => self.members_turn(),
+            Event::RaiseLevel => self.raise_level(),
             Event::Replace { server } => self.replace(server),
             Event::Background { server, life } => self.background(server, life),
             Event::PeerAnswers {
@@ -502,42 +502,10 @@ impl World {
 }
 
 /// One of a seed's independent sources of random numbers.
-fn stream(seed: u64, number: u64) -> ChaCha8Rng {
+pub(super) fn stream(seed: u64, number: u64) -> ChaCha8Rng {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     rng.set_stream(number);
     rng
-}
-
-/// The scenario of a seed, and the options that the seed decides.
-fn draw(seed: u64, mut options: Options) -> (Scenario, Options) {
-    let mut of_repair = stream(seed, 4);
-    if options.repair {
-        options.elastic = of_repair.random_bool(0.3);
-        options.batches = of_repair.random_bool(0.2);
-    }
-    if options.bucket_moves {
-        options.elastic = true;
-        options.regions = stream(seed, 6).random_bool(0.6);
-    }
-    let mut of_scenario = stream(seed, 0);
-    let drawn = Scenario::draw(&mut of_scenario);
-    let mut scenario = if options.elastic {
-        drawn.elastic(&mut of_scenario)
-    } else {
-        drawn.completed(&mut stream(seed, COMPLETING))
-    };
-    if options.regions {
-        scenario.add_regions(&mut stream(seed, 5))
-    } else if !options.bucket_moves {
-        scenario.devote(seed)
-    }
-    if options.repair {
-        scenario.add_repair(&mut of_repair);
-    }
-    if options.bucket_moves {
-        scenario.add_bucket_moves();
-    }
-    (scenario, options)
 }
 
 /// The names of a bucket's keys: no run has more.
@@ -633,15 +601,13 @@ fn first_view(scenario: &Scenario, options: Options, rng: &mut ChaCha8Rng) -> Vi
     if scenario.repair.is_none() {
         return view;
     }
-    view.tip.features.set_level(features::PURGE);
+    let level = features::SUPPORTED - scenario.levels_behind;
+    view.tip.features.set_level(level);
     if options.size_limits {
         super::size_limit::set_limits(&mut view);
     }
-    if options.regions {
+    if options.regions && level >= features::REGIONS {
         super::regions::set_homes(&mut view, rng);
-    }
-    if options.bucket_moves {
-        view.tip.features.set_level(features::BUCKET_MOVES);
     }
     annulet_ring::metadata::begin(view)
 }

@@ -1,20 +1,13 @@
 //! Seeded whole-cluster simulations with batched gets and writes.
 
 use annulet_simulator::seeds::Seeds;
-use annulet_simulator::sim::{Coverage, Fault, Options};
+use annulet_simulator::sim::{Coverage, Options};
 
 const SEEDS: Seeds = Seeds {
     test: "batch::batches_keep_every_promise",
     options: Options {
-        traced: false,
-        fault: Fault::None,
-        elastic: false,
-        two_versions: false,
         batches: true,
-        repair: false,
-        size_limits: false,
-        regions: false,
-        bucket_moves: false,
+        ..Options::PLAIN
     },
     count: 400,
     covered: 300,

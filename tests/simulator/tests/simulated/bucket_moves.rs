@@ -1,20 +1,14 @@
 //! Seeded simulations in which buckets move during crashes, cuts, joins and purging.
 
 use annulet_simulator::seeds::Seeds;
-use annulet_simulator::sim::{Coverage, Fault, Options};
+use annulet_simulator::sim::{Coverage, Options};
 
 const SEEDS: Seeds = Seeds {
     test: "bucket_moves::moving_buckets_keep_every_guarantee",
     options: Options {
-        traced: false,
-        fault: Fault::None,
-        elastic: true,
-        two_versions: false,
-        batches: false,
-        repair: true,
-        size_limits: false,
-        regions: false,
         bucket_moves: true,
+        mixes_features: true,
+        ..Options::PLAIN
     },
     count: 600,
     covered: 16,
@@ -24,4 +18,37 @@ const SEEDS: Seeds = Seeds {
 #[test]
 fn moving_buckets_keep_every_guarantee() {
     SEEDS.run();
+}
+
+#[cfg(feature = "faults")]
+mod faults {
+    use annulet_coordinator::client::Fault as Client;
+    use annulet_replica::rebalance::stream::Fault as Stream;
+    use annulet_simulator::sim::Fault;
+    use annulet_simulator::sim::detection::{LOST, assert_detected_with_moves};
+
+    #[test]
+    fn shrinking_to_a_replica_that_has_not_recovered_is_detected() {
+        assert_detected_with_moves(0, Fault::Copy(Stream::UnrecoveredCounted), LOST);
+    }
+
+    #[test]
+    fn reading_only_the_old_layout_is_detected() {
+        assert_detected_with_moves(0, Fault::Client(Client::CurrentListsRead), &["layouts"]);
+    }
+
+    #[test]
+    fn reading_only_the_new_layout_is_detected() {
+        assert_detected_with_moves(0, Fault::Client(Client::NextListsRead), &["layouts"]);
+    }
+
+    #[test]
+    fn writing_only_the_old_layout_is_detected() {
+        assert_detected_with_moves(0, Fault::Client(Client::CurrentListsWritten), &["layouts"]);
+    }
+
+    #[test]
+    fn shrinking_without_streaming_to_the_replica_that_stays_is_detected() {
+        assert_detected_with_moves(0, Fault::Copy(Stream::StayerSkips), LOST);
+    }
 }

@@ -2,21 +2,14 @@
 //! and `SEED=n` replays one and prints its trace.
 
 use annulet_simulator::seeds::Seeds;
-use annulet_simulator::sim::{Coverage, Fault, Options, run};
+use annulet_simulator::sim::{Coverage, Options, run};
 use annulet_simulator::tier::by_tier;
 
 const SEEDS: Seeds = Seeds {
     test: "elastic::members_that_come_and_go_lose_nothing",
     options: Options {
-        traced: false,
-        fault: Fault::None,
         elastic: true,
-        two_versions: false,
-        batches: false,
-        repair: false,
-        size_limits: false,
-        regions: false,
-        bucket_moves: false,
+        ..Options::PLAIN
     },
     count: 1_600,
     covered: 500,

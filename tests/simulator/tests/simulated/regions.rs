@@ -1,21 +1,15 @@
 //! Seeded multi-region simulations, with home regions, forwarding and local moves.
 
 use annulet_simulator::seeds::Seeds;
-use annulet_simulator::sim::{Coverage, Fault, Options, run};
+use annulet_simulator::sim::{Coverage, Options, run};
 use annulet_simulator::{tier, wan};
 
 const SEEDS: Seeds = Seeds {
     test: "regions::several_regions_keep_every_promise",
     options: Options {
-        traced: false,
-        fault: Fault::None,
-        elastic: false,
-        two_versions: false,
-        batches: false,
-        repair: true,
-        size_limits: false,
         regions: true,
-        bucket_moves: false,
+        mixes_features: true,
+        ..Options::PLAIN
     },
     count: 1_000,
     covered: 40,
@@ -36,6 +30,11 @@ fn backlog_drains_once_a_slow_link_has_spare_capacity() {
 
 #[test]
 fn rebuild_does_not_wait_for_a_local_source_marked_as_lost() {
-    let violation = run(108_298_501, SEEDS.options).err();
+    let options = Options {
+        repair: true,
+        regions: true,
+        ..Options::PLAIN
+    };
+    let violation = run(108_298_501, options).err();
     assert_eq!(violation.map(|violation| violation.oracle), None);
 }

@@ -1,4 +1,5 @@
-//! Seeded whole-cluster simulations with anti-entropy, crash recovery and purging.
+//! Seeded whole-cluster simulations with anti-entropy, crash recovery and purging, and with any
+//! other features that the seed draws.
 
 use annulet_simulator::seeds::Seeds;
 use annulet_simulator::sim::directed::{self, purging, recovery};
@@ -7,15 +8,8 @@ use annulet_simulator::sim::{Coverage, Fault, Options, run};
 const SEEDS: Seeds = Seeds {
     test: "repair::replicas_converge_recover_and_purge",
     options: Options {
-        traced: false,
-        fault: Fault::None,
-        elastic: false,
-        two_versions: false,
-        batches: false,
-        repair: true,
-        size_limits: false,
-        regions: false,
-        bucket_moves: false,
+        mixes_features: true,
+        ..Options::PLAIN
     },
     // More than the other whole-cluster suites together, because the product runs this way.
     count: 6_400,
@@ -64,7 +58,11 @@ fn directed_scenarios_violate_no_invariant() {
 
 #[test]
 fn long_tier_a_touch_of_many_siblings_ends_before_replicas_are_compared() {
-    let violation = run(454_616_454, SEEDS.options).err();
+    let options = Options {
+        repair: true,
+        ..Options::PLAIN
+    };
+    let violation = run(454_616_454, options).err();
     assert_eq!(violation.map(|violation| violation.oracle), None);
 }
 

@@ -2,22 +2,12 @@
 //! its trace.
 
 use annulet_simulator::seeds::Seeds;
-use annulet_simulator::sim::{Coverage, Fault, Options, run};
+use annulet_simulator::sim::{Coverage, Options, run};
 use annulet_simulator::tier::by_tier;
 
 const SEEDS: Seeds = Seeds {
     test: "simulator::seeds_keep_every_promise",
-    options: Options {
-        traced: false,
-        fault: Fault::None,
-        elastic: false,
-        two_versions: false,
-        batches: false,
-        repair: false,
-        size_limits: false,
-        regions: false,
-        bucket_moves: false,
-    },
+    options: Options::PLAIN,
     // Below 3,000, the coverage assertions do not check how often events occur.
     count: 3_600,
     covered: 1_000,

@@ -1,20 +1,14 @@
 //! Whole clusters from seeds, with eviction and quotas beside purging, rebalancing and crashes.
 
 use annulet_simulator::seeds::Seeds;
-use annulet_simulator::sim::{Coverage, Fault, Options};
+use annulet_simulator::sim::{Coverage, Options, run};
 
 const SEEDS: Seeds = Seeds {
     test: "size_limit::evicting_seeds_keep_every_promise",
     options: Options {
-        traced: false,
-        fault: Fault::None,
-        elastic: false,
-        two_versions: false,
-        batches: false,
-        repair: true,
         size_limits: true,
-        regions: false,
-        bucket_moves: false,
+        mixes_features: true,
+        ..Options::PLAIN
     },
     count: 1_000,
     covered: 60,
@@ -23,13 +17,26 @@ const SEEDS: Seeds = Seeds {
 
 #[test]
 fn evicting_seeds_keep_every_promise() {
-    SEEDS.run_with_pins(&[92, 645_650_566]);
+    SEEDS.run();
+}
+
+/// No other feature, so that pinned seeds keep their runs.
+const ALONE: Options = Options {
+    repair: true,
+    size_limits: true,
+    ..Options::PLAIN
+};
+
+#[test]
+fn write_may_follow_the_expiry_stamp_of_an_eviction_in_the_same_batch() {
+    let violation = run(645_650_566, ALONE).err();
+    assert_eq!(violation.map(|violation| violation.detail), None);
 }
 
 #[cfg(feature = "faults")]
 mod faults {
     use super::*;
-    use annulet_simulator::sim::{RepairFault, run};
+    use annulet_simulator::sim::{Fault, RepairFault};
 
     const PINNED: u64 = 446;
 
@@ -37,7 +44,7 @@ mod faults {
     fn dropping_the_record_exposes_an_older_version() {
         let options = Options {
             fault: Fault::Repair(RepairFault::EvictedLocally),
-            ..SEEDS.options
+            ..ALONE
         };
         // The search starts at a seed that has detected the fault. An outdated one only costs time.
         let seed = (PINNED..SEEDS.count).chain(0..PINNED).find(|seed| {
