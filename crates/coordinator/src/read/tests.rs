@@ -14,6 +14,7 @@ mod purged;
 mod read_only;
 mod recovery;
 mod tails;
+mod unready;
 
 fn read_by(mut core: Core, level: Level, head_only: bool) -> Rig<ReadOperation> {
     let start = begin(&mut core, Side::Read, level);

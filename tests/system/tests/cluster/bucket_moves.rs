@@ -1,5 +1,8 @@
 //! Moving live buckets, and erasing them from the nodes' files.
 
+mod faults;
+mod load;
+
 use annulet::admin::{BucketMoveSpec, BucketSpec, MovePhase};
 use annulet::{Client, ErrorKind, Level, Mode, WatchEvent};
 use annulet_history::Outcome;
@@ -80,13 +83,22 @@ fn files(path: &Path) -> Vec<PathBuf> {
 
 /// Starts this many nodes in each region, and a client of the first with the admin role.
 async fn start(regions: &[&str], nodes: usize) -> (Cluster, Client) {
+    start_with(in_regions(regions, nodes)).await
+}
+
+fn in_regions(regions: &[&str], nodes: usize) -> Options {
     let mut options = Options::servers(nodes * regions.len());
     for (index, place) in options.places.iter_mut().enumerate() {
         place.region = regions[index / nodes].into();
     }
+    options
+}
+
+async fn start_with(options: Options) -> (Cluster, Client) {
+    let region = options.places[0].region.clone();
     let cluster = Cluster::start_with(options).await;
     let mut profile = cluster.admin_profile();
-    profile.region = Some(regions[0].to_owned()).filter(|name| !name.is_empty());
+    profile.region = Some(region).filter(|name| !name.is_empty());
     let admin = Client::connect(profile).await.unwrap();
     until("the feature level has risen", async || {
         admin.feature_status().await.level >= BUCKET_MOVES
@@ -133,10 +145,15 @@ async fn reach_first_switch(admin: &Client) {
 
 /// Runs `annulet bucket` as an admin. Returns its exit code, and all its output.
 fn run(cluster: &Cluster, args: &str) -> (Option<i32>, String) {
+    run_command(cluster, &format!("bucket {args}"))
+}
+
+/// The same for any command.
+fn run_command(cluster: &Cluster, args: &str) -> (Option<i32>, String) {
     let profile = cluster.directory().join("admin.toml");
     cluster.admin_profile().save(&profile).unwrap();
     let mut command = Command::new(binary());
-    let command = command.arg("bucket").args(args.split(' '));
+    let command = command.args(args.split(' '));
     let output = command.arg("--profile").arg(profile).output().unwrap();
     let text = [output.stdout, output.stderr].concat();
     (output.status.code(), String::from_utf8(text).unwrap())

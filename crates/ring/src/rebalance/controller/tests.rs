@@ -598,3 +598,35 @@ fn the_rest_of_a_long_step_is_dropped_unless_its_last_part_is_the_newest_epoch()
         assert!(matches!(effect, Effect::Ask(..)));
     }
 }
+
+#[test]
+fn recovering_node_counts_as_down_only_while_another_has_long_been_silent() {
+    let view = moving();
+    let mut controller = Controller::default();
+    let mut silent_at = |now_ms, recovers| {
+        let (mut look, mut next) = Look::begin(
+            &mut controller,
+            Arc::clone(&view),
+            ChangeId::default(),
+            now_ms,
+        );
+        while let Effect::Ask(members, question) = next {
+            let said = |id: NodeId| match answer(&view, &question) {
+                MetadataAnswer::Copied(report) if id == NodeId(2) => (
+                    id,
+                    MetadataAnswer::Copied(CopiesOver { recovers, ..report }),
+                ),
+                other => (id, other),
+            };
+            let up = members.into_iter().filter(|id| *id != NodeId(3));
+            next = look.handle_answers(&mut controller, up.map(said).collect(), now_ms);
+        }
+        let Effect::Plan(found) = next else {
+            panic!("{next:?}")
+        };
+        found.silent
+    };
+    assert_eq!(silent_at(0, true), [NodeId(3)]);
+    assert_eq!(silent_at(SILENT_MS, true), [NodeId(2), NodeId(3)]);
+    assert_eq!(silent_at(SILENT_MS + 1, false), [NodeId(3)]);
+}
