@@ -29,6 +29,7 @@
 //! - `scans`, `sessions`, `siblings`, `strong`: the workloads and checks of these features;
 //!   `renewals`: touches of siblings; `size_limit`: eviction and quotas; `regions`: homed
 //!   buckets, forwarding and cuts between regions
+//! - `bucket_moves`: moves between layouts; `shrinking`: moves to one replica beside torn logs
 //! - `detection`: whether a deliberate fault is detected
 //! - `oracle`: the checks of last-write-wins keys; `causal`: of siblings; `histories`: of strong
 //!   keys; `touches`: of TTL renewals; `levels`: which quorums overlap
@@ -130,6 +131,7 @@ mod scans;
 mod scenario;
 mod server;
 mod sessions;
+mod shrinking;
 mod siblings;
 mod size_limit;
 mod strong;

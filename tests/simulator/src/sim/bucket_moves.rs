@@ -10,7 +10,7 @@ use super::members::Command;
 use super::operator::Trouble;
 use super::scenario::Scenario;
 use super::workload::Action;
-use super::world::{GROUP, SIBLINGS, STRONG, World, key_bytes};
+use super::world::{STRONG, World, key_bytes};
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
 use annulet_protocol::bucket_move::{CancelMove, MoveBucket};
 use annulet_protocol::erasure::Cleanup;
@@ -39,36 +39,12 @@ impl Scenario {
     /// moves.
     pub(crate) fn add_bucket_moves(&mut self, rng: &mut ChaCha8Rng) {
         self.moves_buckets = true;
-        if self.regions == 1 && rng.random_bool(0.5) {
+        if self.regions == 1 && rng.random_bool(0.4) {
             return self.shrink_buckets(rng);
         }
         self.troubles.retain(|trouble| *trouble != Trouble::Joint);
         let moves = self.troubles.len().div_ceil(3);
         self.troubles.extend([Trouble::MoveBucket].repeat(moves));
-    }
-
-    /// Buckets keep shrinking to one replica and growing back, while barely more than a majority
-    /// has the latest write, and crashes tear it from a log.
-    fn shrink_buckets(&mut self, rng: &mut ChaCha8Rng) {
-        self.shrinks_buckets = true;
-        self.loses_disks = false;
-        self.returns_disks = false;
-        self.troubles = vec![Trouble::MoveBucket, Trouble::MoveBucket, Trouble::Partition];
-        self.tear_logs(rng);
-        self.repair.iter_mut().for_each(|repair| repair.tears = 0.8);
-        self.crash_after_ack = 0.03;
-        self.partitions = 1;
-        self.only_buckets = *[&[GROUP], &[SIBLINGS]].choose(rng).expect("not empty");
-        self.only_level = Some(Level::Quorum);
-        self.strong = *[0.0, 0.0, 0.9].choose(rng).expect("not empty");
-        self.scans = 0.0;
-        self.operations = 300;
-        self.gap_us = 30_000;
-        self.trouble_gap_us = 60_000;
-        self.timeout_ms_max = 400;
-        self.network.lost = 0.15;
-        self.network.delay_us_max = 2_000;
-        self.network.spares_peers = false;
     }
 
     /// Whether a bucket may move, and the workload uses it.
@@ -117,12 +93,8 @@ impl World {
         let (name, number) = (bucket.name.clone(), bucket.number);
         let (replicas, mut regions) = match moving {
             Some(_) if rng.random_bool(0.8) => return,
-            Some(_) if scenario.shrinks_buckets => return,
             Some(moving) if !moving.is_cancelled => return self.cancel_move(),
             Some(moving) => (moving.target.replicas, moving.target.regions.clone()),
-            None if scenario.shrinks_buckets => {
-                (if bucket.replicas == 1 { 3 } else { 1 }, Vec::new())
-            }
             None => {
                 let least = scenario.least_replicas_after_move(bucket);
                 let count = *[0, 1, 1, 2].choose(rng).expect("not empty");
@@ -145,7 +117,7 @@ impl World {
             .push_back(Command::Bucket(command));
     }
 
-    fn cancel_move(&mut self) {
+    pub(super) fn cancel_move(&mut self) {
         let view = &self.operator.view;
         let moving = view.bucket_move();
         if let Some(bucket) = moving.and_then(|moving| view.bucket(moving.target.number)) {

@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Seeds within which a fault must be detected: as many as are simulated without a fault. Most
 /// faults are detected within a few hundred.
 const SEEDS: u64 = 10_000;
+/// The same for runs with bucket moves, which take several times as long.
+const SLOW_SEEDS: u64 = 600;
 
 /// The oracles that detect data lost with a replica, or during a move.
 pub const LOST: &[&str] = &[
@@ -82,7 +84,7 @@ pub fn assert_detected_with_moves(hint: u64, fault: Fault, oracles: &[&str]) {
         bucket_moves: true,
         ..Options::default()
     };
-    search(options, hint, SEEDS, oracles);
+    search(options, hint, SLOW_SEEDS, oracles);
 }
 
 /// Searches `seeds` seeds, starting at `hint` and wrapping around.

@@ -80,7 +80,7 @@ impl World {
             let wrote = results.iter().any(has_written);
             self.answer(server, from, epoch, results);
             let crash = wrote && self.rng.random_bool(self.crash_after_ack());
-            if crash {
+            if crash && self.may_crash_after_ack(server) {
                 let delay_us = self.rng.random_range(0..3_000);
                 self.schedule(delay_us, Event::CrashNow { server });
             }

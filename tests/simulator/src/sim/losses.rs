@@ -85,6 +85,7 @@ impl World {
         self.oracle.moved();
         self.carried.forgive(Some(server));
         self.decided.forget_votes(server);
+        self.shrink_after_tear(server);
     }
 
     /// After a power failure, every node may find a torn record at the end of its log.

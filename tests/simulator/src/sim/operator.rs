@@ -48,6 +48,7 @@ pub(crate) enum Trouble {
     CopyDisk,
     SetCapacity,
     MoveBucket,
+    Resize,
     Throttle,
     Isolate,
     CutRegion,
@@ -183,6 +184,7 @@ impl World {
             Trouble::CutRegion | Trouble::CutLink => self.cut_region(server, trouble),
             Trouble::SetCapacity => self.set_capacity(),
             Trouble::MoveBucket => self.move_bucket(),
+            Trouble::Resize => self.resize_bucket(),
         }
     }
 

@@ -34,21 +34,16 @@ mod faults {
 
     #[test]
     fn reading_only_the_old_layout_is_detected() {
-        assert_detected_with_moves(0, Fault::Client(Client::CurrentListsRead), &["layouts"]);
+        assert_detected_with_moves(4, Fault::Client(Client::CurrentListsRead), &["layouts"]);
     }
 
     #[test]
     fn reading_only_the_new_layout_is_detected() {
-        assert_detected_with_moves(0, Fault::Client(Client::NextListsRead), &["layouts"]);
+        assert_detected_with_moves(4, Fault::Client(Client::NextListsRead), &["layouts"]);
     }
 
     #[test]
     fn writing_only_the_old_layout_is_detected() {
-        assert_detected_with_moves(0, Fault::Client(Client::CurrentListsWritten), &["layouts"]);
-    }
-
-    #[test]
-    fn shrinking_without_streaming_to_the_replica_that_stays_is_detected() {
-        assert_detected_with_moves(0, Fault::Copy(Stream::StayerSkips), LOST);
+        assert_detected_with_moves(4, Fault::Client(Client::CurrentListsWritten), &["layouts"]);
     }
 }
