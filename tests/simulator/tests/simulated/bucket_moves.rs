@@ -29,7 +29,7 @@ mod faults {
 
     #[test]
     fn shrinking_to_a_replica_that_has_not_recovered_is_detected() {
-        assert_detected_with_moves(0, Fault::Copy(Stream::UnrecoveredCounted), LOST);
+        assert_detected_with_moves(5, Fault::Copy(Stream::UnrecoveredCounted), LOST);
     }
 
     #[test]
