@@ -1,7 +1,7 @@
 //! Import and export of files for spreadsheets and other tools.
 
 use crate::support::{Dev, Done, Place, wait_until};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::io::Write;
 use std::process::Stdio;
@@ -129,6 +129,79 @@ fn an_import_stops_at_a_quota_and_resumes_when_it_is_raised() {
         run(&format!("bucket set {mode} --max-bytes none")).expect(0);
         assert!(import().expect(0).text().starts_with("stored 1100 of 1100"));
     }
+}
+
+#[test]
+fn imported_rows_expire_by_the_fields_that_flags_name() {
+    let dev = one_node();
+    let run = |command: &str| run(&dev, command, "");
+    let expiry = |key: &str| {
+        let entry = run(&format!("get {key} --json")).expect(0).object();
+        entry["expires_at_ms"].as_u64()
+    };
+    let rows = [
+        ("past", "2019-03-01T00:00:00Z", ""),
+        ("future", "2100-01-01T00:00:00Z", ""),
+        ("day", "", "86400"),
+        ("forever", "", "-1"),
+        ("unset", "", ""),
+    ];
+    let lines = rows.map(|(id, expires, ttl)| format!("{id},x,{expires},{ttl}\n"));
+    let table = format!("id,v,expires,ttl\n{}", lines.concat());
+    dev.place.write("in.csv", table);
+    let map =
+        rows.map(|(id, expires, ttl)| (id, json!({"v": "x", "expires": expires, "ttl": ttl})));
+    dev.place
+        .write("in.json", Value::from_iter(map).to_string());
+    for (prefix, source) in [("a:", "in.csv --key id"), ("b:", "in.json --map")] {
+        let import = format!("import {source} --value v --prefix {prefix} --json");
+        let flags = "--expires-at expires --ttl-field ttl --ttl 2d";
+        let summary = run(&format!("{import} {flags}")).expect(0).object();
+        assert_eq!([&summary["stored"], &summary["expired"]], [4, 1]);
+        assert_eq!(summary["warnings"], json!([]));
+        run(&format!("get {prefix}past")).expect(1);
+        assert_eq!(run(&format!("get {prefix}future")).text(), "x");
+        let expiry = |key: &str| expiry(&format!("{prefix}{key}"));
+        assert_eq!(expiry("future"), Some(4_102_444_800_000));
+        assert_eq!(expiry("forever"), None);
+        let apart_ms = expiry("unset").unwrap() - expiry("day").unwrap();
+        assert_eq!((apart_ms as f64 / 86_400_000.0).round(), 1.0);
+
+        let warnings = run(&import).expect(0).object()["warnings"].to_string();
+        assert!(warnings.contains("--expires-at expires"), "{warnings}");
+        assert!(warnings.contains("--ttl-field ttl"), "{warnings}");
+        assert_eq!(expiry("past"), None);
+    }
+
+    dev.place.write("bad.csv", "id,end\na,soon\n");
+    let import = "import bad.csv --key id --resume state --strict";
+    run(&format!("{import} --expires-at end")).expect(3);
+    let changed = run(import).expect(2);
+    assert!(changed.stderr.contains("expires_at was end"), "{changed:?}");
+}
+
+#[test]
+fn an_import_says_how_it_read_a_file_and_what_the_file_lacks() {
+    let dev = one_node();
+    let run = |command: &str| run(&dev, command, "");
+    dev.place.write("in.TSV", "a\tnut, M5\nb\tbolt, M8\n");
+    let done = run("import in.TSV --no-header --key 1 --value 2").expect(0);
+    assert!(done.stderr.contains(r"the delimiter '\t'"), "{done:?}");
+    assert_eq!(run("get b").text(), "bolt, M8");
+
+    let page = |key: &str, more: bool| {
+        let entry = json!({"key": key, "mod_revision": 2, "value": "eA=="});
+        json!({"count": 1, "header": {"cluster_id": 1}, "kvs": [entry], "more": more})
+    };
+    let pages = format!("{}\n{}\n", page("Yw==", false), page("ZA==", true));
+    dev.place.write("etcd.json", pages);
+    let done = run("import etcd.json").expect(0);
+    assert!(done.stderr.contains("warning: the etcd dump is incomplete"));
+    assert_eq!(run("get d").text(), "x");
+
+    dev.place.write("kv.snap", b"\x1f\x8b\x08\0\0\0\0\0\0\xff");
+    let refused = run("import kv.snap").expect(2);
+    assert!(refused.stderr.contains("Consul snapshot"), "{refused:?}");
 }
 
 fn one_node() -> Dev {

@@ -135,6 +135,7 @@ const REFUSED: &[(&[&str], &str)] = &[
     (&["import"], "PATH"),
     (&["import", "rows.csv"], "--key"),
     (&["import", "rows.csv", "--value", "name"], "--key"),
+    (&["import", "rows.csv", "--ttl-field", "name"], "--key"),
     (&["import", "full", "--key", "id"], "rows of a file"),
     (
         &["import", "rows.csv", "--format", "folder"],

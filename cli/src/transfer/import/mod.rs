@@ -10,7 +10,7 @@ mod warnings;
 
 use self::reach::Reach;
 use self::rows::redis::{RedisArgs, RedisRows};
-use self::rows::{Broken, Fields, JsonLayout, Layout, Row, Rows, Shape, dumps};
+use self::rows::{Broken, ExpiryFields, Fields, JsonLayout, Layout, Row, Rows, Shape, dumps};
 use self::silent::Silent;
 use self::store::{Destination, Outcome};
 use self::summary::{Done, RowResult, RowStatus, Summary};
@@ -50,8 +50,10 @@ pub(crate) struct ImportArgs {
     #[arg(long, value_name = "COLUMN")]
     key: Option<String>,
     /// Column or field that holds the value. By default, the value is the whole row as JSON
-    #[arg(long, value_name = "COLUMN", requires = "key")]
+    #[arg(long, value_name = "COLUMN")]
     value: Option<String>,
+    #[command(flatten)]
+    expiry: ExpiryFields,
     /// Prefix to add to every key
     #[arg(long, default_value = "", value_name = "P")]
     prefix: String,
@@ -59,7 +61,8 @@ pub(crate) struct ImportArgs {
     #[arg(long)]
     strict: bool,
     /// TTL, such as 90s or 1h, or `never`. Defaults to each record's expiry for an exported file
-    /// or Redis, and to the bucket's TTL otherwise
+    /// or Redis, and to the bucket's TTL otherwise. With --expires-at or --ttl-field, it applies
+    /// only to rows without an expiry
     #[arg(long, value_name = "D", value_parser = units::ttl)]
     ttl: Option<Ttl>,
     /// Save progress in this state file, and resume from it if it exists
@@ -79,8 +82,8 @@ const HELP: &str = "\
 A file written by `annulet export` needs no --key. Its records keep their expiry: records without \
 one never expire, and expired records are skipped and counted.
 The JSON of `consul kv export` and `etcdctl get -w json` needs no --key either, and is decoded.
-Names given to --key and --value match regardless of case and surrounding spaces. Blank rows are \
-skipped.
+In other files, a row's expiry applies only if --expires-at or --ttl-field names its field.
+Names of columns and fields match regardless of case and surrounding spaces. Blank rows are skipped.
 For a directory, each file below it becomes a value, with its relative path as the key. Symbolic \
 links are not followed.
 For redis://[USER@]HOST[:PORT][/DATABASE], or rediss:// with TLS, strings, hashes and sets are \
@@ -263,6 +266,11 @@ impl Source {
 impl ImportArgs {
     /// Refuses flags that do not apply to the source.
     fn check(&self) -> Result<(), Failure> {
+        let names_fields = self.value.is_some() || self.has_expiry_fields();
+        if names_fields && self.key.is_none() && !self.json_layout.map {
+            let why = "--value, --expires-at and --ttl-field require --key or --map";
+            return Err(Failure::usage(why));
+        }
         if self.is_url() {
             let has_file_flags = self.format.is_some()
                 || self.key.is_some()
@@ -284,6 +292,19 @@ impl ImportArgs {
             Some(state) => state::refuse_overlap(state, &self.path),
             None => Ok(()),
         }
+    }
+
+    fn has_expiry_fields(&self) -> bool {
+        self.expiry != ExpiryFields::default()
+    }
+
+    fn has_extension(&self, name: &str) -> bool {
+        let extension = self.path.extension();
+        extension.is_some_and(|it| it.eq_ignore_ascii_case(name))
+    }
+
+    fn is_tsv(&self) -> bool {
+        self.has_extension("tsv") || self.has_extension("tab")
     }
 
     /// Any scheme counts, because the error for a missing file would print the URL's password.
@@ -321,6 +342,9 @@ impl ImportArgs {
                 Some(key) => Fields::Named { key, value },
                 None => Fields::Exported,
             },
+            map_value: self.value.clone().filter(|_| self.json_layout.map),
+            expiry: self.expiry.clone(),
+            is_tsv: self.is_tsv(),
             prefix: self.prefix.clone(),
             layout: self.layout.clone(),
             json: self.json_layout,
@@ -330,15 +354,12 @@ impl ImportArgs {
 
 fn format_of(args: &ImportArgs) -> Result<Format, Failure> {
     let path = args.path.as_path();
-    let ends_in = |name: &str| {
-        path.extension()
-            .is_some_and(|it| it.eq_ignore_ascii_case(name))
-    };
+    let ends_in = |name: &str| args.has_extension(name);
     match args.format {
         Some(format) => Ok(format),
         None if args.is_standard_input() => Ok(Format::Jsonl),
         None if path.is_dir() => Ok(Format::Folder),
-        None if ends_in("tsv") || ends_in("tab") => Ok(Format::Csv),
+        None if args.is_tsv() => Ok(Format::Csv),
         None if ends_in("json") => Ok(Format::Jsonl),
         None if ["xlsx", "xls", "ods"].into_iter().any(ends_in) => {
             let why = format!("{} is a spreadsheet workbook", path.display());
@@ -394,6 +415,10 @@ fn open_state(
         if is_set {
             add(name, true.into());
         }
+    }
+    if args.has_expiry_fields() {
+        add("expires_at", args.expiry.expires_at.as_deref().into());
+        add("ttl_field", args.expiry.ttl_field.as_deref().into());
     }
     if !args.layout.columns.is_empty() {
         add("columns", args.layout.columns.as_slice().into());
@@ -510,6 +535,7 @@ impl Import {
         let to = Destination {
             session: &self.session,
             ttl: self.args.ttl,
+            keeps_expiry: self.args.has_expiry_fields(),
             silent: &self.silent,
         };
         let say = |text: &str| self.progress.say(text);
@@ -547,7 +573,7 @@ impl Import {
         let rows = rows.iter().zip(outcomes);
         for (row, _) in rows.filter(|(_, outcome)| **outcome == Outcome::Stored) {
             if self.seen.repeats(&row.key) {
-                warnings.add(repeated, row.position.clone());
+                warnings.add(repeated.clone(), row.position.clone());
             }
             let key = String::from_utf8_lossy(&row.key[self.args.prefix.len()..]);
             if has_key_column && key.trim() != key {

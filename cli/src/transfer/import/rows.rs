@@ -1,12 +1,14 @@
 //! The rows of a file, a directory or a Redis database. An invalid row has a position and a reason.
 
 pub(super) mod dumps;
+mod expiry;
 mod folder;
 mod lines;
 pub(super) mod redis;
 mod source;
 mod table;
 
+pub(super) use self::expiry::ExpiryFields;
 use self::folder::FolderRows;
 use self::lines::JsonRows;
 use self::redis::{Losses, RedisRows};
@@ -24,11 +26,17 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 /// How to interpret the rows of a file.
 #[derive(Clone)]
 pub(super) struct Shape {
     pub(super) fields: Fields,
+    /// With `--map`, the field of each entry that holds the value.
+    pub(super) map_value: Option<String>,
+    pub(super) expiry: ExpiryFields,
+    /// Whether the file's extension implies tabs.
+    pub(super) is_tsv: bool,
     /// The prefix to add to every key.
     pub(super) prefix: String,
     pub(super) layout: Layout,
@@ -38,7 +46,8 @@ pub(super) struct Shape {
 /// Flags for JSON files.
 #[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct JsonLayout {
-    /// Read one JSON object, and store each of its fields under the field's name
+    /// Read one JSON object, and store each of its fields under the field's name. --value,
+    /// --expires-at and --ttl-field then name fields of the nested objects
     #[arg(long, conflicts_with = "key")]
     pub(super) map: bool,
     /// Decode the values of a JSON file from base64
@@ -126,6 +135,8 @@ pub(super) enum Lifetime {
     Never,
     /// The expiry time, in milliseconds since the Unix epoch.
     Until(u64),
+    /// A TTL, which starts when the row is stored.
+    After(Duration),
 }
 
 /// A row's position in the input.

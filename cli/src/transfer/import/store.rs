@@ -51,8 +51,9 @@ impl Outcome {
 #[derive(Clone, Copy)]
 pub(super) struct Destination<'a> {
     pub(super) session: &'a Session,
-    /// Overrides the rows' own expiry.
+    /// Overrides the bucket's TTL, and the rows' own expiry unless `keeps_expiry` is set.
     pub(super) ttl: Option<Ttl>,
+    pub(super) keeps_expiry: bool,
     pub(super) silent: &'a Silent,
 }
 
@@ -157,9 +158,10 @@ async fn find(row: &Row, partition: u32, to: Destination<'_>) -> Result<Option<E
 }
 
 async fn put_one(row: &Row, to: Destination<'_>, again: bool) -> Outcome {
-    let ttl = match (to.ttl, row.lifetime) {
+    let ttl = match (to.ttl.filter(|_| !to.keeps_expiry), row.lifetime) {
         (Some(ttl), _) => ttl,
-        (None, Lifetime::Unspecified) => Ttl::Bucket,
+        (None, Lifetime::Unspecified) => to.ttl.unwrap_or(Ttl::Bucket),
+        (None, Lifetime::After(ttl)) => Ttl::After(ttl),
         (None, Lifetime::Never) => Ttl::Never,
         (None, Lifetime::Until(at_ms)) => {
             if Duration::from_millis(at_ms) <= clock::since_epoch() {

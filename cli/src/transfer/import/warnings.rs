@@ -5,22 +5,46 @@ use crate::transfer::counted;
 use std::collections::{BTreeMap, HashSet};
 use std::hash::BuildHasher;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Warning {
     MergedRows,
     RepeatedHeader,
     ResemblesHeader,
+    ResemblesNames,
+    ResemblesTitle,
     PaddedKey,
+    PaddedField,
+    KeptEscape,
     ReplacedValue,
     AddedSibling,
     UndecodedDump,
     ResemblesBase64,
+    DecodedMarked,
+    DecodedToBinary,
     DroppedLease,
+    KeysOnly,
+    /// The least number of keys that the pages of an etcd dump lack.
+    MissingPages(u64),
+    ZeroExpiry,
+    AssumedUtc,
+    /// No row has the field of this name, which a flag names.
+    MissingField(String),
+    UnusedExpiry {
+        name: String,
+        flag: &'static str,
+    },
 }
 
 /// The number of rows with each warning, and the first of those rows.
 #[derive(Debug, Default)]
 pub(super) struct Warnings(BTreeMap<Warning, (u64, Vec<Position>)>);
+
+/// Warnings that hold only if no other row disproves them.
+#[derive(Default)]
+pub(super) struct Suspicion {
+    warnings: Warnings,
+    is_dismissed: bool,
+}
 
 /// Detects repeated keys by their hashes, and starts over after [`KEYS_MAX`] distinct keys.
 #[derive(Default)]
@@ -29,6 +53,11 @@ pub(super) struct SeenKeys(HashSet<u64>);
 impl Warnings {
     pub(super) fn add(&mut self, warning: Warning, position: Position) {
         self.add_many(warning, 1, vec![position]);
+    }
+
+    /// Adds a warning that concerns no particular row.
+    pub(super) fn add_for_file(&mut self, warning: Warning) {
+        self.add_many(warning, 0, Vec::new());
     }
 
     pub(super) fn append(&mut self, later: Self) {
@@ -48,6 +77,13 @@ impl Warnings {
     }
 
     fn add_many(&mut self, warning: Warning, count: u64, positions: Vec<Position>) {
+        let is_unused = |warning: &&Warning| matches!(warning, Warning::UnusedExpiry { .. });
+        if is_unused(&&warning)
+            && !self.0.contains_key(&warning)
+            && self.0.keys().filter(is_unused).count() == UNUSED_FIELDS_MAX
+        {
+            return;
+        }
         let (total, first) = self.0.entry(warning).or_default();
         *total += count;
         first.extend(positions);
@@ -56,7 +92,7 @@ impl Warnings {
 }
 
 impl Warning {
-    fn message(self, rows: &str) -> String {
+    fn message(&self, rows: &str) -> String {
         match self {
             Self::MergedRows => format!(
                 "a quoted field spans lines that could be separate rows in {rows}; if the quotes \
@@ -66,6 +102,21 @@ impl Warning {
             Self::ResemblesHeader => format!(
                 "{rows} resembled the header but counted as data; if a second table starts there, \
                  import it separately"
+            ),
+            Self::ResemblesNames => format!(
+                "{rows} resembled the names of --columns but counted as data; if the file has a \
+                 header, import again without --columns"
+            ),
+            Self::ResemblesTitle => {
+                format!("{rows} at the start had only one field, like a title, but counted as data")
+            }
+            Self::PaddedField => format!(
+                "stored {rows} with spaces around a field, which were kept, as were quotes after \
+                 them; if they are padding, give the file a header that is padded alike"
+            ),
+            Self::KeptEscape => format!(
+                "stored {rows} with \\n, \\t, \\0, \\N or a similar sequence, which --escape does \
+                 not decode; if the file is a PostgreSQL or MySQL text dump, export it as CSV"
             ),
             Self::PaddedKey => format!("stored {rows} with spaces around the key, which were kept"),
             Self::ReplacedValue => format!("{rows} repeated an earlier key; the last row wins"),
@@ -81,7 +132,54 @@ impl Warning {
             Self::DroppedLease => {
                 format!("{rows} had an etcd lease, whose TTL is not in the dump; --ttl sets one")
             }
+            Self::DecodedMarked => format!("decoded {rows} marked with \"base64\": true"),
+            Self::DecodedToBinary => format!(
+                "decoded {rows} from base64 as a Consul dump, but no value became text; if the \
+                 values are not base64, import again with --key key --value value"
+            ),
+            Self::KeysOnly => format!(
+                "stored {rows} of an etcd dump in which every value is empty; if it was made with \
+                 --keys-only, dump and import again without that flag"
+            ),
+            Self::MissingPages(keys) => format!(
+                "the etcd dump is incomplete: it has \"more\": true, and lacks at least {}; dump \
+                 and import again without --limit",
+                counted(*keys, "key")
+            ),
+            Self::ZeroExpiry => format!("{rows} had an expiry of 0, which was read as never"),
+            Self::AssumedUtc => format!("{rows} had an expiry without a time zone, read as UTC"),
+            Self::MissingField(name) => format!(
+                "no row has the field {name}, so it set no expiry; if the name is wrong, delete \
+                 the imported keys and import again"
+            ),
+            Self::UnusedExpiry { name, flag } => format!(
+                "{name} was not applied as an expiry in {rows}; if the keys should expire by it, \
+                 delete them and import again with {flag} {name}"
+            ),
         }
+    }
+}
+
+impl Suspicion {
+    pub(super) fn add(&mut self, warning: Warning, position: &Position) {
+        if !self.is_dismissed {
+            self.warnings.add(warning, position.clone());
+        }
+    }
+
+    /// Drops the warnings so far, and ignores later ones.
+    pub(super) fn dismiss(&mut self) {
+        self.warnings = Warnings::default();
+        self.is_dismissed = true;
+    }
+
+    pub(super) fn is_dismissed(&self) -> bool {
+        self.is_dismissed
+    }
+
+    /// Returns the warnings that hold, and starts over.
+    pub(super) fn take(&mut self) -> Warnings {
+        std::mem::take(self).warnings
     }
 }
 
@@ -97,6 +195,8 @@ impl SeenKeys {
 }
 
 const PLACES_SHOWN: usize = 10;
+/// The names of fields come from the input, so their number needs a limit.
+const UNUSED_FIELDS_MAX: usize = 10;
 /// Their hashes take 36 MiB.
 const KEYS_MAX: usize = if cfg!(test) { 100 } else { 3_000_000 };
 

@@ -1,55 +1,203 @@
 //! Recognises the dumps of other stores. Those of Consul and etcd are decoded, and the others get
 //! advice.
 
+use super::Position;
+use crate::transfer::import::warnings::{Suspicion, Warning, Warnings};
+use crate::transfer::record;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-/// One entry of a Consul or etcd dump. Consul's HTTP API capitalises the names.
+/// One entry of a Consul or etcd dump. A row with any other field is not one.
 #[derive(Deserialize)]
-pub(super) struct Entry {
+#[serde(untagged)]
+pub(super) enum Entry {
+    Consul(ConsulEntry),
+    Etcd(EtcdEntry),
+}
+
+/// Consul's HTTP API capitalises the names, and adds some fields.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ConsulEntry {
     #[serde(alias = "Key")]
     key: String,
-    /// Missing or null if the value is empty.
-    #[serde(alias = "Value")]
+    /// Null if the value is empty, but never missing.
+    #[serde(alias = "Value", deserialize_with = "Option::deserialize")]
     value: Option<String>,
-    /// Only in Consul.
-    #[serde(alias = "Flags")]
-    flags: Option<u64>,
-    /// Only in etcd.
-    mod_revision: Option<IgnoredAny>,
+    #[serde(rename = "flags", alias = "Flags")]
+    _flags: u64,
+    #[serde(rename = "namespace", alias = "Namespace")]
+    _namespace: Option<IgnoredAny>,
+    #[serde(rename = "partition", alias = "Partition")]
+    _partition: Option<IgnoredAny>,
+    #[serde(rename = "CreateIndex")]
+    _create_index: Option<IgnoredAny>,
+    #[serde(rename = "ModifyIndex")]
+    _modify_index: Option<IgnoredAny>,
+    #[serde(rename = "LockIndex")]
+    _lock_index: Option<IgnoredAny>,
+    #[serde(rename = "Session")]
+    _session: Option<IgnoredAny>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct EtcdEntry {
+    key: String,
+    /// Missing if the value is empty.
+    value: Option<String>,
     lease: Option<IgnoredAny>,
+    #[serde(rename = "mod_revision")]
+    _mod_revision: IgnoredAny,
+    #[serde(rename = "create_revision")]
+    _create_revision: Option<IgnoredAny>,
+    #[serde(rename = "version")]
+    _version: Option<IgnoredAny>,
 }
 
 impl Entry {
     pub(super) fn parse(row: &[u8]) -> Option<Self> {
-        let entry: Self = row
-            .starts_with(b"{")
-            .then(|| serde_json::from_slice(row).ok())??;
-        (entry.flags.is_some() || entry.mod_revision.is_some()).then_some(entry)
-    }
-
-    pub(super) fn has_lease(&self) -> bool {
-        self.lease.is_some()
+        row.starts_with(b"{")
+            .then(|| serde_json::from_slice(row).ok())?
     }
 
     /// The key and the value.
-    pub(super) fn decode(self) -> Result<(Bytes, Bytes), String> {
-        let key = match self.mod_revision {
-            Some(_) => decode("key", self.key.as_bytes())?,
-            None => self.key.into(),
+    fn decode(self) -> Result<(Bytes, Bytes), String> {
+        let (key, value) = match self {
+            Self::Consul(entry) => (entry.key.into(), entry.value),
+            Self::Etcd(entry) => (decode("key", entry.key.as_bytes())?, entry.value),
         };
         if key.is_empty() {
             return Err("the key is empty".into());
         }
-        let value = self.value.unwrap_or_default();
-        Ok((key, decode("value", value.as_bytes())?))
+        Ok((key, decode("value", value.unwrap_or_default().as_bytes())?))
+    }
+}
+
+/// Decodes the entries of one file, and collects what only several of them can show.
+#[derive(Default)]
+pub(super) struct Dump {
+    /// The line of a row that no Consul dump could have.
+    foreign_line: Option<u64>,
+    is_consul: bool,
+    /// The Consul entries so far, while no value has decoded to text.
+    binary: Suspicion,
+    /// The entries of this etcd page so far, while none has had a value.
+    empty: Suspicion,
+    page_keys: u64,
+    /// The keys that etcd pages have announced, and later pages have not supplied.
+    missing_keys: u64,
+}
+
+impl Dump {
+    /// Decides from a file's first rows, each with its line, whether it can be Consul's. Other
+    /// files can have the fields `key`, `value` and `flags` too.
+    pub(super) fn of(rows: impl Iterator<Item = (u64, Vec<u8>)>) -> Self {
+        let mut dump = Self::default();
+        for (line, row) in rows {
+            let is_foreign = match Entry::parse(&row) {
+                Some(Entry::Consul(ConsulEntry { value, .. })) => {
+                    dump.is_consul = true;
+                    BASE64.decode(value.unwrap_or_default()).is_err()
+                }
+                Some(Entry::Etcd(_)) => false,
+                None => record::read_json(&row).is_ok(),
+            };
+            if is_foreign {
+                dump.is_consul = false;
+                dump.foreign_line = Some(line);
+                break;
+            }
+        }
+        dump
+    }
+
+    pub(super) fn is_consul(&self) -> bool {
+        self.is_consul
+    }
+
+    /// Whether a row is an entry, in a file that can have such entries.
+    pub(super) fn is_entry(&self, row: &[u8]) -> bool {
+        self.foreign_line.is_none() && Entry::parse(row).is_some()
+    }
+
+    /// The key and the value of an entry.
+    pub(super) fn decode(
+        &mut self,
+        entry: Entry,
+        position: &Position,
+        warnings: &mut Warnings,
+    ) -> Result<(Bytes, Bytes), String> {
+        match (&entry, self.foreign_line) {
+            (Entry::Consul(_), Some(line)) => {
+                return Err(format!(
+                    "the row has Consul's fields, but line {line} has no flags or no base64 value; \
+                     use --key key --value value, with --base64 if the values are encoded"
+                ));
+            }
+            (Entry::Consul(ConsulEntry { value, .. }), None) => match value.as_deref() {
+                None | Some("") => {}
+                Some(value) if resembles_base64(value.as_bytes()) => self.binary.dismiss(),
+                Some(_) => self.binary.add(Warning::DecodedToBinary, position),
+            },
+            (Entry::Etcd(entry), _) => {
+                self.page_keys += 1;
+                match entry.value.as_deref() {
+                    None | Some("") => self.empty.add(Warning::KeysOnly, position),
+                    Some(_) => self.empty.dismiss(),
+                }
+                if entry.lease.is_some() {
+                    warnings.add(Warning::DroppedLease, position.clone());
+                }
+            }
+        }
+        entry.decode()
+    }
+
+    /// Ends a page of an etcd dump if `json` is one without its entries, and returns whether it is.
+    pub(super) fn end_page(&mut self, json: &[u8], warnings: &mut Warnings) -> bool {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Page {
+            header: Option<IgnoredAny>,
+            kvs: Option<[IgnoredAny; 0]>,
+            #[serde(default)]
+            more: bool,
+            /// The keys in the requested range. The HTTP API writes it as a string.
+            #[serde(default)]
+            count: Value,
+        }
+        let page = serde_json::from_slice::<Page>(json).ok();
+        let page = page.filter(|page| page.header.is_some() || page.kvs.is_some());
+        let Some(Page { more, count, .. }) = page else {
+            return false;
+        };
+        let keys = std::mem::take(&mut self.page_keys);
+        self.missing_keys = self.missing_keys.saturating_sub(keys);
+        if more {
+            let count = count.as_u64().or_else(|| count.as_str()?.parse().ok());
+            let rest = count.unwrap_or(0).saturating_sub(keys);
+            self.missing_keys = self.missing_keys.max(rest).max(1);
+        }
+        warnings.append(self.empty.take());
+        true
+    }
+
+    /// Handles the end of the file.
+    pub(super) fn finish(&mut self, warnings: &mut Warnings) {
+        warnings.append(self.binary.take());
+        warnings.append(self.empty.take());
+        if self.missing_keys > 0 {
+            warnings.add_for_file(Warning::MissingPages(self.missing_keys));
+        }
     }
 }
 
@@ -67,15 +215,31 @@ pub(super) fn resembles_base64(value: &[u8]) -> bool {
     text.is_some_and(|text| text.chars().all(|c| !c.is_control() || c.is_whitespace()))
 }
 
-/// Where the array of entries starts in the output of `etcdctl get -w json`.
-pub(super) fn etcd_entries_start(sample: &[u8]) -> Option<usize> {
-    let rest = after(sample, &["{", "\"header\"", ":"])?;
-    let mut values = serde_json::Deserializer::from_slice(rest).into_iter();
-    let header: BTreeMap<String, IgnoredAny> = values.next()?.ok()?;
-    let rest = after(&rest[values.byte_offset()..], &[",", "\"kvs\"", ":"])?;
-    header
-        .contains_key("cluster_id")
-        .then_some(sample.len() - rest.len())
+/// Whether a sample starts with the output of `etcdctl get -w json`, with its fields in any order.
+pub(super) fn is_etcd(sample: &[u8]) -> bool {
+    let mut rest = after(sample, &["{"]);
+    while let Some(fields) = rest {
+        if let Some(header) = after(fields, &["\"header\"", ":"]) {
+            let header = first_value::<BTreeMap<String, IgnoredAny>>(header);
+            return header.is_some_and(|(header, _)| header.contains_key("cluster_id"));
+        }
+        if let Some(entries) = after(fields, &["\"kvs\"", ":", "["]) {
+            return first_value::<EtcdEntry>(entries).is_some();
+        }
+        let mut names = ["\"count\"", "\"more\""].into_iter();
+        let value = names.find_map(|name| after(fields, &[name, ":"]));
+        rest = value
+            .and_then(first_value::<IgnoredAny>)
+            .and_then(|(_, rest)| after(rest, &[","]));
+    }
+    false
+}
+
+/// The JSON value at the start of a text, and the rest of the text.
+fn first_value<T: DeserializeOwned>(text: &[u8]) -> Option<(T, &[u8])> {
+    let mut values = serde_json::Deserializer::from_slice(text).into_iter();
+    let value = values.next()?.ok()?;
+    Some((value, &text[values.byte_offset()..]))
 }
 
 /// The text after these tokens, which may have whitespace between them.
@@ -124,6 +288,16 @@ pub(super) fn why_unreadable(sample: &[u8]) -> Option<&'static str> {
             "the file is an etcd snapshot; start etcd on the result of `etcdutl snapshot \
              restore`, and import the output of `etcdctl get '' --prefix -w json`",
         )
+    } else if sample.starts_with(b"meta.json\0") {
+        Some(
+            "the file is a Consul snapshot; load the compressed original with `consul snapshot \
+             restore`, and import the output of `consul kv export`",
+        )
+    } else if sample.starts_with(&GO_GZIP_HEADER) {
+        Some(
+            "the file is compressed, and may be a Consul snapshot; if so, load it with `consul \
+             snapshot restore`, and import the output of `consul kv export`; if not, decompress it",
+        )
     } else if is_command || first_line.starts_with(b"Dumping memcache") {
         Some(
             "the file is a Memcached dump; let the application fill the cache again, or write \
@@ -146,100 +320,8 @@ pub(crate) const CONVERT_DYNAMODB: &str = "remove the attribute types with `jq -
     .Items[]) | map_values(.[])' FILE | annulet import - --key NAME`";
 /// Starts the first page's content in a bbolt database.
 const BOLT_MAGIC: [u8; 4] = 0xed0c_daed_u32.to_le_bytes();
+/// Go writes a gzip header without a name, a time or an operating system, as do some libraries.
+const GO_GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 
 #[cfg(test)]
-mod tests {
-    use crate::transfer::import::rows::tests::{exported, read, shape};
-    use crate::transfer::import::rows::{JsonLayout, Rows, Shape};
-    use std::io::Cursor;
-
-    const CONSUL: &str = r#"[
-        {"key": "db/host", "flags": 0, "value": "ZGItMQ=="},
-        {"Key": "db/", "Flags": 0, "Value": null, "LockIndex": 0}]"#;
-    const ETCD: &str = r#"{"header": {"cluster_id": 1, "revision": 9},
-        "kvs": [{"key": "YQ==", "mod_revision": 2, "value": "ZGItMQ==", "lease": 7},
-        {"key": "Yg==", "mod_revision": 3}], "count": 2}"#;
-
-    /// The rows, and the warnings in one string.
-    fn import(file: &str, shape: Shape) -> (Vec<String>, String) {
-        let open = || Rows::jsonl(Cursor::new(file.to_owned()), shape.clone()).unwrap();
-        let mut rows = open();
-        while rows.next().is_some() {}
-        (read(open()), rows.take_warnings().messages().concat())
-    }
-
-    fn with(map: bool, base64: bool) -> Shape {
-        let json = JsonLayout { map, base64 };
-        Shape {
-            json,
-            ..exported("p:")
-        }
-    }
-
-    #[test]
-    fn consul_and_etcd_dumps_are_decoded() {
-        let (rows, warnings) = import(CONSUL, exported("p:"));
-        assert_eq!(rows, ["2 p:db/host=db-1", "3 p:db/="]);
-        assert_eq!(warnings, "");
-        let (rows, warnings) = import(ETCD, exported("p:"));
-        assert_eq!(rows, ["2 p:a=db-1", "3 p:b="]);
-        assert!(warnings.starts_with("1 row (line 2) had an etcd lease"));
-        let (rows, _) = import(&ETCD.replace('\n', ""), exported("p:"));
-        assert_eq!(rows, ["1 p:a=db-1", "1 p:b="]);
-        let (rows, _) = import(&ETCD[..ETCD.len() - 20], exported("p:"));
-        assert!(rows[1].contains("truncated"), "{rows:?}");
-    }
-
-    #[test]
-    fn values_that_stay_in_base64_get_a_warning() {
-        let (rows, warnings) = import(CONSUL, shape("key", Some("value")));
-        assert_eq!(rows[0], "2 p:db/host=ZGItMQ==");
-        assert!(warnings.contains("still base64"), "{warnings}");
-        let unmarked = r#"[{"key": "a", "value": "ZGItMQ=="}]"#;
-        let (rows, warnings) = import(unmarked, exported("p:"));
-        assert_eq!(rows, ["1 p:a=ZGItMQ== never"]);
-        assert!(warnings.contains("--base64"), "{warnings}");
-        let (rows, warnings) = import(unmarked, with(false, true));
-        assert_eq!((&*rows[0], &*warnings), ("1 p:a=db-1 never", ""));
-        let words = r#"[{"key": "a", "value": "ZGItMQ=="}, {"key": "b", "value": "true"}]"#;
-        assert_eq!(import(words, exported("p:")).1, "");
-    }
-
-    #[test]
-    fn a_flat_map_is_read_with_a_flag_that_the_error_names() {
-        let map =
-            "{\n \"a, }\" : \"x y\",\n \"b\": { \"c\": [1, 2] } ,\n \"\": 1, \"d\": 1.50\n}\n";
-        let expected = [
-            "2 p:a, }=x y",
-            r#"3 p:b={"c":[1,2]}"#,
-            "4! the key is empty",
-            "4 p:d=1.50",
-        ];
-        assert_eq!(import(map, with(true, false)).0, expected);
-        assert!(import(map, exported("p:")).0[0].contains("--map"));
-        assert!(import("{\"a\": 1", with(true, false)).0[0].contains("truncated"));
-    }
-
-    #[test]
-    fn other_dumps_are_named() {
-        let bolt = [&[0; 16][..], &super::BOLT_MAGIC].concat();
-        for (file, name) in [
-            (&b"REDIS0011\xfa"[..], "RDB"),
-            (&bolt, "etcd snapshot"),
-            (b"add k 0 0 1\r\nv\r\n", "Memcached"),
-        ] {
-            for open in [Rows::csv, Rows::jsonl] {
-                let why = open(Cursor::new(file.to_vec()), shape("id", None)).err();
-                assert!(why.unwrap().contains(name), "{name}");
-            }
-        }
-        for file in [
-            r#"{"Item":{"id":{"N":"1"}}}"#,
-            r#"{"Items":[{"id":{"N":"1"}}],"Count":1}"#,
-        ] {
-            for shape in [exported("p:"), shape("id", None)] {
-                assert!(import(file, shape).0[0].contains("DynamoDB"), "{file}");
-            }
-        }
-    }
-}
+mod tests;

@@ -3,16 +3,17 @@
 mod values;
 
 use self::values::{Container, Values};
-use super::dumps::{self, Entry};
+use super::dumps::{self, Dump, Entry};
 use super::source::{self, LineCounter, Source, Text};
 use super::{Broken, Fields, Lifetime, NAME_THE_KEY, Position, Row, Shape, TOO_LONG};
 use super::{find_name, list_names, prefixed};
 use crate::output;
-use crate::transfer::import::warnings::{Warning, Warnings};
+use crate::transfer::import::warnings::{Suspicion, Warning, Warnings};
 use crate::transfer::record::{self, ROW_BYTES_MAX};
 use bytes::Bytes;
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
+use std::borrow::Cow;
 use std::fmt;
 use std::io::{BufRead, Read};
 use std::sync::Arc;
@@ -28,48 +29,58 @@ pub(in crate::transfer::import) struct JsonRows {
     pub(super) note: Option<String>,
     pub(super) warnings: Warnings,
     /// The rows so far, while all their values resemble base64.
-    encoded: Option<Warnings>,
+    encoded: Suspicion,
+    dump: Dump,
+    /// The names of the expiry flags that no row has had so far.
+    unseen: Vec<String>,
 }
 
 impl JsonRows {
-    pub(super) fn new(mut source: Source, shape: Shape) -> Result<Self, String> {
-        if let Some(why) = source::why_not_text(&source.sample) {
+    pub(super) fn new(source: Source, shape: Shape) -> Result<Self, String> {
+        let Source { sample, .. } = &source;
+        if let Some(why) = source::why_not_text(sample) {
             return Err(why.to_owned());
         }
         let is_exported = matches!(shape.fields, Fields::Exported);
-        let etcd_start = dumps::etcd_entries_start(&source.sample).filter(|_| is_exported);
-        let (values, note) = if shape.json.map {
+        let dump = Dump::of(values::first_rows(sample));
+        let (values, store) = if shape.json.map {
             (Some(Values::of(Container::Map)), None)
-        } else if let Some(start) = etcd_start {
-            let mut values = Values::of(Container::InnerArray);
-            values.skip(&mut source.text, start)?;
-            (
-                Some(values),
-                Some("reading the file as an etcd dump".into()),
-            )
+        } else if is_exported && dumps::is_etcd(sample) {
+            (Some(Values::of(Container::Pages)), Some("an etcd"))
         } else {
-            let is_needed = values::is_needed_for(&source.sample);
-            (is_needed.then(Values::default), None)
+            let values = values::is_needed_for(sample).then(Values::default);
+            (
+                values,
+                (is_exported && dump.is_consul()).then_some("a Consul"),
+            )
         };
+        let mut encoded = Suspicion::default();
         // An export has one record per line, and marks its own base64.
-        let may_be_encoded = !shape.json.base64 && (values.is_some() || !is_exported);
+        if shape.json.base64 || values.is_none() && is_exported {
+            encoded.dismiss();
+        }
         Ok(Self {
             values,
             text: source.text,
             bytes_read: source.bytes_read,
+            unseen: shape.expiry.names().cloned().collect(),
             shape,
             line: 0,
-            note,
+            note: store.map(|store| format!("reading the file as {store} dump")),
             warnings: Warnings::default(),
-            encoded: may_be_encoded.then(Warnings::default),
+            encoded,
+            dump,
         })
     }
 
     pub(super) fn next(&mut self) -> Option<Result<Row, Broken>> {
         let next = self.next_value();
         if next.is_none() {
-            self.warnings
-                .append(self.encoded.take().unwrap_or_default());
+            self.warnings.append(self.encoded.take());
+            self.dump.finish(&mut self.warnings);
+            for name in self.unseen.drain(..) {
+                self.warnings.add_for_file(Warning::MissingField(name));
+            }
         }
         next
     }
@@ -79,10 +90,16 @@ impl JsonRows {
             return self.next_line();
         };
         let mut json = Vec::new();
-        self.line = match values.read(&mut self.text, &mut json) {
-            Ok(line) => line?,
-            Err(broken) => return Some(Err(broken)),
-        };
+        loop {
+            self.line = match values.read(&mut self.text, &mut json) {
+                Ok(line) => line?,
+                Err(broken) => return Some(Err(self.advise_map(broken, &json))),
+            };
+            if !(values.has_pages() && self.dump.end_page(&json, &mut self.warnings)) {
+                break;
+            }
+            json.clear();
+        }
         let mut lines = LineCounter::default();
         for byte in json.trim_ascii_end() {
             lines.advance(*byte, false);
@@ -107,7 +124,7 @@ impl JsonRows {
                 Ok(0) => return None,
                 Ok(_) if text.len() as u64 == ROW_BYTES_MAX && !text.ends_with(b"\n") => {
                     return Some(Err(match self.text.skip_until(b'\n') {
-                        Ok(_) => Broken::row(self.line, TOO_LONG),
+                        Ok(_) => self.advise_map(Broken::row(self.line, TOO_LONG), &text),
                         Err(error) => Broken::rest(self.line, error.to_string()),
                     }));
                 }
@@ -116,6 +133,15 @@ impl JsonRows {
                 Err(error) => return Some(Err(Broken::rest(self.line, error.to_string()))),
             }
         }
+    }
+
+    /// Names `--map` if the row is too long, and could be a map that is the whole file.
+    fn advise_map(&self, mut broken: Broken, text: &[u8]) -> Broken {
+        let is_object = text.trim_ascii_start().starts_with(b"{");
+        if broken.why.starts_with(TOO_LONG) && is_object && !self.shape.json.map {
+            broken.why += "; if the file is one object with a field for each key, use --map";
+        }
+        broken
     }
 
     fn row(&mut self, text: &[u8], position: Position) -> Result<Row, Broken> {
@@ -133,70 +159,132 @@ impl JsonRows {
         if values::is_remark(text) {
             return Err("a comment or code fence is not JSON: delete the line".into());
         }
-        let prefix = &self.shape.prefix;
-        let row = |key: &[u8], value| Row {
-            position: position.clone(),
-            key: prefixed(prefix, key),
-            value,
-            lifetime: Lifetime::Unspecified,
-        };
-        let mut row = match &self.shape.fields {
+        let found = match &self.shape.fields {
             Fields::Exported if self.shape.json.map => {
-                let (key, value) = map_entry(text)?;
-                row(key.as_bytes(), value)
+                map_entry(text, self.shape.map_value.as_deref())?
             }
-            Fields::Exported => match record::read_json(text) {
-                Ok(record) => record.into_row(position.clone(), prefix),
-                Err(why) => {
-                    let entry = Entry::parse(text).ok_or_else(|| {
-                        format!("{why}; for other files, {NAME_THE_KEY}, or use --map")
-                    })?;
-                    if entry.has_lease() {
-                        self.warnings.add(Warning::DroppedLease, position.clone());
-                    }
-                    return entry.decode().map(|(key, value)| row(&key, value));
-                }
-            },
-            Fields::Named { key, value } => {
-                let (key, value) = named(text, key, value.as_deref())?;
-                row(key.as_bytes(), value)
-            }
+            Fields::Exported => return self.record(text, position),
+            Fields::Named { key, value } => named(text, key, value.as_deref())?,
         };
-        if self.shape.json.base64 {
-            row.value = dumps::decode("value", &row.value)?;
-        } else {
-            self.check_encoding(text, &row);
-        }
-        Ok(row)
+        let value = self.decode(text, found.value.clone(), found.is_marked(), &position)?;
+        Ok(Row {
+            key: prefixed(&self.shape.prefix, found.key.as_bytes()),
+            value,
+            lifetime: self.lifetime(&found, &position)?,
+            position,
+        })
     }
 
-    /// Notes a value that is stored as it is, but probably encoded.
-    fn check_encoding(&mut self, text: &[u8], row: &Row) {
-        let Some(encoded) = &mut self.encoded else {
-            return;
+    /// Reads a record of an export, or an entry of a Consul or etcd dump.
+    fn record(&mut self, text: &[u8], position: Position) -> Result<Row, String> {
+        let why = match record::read_json(text) {
+            Ok(mut record) => {
+                record.value = self.decode(text, record.value, false, &position)?;
+                return Ok(record.into_row(position, &self.shape.prefix));
+            }
+            Err(why) => why,
         };
-        let is_empty = matches!(&row.value[..], b"" | b"null");
-        if !is_empty && dumps::decode("value", &row.value).is_ok() && Entry::parse(text).is_some() {
-            self.warnings
-                .add(Warning::UndecodedDump, row.position.clone());
-        } else if !is_empty && dumps::resembles_base64(&row.value) {
-            encoded.add(Warning::ResemblesBase64, row.position.clone());
-        } else if !is_empty {
-            self.encoded = None;
+        let entry = Entry::parse(text)
+            .ok_or_else(|| format!("{why}; for other files, {NAME_THE_KEY}, or use --map"))?;
+        let (key, value) = self.dump.decode(entry, &position, &mut self.warnings)?;
+        Ok(Row {
+            position,
+            key: prefixed(&self.shape.prefix, &key),
+            value,
+            lifetime: Lifetime::Unspecified,
+        })
+    }
+
+    fn lifetime(&mut self, found: &Found<'_>, position: &Position) -> Result<Lifetime, String> {
+        let names = || found.fields.iter().map(|(name, _)| name.as_str());
+        self.unseen
+            .retain(|name| find_name(names(), name) == Ok(None));
+        let selection = self.shape.expiry.select(names(), found.used);
+        let selection = selection.map_err(|why| format!("two fields are {why}"))?;
+        let field = |at: usize| {
+            let (name, json) = &found.fields[at];
+            let text = serde_json::from_str(json.get()).map_or(json.get().into(), Cow::Owned);
+            (name.as_str(), text)
+        };
+        selection.lifetime(field, position, &mut self.warnings)
+    }
+
+    /// Decodes a value if the user or the row says that it is base64, and otherwise notes a value
+    /// that probably is.
+    fn decode(
+        &mut self,
+        row: &[u8],
+        value: Bytes,
+        is_marked: bool,
+        position: &Position,
+    ) -> Result<Bytes, String> {
+        if self.shape.json.base64 {
+            return dumps::decode("value", &value);
         }
+        if is_marked {
+            let value = dumps::decode("value", &value)?;
+            self.warnings.add(Warning::DecodedMarked, position.clone());
+            // The file marks its encoded values, so the others are not.
+            self.encoded.dismiss();
+            return Ok(value);
+        }
+        if self.encoded.is_dismissed() || matches!(&value[..], b"" | b"null") {
+            return Ok(value);
+        }
+        if dumps::decode("value", &value).is_ok() && self.dump.is_entry(row) {
+            self.warnings.add(Warning::UndecodedDump, position.clone());
+        } else if dumps::resembles_base64(&value) {
+            self.encoded.add(Warning::ResemblesBase64, position);
+        } else {
+            self.encoded.dismiss();
+        }
+        Ok(value)
     }
 }
 
-/// The key and the value of an object with one field.
-fn map_entry(text: &[u8]) -> Result<(String, Bytes), String> {
+/// The key and the value of a row, and the fields that may say more about it.
+struct Found<'a> {
+    key: String,
+    value: Bytes,
+    fields: Vec<(String, &'a RawValue)>,
+    /// The indexes of the key and the value in `fields`.
+    used: [Option<usize>; 2],
+}
+
+impl Found<'_> {
+    /// Whether the value is one field, and another says `"base64": true`, as in Workers KV.
+    fn is_marked(&self) -> bool {
+        let [_, value] = self.used;
+        let is_mark = |(name, json): &(String, &RawValue)| name == "base64" && json.get() == "true";
+        let mark = self.fields.iter().position(is_mark);
+        value.is_some() && mark.is_some() && mark != value
+    }
+}
+
+/// Reads an object with one field. `value` names a field of the object inside it.
+fn map_entry<'a>(text: &'a [u8], value: Option<&str>) -> Result<Found<'a>, String> {
     let Members(mut fields) = serde_json::from_slice(text)
         .map_err(|error| format!("not a field of an object: {}", record::json_error(&error)))?;
     let (key, json) = fields
         .pop()
         .filter(|(key, _)| !key.is_empty())
         .ok_or("the key is empty")?;
-    let value = value_of(&key, json.get())?;
-    Ok((key, value))
+    let fields = match (serde_json::from_str(json.get()), value) {
+        (Ok(Members(fields)), _) => fields,
+        (Err(_), None) => Vec::new(),
+        (Err(_), Some(name)) => {
+            return Err(format!(
+                "the entry is not an object, so it has no field {name}"
+            ));
+        }
+    };
+    let at = value.map(|name| field(&fields, name)).transpose()?;
+    Ok(Found {
+        value: value_of(&key, at.map_or(json, |at| fields[at].1).get())?,
+        key,
+        fields,
+        used: [None, at],
+    })
 }
 
 /// The content of a string, and otherwise the JSON itself.
@@ -209,11 +297,11 @@ fn value_of(name: &str, json: &str) -> Result<Bytes, String> {
 
 /// Extracts the key and the value from the named fields. Numbers are kept as text, because parsing
 /// could round long ones and merge two keys.
-fn named(text: &[u8], key: &str, value: Option<&str>) -> Result<(String, Bytes), String> {
+fn named<'a>(text: &'a [u8], key: &str, value: Option<&str>) -> Result<Found<'a>, String> {
     let Members(fields) = serde_json::from_slice(text)
         .map_err(|error| format!("not a JSON object: {}", record::json_error(&error)))?;
-    let field = |name: &str| field(&fields, name);
-    let found = match field(key)? {
+    let key_at = field(&fields, key)?;
+    let found = match fields[key_at].1.get() {
         string if string.starts_with('"') => unquoted(key, string)?,
         number if number.starts_with(|c: char| c == '-' || c.is_ascii_digit()) => number.to_owned(),
         _ => return Err(format!("field {key} is not a string or a number")),
@@ -221,17 +309,25 @@ fn named(text: &[u8], key: &str, value: Option<&str>) -> Result<(String, Bytes),
     if found.is_empty() {
         return Err(format!("field {key} is empty"));
     }
-    let Some(name) = value else {
-        return Ok((found, Bytes::copy_from_slice(text)));
+    let value_at = value.map(|name| field(&fields, name)).transpose()?;
+    let value = match value.zip(value_at) {
+        Some((name, at)) => value_of(name, fields[at].1.get())?,
+        None => Bytes::copy_from_slice(text),
     };
-    Ok((found, value_of(name, field(name)?)?))
+    Ok(Found {
+        key: found,
+        value,
+        fields,
+        used: [Some(key_at), value_at],
+    })
 }
 
-fn field<'a>(fields: &[(String, &'a RawValue)], name: &str) -> Result<&'a str, String> {
+/// The index of a field that the row must have.
+fn field(fields: &[(String, &RawValue)], name: &str) -> Result<usize, String> {
     let names = || fields.iter().map(|(name, _)| name.as_str());
     let found = find_name(names(), name).map_err(|why| format!("two fields are {why}"))?;
     if let Some(at) = found {
-        return Ok(fields[at].1.get());
+        return Ok(at);
     }
     let holds_rows = |json: &RawValue| {
         let elements = json.get().strip_prefix('[');

@@ -5,12 +5,14 @@ mod dialect;
 mod records;
 
 use self::columns::{Columns, Roles};
+use self::dialect::Dialect;
 use self::records::{Padding, Record, Records};
+use super::expiry::Selection;
 use super::source::{self, Source, Text};
-use super::{Broken, Fields, Lifetime, Row, Shape, prefixed};
+use super::{Broken, Fields, Layout, Row, Shape, prefixed};
 use crate::output;
 use crate::transfer::import::warnings::{Warning, Warnings};
-use crate::transfer::record;
+use crate::transfer::{counted, record};
 use bytes::Bytes;
 use serde_json::{Map, Value};
 use std::sync::Arc;
@@ -19,13 +21,18 @@ use std::sync::atomic::AtomicU64;
 pub(in crate::transfer::import) struct CsvRows {
     records: Records<Text>,
     columns: Columns,
-    has_header: bool,
+    expiry: Selection,
+    layout: Layout,
     delimiter: u8,
     pub(super) warnings: Warnings,
     prefix: String,
     record: Record,
+    /// Whether `record` is a row that was read early, to count the columns.
+    is_pending: bool,
+    /// The rows with only one field at the start of a file without a header. `None` after them.
+    titles: Option<Warnings>,
     pub(super) bytes_read: Arc<AtomicU64>,
-    /// Tells the user which lines above the header were skipped.
+    /// Tells the user which lines above the header were skipped, or which delimiter was guessed.
     pub(super) note: Option<String>,
 }
 
@@ -34,7 +41,7 @@ impl CsvRows {
         let Source { sample, .. } = &source;
         let not_text = source::why_not_text(sample);
         let explain = |why: String| not_text.map_or(why, str::to_owned);
-        let dialect = dialect::detect(sample, &shape.fields, &shape.layout).map_err(explain)?;
+        let dialect = dialect::detect(sample, &shape).map_err(explain)?;
         let trim = !shape.layout.keep_spaces && !names_padding(&shape.fields);
         let padding = if trim {
             dialect.padding
@@ -42,8 +49,8 @@ impl CsvRows {
             Padding::default()
         };
         let mut records = Records::new(source.text, dialect.delimiter, padding, &shape.layout);
-        let has_header = dialect.names.is_none();
-        let mut header = Record::of_names(&dialect.names.unwrap_or_default());
+        let has_header = shape.layout.has_header();
+        let mut header = Record::default();
         let found = records.skip_to(dialect.header_line);
         let found = found.and_then(|()| Ok(!has_header || records.read(&mut header)?));
         let unreadable = |broken: Broken| format!("cannot read the header row: {}", broken.why);
@@ -52,6 +59,10 @@ impl CsvRows {
                 Some(line) => format!("the file ends before line {line}, its --header-line"),
                 None => "the file is empty; its first line must name the columns".to_owned(),
             });
+        }
+        let mut first = Record::default();
+        if !has_header {
+            header = given_names(&mut records, &mut first, &dialect, &shape.layout)?;
         }
         let advise = |why: String| {
             if has_header {
@@ -72,30 +83,25 @@ impl CsvRows {
         if header.has_line_break() {
             warnings.add(Warning::MergedRows, header.position());
         }
-        let skipped = header.line.saturating_sub(dialect.first_line);
-        let note = (skipped > 0 && shape.layout.header_line.is_none()).then(|| {
-            let lines = if skipped == 1 { "line" } else { "lines" };
-            format!(
-                "skipped {skipped} {lines} above the header on line {}",
-                header.line
-            )
-        });
         Ok(Self {
             records,
+            expiry: columns.expiry(&shape.expiry)?,
             columns,
-            has_header,
             delimiter: dialect.delimiter,
             warnings,
             prefix: shape.prefix,
-            record: header,
+            note: note(&dialect, &header, &shape.layout),
+            layout: shape.layout,
+            is_pending: first.filled() > 0,
+            record: if has_header { header } else { first },
+            titles: (!has_header).then(Warnings::default),
             bytes_read: source.bytes_read,
-            note,
         })
     }
 
     pub(super) fn next(&mut self) -> Option<Result<Row, Broken>> {
         loop {
-            match self.records.read(&mut self.record) {
+            match self.read() {
                 Ok(true) if self.is_blank() => {}
                 Ok(true) if self.repeats_header() => {
                     self.warnings
@@ -104,10 +110,8 @@ impl CsvRows {
                 Ok(true) => {
                     let row = self.row();
                     let position = self.record.position();
-                    if row.is_ok()
-                        && let Some(warning) = self.warning()
-                    {
-                        self.warnings.add(warning, position.clone());
+                    if row.is_ok() {
+                        self.add_warnings();
                     }
                     return Some(row.map_err(|why| Broken::at(position, why)));
                 }
@@ -120,6 +124,10 @@ impl CsvRows {
     /// Skips the rows up to the one that starts on `last_line`. State files of release 0.1.0 have
     /// no line, and their count of `rows` includes blank rows.
     pub(super) fn skip(&mut self, rows: u64, last_line: Option<u64>) -> Result<(), Broken> {
+        if last_line.is_some() {
+            self.is_pending = false;
+            self.titles = None;
+        }
         let mut skipped = 0;
         while last_line.map_or(skipped < rows, |last| self.record.line < last)
             && self.records.read(&mut self.record)?
@@ -129,27 +137,77 @@ impl CsvRows {
         Ok(())
     }
 
-    /// Concatenated files repeat their header. In a single column, the name could also be a key.
+    fn read(&mut self) -> Result<bool, Broken> {
+        Ok(std::mem::take(&mut self.is_pending) || self.records.read(&mut self.record)?)
+    }
+
+    /// Concatenated files repeat their header, and a file may have the one that `--columns` gives.
+    /// In a single column, the name could also be a key.
     fn repeats_header(&self) -> bool {
         let names = &self.columns.names;
         let row = &self.record;
         let is_same = |(at, name): (usize, &String)| bare(row.field(at)) == bare(name.as_bytes());
-        self.has_header
+        !self.layout.no_header
             && self.columns.required > 1
             && names.iter().enumerate().all(is_same)
             && self.columns.check(row).is_ok()
     }
 
-    fn warning(&self) -> Option<Warning> {
-        let names = &self.columns.names;
+    /// Notes what is suspicious about a valid row.
+    fn add_warnings(&mut self) {
+        let resembles = if self.layout.has_header() {
+            Warning::ResemblesHeader
+        } else {
+            Warning::ResemblesNames
+        };
+        for (warning, applies) in [
+            (Warning::MergedRows, self.may_be_merged()),
+            (resembles, self.resembles_header()),
+            (Warning::PaddedField, self.is_padded()),
+            (Warning::KeptEscape, self.record.has_kept_escape),
+        ] {
+            if applies {
+                self.warnings.add(warning, self.record.position());
+            }
+        }
+        match &mut self.titles {
+            Some(titles) if self.record.filled() == 1 => {
+                titles.add(Warning::ResemblesTitle, self.record.position());
+            }
+            Some(_) => self.warnings.append(self.titles.take().unwrap_or_default()),
+            None => {}
+        }
+    }
+
+    fn resembles_header(&self) -> bool {
         let is_present = |name: &String| {
             let mut fields = self.record.fields().map(bare);
             name.is_empty() || fields.any(|field| field.eq_ignore_ascii_case(name.as_bytes()))
         };
-        if self.may_be_merged() {
-            return Some(Warning::MergedRows);
-        }
-        (self.has_header && names.iter().all(is_present)).then_some(Warning::ResemblesHeader)
+        !self.layout.no_header && self.columns.names.iter().all(is_present)
+    }
+
+    /// Whether the value has spaces that may be layout. Only a header could show that they are.
+    fn is_padded(&self) -> bool {
+        let Roles::Named { key, value } = self.columns.roles else {
+            return false;
+        };
+        let is_padded = |(at, field): (usize, &[u8])| {
+            let is_stored = value.map_or(at != key, |value| at == value);
+            let is_suspect = !self.layout.has_header() || self.starts_with_padded_quote(field);
+            is_stored && is_suspect && field.trim_ascii() != field
+        };
+        !self.layout.keep_spaces && self.record.unquoted().any(is_padded)
+    }
+
+    fn has_padded_quote(&self) -> bool {
+        let mut fields = self.record.unquoted();
+        fields.any(|(_, field)| self.starts_with_padded_quote(field))
+    }
+
+    fn starts_with_padded_quote(&self, unquoted: &[u8]) -> bool {
+        let text = unquoted.trim_ascii_start();
+        !self.layout.no_quoting && text.len() < unquoted.len() && text.starts_with(b"\"")
     }
 
     /// Two stray quotes can merge rows into one valid record. Its quotes then enclose both a line
@@ -178,11 +236,16 @@ impl CsvRows {
         }
     }
 
-    fn row(&self) -> Result<Row, String> {
+    fn row(&mut self) -> Result<Row, String> {
         if self.record.has_stray_quote {
             return Err(STRAY_QUOTE.to_owned());
         }
-        self.columns.check(&self.record)?;
+        self.columns.check(&self.record).map_err(|why| {
+            if self.has_padded_quote() {
+                return format!("{why}; a quote after a space does not start a quoted field");
+            }
+            why
+        })?;
         let position = self.record.position();
         let field = |at: usize| self.record.field(at);
         let (key, value) = match self.columns.roles {
@@ -199,11 +262,13 @@ impl CsvRows {
             Some(at) => Bytes::copy_from_slice(field(at)),
             None => self.whole_row()?,
         };
+        let names = &self.columns.names;
+        let cell = |at: usize| (names[at].as_str(), String::from_utf8_lossy(field(at)));
         Ok(Row {
-            position,
             key: prefixed(&self.prefix, field(key)),
             value,
-            lifetime: Lifetime::Unspecified,
+            lifetime: self.expiry.lifetime(cell, &position, &mut self.warnings)?,
+            position,
         })
     }
 
@@ -225,6 +290,43 @@ impl CsvRows {
     fn name(&self, at: usize) -> String {
         output::brief(self.columns.names[at].as_bytes())
     }
+}
+
+/// The header of a file that has none. Reads its `first` row if the sample holds only a part.
+fn given_names(
+    records: &mut Records<Text>,
+    first: &mut Record,
+    dialect: &Dialect,
+    layout: &Layout,
+) -> Result<Record, String> {
+    let unreadable = |broken: Broken| format!("cannot read the first row: {}", broken.why);
+    if dialect.width.is_none() {
+        while first.filled() == 0 && records.read(first).map_err(unreadable)? {}
+        if dialect.is_guessed && first.len() == 1 && layout.columns.len() != 1 {
+            return Err(dialect::FIRST_ROW_TOO_LONG.to_owned());
+        }
+    }
+    if layout.no_header {
+        let numbers = 1..=dialect.width.unwrap_or(first.len());
+        let names: Vec<String> = numbers.map(|number| number.to_string()).collect();
+        return Ok(Record::of_names(&names));
+    }
+    Ok(Record::of_names(&layout.columns))
+}
+
+fn note(dialect: &Dialect, header: &Record, layout: &Layout) -> Option<String> {
+    if dialect.is_guessed {
+        let columns = counted(header.len() as u64, "column");
+        let delimiter = char::from(dialect.delimiter);
+        return Some(format!(
+            "reading {columns} with the delimiter {delimiter:?}"
+        ));
+    }
+    let skipped = header.line.saturating_sub(dialect.first_line);
+    (skipped > 0 && layout.header_line.is_none()).then(|| {
+        let lines = counted(skipped, "line");
+        format!("skipped {lines} above the header on line {}", header.line)
+    })
 }
 
 /// Whether the user names a column with its padding, and so takes spaces for content.

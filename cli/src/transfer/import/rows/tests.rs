@@ -11,9 +11,7 @@ pub(super) fn shape(key: &str, value: Option<&str>) -> Shape {
     };
     Shape {
         fields,
-        prefix: "p:".into(),
-        layout: Layout::default(),
-        json: JsonLayout::default(),
+        ..exported("p:")
     }
 }
 
@@ -25,7 +23,12 @@ fn line(position: &Position) -> u64 {
 }
 
 /// Formats each valid row as `line key=value` and each invalid one as `line! why`.
-pub(super) fn read(mut rows: Rows) -> Vec<String> {
+pub(super) fn read(rows: Rows) -> Vec<String> {
+    read_with_warnings(rows).0
+}
+
+/// Like [`read`], with the warnings as lines of one string.
+pub(super) fn read_with_warnings(mut rows: Rows) -> (Vec<String>, String) {
     let mut read = Vec::new();
     while let Some(item) = rows.next() {
         read.push(match item {
@@ -35,6 +38,7 @@ pub(super) fn read(mut rows: Rows) -> Vec<String> {
                     Lifetime::Unspecified => String::new(),
                     Lifetime::Never => " never".to_owned(),
                     Lifetime::Until(at_ms) => format!(" until {at_ms}"),
+                    Lifetime::After(ttl) => format!(" for {ttl:?}"),
                 };
                 let line = line(&row.position);
                 let key = text(&row.key);
@@ -47,7 +51,7 @@ pub(super) fn read(mut rows: Rows) -> Vec<String> {
             }
         });
     }
-    read
+    (read, rows.take_warnings().messages().join("\n"))
 }
 
 fn csv(text: &str, key: &str, value: Option<&str>) -> Result<Vec<String>, String> {
@@ -272,6 +276,9 @@ fn a_line_that_is_too_long_is_skipped() {
 pub(super) fn exported(prefix: &str) -> Shape {
     Shape {
         fields: Fields::Exported,
+        map_value: None,
+        expiry: ExpiryFields::default(),
+        is_tsv: false,
         prefix: prefix.to_owned(),
         layout: Layout::default(),
         json: JsonLayout::default(),

@@ -1,10 +1,10 @@
 //! Splits a JSON array, or a sequence of JSON values, into its elements without loading all of it.
 
-use crate::transfer::import::rows::source::{LineCounter, Text};
+use crate::transfer::import::rows::source::LineCounter;
 use crate::transfer::import::rows::{Broken, TOO_LONG};
 use crate::transfer::record::ROW_BYTES_MAX;
 use serde::de::IgnoredAny;
-use std::io::{BufRead, Read};
+use std::io::BufRead;
 
 /// Whether a file that starts with this sample has to be split by brackets, and not by lines.
 pub(super) fn is_needed_for(sample: &[u8]) -> bool {
@@ -23,6 +23,16 @@ pub(super) fn is_needed_for(sample: &[u8]) -> bool {
     let (first, rest) = sample.split_at(values.byte_offset());
     let next = rest.iter().find(|byte| !b" \t\r".contains(byte));
     first.contains(&b'\n') || matches!(next, Some(b',' | b'{'))
+}
+
+/// The complete elements at the start of a file, each with its line.
+pub(super) fn first_rows(mut sample: &[u8]) -> impl Iterator<Item = (u64, Vec<u8>)> {
+    let mut values = Values::default();
+    std::iter::from_fn(move || {
+        let mut json = Vec::new();
+        let line = values.read(&mut sample, &mut json).ok()??;
+        Some((line, json))
+    })
 }
 
 /// Whether a line is a comment or a Markdown code fence.
@@ -45,8 +55,9 @@ pub(super) enum Container {
     /// Arrays, or the file itself.
     #[default]
     Sequence,
-    /// One array. The text after it is ignored.
-    InnerArray,
+    /// A sequence of etcd's responses. Each yields the elements of its array `kvs`, and then
+    /// itself with that array empty.
+    Pages,
     /// An object. Each element is a name with its value.
     Map,
 }
@@ -54,7 +65,8 @@ pub(super) enum Container {
 #[derive(Default)]
 pub(super) struct Values {
     container: Container,
-    is_finished: bool,
+    /// The text of a page before its entries, while those are read.
+    page: Option<Vec<u8>>,
     lines: LineCounter,
     /// Whether the container is open.
     in_array: bool,
@@ -71,19 +83,14 @@ impl Values {
         }
     }
 
-    /// Discards the bytes before the container.
-    pub(super) fn skip(&mut self, text: &mut Text, bytes: usize) -> Result<(), String> {
-        for byte in text.bytes().take(bytes) {
-            self.lines
-                .advance(byte.map_err(|error| error.to_string())?, false);
-        }
-        Ok(())
+    pub(super) fn has_pages(&self) -> bool {
+        self.container == Container::Pages
     }
 
     /// Appends the next element to `json`, and returns the line on which it starts.
     pub(super) fn read(
         &mut self,
-        text: &mut Text,
+        text: &mut impl BufRead,
         json: &mut Vec<u8>,
     ) -> Result<Option<u64>, Broken> {
         let mut line = self.lines.line();
@@ -91,7 +98,8 @@ impl Values {
             let bytes = text.fill_buf();
             let bytes = bytes.map_err(|error| Broken::rest(line, error.to_string()))?;
             if bytes.is_empty() {
-                if self.in_array || self.depth > 0 || self.string != InString::No {
+                let is_open = self.in_array || self.depth > 0 || self.page.is_some();
+                if is_open || self.string != InString::No {
                     let why = "the file ends inside a JSON array, object or string: it is \
                                truncated, or a bracket or quote is missing";
                     *self = Self::default();
@@ -124,8 +132,11 @@ impl Values {
     /// Takes one byte, and returns whether the element ends with it.
     fn step(&mut self, byte: u8, json: &mut Vec<u8>) -> bool {
         self.lines.advance(byte, false);
-        if self.is_finished {
-            return false;
+        if !self.in_array
+            && let Some(page) = self.page.take()
+        {
+            *json = [&page[..], b"[]"].concat();
+            self.depth = 1;
         }
         if is_remark(json) {
             json.push(byte);
@@ -147,8 +158,12 @@ impl Values {
             }
             _ if byte == close && is_outside && self.in_array => {
                 self.in_array = false;
-                self.is_finished = self.container == Container::InnerArray;
                 return !json.is_empty();
+            }
+            b'[' if self.is_before_entries(json) => {
+                self.page = Some(std::mem::take(json));
+                self.in_array = true;
+                self.depth = 0;
             }
             b' ' | b'\t' | b'\r' | b'\n' if is_map && !json.is_empty() => json.push(byte),
             b',' | b' ' | b'\t' | b'\r' | b'\n' if is_outside => return !json.is_empty(),
@@ -164,6 +179,14 @@ impl Values {
             _ => json.push(byte),
         }
         false
+    }
+
+    fn is_before_entries(&self, json: &[u8]) -> bool {
+        let name = json.trim_ascii_end().strip_suffix(b":");
+        self.container == Container::Pages
+            && !self.in_array
+            && self.depth == 1
+            && name.is_some_and(|name| name.trim_ascii_end().ends_with(b"\"kvs\""))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::records::Record;
 use crate::output;
+use crate::transfer::import::rows::expiry::{ExpiryFields, Selection};
 use crate::transfer::import::rows::{Fields, NAME_THE_KEY, find_name, list_names};
 use crate::transfer::record::FIELDS;
 use std::collections::HashSet;
@@ -47,6 +48,18 @@ impl Columns {
         })
     }
 
+    /// Finds the columns that concern a row's expiry.
+    pub(super) fn expiry(&self, fields: &ExpiryFields) -> Result<Selection, String> {
+        for name in fields.names() {
+            column(&self.names, name)?;
+        }
+        let used = match self.roles {
+            Roles::Exported([.., expires_at_ms]) => [expires_at_ms, None],
+            Roles::Named { key, value } => [Some(key), value],
+        };
+        fields.select(self.names.iter().map(String::as_str), used)
+    }
+
     /// Fails if storing the row would lose or misplace one of its fields.
     pub(super) fn check(&self, row: &Record) -> Result<(), String> {
         let is_too_long = row.len() > self.names.len() && !(self.has_longer_rows && self.pads(row));
@@ -89,21 +102,23 @@ fn names(header: &Record, trim: bool) -> Result<Vec<String>, String> {
 
 fn named(names: &[String], key: &str, value: Option<&str>) -> Result<Roles, String> {
     let all = || names.iter().map(String::as_str);
-    let find = |name: &str| {
-        let found = find_name(all(), name).map_err(|why| format!("two columns are {why}"))?;
-        found.ok_or_else(|| {
-            let names = list_names(all());
-            format!("no column is named {name}; the columns are: {names}")
-        })
-    };
-    let key = find(key)?;
-    let value = value.map(find).transpose()?;
+    let key = column(names, key)?;
+    let value = value.map(|name| column(names, name)).transpose()?;
     // In JSON, one of two fields with the same name would be lost.
     let mut seen = HashSet::new();
     match all().find(|name| !name.is_empty() && !seen.insert(*name)) {
         Some(name) if value.is_none() => Err(duplicate(name)),
         _ => Ok(Roles::Named { key, value }),
     }
+}
+
+fn column(names: &[String], name: &str) -> Result<usize, String> {
+    let all = || names.iter().map(String::as_str);
+    let found = find_name(all(), name).map_err(|why| format!("two columns are {why}"))?;
+    found.ok_or_else(|| {
+        let names = list_names(all());
+        format!("no column is named {name}; the columns are: {names}")
+    })
 }
 
 fn exported(names: &[String]) -> Result<Roles, String> {

@@ -6,7 +6,7 @@
 use super::columns::Columns;
 use super::records::{Padding, Record, Records};
 use crate::transfer::import::rows::source::SAMPLE_BYTES;
-use crate::transfer::import::rows::{Fields, Layout};
+use crate::transfer::import::rows::{Fields, Layout, Shape};
 
 pub(super) struct Dialect {
     pub(super) delimiter: u8,
@@ -17,12 +17,15 @@ pub(super) struct Dialect {
     pub(super) padding: Padding,
     /// Whether rows end in a delimiter that the header lacks.
     pub(super) has_longer_rows: bool,
-    /// The columns of a file without a header.
-    pub(super) names: Option<Vec<String>>,
+    /// The fields in the first row of a file without a header, unless the sample ends inside it.
+    pub(super) width: Option<usize>,
+    /// Whether the delimiter was detected without the help of a header.
+    pub(super) is_guessed: bool,
 }
 
 /// If no row has the requested columns, returns the likeliest header, which the caller reports.
-pub(super) fn detect(sample: &[u8], fields: &Fields, layout: &Layout) -> Result<Dialect, String> {
+pub(super) fn detect(sample: &[u8], shape: &Shape) -> Result<Dialect, String> {
+    let Shape { fields, layout, .. } = shape;
     let declared = declared_delimiter(sample);
     let first_line = 1 + u64::from(declared.is_some());
     let delimiters = layout.delimiter.or(declared).map(|one| vec![one]);
@@ -44,14 +47,14 @@ pub(super) fn detect(sample: &[u8], fields: &Fields, layout: &Layout) -> Result<
         first_line,
         padding: Padding::default(),
         has_longer_rows: false,
-        names: None,
+        width: None,
+        is_guessed: false,
     };
     if !layout.has_header() {
-        let table = likeliest_table(&tables, layout.columns.len())?;
-        let numbers = (1..=table.width()).map(|number| number.to_string());
-        let names = Some(layout.columns.clone()).filter(|names| !names.is_empty());
+        let table = likeliest_table(&tables, shape)?;
         dialect.delimiter = table.delimiter;
-        dialect.names = Some(names.unwrap_or_else(|| numbers.collect()));
+        dialect.width = table.cut.is_none().then(|| table.width());
+        dialect.is_guessed = tables.len() > 1;
         return Ok(dialect);
     }
     if let [best, others @ ..] = &candidates[..] {
@@ -90,18 +93,47 @@ fn likeliest_header(tables: &[Table], searched: usize) -> Option<(&Table, &Recor
     headers.min_by_key(|(_, row)| (row.filled() == 1, row.line, usize::MAX - row.filled()))
 }
 
-/// The table in which most rows have `width` fields, or if that is 0, the same number above one.
-fn likeliest_table(tables: &[Table], width: usize) -> Result<&Table, String> {
-    let fitting = |table: &Table| {
-        let width = if width == 0 { table.width() } else { width };
-        let is_fit = |row: &&Record| row.len() == width && width > 1 && !row.has_stray_quote;
-        table.rows.iter().filter(is_fit).count()
+/// Chooses the delimiter of a file without a header: a tab if the extension implies one, and
+/// otherwise the one that clearly fits the most rows.
+fn likeliest_table<'a>(tables: &'a [Table], shape: &Shape) -> Result<&'a Table, String> {
+    let is_implied = |table: &&Table| shape.is_tsv && table.delimiter == b'\t' && table.is_split();
+    if let Some(table) = tables.iter().find(is_implied) {
+        return Ok(table);
+    }
+    if tables.iter().any(|table| table.cut.is_some()) {
+        return likeliest_cut_table(tables);
+    }
+    let width = shape.layout.columns.len();
+    let most = tables.iter().map(|table| table.fitting(width)).max();
+    let most = most.unwrap_or(0);
+    let best = tables.iter().find(|table| table.fitting(width) == most);
+    let best = best.unwrap_or(&tables[0]);
+    let is_close = |other: &&Table| {
+        let fitting = other.fitting(width);
+        let fitting = fitting.max(best.fitting_with(other.delimiter, width));
+        other.delimiter != best.delimiter && fitting > 0 && fitting + most.div_ceil(4) >= most
     };
-    let most = tables.iter().map(fitting).max().unwrap_or(0);
-    let mut best = tables.iter().filter(|table| fitting(table) == most);
-    match (best.next(), best.next()) {
-        (Some(one), Some(other)) if most > 0 => Err(ambiguous(one, other)),
-        (one, _) => Ok(one.unwrap_or(&tables[0])),
+    match tables.iter().find(is_close) {
+        Some(other) if most > 0 => Err(ambiguous(best, other)),
+        Some(_) | None => Ok(best),
+    }
+}
+
+/// Chooses a delimiter from the start of one long row. A quote that follows a delimiter and stays
+/// open is good evidence, because the other delimiters then occur inside that field.
+fn likeliest_cut_table(tables: &[Table]) -> Result<&Table, String> {
+    let found = |is_in_quotes: bool| {
+        let is_match = move |cut: Cut| cut.has_delimiter && cut.is_in_quotes == is_in_quotes;
+        Vec::from_iter(
+            tables
+                .iter()
+                .filter(|table| table.cut.is_some_and(is_match)),
+        )
+    };
+    match (&found(true)[..], &found(false)[..]) {
+        ([table], _) | ([], [table]) => Ok(table),
+        ([], []) => Ok(&tables[0]),
+        _ => Err(FIRST_ROW_TOO_LONG.to_owned()),
     }
 }
 
@@ -117,6 +149,14 @@ fn ambiguous(one: &Table, other: &Table) -> String {
 struct Table {
     delimiter: u8,
     rows: Vec<Record>,
+    /// Set if the sample ends inside the first row.
+    cut: Option<Cut>,
+}
+
+#[derive(Clone, Copy)]
+struct Cut {
+    has_delimiter: bool,
+    is_in_quotes: bool,
 }
 
 impl Table {
@@ -126,10 +166,15 @@ impl Table {
         let mut records = Records::new(sample, delimiter, Padding { before, after }, layout);
         let mut rows = Vec::new();
         let mut row = Record::default();
+        let mut cut = None;
         // Errors are reported when the file itself is read.
         records.skip_to(from).ok();
         while rows.len() < HEADER_ROWS_MAX + DATA_ROWS {
-            if !records.read(&mut row).unwrap_or(false) {
+            let read = records.read(&mut row);
+            if read != Ok(true) {
+                if sample.len() == SAMPLE_BYTES {
+                    cut = Cut::of(&rows, read.is_err().then_some(&row));
+                }
                 // The sample may end in the middle of its last row.
                 if sample.len() == SAMPLE_BYTES && rows.len() > 1 {
                     rows.pop();
@@ -140,7 +185,37 @@ impl Table {
                 rows.push(std::mem::take(&mut row));
             }
         }
-        Self { delimiter, rows }
+        Self {
+            delimiter,
+            rows,
+            cut,
+        }
+    }
+
+    /// How many rows have `width` fields, or if that is 0, as many as the first row but several.
+    fn fitting(&self, width: usize) -> usize {
+        let width = if width == 0 { self.width() } else { width };
+        let is_fit = |row: &&Record| row.len() == width && width > 1 && !row.has_stray_quote;
+        self.rows.iter().filter(is_fit).count()
+    }
+
+    /// Like [`Self::fitting`] for another delimiter, but by this table's rows and quotes. One
+    /// quote at the start of a field can spoil any number of rows in that delimiter's own table.
+    fn fitting_with(&self, delimiter: u8, width: usize) -> usize {
+        let widths = self.rows.iter().map(|row| {
+            let bytes = row.unquoted().flat_map(|(_, field)| field);
+            1 + bytes.filter(|byte| **byte == delimiter).count()
+        });
+        let first = widths.clone().next().unwrap_or(1);
+        let width = if width == 0 { first } else { width };
+        widths.filter(|found| *found == width && width > 1).count()
+    }
+
+    /// Whether the delimiter occurs in at least half of the rows.
+    fn is_split(&self) -> bool {
+        let split = self.rows.iter().filter(|row| row.len() > 1).count();
+        let is_split = split > 0 && 2 * split >= self.rows.len();
+        self.cut.map_or(is_split, |cut| cut.has_delimiter)
     }
 
     /// The number of fields in its first row.
@@ -171,6 +246,21 @@ impl Table {
             fits: 2 * fitting.count() >= data.len(),
             is_standard: is_exact && at == 0 && self.delimiter == b',',
             columns,
+        })
+    }
+}
+
+impl Cut {
+    /// `open`: the row in whose quotes the sample ends, after the other `rows`.
+    fn of(rows: &[Record], open: Option<&Record>) -> Option<Self> {
+        let has_delimiter = match (rows, open) {
+            ([], Some(row)) => row.len() > 0,
+            ([row], None) => row.len() > 1,
+            _ => return None,
+        };
+        Some(Self {
+            has_delimiter,
+            is_in_quotes: open.is_some(),
         })
     }
 }
@@ -246,6 +336,8 @@ impl Candidate<'_> {
     }
 }
 
+pub(super) const FIRST_ROW_TOO_LONG: &str = "the first row is longer than the 256 KiB from which \
+    the delimiter is detected; specify it with --delimiter";
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// Rows that are searched for the header, not counting blank ones.
 const HEADER_ROWS_MAX: usize = 50;

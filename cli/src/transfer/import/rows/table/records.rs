@@ -23,6 +23,8 @@ pub(super) struct Record {
     last_line: u64,
     /// Whether text follows a closing quote, so that the fields cannot be trusted.
     pub(super) has_stray_quote: bool,
+    /// Whether `--escape` left a sequence such as `\n`, which database dumps use for another byte.
+    pub(super) has_kept_escape: bool,
     bytes: Vec<u8>,
     cells: Vec<Cell>,
 }
@@ -68,6 +70,12 @@ impl Record {
 
     pub(super) fn fields(&self) -> impl Iterator<Item = &[u8]> {
         (0..self.len()).map(|at| self.field(at))
+    }
+
+    /// The fields that are not enclosed in quotes, with their indexes.
+    pub(super) fn unquoted(&self) -> impl Iterator<Item = (usize, &[u8])> {
+        let fields = self.fields().enumerate();
+        fields.filter(|(at, _)| !self.cells[*at].is_quoted)
     }
 
     /// The padding that was removed from a field.
@@ -127,6 +135,7 @@ impl<R: BufRead> Records<R> {
         record.bytes.clear();
         record.cells.clear();
         record.has_stray_quote = false;
+        record.has_kept_escape = false;
         record.line = self.parser.lines.line();
         self.parser.state = State::RecordStart;
         let mut length = 0;
@@ -189,7 +198,9 @@ impl Parser {
         let is_line_end = matches!(byte, b'\n' | b'\r');
         let is_start = matches!(self.state, State::RecordStart | State::FieldStart);
         let is_special = is_line_end || [b'"', b'\\', self.delimiter].contains(&byte);
-        if std::mem::take(&mut self.is_escaping) && is_special {
+        let is_escaped = std::mem::take(&mut self.is_escaping);
+        record.has_kept_escape |= is_escaped && DUMP_ESCAPES.contains(&byte);
+        if is_escaped && is_special {
             record.bytes.pop();
             record.bytes.push(byte);
             return false;
@@ -262,6 +273,9 @@ impl Parser {
 fn is_padding(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t')
 }
+
+/// What follows a backslash in the text dumps of PostgreSQL and MySQL.
+const DUMP_ESCAPES: &[u8] = b"0bfnrtvNZ";
 
 #[cfg(test)]
 mod tests {

@@ -1,4 +1,5 @@
-use crate::transfer::import::rows::tests::{exported, read, shape};
+use crate::transfer::import::rows::source::SAMPLE_BYTES;
+use crate::transfer::import::rows::tests::{exported, read, read_with_warnings, shape};
 use crate::transfer::import::rows::{Layout, Rows, Shape};
 use std::io::Cursor;
 
@@ -300,4 +301,146 @@ fn backslashes_escape_only_with_the_flag() {
         ["p:a=say \"hi\"", "p:b=x,y\nz", "p:c=C:\\dir\\"]
     );
     assert!(stored(file, whole())[0].contains("--escape"));
+}
+
+/// A file without a header, whose columns are the key and the value.
+fn headerless(columns: &[&str]) -> Shape {
+    let layout = Layout {
+        no_header: columns.is_empty(),
+        columns: columns.iter().map(|name| (*name).to_owned()).collect(),
+        ..Layout::default()
+    };
+    let name = |at: usize| columns.get(at).unwrap_or(&["1", "2"][at]).to_owned();
+    Shape {
+        layout,
+        ..shape(name(0), Some(name(1)))
+    }
+}
+
+#[track_caller]
+fn warned(file: &str, shape: Shape, expected: &[&str], warning: &str) {
+    let (rows, warnings) = read_with_warnings(open(file, shape).unwrap());
+    assert_eq!(rows, expected);
+    assert!(warnings.contains(warning), "{file}: {warnings}");
+    assert_eq!(warnings.is_empty(), warning.is_empty(), "{warnings}");
+}
+
+#[test]
+fn one_row_does_not_decide_the_delimiter_of_a_file_without_a_header() {
+    for odd in ["\"hex\" nut, M5", "\"hex nut, M5", "nut, M5"] {
+        let file = format!("a\tbolt, M8\nb\t{odd}\nc\tpin, 2 mm\nd\tnail, 3 mm\n");
+        for shape in [headerless(&[]), headerless(&["sku", "item"])] {
+            refused(&file, shape.clone(), "choose one with --delimiter");
+            let is_tsv = true;
+            let rows = stored(&file, Shape { is_tsv, ..shape });
+            assert_eq!(rows[0], "p:a=bolt, M8");
+            assert_eq!(rows[1].contains("--no-quoting"), odd.starts_with('"'));
+        }
+    }
+}
+
+#[test]
+fn a_clear_delimiter_is_used_and_named() {
+    for (file, is_tsv, delimiter) in [
+        ("a;1,5\nb;2\nc;3\nd;4\n", false, "';'"),
+        ("\"a\";\"1,5\"\n\"b\";\"2,5\"\n", false, "';'"),
+        ("a,\"1,5\"\nb,2\tx\nc,3\n", true, "','"),
+        ("a\t1,5\n", true, r"'\t'"),
+    ] {
+        let shape = headerless(&[]);
+        let rows = open(file, Shape { is_tsv, ..shape }).unwrap();
+        let note = format!("reading 2 columns with the delimiter {delimiter}");
+        assert_eq!(rows.note(), Some(&*note));
+        assert_eq!(read(rows)[0], "1 p:a=1,5");
+    }
+}
+
+#[test]
+fn a_first_row_that_is_longer_than_the_sample_has_all_its_columns() {
+    let plain = "x".repeat(SAMPLE_BYTES);
+    let text = format!("x, y|z\n1,2\n{plain}");
+    for (delimiter, cell, value) in [
+        (',', plain.clone(), &plain),
+        (';', format!("\"{text}\""), &text),
+    ] {
+        let file = format!("\na{delimiter}{cell}{delimiter}1\nb{delimiter}y{delimiter}2\n");
+        for shape in [headerless(&[]), headerless(&["sku", "item", "count"])] {
+            let expected = [format!("p:a={value}"), "p:b=y".to_owned()];
+            assert!(stored(&file, shape.clone()) == expected, "{delimiter}");
+            let mut resumed = open(&file, shape).unwrap();
+            resumed.skip(1, None, Some(2)).unwrap();
+            assert_eq!(read(resumed).len(), 1);
+        }
+    }
+    for file in [format!("a;x,{plain}\n"), format!("{plain};a\n")] {
+        refused(&file, headerless(&[]), "longer than the 256 KiB");
+        let mut shape = headerless(&[]);
+        shape.layout.delimiter = Some(b';');
+        assert!(stored(&file, shape)[0].starts_with("p:"));
+    }
+}
+
+#[test]
+fn padding_that_no_header_shows_gets_a_warning() {
+    let file = "a, \"hex nut\"\nb,\" pin\"\n";
+    let rows = ["1 p:a= \"hex nut\"", "2 p:b= pin"];
+    warned(file, headerless(&[]), &rows, "1 row (line 1) with spaces");
+    let mut keeping = headerless(&[]);
+    keeping.layout.keep_spaces = true;
+    warned(file, keeping, &rows, "");
+    let item = || shape("sku", Some("item"));
+    let rows = ["2 p:a= \"nut\"", "3 p:b= pin"];
+    warned(
+        "sku,item\na, \"nut\"\nb, pin\n",
+        item(),
+        &rows,
+        "1 row (line 2)",
+    );
+    assert!(stored("sku,item\na, \"nut, M5\"\n", item())[0].contains("a quote after a space"));
+}
+
+#[test]
+fn a_header_or_title_in_a_file_without_a_header_gets_a_warning() {
+    let named = || headerless(&["sku", "item"]);
+    warned(
+        "sku,item\na,nut\n",
+        named(),
+        &["2 p:a=nut"],
+        "skipped 1 row (line 1)",
+    );
+    warned(
+        "Item,SKU\n",
+        named(),
+        &["1 p:Item=SKU"],
+        "resembled the names of --columns",
+    );
+    for shape in [named(), headerless(&[])] {
+        let rows = ["1 p:Parts=", "3 p:a=nut", "4 p:b="];
+        warned(
+            "Parts,\n,\na,nut\nb,\n",
+            shape.clone(),
+            &rows,
+            "1 row (line 1) at the start",
+        );
+        warned("1,2\nb,\n", shape.clone(), &["1 p:1=2", "2 p:b="], "");
+        warned("a,\nb,\n", shape, &["1 p:a=", "2 p:b="], "");
+    }
+}
+
+#[test]
+fn sequences_that_escape_does_not_decode_stay_and_get_a_warning() {
+    let mut escaped = shape("sku", Some("item"));
+    escaped.layout.escape = true;
+    for sequence in [r"\n", r"\t", r"\r", r"\0", r"\N"] {
+        let file = format!("sku\titem\na\t{sequence}\nb\t\\{sequence}\\d\n");
+        let rows = [format!("2 p:a={sequence}"), format!("3 p:b={sequence}\\d")];
+        let rows = [&*rows[0], &*rows[1]];
+        warned(&file, escaped.clone(), &rows, r"1 row (line 2) with \n");
+    }
+    warned(
+        "sku,item\na,\\n\n",
+        shape("sku", Some("item")),
+        &[r"2 p:a=\n"],
+        "",
+    );
 }
