@@ -19,6 +19,7 @@ from annulet import sync
 import generate_level_2
 import generate_level_3
 import generate_level_4
+import generate_level_5
 import stored
 from harness import NODES, PATIENCE, Build, Cluster, lay_out, wait_for
 
@@ -213,6 +214,8 @@ def main(version: str, destination: str) -> None:
         stored.pack(root, fixture)
         if build.is_at_least("0.4.0"):
             generate_level_4.generate(build, Path(temporary) / "regions", fixture / "regions")
+        if build.is_at_least("0.5.0"):
+            manifest |= generate_level_5.generate(build, Path(temporary) / "move", fixture / "move")
     # One record per line.
     text = re.sub(r"\n {4,}|\n {3}(?=\})", " ", json.dumps(manifest, indent=1))
     (fixture / stored.MANIFEST).write_text(text + "\n")

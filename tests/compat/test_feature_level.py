@@ -140,3 +140,24 @@ def test_a_node_can_return_to_0_2_0_only_until_the_level_rises(current, tmp_path
         assert "requires a newer version" in refused
         cluster.start(1, build=current)
         assert read() == value
+
+
+def test_all_nodes_can_return_to_the_previous_release_at_its_level(current, released, tmp_path):
+    level = RELEASES[released.version].feature_level
+    lay_out(released, tmp_path / "cluster", partitions=8)
+    substitute(tmp_path / "cluster/cluster.toml", r"\A", f"feature_level_max = {level}\n")
+    with Cluster(released, tmp_path / "cluster") as cluster:
+        cluster.start(*NODES)
+
+        def use(build, replicas):
+            for node in NODES:
+                cluster.stop(node)
+                cluster.start(node, build=build)
+            move = ["bucket", "move", "default", "--clients-upgraded", "--replicas", replicas]
+            for command in [["put", f"key-{replicas}", "v"], move, ["bucket", "erase"]]:
+                build.run(*command, profile=cluster.profile)
+            assert cluster.cli("cluster", "status")["features"]["level"] == level
+
+        use(current, replicas=2)
+        use(released, replicas=3)
+        cluster.cli("mget", "key-2", "key-3", "--level", "all")

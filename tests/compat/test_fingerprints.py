@@ -1,4 +1,4 @@
-"""Stored fingerprints are used after an upgrade, and never after an older release has written."""
+"""Stored fingerprints are used after an upgrade, unless an older release has outdated them."""
 
 from __future__ import annotations
 
@@ -37,4 +37,5 @@ def test_a_downgrade_leaves_no_stale_fingerprints(current, version, tmp_path):
         cluster.start(1)
         write("second")
         cluster.kill(1)
-        assert upgrade() > 0
+        # From 0.5.0, a journal keeps the stored fingerprints right after a crash.
+        assert (upgrade() == 0) == old.is_at_least("0.5.0")

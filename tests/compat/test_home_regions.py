@@ -1,4 +1,4 @@
-"""A released client does not see a bucket with home regions, and keeps using all others."""
+"""An old client does not see a bucket that has home regions or moves, and uses all others."""
 
 from __future__ import annotations
 
@@ -32,6 +32,31 @@ def test_an_old_client_sees_a_bucket_only_while_it_has_no_home(
         old("bucket create other --mode strong")
         cluster.cli("bucket", "set", "homed", "--regions", "all")
         assert old("get k --bucket homed") == "v"
+
+
+def test_an_old_client_sees_a_bucket_only_while_it_does_not_move(
+    current: Build, tmp_path: Path
+) -> None:
+    released = Build.released("0.4.0")
+    lay_out(current, tmp_path / "cluster", partitions=8)
+    with Cluster(current, tmp_path / "cluster") as cluster:
+        cluster.start(*NODES)
+
+        def old(command: str, code: int = 0) -> str:
+            done = released.run(*command.split(), profile=cluster.profile, code=code)
+            return done.stdout + done.stderr
+
+        cluster.await_feature_level(current)
+        cluster.cli("bucket", "create", "moved", "--mode", "lww")
+        old("put k before --bucket moved")
+        # The move cannot end while a member is down.
+        cluster.stop(3)
+        cluster.cli("bucket", "move", "moved", "--replicas=2", "--clients-upgraded", "--no-wait")
+        assert "moved" in old("put k during --bucket moved", code=2)
+        old("put k v")
+        cluster.start(3)
+        cluster.cli("bucket", "move", "moved")
+        assert old("get k --bucket moved --level all") == "before"
 
 
 @pytest.mark.parametrize("nodes", ["released", "current"])

@@ -161,10 +161,10 @@ def lay_out_regions(build, root, regions):
 
 
 def move_a_bucket(cluster, current, released, load):
-    """A released client loses sight of a moving bucket, and of no other."""
+    """A released client keeps using a bucket while it moves."""
 
-    def old(*words, code=0):
-        return released.run(*words, "--bucket", "after-1", profile=cluster.profile, code=code)
+    def old(*words):
+        return released.run(*words, "--bucket", "after-1", profile=cluster.profile)
 
     def move(*options):
         current.run("bucket", "move", "after-1", *options, profile=cluster.profile)
@@ -175,10 +175,11 @@ def move_a_bucket(cluster, current, released, load):
     cluster.stop(last)
     move("--replicas=2", "--clients-upgraded", "--no-wait")
     load.advance()
-    assert "after-1" in old("put", "k", "during", code=2).stderr
+    assert old("get", "k").stdout == "before"
+    old("put", "k", "during")
     cluster.start(last, build=current)
     move()
-    assert old("get", "k", "--level", "all").stdout == "before"
+    assert old("get", "k", "--level", "all").stdout == "during"
     load.advance()
 
 

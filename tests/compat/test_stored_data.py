@@ -270,3 +270,29 @@ def test_regions_sets_and_forwarding_hints_are_kept(current, fixture, tmp_path):
         cluster.kill(1)
         with stored.connect(cluster.profile) as client:
             assert client.bucket("default").get("forwarded", level="one").value == b"value"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fixture", fixtures(list(RELEASES)[4:]), indirect=True)
+def test_an_interrupted_bucket_move_finishes_with_all_data(current, fixture, manifest, tmp_path):
+    def check(client, name):
+        records = manifest[f"move_{name}"]
+        assert scanned(client.bucket(name)) == live(records), name
+        assert stored.read(client.bucket(name), records) == records, name
+
+    stored.unpack(fixture / "move", tmp_path)
+    with Cluster(current, tmp_path) as cluster:
+        # Node 4 is a new replica of every partition, so none can switch yet.
+        cluster.start(1, 2, 3)
+        with stored.connect(cluster.profile) as client:
+            status = client.bucket_move_status("moving")
+            assert status.phase == "copying"
+            assert 0 < status.partitions_left < status.partitions
+            cluster.start(4)
+            check(client, "moving")
+            wait_for("the move", lambda: client.bucket_move_status("moving").phase == "done")
+            assert cluster.cli("bucket", "show", "moving")["regions"] == ["us"]
+            # The erasure has rewritten the files of the region that holds this bucket.
+            check(client, "cache")
+            cluster.kill(1, 3)
+            check(client, "moving")

@@ -98,6 +98,8 @@ class Tour:
             self.repair()
             self.quarantine()
             self.auto_remove()
+        if self.are_at_least("0.5.0"):
+            self.moving_bucket()
         return self.names
 
     def certificates(self) -> None:
@@ -138,7 +140,7 @@ class Tour:
             self.cli("bucket set default --max-bytes 1GiB --evict --grace 7d")
             assert self.cli("bucket show default")["evict"]
         self.cli("bucket delete brief --yes")
-        if self.client.version is None and self.server.version is None:
+        if self.are_at_least("0.5.0"):
             move = "bucket move siblings --clients-upgraded --replicas"
             assert self.cli(f"{move} 2")["status"]["phase"] == "done"
             assert self.cli(f"{move} 3")["plan"]["regions"]
@@ -295,12 +297,27 @@ class Tour:
                 self.cli("cluster trust-clocks --yes")
                 self.cli("top --duration 1ms")
 
+    def moving_bucket(self) -> None:
+        """The fixture has two regions and a cache. Its move waits, because node 4 stays down."""
+        stored.unpack(stored.checked_in("0.5.0") / "move", self.work / "move")
+        with Cluster(self.server, self.work / "move") as cluster:
+            self.profile = cluster.profile
+            cluster.start(*NODES)
+            assert self.cli("cluster status")["bucket_moves"]
+
+            def has_series() -> bool:
+                self.record_metrics(cluster.request(1, "GET", "/metrics")[2].decode())
+                wanted = {"annulet_bucket_used_bytes", "annulet_region_lag_seconds"}
+                return wanted <= self.names["metrics"]
+
+            wait_for("the metrics of buckets and regions", has_series)
+
     def outage(self, cluster: Cluster) -> None:
         cluster.kill(4)
         self.cli("mput", *(f"hinted-{n}=1" for n in range(64)))
         wait_for("pending hints", lambda: self.hints("waiting"))
         assert self.cli("node safe-to-stop", cluster.addresses[1], code=1)["reasons"]
-        if self.client.is_current and self.server.is_current:
+        if self.are_at_least("0.5.0"):
             assert self.cli("health", cluster.addresses[1])["ready"]
             assert self.cli("node prepare-stop --max-wait 1s", cluster.addresses[1], code=1)
         self.cli("node leave", cluster.addresses[4])
