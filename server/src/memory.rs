@@ -1,5 +1,6 @@
 //! The default cache size, from the machine's memory.
 
+use std::path::Path;
 use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System, get_current_pid};
 
 /// The cache takes this fraction of the memory. A node usually has its machine to itself, and the
@@ -15,7 +16,7 @@ pub fn cache_bytes(servers: usize) -> usize {
     usize::try_from(share.max(LEAST)).unwrap_or(usize::MAX)
 }
 
-/// The machine's memory or the cgroup's limit, whichever is lower. `None` if unknown.
+/// The machine's memory or the cgroup's limits, whichever is lowest. `None` if unknown.
 fn available() -> Option<u64> {
     let mut system = System::new().ok()?;
     system.refresh_memory();
@@ -24,7 +25,21 @@ fn available() -> Option<u64> {
     system.refresh_processes_specifics(only, false, ProcessRefreshKind::nothing());
     let limits = system.process(own).and_then(|own| own.cgroup_limits());
     let most = limits.map_or(u64::MAX, |limits| limits.total_memory);
-    Some(system.total_memory().min(most))
+    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let high = throttled_above(&groups, Path::new("/sys/fs/cgroup")).unwrap_or(u64::MAX);
+    Some(system.total_memory().min(most).min(high))
+}
+
+/// The lowest `memory.high` of a process's cgroup and its ancestors, which systemd sets from
+/// `MemoryHigh=`. `groups` is the process's list of cgroups, and `root` the mount of cgroup v2.
+fn throttled_above(groups: &str, root: &Path) -> Option<u64> {
+    let own = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
+    let limit = |group: &Path| {
+        let text = std::fs::read_to_string(root.join(group).join("memory.high")).ok()?;
+        // A cgroup without a limit has `max`.
+        text.trim().parse().ok()
+    };
+    Path::new(own).ancestors().filter_map(limit).min()
 }
 
 #[cfg(test)]
@@ -39,5 +54,24 @@ mod tests {
         assert_eq!(alone, (all / PARTS).max(LEAST));
         assert_eq!(cache_bytes(3) as u64, (alone / 3).max(LEAST));
         assert_eq!(cache_bytes(usize::MAX) as u64, LEAST);
+    }
+
+    #[test]
+    fn the_lowest_throttling_limit_above_a_service_applies() {
+        let root = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(root.path().join("system.slice/annulet.service")).unwrap();
+        let check = |group: &str, high: &str, expected| {
+            std::fs::write(root.path().join(group).join("memory.high"), high).unwrap();
+            let groups = "1:name=systemd:/other\n0::/system.slice/annulet.service\n";
+            assert_eq!(throttled_above(groups, root.path()), expected, "{group}");
+        };
+        check("system.slice/annulet.service", "max\n", None);
+        check("system.slice/annulet.service", "3000\n", Some(3_000));
+        check("system.slice", "4000\n", Some(3_000));
+        check("system.slice", "2000\n", Some(2_000));
+        check("", "1000\n", Some(1_000));
+        // A container sees its own cgroup as the root.
+        assert_eq!(throttled_above("0::/\n", root.path()), Some(1_000));
+        assert_eq!(throttled_above("4:memory:/\n", root.path()), None);
     }
 }
