@@ -131,6 +131,8 @@ pub enum Reclaimed {
 pub enum ErasureStep {
     /// The next step starts at this position, which holds no key and stays valid after a restart.
     Reached(Bytes),
+    /// A read or a compaction still has a replaced file open. The step must be repeated later.
+    Waiting,
     /// All files were rewritten.
     Done,
     /// The step needs this many free bytes.

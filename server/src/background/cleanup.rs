@@ -113,7 +113,7 @@ fn step(state: &State) -> Result<(u64, Option<Task>), StoreError> {
         ErasureStep::Reached(position) => Some(eraser.handle_step(Some(position))),
         ErasureStep::Done => Some(eraser.handle_step(None)),
         ErasureStep::NeedsRoom(bytes) => return Err(StoreError::Busy(needs_room(bytes))),
-        ErasureStep::Cancelled => None,
+        ErasureStep::Waiting | ErasureStep::Cancelled => None,
     };
     Ok((eraser.erased(), progress))
 }

@@ -2,6 +2,7 @@
 
 mod compression;
 mod cost;
+mod erase;
 
 use annulet_replica::storage::{Change, Family, Store};
 use annulet_server::config::Compression;

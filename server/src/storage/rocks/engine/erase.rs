@@ -61,8 +61,7 @@ pub(super) fn step(
 ) -> Result<ErasureStep, StoreError> {
     let position = Position::decode(position).unwrap_or_default();
     match run_forced(store, room, |pass| pass.erase_from(position)) {
-        Ok(next) if next.stage < STAGES.len() => Ok(ErasureStep::Reached(next.encode())),
-        Ok(_) => Ok(ErasureStep::Done),
+        Ok(step) => Ok(step),
         Err(Halt::NeedsRoom(bytes)) => Ok(ErasureStep::NeedsRoom(bytes)),
         Err(Halt::Failed(error)) if !store.space.is_cancelled() => Err(error),
         Err(Halt::Cancelled | Halt::Failed(_)) => Ok(ErasureStep::Cancelled),
@@ -95,21 +94,18 @@ impl Position {
 }
 
 impl Pass<'_> {
-    fn erase_from(&self, position: Position) -> Result<Position, Halt> {
+    fn erase_from(&self, position: Position) -> Result<ErasureStep, Halt> {
         let store = self.store;
         self.need(store.usage().memtables)?;
-        match STAGES[position.stage] {
+        let next = match STAGES[position.stage] {
             Stage::Log => {
                 self.flush_all()?;
-                let numbers = store.data_files().map_err(io_failed)?.into_iter();
-                let newest_file = numbers.max().unwrap_or(0);
-                Ok(Position {
-                    newest_file,
-                    ..position
+                Position {
+                    newest_file: store.newest_file()?,
+                    ..position.next_stage()
                 }
-                .next_stage())
             }
-            Stage::Tables(family) => self.erase_tables(family, position),
+            Stage::Tables(family) => self.erase_tables(family, position)?,
             Stage::Blobs(family) => {
                 let has_old = || {
                     let files = store.blob_files(family);
@@ -118,14 +114,15 @@ impl Pass<'_> {
                 if !self.rewrite_oldest(family, position.newest_file)? && has_old() {
                     self.compact(family, None)?;
                 }
-                Ok(if has_old() {
+                if has_old() {
                     position
                 } else {
                     position.next_stage()
-                })
+                }
             }
-            Stage::Metadata => self.erase_metadata(position),
-        }
+            Stage::Metadata => return self.erase_metadata(position.newest_file),
+        };
+        Ok(ErasureStep::Reached(next.encode()))
     }
 
     /// Flushes all families after a write, so that the log and the manifest both change.
@@ -139,15 +136,17 @@ impl Pass<'_> {
         self.mark_log()
     }
 
+    /// Newer files can hold deleted data too, so the steps cover all keys, and not only old files.
     fn erase_tables(&self, family: Family, position: Position) -> Result<Position, Halt> {
         let tables = self.store.tables(family);
-        let ends = tables.last_level_ranges(STEP_FILES).into_iter();
-        let mut ends = ends.map(|(_, last)| &last[..last.len().min(KEY_BYTES)]);
+        let ends = tables.last_level_ranges(1).into_iter();
+        let ends = ends.map(|(_, last)| &last[..last.len().min(KEY_BYTES)]);
         // Notes are few, and a name can start early in their keys.
-        let end = ends.find(|end| **end > position.key[..] && family != Family::Notes);
+        let mut ends = ends.filter(|end| **end > position.key[..] && family != Family::Notes);
+        let end = ends.nth(STEP_FILES - 1);
         let until = end.map_or_else(keys::end, Bytes::copy_from_slice);
         self.need(tables.job_bytes(0))?;
-        self.compact(family, Some((&position.key, &until)))?;
+        self.compact_up_to(family, Some((&position.key, &until)), position.newest_file)?;
         Ok(match end {
             Some(end) => Position {
                 key: end.to_vec(),
@@ -158,16 +157,19 @@ impl Pass<'_> {
     }
 
     /// Replaces the manifest and the info logs, once no data file of the start is left.
-    fn erase_metadata(&self, position: Position) -> Result<Position, Halt> {
+    fn erase_metadata(&self, newest_file: u64) -> Result<ErasureStep, Halt> {
         let store = self.store;
         store.purge_files()?;
         let numbers = store.data_files().map_err(io_failed)?;
-        if let Some(old) = numbers.into_iter().find(|n| *n <= position.newest_file) {
+        if let Some(old) = numbers.into_iter().find(|n| *n <= newest_file) {
+            if !store.is_live(old) {
+                return Ok(ErasureStep::Waiting);
+            }
             tracing::warn!(
                 file = old,
                 "an erasure has not replaced a file, and starts again"
             );
-            return Ok(Position::default());
+            return Ok(ErasureStep::Reached(Position::default().encode()));
         }
         store.limit_manifest([c"0", c"0"])?;
         let flushed = self.flush_all();
@@ -175,11 +177,25 @@ impl Pass<'_> {
         flushed?;
         store.purge_files()?;
         store.blank_info_logs().map_err(io_failed)?;
-        Ok(position.next_stage())
+        Ok(ErasureStep::Done)
     }
 }
 
 impl RocksStore {
+    /// The highest number of an SST or blob file, including those that are being written.
+    pub(super) fn newest_file(&self) -> Result<u64, Halt> {
+        let numbers = self.data_files().map_err(io_failed)?;
+        Ok(numbers.into_iter().max().unwrap_or(0))
+    }
+
+    /// Whether an SST or blob file is still part of the store.
+    fn is_live(&self, number: u64) -> bool {
+        Family::ALL.into_iter().any(|family| {
+            let blobs = self.blob_files(family);
+            self.tables(family).has_file(number) || blobs.iter().any(|file| file.number == number)
+        })
+    }
+
     /// Deletes all obsolete files now, which enabling deletions does as a side effect.
     fn purge_files(&self) -> Result<(), Halt> {
         let disabled = self.db.disable_file_deletions();
@@ -248,4 +264,39 @@ impl RocksStore {
 
 fn io_failed(error: io::Error) -> Halt {
     Halt::Failed(StoreError::Unreadable(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::rocks::Sizes;
+
+    #[test]
+    fn an_erasure_waits_for_a_read_of_a_replaced_file_and_does_not_start_again() {
+        let directory = tempfile::tempdir().unwrap();
+        let sizes = Sizes {
+            cache: 8 << 20,
+            write_buffer: 4 << 20,
+            open_files: 512,
+            background_jobs: 2,
+        };
+        let store = RocksStore::open(directory.path(), sizes, true).unwrap();
+        let put = Change::Put(Family::Values, "key".into(), "value".into());
+        store.write(vec![put]).unwrap();
+        store.flush_memtables().unwrap();
+        let read = store.db.raw_iterator_cf(store.family(Family::Values));
+        let mut position = Bytes::new();
+        let mut advance = || loop {
+            match step(&store, &position, &|| u64::MAX).unwrap() {
+                ErasureStep::Reached(next) => {
+                    assert!(next.first() >= position.first(), "it started again");
+                    position = next;
+                }
+                other => return other,
+            }
+        };
+        assert_eq!(advance(), ErasureStep::Waiting);
+        drop(read);
+        assert_eq!(advance(), ErasureStep::Done);
+    }
 }

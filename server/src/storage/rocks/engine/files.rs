@@ -8,6 +8,7 @@ use crate::storage::rocks::options::{BASE_LEVEL_FILES, JOB_FILES, compression_ty
 use crate::storage::rocks::{RocksStore, name_of};
 use annulet_replica::storage::Family;
 use rocksdb::LiveFile;
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Read;
 
@@ -100,6 +101,29 @@ impl Tables {
             .collect()
     }
 
+    /// The key ranges of the last level's files that overlap `range`, without the files whose
+    /// numbers are in `except`. Neighbouring files share a range.
+    pub(super) fn last_level_runs(
+        &self,
+        range: Option<(&[u8], &[u8])>,
+        except: &BTreeSet<u64>,
+    ) -> Vec<(&[u8], &[u8])> {
+        let files = self.at(self.last_level()).map(|file| {
+            let is_wanted = number_of(file).is_none_or(|number| !except.contains(&number));
+            (key(&file.start_key), key(&file.end_key), is_wanted)
+        });
+        let mut files: Vec<_> = files
+            .filter(|(first, last, _)| range.is_none_or(|(from, to)| *first <= to && from <= *last))
+            .collect();
+        files.sort_unstable();
+        let runs = files.chunk_by(|a, b| a.2 == b.2).filter(|run| run[0].2);
+        runs.map(|run| (run[0].0, run[run.len() - 1].1)).collect()
+    }
+
+    pub(super) fn has_file(&self, number: u64) -> bool {
+        self.0.iter().any(|file| number_of(file) == Some(number))
+    }
+
     /// The size of the largest file of the last level, which is about the target file size.
     pub(super) fn file_bytes(&self) -> u64 {
         let sizes = self.at(self.last_level()).map(|file| file.size as u64);
@@ -131,6 +155,20 @@ impl RocksStore {
         let mut files = self.db.live_files().unwrap_or_default();
         files.retain(|file| file.column_family_name == name_of(family));
         Tables(files)
+    }
+
+    /// The numbers of the SST files that a compaction wrote with nothing below them, so that they
+    /// hold no tombstone and no hidden entry. RocksDB sets all their sequence numbers to 0.
+    pub(super) fn merged_tables(&self, family: Family) -> BTreeSet<u64> {
+        // A line starts with `NUMBER:BYTES[LOWEST .. HIGHEST]`.
+        let parse = |line: &str| {
+            let (number, rest) = line.trim_start().split_once(':')?;
+            let (_, sequences) = rest.split_once('[')?;
+            let is_merged = sequences.starts_with("0 .. 0]");
+            number.parse().ok().filter(|_| is_merged)
+        };
+        let text = self.text(family, "rocksdb.sstables");
+        text.lines().filter_map(parse).collect()
     }
 
     /// The blob files, oldest first. The C API offers their metadata only as text.
@@ -179,6 +217,10 @@ impl RocksStore {
 
 fn key(key: &Option<Vec<u8>>) -> &[u8] {
     key.as_deref().unwrap_or_default()
+}
+
+fn number_of(file: &LiveFile) -> Option<u64> {
+    number_after(&file.name, "/")
 }
 
 fn number_after(text: &str, label: &str) -> Option<u64> {

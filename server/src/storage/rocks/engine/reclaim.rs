@@ -213,16 +213,46 @@ impl Pass<'_> {
         }
     }
 
-    /// Compacts a range, or all keys, down to and including the last level. RocksDB splits that
-    /// into jobs of bounded size.
+    /// Compacts a range, or all keys, down to and including the last level.
     pub(super) fn compact(
         &self,
         family: Family,
         range: Option<(&[u8], &[u8])>,
     ) -> Result<(), Halt> {
+        self.compact_up_to(family, range, self.store.newest_file()?)
+    }
+
+    /// Merges a range into the last level, and then rewrites its files there that are numbered up
+    /// to `newest_file` or were only moved down.
+    ///
+    /// RocksDB's `ForceOptimized` is meant to do that, but ends at the first job whose files are
+    /// all new: <https://github.com/facebook/rocksdb/issues/12702>.
+    pub(super) fn compact_up_to(
+        &self,
+        family: Family,
+        range: Option<(&[u8], &[u8])>,
+        newest_file: u64,
+    ) -> Result<(), Halt> {
+        self.compact_range(family, range, BottommostLevelCompaction::Skip)?;
+        let tables = self.store.tables(family);
+        let mut rewritten = self.store.merged_tables(family);
+        rewritten.retain(|number| *number > newest_file);
+        for run in tables.last_level_runs(range, &rewritten) {
+            self.compact_range(family, Some(run), BottommostLevelCompaction::Force)?;
+        }
+        Ok(())
+    }
+
+    /// RocksDB splits a compaction into jobs of bounded size.
+    fn compact_range(
+        &self,
+        family: Family,
+        range: Option<(&[u8], &[u8])>,
+        last_level: BottommostLevelCompaction,
+    ) -> Result<(), Halt> {
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
-        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        options.set_bottommost_level_compaction(last_level);
         let store = self.store;
         let (from, until) = range.unzip();
         store
