@@ -160,4 +160,4 @@ def test_all_nodes_can_return_to_the_previous_release_at_its_level(current, rele
 
         use(current, replicas=2)
         use(released, replicas=3)
-        cluster.cli("mget", "key-2", "key-3", "--level", "all")
+        released.run("mget", "key-2", "key-3", "--level", "all", profile=cluster.profile)

@@ -12,7 +12,8 @@ pytestmark = pytest.mark.long
 @pytest.mark.parametrize("version", list(RELEASES)[1:])
 def test_a_downgrade_leaves_no_stale_fingerprints(current, version, tmp_path):
     old = Build.released(version)
-    lay_out(old, tmp_path / "cluster", nodes=2, partitions=8)
+    # With fewer partitions the cluster would double them, which also makes a node scan.
+    lay_out(old, tmp_path / "cluster", nodes=2)
     with Cluster(old, tmp_path / "cluster") as cluster:
 
         def write(value):
