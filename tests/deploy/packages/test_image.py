@@ -76,15 +76,16 @@ def test_the_default_command_serves_as_an_unprivileged_user(host, buildah):
     assert {path.stat().st_uid for path in (root / "var/lib/annulet").iterdir()} == {65532}
 
 
-def test_the_documented_single_container_listens_on_every_interface(host, buildah):
+def test_the_documented_single_container_listens_on_every_interface(host, buildah, tool):
     line = documented("annulet:VERSION dev", ROOT / "docs/operations/containers.md")
     arguments = shlex.split(line.split("annulet:VERSION")[1].split("\n")[0])
     root = Path(buildah("mount", buildah("from", f"oci-archive:{package('*.oci.tar')}")))
     # With a network of its own, the default port is free and nothing else can reach the node.
     isolated = ["unshare", "--net", "--mount", "sh", "-ec"]
     isolated += [
-        'ip link set lo up; mkdir "$0/proc"; mount --rbind /proc "$0/proc"; exec "$@"',
+        '"$1" link set lo up; shift; mkdir "$0/proc"; mount --rbind /proc "$0/proc"; exec "$@"',
         root,
+        tool("ip"),
     ]
     chroot = ["chroot", "--userspec=1000:1000", root, "annulet"]
     log = host.path / "dev"
