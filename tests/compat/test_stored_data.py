@@ -11,7 +11,7 @@ import pytest
 from annulet import sync
 
 import stored
-from harness import NODES, RELEASES, Build, Cluster, wait_for
+from harness import NODES, PATIENCE, RELEASES, Build, Cluster, wait_for
 
 
 def fixtures(versions):
@@ -29,7 +29,7 @@ def fixture(request, tmp_path_factory):
         return stored.checked_in(version)
     destination = tmp_path_factory.getbasetemp() / f"fresh-{version}"
     if not destination.exists():
-        Build.released(version).script("generate.py", version, destination)
+        Build.released(version).script("generate.py", version, destination, timeout=10 * PATIENCE)
     return destination
 
 

@@ -157,10 +157,10 @@ class Build:
         """Runs the CLI and checks its exit code, unless `code` is None."""
         return execute(self.command(*args), self.env(profile), code)
 
-    def script(self, name: str, *args: object) -> str:
+    def script(self, name: str, *args: object, timeout: float = 2 * PATIENCE) -> str:
         """Runs a script of tests/compat with this build's Python package."""
         command = [sys.executable, str(COMPAT / name), *map(str, args)]
-        return execute(command, self.env()).stdout
+        return execute(command, self.env(), timeout=timeout).stdout
 
 
 def execute(
