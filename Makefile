@@ -175,7 +175,10 @@ test-packages: setup built ## The packages, installs from git, and a new user's 
 	PACKAGE_PROFILE=$(PROFILE) PREBUILT_CLI=$(BUILT)/annulet $(STAGE) $@-build scripts/packages.sh
 	$(STAGE) $@ scripts/python.sh run pytest $(PACKAGE_TESTS)
 
-CROSS := aarch64-unknown-linux-gnu x86_64-unknown-linux-musl x86_64-pc-windows-gnu
+CROSS := aarch64-unknown-linux-gnu aarch64-unknown-linux-musl x86_64-unknown-linux-musl \
+    x86_64-pc-windows-gnu
+# A directory of packages from scripts/packages/cross.sh, to test them instead of building others.
+CROSS_PACKAGES :=
 CLIENTS := -p annulet -p annulet-python -p annulet-node
 SERVER := -p annulet-cli --no-default-features
 EMULATED := arm64-python arm64-node musl-node windows-python windows-node
@@ -193,10 +196,11 @@ test-platforms-build: setup-python setup-node
 	ANNULET_DIST=$(BUILT)/cross-packages PACKAGE_PROFILE=$(PROFILE) \
 	    $(STAGE) $@ scripts/packages/cross.sh $(CROSS)
 # The nodes and their client get a network with nothing but loopback.
-$(addprefix test-platforms-,$(EMULATED)): test-platforms-%: test-platforms-build built
+$(addprefix test-platforms-,$(EMULATED)): test-platforms-%: setup-python built \
+    $(if $(CROSS_PACKAGES),,test-platforms-build)
 	tests/platforms/system.sh install $(firstword $(subst -, ,$*))
 	$(STAGE) $@ tests/platforms/system.sh isolate $(FIXTURE) scripts/python.sh run \
-	    python tests/platforms/run.py $(BUILT)/cross-packages $(subst -, ,$*)
+	    python tests/platforms/run.py $(or $(CROSS_PACKAGES),$(BUILT)/cross-packages) $(subst -, ,$*)
 
 .PHONY: test-swift
 test-swift: built ## The Swift package, against real servers

@@ -66,7 +66,7 @@ jobs:
       - name: Keep one copy of the packages that are the same on every platform
         if: matrix.runner != 'ubuntu-24.04'
         run: scripts/packages/remove-portable.sh
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: ${{ matrix.runner }}
           path: dist/annulet*
@@ -96,18 +96,21 @@ jobs:
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools
       - run: make packages
       - run: scripts/packages/remove-portable.sh
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: ${{ matrix.runner }}
           path: dist/annulet*
           if-no-files-found: error
 
-  # The clients for Alpine and Windows, compiled as `make test-platforms` compiles them.
+  # The clients for Alpine and Windows. Their tests mount file systems, and take Windows's Python and
+  # Node from conda-forge.
   cross:
     needs: version
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
-    container: rust:${{ needs.version.outputs.rust }}-bookworm
+    timeout-minutes: 180
+    container:
+      image: rust:${{ needs.version.outputs.rust }}-bookworm
+      options: --privileged
     env:
       TARGETS: x86_64-unknown-linux-musl aarch64-unknown-linux-musl x86_64-pc-windows-gnu
     steps:
@@ -116,10 +119,14 @@ jobs:
         with:
           node-version: 20
           package-manager-cache: false
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
       - run: make setup-python
       - run: xargs rustup target add <<<"$TARGETS"
       - run: xargs scripts/packages/cross.sh <<<"$TARGETS"
-      - uses: actions/upload-artifact@v4
+      - run: make test-platforms-{musl-node,windows-python,windows-node} CROSS_PACKAGES="$PWD/dist"
+      - uses: actions/upload-artifact@v6
         with:
           name: cross
           path: dist/annulet*
@@ -142,7 +149,7 @@ jobs:
       contents: write
     steps:
       - uses: actions/checkout@v5
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           path: dist
           merge-multiple: true

@@ -6,6 +6,10 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 
 python=("$root/scripts/python.sh" run)
+# The system's `strip` knows only its own platform. rustc comes with a tool for all.
+sysroot=$(rustc --print sysroot)
+objcopy=(env "LD_LIBRARY_PATH=$sysroot/lib"
+    "$sysroot/lib/rustlib/$(rustc --print host-tuple)/bin/rust-objcopy")
 for triple; do
     processor=${triple%%-*}
     cpu=$([[ $processor == x86_64 ]] && echo x64 || echo arm64)
@@ -25,7 +29,9 @@ for triple; do
     libraries=$target/cross/$triple/${built##*/}
 
     mkdir "$work/$platform"
-    cp "$libraries/${files[2]}" "$work/$platform/annulet.$platform.node"
+    # As in the other packages, only the Node module keeps its function names.
+    "${objcopy[@]}" --strip-debug "$libraries/${files[2]}" \
+        "$work/$platform/annulet.$platform.node"
     copy_licenses annulet-node "$work/$platform" "$triple"
     pack_npm native "$work/$platform" "$platform"
 
@@ -34,7 +40,7 @@ for triple; do
     mkdir "$tree"
     cp -R "$root"/bindings/python/python/* "$tree/"
     find "$tree" \( -name __pycache__ -o -name '*.so' \) -prune -exec rm -r {} +
-    cp "$libraries/${files[0]}" "$tree/annulet/${files[1]}"
+    "${objcopy[@]}" --strip-all "$libraries/${files[0]}" "$tree/annulet/${files[1]}"
     (cd "$root/bindings/python" &&
         "${python[@]}" maturin pep517 write-dist-info --metadata-directory "$tree" >/dev/null)
     info=$(echo "$tree"/*.dist-info)

@@ -31,6 +31,8 @@ const [os, cpu, libc] = here.split('-')
 const shared = {
   version: main.version,
   license: main.license,
+  // npm's provenance needs it in every package.
+  repository: main.repository,
   os: [os],
   cpu: [cpu],
   ...(libc && { libc: [libc === 'gnu' ? 'glibc' : libc] }),

@@ -1,6 +1,8 @@
-"""The release workflow, and the linker arguments that only its other platforms need."""
+"""The release workflow, and what only its other platforms or a registry need."""
 
+import json
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -47,3 +49,16 @@ def test_gnu_ld_links_the_profiler_of_the_training_build_on_arm64(tool, tmp_path
     # rustc puts its `link-arg`s after the system libraries.
     system = ["-fuse-ld=bfd", "-nodefaultlibs", "-lgcc_s", "-lm", "-lc"]
     execute([compiler, "a.o", *system, *arguments], cwd=tmp_path)
+
+
+@pytest.mark.parametrize("kind", ["main", "native", "cli"])
+def test_every_npm_package_names_the_repository_of_the_main_one(kind, tmp_path):
+    script, repository = "scripts/packages/npm-manifest.mjs", "https://example.net/annulet.git"
+    for path in [script, "bindings/node/platform.cjs"]:
+        (tmp_path / path).parent.mkdir(parents=True)
+        shutil.copy(ROOT / path, tmp_path / path)
+    main = json.loads((ROOT / "bindings/node/package.json").read_text())
+    main["repository"] = repository
+    (tmp_path / "bindings/node/package.json").write_text(json.dumps(main))
+    printed = execute(["node", script, kind], cwd=tmp_path).stdout
+    assert json.loads(printed)["repository"] == repository
