@@ -13,6 +13,8 @@ const { Connection, asObject, prefixOf, storedKey } = require('./store.cjs')
 /** @typedef {(error: unknown, result?: unknown) => void} Callback */
 
 const DAY_MS = 86_400_000
+/** The first of these that a user has identifies it. Its others can change without a login. */
+const ID_FIELDS = ['id', '_id', 'sub', 'username', 'email']
 
 /**
  * The caller passes the module, because a package that is installed as a link cannot resolve the
@@ -149,9 +151,13 @@ function namespaceMethods(connection, prefix) {
  * @param {any} data
  */
 function usualUser(data) {
-  const users = [data?.passport?.user, data?.user, data?.userId, data?.user_id]
-  // The other fields of a user can change without a login.
-  return users.map((user) => (user instanceof Object ? (user.id ?? user._id ?? true) : user))
+  const users = [data?.passport?.user, data?.user, data?.userId, data?.user_id, data?.username]
+  return users.map((user) => {
+    // Every string has a method `sub`.
+    if (typeof user !== 'object' || user === null) return user
+    const field = ID_FIELDS.find((name) => (user[name] ?? '') !== '')
+    return field === undefined ? user : { [field]: user[field] }
+  })
 }
 
 /** Ends an update without a write. */

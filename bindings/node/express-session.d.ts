@@ -7,7 +7,8 @@ export interface SessionStoreOptions extends StoreOptions {
   ttlMs?: number | undefined
   /**
    * Returns who is logged in, as a JSON value. By default that is the fields `passport.user`,
-   * `user`, `userId` and `user_id`, or their `id` if they are objects.
+   * `user`, `userId`, `user_id` and `username`. An object there is identified by the first of `id`,
+   * `_id`, `sub`, `username` and `email` that it has, and otherwise by its whole value.
    */
   userOf?: ((session: any) => unknown) | undefined
 }

@@ -215,6 +215,15 @@ for (const bucket of ['plain', 'strong']) {
       [{ passport: { user: 1 } }, { passport: {} }, false],
       [{ user: { id: 1 } }, { user: { id: 2 } }, false],
       [{ user: { id: 1 } }, { user: { id: 1, seen: true } }, true],
+      [{ user: { email: 'ada@example.net' } }, { user: { email: 'bob@example.net' } }, false],
+      [{ user: { sub: 'ada' } }, { user: { sub: 'ada', seen: true } }, true],
+      [{ passport: { user: { sub: 'ada' } } }, { passport: { user: { sub: 'bob' } } }, false],
+      [{ user: { id: null, sub: '', name: 'ada' } }, { user: { id: null, sub: '' } }, false],
+      [{ user: { username: 'ada', email: 'a' } }, { user: { username: 'eve', email: 'a' } }, false],
+      [{ user: { id: 0, email: 'old' } }, { user: { id: 0, email: 'new' } }, true],
+      [{ userId: ['shop', 1] }, { userId: ['shop', 2] }, false],
+      [{ user: { name: 'ada' } }, { user: { name: 'ada' }, seen: true }, true],
+      [{ username: 'ada' }, { username: 'bob' }, false],
       [{ account: 1 }, {}, false, (data) => data.account],
     ]
     for (const [loaded, meanwhile, isSaved, userOf] of cases) {

@@ -9,10 +9,11 @@ import asyncio
 import logging
 import socket
 import uuid
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext, suppress
 from hashlib import sha256
+from types import SimpleNamespace
 from typing import Any
 
 import annulet.sync
@@ -32,6 +33,7 @@ from django.contrib.sessions.backends.cache import SessionStore as CacheSessionS
 from django.core.cache import caches
 from django.core.exceptions import ImproperlyConfigured
 from django.test import override_settings
+from django.utils.asyncio import async_unsafe
 
 STRONG = "annulet:///strong?timeout_ms=30000"
 LWW = "annulet:///plain?timeout_ms=30000"
@@ -364,6 +366,134 @@ def test_a_slow_flask_request_does_not_undo_a_logout(url: str, logout: str, chan
     cookie = visit(app, "/login")[1]
     assert visit(app, "/slow", cookie) == ("Ada", "" if logout == "/logout" or changes else cookie)
     assert visit(app, "/user", cookie)[0] == "None"
+
+
+class Account:
+    """A user with neither an ID nor `__eq__`."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+
+
+USERS: dict[str, Callable[[str], object]] = {
+    "uuid": lambda name: uuid.uuid5(uuid.NAMESPACE_DNS, name),
+    "bytes": str.encode,
+    "tuple": lambda name: ("shop", name),
+    "claims": lambda name: {"iss": "issuer", "sub": name},
+    "shared email": lambda name: {"username": name, "email": "team@example.net"},
+    "empty id": lambda name: {"id": None, "sub": "", "name": name},
+    "object": Account,
+    "object in a mapping": lambda name: {"account": Account(name)},
+}
+
+
+@pytest.fixture(params=[(f, url) for f in ("flask", "django") for url in (STRONG, LWW)], ids=str)
+def is_saved(request: pytest.FixtureRequest, prefix: str) -> Callable[..., bool]:
+    """Whether a slow request can save a session whose user another request has set meanwhile."""
+    framework, url = request.param
+
+    def in_flask(field: str, loaded: object, meanwhile: object, **config: Any) -> bool:
+        app = flask_site(url, **config)
+
+        @app.get("/as/<int:index>")
+        def log_in_as(index: int) -> str:
+            flask.session.update({field: [loaded, meanwhile][index], "last": index})
+            return ""
+
+        @app.get("/slow")
+        def slow() -> str:
+            with ThreadPoolExecutor() as other:
+                other.submit(visit, app, "/as/1", cookie).result()
+            flask.session["last"] = "slow"
+            return ""
+
+        app.add_url_rule("/last", "last", lambda: str(flask.session["last"]))
+        cookie = visit(app, "/as/0")[1]
+        visit(app, "/slow", cookie)
+        return {"slow": True, "1": False}[visit(app, "/last", cookie)[0]]
+
+    def in_django(field: str, loaded: object, meanwhile: object, **config: Any) -> bool:
+        with django_site(url, prefix), override_settings(**config):
+            other = SessionStore()
+            other[field] = loaded
+            other.save()
+            slow = SessionStore(other.session_key)
+            slow["last"] = "slow"
+            other.update({field: meanwhile, "last": 1})
+            other.save()
+            with suppress(UpdateError):
+                slow.save()
+            return {"slow": True, 1: False}[SessionStore(other.session_key)["last"]]
+
+    return in_flask if framework == "flask" else in_django
+
+
+def test_a_slow_save_is_dropped_only_if_the_user_has_changed(is_saved: Callable[..., bool]) -> None:
+    for kind, user in USERS.items():
+        assert not is_saved("user", user("ada"), user("bob")), kind
+        assert is_saved("user", user("ada"), user("ada")), kind
+
+
+def test_an_edit_of_a_user_with_an_id_drops_no_save(is_saved: Callable[..., bool]) -> None:
+    assert is_saved("user", {"sub": "ada"}, {"sub": "ada", "theme": "dark"})
+    assert is_saved("user", SimpleNamespace(id=0, email="a"), SimpleNamespace(id=0, email="b"))
+
+
+def test_a_setting_names_the_field_of_the_user(is_saved: Callable[..., bool]) -> None:
+    assert is_saved("account", "ada", "bob")
+    assert not is_saved("account", "ada", "bob", SESSION_USER_FIELDS="account")
+
+
+@both_modes
+def test_a_django_request_can_change_its_user_in_place(url: str, prefix: str) -> None:
+    with django_site(url, prefix):
+        other = SessionStore()
+        other["user"] = {"name": "Ada"}
+        other.save()
+        slow = SessionStore(other.session_key)
+        slow["user"]["name"] = "Grace"
+        other["seen"] = True
+        other.save()
+        slow.save()
+        assert SessionStore(other.session_key)["user"] == {"name": "Grace"}
+
+
+@async_unsafe
+def query() -> str:
+    return "rows"
+
+
+class Unpickled:
+    """Calls a function when it is unpickled."""
+
+    def __init__(self, function: Callable[..., object], *arguments: object) -> None:
+        self._call = (function, arguments)
+
+    def __reduce__(self) -> tuple[Callable[..., object], tuple[object, ...]]:
+        return self._call
+
+
+@both_modes
+@pytest.mark.parametrize(
+    ("user", "value", "is_dropped"),
+    [
+        ("Bob", Unpickled(int, "fails"), True),
+        ("Bob", Unpickled(query), True),
+        ("Ada", Unpickled(query), False),
+    ],
+)
+def test_django_keeps_a_login_that_the_event_loop_cannot_unpickle(
+    url: str, prefix: str, user: str, value: object, is_dropped: bool
+) -> None:
+    with django_site(url, prefix):
+        key = log_in()
+        slow, other = SessionStore(key), SessionStore(key)
+        slow["seen"] = True
+        other.update({"user": user, "value": value})
+        other.save()
+        with pytest.raises(UpdateError) if is_dropped else nullcontext():
+            asyncio.run(slow.asave())
+        assert ("seen" in SessionStore(key)) != is_dropped
 
 
 @both_modes

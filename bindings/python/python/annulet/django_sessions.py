@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.contrib.sessions.backends import cache
 from django.contrib.sessions.backends.base import VALID_KEY_CHARS, CreateError, UpdateError
@@ -23,12 +24,13 @@ from . import Entry
 from ._lenient import LOG
 from ._store import Store, finish
 from ._turns import async_turn, turn
+from ._users import USUAL_FIELDS, is_same_user, user_fields
 from .django import AnnuletCache, _dumps, _from_async, _loads
 
 __all__ = ["SessionStore"]
 
-# `django.contrib.auth.SESSION_KEY`, whose module needs its app to be installed.
-_USER = "_auth_user_id"
+# The first is `django.contrib.auth.SESSION_KEY`, whose module needs its app to be installed.
+_USER_FIELDS = ("_auth_user_id", *USUAL_FIELDS)
 
 
 class SessionStore(cache.SessionStore):
@@ -37,8 +39,8 @@ class SessionStore(cache.SessionStore):
     # Read by `AnnuletCache.clear`.
     _survives_clear = True
 
-    # The session key that this object has last read or written, and that value's version and user.
-    _seen: tuple[str | None, str, object] = (None, "", None)
+    # The session key that this object has last read or written, with its version and value.
+    _seen: tuple[str | None, str, bytes] = (None, "", b"")
 
     # The base classes have these, but their type stubs do not.
     _cache: AnnuletCache
@@ -78,9 +80,8 @@ class SessionStore(cache.SessionStore):
             self.create()
             return
         with turn(self.session_key):
-            contents = self._get_session(no_load=must_create)
-            saved = (_dumps(contents), contents.get(_USER))
-            finish(self._write(self._cache._strict_sync, saved, self.get_expiry_age(), must_create))
+            value = _dumps(self._get_session(no_load=must_create))
+            self._write_sync(value, self.get_expiry_age(), must_create)
 
     async def asave(self, must_create: bool = False) -> None:
         if self.session_key is None:
@@ -88,9 +89,13 @@ class SessionStore(cache.SessionStore):
             return
         async with async_turn(self.session_key):
             contents = dict(await self._aget_session(no_load=must_create))
-            saved = (await _from_async(_dumps, contents), contents.get(_USER))
+            value = await _from_async(_dumps, contents)
             ttl = await self.aget_expiry_age()
-            await self._write(self._cache._strict_async, saved, ttl, must_create)
+            try:
+                await self._write(self._cache._strict_async, value, ttl, must_create)
+            except SynchronousOnlyOperation:
+                # Unpickling the stored session, to find its user, queries the database.
+                await sync_to_async(self._write_sync)(value, ttl, must_create)
 
     def delete(self, session_key: str | None = None) -> None:
         finish(self._delete(self._cache._strict_sync, session_key))
@@ -121,18 +126,15 @@ class SessionStore(cache.SessionStore):
     async def _exists(self, store: Store, session_key: str | None) -> bool:
         return await store.exists(self._key(session_key)) if session_key else False
 
-    async def _write(
-        self, store: Store, saved: tuple[bytes, object], ttl: float, must_create: bool
-    ) -> None:
-        (value, user), session_key, version = saved, self.session_key, None
-        seen_key, seen_version, seen_user = self._seen
+    def _write_sync(self, value: bytes, ttl: float, must_create: bool) -> None:
+        finish(self._write(self._cache._strict_sync, value, ttl, must_create))
+
+    async def _write(self, store: Store, value: bytes, ttl: float, must_create: bool) -> None:
+        session_key, version = self.session_key, None
+        seen_key, seen_version, seen_value = self._seen
 
         def has_same_user(old: bytes) -> bool:
-            try:
-                return seen_key != session_key or bool(pickle.loads(old).get(_USER) == seen_user)
-            except Exception:
-                # A session that cannot be unpickled is no later login.
-                return True
+            return seen_key != session_key or old == seen_value or _is_same_user(old, seen_value)
 
         # Loading a deleted session has reset its key.
         if session_key and must_create:
@@ -142,7 +144,7 @@ class SessionStore(cache.SessionStore):
             version = await store.replace(self._key(session_key), value, ttl, seen, has_same_user)
         if version is None:
             raise CreateError if must_create else UpdateError
-        self._seen = (session_key, version, user)
+        self._seen = (session_key, version, value)
 
     async def _delete(self, store: Store, session_key: str | None) -> None:
         if session_key := self.session_key if session_key is None else session_key:
@@ -156,7 +158,7 @@ class SessionStore(cache.SessionStore):
         if entry is not None:
             try:
                 contents = dict(_loads(entry))
-                self._seen = (self.session_key, entry.version, contents.get(_USER))
+                self._seen = (self.session_key, entry.version, entry.value)
                 return contents
             except SynchronousOnlyOperation:
                 raise
@@ -167,3 +169,14 @@ class SessionStore(cache.SessionStore):
                 )
         self._session_key = None
         return {}
+
+
+def _is_same_user(first: bytes, second: bytes) -> bool:
+    fields = user_fields(getattr(settings, "SESSION_USER_FIELDS", _USER_FIELDS))
+    try:
+        return is_same_user(pickle.loads(first), pickle.loads(second), fields)
+    except SynchronousOnlyOperation:
+        raise
+    except Exception:
+        # During a deployment, newer code may have stored a login with a class that this code lacks.
+        return False

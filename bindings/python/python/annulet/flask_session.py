@@ -9,28 +9,28 @@ The settings and the stored sessions are those of `flask_session.Session`.
 from __future__ import annotations
 
 from abc import ABC
-from collections.abc import Mapping
 from contextlib import suppress
 from contextvars import ContextVar
 from datetime import timedelta
-from typing import Any, NoReturn
+from typing import Any, NamedTuple, NoReturn
 
 import flask_session  # type: ignore[import-untyped]
 from flask import Flask, Request, Response
 from flask.sessions import SessionMixin
 from flask_session.cachelib import CacheLibSessionInterface  # type: ignore[import-untyped]
 
-from . import Error
+from . import Entry, Error
 from ._store import finish
 from ._turns import turn
+from ._users import USUAL_FIELDS, is_same_user, user_fields
 from .cachelib import AnnuletCache
 
 __all__ = ["Session"]
 
-# The version of the session that was just read. Flask-Session passes on only its contents.
-_version = ContextVar("annulet_session_version", default="")
+# The entry of the session that was just read. Flask-Session passes on only its contents.
+_entry: ContextVar[Entry | None] = ContextVar("annulet_session_entry", default=None)
 # The fields that say who is logged in: that of Flask-Login, and the usual others.
-_USER_FIELDS = ("_user_id", "user_id", "user", "username")
+_USER_FIELDS = ("_user_id", *USUAL_FIELDS)
 
 
 class Session(flask_session.Session):  # type: ignore[misc]
@@ -45,16 +45,16 @@ class Session(flask_session.Session):  # type: ignore[misc]
                 "SESSION_CACHELIB to an annulet.cachelib.AnnuletCache"
             )
         super().init_app(app)
-        fields = app.config.get("SESSION_USER_FIELDS", _USER_FIELDS)
+        fields = user_fields(app.config.get("SESSION_USER_FIELDS", _USER_FIELDS))
         app.session_interface = _Interface(app.session_interface, fields)
 
 
 class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
     cache: AnnuletCache
 
-    def __init__(self, configured: object, user_fields: str | tuple[str, ...]) -> None:
+    def __init__(self, configured: object, fields: tuple[str, ...]) -> None:
         self.__dict__.update(vars(configured))
-        self._user_fields = (user_fields,) if isinstance(user_fields, str) else tuple(user_fields)
+        self._user_fields = fields
 
     def open_session(self, app: Flask, request: Request) -> Any:
         try:
@@ -62,13 +62,8 @@ class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
         except Error as error:
             return _Unreadable(error)
         # Empty sessions are never stored, so an empty one is new.
-        if session:
-            session._loaded = (
-                session.sid,
-                self._dumps(session),
-                _version.get(),
-                self._user(session),
-            )
+        if session and (entry := _entry.get()):
+            session._loaded = _Loaded(session.sid, entry.value, entry.version, self._dumps(session))
         return session
 
     def save_session(self, app: Flask, session: Any, response: Response) -> None:
@@ -79,7 +74,7 @@ class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
 
     def _retrieve_session_data(self, store_id: str) -> Any:
         entry = finish(self.cache._strict.get(store_id))
-        _version.set(entry.version if entry else "")
+        _entry.set(entry)
         return self.cache._loads(entry)
 
     def _delete_session(self, store_id: str) -> None:
@@ -90,26 +85,25 @@ class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
             self._write(session, store_id, self.cache._ttl(session_lifetime))
 
     def _write(self, session: Any, store_id: str, ttl: float) -> None:
-        store, contents = self.cache._strict, dict(session)
-        value = self._dumps(contents)
-        loaded_id, loaded_value, version, user = getattr(session, "_loaded", (None, None, "", None))
+        store, value = self.cache._strict, self._dumps(session)
+        loaded: _Loaded = getattr(session, "_loaded", _Loaded())
 
         def has_same_user(old: bytes) -> bool:
-            return bool(self._user(self.cache.serializer.loads(old) or {}) == user)
+            loads = self.cache.serializer.loads
+            return old == loaded.stored or is_same_user(
+                loads(old) or {}, loads(loaded.stored) or {}, self._user_fields
+            )
 
-        if session.sid != loaded_id:
+        if session.sid != loaded.sid:
             version = "" if finish(store.set(store_id, value, ttl)) else None
-        elif value == loaded_value:
+        elif value == loaded.unchanged:
             # Writing the old contents would undo another request's changes.
-            version = version if finish(store.touch(store_id, ttl)) else None
+            version = loaded.version if finish(store.touch(store_id, ttl)) else None
         else:
-            version = finish(store.replace(store_id, value, ttl, version, has_same_user))
+            version = finish(store.replace(store_id, value, ttl, loaded.version, has_same_user))
         if version is None:
             raise _Deleted
-        session._loaded = (session.sid, value, version, self._user(contents))
-
-    def _user(self, contents: Mapping[str, object]) -> list[object]:
-        return [_identity(contents.get(field)) for field in self._user_fields]
+        session._loaded = _Loaded(session.sid, value, version, value)
 
     def _dumps(self, session: Any) -> bytes:
         value = self.cache.serializer.dumps(dict(session))
@@ -118,11 +112,14 @@ class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
         return value
 
 
-def _identity(user: object) -> object:
-    """What identifies a user. Its other fields can change without a login."""
-    if isinstance(user, Mapping):
-        return user.get("id", True)
-    return user if user is None or isinstance(user, str | int) else getattr(user, "id", True)
+class _Loaded(NamedTuple):
+    """The session as this request last read or wrote it."""
+
+    sid: str | None = None
+    stored: bytes = b""
+    version: str = ""
+    # Serializing a session again can give other bytes than those that were read.
+    unchanged: bytes = b""
 
 
 class _Deleted(Exception):
