@@ -245,13 +245,13 @@ impl Restore<'_> {
             "keys restored"
         };
         let progress = Progress::start(what, Some(length), self.json);
-        let writer = &Writer::new(self.client, self.args, &progress);
+        let writer = &Writer::new(self.client, journal, self.args, &progress);
         let writes = stream::iter(remaining).map(|(index, chunk)| async move {
             let target = &targets[index];
             // This checks the chunk again, in case it changed after the verification.
             let mut records = verify::read(self.store, &target.saved.policy, chunk).await?;
             records.retain(|record| self.args.keys.contains(&record.key));
-            let tally = writer.write(target, records).await?;
+            let tally = writer.write(target, chunk, records).await?;
             if !self.args.dry_run {
                 journal.record(target, chunk, tally).await?;
             }

@@ -1,10 +1,11 @@
 //! The progress of a restore, kept in a temporary bucket of the target cluster.
 //!
 //! Unlike a local file, the bucket cannot outlive the data that it describes, and any machine can
-//! resume from it. It has three kinds of keys:
+//! resume from it. It has four kinds of keys:
 //! - `BUCKET_NUMBER`: a random claim, written before the first key is restored into that bucket;
 //! - `quota/BUCKET_NUMBER`: the bucket's quota in bytes, written before it is suspended;
-//! - `CLAIM/CHUNK`: the tally of a chunk, written after all of its keys.
+//! - `CLAIM/CHUNK`: the tally of a chunk, written after all of its keys;
+//! - `CLAIM/CHUNK/POSITION`: present while a selective restore writes the siblings of that record.
 
 use super::RestoreArgs;
 use super::target::{Target, refused};
@@ -13,7 +14,7 @@ use crate::failure::Failure;
 use crate::pages::Pages;
 use crate::seeds;
 use crate::transfer::backup::RequestArgs;
-use crate::transfer::backup::chunk::Chunk;
+use crate::transfer::backup::chunk::{Chunk, Record};
 use crate::transfer::backup::manifest::{Manifest, SavedBucket, Sha256, hexadecimal};
 use annulet::{BucketOptions, Client, Level, Mode, ScanOptions, WriteOptions};
 use annulet_protocol::limits::BUCKETS_MAX;
@@ -141,6 +142,23 @@ impl<'a> Journal<'a> {
         self.put(&key(target, chunk), &value).await
     }
 
+    /// Whether an earlier run has begun the siblings of a record, and not ended them.
+    pub(super) fn is_incomplete(&self, name: &str) -> bool {
+        self.entries.contains_key(name)
+    }
+
+    pub(super) async fn begin_record(&self, name: &str) -> annulet::Result<()> {
+        self.put_once(name, "").await
+    }
+
+    pub(super) async fn end_record(&self, name: &str) -> annulet::Result<()> {
+        if self.exists {
+            let bucket = self.client.bucket(&self.name);
+            bucket.delete_with(name, &self.options()).await?;
+        }
+        Ok(())
+    }
+
     /// Deletes the journal of a complete restore. Returns a warning if that fails.
     pub(super) async fn remove(self) -> Option<String> {
         let name = &self.name;
@@ -155,17 +173,37 @@ impl<'a> Journal<'a> {
     }
 
     async fn put(&self, key: &str, value: &str) -> Result<(), Failure> {
-        if !self.exists {
-            return Ok(());
+        retry(|_| self.put_once(key, value), |_| ()).await
+    }
+
+    async fn put_once(&self, key: &str, value: &str) -> annulet::Result<()> {
+        if self.exists {
+            let bucket = self.client.bucket(&self.name);
+            bucket
+                .put_with(key, value.to_owned(), &self.options())
+                .await?;
         }
-        let options = WriteOptions {
+        Ok(())
+    }
+
+    fn options(&self) -> WriteOptions {
+        WriteOptions {
             level: self.requests.level(Mode::Lww, Level::Quorum),
             timeout: Some(self.requests.timeout),
             ..WriteOptions::default()
-        };
-        let bucket = self.client.bucket(&self.name);
-        let put = |_| bucket.put_with(key, value.to_owned(), &options);
-        retry(put, |_| ()).await.map(drop)
+        }
+    }
+}
+
+impl Tally {
+    /// Counts these records as written.
+    pub(super) fn of<'a>(records: impl IntoIterator<Item = &'a Record>) -> Self {
+        let mut tally = Self::default();
+        for record in records {
+            tally.keys += 1;
+            tally.bytes += record.bytes() as u64;
+        }
+        tally
     }
 }
 
@@ -177,6 +215,12 @@ impl AddAssign for Tally {
         self.skipped += other.skipped;
         self.existing += other.existing;
     }
+}
+
+/// Names a record by its position among the selected ones of its chunk. Its key must not be used,
+/// because the journal is stored in every region.
+pub(super) fn record_name(target: &Target<'_>, chunk: &Chunk, position: usize) -> String {
+    format!("{}/{position}", key(target, chunk))
 }
 
 fn key(target: &Target<'_>, chunk: &Chunk) -> String {

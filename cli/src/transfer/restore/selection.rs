@@ -67,7 +67,8 @@ impl KeySelection {
 
     /// An `lww` bucket has no conditional put, so a write after the check for a key could be lost.
     pub(super) fn confirm(&self, target: &Target<'_>, json: bool) -> Result<(), Failure> {
-        if self.writers_stopped || !target.keeps_existing || target.policy.mode != Mode::Lww {
+        let is_in_use = target.keeps_existing && target.existing.is_some();
+        if self.writers_stopped || !is_in_use || target.policy.mode != Mode::Lww {
             return Ok(());
         }
         let why = format!(

@@ -39,6 +39,7 @@ pub(super) async fn plan<'a>(
     args: &RestoreArgs,
 ) -> Result<Vec<Target<'a>>, Failure> {
     let view = client.newest_view().await?;
+    let is_partial = args.keys.is_partial();
     let mut targets = Vec::new();
     for &saved in buckets {
         let policy = Policy {
@@ -53,13 +54,11 @@ pub(super) async fn plan<'a>(
             existing: view.bucket_named(&policy.name).cloned(),
             policy,
             holds_data: false,
-            keeps_existing: false,
+            keeps_existing: is_partial && !args.overwrite,
             claim: None,
             suspended_quota: None,
         };
         if let Some(existing) = &target.existing {
-            let is_partial = args.keys.is_partial();
-            target.keeps_existing = is_partial && !args.overwrite;
             target.holds_data = is_partial || holds_data(client, existing, args).await?;
             // A bucket that was cleared since an earlier run needs all of its chunks again.
             let claim = journal.earlier_claim(existing.number);
@@ -69,7 +68,7 @@ pub(super) async fn plan<'a>(
                 target.suspended_quota = journal.earlier_quota(existing.number);
             }
         }
-        target.check(&view, args.overwrite || args.keys.is_partial())?;
+        target.check(&view, args.overwrite || is_partial)?;
         targets.push(target);
     }
     let new = targets.iter().filter(|target| target.existing.is_none());

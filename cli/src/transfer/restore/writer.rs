@@ -1,15 +1,17 @@
 //! Writing records, so that writing them again after a failure gives the same result.
 
+mod absent;
+
 use super::RestoreArgs;
-use super::journal::Tally;
+use super::journal::{Journal, Tally};
 use super::target::Target;
 use crate::failure::Failure;
 use crate::progress::Progress;
 use crate::retry::{self, PAUSES};
-use crate::transfer::backup::chunk::Record;
+use crate::transfer::backup::chunk::{Chunk, Record};
 use crate::transfer::backup::{RESUME, RequestArgs, now_ms};
 use crate::transfer::is_over_quota;
-use annulet::{Bucket, Client, Context, ErrorKind, Level, Mode, ReadOptions, Ttl, WriteOptions};
+use annulet::{Bucket, Client, Context, Level, Mode, ReadOptions, Ttl, WriteOptions};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::cell::Cell;
@@ -18,6 +20,7 @@ use std::time::Duration;
 
 pub(super) struct Writer<'a> {
     client: &'a Client,
+    journal: &'a Journal<'a>,
     requests: RequestArgs,
     is_dry_run: bool,
     progress: &'a Progress,
@@ -26,9 +29,15 @@ pub(super) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(client: &'a Client, args: &RestoreArgs, progress: &'a Progress) -> Self {
+    pub(super) fn new(
+        client: &'a Client,
+        journal: &'a Journal<'a>,
+        args: &RestoreArgs,
+        progress: &'a Progress,
+    ) -> Self {
         Self {
             client,
+            journal,
             requests: args.requests,
             is_dry_run: args.dry_run,
             progress,
@@ -40,18 +49,20 @@ impl<'a> Writer<'a> {
     pub(super) async fn write(
         &self,
         target: &Target<'_>,
+        chunk: &Chunk,
         records: Vec<Record>,
     ) -> Result<Tally, Failure> {
         let limit = self.client.view().value_bytes_max as usize;
         let mut tally = Tally::default();
-        let mut records = records.into_iter().peekable();
+        let mut records = records.into_iter().enumerate().peekable();
         while records.peek().is_some() {
             let mut batch = Vec::new();
+            let mut positions = Vec::new();
             let mut bytes = 0;
             let now_ms = now_ms();
             while batch.len() < BATCH_KEYS
                 && bytes < BATCH_BYTES
-                && let Some(record) = records.next()
+                && let Some((position, record)) = records.next()
             {
                 match record.live(now_ms) {
                     None => tally.expired += 1,
@@ -60,38 +71,21 @@ impl<'a> Writer<'a> {
                     Some(record) => {
                         bytes += record.bytes();
                         batch.push(record);
+                        positions.push(position);
                     }
                 }
             }
-            let count = batch.len();
-            let say = |text: &str| self.progress.say(text);
             if target.keeps_existing {
-                batch = retry(|_| self.absent(target, &batch), say).await?;
+                tally += self.write_absent(target, chunk, &positions, &batch).await?;
+                continue;
             }
-            tally.existing += (count - batch.len()) as u64;
-            tally.keys += batch.len() as u64;
-            tally.bytes += batch.iter().map(|one| one.bytes() as u64).sum::<u64>();
+            tally += Tally::of(&batch);
             if !self.is_dry_run {
+                let say = |text: &str| self.progress.say(text);
                 retry(|is_retry| self.write_batch(target, &batch, is_retry), say).await?;
             }
         }
         Ok(tally)
-    }
-
-    /// The records whose keys have no value in the cluster.
-    async fn absent(&self, target: &Target<'_>, batch: &[Record]) -> annulet::Result<Vec<Record>> {
-        let bucket = &self.client.bucket(&target.policy.name);
-        let mode = target.policy.mode;
-        let reads = batch.iter().map(|record| async move {
-            let exists = |options| async move { bucket.exists_with(&record.key, &options).await };
-            let exists = self.read_all(mode, exists).await?;
-            annulet::Result::Ok((!exists).then(|| record.clone()))
-        });
-        join_all(reads)
-            .await
-            .into_iter()
-            .filter_map(Result::transpose)
-            .collect()
     }
 
     /// Waits for every write even if one fails, so that none is in flight during the retry.
@@ -104,25 +98,9 @@ impl<'a> Writer<'a> {
         let bucket = &self.client.bucket(&target.policy.name);
         let mode = target.policy.mode;
         if mode == Mode::Siblings {
-            let replace = is_retry || target.holds_data && !target.keeps_existing;
+            let replace = is_retry || target.holds_data;
             let writes = batch.iter();
             let writes = writes.map(|record| self.write_siblings(bucket, record, replace));
-            return join_all(writes).await.into_iter().collect();
-        }
-        if mode == Mode::Strong && target.keeps_existing {
-            let values = batch
-                .iter()
-                .flat_map(|one| one.values.iter().map(|value| (&one.key, value)));
-            let writes = values.map(|(key, value)| async move {
-                let options = self.options(mode, value.expires_at_ms);
-                match bucket
-                    .put_if_absent_with(key, value.bytes.clone(), &options)
-                    .await
-                {
-                    Err(error) if error.kind() != ErrorKind::Conflict => Err(error),
-                    Ok(_) | Err(_) => Ok(()),
-                }
-            });
             return join_all(writes).await.into_iter().collect();
         }
         // The keys of one call share an expiry time.
