@@ -38,6 +38,9 @@ pub enum ServerError {
     /// The certificates cannot be used.
     #[error("{0}")]
     Tls(String),
+    /// The node's certificate is not valid yet, as after a boot with an unset clock.
+    #[error("{0}; check this machine's clock, and start the node again once it is set")]
+    NotValidYet(String),
     /// The listen address cannot be bound.
     #[error("cannot listen on `{address}`: {source}; set `listen` to a free address of this host")]
     Listen {

@@ -114,7 +114,7 @@ impl Server {
         }
         let cluster = first.cluster();
         let level = first.feature_level();
-        let tls = Arc::new(Tls::load(&config, cluster).map_err(ServerError::Tls)?);
+        let tls = Arc::new(Tls::load(&config, cluster)?);
         let notice = Arc::default();
         let port = Port::open(&config, listener, cluster, &tls, &notice)?;
         let (mut directory, engine) = open(&config, owner(&first)?)?;

@@ -8,6 +8,7 @@ pub(crate) mod role;
 
 use crate::access::Identity;
 use crate::config::{Config, TlsFiles};
+use crate::error::ServerError;
 use annulet_protocol::ids::ClusterId;
 use annulet_protocol::revocation::{CertificateId, RevokedCertificate};
 use arc_swap::ArcSwap;
@@ -19,7 +20,7 @@ use rustls::crypto::ring::Ticketer;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::version::TLS13;
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use std::path::Path;
@@ -124,18 +125,19 @@ impl Tls {
     ///
     /// # Errors
     /// Names the file that cannot be used, and why.
-    pub(crate) fn load(config: &Config, cluster: ClusterId) -> Result<Self, String> {
+    pub(crate) fn load(config: &Config, cluster: ClusterId) -> Result<Self, ServerError> {
         let advertised = config.advertised();
         let settings = Settings {
             files: config.tls_files(),
             cluster,
-            name: name_at(advertised).map_err(|why| format!("`{advertised}`: {why}"))?,
+            name: name_at(advertised)
+                .map_err(|why| ServerError::Tls(format!("`{advertised}`: {why}")))?,
             identities: config.identity.clone(),
         };
-        let content = Content::read(&settings)?;
+        let content = Content::read(&settings).map_err(ServerError::Tls)?;
         Ok(Self {
             server: ArcSwap::from_pointee(content.server()?),
-            client: ArcSwap::from_pointee(content.client()?),
+            client: ArcSwap::from_pointee(content.client().map_err(ServerError::Tls)?),
             expiry: ArcSwap::from_pointee(content.expiry()),
             digest: AtomicU64::new(content.digest()),
             revoked: watch::Sender::default(),
@@ -215,7 +217,7 @@ impl Tls {
                 Reload::Done
             }
             // The certificate may not be valid yet, so every check retries. It is reported once.
-            Err(why) => self.failed(!digest, why),
+            Err(Unusable::NotValidYet(why) | Unusable::Other(why)) => self.failed(!digest, why),
         }
     }
 
@@ -224,6 +226,28 @@ impl Tls {
         match self.digest.swap(digest, Ordering::Relaxed) {
             before if before == digest => Reload::Unchanged,
             _ => Reload::Failed(why),
+        }
+    }
+}
+
+/// Why the certificates cannot be used.
+enum Unusable {
+    /// Time alone can cure this.
+    NotValidYet(String),
+    Other(String),
+}
+
+impl From<String> for Unusable {
+    fn from(why: String) -> Self {
+        Self::Other(why)
+    }
+}
+
+impl From<Unusable> for ServerError {
+    fn from(unusable: Unusable) -> Self {
+        match unusable {
+            Unusable::NotValidYet(why) => Self::NotValidYet(why),
+            Unusable::Other(why) => Self::Tls(why),
         }
     }
 }
@@ -305,7 +329,7 @@ impl<'a> Content<'a> {
         &self,
         verifier: &dyn ClientCertVerifier,
         chain: &[CertificateDer<'_>],
-    ) -> Result<(), String> {
+    ) -> Result<(), Unusable> {
         let Some((own, others)) = chain.split_first() else {
             return Ok(());
         };
@@ -318,7 +342,12 @@ impl<'a> Content<'a> {
             let own = ParsedCertificate::try_from(own)?;
             verify_server_cert_signed_by_trust_anchor(&own, &roots, others, now, algorithms)
         });
-        checked.map_err(|error| named(&self.files.cert, error))
+        checked.map_err(|error| match error {
+            rustls::Error::InvalidCertificate(
+                CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. },
+            ) => Unusable::NotValidYet(named(&self.files.cert, error)),
+            _ => Unusable::Other(named(&self.files.cert, error)),
+        })
     }
 
     /// Checks that the certificate covers the advertised host, as clients and peers will.
@@ -339,7 +368,7 @@ impl<'a> Content<'a> {
         })
     }
 
-    fn server(&self) -> Result<ServerConfig, String> {
+    fn server(&self) -> Result<ServerConfig, Unusable> {
         let verifier = WebPkiClientVerifier::builder_with_provider(self.roots()?, provider())
             .allow_unauthenticated()
             .build()

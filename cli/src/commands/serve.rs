@@ -83,7 +83,8 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "RUST_LOG", default_value = "info", value_name = "FILTER")]
     log: String,
     /// Exit with 78 instead of 3 if a restart cannot help, as with unusable data or after a
-    /// decommission. Invalid settings exit with 2 in either case
+    /// decommission, and with 3 instead of 2 if the certificate is not valid yet. Invalid settings
+    /// exit with 2 in either case
     #[arg(long, env = "ANNULET_DISTINCT_EXIT_CODE")]
     distinct_exit_code: bool,
     /// Exit when standard input closes, so that the node stops when its parent process dies
@@ -262,7 +263,10 @@ fn start_log(args: &ServeArgs, writer: systemd::Log) -> Result<(), Failure> {
 /// Reports invalid settings as a usage error, and anything else as a failure.
 fn refused(error: &ServerError, is_distinct: bool) -> Failure {
     match error {
+        // A service manager must retry, because the clock may not be set yet.
+        ServerError::NotValidYet(_) if is_distinct => Failure::failed(error.to_string()),
         ServerError::Config(_)
+        | ServerError::NotValidYet(_)
         | ServerError::ClusterFile(_)
         | ServerError::NotAMember { .. }
         | ServerError::Refused(_)

@@ -1,7 +1,8 @@
-//! Warnings and errors about the expiry of a node's certificate.
+//! Warnings and errors about the validity period of a node's certificate.
 #![expect(clippy::disallowed_methods, reason = "real nodes read the real clock")]
 
 use super::Servers;
+use crate::support::Running;
 use rcgen::{CertificateParams, Issuer, KeyPair, SanType, date_time_ymd};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use x509_parser::extensions::GeneralName;
@@ -52,6 +53,25 @@ fn the_status_and_the_log_warn_in_the_last_tenth_of_a_lifetime() {
     servers.await_log(0, "expires soon");
     let status = servers.run(&["cluster", "status", "--check"]).expect(1);
     assert!(status.text().contains("expires in 8"), "{status:?}");
+}
+
+#[test]
+fn a_service_manager_restarts_a_node_whose_certificate_is_not_valid_yet() {
+    let mut servers = Servers::new(1);
+    for (end, is_distinct, code, why) in [
+        (SystemTime::now() + 101 * DAY, "true", 3, "machine's clock"),
+        (SystemTime::now() + 101 * DAY, "false", 2, "not valid yet"),
+        (SystemTime::now() - DAY, "true", 2, "expired"),
+    ] {
+        reissue(&servers, end);
+        let mut command = servers.command(0);
+        command.env("ANNULET_DISTINCT_EXIT_CODE", is_distinct);
+        assert_eq!(Running::start(command).ended(), code, "{why}");
+        assert!(servers.log(0).contains(why), "{}", servers.log(0));
+    }
+    reissue(&servers, SystemTime::now() + 99 * DAY);
+    servers.start(&[0]);
+    servers.await_log(0, super::FOUNDS);
 }
 
 #[test]
