@@ -62,7 +62,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let bucket = arguments.next().unwrap_or_else(|| "default".into());
     // The settings come from ANNULET_URL, ANNULET_PROFILE or `.annulet/profile.toml`.
     let client = ConnectOptions::default().connect().await?;
-    let sessions = SessionManagerLayer::new(Store::new(client.bucket(bucket)))
+    let store = Store::new(client.bucket(bucket)).with_user_field("name");
+    let sessions = SessionManagerLayer::new(store)
         .with_expiry(Expiry::OnInactivity(Duration::minutes(30)))
         .with_always_save(true)
         // Remove this line behind HTTPS.
