@@ -74,6 +74,8 @@ mod recover;
 pub(crate) mod regions;
 mod repair;
 mod revoke;
+#[doc(hidden)]
+pub mod stop;
 mod summary;
 mod top;
 

@@ -620,6 +620,12 @@ impl Client {
         })
     }
 
+    /// Whether it is certain that no process listens at this address.
+    pub(crate) async fn is_refused_by(&self, address: &str) -> bool {
+        let refused = self.shared().dialer.is_refused_by(address);
+        tokio::time::timeout(PROBE_MAX, refused).await == Ok(true)
+    }
+
     /// As `ask`, but with a given timeout, and returns a response of any status.
     pub(crate) async fn ask_any(
         &self,
@@ -636,7 +642,7 @@ impl Client {
 }
 
 /// Response bodies of `/readyz`.
-const NOT_READY_STARTING: &[u8] = b"starting\n";
+pub(crate) const NOT_READY_STARTING: &[u8] = b"starting\n";
 const NOT_READY_JOINING: &[u8] = b"no member\n";
 const NOT_READY_RECOVERING: &[u8] = b"recovering\n";
 const NOT_READY_STOPPING: &[u8] = b"stopping\n";

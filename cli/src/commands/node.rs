@@ -105,6 +105,10 @@ pub(crate) struct ReplaceArgs {
 const POLL_EVERY: Duration = Duration::from_millis(500);
 
 pub(crate) async fn run(command: NodeCommand, common: &Common) -> Result<Exit, Failure> {
+    // This one also waits for its first connection.
+    if let NodeCommand::PrepareStop(args) = &command {
+        return prepare_stop::run(args, common).await;
+    }
     let client = connect::client(common).await?;
     let result = match command {
         NodeCommand::Join { node } => join(&client, &node, common).await,
@@ -118,7 +122,7 @@ pub(crate) async fn run(command: NodeCommand, common: &Common) -> Result<Exit, F
             set_maintenance(&client, &node, state == Switch::On, common).await
         }
         NodeCommand::Compact { node } => compact::run(&client, &node, common).await,
-        NodeCommand::PrepareStop(args) => prepare_stop::run(&client, &args, common).await,
+        NodeCommand::PrepareStop(_) => unreachable!("it has returned above"),
         NodeCommand::SafeToStop { node, zone, region } => {
             let checked = match zone {
                 Some(zone) => safe_to_stop::run_zone(&client, &zone, region, common).await,

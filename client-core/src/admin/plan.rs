@@ -183,18 +183,15 @@ impl Client {
     /// that node's turn. Not a stable API.
     #[doc(hidden)]
     pub async fn prepare_stop(&self, address: &str, settle_s: u16) -> Result<StopReply> {
-        let request = codec::encode(&annulet_protocol::status::PrepareStop { settle_s });
-        let mut connection = accepted(self.connect_to(address).await)?;
-        let body = accepted(connection.post("/v1/prepare-stop", request.into()).await)?;
-        let why = |error| format!("{address}: invalid response: {error}");
-        codec::decode_stop_reply(&body).map_err(|error| Error::new(ErrorKind::Internal, why(error)))
+        let mut requests = super::stop::StopRequests::new(self.clone(), address, settle_s);
+        requests.send().await
     }
 }
 
 /// The timeout of the safe-to-stop check, in which the node waits up to two seconds for its peers.
 const STOP_ANSWER_MAX: std::time::Duration = std::time::Duration::from_secs(5);
 
-fn accepted<T>(answer: std::result::Result<T, SendFailure>) -> Result<T> {
+pub(super) fn accepted<T>(answer: std::result::Result<T, SendFailure>) -> Result<T> {
     answer.map_err(|failure| match failure {
         SendFailure::Rejected(error, _) => error,
         SendFailure::NotSent(why) | SendFailure::Unanswered(why) => {

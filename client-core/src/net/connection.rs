@@ -106,6 +106,25 @@ impl Route<'_> {
         Ok((stream, resumed))
     }
 
+    /// Whether the host refuses connections, at each of its addresses that this machine can use.
+    /// A failure to connect reports only one address, and the node may listen at another.
+    pub(super) async fn is_refused(self) -> bool {
+        use io::ErrorKind::{AddrNotAvailable, ConnectionRefused, NetworkUnreachable};
+        let Ok(found) = lookup_host(self.dial).await else {
+            return false;
+        };
+        let mut attempts: FuturesUnordered<_> = found.map(TcpStream::connect).collect();
+        let mut is_refused = false;
+        while let Some(attempt) = attempts.next().await {
+            match attempt.map_err(|error| error.kind()) {
+                Err(ConnectionRefused) => is_refused = true,
+                Err(AddrNotAvailable | NetworkUnreachable) => {}
+                Ok(_) | Err(_) => return false,
+            }
+        }
+        is_refused
+    }
+
     /// Describes a failed step of connecting.
     pub(super) fn failure(
         self,

@@ -101,6 +101,11 @@ impl Dialer {
         })
     }
 
+    /// Whether the host of the node that advertises `address` refuses connections.
+    pub(crate) async fn is_refused_by(&self, address: &str) -> bool {
+        self.route(address).is_refused().await
+    }
+
     fn route<'a>(&'a self, address: &'a str) -> Route<'a> {
         let dial = self
             .address_map

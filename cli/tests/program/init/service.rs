@@ -2,6 +2,7 @@
 
 use super::Servers;
 use crate::support::{Done, Running, wait_until};
+use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixDatagram;
 use std::process::Stdio;
@@ -33,6 +34,30 @@ impl Servers {
 
     fn prepare_stop(&self, server: usize, flags: &[&str]) -> Done {
         self.run(&[&["node", "prepare-stop", &self.addresses[server]], flags].concat())
+    }
+
+    /// Starts `prepare-stop` as a pod does, with this seed only. Its notes go to `hook.log`.
+    fn start_hook(&self, node: &str, seed: &str, max_wait: &str) -> Running {
+        let args = ["node", "prepare-stop", node, "--max-wait", max_wait];
+        let mut hook = self.place.command(&args);
+        let bundle = self.place.path(&self.configs[0]);
+        hook.env_remove("ANNULET_PROFILE")
+            .env("ANNULET_SEEDS", seed)
+            .env("ANNULET_CA", bundle.with_file_name("ca.pem"))
+            .env("ANNULET_CERT", bundle.with_file_name("node.pem"))
+            .env("ANNULET_KEY", bundle.with_file_name("node.key"));
+        hook.stderr(File::create(self.place.path("hook.log")).unwrap());
+        Running::start(hook)
+    }
+
+    /// Waits until the hook's latest reason to wait is, or is not, an answer of the node.
+    #[track_caller]
+    fn await_hook(&self, is_answered: bool) {
+        wait_until(|| {
+            let notes = std::fs::read_to_string(self.place.path("hook.log")).unwrap();
+            let last = notes.lines().last();
+            last.is_some_and(|last| last.contains("may still be serving") != is_answered)
+        });
     }
 }
 
@@ -138,4 +163,37 @@ fn only_one_of_three_concurrent_prepare_stops_succeeds() {
         .prepare_stop(second, &["--max-wait=1s", "--settle=1h"])
         .expect(1);
     servers.prepare_stop(second, &["--settle=1s"]).expect(0);
+}
+
+#[test]
+fn prepare_stop_without_a_view_passes_only_a_seed_that_is_down_or_starting() {
+    let mut servers = Servers::new(2);
+    let [own, other] = [0, 1].map(|server| servers.addresses[server].clone());
+    assert_eq!(servers.start_hook(&own, &own, "1m").ended(), 0);
+    assert_eq!(servers.start_hook(&other, &own, "200ms").ended(), 1);
+    servers.start(&[0]);
+    wait_until(|| servers.health(0).text() == "starting");
+    assert_eq!(servers.start_hook(&own, &own, "1m").ended(), 0);
+}
+
+#[test]
+fn long_tier_prepare_stop_waits_for_a_paused_node_until_it_is_killed() {
+    let mut servers = Servers::new(3);
+    servers.start(&[0, 1, 2]);
+    servers.await_healthy();
+    servers.kill(&[2]);
+    let own = servers.addresses[0].clone();
+    // The first pause meets the hook's first connection, and the second an open one.
+    servers.signal(0, "STOP");
+    let hook = servers.start_hook(&own, &own, "10m");
+    for _ in 0..2 {
+        servers.signal(0, "STOP");
+        servers.await_hook(false);
+        servers.signal(0, "CONT");
+        servers.await_hook(true);
+    }
+    servers.signal(0, "STOP");
+    servers.prepare_stop(0, &["--max-wait=8s"]).expect(1);
+    servers.kill(&[0]);
+    assert_eq!(hook.ended(), 0);
 }
