@@ -18,6 +18,7 @@ pub struct StopRequests {
 
 impl StopRequests {
     /// Requests to the node at this address. The client need not have a view.
+    #[doc(hidden)]
     pub fn new(client: Client, address: &str, settle_s: u16) -> Self {
         Self {
             client,
@@ -32,6 +33,7 @@ impl StopRequests {
     ///
     /// # Errors
     /// If the node gives no such answer. It may still be serving.
+    #[doc(hidden)]
     pub async fn ask(&mut self) -> Result<Vec<String>> {
         let error = match self.send().await {
             Ok(reply) => return Ok(reply.reasons.into_iter().map(|why| why.message).collect()),
