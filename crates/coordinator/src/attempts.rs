@@ -1,6 +1,8 @@
 //! Tracks the requests that one operation has sent to each replica, and decides whether to retry a
 //! replica that failed.
 
+mod refusals;
+
 use super::client::{Core, Now, OpContext};
 use super::policy::retry::{TRIES_MAX, backoff_ms};
 use super::read::SLOW_MS;
@@ -8,6 +10,7 @@ use super::{Attempt, SendFailure};
 use crate::error::{Error, ErrorKind};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Refusal, RefusalKind};
+use refusals::{REFUSED_WAIT_MS, Scope};
 use smallvec::SmallVec;
 
 /// The assumed minimum throughput to one replica. Sending to three at this rate takes half of a 100
@@ -56,6 +59,8 @@ pub struct Replica {
     pub is_recovering: bool,
     /// Its last attempt got no reply.
     is_unreachable: bool,
+    /// Set if its last attempt got a definite refusal.
+    refused: Option<Scope>,
 }
 
 /// The replicas of one operation under one view.
@@ -72,6 +77,8 @@ pub struct Replicas {
     wanted_epoch: u64,
     /// Overrides the default if distant replicas need longer.
     suspect_after_ms: u64,
+    /// The operation was refused, and only replicas that are known to be down have yet to reply.
+    is_hurried: bool,
 }
 
 impl Replicas {
@@ -84,6 +91,7 @@ impl Replicas {
             absent: false,
             is_recovering: false,
             is_unreachable: false,
+            refused: None,
         };
         Self {
             list: nodes.into_iter().map(idle).collect(),
@@ -111,6 +119,7 @@ impl Replicas {
     pub fn restart(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
         self.list = Self::new(nodes).list;
         self.round = self.round.wrapping_add(1);
+        self.is_hurried = false;
     }
 
     /// Allocates an attempt id.
@@ -126,8 +135,10 @@ impl Replicas {
     /// Marks a replica as in flight, and returns the attempt id.
     pub fn sent(&mut self, node: NodeId, now_ms: u64) -> Attempt {
         let attempt = self.name();
+        self.is_hurried = false;
         if let Some(replica) = self.get_mut(node) {
             replica.tries += 1;
+            replica.refused = None;
             replica.state = ReplicaState::InFlight {
                 attempt,
                 since_ms: now_ms,
@@ -161,6 +172,7 @@ impl Replicas {
             replica.absent = is_transient(refusal.kind);
             replica.is_recovering = refusal.recovering;
             replica.is_unreachable = false;
+            replica.refused = Scope::of_refusal(refusal.kind);
         }
         if refusal.kind == RefusalKind::Overloaded {
             core.hedging.record_overload(now.mono_ms);
@@ -188,11 +200,14 @@ impl Replicas {
         node: NodeId,
         failure: &SendFailure,
     ) {
-        self.error = Some(failure_error(node, failure));
         if let Some(replica) = self.get_mut(node) {
             replica.absent = is_unavailable(failure);
             replica.is_recovering = false;
             replica.is_unreachable = !matches!(failure, SendFailure::Rejected(..));
+            replica.refused = Scope::of_failure(failure);
+        }
+        if !self.is_refusal_the_cause() {
+            self.error = Some(failure_error(node, failure));
         }
         if matches!(failure, SendFailure::Rejected(e, _) if e.kind() == ErrorKind::Overloaded) {
             core.hedging.record_overload(now.mono_ms);
@@ -319,6 +334,7 @@ impl Replicas {
             Some(_) | None => ReplicaState::Lost,
         };
         self.abandon_blocked_recovery();
+        self.abandon_after_refusals(core);
     }
 
     /// Notes the refusal of a replica, or of a fallback in its place.
@@ -445,6 +461,7 @@ impl Replicas {
     /// Marks replicas that have been silent for `after_ms` as slow and overdue. Returns those newly
     /// overdue.
     pub fn mark_slow(&mut self, now_ms: u64, after_ms: u64) -> SmallVec<[NodeId; 3]> {
+        let after_ms = self.patience_ms(after_ms);
         let mut newly = SmallVec::new();
         for replica in &mut self.list {
             if let ReplicaState::InFlight {
@@ -475,6 +492,7 @@ impl Replicas {
 
     /// The earliest time at which a replica becomes overdue.
     pub fn next_slow_ms(&self, after_ms: u64) -> Option<u64> {
+        let after_ms = self.patience_ms(after_ms);
         let at = |replica: &Replica| match replica.state {
             ReplicaState::InFlight {
                 since_ms,
@@ -488,6 +506,14 @@ impl Replicas {
             | ReplicaState::Lost => None,
         };
         self.list.iter().filter_map(at).min()
+    }
+
+    fn patience_ms(&self, usual_ms: u64) -> u64 {
+        if self.is_hurried {
+            usual_ms.min(REFUSED_WAIT_MS)
+        } else {
+            usual_ms
+        }
     }
 
     /// The send time of the oldest request in flight that is not marked slow.

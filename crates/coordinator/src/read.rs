@@ -284,7 +284,8 @@ impl<S: Replies> Reading<S> {
             }
         }
         self.stop_waiting_for_recovery(core, now, effects);
-        if self.is_stuck() && !self.retry_without_source(core, now, effects) {
+        let is_refused = self.phase == Phase::Ask && !self.completed && self.replicas.is_refused();
+        if is_refused || self.is_stuck() && !self.retry_without_source(core, now, effects) {
             let error = self.replicas.failure(match self.phase {
                 Phase::Ask if self.widened => NOT_AS_MUCH,
                 Phase::Ask => TOO_FEW,
@@ -517,14 +518,14 @@ impl<S: Replies> Coordinator for Reading<S> {
         if self.is_finished() {
             return None;
         }
-        // Slowness matters only while there is another node to ask.
+        // Slowness matters only while there is another node to ask, or a refusal to report.
         let idle = self
             .replicas
             .iter()
             .any(|replica| replica.state == ReplicaState::Idle);
         let idle = idle || self.is_available() || self.replicas.recovering().next().is_some();
         let slow = self.replicas.next_slow_ms(self.replicas.suspect_after_ms());
-        let slow = slow.filter(|_| idle);
+        let slow = slow.filter(|_| idle || self.replicas.has_refusal());
         let hedge = self.next_hedge_ms().filter(|_| idle);
         let soonest = [
             slow,

@@ -274,7 +274,8 @@ impl ScanOperation {
             core.counts.widened += 1;
         }
         self.send_more(now, effects);
-        if !self.replicas.any_in_flight() && !self.replicas.any_waiting() {
+        let is_stuck = !self.replicas.any_in_flight() && !self.replicas.any_waiting();
+        if is_stuck || self.replicas.is_refused() {
             let error = self.replicas.failure(self.failure_reason());
             self.fail(error, effects);
         }
@@ -546,11 +547,11 @@ impl Coordinator for ScanOperation {
         if self.completed {
             return None;
         }
-        // A slow replica matters only while there is another one to ask.
+        // A slow replica matters only while there is another one to ask, or a refusal to report.
         let mut replicas = self.replicas.iter();
         let idle = replicas.any(|replica| replica.state == ReplicaState::Idle);
         let slow = self.replicas.next_slow_ms(self.replicas.suspect_after_ms());
-        let slow = slow.filter(|_| idle);
+        let slow = slow.filter(|_| idle || self.replicas.has_refusal());
         let soonest = [slow, self.replicas.next_wake_ms()];
         let soonest = soonest.into_iter().flatten().min();
         Some(soonest.unwrap_or(u64::MAX).min(self.start.deadline_ms))

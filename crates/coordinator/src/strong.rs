@@ -487,7 +487,8 @@ impl StrongOperation {
             return self.back_off(core, now, effects);
         }
         // An outstanding reply may still turn `unknown` into `not_applied`.
-        if !self.replicas.any_in_flight() || self.is_key_refused(core) {
+        let is_refused = self.is_key_refused(core) || self.replicas.is_refused();
+        if !self.replicas.any_in_flight() || is_refused {
             let error = self.replicas.failure(TOO_FEW);
             self.fail(error, effects);
         }

@@ -428,8 +428,9 @@ impl WriteOperation {
         }
         let lost = |node| self.replicas.is(node, |state| state == ReplicaState::Lost);
         // An outstanding reply may still turn `unknown` into `not_applied`.
-        let waits = self.replicas.any_in_flight() || self.fallbacks.any_asked();
-        if !self.quorum.is_possible(lost) && !waits {
+        let is_over = !self.quorum.is_possible(lost) && !self.replicas.any_in_flight();
+        if (is_over || self.replicas.is_refused()) && !self.fallbacks.any_asked() {
+            self.uncertain |= self.replicas.any_in_flight();
             let error = self.replicas.failure(TOO_FEW);
             self.fail(self.start.advise(error), effects);
         }

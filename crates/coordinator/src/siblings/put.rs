@@ -290,10 +290,11 @@ impl AssignDotOperation {
             };
             next = self.order.iter().copied().find(idle);
         }
-        if let Some(node) = next {
+        let is_refused = self.assigners.is_refused_by_all_reachable(core);
+        if let Some(node) = next.filter(|_| !is_refused) {
             return self.send(core, node, now, effects);
         }
-        if !self.assigners.any_in_flight() && !self.assigners.any_waiting() {
+        if is_refused || !self.assigners.any_in_flight() && !self.assigners.any_waiting() {
             let error = self.assigners.failure(NOBODY);
             self.fail(error, effects);
         }
