@@ -5,7 +5,7 @@ mod task;
 
 use super::Bucket;
 use crate::driver::key_lock::leases::Leases;
-use annulet_coordinator::strong::lease::check_ttl;
+use annulet_coordinator::strong::lease::{self, check_ttl};
 use annulet_coordinator::{Error, Outcome, Result};
 use bytes::Bytes;
 use claim::Claim;
@@ -104,11 +104,10 @@ impl Bucket {
         let claim = Claim {
             bucket: self.clone(),
             key,
-            id: start.op,
-            ttl_ms,
+            rules: lease::claim::Claim::new(&start, ttl_ms),
         };
         let (handle, lease) = Handle::acquire(claim, position, deadline_ms).await?;
-        let token = lease.version.number;
+        let token = lease.token();
         Ok(Lock { handle, token })
     }
 

@@ -70,6 +70,16 @@ pub enum Fault {
     BundleReplyShared,
     /// A put is stamped above a recent tombstone although it may have been read.
     RestampedBlindly,
+    /// A lock is renewed even if its key has changed.
+    LockRenewedBlindly,
+    /// A release deletes a lock's key even if it has changed.
+    LockReleasedBlindly,
+    /// A call takes the claim of any other call of its client for its own.
+    LockShared,
+    /// A call takes its own claim for another call's.
+    LockDisowned,
+    /// A lock's claim is written without a TTL.
+    LockWithoutTtl,
 }
 
 /// The wrong replica set from which a quorum is counted under this fault, if any.

@@ -6,12 +6,11 @@
 use crate::bucket::Bucket;
 use crate::options::WriteOptions;
 use annulet_coordinator::session::By;
-use annulet_coordinator::strong::lease::{Holder, Lease, value_of};
-use annulet_coordinator::strong::{StrongOperation, Task};
-use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
+use annulet_coordinator::strong::lease::claim::{self, Clocks};
+use annulet_coordinator::strong::lease::{Holder, Lease};
+use annulet_coordinator::{Error, Outcome, Result};
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::ids::OpId;
-use annulet_protocol::register::{Change, Condition};
+use annulet_protocol::register::Condition;
 use annulet_protocol::session::Known;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
@@ -20,8 +19,7 @@ use bytes::Bytes;
 pub(super) struct Claim {
     pub(super) bucket: Bucket,
     pub(super) key: Bytes,
-    pub(super) id: OpId,
-    pub(super) ttl_ms: u64,
+    pub(super) rules: claim::Claim,
 }
 
 impl Claim {
@@ -33,51 +31,27 @@ impl Claim {
             let options = WriteOptions::default();
             let start = bucket.begin_write(self.key.clone(), &options).await?;
             let _turn = bucket.turn(&start).await.map_err(unsent)?;
-            let until_ms = bucket.lease_ms() + self.ttl_ms;
-            // The lease runs during the wait for a turn, and a renewal has less of it left.
-            let queue_until_ms = match condition {
-                Condition::Version(_) => 0,
-                _ => bucket.client.shared().clock.mono_ms() + self.ttl_ms / 3,
-            };
-            let change = Change::Set {
-                value: value_of(&self.id),
-                expires_at_ms: Some(bucket.now_ms() + self.ttl_ms),
-                condition,
-            };
             let deadline_ms = start.deadline_ms;
             let hash = start.hash;
-            let operation = StrongOperation::new(start, Task::Write(change))?.fenced();
-            let operation = operation.queue_until(queue_until_ms);
-            let version = bucket.drive(operation, deadline_ms).await?.written;
-            let version = version.unwrap_or_default();
-            bucket.remember(hash, || Known::Register(version));
-            Ok(Lease { version, until_ms })
+            let clocks = self.clocks();
+            let operation = self.rules.write(start, condition, clocks)?;
+            let done = bucket.drive(operation, deadline_ms).await?;
+            let lease = self.rules.lease(&done, clocks);
+            bucket.remember(hash, || Known::Register(lease.version));
+            Ok(lease)
         };
         bucket.counted_write(bucket.retrying(Side::Write, None, attempt).await)
-    }
-
-    /// Renews a lease. `None`: the lock is lost.
-    pub(super) async fn renew(&self, lease: Lease) -> Result<Option<Lease>> {
-        match self.write(Condition::Version(lease.version)).await {
-            Err(error) if error.kind() == ErrorKind::Conflict => Ok(match self.read().await?.0 {
-                Holder::This(lease) => Some(lease),
-                Holder::None | Holder::Another(_) => None,
-            }),
-            renewed => renewed.map(Some),
-        }
     }
 
     /// Deletes the key if it has this version. Returns the version of the tombstone.
     pub(super) async fn delete(&self, version: Ballot) -> Result<Ballot> {
         let bucket = &self.bucket;
-        let condition = Condition::Version(version);
         let _writing = bucket.writing(&self.key);
         let attempt = |_| async move {
             let call = bucket.call(self.key.clone(), None, None);
             let start = bucket.begin_call(Side::Write, call).await.map_err(unsent)?;
             let _turn = bucket.turn(&start).await.map_err(unsent)?;
-            let delete = Task::Write(Change::Delete { condition });
-            let operation = StrongOperation::new(start.clone(), delete)?.queue_until(0);
+            let operation = self.rules.delete(start.clone(), version)?;
             let done = bucket.drive(operation, start.deadline_ms).await?;
             let tombstone = done.written.unwrap_or_default();
             bucket.record(&start, By::Write, || Known::Register(tombstone));
@@ -92,27 +66,21 @@ impl Claim {
         let attempt = |timeout| async move {
             let call = bucket.call(self.key.clone(), None, timeout);
             let start = bucket.begin_call(Side::Read, call).await?;
-            let read = Task::Read {
-                head_only: false,
-                stale: false,
-            };
-            bucket.run_strong(start, read).await
+            let deadline_ms = start.deadline_ms;
+            bucket.drive(self.rules.read(start)?, deadline_ms).await
         };
         let timeout = Some(bucket.client.shared().config.timeout);
         let done = bucket.counted_read(bucket.retrying(Side::Read, timeout, attempt).await)?;
-        let version = done.head.map(|head| head.version).unwrap_or_default();
-        let holder = match done.head.zip(done.value) {
-            None => Holder::None,
-            Some((_, value)) if value != value_of(&self.id) => Holder::Another(value),
-            Some((head, _)) => {
-                let now_ms = bucket.lease_ms();
-                let expires_at_ms = head.expires_at_ms.unwrap_or(u64::MAX);
-                let left_ms = expires_at_ms.saturating_sub(bucket.now_ms());
-                let until_ms = now_ms + left_ms.min(self.ttl_ms);
-                Holder::This(Lease { version, until_ms })
-            }
-        };
-        Ok((holder, version))
+        Ok(self.rules.holder(done, self.clocks()))
+    }
+
+    /// The lease's clock is read first, so that a pause here can only shorten the lease.
+    fn clocks(&self) -> Clocks {
+        Clocks {
+            lease_ms: self.bucket.lease_ms(),
+            mono_ms: self.bucket.client.shared().clock.mono_ms(),
+            cluster_ms: self.bucket.now_ms(),
+        }
     }
 }
 

@@ -8,9 +8,10 @@ use crate::bucket::Bucket;
 use crate::driver::key_lock::leases::{Pending, Position};
 use crate::net::host::Host;
 use annulet_coordinator::Result;
+use annulet_coordinator::strong::lease::Lease;
 use annulet_coordinator::strong::lease::acquire::{self, Acquisition};
 use annulet_coordinator::strong::lease::release::{self, Release};
-use annulet_coordinator::strong::lease::{Lease, is_transient, retry_ms};
+use annulet_coordinator::strong::lease::renew::{self, Renewal};
 use annulet_coordinator::{Error, Outcome};
 use annulet_protocol::register::Condition;
 use std::time::Duration;
@@ -112,7 +113,7 @@ impl Drop for Handle {
 impl Task {
     async fn run(mut self, deadline_ms: u64, reply: oneshot::Sender<Result<Lease>>, span: Span) {
         let pending = self.claim.bucket.leases().pending();
-        let mut acquisition = Acquisition::new(self.claim.id, deadline_ms);
+        let mut acquisition = Acquisition::new(self.claim.rules.id, deadline_ms);
         // The steps are boxed, so that a queued call does not carry the state of their rounds.
         let acquired = async {
             tokio::select! {
@@ -120,7 +121,11 @@ impl Task {
                 () = self.stopped() => return Err(Error::given_up()),
                 front = self.position.reach_front(deadline_ms) => front?,
             }
-            Box::pin(self.acquire(&mut acquisition)).await
+            acquisition.take_over(&mut self.position.queue(), self.now_ms());
+            let acquired = Box::pin(self.acquire(&mut acquisition)).await;
+            acquired.inspect_err(|_| {
+                acquisition.hand_over(&mut self.position.queue(), self.now_ms());
+            })
         };
         let acquired = acquired.instrument(span).await;
         // A caller that no longer receives the reply has stopped the task.
@@ -189,34 +194,36 @@ impl Task {
         self.stopped().await;
     }
 
-    /// Renews the lock until it is lost. A lease that has run out stays lost.
+    /// Renews the lock until it is lost.
     async fn renew(&mut self) {
-        let mut failures = 0;
+        let lease = self.status.borrow().lease;
+        let (mut renewal, mut step) = Renewal::start(self.claim.rules, lease, self.now_ms());
         loop {
-            let lease = self.status.borrow().lease;
-            sleep(match failures {
-                0 => lease.renew_in_ms(self.claim.ttl_ms, self.now_ms()),
-                _ => retry_ms(&self.claim.id, failures),
-            })
-            .await;
-            let renewed = self.claim.renew(lease).await;
-            let is_in_time = lease.is_held(self.now_ms());
-            match renewed {
-                Ok(Some(renewed)) if is_in_time => {
-                    self.was_contended |= lease.was_contended(renewed.version);
-                    self.set_lease(renewed);
-                    failures = 0;
+            step = match step {
+                renew::Step::Lost => return,
+                renew::Step::Wait(wait_ms) => {
+                    self.was_contended = renewal.was_contended();
+                    self.set_lease(renewal.lease());
+                    sleep(wait_ms).await;
+                    renewal.handle_timer()
                 }
-                Err(error) if is_in_time && is_transient(&error) => failures += 1,
-                _ => return,
-            }
+                renew::Step::Write(version) => {
+                    let written = self.claim.write(Condition::Version(version)).await;
+                    renewal.handle_write(written, self.now_ms())
+                }
+                renew::Step::Read => {
+                    let holder = self.claim.read().await.map(|(holder, _)| holder);
+                    renewal.handle_read(holder, self.now_ms())
+                }
+            };
         }
     }
 
     async fn release(&self) -> Result<()> {
         let claim = &self.claim;
         let lease = self.status.borrow().lease;
-        let (mut release, mut step) = Release::start(claim.id, lease, claim.ttl_ms, self.now_ms());
+        let (mut release, mut step) =
+            Release::start(claim.rules.id, lease, claim.rules.ttl_ms, self.now_ms());
         loop {
             step = match step {
                 release::Step::Done(result) => return result,

@@ -56,7 +56,7 @@ pub struct OpContext {
     /// The monotonic time at which `op` got its cluster time.
     pub(super) began_ms: u64,
     #[cfg(feature = "faults")]
-    pub(super) fault: Option<Fault>,
+    pub(crate) fault: Option<Fault>,
 }
 
 impl OpContext {

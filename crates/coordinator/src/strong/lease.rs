@@ -4,8 +4,10 @@
 //! are by a monotonic clock that counts suspension.
 
 pub mod acquire;
+pub mod claim;
 pub mod queue;
 pub mod release;
+pub mod renew;
 #[cfg(test)]
 mod tests;
 
@@ -85,6 +87,11 @@ impl Lease {
     /// Whether the lease has not run out.
     pub fn is_held(&self, now_ms: u64) -> bool {
         now_ms < self.until_ms
+    }
+
+    /// The fencing token, if this is the lease that granted the lock.
+    pub fn token(&self) -> u64 {
+        self.version.number
     }
 
     /// Whether another client may have tried to take the lock before the holder's next write, which

@@ -2,8 +2,10 @@
 //!
 //! A waiter writes once, which either takes the lock or announces the waiter to the holder; see
 //! [`Lease::was_contended`]. It then polls with reads, which do not preempt the holder's rounds.
+//! A call that follows a failed one continues its polls, or a loop of single attempts could preempt
+//! every renewal.
 
-use super::queue::Access;
+use super::queue::{Access, Queue};
 use super::{Holder, Lease, POLL_MS, busy, client_of, is_transient, refusal, retry_ms};
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::ids::OpId;
@@ -31,8 +33,15 @@ pub struct Acquisition {
     waits: u32,
     error: Error,
     may_hold: bool,
-    must_announce: bool,
-    announced_ms: u64,
+    announcement: Announcement,
+}
+
+/// What a client's waiters have told the holder, and seen of it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Announcement {
+    /// Whether a write has told the holder, and need not be repeated.
+    is_made: bool,
+    made_ms: u64,
     /// The value of the other holder that the latest read found.
     rival: Bytes,
 }
@@ -56,9 +65,20 @@ impl Acquisition {
             waits: 0,
             error: busy(),
             may_hold: false,
-            must_announce: true,
-            announced_ms: 0,
-            rival: Bytes::new(),
+            announcement: Announcement::default(),
+        }
+    }
+
+    /// Continues where the client's last call gave up, if that was recently. It is called once the
+    /// call is the first waiter.
+    pub fn take_over<W>(&mut self, queue: &mut Queue<W>, now_ms: u64) {
+        self.announcement = queue.take_announcement(now_ms).unwrap_or_default();
+    }
+
+    /// Leaves the state of its polls to the client's next call, after this one has failed.
+    pub fn hand_over<W>(&self, queue: &mut Queue<W>, now_ms: u64) {
+        if self.error.kind() == ErrorKind::Conflict {
+            queue.keep_announcement(self.announcement.clone(), now_ms);
         }
     }
 
@@ -75,15 +95,15 @@ impl Acquisition {
             (State::Ready, Access::HeldLocally) if self.waits == 0 && !is_late => {
                 self.wait(access, now_ms)
             }
-            (State::Ready, Access::Open) if self.must_announce => Step::Write,
+            (State::Ready, Access::Open) if !self.announcement.is_made => Step::Write,
             (State::Ready, _) => Step::Read,
         }
     }
 
     /// Takes the result of [`Step::Write`].
     pub fn handle_write(&mut self, result: Result<Lease>, now_ms: u64) {
-        self.must_announce = false;
-        self.announced_ms = now_ms;
+        self.announcement.is_made = true;
+        self.announcement.made_ms = now_ms;
         match result {
             Ok(lease) => self.grant(lease, now_ms),
             Err(error) if error.kind() == ErrorKind::Conflict => self.block(busy()),
@@ -100,11 +120,12 @@ impl Acquisition {
             Ok(Holder::None) => (self.state, self.error) = (State::Free, busy()),
             Ok(Holder::This(lease)) => self.grant(lease, now_ms),
             Ok(Holder::Another(value)) => {
+                let last = &mut self.announcement;
                 // A client that took the lock twice in a row has not noticed this waiter.
                 let is_overtaken =
-                    value != self.rival && client_of(&value) == client_of(&self.rival);
-                self.must_announce |= is_overtaken && now_ms >= self.announced_ms + ANNOUNCE_MS;
-                self.rival = value;
+                    value != last.rival && client_of(&value) == client_of(&last.rival);
+                last.is_made &= !is_overtaken || now_ms < last.made_ms + ANNOUNCE_MS;
+                last.rival = value;
                 self.block(busy());
             }
             Err(error) => self.fail(error),

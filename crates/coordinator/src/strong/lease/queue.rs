@@ -2,6 +2,7 @@
 //!
 //! The queue is advisory: only the conditional writes of the key decide who holds the lock.
 
+use super::acquire::Announcement;
 use super::{POLL_MS, refusal};
 use crate::error::{Error, ErrorKind, Result};
 use annulet_protocol::ballot::Ballot;
@@ -33,6 +34,8 @@ pub struct Queue<W> {
     holder: Option<Ticket>,
     /// The latest yield, unless another client has used it.
     yielded: Option<Yield>,
+    /// That of the latest call which found the lock taken, and when it is forgotten.
+    announcement: Option<(Announcement, u64)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -117,7 +120,20 @@ impl<W> Queue<W> {
 
     /// Whether the queue has no state worth keeping.
     pub fn is_idle(&self, now_ms: u64) -> bool {
-        self.waiters.is_empty() && self.holder.is_none() && self.recent_yield(now_ms).is_none()
+        let announcement = self.announcement.as_ref();
+        self.waiters.is_empty()
+            && self.holder.is_none()
+            && self.recent_yield(now_ms).is_none()
+            && announcement.is_none_or(|(_, until_ms)| *until_ms <= now_ms)
+    }
+
+    pub(super) fn keep_announcement(&mut self, announcement: Announcement, now_ms: u64) {
+        self.announcement = Some((announcement, now_ms + ANNOUNCEMENT_KEPT_MS));
+    }
+
+    pub(super) fn take_announcement(&mut self, now_ms: u64) -> Option<Announcement> {
+        let (announcement, until_ms) = self.announcement.take()?;
+        (now_ms < until_ms).then_some(announcement)
     }
 
     fn recent_yield(&self, now_ms: u64) -> Option<Yield> {
@@ -152,3 +168,5 @@ const YIELD_MS_MIN: u64 = 2 * POLL_MS;
 const YIELD_MS_MAX: u64 = 4 * YIELD_MS_MIN;
 /// How long an unused yield is remembered without further contention.
 const YIELD_KEPT_MS: u64 = 2_000;
+/// How long after a call has found the lock taken the next one begins with a read.
+const ANNOUNCEMENT_KEPT_MS: u64 = 2_000;

@@ -2,6 +2,7 @@ use super::acquire::{Acquisition, Step};
 use super::queue::Access::{HeldLocally, Open, Yielding};
 use super::queue::{Obstacle, Queue, WAITERS_MAX};
 use super::release::{self, Release};
+use super::renew::{self, Renewal};
 use super::*;
 
 fn version(number: u64) -> Ballot {
@@ -138,6 +139,56 @@ fn a_waiter_announces_itself_again_only_when_overtaken() {
     waiter.handle_write(Err(busy()), 1_000);
     assert_eq!(waiter.step(Open, 1_000), Step::Done(Err(busy())));
     assert!(!waiter.may_hold());
+}
+
+#[test]
+fn a_loop_of_single_attempts_writes_once_and_then_reads() {
+    let mut queue = Queue::<()>::default();
+    for (now_ms, step) in [
+        (0, Step::Write),
+        (40, Step::Read),
+        (2_039, Step::Read),
+        (4_039, Step::Write),
+    ] {
+        assert_eq!(queue.is_idle(now_ms), step == Step::Write);
+        let mut attempt = Acquisition::new(OpId::default(), now_ms);
+        attempt.take_over(&mut queue, now_ms);
+        assert_eq!(attempt.step(Open, now_ms), step);
+        if step == Step::Write {
+            attempt.handle_write(Err(busy()), now_ms);
+        } else {
+            attempt.handle_read(Ok(Holder::Another("a-1".into())), now_ms);
+        }
+        assert_eq!(attempt.step(Open, now_ms), Step::Done(Err(busy())));
+        attempt.hand_over(&mut queue, now_ms);
+    }
+    let mut attempt = Acquisition::new(OpId::default(), 5_000);
+    attempt.take_over(&mut queue, 5_000);
+    assert_eq!(attempt.step(Open, 5_000), Step::Read);
+    attempt.handle_read(Ok(Holder::None), 5_001);
+    assert_eq!(attempt.step(Open, 5_001), Step::Write, "it has become free");
+}
+
+#[test]
+fn a_renewal_adopts_its_unconfirmed_write_only_within_the_lease() {
+    let renewed = Lease {
+        until_ms: 2_000,
+        ..lease(2)
+    };
+    for (found, now_ms, is_kept) in [
+        (Holder::This(renewed), 999, true),
+        (Holder::This(renewed), 1_000, false),
+        (Holder::None, 999, false),
+    ] {
+        let (mut renewal, _) = Renewal::start(claim::Claim::default(), lease(1), 0);
+        let step = renewal.handle_write(Err(outage(Outcome::Unknown)), 400);
+        assert!(matches!(step, renew::Step::Wait(1..=POLL_MS)));
+        assert_eq!(renewal.handle_timer(), renew::Step::Write(version(1)));
+        assert_eq!(renewal.handle_write(Err(busy()), 500), renew::Step::Read);
+        let step = renewal.handle_read(Ok(found), now_ms);
+        assert_eq!(step != renew::Step::Lost, is_kept);
+        assert_eq!(renewal.lease() == renewed, is_kept);
+    }
 }
 
 #[test]

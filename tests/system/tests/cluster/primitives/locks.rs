@@ -189,47 +189,58 @@ async fn close_waits_for_a_background_release() {
     assert!(client.close().now_or_never().is_none());
 }
 
-/// The wait for a silent node's queue is 750 ms, and a renewal has two thirds of the TTL.
+/// The simulator runs this with a lease so short that a renewal must not wait for the silent node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_contended_lock_survives_each_silent_node() {
-    const SHORT: Duration = Duration::from_millis(1_100);
+    const LEASE: Duration = Duration::from_secs(9);
     let cluster = Cluster::start(3).await;
-    let mut clients = Vec::new();
-    let mut buckets = Vec::new();
-    for _ in 0..4 {
-        let (client, bucket) = connect(&cluster, TIMEOUT).await;
-        clients.push(client);
-        buckets.push(bucket);
-    }
-    let holder = buckets.pop().unwrap();
+    let (_client, holder) = connect(&cluster, TIMEOUT).await;
+    let rivals = join_all((0..3).map(|_| connect(&cluster, TIMEOUT))).await;
     for node in 0..3 {
-        let lock = holder.lock_with("job", SHORT, &WAIT).await.unwrap();
-        let rivals = join_all(buckets.iter().map(async |rival| {
+        let name = &format!("job {node}");
+        let lock = holder.lock_with(name, LEASE, &WAIT).await.unwrap();
+        let attempt = async |rival: &Bucket| {
+            let taken = rival.lock_with(name, LEASE, &ONCE).await;
+            assert!(taken.is_err(), "node {node} is silent");
+        };
+        join_all(rivals.iter().map(|(_, rival)| attempt(rival))).await;
+        cluster.signal(node, "STOP");
+        let attempts = join_all(rivals.iter().map(async |(_, rival)| {
             let mut pace = tokio::time::interval(Duration::from_millis(40));
             loop {
                 pace.tick().await;
-                let taken = rival.lock_with("job", SHORT, &ONCE).await;
-                assert!(taken.is_err(), "node {node} is silent");
+                attempt(rival).await;
             }
         }));
-        let renewals = async {
-            for is_silent in [false, true] {
-                if is_silent {
-                    cluster.signal(node, "STOP");
-                }
-                let before = clients[3].statistics().writes;
-                until("renewals", async || {
-                    assert!(lock.is_held(), "node {node} is silent");
-                    clients[3].statistics().writes >= before + 4
-                })
-                .await;
-            }
+        let version = async || holder.get(name).await.unwrap().unwrap().version;
+        let renewal = async {
+            let before = version().await;
+            until("a renewal", async || version().await != before).await;
         };
         tokio::select! {
-            _ = rivals => {}
-            () = renewals => {}
+            _ = attempts => {}
+            () = renewal => {}
         }
+        assert!(lock.is_held(), "node {node} is silent");
         lock.release().await.unwrap();
         cluster.signal(node, "CONT");
     }
+}
+
+#[tokio::test]
+async fn repeated_attempts_on_a_held_lock_read_instead_of_writing() {
+    let cluster = Cluster::start(3).await;
+    let (_first, holder) = connect(&cluster, TIMEOUT).await;
+    let (client, rival) = connect(&cluster, TIMEOUT).await;
+    let lock = holder.lock("job", TTL).await.unwrap();
+    let before = client.statistics().writes;
+    for _ in 0..50 {
+        let busy = rival.lock_with("job", TTL, &ONCE).await.unwrap_err();
+        assert_eq!(busy.kind(), ErrorKind::Conflict);
+    }
+    // A stall of two seconds between two attempts costs another write.
+    let writes = client.statistics().writes - before;
+    assert!((1..10).contains(&writes), "{writes} writes");
+    lock.release().await.unwrap();
+    assert!(rival.lock_with("job", TTL, &ONCE).await.unwrap().is_held());
 }
