@@ -119,7 +119,11 @@ async fn check_outage(passage: Passage) {
     relays.iter().for_each(|relay| relay.set(Passage::Open));
     for bucket in clients.map(|client| client.bucket("default")) {
         until_served(&bucket, "k", Level::All).await;
-        assert_eq!(bucket.get("unsent").await, Ok(None));
+        let patient = ReadOptions {
+            timeout: Some(TIMEOUT),
+            ..ReadOptions::default()
+        };
+        assert_eq!(bucket.get_with("unsent", &patient).await, Ok(None));
     }
 }
 

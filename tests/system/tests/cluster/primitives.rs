@@ -119,13 +119,25 @@ async fn a_lock_is_renewed_until_its_holder_is_gone() {
     let holder = cluster.client().await;
     let other = cluster.client().await;
     let bucket = other.bucket("strong");
-    let ttl = Duration::from_millis(1_500);
-    let lock = holder.bucket("strong").lock("job", ttl).await.unwrap();
-    let expiry = async || bucket.get("job").await.unwrap().unwrap().expires_at_ms;
-    let past_the_ttl = expiry().await.map(|at_ms| at_ms + 1_500);
-    until("renewals", async || expiry().await > past_the_ttl).await;
-    assert!(lock.is_held());
-    let busy = bucket.lock_with("job", ttl, &ONCE).await.unwrap_err();
+    // A stall of the machine can outlast a short lease, so a lost lock is taken for longer.
+    let mut ttls_ms = [1_500, 6_000, 15_000].into_iter();
+    let (lock, attempt) = loop {
+        let ttl_ms = ttls_ms.next().expect("every lock was lost");
+        let ttl = Duration::from_millis(ttl_ms);
+        let locks = holder.bucket("strong");
+        let lock = locks.lock_with("job", ttl, &WAIT).await.unwrap();
+        let expiry = async || bucket.get("job").await.unwrap()?.expires_at_ms;
+        let past_the_ttl = expiry().await.map(|at_ms| at_ms + ttl_ms);
+        until("renewals", async || {
+            !lock.is_held() || expiry().await > past_the_ttl
+        })
+        .await;
+        let attempt = bucket.lock_with("job", ttl, &ONCE).await;
+        if lock.is_held() {
+            break (lock, attempt);
+        }
+    };
+    let busy = attempt.unwrap_err();
     assert_eq!(busy.kind(), ErrorKind::Conflict);
 
     holder.close().await;

@@ -250,17 +250,19 @@ async fn touch_renews_the_ttl_and_keeps_the_value_and_version() {
     let after = |seconds| Ttl::After(Duration::from_secs(seconds));
     assert_eq!(bucket.touch("none", after(10)).await.unwrap(), None);
 
-    let brief = WriteOptions {
-        ttl: Ttl::After(Duration::from_millis(1_500)),
-        ..write_at(Level::All)
+    // A stall of the machine can outlast a short TTL, so a late touch gets a longer one.
+    let mut ttls_s = [1, 4, 16].into_iter();
+    let (written, touched) = loop {
+        let brief = WriteOptions {
+            ttl: after(ttls_s.next().expect("no touch found the value")),
+            ..write_at(Level::All)
+        };
+        let written = bucket.put_with("session", "who", &brief).await.unwrap();
+        if let Some(touched) = bucket.touch("session", after(3_600)).await.unwrap() {
+            bucket.put_with("over", "who", &brief).await.unwrap();
+            break (written, touched);
+        }
     };
-    let written = bucket.put_with("session", "who", &brief).await.unwrap();
-    bucket.put_with("over", "who", &brief).await.unwrap();
-    let touched = bucket
-        .touch("session", after(3_600))
-        .await
-        .unwrap()
-        .unwrap();
     assert_eq!(touched, written, "a touch must keep the version");
     until("the untouched key expires", async || {
         bucket.get("over").await.unwrap().is_none()

@@ -318,10 +318,11 @@ async fn values_expire_and_are_touched() {
         ..WriteOptions::default()
     };
     let put = bucket.put_with("k", "v", &ttl(600_000)).await.unwrap();
-    let touched = bucket.touch_with("k", &ttl(1_000)).await.unwrap();
+    let touched = bucket.touch_with("k", &ttl(300_000)).await.unwrap();
     assert_eq!(touched.map(|touched| touched.version), Some(put.version));
     let entry = bucket.get("k").await.unwrap().unwrap();
     assert!(entry.expires_at_ms.is_some());
+    bucket.touch_with("k", &ttl(500)).await.unwrap().unwrap();
     until("the key expires", async || {
         value(&bucket, "k").await.is_none()
     })
