@@ -27,7 +27,7 @@
 //!   recovery of the metadata log; `repair_faults`: deliberate faults; [`directed`]: scripts
 //! - `scans`, `sessions`, `siblings`, `strong`: the workloads and checks of these features;
 //!   `renewals`: touches of siblings; `size_limit`: eviction and quotas; `regions`: homed
-//!   buckets, forwarding and cuts between regions
+//!   buckets, forwarding and cuts between regions; `locks`: applications that take locks
 //! - `detection`: whether a deliberate fault is detected
 //! - `oracle`: the checks of last-write-wins keys; `causal`: of siblings; `histories`: of strong
 //!   keys; `touches`: of TTL renewals; `levels`: which quorums overlap
@@ -79,6 +79,10 @@
 //! | `erased` | once all nodes have confirmed an erasure, none stores a key of that bucket |
 //! | `forwarded` | after quiet no forwarding hint is left, unless a replica is gone or corrupt |
 //! | `recovery` | after quiet every node has recovered from its crashes |
+//! | `exclusion` | two leases of a lock overlap by no more than the clocks disagree |
+//! | `fencing` | every holder of a lock gets a higher token than the earlier ones |
+//! | `lock-freed` | a claim that its client has released or given up never appears again |
+//! | `lock-progress` | after quiet every client gets, keeps and releases every lock |
 
 mod background;
 mod batch;
@@ -104,6 +108,7 @@ mod incarnation;
 mod joint;
 mod key_queue;
 mod levels;
+mod locks;
 mod losses;
 mod members;
 mod metadata;
@@ -138,6 +143,7 @@ mod workload;
 mod world;
 
 pub use coverage::Coverage;
+pub use locks::{Contention, hold_beside_rivals};
 #[cfg(feature = "faults")]
 pub use repair_faults::RepairFault;
 pub(crate) use world::member;
@@ -164,6 +170,8 @@ pub struct Options {
     /// Buckets move between layouts, and are erased. It requires `repair`, and implies `elastic`.
     /// The seed decides `regions`.
     pub bucket_moves: bool,
+    /// The clients also take locks.
+    pub locks: bool,
 }
 
 /// A rule broken on purpose.

@@ -19,6 +19,7 @@ use annulet_coordinator::siblings::delete::{DeleteDone, SiblingsDelete};
 use annulet_coordinator::siblings::put::{PutDone, SiblingsPut};
 use annulet_coordinator::siblings::read::{SiblingsDone, SiblingsRead};
 use annulet_coordinator::strong::{StrongDone, StrongOperation};
+use annulet_coordinator::time::check::TimeCheck;
 use annulet_coordinator::{Attempt, Coordinator, Effect, Effects, Outgoing, Response};
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::level::Level;
@@ -117,6 +118,7 @@ pub(crate) enum Machine {
     DeleteSiblings(SiblingsDelete),
     DeleteUnder(WriteOperation),
     Strong(StrongOperation),
+    Time(TimeCheck),
 }
 
 /// An effect of any kind of coordinator.
@@ -134,6 +136,7 @@ pub(crate) enum Step {
     SiblingsDeleted(Result<DeleteDone, Error>),
     SiblingsDeletedUnder(Result<WriteDone, Error>),
     Strong(Result<StrongDone, Error>),
+    TimeChecked,
 }
 
 /// The event that triggered a coordinator's step.
@@ -173,6 +176,7 @@ macro_rules! with {
             Machine::DeleteSiblings($it) => steps($call, Step::SiblingsDeleted),
             Machine::DeleteUnder($it) => steps($call, Step::SiblingsDeletedUnder),
             Machine::Strong($it) => steps($call, Step::Strong),
+            Machine::Time($it) => steps($call, |_| Step::TimeChecked),
         }
     };
 }
@@ -191,6 +195,7 @@ impl Machine {
             Self::DeleteSiblings(it) => it.next_wake_ms(),
             Self::DeleteUnder(it) => it.next_wake_ms(),
             Self::Strong(it) => it.next_wake_ms(),
+            Self::Time(it) => it.next_wake_ms(),
         }
     }
 
@@ -207,6 +212,7 @@ impl Machine {
             Self::DeleteSiblings(it) => it.awaits(node, attempt),
             Self::DeleteUnder(it) => it.awaits(node, attempt),
             Self::Strong(it) => it.awaits(node, attempt),
+            Self::Time(it) => it.awaits(node, attempt),
         }
     }
 
@@ -223,6 +229,7 @@ impl Machine {
             Self::DeleteSiblings(it) => it.is_finished(),
             Self::DeleteUnder(it) => it.is_finished(),
             Self::Strong(it) => it.is_finished(),
+            Self::Time(it) => it.is_finished(),
         }
     }
 
@@ -240,6 +247,7 @@ impl Machine {
             Self::DeleteSiblings(it) => it.cancel(),
             Self::DeleteUnder(it) => it.cancel(),
             Self::Strong(it) => it.cancel(),
+            Self::Time(it) => it.cancel(),
         }
     }
 }
@@ -558,6 +566,10 @@ impl World {
                 Step::SiblingsDeletedUnder(result) => {
                     self.siblings_deleted(client, op, result.map(|_| Bytes::new()));
                 }
+                Step::Strong(result) if self.locks.owns(op) => {
+                    self.lock_operation_ends(client, op, Some(result));
+                }
+                Step::TimeChecked => self.lock_operation_ends(client, op, None),
                 Step::Strong(result) => self.strong_ends(client, op, result),
             }
         }
@@ -595,6 +607,9 @@ impl World {
         running.sent.insert(send.attempt, sent);
         let is_write = matches!(send.operation, Operation::Write(_) | Operation::Hint(_));
         running.writes += usize::from(is_write);
+        if self.locks.owns(op) {
+            return self.record_lock_message(client, &send.operation);
+        }
         if matches!(running.machine, Machine::Strong(_)) {
             return self.record_round(op, send);
         }
@@ -663,7 +678,7 @@ fn restart_name(machine: &Machine) -> &'static str {
         Machine::GetSiblings(_) | Machine::ExistsSiblings(_) => "siblings_read_restarted",
         Machine::PutSiblings(_) => "put_restarted",
         Machine::DeleteSiblings(_) | Machine::DeleteUnder(_) => "delete_restarted",
-        Machine::Strong(_) => "round_restarted",
+        Machine::Strong(_) | Machine::Time(_) => "round_restarted",
     }
 }
 

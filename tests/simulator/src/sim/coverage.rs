@@ -630,7 +630,7 @@ impl Coverage {
         self.missing_of(pairs(&[("bucket_moves", MOVES)]))
     }
 
-    fn missing_of(
+    pub(crate) fn missing_of(
         &self,
         required: impl Iterator<Item = (&'static str, &'static str)>,
     ) -> Vec<String> {

@@ -69,7 +69,7 @@ impl World {
 
     /// Has a new client read every key from every replica that can answer.
     pub(crate) fn read_everything(&mut self) {
-        if !self.members_are_done() || !self.replicas_have_settled() {
+        if !self.members_are_done() || !self.replicas_have_settled() || !self.locks_are_done() {
             return;
         }
         self.heartbeat_all();
@@ -133,7 +133,7 @@ impl World {
     }
 
     /// Whether a replica of a key cannot recover it, because another one is lost or corrupt.
-    fn is_stuck_recovering(&self, bucket: &Bucket, key: usize) -> bool {
+    pub(crate) fn is_stuck_recovering(&self, bucket: &Bucket, key: usize) -> bool {
         let hash = self.operator.view.hash(bucket.number, &key_bytes(key));
         let replicas = ReplicaSet::of(&self.operator.view, bucket, hash);
         let mut replicas = replicas

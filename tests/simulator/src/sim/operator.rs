@@ -385,7 +385,10 @@ impl World {
     fn cancel_one(&mut self) {
         let client = self.operator.rng.random_range(0..self.clients.len());
         let at = &mut self.clients[client];
-        let mut operations = at.operations.iter();
+        let mut operations = at
+            .operations
+            .iter()
+            .filter(|(op, _)| !self.locks.owns(**op));
         let running = operations.find(|(_, r)| !r.completed && !r.cancelled);
         if let Some(op) = running.map(|(op, _)| *op) {
             at.cancel(op);

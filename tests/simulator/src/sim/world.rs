@@ -5,6 +5,7 @@ use super::client::Client;
 use super::coverage::{Coverage, MINUTE_MS};
 use super::histories::Histories;
 use super::levels::{PerRegion, REGIONS_MAX};
+use super::locks::{LockEvent, Locks};
 use super::metadata::{Decided, MetadataEvent, Part};
 use super::network::Network;
 use super::operator::{Operator, Trouble};
@@ -172,6 +173,7 @@ pub(crate) enum Event {
         step: Box<RepairStep>,
     },
     Metadata(MetadataEvent),
+    Lock(LockEvent),
     Probes,
     Quiet,
     ReadEverything,
@@ -206,6 +208,7 @@ pub(crate) struct World {
     pub(crate) renewals: BTreeMap<u64, Renewing>,
     /// The operations on `strong` buckets, and their results.
     pub(crate) histories: Histories,
+    pub(crate) locks: Locks,
     /// The history of each client's session.
     pub(crate) steps: BTreeMap<usize, Steps>,
     /// The data that must survive a rebalance.
@@ -231,6 +234,7 @@ impl World {
         world.schedule(5_000, Event::Probes);
         world.begin_members();
         world.begin_before();
+        world.begin_locks();
         world
     }
 
@@ -267,6 +271,7 @@ impl World {
             remembered: BTreeMap::new(),
             renewals: BTreeMap::new(),
             histories: Histories::default(),
+            locks: Locks::default(),
             steps: BTreeMap::new(),
             carried: Carried::default(),
             quiet: false,
@@ -394,6 +399,7 @@ impl World {
             } => self.peer_over(server, life, number),
             Event::Repair { server, life, step } => self.repair_step(server, life, *step),
             Event::Metadata(event) => self.on_metadata_event(event),
+            Event::Lock(event) => self.on_lock_event(event),
             Event::Probes => self.send_probe(),
             Event::Quiet => self.become_quiet(),
             Event::ReadEverything => self.read_everything(),
@@ -540,9 +546,9 @@ fn draw(seed: u64, mut options: Options) -> (Scenario, Options) {
     (scenario, options)
 }
 
-/// The names of a bucket's keys: no run has more.
-const KEYS: [&str; 9] = [
-    "key 0", "key 1", "key 2", "key 3", "key 4", "key 5", "key 6", "key 7", "key 8",
+/// The names of a bucket's keys: no run has more. The last one belongs to `locks`.
+const KEYS: [&str; 10] = [
+    "key 0", "key 1", "key 2", "key 3", "key 4", "key 5", "key 6", "key 7", "key 8", "lock",
 ];
 
 pub(crate) fn key_bytes(key: usize) -> Bytes {

@@ -15,6 +15,7 @@ const SEEDS: Seeds = Seeds {
         size_limits: false,
         regions: false,
         bucket_moves: false,
+        locks: false,
     },
     count: 400,
     covered: 300,

@@ -15,6 +15,7 @@ const SEEDS: Seeds = Seeds {
         size_limits: false,
         regions: false,
         bucket_moves: true,
+        locks: false,
     },
     count: 600,
     covered: 16,

@@ -17,6 +17,7 @@ const SEEDS: Seeds = Seeds {
         size_limits: false,
         regions: false,
         bucket_moves: false,
+        locks: false,
     },
     count: 1_600,
     covered: 500,

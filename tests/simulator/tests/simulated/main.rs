@@ -10,6 +10,7 @@ mod elastic;
 #[cfg(feature = "faults")]
 mod faults;
 mod floor_model;
+mod locks;
 mod metadata_model;
 mod recoveries;
 mod regions;

@@ -16,6 +16,7 @@ const SEEDS: Seeds = Seeds {
         size_limits: false,
         regions: true,
         bucket_moves: false,
+        locks: false,
     },
     count: 1_000,
     covered: 40,

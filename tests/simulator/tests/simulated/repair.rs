@@ -16,6 +16,7 @@ const SEEDS: Seeds = Seeds {
         size_limits: false,
         regions: false,
         bucket_moves: false,
+        locks: false,
     },
     // More than the other whole-cluster suites together, because the product runs this way.
     count: 6_400,

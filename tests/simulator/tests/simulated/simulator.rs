@@ -17,6 +17,7 @@ const SEEDS: Seeds = Seeds {
         size_limits: false,
         regions: false,
         bucket_moves: false,
+        locks: false,
     },
     // Below 3,000, the coverage assertions do not check how often events occur.
     count: 3_600,

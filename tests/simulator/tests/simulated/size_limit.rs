@@ -15,6 +15,7 @@ const SEEDS: Seeds = Seeds {
         size_limits: true,
         regions: false,
         bucket_moves: false,
+        locks: false,
     },
     count: 1_000,
     covered: 60,
