@@ -28,7 +28,7 @@
 //!   recovery of the metadata log; `repair_faults`: deliberate faults; [`directed`]: scripts
 //! - `scans`, `sessions`, `siblings`, `strong`: the workloads and checks of these features;
 //!   `renewals`: touches of siblings; `size_limit`: eviction and quotas; `regions`: homed
-//!   buckets, forwarding and cuts between regions
+//!   buckets, forwarding and cuts between regions; `locks`: applications that take locks
 //! - `bucket_moves`: moves between layouts; `shrinking`: moves to one replica beside torn logs
 //! - `detection`: whether a deliberate fault is detected
 //! - `oracle`: the checks of last-write-wins keys; `causal`: of siblings; `histories`: of strong
@@ -83,6 +83,10 @@
 //! | `erased` | once all nodes have confirmed an erasure, none stores a key of that bucket |
 //! | `forwarded` | after quiet no forwarding hint is left, unless a replica is gone or corrupt |
 //! | `recovery` | after quiet every node has recovered from its crashes |
+//! | `exclusion` | two leases of a lock overlap by no more than the clocks disagree |
+//! | `fencing` | every holder of a lock gets a higher token than the earlier ones |
+//! | `lock-freed` | a claim that its client has released or given up never appears again |
+//! | `lock-progress` | after quiet every client gets, keeps and releases every lock |
 
 mod background;
 mod batch;
@@ -109,6 +113,7 @@ mod incarnation;
 mod joint;
 mod key_queue;
 mod levels;
+mod locks;
 mod losses;
 mod members;
 mod metadata;
@@ -144,6 +149,7 @@ mod workload;
 mod world;
 
 pub use coverage::Coverage;
+pub use locks::{Contention, hold_beside_rivals};
 #[cfg(feature = "faults")]
 pub use repair_faults::RepairFault;
 pub(crate) use world::member;
@@ -171,6 +177,8 @@ pub struct Options {
     /// Buckets move between layouts, and are erased. It requires `repair`, and implies `elastic`.
     /// The seed decides `regions`.
     pub bucket_moves: bool,
+    /// The clients also take locks.
+    pub locks: bool,
     /// The seed adds any of the features above, cancelled decommissions, and a feature level that
     /// rises during the run. It implies `repair`.
     pub mixes_features: bool,
@@ -188,6 +196,7 @@ impl Options {
         size_limits: false,
         regions: false,
         bucket_moves: false,
+        locks: false,
         mixes_features: false,
     };
 }

@@ -640,7 +640,7 @@ impl Coverage {
         ]))
     }
 
-    fn missing_of(
+    pub(crate) fn missing_of(
         &self,
         required: impl Iterator<Item = (&'static str, &'static str)>,
     ) -> Vec<String> {
