@@ -14,7 +14,7 @@ use crate::storage::{Batch, Change, Family, Span, Store, StoreError};
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::limits::SIBLINGS_WARNED;
 use annulet_protocol::message::Answer;
-use annulet_protocol::record::Record;
+use annulet_protocol::record::{Head, Record};
 use annulet_protocol::siblings::{Dot, Siblings};
 use annulet_protocol::timestamp::Stamp;
 use bytes::Bytes;
@@ -143,6 +143,12 @@ impl Draft {
     /// The `lww` record, if this batch changed it.
     pub(super) fn record(&self, key: &Bytes) -> Option<&Stored> {
         self.records.get(key)
+    }
+
+    /// Whether this batch leaves an `lww` record at least as new as it was.
+    pub(super) fn is_no_older(&self, key: &Bytes, before: Option<&Head>) -> bool {
+        let both = self.record(key).zip(before);
+        both.is_none_or(|(after, before)| after.head.freshness(before).is_ge())
     }
 
     /// The acceptor, if this batch changed it.

@@ -149,12 +149,7 @@ impl Replica {
             // Other mutations are handled earlier or elsewhere.
             _ => false,
         };
-        invariant!(
-            self,
-            held.zip(draft.record(key))
-                .is_none_or(|(held, now)| now.head.freshness(held).is_ge()),
-            "a record is never replaced by an older one"
-        );
+        invariant!(self, draft.is_no_older(key, held), "no older record wins");
         draft.touched.extend(hash);
         draft.needs_sync |= changed && durable;
         let newer = current.map(|stored| stored.head.version);

@@ -62,6 +62,7 @@ pub(super) fn draw(seed: u64, mut options: Options) -> (Scenario, Options) {
 fn mix(mut options: Options, rng: &mut ChaCha8Rng) -> Options {
     options.repair = true;
     options.size_limits |= rng.random_bool(0.3);
+    options.locks |= rng.random_bool(0.2);
     options.two_versions |= rng.random_bool(0.05);
     options.regions |= rng.random_bool(0.03);
     options.bucket_moves |= rng.random_bool(0.03);
