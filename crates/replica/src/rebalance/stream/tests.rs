@@ -24,6 +24,7 @@ use annulet_protocol::message::{Operation, Read, RefusalKind, Source, Write};
 use annulet_protocol::record::{Origin, Record};
 use annulet_protocol::register::message::Prepare;
 use annulet_protocol::timestamp::Stamp;
+use annulet_protocol::view::MemberState;
 
 const NOW_MS: u64 = 1_000_000;
 const LWW: u32 = 1;
@@ -598,7 +599,9 @@ fn streaming_resumes_after_a_restart_and_a_partition_split() {
     assert!(states.len() == 2 && states.iter().all(whole), "{states:?}");
     assert!(states.iter().all(|state| state.over));
     assert_eq!(
-        copier.done(&cluster.view, NodeId(4)).len(),
+        copier
+            .done(&cluster.view, RangeMarks::NONE, NodeId(4))
+            .len(),
         2,
         "both halves should be done"
     );

@@ -176,7 +176,7 @@ async fn long_tier_bucket_returns_from_a_target_that_is_lost_halfway() {
     }
     succeed(&cluster, "bucket move orders --cancel --no-wait");
     let view = admin.newest_view().await.unwrap();
-    let number = admin.bucket("orders").policy().unwrap().number;
+    let number = view.bucket_move().unwrap().target.number;
     let has_switched = |key: &Bytes| {
         let partition = view.hash(number, key).partition(view.table.partitions);
         view.bucket_move().unwrap().has_switched(partition)

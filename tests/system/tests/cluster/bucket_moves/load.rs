@@ -17,7 +17,7 @@ async fn write_and_read(bucket: &Bucket, keys: &mut Vec<Bytes>, rng: &mut ChaCha
     };
     let lasting = rows(1_500);
     let brief = WriteOptions {
-        ttl: Some(Duration::from_millis(500)),
+        ttl: Duration::from_millis(500).into(),
         ..WriteOptions::default()
     };
     keys.extend(lasting.iter().map(|(key, _)| key.clone()));
