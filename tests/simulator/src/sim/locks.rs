@@ -235,6 +235,8 @@ impl World {
             return self.coverage.hit("exemption", "lock_of_a_wrong_clock");
         }
         for client in 0..self.scenario.clients {
+            // A real client refreshes its view by itself, even if all its replicas have left.
+            self.want_view(client, view.ordinal());
             self.call_lock(Request {
                 client,
                 bucket: number,
