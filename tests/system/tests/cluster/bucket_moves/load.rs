@@ -1,7 +1,7 @@
 //! Calls during a move between regions, without any fault.
 
 use super::*;
-use annulet::{Bucket, WriteOptions};
+use annulet::{Bucket, Ttl, WriteOptions};
 use annulet_tests::cluster::wire::metric_of;
 use bytes::Bytes;
 
@@ -17,7 +17,7 @@ async fn write_and_read(bucket: &Bucket, keys: &mut Vec<Bytes>, rng: &mut ChaCha
     };
     let lasting = rows(1_500);
     let brief = WriteOptions {
-        ttl: Duration::from_millis(500).into(),
+        ttl: Ttl::After(Duration::from_millis(500)),
         ..WriteOptions::default()
     };
     keys.extend(lasting.iter().map(|(key, _)| key.clone()));
