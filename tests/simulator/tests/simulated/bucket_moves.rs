@@ -17,7 +17,7 @@ const SEEDS: Seeds = Seeds {
 
 #[test]
 fn moving_buckets_keep_every_guarantee() {
-    SEEDS.run();
+    SEEDS.run_with_pins(&[18, 36]);
 }
 
 #[cfg(feature = "faults")]

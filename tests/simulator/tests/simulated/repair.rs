@@ -79,6 +79,6 @@ mod faults {
 
     #[test]
     fn applying_an_increment_twice_is_detected() {
-        assert_detected_with_repair(430, Fault::Client(ConditionFirst), &["increment"]);
+        assert_detected_with_repair(621, Fault::Client(ConditionFirst), &["increment"]);
     }
 }

@@ -38,7 +38,7 @@ mod faults {
     use super::*;
     use annulet_simulator::sim::{Fault, RepairFault};
 
-    const PINNED: u64 = 695;
+    const PINNED: u64 = 780;
 
     #[test]
     fn dropping_the_record_exposes_an_older_version() {

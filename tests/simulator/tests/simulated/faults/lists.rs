@@ -128,7 +128,7 @@ fn clearing_a_regained_range_before_its_drain_is_detected() {
 
 #[test]
 fn streaming_without_paxos_promises_is_detected() {
-    assert_detected(3, Fault::Replica(Replica::PromisesLeft), &["carried"]);
+    assert_detected(57, Fault::Replica(Replica::PromisesLeft), &["carried"]);
 }
 
 #[test]

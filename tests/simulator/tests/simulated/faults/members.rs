@@ -21,7 +21,7 @@ fn serving_from_a_rolled_back_disk_is_detected() {
 
 #[test]
 fn closing_a_move_to_a_joining_node_early_is_detected() {
-    assert_detected_with_members(323, Fault::Lists(ListsFault::ClosedEarly), LOST);
+    assert_detected_with_members(667, Fault::Lists(ListsFault::ClosedEarly), LOST);
 }
 
 #[test]

@@ -31,7 +31,7 @@ fn storing_a_write_below_the_closed_mark_is_detected() {
 #[test]
 fn storing_a_late_hint_is_detected() {
     assert_detected_with_repair(
-        26,
+        92,
         Fault::Replica(Replica::LateHintsTaken),
         &["resurrected"],
     );
@@ -39,7 +39,7 @@ fn storing_a_late_hint_is_detected() {
 
 #[test]
 fn purged_strong_key_that_looks_unwritten_is_detected() {
-    assert_detected_with_repair(1, Fault::Replica(Replica::PurgeForgotten), &["not-applied"]);
+    assert_detected_with_repair(6, Fault::Replica(Replica::PurgeForgotten), &["not-applied"]);
 }
 
 #[test]

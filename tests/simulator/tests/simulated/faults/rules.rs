@@ -218,7 +218,7 @@ fn single_replica_read_from_a_future_replica_is_detected() {
 #[test]
 fn joint_write_to_only_the_old_replicas_is_detected() {
     let oracles = ["monotonic", "resurrected", "lost", "linearizable"];
-    assert_detected(3_643, Fault::Client(Client::CurrentListsWritten), &oracles);
+    assert_detected(3_688, Fault::Client(Client::CurrentListsWritten), &oracles);
 }
 
 #[test]

@@ -143,7 +143,8 @@ async fn long_tier_move_waits_and_says_why_when_its_target_loses_nodes() {
         "{text}"
     );
     assert!(text.contains("region `us` has 1"), "{text}");
-    succeed(&cluster, "bucket move orders --cancel");
+    succeed(&cluster, "bucket move orders --cancel --no-wait");
+    reach(&admin, "orders", MovePhase::Done).await;
     cluster.kill(0);
     assert_eq!(values(&admin).await, vec![Some("paid".into()); 60]);
 }
