@@ -82,7 +82,8 @@ def rust(build: Build) -> Iterator[str]:
         found = re.findall(r"(?m)^pub (?:mod|struct|enum|trait|type|const|fn) (\w+)", code)
         for use in re.findall(r"(?m)^pub use ([^;]+;)", code):
             found += re.findall(r"(\w+)\s*[,;}]", use)
-        yield from (f"{prefix}::{item}" for item in found if item not in ("core", "facade"))
+        unstable = ("core", "facade", "stop")
+        yield from (f"{prefix}::{item}" for item in found if item not in unstable)
 
 
 def swift(build: Build) -> Iterator[str]:
