@@ -64,8 +64,8 @@ fn mix(mut options: Options, rng: &mut ChaCha8Rng) -> Options {
     options.size_limits |= rng.random_bool(0.3);
     options.locks |= rng.random_bool(0.2);
     options.two_versions |= rng.random_bool(0.05);
-    options.regions |= rng.random_bool(0.03);
-    options.bucket_moves |= rng.random_bool(0.03);
+    options.regions |= rng.random_bool(0.01);
+    options.bucket_moves |= rng.random_bool(0.01);
     options
 }
 

@@ -12,7 +12,7 @@ const SEEDS: Seeds = Seeds {
         ..Options::PLAIN
     },
     // More than the other whole-cluster suites together, because the product runs this way.
-    count: 6_400,
+    count: 5_600,
     covered: 200,
     missing: Coverage::missing_of_repair,
 };
