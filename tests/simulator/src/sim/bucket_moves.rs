@@ -166,18 +166,28 @@ impl World {
     pub(crate) fn check_answers(&mut self, client: usize, op: u64) {
         self.oracle.counted(op, self.answered(client, op));
         let at = &self.clients[client];
-        let view = at.core.view();
-        let running = at
-            .operations
-            .get(&op)
-            .filter(|_| self.scenario.moves_buckets);
-        let Some((running, level)) = running.and_then(|one| Some((one, one.level?))) else {
-            return;
-        };
+        // A key of a batch keeps its view until a replica refuses it.
+        let earlier = at.operations.get(&op).map(|running| &running.batch_views);
+        let mut earlier = earlier.into_iter().flatten();
+        if self.scenario.moves_buckets
+            && let Some((oracle, why)) = self.missing_quorum(client, op, at.core.view())
+            && earlier.all(|view| self.missing_quorum(client, op, view).is_some())
+        {
+            self.oracle.fail(oracle, why);
+        }
+    }
+
+    /// The oracle and its complaint, unless an operation's answers are a quorum in this view.
+    fn missing_quorum(
+        &self,
+        client: usize,
+        op: u64,
+        view: &View,
+    ) -> Option<(&'static str, String)> {
+        let running = self.clients[client].operations.get(&op)?;
+        let level = running.level?;
         let call = &running.app_call;
-        let Some(bucket) = view.bucket(call.bucket.number) else {
-            return;
-        };
+        let bucket = view.bucket(call.bucket.number)?;
         let hash = view.hash(bucket.number, &key_bytes(call.key));
         let replicas = ReplicaSet::of(view, bucket, hash);
         let side = match call.action {
@@ -197,14 +207,13 @@ impl World {
         };
         let next = replicas.next.as_deref();
         let next = next.filter(|_| (level, side) != (Level::One, Side::Read));
-        if !std::iter::once(&replicas.regions).chain(next).all(is_met) {
-            let switching = view.switching(hash.partition(view.table.partitions));
-            let oracle = switching.map_or("quorum", |_| "layouts");
-            let answered = &running.answered;
-            let why =
-                format!("operation {op} succeeds at {level} with {answered:?} of {replicas:?}");
-            self.oracle.fail(oracle, why);
+        if std::iter::once(&replicas.regions).chain(next).all(is_met) {
+            return None;
         }
+        let switching = view.switching(hash.partition(view.table.partitions));
+        let answered = &running.answered;
+        let why = format!("operation {op} succeeds at {level} with {answered:?} of {replicas:?}");
+        Some((switching.map_or("quorum", |_| "layouts"), why))
     }
 
     /// Checks a partition whose layout move closes: it does not end short of copies, and a sole

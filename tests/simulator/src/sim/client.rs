@@ -85,6 +85,8 @@ pub(crate) struct Running {
     pub(crate) sent: BTreeMap<Attempt, Sent>,
     /// The nodes whose answers count towards the quorum.
     pub(crate) answered: BTreeSet<NodeId>,
+    /// For a batch: the views in which it has sent messages.
+    pub(crate) batch_views: Vec<Arc<View>>,
     /// The session's state when the operation began.
     pub(crate) floor: Floor,
     /// The operation's consistency level.
@@ -182,6 +184,10 @@ macro_rules! with {
 }
 
 impl Machine {
+    pub(crate) fn is_batch(&self) -> bool {
+        matches!(self, Self::BatchedGet(_) | Self::BatchedWrite(_))
+    }
+
     pub(crate) fn next_wake_ms(&self) -> Option<u64> {
         match self {
             Self::Get(it) | Self::Exists(it) => it.next_wake_ms(),
@@ -263,6 +269,7 @@ impl Running {
             asked: BTreeSet::new(),
             sent: BTreeMap::new(),
             answered: BTreeSet::new(),
+            batch_views: Vec::new(),
             floor: Floor::default(),
             level: None,
             scanned: Vec::new(),
@@ -523,10 +530,7 @@ impl World {
         let restarted = cause == Cause::View && steps.iter().any(|s| matches!(s, Step::Send(_)));
         if let Some(running) = running.filter(|_| restarted) {
             // In a batch, the restarted key may not be the one that the oracle checks.
-            if !matches!(
-                running.machine,
-                Machine::BatchedGet(_) | Machine::BatchedWrite(_)
-            ) {
+            if !running.machine.is_batch() {
                 running.asked.clear();
                 running.sent.clear();
                 running.answered.clear();
@@ -582,7 +586,8 @@ impl World {
         self.trace.mix(&[now_us, op, cause as u64]);
         self.trace
             .line(now_us, || format!("c{client} op{op} {cause:?} -> {step:?}"));
-        let Some(running) = self.clients[client].operations.get_mut(&op) else {
+        let at = &mut self.clients[client];
+        let Some(running) = at.operations.get_mut(&op) else {
             return;
         };
         if running.cancelled {
@@ -605,6 +610,11 @@ impl World {
         }
         let sent = Sent::new(&running.machine, send);
         running.sent.insert(send.attempt, sent);
+        let (view, views) = (at.core.view(), &mut running.batch_views);
+        let is_new = views.last().is_none_or(|last| !Arc::ptr_eq(last, view));
+        if running.machine.is_batch() && send.view == view.ordinal() && is_new {
+            views.push(Arc::clone(view));
+        }
         let is_write = matches!(send.operation, Operation::Write(_) | Operation::Hint(_));
         running.writes += usize::from(is_write);
         if self.locks.owns(op) {
