@@ -27,7 +27,7 @@ pub(super) struct Ledger {
     pub(super) holder_crashed: bool,
     /// When each token was granted.
     grants: BTreeMap<u64, Micros>,
-    /// The claims that their clients know to be gone for good, and since when.
+    /// The claims that their clients know to have ended, and since when.
     freed: BTreeMap<Bytes, Micros>,
     /// Whether the latest holder has yet to release the lock.
     is_unreleased: bool,

@@ -26,7 +26,7 @@ fn open_in_round(cluster: &mut Cluster, bucket: u32, steps: usize) {
 }
 
 #[test]
-fn it_acknowledges_a_repair_at_every_step_and_stores_what_the_stream_may_lack() {
+fn future_replica_acknowledges_repairs_at_every_step_and_stores_new_records() {
     for (steps, is_stored) in [(1, true), (2, false), (3, false)] {
         let mut cluster = Cluster::new();
         let write = cluster.put(&REPLICAS, KEY, Some("v"), None);
@@ -40,7 +40,7 @@ fn it_acknowledges_a_repair_at_every_step_and_stores_what_the_stream_may_lack() 
 }
 
 #[test]
-fn it_acknowledges_a_repair_of_siblings_and_stores_none_that_may_have_been_purged() {
+fn future_replica_acknowledges_sibling_repairs_without_restoring_purged_ones() {
     for (steps, stored) in [(1, 1), (2, 1), (3, 0)] {
         let mut cluster = Cluster::new();
         cluster.assign_dot(1, &Siblings::default(), "old");
