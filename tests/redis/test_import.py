@@ -320,7 +320,8 @@ def test_a_full_server_loses_no_key(
             # The first use of each command costs these servers 25 KB, from any client.
             keys = fill(source, policy)
             first = importer.report(source.url, code=None)
-            assert keys - first["stored"] <= first["evicted"] < keys / 50
+            # Connecting costs up to 45 KB before the import can read the count of evictions.
+            assert keys - first["stored"] - 3 <= first["evicted"] < keys / 50
         keys = fill(source, policy)
         report = importer.report(source.url)
         assert (report["stored"], report["evicted"], call(source, "DBSIZE")) == (keys, 0, keys)
