@@ -13,11 +13,13 @@
 //! - `request`: transfers to other nodes; `safe_to_stop`: whether this node can be stopped
 //! - `prepare_stop`: orders simultaneous stops
 
+mod actions;
 mod cleanup;
 pub(crate) mod delegate;
-mod deleted;
+mod driver;
 mod health;
 pub(crate) mod hints;
+mod notices;
 pub(crate) mod prepare_stop;
 mod rebalance;
 pub(crate) mod repair;
@@ -33,7 +35,7 @@ use crate::metadata::reconcile;
 use crate::state::State;
 use crate::storage::Stall;
 use crate::storage::wrap::Plain;
-use annulet_protocol::erasure::Cleanup;
+pub(crate) use actions::page_bytes;
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::hints::{HintsReport, HintsWaiting, ListedHint, QUARANTINED_LISTED_MAX};
 use annulet_protocol::ids::NodeId;
@@ -46,16 +48,20 @@ use annulet_replica::hints::store::{self, StoredHint, Tally};
 use annulet_replica::rebalance::rate::RateMeter;
 use annulet_replica::rebalance::stream::Streamer;
 use annulet_replica::rebalance::throttle::Priority;
+use annulet_replica::repair::anti_entropy::Timing;
 use annulet_replica::repair::budget::ReadBudget;
 use annulet_replica::rules::Mutation;
+use annulet_replica::size_limit::expiry::ROUTINE_PASS_MS;
 use annulet_replica::storage::{Store, StoreError};
+use annulet_replica::workers::{self, Kind, Settings};
 use bytes::Bytes;
+use driver::task;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
 
 /// The most streamed pages in the write stage. They share a sync, which takes as long for many as
@@ -66,6 +72,10 @@ const PAGES_WITH_CLIENTS_MAX: u32 = 2;
 /// The backoff after the write stage was full.
 const FULL_BACKOFF: Duration = Duration::from_secs(1);
 
+/// The backoff of a stream while this node's disk is full.
+const DISK_FULL_BACKOFF_MS: u64 = 10_000;
+/// The forwarding queues may take this fraction of `limits.hint_bytes`, beside the other hints.
+const FORWARDING_DIVISOR: u64 = 4;
 /// A longer forwarding lag is reported as a problem.
 const FORWARDING_LAG_MS: u64 = 10_000;
 
@@ -80,11 +90,9 @@ const TASKS: &[(&str, BackgroundTask)] = &[
     ("search", |state| Box::pin(sweep::run_search(state))),
     ("expire", |state| Box::pin(sweep::run_under_pressure(state))),
     ("size_limits", |state| Box::pin(size_limit::run(state))),
-    ("remove_buckets", |state| Box::pin(deleted::run(state))),
     ("confirm_drain", |state| {
         Box::pin(cleanup::confirm_drain(state))
     }),
-    ("erase", |state| Box::pin(cleanup::erase(state))),
     ("reclaim", |state| Box::pin(space::run(state))),
     ("restore", |state| Box::pin(repair::corruption::run(state))),
     ("spread", |state| Box::pin(repair::siblings::run(state))),
@@ -103,6 +111,9 @@ const TASKS: &[(&str, BackgroundTask)] = &[
 /// The state that the background tasks share with the rest of the server.
 #[derive(Debug)]
 pub(crate) struct Background {
+    settings: Settings,
+    /// By kind of worker.
+    wakes: [Notify; Kind::ALL.len()],
     replayer: Mutex<Replayer>,
     streamer: Mutex<Streamer>,
     rate_meter: Mutex<RateMeter>,
@@ -117,7 +128,6 @@ pub(crate) struct Background {
     listing: Arc<tokio::sync::Mutex<()>>,
     /// Held during a requested compaction, so that further requests take no thread.
     compacting: Arc<tokio::sync::Mutex<()>>,
-    cleanup: cleanup::Confirmed,
     /// The cached result of the last safe-to-stop check.
     pub(crate) stop: safe_to_stop::Last,
     pub(crate) stop_intent: prepare_stop::Intent,
@@ -151,6 +161,8 @@ impl PageWrites {
 impl Background {
     pub(crate) fn new(limits: &Limits) -> Self {
         Self {
+            settings: settings(limits),
+            wakes: Default::default(),
             replayer: Mutex::default(),
             streamer: Mutex::default(),
             rate_meter: Mutex::default(),
@@ -161,7 +173,6 @@ impl Background {
             inherited: tokio::sync::Notify::new(),
             listing: Arc::default(),
             compacting: Arc::default(),
-            cleanup: cleanup::Confirmed::default(),
             delegate: delegate::Delegate::new(),
             meters: size_limit::Meters::default(),
             stop: safe_to_stop::Last::default(),
@@ -170,9 +181,9 @@ impl Background {
         }
     }
 
-    /// What this node has confirmed after bucket moves and deletions.
-    pub(crate) fn cleanup(&self) -> Cleanup {
-        self.cleanup.get()
+    /// Tells a worker that there may be new work.
+    pub(crate) fn wake(&self, kind: Kind) {
+        self.wakes[kind as usize].notify_one();
     }
 
     /// The priority of the pages that a request asks for. A stream asks for one at a time.
@@ -224,17 +235,43 @@ impl State {
 /// Runs all tasks until one of them panics or returns, and gives its name. The server must then
 /// stop, because it would look healthy without the task.
 pub(crate) async fn run(state: Arc<State>) -> &'static str {
+    let state = &state;
     // Separate tasks, so that a busy one does not starve the others.
     let mut tasks = JoinSet::new();
     for &(name, task) in TASKS {
-        let state = Arc::clone(&state);
+        let state = Arc::clone(state);
         tasks.spawn(async move {
             drop(AssertUnwindSafe(task(&state)).catch_unwind().await);
             name
         });
     }
+    let all = [
+        task(state, workers::erasure::BucketRemoval::default()),
+        task(state, workers::erasure::Erasure::default()),
+    ];
+    for (name, task) in all {
+        tasks.spawn(AssertUnwindSafe(task).catch_unwind().map(move |_| name));
+    }
     let ended = tasks.join_next().await;
     ended.and_then(Result::ok).unwrap_or("background")
+}
+
+fn settings(limits: &Limits) -> Settings {
+    Settings {
+        timing: Timing {
+            interval_ms: limits.repair_ms,
+            ..Timing::default()
+        },
+        sweep_ms: limits.sweep_ms,
+        expired_kept_ms: limits.expired_kept_ms,
+        search_ms: ROUTINE_PASS_MS,
+        deliver_ms: limits.deliver_ms,
+        forwarding_bytes_max: limits.hint_bytes / FORWARDING_DIVISOR,
+        replicate_after_ms: limits.spread_after_ms,
+        corruption_wait_ms: limits.damage_wait_ms,
+        disk_full_ms: DISK_FULL_BACKOFF_MS,
+        max_bytes: None,
+    }
 }
 
 /// Applies background writes, retrying while the write stage is full. A store failure is ignored

@@ -272,7 +272,7 @@ async fn copies(state: &Arc<State>) -> Result<MetadataAnswer, Failed> {
             hands_over: !handed.unwrap_or(false),
             fills_up: state.pipeline.disk().state() != DiskState::Ok,
             recovers: marks.loss().is_some(),
-            cleanup: state.background.cleanup(),
+            cleanup: *state.workers().cleanup.lock(),
         })
     });
     looked.await.map_err(|_| Failed)

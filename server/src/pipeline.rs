@@ -56,6 +56,7 @@ use annulet_replica::repair::marks::RangeMarks;
 use annulet_replica::repair::siblings::confirmed::Confirmed;
 use annulet_replica::rules::{Mutation, Replica, RequestContext};
 use annulet_replica::storage::{Batch, StoreError};
+use annulet_replica::workers;
 use bytes::Bytes;
 use commit::GroupCommit;
 use delay::Delay;
@@ -110,11 +111,7 @@ struct Shared {
     synced: watch::Sender<u64>,
     /// When each shard started its current batch, or `None` if it is idle.
     batch_started: Vec<Mutex<Option<Instant>>>,
-    /// Storage keys of corrupt records that await repair.
-    corrupt: Mutex<Vec<Bytes>>,
-    /// Clients' confirmations that they replicated `siblings` writes coordinated by this node.
-    confirmed: Mutex<Confirmed>,
-    forwarder: Mutex<Forwarder>,
+    workers: workers::Shared,
     /// Notified when new forwarding hints change when the next batch is due.
     forwarding_queued: tokio::sync::Notify,
     failed: AtomicBool,
@@ -184,9 +181,7 @@ impl Pipeline {
             written: AtomicU64::new(0),
             synced: watch::Sender::new(0),
             batch_started: (0..limits.write_shards).map(|_| Mutex::default()).collect(),
-            corrupt: Mutex::default(),
-            confirmed: Mutex::default(),
-            forwarder: Mutex::default(),
+            workers: workers::Shared::default(),
             forwarding_queued: tokio::sync::Notify::new(),
             failed: AtomicBool::new(false),
             failure: watch::Sender::new(None),
@@ -396,6 +391,11 @@ impl Pipeline {
         done.await.map_err(|_| Failed)
     }
 
+    /// The state that requests share with the background workers.
+    pub(crate) fn workers(&self) -> &workers::Shared {
+        &self.shared.workers
+    }
+
     pub(crate) fn ranges(&self) -> &Ranges {
         &self.shared.parts.ranges
     }
@@ -411,21 +411,21 @@ impl Pipeline {
 
     /// Takes the storage keys of the corrupt records found since the last call.
     pub(crate) fn take_corrupt(&self) -> Vec<Bytes> {
-        take(&mut *self.shared.corrupt())
+        self.workers().take_corrupt()
     }
 
     /// Queues corrupt records for [`Self::take_corrupt`].
     pub(crate) fn record_corrupt(&self, keys: &[Bytes]) {
-        self.shared.record_corrupt(keys);
+        self.workers().record_corrupt(keys);
     }
 
     /// Clients' confirmations that they replicated `siblings` writes coordinated by this node.
     pub(crate) fn confirmed(&self) -> MutexGuard<'_, Confirmed> {
-        self.shared.confirmed()
+        self.workers().confirmed.lock()
     }
 
     pub(crate) fn forwarder(&self) -> MutexGuard<'_, Forwarder> {
-        lock(&self.shared.forwarder)
+        self.workers().forwarder.lock()
     }
 
     /// Waits until new forwarding hints need attention.
@@ -539,8 +539,6 @@ impl Pipeline {
 const BACKGROUND_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default of [`Pipeline::unresponsive_after`].
 const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(10);
-/// The most corrupt records queued for repair.
-const CORRUPT_MAX: usize = 10_000;
 /// Threads beyond `limits.reader_threads` read large values only up to this many bytes in all.
 const READING_BYTES_MAX: usize = 8 << 20;
 /// The page pool grows less, because its large reads would crowd out those of single keys.
@@ -603,14 +601,6 @@ impl Shared {
         lock(&self.warnings)
     }
 
-    fn corrupt(&self) -> MutexGuard<'_, Vec<Bytes>> {
-        lock(&self.corrupt)
-    }
-
-    fn confirmed(&self) -> MutexGuard<'_, Confirmed> {
-        lock(&self.confirmed)
-    }
-
     /// Records the replication that clients confirm in a request of `epoch`.
     fn confirm(&self, epoch: u64, spreads: &[Replicated]) {
         if spreads.is_empty() {
@@ -618,20 +608,10 @@ impl Shared {
         }
         let served = self.parts.current.load();
         let own = self.parts.replica.incarnation;
-        let mut confirmed = self.confirmed();
+        let mut confirmed = self.workers.confirmed.lock();
         for replicated in spreads {
             confirmed.note(&served.view, own, epoch, replicated);
         }
-    }
-
-    /// Keys over the limit are dropped. The next read of them finds the corruption again.
-    fn record_corrupt(&self, keys: &[Bytes]) {
-        if keys.is_empty() {
-            return;
-        }
-        let mut corrupt = self.corrupt();
-        let room = CORRUPT_MAX.saturating_sub(corrupt.len());
-        corrupt.extend(keys.iter().take(room).cloned());
     }
 
     /// Stops answering requests, permanently.

@@ -17,6 +17,7 @@ use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::message::{Heartbeat, KnownStore};
 use annulet_protocol::view::{MemberState, View};
 use annulet_replica::repair::marks::Loss;
+use annulet_replica::workers;
 use annulet_ring::rebalance::replacement;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -79,6 +80,11 @@ impl State {
             feature_level: self.metadata.levels.own,
             ..served.heartbeat(self.node, time_ms, disk, first)
         }
+    }
+
+    /// The state that requests share with the background workers.
+    pub(crate) fn workers(&self) -> &workers::Shared {
+        self.pipeline.workers()
     }
 
     /// The view in effect, with its encoding.

@@ -28,7 +28,7 @@
 //! - [`revocation`]: revoked certificates; [`auto_remove`]: automatic removal of dead nodes
 //! - [`survey`]: questions that reach many nodes through a tree of requests
 //! - [`rebalance`]: streaming of token ranges
-//! - [`hints`], [`status`]: a node's reports on its hints and its status
+//! - [`hints`], [`status`], [`workers`]: a node's reports on its hints, status and workers
 //! - [`codec`]: encoding and decoding; [`frame`]: framing on an upgraded connection
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -74,3 +74,4 @@ pub mod timestamp;
 pub mod top;
 pub mod view;
 pub mod watch;
+pub mod workers;

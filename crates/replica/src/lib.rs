@@ -11,6 +11,7 @@
 //! - [`hints`]: storing, delivering and quarantining hints
 //! - [`rebalance`]: streaming the token ranges that a node gains, and draining those that it loses
 //! - [`repair`]: background replication of siblings, corruption repair, and the sweep
+//! - [`workers`]: the background workers, which run hints, rebalance, repair and size limits
 //! - [`transfer`]: flow control between nodes
 //! - [`size_limit`]: usage against size limits, eviction, and early removal of expired values
 //! - [`metadata`]: a node's copy of the metadata log, and store incarnations
@@ -63,3 +64,4 @@ mod testing;
 pub mod top;
 pub mod transfer;
 pub mod watch;
+pub mod workers;

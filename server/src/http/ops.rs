@@ -4,7 +4,7 @@ use super::body::{self, Arriving, Timeout};
 use super::respond::{self, Refused, Response, Rest, held, overloaded, refusal};
 use super::screen;
 use crate::access::Scope;
-use crate::background::delegate;
+use crate::background::{self, delegate};
 use crate::clock;
 use crate::metadata::follow;
 use crate::metrics::Metrics;
@@ -369,12 +369,7 @@ async fn work(
         timed.forget();
     }
     if let Some(passed) = passed {
-        let bytes = |answer: &Answer| match answer {
-            Answer::Copied(page) => page.bytes(),
-            Answer::Repair(answer) => answer.bytes(),
-            _ => 0,
-        };
-        passed.had(answered.answers.iter().map(bytes).sum());
+        passed.had(background::page_bytes(&answered.answers));
     }
     Ok(answered)
 }

@@ -170,7 +170,7 @@ async fn own_summary(state: &Arc<State>) -> Option<ClusterSummary> {
     summary.add_health(state.node, &member.region, &health);
     summary.silences = state.peers.heartbeats().silences();
     summary.silences.retain(|one| is_removable(&view, one.node));
-    let unconfirmed = cleanup::unconfirmed(&view, member, state.background.cleanup());
+    let unconfirmed = cleanup::unconfirmed(&view, member, *state.workers().cleanup.lock());
     summary.cleaning = NodeGroup::all(unconfirmed.map(|epoch| (state.node, epoch)));
     summary.holds = state.metadata.holds.groups();
     summary.repair_lag_ms = repair.lags.iter().map(|lag| lag.lag_ms).max().unwrap_or(0);

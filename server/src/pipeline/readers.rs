@@ -194,7 +194,7 @@ impl Shared {
         if !before.is(&now) {
             read = answer(&now);
         }
-        self.record_corrupt(&read.corrupt);
+        self.workers.record_corrupt(&read.corrupt);
         read
     }
 }

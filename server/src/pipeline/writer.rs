@@ -261,7 +261,7 @@ impl Writer {
         store.uses_cached_values = !writes().any(|writes| writes.is_exclusive);
         let mut decided = parts.replica.decide(&store, context, mutations)?;
         decided.index(&parts.ranges.fingerprints, &served.view);
-        shared.record_corrupt(&decided.corrupt);
+        shared.workers.record_corrupt(&decided.corrupt);
         self.record_sibling_explosions(&decided.sibling_explosions, &served.view);
         let mutations = writes().flat_map(|writes| &writes.mutations);
         self.record_contradicted(&contradicted(mutations, &decided.answers), &served.view);
@@ -272,7 +272,7 @@ impl Writer {
         let decided = shared.commits.commit(shared, decided)?;
         shared.read_aheads.record_write(&decided.batch);
         if !decided.forwarded.is_empty() {
-            let mut forwarder = super::lock(&shared.forwarder);
+            let mut forwarder = shared.workers.forwarder.lock();
             let wake_ms = forwarder.next_wake_ms();
             forwarder.handle_queued(&decided.forwarded);
             if forwarder.next_wake_ms() != wake_ms {

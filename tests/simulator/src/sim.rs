@@ -145,6 +145,7 @@ mod trace;
 mod views;
 mod voters;
 mod wal;
+mod workers;
 mod workload;
 mod world;
 

@@ -16,7 +16,7 @@ pub const KEPT_MS: u64 = 10_000;
 /// A bucket's passes start at least this many milliseconds apart.
 const PASS_MS: u64 = 2_000;
 /// The same while space is not short.
-const ROUTINE_PASS_MS: u64 = 60_000;
+pub const ROUTINE_PASS_MS: u64 = 60_000;
 /// A step ends after about this many records.
 const STEP: usize = 1_024;
 

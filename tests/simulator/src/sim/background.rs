@@ -9,6 +9,7 @@ use super::oracle::KeyId;
 use super::repair_faults::RepairFault;
 use super::scenario::Micros;
 use super::server::{Return, Server, State};
+use super::workers::{Driven, driven};
 use super::world::{Event, World, key_bytes};
 use annulet_protocol::codec;
 use annulet_protocol::hash::parse_storage_key;
@@ -22,33 +23,42 @@ use annulet_replica::rebalance::drain::{self, Drain};
 use annulet_replica::rebalance::stream::clear::RangeClearer;
 use annulet_replica::rebalance::stream::{PageRequest, Streamer};
 use annulet_replica::repair::anti_entropy::Scope;
+use annulet_replica::repair::anti_entropy::Timing;
 use annulet_replica::repair::corruption::{CorruptionRepair, Inquiry};
-use annulet_replica::repair::deleted::BucketRemover;
 use annulet_replica::repair::siblings::confirmed::Confirmed;
 use annulet_replica::repair::siblings::{Round, SiblingRepair};
 use annulet_replica::repair::sweep::Sweep;
 use annulet_replica::rules::{Mutation, Task};
 use annulet_replica::storage::memory::Mark;
+use annulet_replica::workers::{self, Kind, Outcome, Settings, Shared};
 use bytes::Bytes;
 use rand::Rng;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The interval between two runs of the background tasks.
-const EVERY_US: Micros = 60_000;
+pub(crate) const EVERY_US: Micros = 60_000;
 /// The timeout of a request to a peer.
-const PEER_TIMEOUT_US: Micros = 300_000;
+pub(crate) const PEER_TIMEOUT_US: Micros = 300_000;
 /// The delay before a corrupt record is repaired. It is longer than any operation.
 const CORRUPTION_WAIT_MS: u64 = 2_500;
 /// How long a client has to replicate its put before background replication starts.
 const REPLICATE_AFTER_MS: u64 = 500;
+/// The least time between two searches of a bucket for expired values.
+const SEARCH_MS: u64 = 1_000;
 
 /// The state of a node's background tasks. It is held only in memory.
 #[derive(Debug)]
 pub(crate) struct Background {
+    pub(crate) workers: BTreeMap<Kind, Box<dyn Driven>>,
+    pub(crate) shared: Shared,
+    pub(crate) settings: Settings,
+    /// The times at which the workers' timers are set.
+    pub(crate) timers: BTreeSet<(Kind, Micros)>,
+    /// Anti-entropy and purging do nothing before this time.
+    pub(crate) repairs_from_us: Micros,
     pub(crate) replayer: Replayer,
     pub(crate) forwarder: Forwarder,
     sweep: Sweep,
-    remover: BucketRemover,
     pub(crate) restorer: CorruptionRepair,
     spreader: SiblingRepair,
     confirmed: Confirmed,
@@ -68,6 +78,8 @@ pub(crate) struct Background {
 /// A node's outstanding request to its peers.
 #[derive(Debug)]
 pub(crate) enum Asked {
+    /// The worker, its job, the peer, and when it was asked.
+    Worker(Kind, u64, NodeId, Micros),
     HintBatch(HintBatch),
     Forward(ForwardRequest),
     Inquiry(Inquiry, Vec<(NodeId, Answer)>),
@@ -76,6 +88,12 @@ pub(crate) enum Asked {
     Drain(drain::Round),
     Comparison(Scope, NodeId),
     Marks(NodeId),
+}
+
+impl Asked {
+    pub(crate) fn is_of(&self, worker: Kind) -> bool {
+        matches!(self, Self::Worker(kind, ..) if *kind == worker)
+    }
 }
 
 impl Server {
@@ -101,7 +119,24 @@ impl Background {
             }
             _ => {}
         }
+        let restores_at_once = fault.is(RepairFault::RestoredAtOnce);
         Self {
+            workers: BTreeMap::new(),
+            shared: Shared::default(),
+            settings: Settings {
+                timing: Timing::default(),
+                sweep_ms: 0,
+                expired_kept_ms,
+                search_ms: SEARCH_MS,
+                deliver_ms: EVERY_US / 1_000,
+                forwarding_bytes_max: u64::MAX,
+                replicate_after_ms: REPLICATE_AFTER_MS,
+                corruption_wait_ms: CORRUPTION_WAIT_MS * u64::from(!restores_at_once),
+                disk_full_ms: 0,
+                max_bytes: Some((u64::MAX, u64::MAX)),
+            },
+            timers: BTreeSet::new(),
+            repairs_from_us: 0,
             copier,
             emptier: RangeClearer::default(),
             handover,
@@ -109,7 +144,6 @@ impl Background {
             replayer: Replayer::default(),
             forwarder: Forwarder::default(),
             sweep: Sweep::new(expired_kept_ms),
-            remover: BucketRemover::default(),
             restorer: CorruptionRepair::new(if fault.is(RepairFault::RestoredAtOnce) {
                 0
             } else {
@@ -133,6 +167,12 @@ impl World {
         self.begin_forwarding(server);
         self.begin_copying(server);
         self.begin_repair(server);
+        let settings = &self.servers[server].background.settings;
+        let all = vec![
+            driven(workers::erasure::BucketRemoval::default(), settings),
+            driven(workers::erasure::Erasure::default(), settings),
+        ];
+        self.servers[server].background.workers = all.into_iter().collect();
         let life = self.servers[server].life;
         let delay_us = self.rng.random_range(0..EVERY_US);
         self.schedule(delay_us, Event::Background { server, life });
@@ -166,6 +206,9 @@ impl World {
         self.restore(server);
         self.replicate(server);
         self.copy(server);
+        for kind in Kind::ALL {
+            self.run_worker(server, *kind);
+        }
         self.heartbeat_one(server);
         self.heartbeat_members(server);
         self.finish_proposal(server);
@@ -253,15 +296,7 @@ impl World {
         let found = at.background.sweep.step(&at.store, &view, safe_ms);
         let found = found.expect("a store in memory does not fail");
         at.background.corrupt.extend(found.corrupt);
-        let removals = at
-            .background
-            .remover
-            .step(&at.store, &view, at.replica.node);
-        let removals = removals.expect("a store in memory does not fail");
-        let mut tasks = found.tasks;
-        tasks.extend(removals.into_iter().flatten());
-        tasks.extend(self.erase(server));
-        self.record_tasks(server, tasks);
+        self.record_tasks(server, found.tasks);
     }
 
     fn restore(&mut self, server: usize) {
@@ -299,7 +334,8 @@ impl World {
         to: NodeId,
         operations: Vec<Operation>,
     ) {
-        self.ask_peer_within(PEER_TIMEOUT_US, server, number, to, operations);
+        let epoch = self.servers[server].view.ordinal();
+        self.ask_peer_within(PEER_TIMEOUT_US, server, number, to, epoch, operations);
     }
 
     pub(crate) fn ask_peer_within(
@@ -308,12 +344,13 @@ impl World {
         server: usize,
         number: u64,
         to: NodeId,
+        epoch: u64,
         operations: Vec<Operation>,
     ) {
         let at = &self.servers[server];
         let request = Request {
             cluster: at.view.cluster,
-            epoch: at.view.ordinal(),
+            epoch,
             budget_ms: 5_000,
             operations,
         };
@@ -397,6 +434,9 @@ impl World {
             return self.page_arrives(server, &app_call, reply.results);
         }
         match self.servers[server].background.asked.remove(&number) {
+            Some(Asked::Worker(kind, job, _, sent_us)) => {
+                self.worker_answered(server, kind, job, sent_us, reply.results);
+            }
             Some(Asked::HintBatch(batch)) => {
                 self.finish_hint_batch(server, &batch, Some(&reply.results));
             }
@@ -430,6 +470,9 @@ impl World {
         }
         match at.background.asked.remove(&number) {
             None => {}
+            Some(Asked::Worker(kind, job, ..)) => {
+                self.end_job(server, kind, job, Outcome::Failed("timed out".into()));
+            }
             Some(Asked::Forward(request)) => self.forward_ends(server, request, &[]),
             Some(Asked::HintBatch(batch)) => self.finish_hint_batch(server, &batch, None),
             Some(Asked::Comparison(scope, peer)) => self.compared(server, scope, peer, None),
@@ -443,7 +486,7 @@ impl World {
                 self.begin_round(server, next);
             }
             Some(Asked::Inquiry(inquiry, mut answers)) => {
-                self.options.fault.misreport(&inquiry, &mut answers);
+                self.options.fault.misreport_all(&inquiry, &mut answers);
                 let view = std::sync::Arc::clone(&at.view);
                 let own = at.replica.node;
                 let restorer = &mut at.background.restorer;

@@ -257,7 +257,7 @@ impl World {
         let drained = drained(&at.store, &at.view, at.replica.node).expect(INTACT);
         Cleanup {
             drained: drained.unwrap_or(0),
-            erased: Eraser::load(&at.store).expect(INTACT).erased(),
+            erased: at.background.shared.cleanup.lock().erased,
         }
     }
 
@@ -289,19 +289,6 @@ impl World {
         view.erasures().iter().all(|erasure| erasure.is_finished)
             && awaited.peek().is_some()
             && awaited.all(has_quarantined)
-    }
-
-    /// Does a node's erasures in one step, if they are due. Returns the task that records that.
-    pub(crate) fn erase(&mut self, server: usize) -> Option<Task> {
-        let at = &mut self.servers[server];
-        let mut eraser = Eraser::load(&at.store).expect(INTACT);
-        eraser
-            .next(&at.store, &at.view, at.replica.node)
-            .expect(INTACT)?;
-        // A real erasure leaves no log that a crash could tear.
-        at.store.sync().expect("a store in memory does not fail");
-        at.store.pin();
-        Some(eraser.handle_step(None))
     }
 
     /// Records the coverage of a record, and checks the erasures that it finishes.

@@ -112,11 +112,11 @@ impl World {
         };
         // In one region, the second loop only sleeps.
         for scope in Scope::ALL.into_iter().take(self.scenario.regions) {
-            self.step_after(wait_ms * 1_000, server, RepairStep::Decide(scope));
+            self.repair_after(wait_ms * 1_000, server, RepairStep::Decide(scope));
         }
     }
 
-    fn step_after(&mut self, least_us: Micros, server: usize, step: RepairStep) {
+    fn repair_after(&mut self, least_us: Micros, server: usize, step: RepairStep) {
         let delay_us = least_us + self.rng.random_range(1..=self.scenario.service_us_max);
         let life = self.servers[server].life;
         let step = Box::new(step);
@@ -129,7 +129,7 @@ impl World {
             return;
         }
         if at.stalled_until_us.max(at.throttled_until_us) > self.now_us || !at.has_begun() {
-            return self.step_after(POLL_US, server, step);
+            return self.repair_after(POLL_US, server, step);
         }
         let scope = match step {
             RepairStep::Decide(scope) => scope,
@@ -154,7 +154,7 @@ impl World {
             }
             RepairStep::Inherit(work) => {
                 match self.maintain(server, work).rest {
-                    Some(rest) => self.step_after(0, server, RepairStep::Inherit(rest)),
+                    Some(rest) => self.repair_after(0, server, RepairStep::Inherit(rest)),
                     None => {
                         self.servers[server].tasks.inherits = false;
                         self.ask_for_pages(server);
@@ -177,7 +177,7 @@ impl World {
             Action::Maintain(work) => (0, RepairStep::Maintain(scope, work)),
             Action::Sleep(ms) => (ms, RepairStep::Decide(scope)),
         };
-        self.step_after(wait_ms * 1_000, server, step);
+        self.repair_after(wait_ms * 1_000, server, step);
     }
 
     pub(crate) fn with_local<T>(
@@ -213,7 +213,8 @@ impl World {
         let timeout_us = self.scenario.repair.map_or(0, |repair| repair.timeout_us);
         for (peer, operations) in requests {
             let number = self.next_number();
-            self.ask_peer_within(timeout_us, server, number, peer, operations);
+            let epoch = self.servers[server].view.ordinal();
+            self.ask_peer_within(timeout_us, server, number, peer, epoch, operations);
             let background = &mut self.servers[server].background;
             background.asked.insert(number, asked(peer));
         }
@@ -233,7 +234,7 @@ impl World {
         let unanswered = &mut self.servers[server].tasks.unanswered[scope as usize];
         *unanswered -= 1;
         if *unanswered == 0 {
-            self.step_after(0, server, RepairStep::Decide(scope));
+            self.repair_after(0, server, RepairStep::Decide(scope));
         }
     }
 
@@ -265,13 +266,13 @@ impl World {
         let asked = &mut at.background.asked;
         asked.retain(|_, asked| !matches!(asked, Asked::Marks(_)));
         match inheritance.end(&at.replica, &at.view) {
-            Some(work) => self.step_after(0, server, RepairStep::Inherit(work)),
+            Some(work) => self.repair_after(0, server, RepairStep::Inherit(work)),
             None => at.tasks.inherits = false,
         }
     }
 
     /// Does one step of maintenance. New marks are synced before they take effect.
-    fn maintain(&mut self, server: usize, work: Maintenance) -> Progress {
+    pub(crate) fn maintain(&mut self, server: usize, work: Maintenance) -> Progress {
         let at = &self.servers[server];
         let context = at.context(self.server_ms(server));
         let submitted = work.clone();

@@ -8,6 +8,7 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, RefusalKind};
 use annulet_replica::repair::corruption::Inquiry;
 use annulet_replica::rules::Mutation;
+use annulet_replica::workers::Kind;
 
 /// A rule to break.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +63,16 @@ impl Fault {
     }
 
     /// Falsifies the answers that a corrupt record is restored from.
-    pub(crate) fn misreport(self, inquiry: &Inquiry, answers: &mut Vec<(NodeId, Answer)>) {
+    pub(crate) fn misreport(self, kind: Kind, mut answers: Vec<Answer>) -> Vec<Answer> {
+        let is_faulty = kind == Kind::Corruption && self.is(RepairFault::RestoredBesideAbsent);
+        if let (true, [absent @ Answer::Absent(_)]) = (is_faulty, &mut answers[..]) {
+            *absent = Answer::Absent(Default::default());
+        }
+        answers
+    }
+
+    /// Falsifies the answers that a corrupt record is restored from.
+    pub(crate) fn misreport_all(self, inquiry: &Inquiry, answers: &mut Vec<(NodeId, Answer)>) {
         if let Some((_, first)) = answers.first()
             && self.is(RepairFault::RestoredFromOne)
         {

@@ -20,6 +20,7 @@ use super::server::{Return, Server};
 use super::sessions::Steps;
 use super::siblings::Memory;
 use super::trace::Trace;
+use super::workers::WorkerStep;
 use super::workload::AppCall;
 use super::{Options, Report, Violation};
 use annulet_coordinator::client::IN_A_ROW;
@@ -33,6 +34,7 @@ use annulet_protocol::regions::includes;
 use annulet_protocol::view::{Member, MemberState, View};
 use annulet_replica::storage::durability::SyncPoint;
 use annulet_replica::storage::memory::Mark;
+use annulet_replica::workers::Kind;
 use annulet_ring::cluster::Plan;
 use bytes::Bytes;
 use rand::seq::IndexedRandom;
@@ -169,6 +171,11 @@ pub(crate) enum Event {
         server: usize,
         life: u32,
         step: Box<RepairStep>,
+    },
+    Worker {
+        server: usize,
+        life: u32,
+        step: Box<(Kind, WorkerStep)>,
     },
     Metadata(MetadataEvent),
     Lock(LockEvent),
@@ -398,6 +405,7 @@ impl World {
                 number,
             } => self.peer_over(server, life, number),
             Event::Repair { server, life, step } => self.repair_step(server, life, *step),
+            Event::Worker { server, life, step } => self.worker_step(server, life, step.0, step.1),
             Event::Metadata(event) => self.on_metadata_event(event),
             Event::Lock(event) => self.on_lock_event(event),
             Event::Probes => self.send_probe(),

@@ -1,0 +1,106 @@
+//! The state that workers share with each other and with the request path.
+
+use super::{Activity, Kind};
+use crate::hints::forward::Forwarder;
+use crate::hints::replay::Replayer;
+use crate::rebalance::rate::RateMeter;
+use crate::rebalance::stream::Streamer;
+use crate::repair::siblings::confirmed::Confirmed;
+use crate::size_limit::recency::{Recency, SLOTS};
+use annulet_protocol::erasure::Cleanup;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::workers::WorkerStatus;
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+
+/// The most corrupt records that are queued for repair.
+const CORRUPT_MAX: usize = 10_000;
+
+/// The shared state of one node. Requests take these locks too, so a worker holds none of them
+/// while it reads more than a little from the disk.
+#[derive(Debug, Default)]
+pub struct Shared {
+    /// The progress of the streams that this node receives.
+    pub streamer: Locked<Streamer>,
+    /// Their rate.
+    pub rate_meter: Locked<RateMeter>,
+    /// The state of hint delivery.
+    pub replayer: Locked<Replayer>,
+    /// The state of the forwarding queues.
+    pub forwarder: Locked<Forwarder>,
+    /// Clients' confirmations that they replicated `siblings` writes coordinated by this node.
+    pub confirmed: Locked<Confirmed>,
+    /// What this node has confirmed after bucket moves and deletions.
+    pub cleanup: Locked<Cleanup>,
+    /// What clients have done to the buckets that have a size limit.
+    pub demand: Locked<Demand>,
+    /// The times of recent reads. It is allocated for the first evicting bucket.
+    pub recency: OnceLock<Recency>,
+    /// The buckets that have nearly reached their quota.
+    pub(super) short: Locked<BTreeSet<u32>>,
+    /// The storage keys of the corrupt records that were found since the last check.
+    pub(super) corrupt: Locked<Vec<Bytes>>,
+    pub(super) reads: Locked<Reads>,
+    pub(super) activities: Locked<BTreeMap<Kind, Activity>>,
+}
+
+/// What has happened since the buckets with a size limit were last measured.
+#[derive(Debug, Default)]
+pub struct Demand {
+    /// The buckets that were written.
+    pub written: BTreeSet<u32>,
+    /// Whether a writer is waiting for eviction.
+    pub is_starved: bool,
+}
+
+/// What the budget for routine reads depends on.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Reads {
+    pub(super) store_cost: u64,
+    pub(super) is_searching: bool,
+}
+
+/// A mutex that stays usable after a panic, which stops the node anyway.
+#[derive(Debug, Default)]
+pub struct Locked<T>(Mutex<T>);
+
+impl Shared {
+    /// The status of every worker that has started.
+    pub fn statuses(&self, now_ms: u64) -> Vec<WorkerStatus> {
+        let status = |(kind, activity): (&Kind, &Activity)| activity.status(*kind, now_ms);
+        self.activities.lock().iter().map(status).collect()
+    }
+
+    /// A peer has been heard from, so the hints that wait for it can be sent at once.
+    pub fn handle_sign_of_life(&self, peer: NodeId) {
+        self.replayer.lock().handle_sign_of_life(peer);
+        self.forwarder.lock().handle_sign_of_life(peer);
+    }
+
+    /// Queues corrupt records for repair. Those over the limit are found again by their next read.
+    pub fn record_corrupt(&self, keys: &[Bytes]) {
+        if !keys.is_empty() {
+            let mut corrupt = self.corrupt.lock();
+            let room = CORRUPT_MAX.saturating_sub(corrupt.len());
+            corrupt.extend(keys.iter().take(room).cloned());
+        }
+    }
+
+    /// Takes the queued corrupt records.
+    pub fn take_corrupt(&self) -> Vec<Bytes> {
+        std::mem::take(&mut self.corrupt.lock())
+    }
+
+    /// The times of recent reads.
+    pub fn recency(&self) -> &Recency {
+        self.recency.get_or_init(|| Recency::new(SLOTS))
+    }
+}
+
+impl<T> Locked<T> {
+    /// Waits for the lock.
+    pub fn lock(&self) -> MutexGuard<'_, T> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,166 @@
+//! Carries out the workers' actions, under the node's throttles.
+
+use super::delegate::settle;
+use super::request::{ask, ask_under, ask_urgently};
+use super::space::{free_bytes, needs_room};
+use super::{apply_background, in_store};
+use crate::clock;
+use crate::metadata::reconcile::held_by;
+use crate::peers::link::Reuse;
+use crate::state::State;
+use crate::storage::ErasureStep;
+use annulet_protocol::codec;
+use annulet_protocol::hash::KeyHash;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::Answer;
+use annulet_replica::rebalance::throttle::Priority;
+use annulet_replica::repair::maintenance::{Maintenance, STEP_BYTES};
+use annulet_replica::rules::{Mutation, Task};
+use annulet_replica::size_limit::recency::{self, MESSAGE_BYTES_MAX};
+use annulet_replica::workers::{Action, Lane, Outcome, Request};
+use bytes::Bytes;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// An action proceeds without the throttle's permission after this long.
+const THROTTLED_MAX: Duration = Duration::from_secs(3_600);
+const READS_PATH: &str = "/v1/peer/reads";
+/// It exceeds the wait of eviction, so that connecting to a distant replica can finish.
+const READS_TIMEOUT: Duration = Duration::from_secs(2);
+const STOPPING: &str = "the node is stopping";
+
+type Ended = Result<Outcome, String>;
+
+pub(super) async fn carry_out(state: &Arc<State>, action: Action) -> Outcome {
+    let ended = match action {
+        Action::Ask(request) => {
+            let peer = request.peer;
+            let failed = |why| format!("a request to node {peer} failed: {why}");
+            send(state, request).await.map_err(failed)
+        }
+        Action::Write(mutations) => {
+            apply_background(state, mutations).await;
+            Ok(Outcome::Done)
+        }
+        Action::Merge(tasks) => merge(state, tasks).await,
+        Action::Maintain(work, priority) => maintain(state, work, priority).await,
+        Action::Read => Ok(Outcome::Done),
+        Action::Settle(keys) => {
+            settle::expire(state, &keys).await;
+            Ok(Outcome::Done)
+        }
+        Action::Erase(position) => erase(state, position).await,
+        Action::Probe(nodes) => {
+            let answers = held_by(state, nodes).await;
+            Ok(Outcome::Reached(answers.into_keys().collect()))
+        }
+        Action::AskReads(peer, keys) => ask_reads(state, peer, &keys).await,
+    };
+    ended.unwrap_or_else(|why| {
+        tracing::debug!(why, "a background action failed");
+        Outcome::Failed(why)
+    })
+}
+
+async fn send(state: &State, request: Request) -> Ended {
+    let Request {
+        peer,
+        operations,
+        timeout_ms,
+        reply_bytes_max,
+        lane,
+    } = request;
+    let mut passed = None;
+    if let Lane::Throttled(bytes, priority) = lane {
+        let deadline = clock::now() + THROTTLED_MAX;
+        let throttle = &state.background.throttle;
+        passed = throttle.pass(bytes, priority, deadline).await;
+    }
+    let limits = (Duration::from_millis(timeout_ms), reply_bytes_max);
+    let sent = clock::now();
+    let answers = match lane {
+        Lane::Transfer | Lane::Throttled(..) => {
+            ask(state, peer, operations, limits.0, limits.1).await?
+        }
+        Lane::Urgent => ask_urgently(state, peer, operations, limits).await?,
+        Lane::Prompt(epoch) => ask_under(state, peer, epoch, operations, limits).await?,
+    };
+    if let Some(passed) = passed {
+        passed.had(page_bytes(&answers));
+    }
+    let took_ms = clock::since(sent).as_millis() as u64;
+    Ok(Outcome::Answers(answers, took_ms))
+}
+
+/// What the stream throttle is charged for these answers.
+pub(crate) fn page_bytes(answers: &[Answer]) -> usize {
+    let bytes = |answer: &Answer| match answer {
+        Answer::Copied(page) => page.bytes(),
+        Answer::Repair(answer) => answer.bytes(),
+        _ => 0,
+    };
+    answers.iter().map(bytes).sum()
+}
+
+async fn merge(state: &State, tasks: Vec<Task>) -> Ended {
+    let mutations = tasks.into_iter().map(Mutation::Task).collect();
+    let has_clients = state.background.throttle.has_clients();
+    let _turn = state.background.written.turn(has_clients).await;
+    let answers = state.pipeline.apply_background(mutations).await;
+    let answers = answers.map_err(|_| STOPPING)?;
+    let answers = answers.ok_or("too many writes are queued")?;
+    Ok(Outcome::Answers(answers, 0))
+}
+
+async fn maintain(state: &State, work: Maintenance, priority: Option<Priority>) -> Ended {
+    let mut passed = None;
+    if let Some(priority) = priority {
+        let deadline = clock::now() + THROTTLED_MAX;
+        let throttle = &state.background.throttle;
+        passed = throttle.pass(STEP_BYTES, priority, deadline).await;
+    }
+    let progress = state.pipeline.maintain(work).await;
+    let progress = progress.map_err(|_| STOPPING)?;
+    if let Some(passed) = passed {
+        passed.had(progress.bytes);
+    }
+    let metrics = &state.metrics.repair;
+    metrics.purged.inc_by(progress.purged);
+    metrics.indexed.inc_by(progress.indexed);
+    for range in &progress.mismatched {
+        metrics.mismatches.inc();
+        tracing::warn!(
+            bucket = range.bucket,
+            partition = range.partition,
+            "a range's fingerprints did not match its records, and were rebuilt; check this \
+             node's disk"
+        );
+    }
+    state.workers().record_corrupt(&progress.corrupt);
+    Ok(Outcome::Maintained(progress))
+}
+
+async fn erase(state: &Arc<State>, position: Bytes) -> Ended {
+    let stepped = in_store(state, move |state| {
+        let engine = state.pipeline.engine();
+        engine.erase(&position, &|| free_bytes(state))
+    });
+    match stepped.await.ok_or(STOPPING)? {
+        Ok(ErasureStep::Reached(position)) => Ok(Outcome::Erased(Some(position))),
+        Ok(ErasureStep::Done) => Ok(Outcome::Erased(None)),
+        Ok(ErasureStep::Waiting | ErasureStep::Cancelled) => Ok(Outcome::Done),
+        Ok(ErasureStep::NeedsRoom(bytes)) => Err(needs_room(bytes)),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+async fn ask_reads(state: &State, peer: NodeId, keys: &[KeyHash]) -> Ended {
+    let view = state.view();
+    let message = (READS_PATH, codec::encode(&recency::question(keys)));
+    let limits = (READS_TIMEOUT, MESSAGE_BYTES_MAX);
+    let body = state.links.post(&view, peer, message, limits, Reuse::Brief);
+    let failed = |why| format!("node {peer} did not report its reads: {why}");
+    let ages = codec::decode_bytes(&body.await.map_err(failed)?).unwrap_or_default();
+    let now_ms = state.pipeline.clock().now_ms();
+    Ok(Outcome::Reads(recency::reads(keys, &ages, now_ms)))
+}

@@ -1,0 +1,83 @@
+//! Passes what the workers report on to the log, the metrics and the request path.
+
+use crate::state::State;
+use annulet_protocol::view::View;
+use annulet_replica::workers::{Kind, Notice};
+
+/// `view` is the one that the worker's step has read.
+pub(super) fn handle(state: &State, worker: Kind, view: &View, notice: Notice) {
+    log(state, worker, &notice);
+    let metrics = &state.metrics;
+    match notice {
+        Notice::Unreadable
+        | Notice::Corrupt(_)
+        | Notice::UndrainedRecord(_)
+        | Notice::UndrainedRange(..) => drop(metrics.corrupt.inc()),
+        Notice::Restored(_, true) => drop(metrics.restored.inc()),
+        Notice::CorruptWaiting(count) => drop(metrics.corrupt_waiting.set(count as i64)),
+        Notice::Repaired(count) => drop(metrics.repair.records.inc_by(count)),
+        Notice::Replicated(count) => drop(metrics.background_replications.inc_by(count)),
+        Notice::Hints(tally) => metrics.record_hints(&tally),
+        Notice::Delivered(delivered, corrupt) => {
+            metrics.hints_delivered.inc_by(delivered);
+            metrics.hints_corrupt.inc_by(corrupt);
+        }
+        Notice::Forwarded(delivered, dropped) => {
+            metrics.forwarding.delivered.inc_by(delivered);
+            metrics.forwarding.dropped.inc_by(dropped);
+        }
+        Notice::Copied(bytes) => drop(metrics.copied_bytes.inc_by(bytes)),
+        _ => {}
+    }
+}
+
+fn log(state: &State, worker: Kind, notice: &Notice) {
+    match notice {
+        Notice::Error(error) => tracing::error!(worker = worker.name(), "{error}"),
+        Notice::Corrupt(key) => tracing::error!(
+            ?key,
+            wait_ms = state.limits.damage_wait_ms,
+            "a stored record is corrupt: it is not served, and will be repaired from the other \
+             replicas after a delay. Check this node's disk"
+        ),
+        Notice::Restored(key, true) => tracing::info!(?key, "repaired a corrupt record"),
+        Notice::Restored(key, false) => tracing::warn!(
+            ?key,
+            "too few replicas replied to repair a corrupt record; will retry"
+        ),
+        Notice::Recovering(0) => tracing::info!("recovered: all ranges are served again"),
+        Notice::Recovering(ranges) => tracing::warn!(
+            ranges,
+            "recovering: these ranges are not served until they have been compared with the other \
+             replicas"
+        ),
+        Notice::Rebuilding(node) => {
+            tracing::info!(%node, "rebuilding the replicas of an unreachable node");
+        }
+        Notice::SourceCorrupt(source, why) => tracing::error!(
+            owner = %source,
+            why,
+            "a source replica cannot read part of a token range; check its disk. If too few other \
+             replicas have the range, the rebalance of this partition is blocked, and `annulet \
+             cluster status` shows what to do"
+        ),
+        Notice::UndrainedRecord(key) => tracing::error!(
+            ?key,
+            "cannot drain a corrupt record: it stays on this node, and the new replicas keep the \
+             version from the other replicas. Check this node's disk"
+        ),
+        Notice::UndrainedRange((from, until), error) => tracing::error!(
+            ?from,
+            ?until,
+            %error,
+            "cannot read or drain part of the store. Corrupt data stays on this node, and the new \
+             replicas keep the version from the other replicas; other read errors are retried. \
+             Check this node's disk"
+        ),
+        Notice::BucketRemoved(bucket) => {
+            tracing::info!(bucket, "removed the records of a deleted or moved bucket");
+        }
+        Notice::Erased(epoch) => tracing::info!(epoch, "finished the erasures up to this epoch"),
+        _ => {}
+    }
+}
