@@ -43,7 +43,6 @@ use annulet_protocol::message::Operation;
 use annulet_protocol::status::{CORRUPT_MAX, NodeHealth, StatusReply, StatusReport};
 use annulet_protocol::survey::NAMED_MAX;
 use annulet_protocol::view::MemberState;
-use annulet_replica::hints::replay::Replayer;
 use annulet_replica::hints::store::{self, StoredHint, Tally};
 use annulet_replica::rebalance::rate::RateMeter;
 use annulet_replica::rebalance::stream::Streamer;
@@ -83,8 +82,6 @@ type BackgroundTask = for<'a> fn(&'a Arc<State>) -> BoxFuture<'a, ()>;
 /// All tasks, with their names in the log.
 const TASKS: &[(&str, BackgroundTask)] = &[
     ("health", |state| Box::pin(health::run(state))),
-    ("deliver", |state| Box::pin(hints::replay::run(state))),
-    ("forward", |state| Box::pin(hints::forward::run(state))),
     ("aside", |state| Box::pin(hints::quarantine::run(state))),
     ("sweep", |state| Box::pin(sweep::run(state))),
     ("search", |state| Box::pin(sweep::run_search(state))),
@@ -114,7 +111,6 @@ pub(crate) struct Background {
     settings: Settings,
     /// By kind of worker.
     wakes: [Notify; Kind::ALL.len()],
-    replayer: Mutex<Replayer>,
     streamer: Mutex<Streamer>,
     rate_meter: Mutex<RateMeter>,
     read_budget: Mutex<ReadBudget>,
@@ -163,7 +159,6 @@ impl Background {
         Self {
             settings: settings(limits),
             wakes: Default::default(),
-            replayer: Mutex::default(),
             streamer: Mutex::default(),
             rate_meter: Mutex::default(),
             read_budget: Mutex::new(ReadBudget::new(limits.sweep_ms, 0)),
@@ -199,11 +194,6 @@ impl Background {
         }
     }
 
-    /// A panic cannot leave it inconsistent, so a poisoned lock is still usable.
-    fn replayer(&self) -> MutexGuard<'_, Replayer> {
-        self.replayer.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The streaming progress. Each page is applied atomically, so a poisoned lock is still usable.
     pub(crate) fn streamer(&self) -> MutexGuard<'_, Streamer> {
         self.streamer.lock().unwrap_or_else(PoisonError::into_inner)
@@ -224,14 +214,6 @@ impl Background {
     }
 }
 
-impl State {
-    /// A peer has been heard from, so the hints that wait for it can be sent at once.
-    pub(crate) fn heard_of(&self, peer: NodeId) {
-        self.background.replayer().handle_sign_of_life(peer);
-        self.pipeline.forwarder().handle_sign_of_life(peer);
-    }
-}
-
 /// Runs all tasks until one of them panics or returns, and gives its name. The server must then
 /// stop, because it would look healthy without the task.
 pub(crate) async fn run(state: Arc<State>) -> &'static str {
@@ -248,6 +230,8 @@ pub(crate) async fn run(state: Arc<State>) -> &'static str {
     let all = [
         task(state, workers::erasure::BucketRemoval::default()),
         task(state, workers::erasure::Erasure::default()),
+        task(state, workers::hints::HintDelivery::default()),
+        task(state, workers::forwarding::Forwarding::default()),
     ];
     for (name, task) in all {
         tasks.spawn(AssertUnwindSafe(task).catch_unwind().map(move |_| name));

@@ -498,7 +498,7 @@ async fn heartbeat(state: &Arc<State>, request: Request<Arriving>) -> Result<Res
     }
     let ours = state.heartbeat(clock::now_ms(), theirs.node);
     state.peers.compare(&theirs, &ours);
-    state.heard_of(theirs.node);
+    state.workers().handle_sign_of_life(theirs.node);
     follow::heard(state, &theirs);
     Ok(reply(&ours))
 }

@@ -277,7 +277,7 @@ async fn round(state: &Arc<State>, peers: Vec<Peer>) {
             };
             match exchanged {
                 Ok(heard) => {
-                    state.heard_of(peer.node);
+                    state.workers().handle_sign_of_life(peer.node);
                     state.peers.heartbeats().handle_contact(peer.node);
                     state.peers.lock().insert(peer.node, heard);
                 }

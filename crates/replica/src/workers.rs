@@ -12,6 +12,8 @@
 
 mod activity;
 pub mod erasure;
+pub mod forwarding;
+pub mod hints;
 mod plan;
 mod runner;
 mod shared;

@@ -3,4 +3,3 @@
 
 pub(crate) mod forward;
 pub(crate) mod quarantine;
-pub(crate) mod replay;

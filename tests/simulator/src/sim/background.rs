@@ -16,8 +16,6 @@ use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, Request};
 use annulet_protocol::siblings::message::Replicated;
-use annulet_replica::hints::forward::{ForwardRequest, Forwarder};
-use annulet_replica::hints::replay::{HintBatch, Replayer};
 use annulet_replica::hints::store::{Tally, waiting_for};
 use annulet_replica::rebalance::drain::{self, Drain};
 use annulet_replica::rebalance::stream::clear::RangeClearer;
@@ -43,6 +41,8 @@ pub(crate) const PEER_TIMEOUT_US: Micros = 300_000;
 const CORRUPTION_WAIT_MS: u64 = 2_500;
 /// How long a client has to replicate its put before background replication starts.
 const REPLICATE_AFTER_MS: u64 = 500;
+/// The limit of the forwarding queues on every other node, which a cut soon exceeds.
+const SMALL_QUEUE_BYTES: u64 = 400;
 /// The least time between two searches of a bucket for expired values.
 const SEARCH_MS: u64 = 1_000;
 
@@ -56,8 +56,6 @@ pub(crate) struct Background {
     pub(crate) timers: BTreeSet<(Kind, Micros)>,
     /// Anti-entropy and purging do nothing before this time.
     pub(crate) repairs_from_us: Micros,
-    pub(crate) replayer: Replayer,
-    pub(crate) forwarder: Forwarder,
     sweep: Sweep,
     pub(crate) restorer: CorruptionRepair,
     spreader: SiblingRepair,
@@ -80,8 +78,6 @@ pub(crate) struct Background {
 pub(crate) enum Asked {
     /// The worker, its job, the peer, and when it was asked.
     Worker(Kind, u64, NodeId, Micros),
-    HintBatch(HintBatch),
-    Forward(ForwardRequest),
     Inquiry(Inquiry, Vec<(NodeId, Answer)>),
     Round(Round),
     Page(PageRequest),
@@ -141,8 +137,6 @@ impl Background {
             emptier: RangeClearer::default(),
             handover,
             has_lost_nothing: None,
-            replayer: Replayer::default(),
-            forwarder: Forwarder::default(),
             sweep: Sweep::new(expired_kept_ms),
             restorer: CorruptionRepair::new(if fault.is(RepairFault::RestoredAtOnce) {
                 0
@@ -164,13 +158,15 @@ impl World {
         let kept_ms = self.scenario.expired_kept_ms;
         self.servers[server].background = Background::new(kept_ms, self.options.fault);
         self.servers[server].replica.siblings_tidied = self.scenario.siblings_tidied;
-        self.begin_forwarding(server);
         self.begin_copying(server);
         self.begin_repair(server);
-        let settings = &self.servers[server].background.settings;
+        let settings = &mut self.servers[server].background.settings;
+        settings.forwarding_bytes_max = [u64::MAX, SMALL_QUEUE_BYTES][server % 2];
         let all = vec![
             driven(workers::erasure::BucketRemoval::default(), settings),
             driven(workers::erasure::Erasure::default(), settings),
+            driven(workers::hints::HintDelivery::default(), settings),
+            driven(workers::forwarding::Forwarding::default(), settings),
         ];
         self.servers[server].background.workers = all.into_iter().collect();
         let life = self.servers[server].life;
@@ -178,9 +174,8 @@ impl World {
         self.schedule(delay_us, Event::Background { server, life });
         // Its heartbeats notify the other nodes that it is back.
         let node = self.servers[server].replica.node;
-        for other in &mut self.servers {
-            other.background.replayer.handle_sign_of_life(node);
-            other.background.forwarder.handle_sign_of_life(node);
+        for other in &self.servers {
+            other.background.shared.handle_sign_of_life(node);
         }
     }
 
@@ -194,11 +189,6 @@ impl World {
         if rests {
             return;
         }
-        let holds_hints = self.scenario.repair.is_some_and(|r| r.holds_hints);
-        if !holds_hints || self.settling.has_converged {
-            self.deliver(server);
-        }
-        self.forward(server);
         self.check_residency(server);
         self.check_purged(server);
         self.sweep(server);
@@ -261,31 +251,6 @@ impl World {
         }
         let tasks: Vec<_> = tasks.into_iter().map(Mutation::Task).collect();
         self.apply_background(server, &tasks);
-    }
-
-    fn deliver(&mut self, server: usize) {
-        let now_ms = self.server_ms(server);
-        let at = &mut self.servers[server];
-        let tally = Tally::of(&at.store).expect("notes are never corrupted here");
-        for replica in at.background.replayer.due(&tally, now_ms) {
-            let at = &mut self.servers[server];
-            let replayer = &mut at.background.replayer;
-            let own = at.replica.node;
-            let batch = replayer.next_batch(&at.store, &at.view, own, replica);
-            let batch = batch.expect("hints are never corrupted here");
-            let items = batch.items.iter();
-            let operations: Vec<_> = items.map(|item| item.operation.clone()).collect();
-            let number = self.next_number();
-            let asked = Asked::HintBatch(batch);
-            self.servers[server].background.asked.insert(number, asked);
-            if operations.is_empty() {
-                let life = self.servers[server].life;
-                self.peer_over(server, life, number);
-            } else {
-                self.coverage.hit("background", "hint_batch");
-                self.ask_peer(server, number, replica, operations);
-            }
-        }
     }
 
     fn sweep(&mut self, server: usize) {
@@ -437,10 +402,6 @@ impl World {
             Some(Asked::Worker(kind, job, _, sent_us)) => {
                 self.worker_answered(server, kind, job, sent_us, reply.results);
             }
-            Some(Asked::HintBatch(batch)) => {
-                self.finish_hint_batch(server, &batch, Some(&reply.results));
-            }
-            Some(Asked::Forward(request)) => self.forward_ends(server, request, &reply.results),
             Some(Asked::Comparison(scope, peer)) => {
                 self.compared(server, scope, peer, Some(reply.results));
             }
@@ -473,8 +434,6 @@ impl World {
             Some(Asked::Worker(kind, job, ..)) => {
                 self.end_job(server, kind, job, Outcome::Failed("timed out".into()));
             }
-            Some(Asked::Forward(request)) => self.forward_ends(server, request, &[]),
-            Some(Asked::HintBatch(batch)) => self.finish_hint_batch(server, &batch, None),
             Some(Asked::Comparison(scope, peer)) => self.compared(server, scope, peer, None),
             Some(Asked::Marks(peer)) => self.marks_arrive(server, peer, &[]),
             Some(Asked::Page(app_call)) => at.background.copier.handle_failure(&app_call),
@@ -498,22 +457,6 @@ impl World {
                 }
             }
         }
-    }
-
-    fn finish_hint_batch(&mut self, server: usize, batch: &HintBatch, answers: Option<&[Answer]>) {
-        let now_ms = self.server_ms(server);
-        let random = self.rng.random();
-        let replayer = &mut self.servers[server].background.replayer;
-        // Without writes there is nothing to answer.
-        let answers = answers.or(batch.items.is_empty().then_some(&[]));
-        let tasks = replayer.handle_answers(batch, answers, now_ms, random);
-        let tasks: Vec<_> = batch.tasks.iter().cloned().chain(tasks).collect();
-        for task in &tasks {
-            self.record_task(task);
-        }
-        let own = batch.own.iter().cloned();
-        let mutations: Vec<_> = own.chain(tasks.into_iter().map(Mutation::Task)).collect();
-        self.apply_background(server, &mutations);
     }
 
     pub(crate) fn record_task(&mut self, task: &Task) {

@@ -62,7 +62,11 @@ impl World {
         let nodes: Vec<_> = self.servers.iter().map(|at| at.replica.node).collect();
         for at in &mut self.servers {
             for node in &nodes {
-                at.background.replayer.handle_sign_of_life(*node);
+                at.background
+                    .shared
+                    .replayer
+                    .lock()
+                    .handle_sign_of_life(*node);
             }
         }
     }

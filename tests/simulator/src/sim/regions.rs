@@ -1,6 +1,5 @@
 //! Clusters of several regions: homed buckets, forwarding, and cuts between regions.
 
-use super::background::Asked;
 use super::network::{Link, ThinLinks};
 use super::operator::Trouble;
 use super::scenario::Scenario;
@@ -8,10 +7,8 @@ use super::server::{Server, State};
 use super::world::{Event, World};
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::level::Level;
-use annulet_protocol::message::Answer;
 use annulet_protocol::view::View;
 use annulet_replica::hints::forward::queue::{self, Queued};
-use annulet_replica::hints::forward::{ForwardRequest, Outcome};
 use annulet_ring::placement::layout::Layout;
 use annulet_ring::rebalance::cleanup::is_awaited;
 use annulet_ring::rebalance::sources::is_local;
@@ -19,9 +16,6 @@ use rand::Rng;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 use std::sync::Arc;
-
-/// The limit of the forwarding queues on every other node, which a cut soon exceeds.
-const SMALL_QUEUE_BYTES: u64 = 400;
 
 impl Scenario {
     /// Spreads the cluster over two or three regions, whose links are thin, or cut now and then.
@@ -80,61 +74,6 @@ impl World {
         let duration_us = self.operator.rng.random_range(50_000..1_500_000);
         let trouble = Trouble::Partition;
         self.schedule(duration_us, Event::TroubleEnds { trouble, number });
-    }
-
-    /// Loads the forwarding hints that a node had before it started.
-    pub(crate) fn begin_forwarding(&mut self, server: usize) {
-        let at = &mut self.servers[server];
-        let hints = queue::backlog(&at.store, at.replica.incarnation);
-        let hints = hints.expect("metadata is never corrupt here");
-        at.background.forwarder.handle_backlog(&hints);
-    }
-
-    /// Sends the batches that are due.
-    pub(crate) fn forward(&mut self, server: usize) {
-        let bytes_max = [u64::MAX, SMALL_QUEUE_BYTES][server % 2];
-        let now_ms = self.now_us / 1_000;
-        while let Some(turn) = self.servers[server]
-            .background
-            .forwarder
-            .next(bytes_max, now_ms)
-        {
-            let at = &mut self.servers[server];
-            let batch = turn.read(&at.store, &at.view);
-            for request in at.background.forwarder.start(batch, now_ms) {
-                self.send_forwarded(server, request);
-            }
-        }
-    }
-
-    fn send_forwarded(&mut self, server: usize, request: ForwardRequest) {
-        let Some(node) = request.target else {
-            return self.forward_ends(server, request, &[]);
-        };
-        let number = self.next_number();
-        let regions = self.scenario.regions;
-        let is_near = self.server_of(node) % regions == server % regions;
-        let name = if is_near { "relayed" } else { "forwarded" };
-        self.coverage.hit("regions", name);
-        self.ask_peer(server, number, node, request.operations.clone());
-        let asked = &mut self.servers[server].background.asked;
-        asked.insert(number, Asked::Forward(request));
-    }
-
-    /// Takes the reply to a request, or no answers if it has timed out.
-    pub(crate) fn forward_ends(
-        &mut self,
-        server: usize,
-        request: ForwardRequest,
-        answers: &[Answer],
-    ) {
-        let outcome = Outcome::of(request, answers);
-        if outcome.dropped() > 0 {
-            self.coverage.hit("regions", "dropped");
-        }
-        self.record_tasks(server, Vec::from_iter(outcome.task()));
-        let forwarder = &mut self.servers[server].background.forwarder;
-        forwarder.finish(outcome, self.now_us / 1_000);
     }
 
     /// Checks that no node stores a key of a bucket whose home regions are elsewhere.

@@ -481,7 +481,11 @@ impl World {
         at.background
             .corrupt
             .extend(decided.corrupt.iter().cloned());
-        at.background.forwarder.handle_queued(&decided.forwarded);
+        at.background
+            .shared
+            .forwarder
+            .lock()
+            .handle_queued(&decided.forwarded);
         let ahead = too_far_ahead(at, now_ms, writes, &decided.answers);
         let point = decided.enter(&mut at.gate);
         if decided.needs_sync {
@@ -645,7 +649,9 @@ impl World {
         let now_us = self.now_us;
         let at = &self.servers[server];
         at.background
+            .shared
             .forwarder
+            .lock()
             .annotate(&mut results, &at.view, now_us / 1_000);
         for answer in &results {
             self.trace
