@@ -39,14 +39,10 @@ pub(crate) use actions::page_bytes;
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::hints::{HintsReport, HintsWaiting, ListedHint, QUARANTINED_LISTED_MAX};
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::message::Operation;
 use annulet_protocol::status::{CORRUPT_MAX, NodeHealth, StatusReply, StatusReport};
 use annulet_protocol::survey::NAMED_MAX;
 use annulet_protocol::view::MemberState;
 use annulet_replica::hints::store::{self, StoredHint, Tally};
-use annulet_replica::rebalance::rate::RateMeter;
-use annulet_replica::rebalance::stream::Streamer;
-use annulet_replica::rebalance::throttle::Priority;
 use annulet_replica::repair::anti_entropy::Timing;
 use annulet_replica::repair::budget::ReadBudget;
 use annulet_replica::rules::Mutation;
@@ -99,9 +95,6 @@ const TASKS: &[(&str, BackgroundTask)] = &[
     ("checkpoint", |state| {
         Box::pin(repair::checkpoint::run(state))
     }),
-    ("inherit", |state| Box::pin(repair::inheritance::run(state))),
-    ("copy", |state| Box::pin(rebalance::run(state))),
-    ("probe_leaving", |state| Box::pin(rebalance::probe(state))),
     ("hand_over", |state| Box::pin(rebalance::hand_over(state))),
 ];
 
@@ -111,15 +104,11 @@ pub(crate) struct Background {
     settings: Settings,
     /// By kind of worker.
     wakes: [Notify; Kind::ALL.len()],
-    streamer: Mutex<Streamer>,
-    rate_meter: Mutex<RateMeter>,
     read_budget: Mutex<ReadBudget>,
     pub(crate) throttle: rebalance::throttle::StreamThrottle,
     wan_limit: request::WanLimit,
     /// Limits the pages being written, which bounds the work ahead of a client write.
     written: PageWrites,
-    /// Wakes the streams when ranges have inherited their purge marks.
-    inherited: tokio::sync::Notify,
     /// Held while quarantined hints are read.
     listing: Arc<tokio::sync::Mutex<()>>,
     /// Held during a requested compaction, so that further requests take no thread.
@@ -159,13 +148,10 @@ impl Background {
         Self {
             settings: settings(limits),
             wakes: Default::default(),
-            streamer: Mutex::default(),
-            rate_meter: Mutex::default(),
             read_budget: Mutex::new(ReadBudget::new(limits.sweep_ms, 0)),
             throttle: rebalance::throttle::StreamThrottle::new(limits),
             wan_limit: request::WanLimit::new(limits.wan_bytes_per_second),
             written: PageWrites::default(),
-            inherited: tokio::sync::Notify::new(),
             listing: Arc::default(),
             compacting: Arc::default(),
             delegate: delegate::Delegate::new(),
@@ -181,34 +167,9 @@ impl Background {
         self.wakes[kind as usize].notify_one();
     }
 
-    /// The priority of the pages that a request asks for. A stream asks for one at a time.
-    pub(crate) fn priority(&self, operations: &[Operation]) -> Priority {
-        let recovers = |operation: &Operation| match operation {
-            Operation::Repair(question) => question.is_for_recovery(),
-            _ => false,
-        };
-        match operations {
-            [Operation::StreamRange(asked)] => self.streamer().rebuilds.priority(asked.from),
-            [Operation::Repair(_), ..] if operations.iter().any(recovers) => Priority::Rebuild,
-            _ => Priority::Normal,
-        }
-    }
-
-    /// The streaming progress. Each page is applied atomically, so a poisoned lock is still usable.
-    pub(crate) fn streamer(&self) -> MutexGuard<'_, Streamer> {
-        self.streamer.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// It affects only rates, so a poisoned lock is still usable.
     fn read_budget(&self) -> MutexGuard<'_, ReadBudget> {
         self.read_budget
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The streaming rate. It is only reported, so a poisoned lock is still usable.
-    fn rate_meter(&self) -> MutexGuard<'_, RateMeter> {
-        self.rate_meter
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
@@ -232,6 +193,8 @@ pub(crate) async fn run(state: Arc<State>) -> &'static str {
         task(state, workers::erasure::Erasure::default()),
         task(state, workers::hints::HintDelivery::default()),
         task(state, workers::forwarding::Forwarding::default()),
+        task(state, workers::inheritance::Heir::default()),
+        task(state, workers::streaming::Streaming::default()),
     ];
     for (name, task) in all {
         tasks.spawn(AssertUnwindSafe(task).catch_unwind().map(move |_| name));
@@ -291,8 +254,8 @@ pub(crate) async fn status(state: &Arc<State>) -> Result<StatusReply, StoreError
         let view = state.view();
         let usage = state.pipeline.engine().usage();
         let health = Some(node_health(state));
-        let rate = state.background.rate_meter().rate();
-        let streamer = state.background.streamer();
+        let rate = state.workers().rate_meter.lock().rate();
+        let streamer = state.workers().streamer.lock();
         let corrupt = streamer.corrupt(&view, state.node).into_iter();
         let report = StatusReport {
             node: state.node,
@@ -482,7 +445,7 @@ mod tests {
             next: vec![0, 1],
         };
         view.table.open(joint, view.epoch + 1);
-        state.background.rate_meter().follow(&view, NodeId(2));
+        state.workers().rate_meter.lock().follow(&view, NodeId(2));
         for (now_ms, copied_ppm, bytes) in [(1_000, 0, 0), (3_000, 500_000, 8_000)] {
             let copy = CopyState {
                 partition: 0,
@@ -490,7 +453,7 @@ mod tests {
                 copied_ppm,
                 over: false,
             };
-            let mut rate_meter = state.background.rate_meter();
+            let mut rate_meter = state.workers().rate_meter.lock();
             rate_meter.sample(now_ms, || vec![copy], bytes);
         }
         let report = status(state).await.unwrap().report;

@@ -263,7 +263,11 @@ async fn copies(state: &Arc<State>) -> Result<MetadataAnswer, Failed> {
         // The store may already reflect a later view, so this errs towards reporting pending work.
         let view = state.view();
         let marks = state.pipeline.ranges().marks();
-        let over = state.background.streamer().done(&view, &marks, state.node);
+        let over = state
+            .workers()
+            .streamer
+            .lock()
+            .done(&view, &marks, state.node);
         let handed = quarantine::may_leave(&Plain(state.pipeline.engine()));
         MetadataAnswer::Copied(CopiesOver {
             over,

@@ -14,9 +14,11 @@ mod activity;
 pub mod erasure;
 pub mod forwarding;
 pub mod hints;
+pub mod inheritance;
 mod plan;
 mod runner;
 mod shared;
+pub mod streaming;
 
 pub use activity::{Activity, Kind};
 pub use plan::{Action, Lane, Notice, Outcome, Plan, Request};

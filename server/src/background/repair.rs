@@ -3,5 +3,4 @@
 pub(crate) mod anti_entropy;
 pub(super) mod checkpoint;
 pub(crate) mod corruption;
-pub(crate) mod inheritance;
 pub(crate) mod siblings;

@@ -335,7 +335,7 @@ async fn work(
     }
     let timed = (!is_peer).then(|| throttle.times(kind(&request.operations)));
     let waits_until = arrived + budget / PAGE_WAIT_DIVISOR;
-    let priority = state.background.priority(&request.operations);
+    let priority = state.workers().priority(&request.operations);
     let passed = throttle.pass(page_bytes(&request.operations), priority, waits_until);
     let passed = passed.await;
     // If the throttle timed out, the pipeline refuses with `TooLate`. The peer then retries, and

@@ -167,15 +167,20 @@ impl Streamer {
     /// If the store cannot be read.
     pub fn load(store: &impl Store) -> Result<Self, StoreError> {
         let mut streamer = Self::default();
+        streamer.resume(store)?;
+        Ok(streamer)
+    }
+
+    pub(crate) fn resume(&mut self, store: &impl Store) -> Result<(), StoreError> {
         for (job, after, over) in progress::load(store)? {
             let progress = Progress {
                 after,
                 over,
                 ..Progress::default()
             };
-            streamer.jobs.insert(job, progress);
+            self.jobs.insert(job, progress);
         }
-        Ok(streamer)
+        Ok(())
     }
 
     /// Starts the loaded streams again where this node becomes the only replica after a crash. It

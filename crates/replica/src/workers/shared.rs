@@ -5,10 +5,12 @@ use crate::hints::forward::Forwarder;
 use crate::hints::replay::Replayer;
 use crate::rebalance::rate::RateMeter;
 use crate::rebalance::stream::Streamer;
+use crate::rebalance::throttle::Priority;
 use crate::repair::siblings::confirmed::Confirmed;
 use crate::size_limit::recency::{Recency, SLOTS};
 use annulet_protocol::erasure::Cleanup;
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::Operation;
 use annulet_protocol::workers::WorkerStatus;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,6 +72,19 @@ impl Shared {
     pub fn statuses(&self, now_ms: u64) -> Vec<WorkerStatus> {
         let status = |(kind, activity): (&Kind, &Activity)| activity.status(*kind, now_ms);
         self.activities.lock().iter().map(status).collect()
+    }
+
+    /// The priority of the pages that a request asks for. A stream asks for one at a time.
+    pub fn priority(&self, operations: &[Operation]) -> Priority {
+        let recovers = |operation: &Operation| match operation {
+            Operation::Repair(question) => question.is_for_recovery(),
+            _ => false,
+        };
+        match operations {
+            [Operation::StreamRange(asked)] => self.streamer.lock().rebuilds.priority(asked.from),
+            [Operation::Repair(_), ..] if operations.iter().any(recovers) => Priority::Rebuild,
+            _ => Priority::Normal,
+        }
     }
 
     /// A peer has been heard from, so the hints that wait for it can be sent at once.

@@ -338,7 +338,7 @@ async fn ask_peer(state: &State, peer: NodeId, operations: Vec<Operation>) -> Op
     });
     let cost: usize = cost.sum();
     let time = if cost == 0 { QUICK_ANSWER } else { SLOW_ANSWER };
-    let priority = state.background.priority(&operations);
+    let priority = state.workers().priority(&operations);
     let throttle = &state.background.throttle;
     let passed = throttle.pass(cost, priority, clock::now() + time).await;
     // A list of the longest keys is a page long, and a fetch ends with one record of any size.

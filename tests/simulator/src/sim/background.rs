@@ -18,8 +18,7 @@ use annulet_protocol::message::{Answer, Operation, Request};
 use annulet_protocol::siblings::message::Replicated;
 use annulet_replica::hints::store::{Tally, waiting_for};
 use annulet_replica::rebalance::drain::{self, Drain};
-use annulet_replica::rebalance::stream::clear::RangeClearer;
-use annulet_replica::rebalance::stream::{PageRequest, Streamer};
+use annulet_replica::rebalance::ownership::RangeOwnership;
 use annulet_replica::repair::anti_entropy::Scope;
 use annulet_replica::repair::anti_entropy::Timing;
 use annulet_replica::repair::corruption::{CorruptionRepair, Inquiry};
@@ -60,8 +59,6 @@ pub(crate) struct Background {
     pub(crate) restorer: CorruptionRepair,
     spreader: SiblingRepair,
     confirmed: Confirmed,
-    pub(crate) copier: Streamer,
-    pub(crate) emptier: RangeClearer,
     pub(crate) handover: Drain,
     /// The store's write position when it last had no notes of lost ranges. The node looks for such
     /// notes again only after further writes.
@@ -80,10 +77,8 @@ pub(crate) enum Asked {
     Worker(Kind, u64, NodeId, Micros),
     Inquiry(Inquiry, Vec<(NodeId, Answer)>),
     Round(Round),
-    Page(PageRequest),
     Drain(drain::Round),
     Comparison(Scope, NodeId),
-    Marks(NodeId),
 }
 
 impl Asked {
@@ -104,11 +99,19 @@ impl Server {
 
 impl Background {
     pub(crate) fn new(expired_kept_ms: u64, fault: Fault) -> Self {
+        let shared = Shared::default();
+        let mut streamer = shared.streamer.lock();
+        // Moves are short here, so streaming would otherwise rarely fall back to a majority.
+        streamer.pause_ms = 20;
+        streamer.failures_max = 1;
+        #[cfg(feature = "faults")]
+        if let Fault::Copy(fault) = fault {
+            streamer.fault = Some(fault);
+        }
+        drop(streamer);
         #[allow(unused_mut)]
-        let (mut copier, mut handover) = (Streamer::default(), Drain::default());
+        let mut handover = Drain::default();
         match fault {
-            #[cfg(feature = "faults")]
-            Fault::Copy(fault) => copier.fault = Some(fault),
             #[cfg(feature = "faults")]
             Fault::Lists(ListsFault::DroppedEarly) => {
                 handover.fault = Some(annulet_replica::rules::Fault::DroppedEarly);
@@ -118,7 +121,7 @@ impl Background {
         let restores_at_once = fault.is(RepairFault::RestoredAtOnce);
         Self {
             workers: BTreeMap::new(),
-            shared: Shared::default(),
+            shared,
             settings: Settings {
                 timing: Timing::default(),
                 sweep_ms: 0,
@@ -133,8 +136,6 @@ impl Background {
             },
             timers: BTreeSet::new(),
             repairs_from_us: 0,
-            copier,
-            emptier: RangeClearer::default(),
             handover,
             has_lost_nothing: None,
             sweep: Sweep::new(expired_kept_ms),
@@ -158,7 +159,9 @@ impl World {
         let kept_ms = self.scenario.expired_kept_ms;
         self.servers[server].background = Background::new(kept_ms, self.options.fault);
         self.servers[server].replica.siblings_tidied = self.scenario.siblings_tidied;
-        self.begin_copying(server);
+        let at = &mut self.servers[server];
+        let ownership = RangeOwnership::load(&at.store).expect("metadata is never corrupt here");
+        at.unready = ownership.unready;
         self.begin_repair(server);
         let settings = &mut self.servers[server].background.settings;
         settings.forwarding_bytes_max = [u64::MAX, SMALL_QUEUE_BYTES][server % 2];
@@ -167,8 +170,12 @@ impl World {
             driven(workers::erasure::Erasure::default(), settings),
             driven(workers::hints::HintDelivery::default(), settings),
             driven(workers::forwarding::Forwarding::default(), settings),
+            driven(workers::inheritance::Heir::default(), settings),
+            driven(workers::streaming::Streaming::default(), settings),
         ];
         self.servers[server].background.workers = all.into_iter().collect();
+        // The node reports the stored progress of its streams from the start.
+        self.run_worker(server, Kind::Streaming);
         let life = self.servers[server].life;
         let delay_us = self.rng.random_range(0..EVERY_US);
         self.schedule(delay_us, Event::Background { server, life });
@@ -195,7 +202,7 @@ impl World {
         self.enforce_limits(server);
         self.restore(server);
         self.replicate(server);
-        self.copy(server);
+        self.begin_drain(server);
         for kind in Kind::ALL {
             self.run_worker(server, *kind);
         }
@@ -393,11 +400,6 @@ impl World {
             Asked::Drain(round) => return round.take(reply.node, &reply.results),
             _ => {}
         }
-        if let Asked::Page(app_call) = asked {
-            let app_call = app_call.clone();
-            self.servers[server].background.asked.remove(&number);
-            return self.page_arrives(server, &app_call, reply.results);
-        }
         match self.servers[server].background.asked.remove(&number) {
             Some(Asked::Worker(kind, job, _, sent_us)) => {
                 self.worker_answered(server, kind, job, sent_us, reply.results);
@@ -405,7 +407,6 @@ impl World {
             Some(Asked::Comparison(scope, peer)) => {
                 self.compared(server, scope, peer, Some(reply.results));
             }
-            Some(Asked::Marks(peer)) => self.marks_arrive(server, peer, &reply.results),
             _ => {}
         }
     }
@@ -435,8 +436,6 @@ impl World {
                 self.end_job(server, kind, job, Outcome::Failed("timed out".into()));
             }
             Some(Asked::Comparison(scope, peer)) => self.compared(server, scope, peer, None),
-            Some(Asked::Marks(peer)) => self.marks_arrive(server, peer, &[]),
-            Some(Asked::Page(app_call)) => at.background.copier.handle_failure(&app_call),
             Some(Asked::Drain(round)) => self.finish_drain(server, round),
             Some(Asked::Round(round)) => {
                 at.background.spreader.handle_answers(&round, now_ms);

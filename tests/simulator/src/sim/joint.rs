@@ -176,7 +176,12 @@ impl World {
     pub(crate) fn copies_of(&self, id: NodeId) -> CopiesOver {
         let at = &self.servers[self.server_of(id)];
         CopiesOver {
-            over: at.background.copier.done(&at.view, &at.marks, id),
+            over: at
+                .background
+                .shared
+                .streamer
+                .lock()
+                .done(&at.view, &at.marks, id),
             epoch: at.view.ordinal(),
             partitions: at.view.table.partitions,
             hands_over: false,

@@ -6,118 +6,19 @@ use super::server::State;
 use super::world::{GROUP, World};
 use annulet_protocol::hash::{parse_storage_key, storage_key};
 use annulet_protocol::ids::{Incarnation, OpId};
-use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::record::{Origin, Record};
 use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use annulet_replica::rebalance::drain::Round;
 use annulet_replica::rebalance::ownership::{OwnershipChange, RangeOwnership};
-use annulet_replica::rebalance::stream::{PageRequest, Streamer};
 use annulet_replica::repair::fingerprints::Replaced;
-use annulet_replica::rules::{Mutation, Task};
 use annulet_replica::storage::layout;
 use annulet_replica::storage::{Batch, Change, Family, Store};
 use bytes::Bytes;
 use std::sync::Arc;
 
 impl World {
-    /// Resumes streaming on a starting node from its stored progress.
-    pub(crate) fn begin_copying(&mut self, server: usize) {
-        let at = &mut self.servers[server];
-        #[cfg(feature = "faults")]
-        let fault = at.background.copier.fault;
-        let mut copier = Streamer::load(&at.store).expect("metadata is never corrupt here");
-        // Moves are short here, so streaming would otherwise rarely fall back to a majority.
-        copier.pause_ms = 20;
-        copier.failures_max = 1;
-        at.background.copier = copier;
-        #[cfg(feature = "faults")]
-        (at.background.copier.fault = fault);
-        let streamer = &mut at.background.copier;
-        streamer.restart_unrecovered(&at.view, &at.marks, at.replica.node);
-        let noted = RangeOwnership::load(&at.store).expect("metadata is never corrupt here");
-        at.unready = noted.unready;
-    }
-
-    /// Runs a node's next clearing, streaming and draining steps.
-    pub(crate) fn copy(&mut self, server: usize) {
-        let at = &mut self.servers[server];
-        let view = Arc::clone(&at.view);
-        let own = at.replica.node;
-        let emptied = at.background.emptier.step(&at.store, &view, &at.unready);
-        let emptied = emptied.expect("a store in memory does not fail");
-        let stale = at.background.copier.follow(&view, own);
-        self.record_tasks(server, emptied);
-        self.record_tasks(server, stale);
-        self.inherit(server);
-        self.ask_for_pages(server);
-        self.begin_drain(server);
-    }
-
-    pub(crate) fn ask_for_pages(&mut self, server: usize) {
-        let now_ms = self.server_ms(server);
-        let unready = self.servers[server].unstreamable();
-        loop {
-            let at = &mut self.servers[server];
-            let view = Arc::clone(&at.view);
-            let own = at.replica.node;
-            let copier = &mut at.background.copier;
-            let Some(mut app_call) = copier.next(own, &unready, now_ms) else {
-                return;
-            };
-            if app_call
-                .compare(&at.store, &at.fingerprints, &view)
-                .is_err()
-            {
-                // Corrupt local records are repaired first.
-                copier.put_off(&app_call, now_ms);
-                continue;
-            }
-            let number = self.next_number();
-            let asked = vec![Operation::StreamRange(app_call.asked.clone())];
-            self.ask_peer(server, number, app_call.source, asked);
-            let asked = Asked::Page(app_call);
-            self.servers[server].background.asked.insert(number, asked);
-        }
-    }
-
-    /// Handles a replica's answer to a page request: the page, or a refusal.
-    pub(crate) fn page_arrives(
-        &mut self,
-        server: usize,
-        app_call: &PageRequest,
-        answers: Vec<Answer>,
-    ) {
-        let Some(Answer::Copied(page)) = answers.into_iter().next() else {
-            return self.servers[server]
-                .background
-                .copier
-                .handle_failure(app_call);
-        };
-        let tasks = self.servers[server]
-            .background
-            .copier
-            .handle_answer(app_call, page);
-        for task in &tasks {
-            self.record_task(task);
-        }
-        if tasks.iter().any(|task| matches!(task, Task::Copied { .. })) {
-            self.record_copied(server);
-        }
-        let epoch = self.servers[server].view.ordinal();
-        let mutations = tasks.iter().cloned().map(Mutation::Task);
-        let mutations: Vec<_> = mutations.map(|mutation| (epoch, mutation)).collect();
-        let (answers, _) = self.decide_writes(server, &mutations);
-        let at = &mut self.servers[server];
-        let durable = |task: &Task| matches!(task, Task::Note { durable: true, .. });
-        if tasks.last().is_some_and(durable) {
-            at.store.sync().expect("a store in memory does not fail");
-        }
-        at.background.copier.handle_done(app_call, &tasks, &answers);
-        self.ask_for_pages(server);
-    }
-
-    fn begin_drain(&mut self, server: usize) {
+    pub(crate) fn begin_drain(&mut self, server: usize) {
         let now_ms = self.server_ms(server);
         let at = &mut self.servers[server];
         let written = at.store.mark();

@@ -32,10 +32,6 @@ pub(crate) struct Tasks {
     started_us: Micros,
     /// The requests of each loop's comparison that are neither answered nor timed out.
     unanswered: [usize; 2],
-    /// The attempt to inherit marks that is waiting for answers, and for how many.
-    inheritance: Option<(Inheritance, usize)>,
-    /// Set from the start of an attempt until its marks are written.
-    inherits: bool,
 }
 
 /// The next step of a task. Other events can come between a decision and its write.
@@ -44,7 +40,6 @@ pub(crate) enum RepairStep {
     Decide(Scope),
     Merge(Scope, Vec<Task>),
     Maintain(Scope, Maintenance),
-    Inherit(Maintenance),
 }
 
 impl Server {
@@ -152,16 +147,6 @@ impl World {
                     .handle_progress(scope, progress);
                 scope
             }
-            RepairStep::Inherit(work) => {
-                match self.maintain(server, work).rest {
-                    Some(rest) => self.repair_after(0, server, RepairStep::Inherit(rest)),
-                    None => {
-                        self.servers[server].tasks.inherits = false;
-                        self.ask_for_pages(server);
-                    }
-                }
-                return;
-            }
         };
         self.decide_repair(server, scope);
     }
@@ -235,39 +220,6 @@ impl World {
         *unanswered -= 1;
         if *unanswered == 0 {
             self.repair_after(0, server, RepairStep::Decide(scope));
-        }
-    }
-
-    /// Asks for the marks of the ranges that are moving to a node.
-    pub(crate) fn inherit(&mut self, server: usize) {
-        let at = &mut self.servers[server];
-        if at.tasks.inherits {
-            return;
-        }
-        if let Some(inheritance) = Inheritance::of(&at.replica, &at.view, &at.marks) {
-            let questions = inheritance.questions();
-            at.tasks.inherits = true;
-            at.tasks.inheritance = Some((inheritance, questions.len()));
-            self.ask_replicas(server, questions, Asked::Marks);
-        }
-    }
-
-    /// A replica has reported its marks. No answers: the request timed out.
-    pub(crate) fn marks_arrive(&mut self, server: usize, peer: NodeId, answers: &[Answer]) {
-        let at = &mut self.servers[server];
-        let Some((mut inheritance, unanswered)) = at.tasks.inheritance.take() else {
-            return;
-        };
-        inheritance.take(peer, answers);
-        if !inheritance.is_answered() && unanswered > 1 {
-            at.tasks.inheritance = Some((inheritance, unanswered - 1));
-            return;
-        }
-        let asked = &mut at.background.asked;
-        asked.retain(|_, asked| !matches!(asked, Asked::Marks(_)));
-        match inheritance.end(&at.replica, &at.view) {
-            Some(work) => self.repair_after(0, server, RepairStep::Inherit(work)),
-            None => at.tasks.inherits = false,
         }
     }
 

@@ -13,6 +13,7 @@ use annulet_protocol::view::View;
 use annulet_replica::storage::layout::StoredValue;
 use annulet_replica::storage::layout::register::{Stored, StoredRegister};
 use annulet_replica::storage::memory::MemoryStore;
+use annulet_replica::workers::Kind;
 use bytes::Bytes;
 use rand::Rng;
 use rand::seq::IndexedRandom;
@@ -112,7 +113,9 @@ impl World {
             self.may_leave(server);
         }
         if self.servers[server].state == State::Up {
-            self.copy(server);
+            self.run_worker(server, Kind::Inheritance);
+            self.run_worker(server, Kind::Streaming);
+            self.begin_drain(server);
         }
     }
 

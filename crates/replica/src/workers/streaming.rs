@@ -1,0 +1,271 @@
+//! Clears each token range that this node gains, and [streams](crate::rebalance::stream) it from
+//! its current replicas.
+
+use super::{Action, Kind, Lane, Node, Notice, Outcome, Pace, Plan, Request, Worker};
+use crate::rebalance::rebuild::PROBE_EVERY_MS;
+use crate::rebalance::stream::PageRequest;
+use crate::rebalance::stream::clear::RangeClearer;
+use crate::repair::anti_entropy::Local;
+use crate::repair::inheritance::Inheritance;
+use crate::rules::Task;
+use crate::storage::{Store, StoreError};
+use annulet_protocol::codec::request_bytes_max;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::{Answer, Operation, RefusalKind};
+use annulet_protocol::rebalance::Copied;
+
+/// The interval between checks whether a page is due.
+const POLL_MS: u64 = 200;
+/// A page request fails if no byte moves for this long.
+const TIMEOUT_MS: u64 = 30_000;
+
+/// Streams the ranges that are moving to this node.
+#[derive(Debug, Default)]
+pub struct Streaming {
+    clearer: RangeClearer,
+    is_clearing: bool,
+    /// The epoch that the streams follow. `None` until their progress is loaded.
+    epoch: Option<u64>,
+    /// When the next probe is due. `u64::MAX` while one is in flight.
+    probe_ms: u64,
+    /// The pages that did not fit on the disk, each with the time at which it is retried.
+    held: Vec<(u64, PageRequest)>,
+    bytes: u64,
+}
+
+/// An action of [`Streaming`].
+#[derive(Debug)]
+pub enum Job {
+    /// Clearing gained ranges.
+    Clear,
+    /// Deleting the progress of streams that have ended.
+    Tidy,
+    /// Probing these nodes.
+    Probe(Vec<NodeId>),
+    /// Reading the local data of a page, and the result.
+    Compare(PageRequest, Result<(), StoreError>),
+    /// Fetching a page.
+    Fetch(PageRequest),
+    /// Storing a page of this many bytes.
+    Merge(PageRequest, Vec<Task>, u64),
+}
+
+impl Worker for Streaming {
+    type Job = Job;
+    const OVERLAPS: bool = true;
+
+    fn kind(&self) -> Kind {
+        Kind::Streaming
+    }
+
+    fn step(
+        &mut self,
+        node: &Node<'_, impl Store>,
+        plan: &mut Plan<Job>,
+    ) -> Result<Pace, StoreError> {
+        let local = &node.local;
+        let view = node.view();
+        let now_ms = local.mono_ms;
+        self.follow(node, plan);
+        self.clear(node, plan);
+        let inheritance = Inheritance::of(local.replica, view, local.context.marks);
+        let mut unready = local.context.unready.to_vec();
+        unready.extend(inheritance.iter().flat_map(Inheritance::pending));
+        let mut streamer = node.shared.streamer.lock();
+        for (_, request) in self.held.extract_if(.., |(ms, _)| *ms <= now_ms) {
+            streamer.put_off(&request, now_ms);
+        }
+        while let Some(request) = streamer.next(node.id(), &unready, now_ms) {
+            plan.start(Job::Compare(request, Ok(())), Action::Read);
+        }
+        if self.probe_ms <= now_ms {
+            let suspects = streamer.suspects(now_ms);
+            self.probe_ms = now_ms + PROBE_EVERY_MS;
+            if !suspects.is_empty() {
+                self.probe_ms = u64::MAX;
+                plan.start(Job::Probe(suspects.clone()), Action::Probe(suspects));
+            }
+        }
+        let states = || {
+            let states = streamer.states(view, node.id());
+            plan.set_backlog(states.iter().filter(|state| !state.over).count() as u64);
+            states
+        };
+        let mut meter = node.shared.rate_meter.lock();
+        meter.sample(now_ms, states, self.bytes);
+        let is_moving = !view.table.joint.is_empty() || !unready.is_empty();
+        Ok(Pace::idle(if is_moving { POLL_MS } else { PROBE_EVERY_MS }))
+    }
+
+    fn handle(
+        &mut self,
+        node: &Node<'_, impl Store>,
+        job: Job,
+        outcome: Outcome,
+        plan: &mut Plan<Job>,
+    ) {
+        let now_ms = node.local.mono_ms;
+        match job {
+            Job::Clear => self.is_clearing = false,
+            Job::Tidy => {}
+            Job::Probe(suspects) => {
+                self.probe_ms = now_ms + PROBE_EVERY_MS;
+                if let Outcome::Reached(reached) = outcome {
+                    take_probe(node, &suspects, &reached, plan);
+                }
+            }
+            Job::Compare(request, Ok(())) => fetch(node, request, plan),
+            Job::Compare(request, Err(error)) => {
+                let what = "failed to read local data of a token range that is being streamed";
+                plan.fail(what, error);
+                node.shared.streamer.lock().put_off(&request, now_ms);
+            }
+            Job::Fetch(request) => self.take_reply(node, request, outcome, plan),
+            Job::Merge(request, tasks, bytes) => match outcome.answers() {
+                Some(answers) if answers.iter().any(is_full) => self.hold(node, request),
+                Some(answers) => {
+                    let mut streamer = node.shared.streamer.lock();
+                    streamer.handle_done(&request, &tasks, &answers);
+                    self.bytes += bytes;
+                    plan.count(bytes);
+                    plan.notify(Notice::Copied(bytes));
+                }
+                // The write stage is full, so the source is not at fault.
+                None => node.shared.streamer.lock().put_off(&request, now_ms),
+            },
+        }
+    }
+
+    fn read(local: &Local<'_, impl Store>, mut job: Job) -> Job {
+        if let Job::Compare(request, result) = &mut job {
+            *result = request.compare(local.store, local.fingerprints, local.context.view);
+        }
+        job
+    }
+}
+
+impl Streaming {
+    /// Loads the stored progress at the start, and follows each new view.
+    fn follow(&mut self, node: &Node<'_, impl Store>, plan: &mut Plan<Job>) {
+        let view = node.view();
+        let followed = self.epoch.replace(view.ordinal());
+        if followed == self.epoch {
+            return;
+        }
+        let mut streamer = node.shared.streamer.lock();
+        if followed.is_none() {
+            // Only progress is lost after an error, so streaming starts over.
+            if let Err(error) = streamer.resume(node.local.store) {
+                plan.fail("failed to read streaming progress", error);
+            }
+            streamer.restart_unrecovered(view, node.local.context.marks, node.id());
+        }
+        plan.write(Job::Tidy, streamer.follow(view, node.id()));
+        node.shared.rate_meter.lock().follow(view, node.id());
+    }
+
+    fn clear(&mut self, node: &Node<'_, impl Store>, plan: &mut Plan<Job>) {
+        let unready = node.local.context.unready;
+        if self.is_clearing || unready.is_empty() {
+            return;
+        }
+        match self.clearer.step(node.local.store, node.view(), unready) {
+            // Even a step without tasks is followed by the next at once.
+            Ok(tasks) => {
+                self.is_clearing = true;
+                plan.start(Job::Clear, Action::write(tasks));
+            }
+            Err(error) => plan.fail("failed to clear a newly assigned token range", error),
+        }
+    }
+
+    fn take_reply<S>(
+        &mut self,
+        node: &Node<'_, S>,
+        request: PageRequest,
+        outcome: Outcome,
+        plan: &mut Plan<Job>,
+    ) {
+        let (answer, took_ms) = match outcome {
+            Outcome::Answers(mut answers, took_ms) => (answers.pop(), took_ms),
+            _ => (None, 0),
+        };
+        let mut streamer = node.shared.streamer.lock();
+        match answer {
+            Some(Answer::Copied(page)) => {
+                streamer.handle_arrival(&request, page.bytes(), took_ms);
+                drop(streamer);
+                self.merge(node, request, page, plan);
+            }
+            Some(Answer::Refused(refusal)) => match refusal.kind {
+                // The source is up, but overloaded.
+                RefusalKind::Overloaded | RefusalKind::TooLate => {
+                    streamer.put_off(&request, node.local.mono_ms);
+                }
+                RefusalKind::Corrupt => {
+                    if streamer.handle_corruption(&request) {
+                        plan.notify(Notice::SourceCorrupt(request.source, refusal.message));
+                    }
+                }
+                _ => streamer.handle_failure(&request),
+            },
+            _ => streamer.handle_failure(&request),
+        }
+    }
+
+    fn merge<S>(
+        &mut self,
+        node: &Node<'_, S>,
+        request: PageRequest,
+        page: Copied,
+        plan: &mut Plan<Job>,
+    ) {
+        // Catching up on a range that it already holds may use most of the disk reserve, but not
+        // all. A page without missing entries still records the progress.
+        if !page.entries.is_empty() && !node.takes_copies {
+            return self.hold(node, request);
+        }
+        let bytes = page.bytes() as u64;
+        let tasks = node.shared.streamer.lock().handle_answer(&request, page);
+        let action = Action::Merge(tasks.clone());
+        plan.start(Job::Merge(request, tasks, bytes), action);
+    }
+
+    /// This node's disk is full. The source is not at fault, and fetching more would be useless.
+    fn hold<S>(&mut self, node: &Node<'_, S>, request: PageRequest) {
+        let until_ms = node.local.mono_ms + node.settings.disk_full_ms;
+        self.held.push((until_ms, request));
+    }
+}
+
+fn fetch<S>(node: &Node<'_, S>, request: PageRequest, plan: &mut Plan<Job>) {
+    let rebuilds = &node.shared.streamer.lock().rebuilds;
+    let page_bytes = request.asked.bytes_max as usize;
+    // Retries of a dead source must not make a blocked rebuild slow down other pages.
+    let charged = page_bytes * usize::from(!rebuilds.is_dead(request.source));
+    let operations = vec![Operation::StreamRange(request.asked.clone())];
+    let asked = Request {
+        reply_bytes_max: request_bytes_max(node.view().value_bytes_max as usize) + page_bytes,
+        lane: Lane::Throttled(charged, rebuilds.priority(request.asked.from)),
+        ..Request::new(request.source, operations, TIMEOUT_MS)
+    };
+    plan.ask(Job::Fetch(request), asked);
+}
+
+/// Learns which of this node's moves are rebuilds, and which sources are down.
+fn take_probe<S>(node: &Node<'_, S>, asked: &[NodeId], reached: &[NodeId], plan: &mut Plan<Job>) {
+    let rebuilds = &mut node.shared.streamer.lock().rebuilds;
+    let leaving = rebuilds.suspects();
+    for peer in asked {
+        let has_answered = reached.contains(peer);
+        if !has_answered && !rebuilds.is_dead(*peer) && leaving.contains(peer) {
+            plan.notify(Notice::Rebuilding(*peer));
+        }
+        rebuilds.handle_probe(*peer, has_answered);
+    }
+}
+
+/// Whether a write was refused because this node's disk is full.
+fn is_full(answer: &Answer) -> bool {
+    matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Full)
+}
