@@ -14,20 +14,19 @@
 //! - `prepare_stop`: orders simultaneous stops
 
 mod actions;
-mod cleanup;
 pub(crate) mod delegate;
 mod driver;
 mod health;
 pub(crate) mod hints;
 mod notices;
 pub(crate) mod prepare_stop;
-mod rebalance;
 pub(crate) mod repair;
 mod request;
 pub(crate) mod safe_to_stop;
 mod size_limit;
 pub(crate) mod space;
 mod sweep;
+mod throttle;
 
 use crate::config::Limits;
 use crate::log;
@@ -78,14 +77,10 @@ type BackgroundTask = for<'a> fn(&'a Arc<State>) -> BoxFuture<'a, ()>;
 /// All tasks, with their names in the log.
 const TASKS: &[(&str, BackgroundTask)] = &[
     ("health", |state| Box::pin(health::run(state))),
-    ("aside", |state| Box::pin(hints::quarantine::run(state))),
     ("sweep", |state| Box::pin(sweep::run(state))),
     ("search", |state| Box::pin(sweep::run_search(state))),
     ("expire", |state| Box::pin(sweep::run_under_pressure(state))),
     ("size_limits", |state| Box::pin(size_limit::run(state))),
-    ("confirm_drain", |state| {
-        Box::pin(cleanup::confirm_drain(state))
-    }),
     ("reclaim", |state| Box::pin(space::run(state))),
     ("restore", |state| Box::pin(repair::corruption::run(state))),
     ("spread", |state| Box::pin(repair::siblings::run(state))),
@@ -95,7 +90,6 @@ const TASKS: &[(&str, BackgroundTask)] = &[
     ("checkpoint", |state| {
         Box::pin(repair::checkpoint::run(state))
     }),
-    ("hand_over", |state| Box::pin(rebalance::hand_over(state))),
 ];
 
 /// The state that the background tasks share with the rest of the server.
@@ -105,7 +99,7 @@ pub(crate) struct Background {
     /// By kind of worker.
     wakes: [Notify; Kind::ALL.len()],
     read_budget: Mutex<ReadBudget>,
-    pub(crate) throttle: rebalance::throttle::StreamThrottle,
+    pub(crate) throttle: throttle::StreamThrottle,
     wan_limit: request::WanLimit,
     /// Limits the pages being written, which bounds the work ahead of a client write.
     written: PageWrites,
@@ -149,7 +143,7 @@ impl Background {
             settings: settings(limits),
             wakes: Default::default(),
             read_budget: Mutex::new(ReadBudget::new(limits.sweep_ms, 0)),
-            throttle: rebalance::throttle::StreamThrottle::new(limits),
+            throttle: throttle::StreamThrottle::new(limits),
             wan_limit: request::WanLimit::new(limits.wan_bytes_per_second),
             written: PageWrites::default(),
             listing: Arc::default(),
@@ -195,6 +189,9 @@ pub(crate) async fn run(state: Arc<State>) -> &'static str {
         task(state, workers::forwarding::Forwarding::default()),
         task(state, workers::inheritance::Heir::default()),
         task(state, workers::streaming::Streaming::default()),
+        task(state, workers::drain::Drainer::default()),
+        task(state, workers::drain::DrainCheck),
+        task(state, workers::drain::Quarantine::default()),
     ];
     for (name, task) in all {
         tasks.spawn(AssertUnwindSafe(task).catch_unwind().map(move |_| name));

@@ -11,6 +11,7 @@
 //! - the other modules: the workers
 
 mod activity;
+pub mod drain;
 pub mod erasure;
 pub mod forwarding;
 pub mod hints;

@@ -1,54 +1,14 @@
-//! Reviews quarantined hints, and drops those that are harmless or that an operator discards.
+//! Lists and discards quarantined hints for an operator.
 
-use crate::background::rebalance::compare;
-use crate::background::{apply_background, in_store};
+use crate::background::in_store;
 use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::hints::quarantine::{QuarantineReply, QuarantineRequest};
 use annulet_protocol::message::Answer;
-use annulet_replica::hints::quarantine::{QuarantineReview, operator};
-use annulet_replica::rebalance::drain::Ended;
+use annulet_replica::hints::quarantine::operator;
 use annulet_replica::rules::Mutation;
 use annulet_replica::storage::StoreError;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// The pause grows by this factor after a review that resolved nothing, because a replica may be
-/// down for days.
-const IDLE_PAUSE_FACTOR: u32 = 50;
-
-/// Reviews quarantined hints until the node stops.
-pub(crate) async fn run(state: &Arc<State>) {
-    let every = Duration::from_millis(state.limits.deliver_ms);
-    let mut pause = every * IDLE_PAUSE_FACTOR;
-    let mut review = QuarantineReview::default();
-    loop {
-        tokio::time::sleep(pause).await;
-        pause = every * IDLE_PAUSE_FACTOR;
-        let looked = in_store(state, move |state| {
-            let safe_ms = state.pipeline.clock().safe_ms();
-            let round = review.round(&Plain(state.pipeline.engine()), &state.view(), safe_ms);
-            (review, round)
-        });
-        let round;
-        (review, round) = match looked.await {
-            Some(looked) => looked,
-            None => return,
-        };
-        match round {
-            Ok(round) => {
-                let Some(Ended { tasks, .. }) = compare(state, round).await else {
-                    return;
-                };
-                if !tasks.is_empty() {
-                    pause = every;
-                }
-                apply_background(state, tasks.into_iter().map(Mutation::Task).collect()).await;
-            }
-            Err(error) => tracing::error!(%error, "failed to read quarantined hints"),
-        }
-    }
-}
 
 /// Carries out an operator's request. A crash may undo a discard, which loses nothing.
 pub(crate) async fn answer(

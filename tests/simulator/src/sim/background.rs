@@ -17,7 +17,7 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, Request};
 use annulet_protocol::siblings::message::Replicated;
 use annulet_replica::hints::store::{Tally, waiting_for};
-use annulet_replica::rebalance::drain::{self, Drain};
+use annulet_replica::rebalance::drain::Drain;
 use annulet_replica::rebalance::ownership::RangeOwnership;
 use annulet_replica::repair::anti_entropy::Scope;
 use annulet_replica::repair::anti_entropy::Timing;
@@ -26,7 +26,6 @@ use annulet_replica::repair::siblings::confirmed::Confirmed;
 use annulet_replica::repair::siblings::{Round, SiblingRepair};
 use annulet_replica::repair::sweep::Sweep;
 use annulet_replica::rules::{Mutation, Task};
-use annulet_replica::storage::memory::Mark;
 use annulet_replica::workers::{self, Kind, Outcome, Settings, Shared};
 use bytes::Bytes;
 use rand::Rng;
@@ -59,10 +58,6 @@ pub(crate) struct Background {
     pub(crate) restorer: CorruptionRepair,
     spreader: SiblingRepair,
     confirmed: Confirmed,
-    pub(crate) handover: Drain,
-    /// The store's write position when it last had no notes of lost ranges. The node looks for such
-    /// notes again only after further writes.
-    pub(crate) has_lost_nothing: Option<Mark>,
     pub(crate) asked: BTreeMap<u64, Asked>,
     /// When the replies on a thin link arrive. Their requests do not time out earlier.
     arriving_us: BTreeMap<u64, Micros>,
@@ -77,7 +72,6 @@ pub(crate) enum Asked {
     Worker(Kind, u64, NodeId, Micros),
     Inquiry(Inquiry, Vec<(NodeId, Answer)>),
     Round(Round),
-    Drain(drain::Round),
     Comparison(Scope, NodeId),
 }
 
@@ -109,15 +103,6 @@ impl Background {
             streamer.fault = Some(fault);
         }
         drop(streamer);
-        #[allow(unused_mut)]
-        let mut handover = Drain::default();
-        match fault {
-            #[cfg(feature = "faults")]
-            Fault::Lists(ListsFault::DroppedEarly) => {
-                handover.fault = Some(annulet_replica::rules::Fault::DroppedEarly);
-            }
-            _ => {}
-        }
         let restores_at_once = fault.is(RepairFault::RestoredAtOnce);
         Self {
             workers: BTreeMap::new(),
@@ -136,8 +121,6 @@ impl Background {
             },
             timers: BTreeSet::new(),
             repairs_from_us: 0,
-            handover,
-            has_lost_nothing: None,
             sweep: Sweep::new(expired_kept_ms),
             restorer: CorruptionRepair::new(if fault.is(RepairFault::RestoredAtOnce) {
                 0
@@ -165,6 +148,12 @@ impl World {
         self.begin_repair(server);
         let settings = &mut self.servers[server].background.settings;
         settings.forwarding_bytes_max = [u64::MAX, SMALL_QUEUE_BYTES][server % 2];
+        #[allow(unused_mut)]
+        let mut drain = Drain::default();
+        #[cfg(feature = "faults")]
+        if self.options.fault == Fault::Lists(ListsFault::DroppedEarly) {
+            drain.fault = Some(annulet_replica::rules::Fault::DroppedEarly);
+        }
         let all = vec![
             driven(workers::erasure::BucketRemoval::default(), settings),
             driven(workers::erasure::Erasure::default(), settings),
@@ -172,6 +161,9 @@ impl World {
             driven(workers::forwarding::Forwarding::default(), settings),
             driven(workers::inheritance::Heir::default(), settings),
             driven(workers::streaming::Streaming::default(), settings),
+            driven(workers::drain::Drainer::new(drain), settings),
+            driven(workers::drain::DrainCheck, settings),
+            driven(workers::drain::Quarantine::default(), settings),
         ];
         self.servers[server].background.workers = all.into_iter().collect();
         // The node reports the stored progress of its streams from the start.
@@ -202,7 +194,6 @@ impl World {
         self.enforce_limits(server);
         self.restore(server);
         self.replicate(server);
-        self.begin_drain(server);
         for kind in Kind::ALL {
             self.run_worker(server, *kind);
         }
@@ -397,7 +388,6 @@ impl World {
         }
         match asked {
             Asked::Round(round) => return round.take(reply.node, &reply.results),
-            Asked::Drain(round) => return round.take(reply.node, &reply.results),
             _ => {}
         }
         match self.servers[server].background.asked.remove(&number) {
@@ -436,7 +426,6 @@ impl World {
                 self.end_job(server, kind, job, Outcome::Failed("timed out".into()));
             }
             Some(Asked::Comparison(scope, peer)) => self.compared(server, scope, peer, None),
-            Some(Asked::Drain(round)) => self.finish_drain(server, round),
             Some(Asked::Round(round)) => {
                 at.background.spreader.handle_answers(&round, now_ms);
                 let (tasks, next) = round.end();

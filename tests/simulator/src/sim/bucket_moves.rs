@@ -20,10 +20,8 @@ use annulet_protocol::metadata::{BucketChange, BucketCommand, EpochRecord, ListC
 use annulet_protocol::regions::ALL;
 use annulet_protocol::view::View;
 use annulet_replica::hints::store::quarantined_after;
-use annulet_replica::rebalance::cleanup::{Eraser, drained};
 use annulet_replica::rebalance::ownership::RangeOwnership;
-use annulet_replica::rules::Task;
-use annulet_replica::storage::{Family, Store, bucket_of};
+use annulet_replica::storage::{Family, bucket_of};
 use annulet_ring::metadata::moves;
 use annulet_ring::placement::layout::Layout;
 use annulet_ring::placement::replicas::{Lists, ReplicaSet};
@@ -253,12 +251,7 @@ impl World {
 
     /// What a node confirms to the controller.
     pub(crate) fn cleanup_of(&self, server: usize) -> Cleanup {
-        let at = &self.servers[server];
-        let drained = drained(&at.store, &at.view, at.replica.node).expect(INTACT);
-        Cleanup {
-            drained: drained.unwrap_or(0),
-            erased: at.background.shared.cleanup.lock().erased,
-        }
+        *self.servers[server].background.shared.cleanup.lock()
     }
 
     /// Whether only quarantined hints keep a move from ending. They wait for an operator.

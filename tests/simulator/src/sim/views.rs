@@ -115,7 +115,7 @@ impl World {
         if self.servers[server].state == State::Up {
             self.run_worker(server, Kind::Inheritance);
             self.run_worker(server, Kind::Streaming);
-            self.begin_drain(server);
+            self.run_worker(server, Kind::Drain);
         }
     }
 
