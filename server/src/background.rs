@@ -38,6 +38,7 @@ pub(crate) use actions::page_bytes;
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::hints::{HintsReport, HintsWaiting, ListedHint, QUARANTINED_LISTED_MAX};
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::limits::BUDGET_MS_MAX;
 use annulet_protocol::status::{CORRUPT_MAX, NodeHealth, StatusReply, StatusReport};
 use annulet_protocol::survey::NAMED_MAX;
 use annulet_protocol::view::MemberState;
@@ -82,8 +83,6 @@ const TASKS: &[(&str, BackgroundTask)] = &[
     ("expire", |state| Box::pin(sweep::run_under_pressure(state))),
     ("size_limits", |state| Box::pin(size_limit::run(state))),
     ("reclaim", |state| Box::pin(space::run(state))),
-    ("restore", |state| Box::pin(repair::corruption::run(state))),
-    ("spread", |state| Box::pin(repair::siblings::run(state))),
     ("anti_entropy", |state| {
         Box::pin(repair::anti_entropy::run(state))
     }),
@@ -173,6 +172,12 @@ impl Background {
 /// stop, because it would look healthy without the task.
 pub(crate) async fn run(state: Arc<State>) -> &'static str {
     let state = &state;
+    if state.limits.damage_wait_ms < BUDGET_MS_MAX.into() {
+        tracing::warn!(
+            "`limits.damage_wait_ms` is below the longest client timeout of 10 minutes; with a \
+             longer timeout than this setting, the last write of a corrupt record can be lost"
+        );
+    }
     // Separate tasks, so that a busy one does not starve the others.
     let mut tasks = JoinSet::new();
     for &(name, task) in TASKS {
@@ -192,6 +197,8 @@ pub(crate) async fn run(state: Arc<State>) -> &'static str {
         task(state, workers::drain::Drainer::default()),
         task(state, workers::drain::DrainCheck),
         task(state, workers::drain::Quarantine::default()),
+        task(state, workers::siblings::SiblingReplication::default()),
+        task(state, workers::corruption::Restorer::default()),
     ];
     for (name, task) in all {
         tasks.spawn(AssertUnwindSafe(task).catch_unwind().map(move |_| name));

@@ -53,7 +53,6 @@ use annulet_replica::hints::forward::Forwarder;
 use annulet_replica::rebalance::ownership::OwnershipChange;
 use annulet_replica::repair::maintenance::{Maintenance, Progress};
 use annulet_replica::repair::marks::RangeMarks;
-use annulet_replica::repair::siblings::confirmed::Confirmed;
 use annulet_replica::rules::{Mutation, Replica, RequestContext};
 use annulet_replica::storage::{Batch, StoreError};
 use annulet_replica::workers;
@@ -409,19 +408,9 @@ impl Pipeline {
         self.shared.fail(why);
     }
 
-    /// Takes the storage keys of the corrupt records found since the last call.
-    pub(crate) fn take_corrupt(&self) -> Vec<Bytes> {
-        self.workers().take_corrupt()
-    }
-
-    /// Queues corrupt records for [`Self::take_corrupt`].
+    /// Queues corrupt records for repair.
     pub(crate) fn record_corrupt(&self, keys: &[Bytes]) {
         self.workers().record_corrupt(keys);
-    }
-
-    /// Clients' confirmations that they replicated `siblings` writes coordinated by this node.
-    pub(crate) fn confirmed(&self) -> MutexGuard<'_, Confirmed> {
-        self.workers().confirmed.lock()
     }
 
     pub(crate) fn forwarder(&self) -> MutexGuard<'_, Forwarder> {

@@ -11,6 +11,7 @@
 //! - the other modules: the workers
 
 mod activity;
+pub mod corruption;
 pub mod drain;
 pub mod erasure;
 pub mod forwarding;
@@ -19,6 +20,7 @@ pub mod inheritance;
 mod plan;
 mod runner;
 mod shared;
+pub mod siblings;
 pub mod streaming;
 
 pub use activity::{Activity, Kind};

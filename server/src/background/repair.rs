@@ -2,5 +2,3 @@
 
 pub(crate) mod anti_entropy;
 pub(super) mod checkpoint;
-pub(crate) mod corruption;
-pub(crate) mod siblings;

@@ -72,7 +72,7 @@ async fn look(state: &Arc<State>) -> Result<StopReply, StoreError> {
             .clock()
             .now_ms()
             .saturating_sub(CLIENT_REPLICATION_MS);
-        let covered = |key: &[u8], stamp| state.pipeline.confirmed().covers(key, stamp);
+        let covered = |key: &[u8], stamp| state.workers().confirmed.lock().covers(key, stamp);
         let known = StopInput {
             view: &view,
             own: state.node,

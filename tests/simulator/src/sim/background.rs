@@ -14,16 +14,13 @@ use super::world::{Event, World, key_bytes};
 use annulet_protocol::codec;
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::message::{Answer, Operation, Request};
+use annulet_protocol::message::{Operation, Request};
 use annulet_protocol::siblings::message::Replicated;
 use annulet_replica::hints::store::{Tally, waiting_for};
 use annulet_replica::rebalance::drain::Drain;
 use annulet_replica::rebalance::ownership::RangeOwnership;
 use annulet_replica::repair::anti_entropy::Scope;
 use annulet_replica::repair::anti_entropy::Timing;
-use annulet_replica::repair::corruption::{CorruptionRepair, Inquiry};
-use annulet_replica::repair::siblings::confirmed::Confirmed;
-use annulet_replica::repair::siblings::{Round, SiblingRepair};
 use annulet_replica::repair::sweep::Sweep;
 use annulet_replica::rules::{Mutation, Task};
 use annulet_replica::workers::{self, Kind, Outcome, Settings, Shared};
@@ -55,14 +52,9 @@ pub(crate) struct Background {
     /// Anti-entropy and purging do nothing before this time.
     pub(crate) repairs_from_us: Micros,
     sweep: Sweep,
-    pub(crate) restorer: CorruptionRepair,
-    spreader: SiblingRepair,
-    confirmed: Confirmed,
     pub(crate) asked: BTreeMap<u64, Asked>,
     /// When the replies on a thin link arrive. Their requests do not time out earlier.
     arriving_us: BTreeMap<u64, Micros>,
-    /// The storage keys of the records that were found corrupt.
-    pub(crate) corrupt: Vec<Bytes>,
 }
 
 /// A node's outstanding request to its peers.
@@ -70,8 +62,6 @@ pub(crate) struct Background {
 pub(crate) enum Asked {
     /// The worker, its job, the peer, and when it was asked.
     Worker(Kind, u64, NodeId, Micros),
-    Inquiry(Inquiry, Vec<(NodeId, Answer)>),
-    Round(Round),
     Comparison(Scope, NodeId),
 }
 
@@ -86,7 +76,9 @@ impl Server {
     pub(crate) fn confirm(&mut self, epoch: u64, replicated: &Replicated) {
         let own = self.replica.incarnation;
         self.background
+            .shared
             .confirmed
+            .lock()
             .note(&self.view, own, epoch, replicated);
     }
 }
@@ -122,16 +114,8 @@ impl Background {
             timers: BTreeSet::new(),
             repairs_from_us: 0,
             sweep: Sweep::new(expired_kept_ms),
-            restorer: CorruptionRepair::new(if fault.is(RepairFault::RestoredAtOnce) {
-                0
-            } else {
-                CORRUPTION_WAIT_MS
-            }),
-            spreader: SiblingRepair::new(REPLICATE_AFTER_MS),
-            confirmed: Confirmed::default(),
             asked: BTreeMap::new(),
             arriving_us: BTreeMap::new(),
-            corrupt: Vec::new(),
         }
     }
 }
@@ -164,6 +148,8 @@ impl World {
             driven(workers::drain::Drainer::new(drain), settings),
             driven(workers::drain::DrainCheck, settings),
             driven(workers::drain::Quarantine::default(), settings),
+            driven(workers::siblings::SiblingReplication::default(), settings),
+            driven(workers::corruption::Restorer::default(), settings),
         ];
         self.servers[server].background.workers = all.into_iter().collect();
         // The node reports the stored progress of its streams from the start.
@@ -192,55 +178,12 @@ impl World {
         self.check_purged(server);
         self.sweep(server);
         self.enforce_limits(server);
-        self.restore(server);
-        self.replicate(server);
         for kind in Kind::ALL {
             self.run_worker(server, *kind);
         }
         self.heartbeat_one(server);
         self.heartbeat_members(server);
         self.finish_proposal(server);
-    }
-
-    /// Background replication: compares the writes coordinated here with the other replicas.
-    fn replicate(&mut self, server: usize) {
-        let now_ms = self.server_ms(server);
-        let at = &mut self.servers[server];
-        let own = at.replica.node;
-        let view = std::sync::Arc::clone(&at.view);
-        let Background {
-            spreader,
-            confirmed,
-            ..
-        } = &mut at.background;
-        let mut by_clients = false;
-        let round = spreader.round(&at.store, &view, own, now_ms, |note| {
-            let any = confirmed.take_from(note);
-            by_clients |= any;
-            any
-        });
-        if by_clients {
-            self.coverage.hit("background", "confirmed");
-        }
-        let (round, tasks) = round.expect("notes are never corrupted here");
-        self.record_tasks(server, tasks);
-        self.begin_round(server, round);
-    }
-
-    fn begin_round(&mut self, server: usize, round: Round) {
-        if round.is_empty() {
-            return;
-        }
-        let number = self.next_number();
-        let questions: Vec<_> = round.questions().collect();
-        for (replica, operations) in questions {
-            let sends = matches!(operations.first(), Some(Operation::Merge(_)));
-            let name = if sends { "pushed" } else { "compared" };
-            self.coverage.hit("background", name);
-            self.ask_peer(server, number, replica, operations);
-        }
-        let asked = Asked::Round(round);
-        self.servers[server].background.asked.insert(number, asked);
     }
 
     pub(crate) fn record_tasks(&mut self, server: usize, tasks: Vec<Task>) {
@@ -258,36 +201,8 @@ impl World {
         let view = std::sync::Arc::clone(&at.view);
         let found = at.background.sweep.step(&at.store, &view, safe_ms);
         let found = found.expect("a store in memory does not fail");
-        at.background.corrupt.extend(found.corrupt);
+        at.background.shared.record_corrupt(&found.corrupt);
         self.record_tasks(server, found.tasks);
-    }
-
-    fn restore(&mut self, server: usize) {
-        let now_ms = self.server_ms(server);
-        let at = &mut self.servers[server];
-        let Background {
-            restorer, corrupt, ..
-        } = &mut at.background;
-        for key in corrupt.drain(..) {
-            if restorer.record(key.clone(), now_ms) {
-                at.fingerprints.record_corrupt(&key);
-            }
-        }
-        let view = std::sync::Arc::clone(&at.view);
-        let own = at.replica.node;
-        while let Some(inquiry) = self.servers[server]
-            .background
-            .restorer
-            .due(&view, own, now_ms)
-        {
-            let number = self.next_number();
-            for replica in inquiry.replicas.clone() {
-                let read = Operation::Read(inquiry.read.clone());
-                self.ask_peer(server, number, replica, vec![read]);
-            }
-            let asked = Asked::Inquiry(inquiry, Vec::new());
-            self.servers[server].background.asked.insert(number, asked);
-        }
     }
 
     pub(crate) fn ask_peer(
@@ -373,23 +288,6 @@ impl World {
             return;
         }
         let reply = codec::decode_reply(bytes).expect("a node's reply is well-formed");
-        let Some(asked) = self.servers[server].background.asked.get_mut(&number) else {
-            return;
-        };
-        if let Asked::Inquiry(_, answers) = asked {
-            let reported = answers.iter().any(|(node, _)| *node == reply.node);
-            let answer = reply.results.into_iter().next();
-            answers.extend(
-                answer
-                    .filter(|_| !reported)
-                    .map(|answer| (reply.node, answer)),
-            );
-            return;
-        }
-        match asked {
-            Asked::Round(round) => return round.take(reply.node, &reply.results),
-            _ => {}
-        }
         match self.servers[server].background.asked.remove(&number) {
             Some(Asked::Worker(kind, job, _, sent_us)) => {
                 self.worker_answered(server, kind, job, sent_us, reply.results);
@@ -403,7 +301,6 @@ impl World {
 
     /// A node stops waiting for the replies to a request.
     pub(crate) fn peer_over(&mut self, server: usize, life: u32, number: u64) {
-        let now_ms = self.server_ms(server);
         let at = &mut self.servers[server];
         if at.life != life || at.state != State::Up {
             return;
@@ -426,24 +323,6 @@ impl World {
                 self.end_job(server, kind, job, Outcome::Failed("timed out".into()));
             }
             Some(Asked::Comparison(scope, peer)) => self.compared(server, scope, peer, None),
-            Some(Asked::Round(round)) => {
-                at.background.spreader.handle_answers(&round, now_ms);
-                let (tasks, next) = round.end();
-                self.record_tasks(server, tasks);
-                self.begin_round(server, next);
-            }
-            Some(Asked::Inquiry(inquiry, mut answers)) => {
-                self.options.fault.misreport_all(&inquiry, &mut answers);
-                let view = std::sync::Arc::clone(&at.view);
-                let own = at.replica.node;
-                let restorer = &mut at.background.restorer;
-                if let Some(task) = restorer.handle_answers(&view, own, &inquiry, answers) {
-                    self.record_task(&task);
-                    // Data that only the corrupt copy held is gone.
-                    self.oracle.moved();
-                    self.apply_background(server, &[Mutation::Task(task)]);
-                }
-            }
         }
     }
 

@@ -222,7 +222,9 @@ impl Stage {
         let key = &self.storage_key;
         at.store
             .corrupt(Family::Records, key, |all| all.truncate(3));
-        at.background.corrupt.push(key.clone());
+        at.background
+            .shared
+            .record_corrupt(std::slice::from_ref(key));
         self.world.operator.has_corrupted = true;
     }
 

@@ -242,8 +242,7 @@ impl World {
             at.store.sync().expect("a store in memory does not fail");
             at.marks = marks;
         }
-        let corrupt = done.progress.corrupt.iter().cloned();
-        at.background.corrupt.extend(corrupt);
+        at.background.shared.record_corrupt(&done.progress.corrupt);
         done.progress
     }
 }

@@ -4,9 +4,7 @@ use super::Fault;
 use super::corruption::held;
 use super::server::Server;
 use annulet_protocol::hash::storage_key;
-use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, RefusalKind};
-use annulet_replica::repair::corruption::Inquiry;
 use annulet_replica::rules::Mutation;
 use annulet_replica::workers::Kind;
 
@@ -69,20 +67,5 @@ impl Fault {
             *absent = Answer::Absent(Default::default());
         }
         answers
-    }
-
-    /// Falsifies the answers that a corrupt record is restored from.
-    pub(crate) fn misreport_all(self, inquiry: &Inquiry, answers: &mut Vec<(NodeId, Answer)>) {
-        if let Some((_, first)) = answers.first()
-            && self.is(RepairFault::RestoredFromOne)
-        {
-            let replicas = inquiry.replicas.iter();
-            *answers = replicas.map(|replica| (*replica, first.clone())).collect();
-        }
-        for (_, answer) in answers {
-            if matches!(answer, Answer::Absent(_)) && self.is(RepairFault::RestoredBesideAbsent) {
-                *answer = Answer::Absent(Default::default());
-            }
-        }
     }
 }

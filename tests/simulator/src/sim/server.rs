@@ -442,7 +442,7 @@ impl World {
                 }
             };
             point = point.max(at.gate.rests_on(touched));
-            at.background.corrupt.extend(corrupt);
+            at.background.shared.record_corrupt(&corrupt);
             all.extend(answers);
         }
         self.options.fault.hide_corruption(&mut all);
@@ -478,9 +478,7 @@ impl World {
         );
         let mut decided = decided.expect("a store in memory does not fail");
         at.index(&mut decided, now_ms);
-        at.background
-            .corrupt
-            .extend(decided.corrupt.iter().cloned());
+        at.background.shared.record_corrupt(&decided.corrupt);
         at.background
             .shared
             .forwarder

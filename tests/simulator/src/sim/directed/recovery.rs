@@ -2,7 +2,6 @@
 #![expect(clippy::missing_errors_doc, reason = "see `Step`")]
 
 use super::{PUT, Stage, Step};
-use crate::sim::background::Asked;
 use crate::sim::scenario::Scenario;
 use crate::sim::workload::Action;
 use crate::sim::world::{GROUP, key_bytes};
@@ -12,7 +11,7 @@ use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Read};
 use annulet_protocol::metadata::BucketCommand;
 use annulet_protocol::timestamp::Stamp;
-use annulet_replica::repair::corruption::CorruptionRepair;
+use annulet_replica::workers::Kind;
 
 /// Time enough to restore a corrupt record, in milliseconds.
 const RESTORE_MS: u64 = 3_500;
@@ -110,18 +109,15 @@ pub fn a_tombstone_is_purged_during_its_restore(stage: &mut Stage) -> Step {
     stage.pause(&[a]);
     stage.wait_until(|stage| !stage.holds(c))?;
     stage.corrupt(a);
-    let answers = vec![early, stage.answer_of(c)];
-    let number = stage.world.next_number();
-    let now_ms = stage.world.server_ms(a);
-    let at = &mut stage.world.servers[a];
-    let restorer = &mut at.background.restorer;
-    *restorer = CorruptionRepair::new(0);
-    restorer.record(stage.storage_key.clone(), now_ms);
-    let inquiry = restorer.due(&at.view, at.replica.node, now_ms);
-    let asked = Asked::Inquiry(inquiry.expect("it is due at once"), answers);
-    at.background.asked.insert(number, asked);
-    let life = at.life;
-    stage.world.peer_over(a, life, number);
+    let answers = [early, stage.answer_of(c)];
+    let answers_of = |peer| {
+        let own = answers.iter().filter(|(node, _)| *node == peer);
+        own.map(|(_, answer)| answer.clone()).collect()
+    };
+    let world = &mut stage.world;
+    world.servers[a].background.settings.corruption_wait_ms = 0;
+    world.run_worker(a, Kind::Corruption);
+    world.answer_requests(a, Kind::Corruption, answers_of);
     stage.wait(200)
 }
 
