@@ -83,12 +83,6 @@ const TASKS: &[(&str, BackgroundTask)] = &[
     ("expire", |state| Box::pin(sweep::run_under_pressure(state))),
     ("size_limits", |state| Box::pin(size_limit::run(state))),
     ("reclaim", |state| Box::pin(space::run(state))),
-    ("anti_entropy", |state| {
-        Box::pin(repair::anti_entropy::run(state))
-    }),
-    ("checkpoint", |state| {
-        Box::pin(repair::checkpoint::run(state))
-    }),
 ];
 
 /// The state that the background tasks share with the rest of the server.
@@ -109,7 +103,6 @@ pub(crate) struct Background {
     /// The cached result of the last safe-to-stop check.
     pub(crate) stop: safe_to_stop::Last,
     pub(crate) stop_intent: prepare_stop::Intent,
-    pub(crate) repair: repair::anti_entropy::Shared,
     pub(crate) delegate: delegate::Delegate,
     pub(crate) meters: size_limit::Meters,
 }
@@ -151,7 +144,6 @@ impl Background {
             meters: size_limit::Meters::default(),
             stop: safe_to_stop::Last::default(),
             stop_intent: prepare_stop::Intent::default(),
-            repair: repair::anti_entropy::Shared::default(),
         }
     }
 
@@ -199,6 +191,8 @@ pub(crate) async fn run(state: Arc<State>) -> &'static str {
         task(state, workers::drain::Quarantine::default()),
         task(state, workers::siblings::SiblingReplication::default()),
         task(state, workers::corruption::Restorer::default()),
+        task(state, workers::anti_entropy::Repairer::default()),
+        task(state, workers::anti_entropy::Checkpointer),
     ];
     for (name, task) in all {
         tasks.spawn(AssertUnwindSafe(task).catch_unwind().map(move |_| name));

@@ -61,7 +61,7 @@ pub(crate) mod top;
 mod unread;
 mod watch;
 
-use crate::background::hints::forward;
+use crate::background::{self, hints::forward};
 use crate::clock;
 use crate::metadata::follow;
 use crate::metrics::{self, Metrics};
@@ -346,7 +346,7 @@ async fn answer(
             state
                 .metrics
                 .repair
-                .update(&state.background.repair.report());
+                .update(&background::repair::published(state));
             forward::sample_metrics(state);
             state.metrics.about.update(state.links.tls.expiry());
             let text = state.metrics.text(under_way, usage, slots);
@@ -375,7 +375,7 @@ pub(crate) fn readiness(state: &State) -> (StatusCode, &'static str) {
         // Released clients know this word, and would show any other as `stopping`.
         () if state.is_rebuilding() => (not_ready, "recovering\n"),
         () if state.pipeline.is_stuck() => (not_ready, "disk does not answer\n"),
-        () if state.background.repair.report().recovering_ranges > 0 => {
+        () if background::repair::published(state).recovering_ranges > 0 => {
             (ready, "ready, recovering\n")
         }
         () => match state.pipeline.disk().state() {

@@ -56,7 +56,6 @@ use annulet_replica::repair::marks::RangeMarks;
 use annulet_replica::rules::{Mutation, Replica, RequestContext};
 use annulet_replica::storage::{Batch, StoreError};
 use annulet_replica::workers;
-use bytes::Bytes;
 use commit::GroupCommit;
 use delay::Delay;
 use queue::{Jobs, Queue};
@@ -406,11 +405,6 @@ impl Pipeline {
     /// Stops answering requests, for a reason other than a store failure.
     pub(crate) fn give_up(&self, why: String) {
         self.shared.fail(why);
-    }
-
-    /// Queues corrupt records for repair.
-    pub(crate) fn record_corrupt(&self, keys: &[Bytes]) {
-        self.workers().record_corrupt(keys);
     }
 
     pub(crate) fn forwarder(&self) -> MutexGuard<'_, Forwarder> {

@@ -60,7 +60,7 @@ impl State {
         let known = self.known.of(to);
         let served = self.served();
         let peer = served.view.member(to);
-        let (repair_lag, recovering) = self.background.repair.lag_behind(to);
+        let repair = self.workers().repair.lock().report(clock::mono_ms());
         let own = self.known.of(self.node);
         let mut replaces = self.membership.replaced();
         replaces.retain(|node| served.view.member(*node).is_some());
@@ -69,8 +69,8 @@ impl State {
             replaces,
             stop: self.background.stop_intent.current(),
             uptime_s: self.peers.early_uptime_s(),
-            repair_lag,
-            recovering,
+            repair_lag: repair.lags.iter().find(|lag| lag.peer == to).copied(),
+            recovering: repair.recovering_ranges > 0,
             safe_ms: self.pipeline.clock().time().reported_safe_ms(clock::read()),
             clock_off: !self.pipeline.trusts_clock(),
             // A clone's store can have a greater age than the original's, after a torn log.

@@ -11,6 +11,7 @@
 //! - the other modules: the workers
 
 mod activity;
+pub mod anti_entropy;
 pub mod corruption;
 pub mod drain;
 pub mod erasure;

@@ -8,7 +8,7 @@
 mod meters;
 mod reads;
 
-use super::repair::anti_entropy::with_local;
+use super::driver::with_local;
 use super::request::ask_under;
 use super::{apply_background, in_store};
 use crate::clock;
@@ -77,7 +77,6 @@ struct Sender {
 pub(super) async fn run(state: &Arc<State>) {
     let mut limiter = Limiter::default();
     let mut sender = Sender::default();
-    let started = clock::now();
     let mut views = state.pipeline.view_changes();
     let meters = &state.background.meters;
     let idle = Duration::from_millis(IDLE_MS);
@@ -86,8 +85,7 @@ pub(super) async fn run(state: &Arc<State>) {
     loop {
         let shared = Arc::clone(state);
         let stepped = in_store(state, move |state| {
-            let mono_ms = clock::since(started).as_millis() as u64;
-            let batches = with_local(state, mono_ms, |local| limiter.step(&shared, local));
+            let batches = with_local(state, |local| limiter.step(&shared, &local));
             (limiter, batches)
         });
         let Some((next, batches)) = stepped.await else {
@@ -161,7 +159,10 @@ impl Limiter {
                 meter.is_expiry_delayed.store(is_delayed, Ordering::Relaxed);
             }
             if is_new_epoch && limited.usage.is_estimate {
-                state.background.repair.index_now();
+                state.workers().repair.lock().wants_index = true;
+                state
+                    .background
+                    .wake(annulet_replica::workers::Kind::AntiEntropy);
             }
             if evicts {
                 let batch = limited.evict(state, local, &self.silent);
@@ -200,7 +201,7 @@ impl Limiter {
     }
 
     fn publish_purge_delays(&self, state: &State) {
-        let delays = state.background.repair.report().purge_delays;
+        let delays = super::repair::published(state).purge_delays;
         for (bucket, limited) in &self.buckets {
             let is_delayed = delays.iter().any(|delay| delay.bucket == *bucket);
             limited.meter.series.purge_delayed.set(is_delayed.into());

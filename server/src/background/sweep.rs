@@ -1,7 +1,7 @@
 //! Runs the sweep and the search for expired values, within the budget for background reads.
 
 use super::delegate::settle;
-use super::repair::anti_entropy::with_local;
+use super::driver::with_local;
 use super::{apply_background, in_store};
 use crate::config::Limits;
 use crate::state::State;
@@ -70,13 +70,12 @@ pub(super) async fn run(state: &Arc<State>) {
 /// Searches the ranges that may have long-expired values, until the node stops.
 pub(super) async fn run_search(state: &Arc<State>) {
     let mut search = ExpirySearch::default();
-    let started = clock::now();
     let mut pause = Duration::from_millis(state.limits.sweep_ms);
     loop {
         sleep(pause).await;
         let stepped = in_store(state, move |state| {
-            let found = with_local(state, clock::since(started).as_millis() as u64, |local| {
-                search.routine_step(local, state.limits.expired_kept_ms)
+            let found = with_local(state, |local| {
+                search.routine_step(&local, state.limits.expired_kept_ms)
             });
             (search, found)
         });
@@ -96,15 +95,14 @@ pub(super) async fn run_search(state: &Arc<State>) {
 /// Removes expired values early while the disk or a quota is nearly full, until the node stops.
 pub(super) async fn run_under_pressure(state: &Arc<State>) {
     let mut search = ExpirySearch::default();
-    let started = clock::now();
     loop {
         let stepped = in_store(state, move |state| {
             let began = clock::now();
             let disk = state.pipeline.disk().state();
             let is_short =
                 |bucket| disk != DiskState::Ok || state.background.meters.is_short(bucket);
-            let found = with_local(state, clock::since(started).as_millis() as u64, |local| {
-                search.step(local, is_short, state.limits.expired_kept_ms)
+            let found = with_local(state, |local| {
+                search.step(&local, is_short, state.limits.expired_kept_ms)
             });
             let factor = if disk == DiskState::Full {
                 1
@@ -138,7 +136,7 @@ fn update_budget(state: &State) {
 }
 
 async fn handle_findings(state: &Arc<State>, found: Found) {
-    state.pipeline.record_corrupt(&found.corrupt);
+    state.workers().record_corrupt(&found.corrupt);
     for key in &found.dropped_early {
         state.pipeline.ranges().fingerprints.record_corrupt(key);
     }

@@ -2,7 +2,7 @@
 
 use super::body::{self, Arriving};
 use super::respond::{self, Refused, Response, overloaded};
-use crate::background::repair::anti_entropy;
+use crate::background::repair;
 use crate::state::State;
 use annulet_protocol::codec;
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
@@ -14,7 +14,7 @@ use serde::Serialize;
 use std::sync::Arc;
 
 pub(super) async fn status(state: &Arc<State>) -> Result<Response, Refused> {
-    let report = anti_entropy::report(state).await;
+    let report = repair::report(state).await;
     let report = report.ok_or_else(|| overloaded("this node is shutting down"))?;
     Ok(message(&report))
 }
@@ -29,9 +29,7 @@ pub(super) async fn start(
     if request.cluster != cluster {
         return Err(respond::wrong_cluster(request.cluster, cluster));
     }
-    Ok(message(
-        &state.background.repair.start_full_repair(request.bucket),
-    ))
+    Ok(message(&repair::start_full_repair(state, request.bucket)))
 }
 
 /// Moves safe time to the present.

@@ -154,7 +154,7 @@ async fn own_summary(state: &Arc<State>) -> Option<ClusterSummary> {
     let report = status.report;
     let health = status.health.unwrap_or_default();
     let view = state.view();
-    let repair = state.background.repair.report();
+    let repair = background::repair::published(state);
     let mut summary = ClusterSummary::default();
     summary.epoch = view.ordinal();
     let Some(member) = view.member(state.node) else {

@@ -313,6 +313,12 @@ impl AntiEntropy {
         }
     }
 
+    /// The ranges that wait for a scan, or for their comparison in the current cycles.
+    pub fn ranges_left(&self) -> u64 {
+        let compared: usize = self.loops.iter().map(Cycles::ranges_left).sum();
+        (self.scans.ranges.len() + compared) as u64
+    }
+
     /// The number of records pulled from other replicas since the node started.
     pub fn repaired(&self) -> u64 {
         self.repaired

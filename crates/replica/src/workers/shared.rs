@@ -1,5 +1,6 @@
 //! The state that workers share with each other and with the request path.
 
+use super::anti_entropy::RepairControl;
 use super::{Activity, Kind};
 use crate::hints::forward::Forwarder;
 use crate::hints::replay::Replayer;
@@ -35,6 +36,8 @@ pub struct Shared {
     pub confirmed: Locked<Confirmed>,
     /// What this node has confirmed after bucket moves and deletions.
     pub cleanup: Locked<Cleanup>,
+    /// The requests to anti-entropy, and its status.
+    pub repair: Locked<RepairControl>,
     /// What clients have done to the buckets that have a size limit.
     pub demand: Locked<Demand>,
     /// The times of recent reads. It is allocated for the first evicting bucket.

@@ -19,8 +19,8 @@ use annulet_protocol::siblings::message::Replicated;
 use annulet_replica::hints::store::{Tally, waiting_for};
 use annulet_replica::rebalance::drain::Drain;
 use annulet_replica::rebalance::ownership::RangeOwnership;
-use annulet_replica::repair::anti_entropy::Scope;
 use annulet_replica::repair::anti_entropy::Timing;
+use annulet_replica::repair::marks::Loss;
 use annulet_replica::repair::sweep::Sweep;
 use annulet_replica::rules::{Mutation, Task};
 use annulet_replica::workers::{self, Kind, Outcome, Settings, Shared};
@@ -57,18 +57,13 @@ pub(crate) struct Background {
     arriving_us: BTreeMap<u64, Micros>,
 }
 
-/// A node's outstanding request to its peers.
+/// A worker's request to a peer.
 #[derive(Debug)]
-pub(crate) enum Asked {
-    /// The worker, its job, the peer, and when it was asked.
-    Worker(Kind, u64, NodeId, Micros),
-    Comparison(Scope, NodeId),
-}
-
-impl Asked {
-    pub(crate) fn is_of(&self, worker: Kind) -> bool {
-        matches!(self, Self::Worker(kind, ..) if *kind == worker)
-    }
+pub(crate) struct Asked {
+    pub(crate) kind: Kind,
+    pub(crate) job: u64,
+    pub(crate) peer: NodeId,
+    pub(crate) sent_us: Micros,
 }
 
 impl Server {
@@ -129,7 +124,6 @@ impl World {
         let at = &mut self.servers[server];
         let ownership = RangeOwnership::load(&at.store).expect("metadata is never corrupt here");
         at.unready = ownership.unready;
-        self.begin_repair(server);
         let settings = &mut self.servers[server].background.settings;
         settings.forwarding_bytes_max = [u64::MAX, SMALL_QUEUE_BYTES][server % 2];
         #[allow(unused_mut)]
@@ -138,7 +132,7 @@ impl World {
         if self.options.fault == Fault::Lists(ListsFault::DroppedEarly) {
             drain.fault = Some(annulet_replica::rules::Fault::DroppedEarly);
         }
-        let all = vec![
+        let mut all = vec![
             driven(workers::erasure::BucketRemoval::default(), settings),
             driven(workers::erasure::Erasure::default(), settings),
             driven(workers::hints::HintDelivery::default(), settings),
@@ -150,7 +144,17 @@ impl World {
             driven(workers::drain::Quarantine::default(), settings),
             driven(workers::siblings::SiblingReplication::default(), settings),
             driven(workers::corruption::Restorer::default(), settings),
+            driven(workers::anti_entropy::Checkpointer, settings),
         ];
+        if let Some(repair) = self.scenario.repair {
+            settings.timing = repair.timing;
+            all.push(driven(workers::anti_entropy::Repairer::default(), settings));
+        }
+        // A reply from before the crash could complete a quorum with votes cast after the merge.
+        if self.servers[server].marks.loss() == Some(Loss::Synced) {
+            let wait_us = (self.scenario.timeout_ms_max + 1) * 1_000;
+            self.servers[server].background.repairs_from_us = self.now_us + wait_us;
+        }
         self.servers[server].background.workers = all.into_iter().collect();
         // The node reports the stored progress of its streams from the start.
         self.run_worker(server, Kind::Streaming);
@@ -288,14 +292,8 @@ impl World {
             return;
         }
         let reply = codec::decode_reply(bytes).expect("a node's reply is well-formed");
-        match self.servers[server].background.asked.remove(&number) {
-            Some(Asked::Worker(kind, job, _, sent_us)) => {
-                self.worker_answered(server, kind, job, sent_us, reply.results);
-            }
-            Some(Asked::Comparison(scope, peer)) => {
-                self.compared(server, scope, peer, Some(reply.results));
-            }
-            _ => {}
+        if let Some(asked) = self.servers[server].background.asked.remove(&number) {
+            self.worker_answered(server, &asked, reply.results);
         }
     }
 
@@ -317,12 +315,8 @@ impl World {
                 },
             );
         }
-        match at.background.asked.remove(&number) {
-            None => {}
-            Some(Asked::Worker(kind, job, ..)) => {
-                self.end_job(server, kind, job, Outcome::Failed("timed out".into()));
-            }
-            Some(Asked::Comparison(scope, peer)) => self.compared(server, scope, peer, None),
+        if let Some(Asked { kind, job, .. }) = at.background.asked.remove(&number) {
+            self.end_job(server, kind, job, Outcome::Failed("timed out".into()));
         }
     }
 

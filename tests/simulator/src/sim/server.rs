@@ -6,7 +6,6 @@ use super::background::Background;
 use super::incarnation::Known;
 use super::metadata::Part;
 use super::network::Link;
-use super::repair::Tasks;
 use super::scenario::Micros;
 use super::siblings::Kept;
 use super::wal::LoggedStore;
@@ -64,7 +63,6 @@ pub(crate) struct Server {
     pub(crate) store: LoggedStore,
     pub(crate) marks: RangeMarks,
     pub(crate) fingerprints: Fingerprints,
-    pub(crate) tasks: Tasks,
     /// The possible data loss that its next start will detect.
     pub(crate) suspects: Option<Loss>,
     pub(crate) gate: DurabilityBarrier,
@@ -166,7 +164,6 @@ impl Server {
             store: LoggedStore::default(),
             marks: RangeMarks::default(),
             fingerprints: Fingerprints::default(),
-            tasks: Tasks::default(),
             suspects: None,
             gate: DurabilityBarrier::default(),
             clock: HybridClock::default(),

@@ -4,11 +4,13 @@
 //! show that no newer version is hidden and no older one is exposed.
 
 use super::repair_faults::RepairFault;
+use super::wal::LoggedStore;
 use super::world::{GROUP, LAZY, NARROW, SIBLINGS, STRONG, World};
 use annulet_protocol::hash::storage_key;
 use annulet_protocol::message::{Operation, Write};
 use annulet_protocol::size_limit::{BYTES_MIN, SizeLimit};
 use annulet_protocol::view::View;
+use annulet_replica::repair::anti_entropy::Local;
 use annulet_replica::rules::{FullQuota, Mutation, Task};
 use annulet_replica::size_limit::Share;
 use annulet_replica::size_limit::eviction::{Evictions, Evictor};
@@ -58,6 +60,23 @@ impl World {
                 self.send_evictions(server, evictions);
             }
         }
+    }
+
+    fn with_local<T>(
+        &self,
+        server: usize,
+        work: impl FnOnce((), &Local<'_, LoggedStore>) -> T,
+    ) -> T {
+        let at = &self.servers[server];
+        let local = Local {
+            replica: &at.replica,
+            store: &at.store,
+            context: at.context(self.server_ms(server)),
+            fingerprints: &at.fingerprints,
+            takes_values: !at.disk_full,
+            mono_ms: self.now_us / 1_000,
+        };
+        work((), &local)
     }
 
     fn send_evictions(&mut self, server: usize, mut evictions: Evictions) {

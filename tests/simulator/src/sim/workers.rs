@@ -141,30 +141,22 @@ impl World {
         kind: Kind,
         answers: impl Fn(NodeId) -> Vec<Answer>,
     ) {
-        let is_meant = |_: &u64, asked: &mut Asked| asked.is_of(kind);
+        let is_meant = |_: &u64, asked: &mut Asked| asked.kind == kind;
         let asked = &mut self.servers[server].background.asked;
         for (_, asked) in Vec::from_iter(asked.extract_if(.., is_meant)) {
-            if let Asked::Worker(_, job, peer, _) = asked {
-                let answers = self.options.fault.misreport(kind, answers(peer));
-                self.end_job(server, kind, job, Outcome::Answers(answers, 0));
-            }
+            let answers = self.options.fault.misreport(kind, answers(asked.peer));
+            self.end_job(server, kind, asked.job, Outcome::Answers(answers, 0));
         }
     }
 
-    /// A peer's reply to a worker arrives. `sent_us` is when it was asked.
-    pub(crate) fn worker_answered(
-        &mut self,
-        server: usize,
-        kind: Kind,
-        job: u64,
-        sent_us: Micros,
-        answers: Vec<Answer>,
-    ) {
+    /// A peer's reply to a worker arrives.
+    pub(crate) fn worker_answered(&mut self, server: usize, asked: &Asked, answers: Vec<Answer>) {
+        let Asked { kind, job, .. } = *asked;
         if kind == Kind::Corruption && self.options.fault.is(RepairFault::RestoredFromOne) {
             self.answer_requests(server, kind, |_| answers.clone());
         }
         let answers = self.options.fault.misreport(kind, answers);
-        let took_ms = (self.now_us - sent_us) / 1_000;
+        let took_ms = (self.now_us - asked.sent_us) / 1_000;
         self.end_job(server, kind, job, Outcome::Answers(answers, took_ms));
     }
 
@@ -279,7 +271,12 @@ impl World {
         };
         let number = self.next_number();
         self.ask_peer_within(timeout_us, server, number, peer, epoch, request.operations);
-        let asked = Asked::Worker(kind, job, peer, self.now_us);
+        let asked = Asked {
+            kind,
+            job,
+            peer,
+            sent_us: self.now_us,
+        };
         self.servers[server].background.asked.insert(number, asked);
     }
 

@@ -14,7 +14,6 @@ use super::probe::Probe;
 use super::purges::Settling;
 use super::queue::Queue;
 use super::renewals::Renewing;
-use super::repair::RepairStep;
 use super::scenario::{Micros, Scenario};
 use super::server::{Return, Server};
 use super::sessions::Steps;
@@ -166,11 +165,6 @@ pub(crate) enum Event {
         server: usize,
         life: u32,
         number: u64,
-    },
-    Repair {
-        server: usize,
-        life: u32,
-        step: Box<RepairStep>,
     },
     Worker {
         server: usize,
@@ -404,7 +398,6 @@ impl World {
                 life,
                 number,
             } => self.peer_over(server, life, number),
-            Event::Repair { server, life, step } => self.repair_step(server, life, *step),
             Event::Worker { server, life, step } => self.worker_step(server, life, step.0, step.1),
             Event::Metadata(event) => self.on_metadata_event(event),
             Event::Lock(event) => self.on_lock_event(event),

@@ -92,6 +92,12 @@ impl Cycles {
         stage == Some(Stage::Finished)
     }
 
+    pub(super) fn ranges_left(&self) -> usize {
+        let in_pass = |cycle: &Cycle| cycle.pass.as_ref().map_or(0, |pass| pass.ranges.len());
+        let left = |cycle: &Cycle| cycle.ranges.len() + in_pass(cycle);
+        self.cycle.as_ref().map_or(0, left)
+    }
+
     pub(super) fn pass(&mut self) -> Option<&mut Pass> {
         self.cycle.as_mut()?.pass.as_mut()
     }
