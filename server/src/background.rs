@@ -18,12 +18,12 @@ pub(crate) mod delegate;
 mod driver;
 mod health;
 pub(crate) mod hints;
+mod meters;
 mod notices;
 pub(crate) mod prepare_stop;
 pub(crate) mod repair;
 mod request;
 pub(crate) mod safe_to_stop;
-mod size_limit;
 pub(crate) mod space;
 mod sweep;
 mod throttle;
@@ -81,7 +81,6 @@ const TASKS: &[(&str, BackgroundTask)] = &[
     ("sweep", |state| Box::pin(sweep::run(state))),
     ("search", |state| Box::pin(sweep::run_search(state))),
     ("expire", |state| Box::pin(sweep::run_under_pressure(state))),
-    ("size_limits", |state| Box::pin(size_limit::run(state))),
     ("reclaim", |state| Box::pin(space::run(state))),
 ];
 
@@ -104,7 +103,7 @@ pub(crate) struct Background {
     pub(crate) stop: safe_to_stop::Last,
     pub(crate) stop_intent: prepare_stop::Intent,
     pub(crate) delegate: delegate::Delegate,
-    pub(crate) meters: size_limit::Meters,
+    pub(crate) meters: meters::Meters,
 }
 
 /// Limits the pages that are written at a time.
@@ -141,7 +140,7 @@ impl Background {
             listing: Arc::default(),
             compacting: Arc::default(),
             delegate: delegate::Delegate::new(),
-            meters: size_limit::Meters::default(),
+            meters: meters::Meters::default(),
             stop: safe_to_stop::Last::default(),
             stop_intent: prepare_stop::Intent::default(),
         }
@@ -193,6 +192,7 @@ pub(crate) async fn run(state: Arc<State>) -> &'static str {
         task(state, workers::corruption::Restorer::default()),
         task(state, workers::anti_entropy::Repairer::default()),
         task(state, workers::anti_entropy::Checkpointer),
+        task(state, workers::eviction::Limiter::default()),
     ];
     for (name, task) in all {
         tasks.spawn(AssertUnwindSafe(task).catch_unwind().map(move |_| name));

@@ -343,10 +343,9 @@ async fn answer(
             let under_way = state.pipeline.under_way();
             let usage = state.pipeline.engine().usage();
             let slots = state.pipeline.disk().space().unwrap_or_default();
-            state
-                .metrics
-                .repair
-                .update(&background::repair::published(state));
+            let report = background::repair::published(state);
+            state.metrics.repair.update(&report);
+            state.background.meters.sample(&report.purge_delays);
             forward::sample_metrics(state);
             state.metrics.about.update(state.links.tls.expiry());
             let text = state.metrics.text(under_way, usage, slots);

@@ -15,6 +15,7 @@ pub mod anti_entropy;
 pub mod corruption;
 pub mod drain;
 pub mod erasure;
+pub mod eviction;
 pub mod forwarding;
 pub mod hints;
 pub mod inheritance;

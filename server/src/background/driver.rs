@@ -99,6 +99,7 @@ where
 async fn woken(state: &State, kind: Kind) {
     match kind {
         Kind::Forwarding => state.pipeline.forwarding_queued().await,
+        Kind::Eviction => state.background.meters.demanded.notified().await,
         _ => state.background.wakes[kind as usize].notified().await,
     }
 }

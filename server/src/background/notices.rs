@@ -8,6 +8,7 @@ use annulet_replica::workers::{Kind, Notice};
 pub(super) fn handle(state: &State, worker: Kind, view: &View, notice: Notice) {
     log(state, worker, &notice);
     let metrics = &state.metrics;
+    let meters = &state.background.meters;
     match notice {
         Notice::Unreadable
         | Notice::Corrupt(_)
@@ -27,6 +28,10 @@ pub(super) fn handle(state: &State, worker: Kind, view: &View, notice: Notice) {
             metrics.forwarding.dropped.inc_by(dropped);
         }
         Notice::Copied(bytes) => drop(metrics.copied_bytes.inc_by(bytes)),
+        Notice::Limits => meters.follow(view, &metrics.buckets),
+        Notice::Usage(bucket, usage, is_delayed) => meters.publish(bucket, usage, is_delayed),
+        Notice::FullQuotas(full) => state.pipeline.ranges().full_quotas.store(full.into()),
+        Notice::Evicted(bucket, count) => meters.count_evictions(bucket, count),
         _ => {}
     }
 }

@@ -331,7 +331,7 @@ async fn work(
         meters.begin(&state.view(), &request.operations)
     };
     if let Some(metered) = &metered {
-        Box::pin(meters.throttle(metered, budget)).await;
+        Box::pin(meters.throttle(state.workers(), metered, budget)).await;
     }
     let timed = (!is_peer).then(|| throttle.times(kind(&request.operations)));
     let waits_until = arrived + budget / PAGE_WAIT_DIVISOR;
@@ -362,7 +362,12 @@ async fn work(
         pipeline.answer(epoch, asked, arrived, deadline).await?
     };
     if let Some(metered) = metered {
-        meters.finish(metered, &answered.answers, pipeline.clock().now_ms());
+        meters.finish(
+            state.workers(),
+            metered,
+            &answered.answers,
+            pipeline.clock().now_ms(),
+        );
     }
     let is_refused = |answer: &Answer| matches!(answer, Answer::Refused(_));
     if let Some(timed) = timed.filter(|_| answered.answers.iter().any(is_refused)) {

@@ -11,7 +11,7 @@ use http::{Request, StatusCode};
 pub(super) async fn answer(state: &State, request: Request<Arriving>) -> Result<Response, Refused> {
     let (body, _share) = body::message(state, request, MESSAGE_BYTES_MAX).await?;
     let question = codec::decode_bytes(&body)?;
-    let recency = state.background.meters.recency();
+    let recency = state.workers().recency();
     let now_ms = state.pipeline.clock().now_ms();
     let ages = recency.answer(&question, now_ms).ok_or_else(|| {
         let why = "the body must be a list of key hashes, 8 bytes each";

@@ -64,7 +64,7 @@ pub struct RepairControl {
     requests: Vec<Option<u32>>,
     requested: u64,
     /// New ranges are to be indexed at once, because a size limit depends on their totals.
-    pub wants_index: bool,
+    pub(super) wants_index: bool,
 }
 
 /// Checkpoints the fingerprints, which bounds the journal that a restart has to read.

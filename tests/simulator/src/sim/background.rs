@@ -23,6 +23,7 @@ use annulet_replica::repair::anti_entropy::Timing;
 use annulet_replica::repair::marks::Loss;
 use annulet_replica::repair::sweep::Sweep;
 use annulet_replica::rules::{Mutation, Task};
+use annulet_replica::size_limit::recency::Recency;
 use annulet_replica::workers::{self, Kind, Outcome, Settings, Shared};
 use bytes::Bytes;
 use rand::Rng;
@@ -81,6 +82,7 @@ impl Server {
 impl Background {
     pub(crate) fn new(expired_kept_ms: u64, fault: Fault) -> Self {
         let shared = Shared::default();
+        shared.recency.get_or_init(|| Recency::new(1));
         let mut streamer = shared.streamer.lock();
         // Moves are short here, so streaming would otherwise rarely fall back to a majority.
         streamer.pause_ms = 20;
@@ -145,6 +147,7 @@ impl World {
             driven(workers::siblings::SiblingReplication::default(), settings),
             driven(workers::corruption::Restorer::default(), settings),
             driven(workers::anti_entropy::Checkpointer, settings),
+            driven(workers::eviction::Limiter::default(), settings),
         ];
         if let Some(repair) = self.scenario.repair {
             settings.timing = repair.timing;
@@ -181,7 +184,7 @@ impl World {
         self.check_residency(server);
         self.check_purged(server);
         self.sweep(server);
-        self.enforce_limits(server);
+        self.draw_limits(server);
         for kind in Kind::ALL {
             self.run_worker(server, *kind);
         }

@@ -4,17 +4,13 @@
 //! show that no newer version is hidden and no older one is exposed.
 
 use super::repair_faults::RepairFault;
-use super::wal::LoggedStore;
 use super::world::{GROUP, LAZY, NARROW, SIBLINGS, STRONG, World};
 use annulet_protocol::hash::storage_key;
-use annulet_protocol::message::{Operation, Write};
+use annulet_protocol::message::{Answer, Operation, Write};
 use annulet_protocol::size_limit::{BYTES_MIN, SizeLimit};
 use annulet_protocol::view::View;
-use annulet_replica::repair::anti_entropy::Local;
-use annulet_replica::rules::{FullQuota, Mutation, Task};
-use annulet_replica::size_limit::Share;
-use annulet_replica::size_limit::eviction::{Evictions, Evictor};
-use annulet_replica::size_limit::recency::Recency;
+use annulet_replica::rules::{Mutation, Task};
+use annulet_replica::workers::{Lane, Request};
 use rand::Rng;
 
 const EVICTING: [u32; 3] = [GROUP, LAZY, NARROW];
@@ -30,72 +26,39 @@ pub(crate) fn set_limits(view: &mut View) {
 }
 
 impl World {
-    /// Measures every bucket against a random limit, because the workload has few keys.
-    pub(crate) fn enforce_limits(&mut self, server: usize) {
-        self.servers[server].full_quotas.clear();
-        if !self.options.size_limits || self.quiet || !self.servers[server].has_begun() {
-            return;
-        }
-        let max_bytes = 1 << self.rng.random_range(0..16);
-        let random = self.rng.random();
-        for (bucket, share) in self.with_local(server, |_, local| Share::all(local, |_| true)) {
-            let (usage, evictions) = self.with_local(server, |_, local| {
-                let usage = share.usage(local, max_bytes);
-                let mut evictor = Evictor::new(share, local.replica.node, random);
-                let mut evictions = evictor.step(local, &Recency::new(1), usage);
-                if !evictions.questions.is_empty() {
-                    evictor.handle_reads([]);
-                    evictions = evictor.step(local, &Recency::new(1), usage);
-                }
-                (usage, evictions)
-            });
-            if usage.is_full() {
-                let max_bytes = BYTES_MIN;
-                self.servers[server]
-                    .full_quotas
-                    .push(FullQuota { bucket, max_bytes });
-            }
-            // Some values must grow older than the grace period.
-            if self.rng.random_bool(0.2) {
-                self.send_evictions(server, evictions);
-            }
-        }
-    }
-
-    fn with_local<T>(
-        &self,
-        server: usize,
-        work: impl FnOnce((), &Local<'_, LoggedStore>) -> T,
-    ) -> T {
-        let at = &self.servers[server];
-        let local = Local {
-            replica: &at.replica,
-            store: &at.store,
-            context: at.context(self.server_ms(server)),
-            fingerprints: &at.fingerprints,
-            takes_values: !at.disk_full,
-            mono_ms: self.now_us / 1_000,
+    /// Has the node measure every bucket against random limits, because the workload has few keys.
+    pub(crate) fn draw_limits(&mut self, server: usize) {
+        let is_limited = self.options.size_limits && !self.quiet;
+        let max_bytes = if is_limited {
+            1 << self.rng.random_range(0..16)
+        } else {
+            u64::MAX
         };
-        work((), &local)
-    }
-
-    fn send_evictions(&mut self, server: usize, mut evictions: Evictions) {
-        let own = evictions.writes.remove(&self.servers[server].replica.node);
-        for operation in own.into_iter().flatten() {
-            if let Operation::Write(write) = operation {
-                self.evict(server, write);
-            }
-        }
-        self.record_tasks(server, evictions.expired);
-        if !self.options.fault.is(RepairFault::EvictedLocally) {
-            for (peer, writes) in evictions.writes {
-                let number = self.next_number();
-                self.ask_peer(server, number, peer, writes);
-            }
+        // Some values must grow older than the grace period.
+        let evicts = is_limited && self.rng.random_bool(0.1);
+        let background = &mut self.servers[server].background;
+        let cache_bytes = if evicts { max_bytes } else { u64::MAX };
+        let drawn = Some((max_bytes, cache_bytes));
+        if std::mem::replace(&mut background.settings.max_bytes, drawn) != drawn {
+            let written = &mut background.shared.demand.lock().written;
+            written.extend(EVICTING.into_iter().chain(WITH_QUOTA));
         }
     }
 
-    fn evict(&mut self, server: usize, write: Write) {
+    /// Applies a node's evictions to its own store, under the epoch that chose them.
+    pub(crate) fn evict_locally(&mut self, server: usize, request: Request) -> Vec<Answer> {
+        let Lane::Prompt(epoch) = request.lane else {
+            unreachable!("evictions name their epoch");
+        };
+        let mutation = |operation| match operation {
+            Operation::Write(write) => (epoch, self.evict(server, write)),
+            other => unreachable!("{other:?} is no eviction"),
+        };
+        let mutations: Vec<_> = request.operations.into_iter().map(mutation).collect();
+        self.decide_writes(server, &mutations).0
+    }
+
+    fn evict(&mut self, server: usize, write: Write) -> Mutation {
         let bucket = write.bucket;
         let head = write.record.head;
         let at = &self.servers[server];
@@ -130,11 +93,10 @@ impl World {
         }
         self.oracle.evicting(&head);
         let key = storage_key(hash, bucket, &write.key);
-        let mutation = if self.options.fault.is(RepairFault::EvictedLocally) {
+        if self.options.fault.is(RepairFault::EvictedLocally) {
             Mutation::Task(Task::Remove { key })
         } else {
             Mutation::Write(write)
-        };
-        self.apply_background(server, &[mutation]);
+        }
     }
 }

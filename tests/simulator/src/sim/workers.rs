@@ -229,7 +229,9 @@ impl World {
         }
         for (job, action) in turned.actions {
             match action {
-                Action::Ask(request) => self.send_request(server, kind, job, request),
+                Action::Ask(request) if kind != Kind::Eviction => {
+                    self.send_request(server, kind, job, request);
+                }
                 _ => drop(self.step_after(0, server, kind, WorkerStep::Act(job, action))),
             }
         }
@@ -282,6 +284,10 @@ impl World {
 
     fn act(&mut self, server: usize, kind: Kind, job: u64, action: Action) {
         let outcome = match action {
+            Action::Ask(request) if self.server_of(request.peer) == server => {
+                Outcome::Answers(self.evict_locally(server, request), 0)
+            }
+            Action::Ask(_) if self.options.fault.is(RepairFault::EvictedLocally) => Outcome::Done,
             Action::Ask(request) => return self.send_request(server, kind, job, request),
             Action::Write(mutations) => Outcome::Answers(self.write_for(server, mutations), 0),
             Action::Merge(tasks) => {

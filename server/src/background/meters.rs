@@ -10,11 +10,11 @@ use annulet_protocol::repair::status::{BucketShare, PurgeDelay, PurgeDelayCause}
 use annulet_protocol::size_limit::SizeLimit;
 use annulet_protocol::view::View;
 use annulet_replica::size_limit::Usage;
-use annulet_replica::size_limit::recency::{Recency, SLOTS};
+use annulet_replica::workers::Shared;
 use arc_swap::ArcSwap;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::timeout_at;
@@ -28,24 +28,17 @@ const WAIT_DIVISOR: u32 = 4;
 #[derive(Debug, Default)]
 pub(crate) struct Meters {
     buckets: ArcSwap<BTreeMap<u32, Arc<Meter>>>,
-    /// Allocated for the first evicting bucket.
-    recency: OnceLock<Recency>,
-    /// Wakes the background task after a write.
-    pub(super) written: Notify,
-    /// Wakes it ahead of its next tick, because a writer is waiting.
-    pub(super) starved: Notify,
-    /// Wakes it because the other replicas have reported their reads.
-    pub(super) answered: Notify,
+    /// Wakes eviction after a change of the demand.
+    pub(super) demanded: Notify,
 }
 
 #[derive(Debug)]
-pub(super) struct Meter {
+struct Meter {
     name: String,
-    pub(super) limit: SizeLimit,
-    pub(super) series: Series,
-    pub(super) was_written: AtomicBool,
+    limit: SizeLimit,
+    series: Series,
     /// The quota is full, and safe time delays the removal of expired values.
-    pub(super) is_expiry_delayed: AtomicBool,
+    is_expiry_delayed: AtomicBool,
     is_nearly_full: AtomicBool,
     /// The bytes that writers may add until the next measurement.
     credit: AtomicU64,
@@ -63,8 +56,8 @@ struct Demand {
 }
 
 impl Meters {
-    /// Replaces the meters for a new view, and returns them.
-    pub(super) fn follow(&self, view: &View, metrics: &BucketMetrics) -> BTreeMap<u32, Arc<Meter>> {
+    /// Replaces the meters for a new view.
+    pub(super) fn follow(&self, view: &View, metrics: &BucketMetrics) {
         let old = self.buckets.load();
         let mut new = BTreeMap::new();
         for (number, meter) in old.iter() {
@@ -84,12 +77,33 @@ impl Meters {
                 new.entry(bucket.number).or_insert_with(meter);
             }
         }
-        self.buckets.store(Arc::new(new.clone()));
-        new
+        self.buckets.store(Arc::new(new));
     }
 
-    pub(crate) fn recency(&self) -> &Recency {
-        self.recency.get_or_init(|| Recency::new(SLOTS))
+    /// Publishes a measurement, which renews the writers' credit.
+    pub(super) fn publish(&self, bucket: u32, usage: Usage, is_expiry_delayed: bool) {
+        if let Some(meter) = self.buckets.load().get(&bucket) {
+            meter.series.set_usage(usage);
+            meter.series.evicting.set(meter.limit.evict.into());
+            meter.is_expiry_delayed.store(is_expiry_delayed, Relaxed);
+            meter.is_nearly_full.store(usage.is_nearly_full(), Relaxed);
+            meter.credit.store(usage.headroom(), Relaxed);
+            meter.credited.notify_waiters();
+        }
+    }
+
+    pub(super) fn count_evictions(&self, bucket: u32, count: u64) {
+        if let Some(meter) = self.buckets.load().get(&bucket) {
+            meter.series.evictions.inc_by(count);
+        }
+    }
+
+    /// Updates the gauges for a scrape.
+    pub(crate) fn sample(&self, delays: &[PurgeDelay]) {
+        for (bucket, meter) in self.buckets.load().iter() {
+            let is_delayed = delays.iter().any(|delay| delay.bucket == *bucket);
+            meter.series.purge_delayed.set(is_delayed.into());
+        }
     }
 
     /// Whether a bucket has nearly reached its quota.
@@ -150,9 +164,9 @@ impl Meters {
 
     /// Waits until eviction has made room for the request's puts. They proceed after a bounded
     /// wait in any case.
-    pub(crate) async fn throttle(&self, metered: &Metered, budget: Duration) {
+    pub(crate) async fn throttle(&self, workers: &Shared, metered: &Metered, budget: Duration) {
         let deadline = clock::now() + WAIT_MAX.min(budget / WAIT_DIVISOR);
-        for demand in metered.0.values().filter(|demand| demand.put_bytes > 0) {
+        for (bucket, demand) in metered.0.iter().filter(|(_, one)| one.put_bytes > 0) {
             let meter = &demand.meter;
             let spend = |credit: u64| (credit > 0).then(|| credit.saturating_sub(demand.put_bytes));
             loop {
@@ -160,8 +174,7 @@ impl Meters {
                 if meter.credit.fetch_update(Relaxed, Relaxed, spend).is_ok() {
                     break;
                 }
-                self.record_write(meter);
-                self.starved.notify_one();
+                self.record_write(workers, *bucket, true);
                 let began = clock::now();
                 let waited = timeout_at(deadline.into(), credited).await;
                 let seconds = clock::since(began).as_secs_f64();
@@ -174,15 +187,20 @@ impl Meters {
     }
 
     /// Counts the answers to the request.
-    pub(crate) fn finish(&self, metered: Metered, answers: &[Answer], now_ms: u64) {
-        for Demand {
-            meter, operations, ..
-        } in metered.0.into_values()
-        {
+    pub(crate) fn finish(
+        &self,
+        workers: &Shared,
+        metered: Metered,
+        answers: &[Answer],
+        now_ms: u64,
+    ) {
+        for (bucket, demand) in metered.0 {
+            let meter = demand.meter;
+            let mut is_written = false;
             let mut hits = 0;
             let mut misses = 0;
             let mut refusals = 0;
-            for (index, read_key) in operations {
+            for (index, read_key) in demand.operations {
                 match (&answers[index], read_key) {
                     (Answer::Refused(no), _) => {
                         refusals += u64::from(no.kind == RefusalKind::Quota);
@@ -190,15 +208,18 @@ impl Meters {
                     (Answer::Found(Record { head, .. }) | Answer::FoundHead(head), Some(key))
                         if head.is_live(now_ms) =>
                     {
-                        self.recency().record(key, now_ms);
+                        workers.recency().record(key, now_ms);
                         hits += 1;
                     }
                     (_, Some(_)) => misses += 1,
                     (Answer::Written(_) | Answer::DotAssigned(_) | Answer::Accepted(_), None) => {
-                        self.record_write(&meter);
+                        is_written = true;
                     }
                     (_, None) => {}
                 }
+            }
+            if is_written {
+                self.record_write(workers, bucket, false);
             }
             meter.series.hits.inc_by(hits);
             meter.series.misses.inc_by(misses);
@@ -206,9 +227,13 @@ impl Meters {
         }
     }
 
-    fn record_write(&self, meter: &Meter) {
-        if !meter.was_written.swap(true, Relaxed) {
-            self.written.notify_one();
+    fn record_write(&self, workers: &Shared, bucket: u32, is_starved: bool) {
+        let mut demand = workers.demand.lock();
+        let is_news = demand.written.insert(bucket) || is_starved && !demand.is_starved;
+        demand.is_starved |= is_starved;
+        drop(demand);
+        if is_news {
+            self.demanded.notify_one();
         }
     }
 }
@@ -219,19 +244,10 @@ impl Meter {
             name: name.to_owned(),
             limit,
             series: metrics.series(name),
-            was_written: AtomicBool::new(false),
             is_expiry_delayed: AtomicBool::new(false),
             is_nearly_full: AtomicBool::new(false),
             credit: AtomicU64::new(u64::MAX),
             credited: Notify::new(),
         }
-    }
-
-    pub(super) fn publish(&self, usage: Usage) {
-        self.series.set_usage(usage);
-        self.series.evicting.set(self.limit.evict.into());
-        self.is_nearly_full.store(usage.is_nearly_full(), Relaxed);
-        self.credit.store(usage.headroom(), Relaxed);
-        self.credited.notify_waiters();
     }
 }
