@@ -78,7 +78,6 @@ type BackgroundTask = for<'a> fn(&'a Arc<State>) -> BoxFuture<'a, ()>;
 /// All tasks, with their names in the log.
 const TASKS: &[(&str, BackgroundTask)] = &[
     ("health", |state| Box::pin(health::run(state))),
-    ("sweep", |state| Box::pin(sweep::run(state))),
     ("search", |state| Box::pin(sweep::run_search(state))),
     ("expire", |state| Box::pin(sweep::run_under_pressure(state))),
     ("reclaim", |state| Box::pin(space::run(state))),
@@ -193,6 +192,7 @@ pub(crate) async fn run(state: Arc<State>) -> &'static str {
         task(state, workers::anti_entropy::Repairer::default()),
         task(state, workers::anti_entropy::Checkpointer),
         task(state, workers::eviction::Limiter::default()),
+        task(state, workers::sweep::Sweeper::default()),
     ];
     for (name, task) in all {
         tasks.spawn(AssertUnwindSafe(task).catch_unwind().map(move |_| name));

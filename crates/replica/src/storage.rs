@@ -197,6 +197,11 @@ pub trait Store {
     /// [`StoreError::Corrupt`] or [`StoreError::Unreadable`] for an entry within the limits.
     fn range(&self, family: Family, span: &Span) -> Result<Slice, StoreError>;
 
+    /// An estimate of the [cost](crate::repair::budget::cost) of reading everything. 0 if unknown.
+    fn scan_cost(&self) -> u64 {
+        0
+    }
+
     /// Whether a span is certainly empty. The check is cheap, and may return `false` for an empty
     /// span that has many deletions or unreadable data.
     fn is_surely_empty(&self, family: Family, span: &Span) -> bool {

@@ -24,6 +24,7 @@ mod runner;
 mod shared;
 pub mod siblings;
 pub mod streaming;
+pub mod sweep;
 
 pub use activity::{Activity, Kind};
 pub use plan::{Action, Lane, Notice, Outcome, Plan, Request};

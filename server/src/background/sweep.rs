@@ -3,69 +3,20 @@
 use super::delegate::settle;
 use super::driver::with_local;
 use super::{apply_background, in_store};
-use crate::config::Limits;
+use crate::clock;
 use crate::state::State;
-use crate::storage::wrap::Plain;
-use crate::{clock, random};
 use annulet_protocol::message::DiskState;
-use annulet_replica::repair::budget::{ReadBudget, cost};
-use annulet_replica::repair::sweep::{Found, Sweep};
+use annulet_replica::repair::sweep::Found;
 use annulet_replica::rules::Mutation;
 use annulet_replica::size_limit::expiry::ExpirySearch;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The steps between two measurements of the store's size, which list its files.
-const STEPS_PER_MEASUREMENT: u32 = 64;
-const BETWEEN_SWEEPS: Duration = Duration::from_secs(60);
 /// The interval between checks whether there is anything to search.
 const POLL: Duration = Duration::from_secs(1);
 /// Until the disk is full, the search pauses for this many times the duration of each step.
 const PAUSE_FACTOR: u32 = 10;
-
-/// Sweeps the whole store, a step at a time, until the node stops.
-pub(super) async fn run(state: &Arc<State>) {
-    let Limits {
-        sweep_ms,
-        expired_kept_ms,
-        ..
-    } = state.limits;
-    let mut sweep = Sweep::new(expired_kept_ms).beginning_anywhere(random::spread());
-    let mut pause = Duration::from_millis(sweep_ms);
-    for step in (0..STEPS_PER_MEASUREMENT).cycle() {
-        sleep(pause).await;
-        let began = clock::now();
-        let stepped = in_store(state, move |state| {
-            if step == 0 {
-                update_budget(state);
-            }
-            let store = Plain(state.pipeline.engine());
-            let found = sweep.step(&store, &state.view(), state.pipeline.clock().safe_ms());
-            (sweep, found)
-        });
-        let Some((next, found)) = stepped.await else {
-            return;
-        };
-        sweep = next;
-        pause = match found {
-            Ok(found) => {
-                let rest = BETWEEN_SWEEPS * u32::from(found.over);
-                let step_ms = state.background.read_budget().sweep_ms(found.cost);
-                handle_findings(state, found).await;
-                rest + Duration::from_millis(step_ms).saturating_sub(clock::since(began))
-            }
-            Err(error) => {
-                state.metrics.corrupt.inc();
-                tracing::error!(
-                    %error,
-                    "the sweep cannot read part of the store; check this node's disk"
-                );
-                Duration::from_millis(sweep_ms)
-            }
-        };
-    }
-}
 
 /// Searches the ranges that may have long-expired values, until the node stops.
 pub(super) async fn run_search(state: &Arc<State>) {
@@ -120,19 +71,6 @@ pub(super) async fn run_under_pressure(state: &Arc<State>) {
             None => sleep(POLL.max(pause)).await,
         }
     }
-}
-
-fn update_budget(state: &State) {
-    let usage = state.pipeline.engine().usage();
-    // The tables are compressed, but a step is charged for the records that it reads.
-    let records = state.pipeline.ranges().fingerprints.scan_cost();
-    let mut next = ReadBudget::new(
-        state.limits.sweep_ms,
-        records.max(cost(usage.keys, usage.tables)),
-    );
-    let mut budget = state.background.read_budget();
-    next.is_searching = budget.is_searching;
-    *budget = next;
 }
 
 async fn handle_findings(state: &Arc<State>, found: Found) {

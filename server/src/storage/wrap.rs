@@ -2,6 +2,7 @@
 
 use crate::budget::{Gate, Reservation};
 use crate::storage::{Engine, Entry, SHORT_BYTES_MAX};
+use annulet_replica::repair::budget::cost;
 use annulet_replica::storage::{Batch, Family, Slice, Span, Store, StoreError};
 use bytes::Bytes;
 
@@ -110,6 +111,11 @@ impl Store for Plain<'_> {
 
     fn is_surely_empty(&self, family: Family, span: &Span) -> bool {
         self.0.is_surely_empty(family, span)
+    }
+
+    fn scan_cost(&self) -> u64 {
+        let usage = self.0.usage();
+        cost(usage.keys, usage.tables)
     }
 
     fn buckets(&self) -> Result<Vec<u32>, StoreError> {

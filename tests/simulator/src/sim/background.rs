@@ -21,8 +21,7 @@ use annulet_replica::rebalance::drain::Drain;
 use annulet_replica::rebalance::ownership::RangeOwnership;
 use annulet_replica::repair::anti_entropy::Timing;
 use annulet_replica::repair::marks::Loss;
-use annulet_replica::repair::sweep::Sweep;
-use annulet_replica::rules::{Mutation, Task};
+use annulet_replica::rules::Task;
 use annulet_replica::size_limit::recency::Recency;
 use annulet_replica::workers::{self, Kind, Outcome, Settings, Shared};
 use bytes::Bytes;
@@ -52,7 +51,6 @@ pub(crate) struct Background {
     pub(crate) timers: BTreeSet<(Kind, Micros)>,
     /// Anti-entropy and purging do nothing before this time.
     pub(crate) repairs_from_us: Micros,
-    sweep: Sweep,
     pub(crate) asked: BTreeMap<u64, Asked>,
     /// When the replies on a thin link arrive. Their requests do not time out earlier.
     arriving_us: BTreeMap<u64, Micros>,
@@ -110,7 +108,6 @@ impl Background {
             },
             timers: BTreeSet::new(),
             repairs_from_us: 0,
-            sweep: Sweep::new(expired_kept_ms),
             asked: BTreeMap::new(),
             arriving_us: BTreeMap::new(),
         }
@@ -148,6 +145,7 @@ impl World {
             driven(workers::corruption::Restorer::default(), settings),
             driven(workers::anti_entropy::Checkpointer, settings),
             driven(workers::eviction::Limiter::default(), settings),
+            driven(workers::sweep::Sweeper::default(), settings),
         ];
         if let Some(repair) = self.scenario.repair {
             settings.timing = repair.timing;
@@ -183,7 +181,6 @@ impl World {
         }
         self.check_residency(server);
         self.check_purged(server);
-        self.sweep(server);
         self.draw_limits(server);
         for kind in Kind::ALL {
             self.run_worker(server, *kind);
@@ -191,25 +188,6 @@ impl World {
         self.heartbeat_one(server);
         self.heartbeat_members(server);
         self.finish_proposal(server);
-    }
-
-    pub(crate) fn record_tasks(&mut self, server: usize, tasks: Vec<Task>) {
-        for task in &tasks {
-            self.record_task(task);
-        }
-        let tasks: Vec<_> = tasks.into_iter().map(Mutation::Task).collect();
-        self.apply_background(server, &tasks);
-    }
-
-    fn sweep(&mut self, server: usize) {
-        let now_ms = self.server_ms(server);
-        let at = &mut self.servers[server];
-        let safe_ms = at.context(now_ms).safe_ms;
-        let view = std::sync::Arc::clone(&at.view);
-        let found = at.background.sweep.step(&at.store, &view, safe_ms);
-        let found = found.expect("a store in memory does not fail");
-        at.background.shared.record_corrupt(&found.corrupt);
-        self.record_tasks(server, found.tasks);
     }
 
     pub(crate) fn ask_peer(

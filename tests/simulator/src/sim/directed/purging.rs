@@ -275,6 +275,6 @@ pub fn a_transfer_outlasts_a_purge(stage: &mut Stage) -> Step {
         },
     };
     stage.delete_and_purge()?;
-    stage.world.record_tasks(a, vec![pulled]);
+    stage.world.write_for(a, vec![Mutation::Task(pulled)]);
     stage.wait(300)
 }
