@@ -1,17 +1,15 @@
-//! A node's background tasks: hint delivery, streaming and draining for a rebalance, background
-//! replication of siblings, the sweep, and repair of corrupt records. `annulet_replica` makes the
-//! decisions; this module supplies timers, threads and connections.
+//! Runs a node's background [workers](annulet_replica::workers), which make the decisions. This
+//! module supplies timers, threads and connections.
 //!
 //! # Layout
-//! - this file: starting the tasks, and access to the store
-//! - [`hints`]: hinted handoff; [`rebalance`]: streaming and draining; [`repair`]: anti-entropy,
-//!   siblings and corruption
+//! - this file: starting the workers, access to the store, and the node's status
+//! - `driver`: runs a worker; `actions`: carries out its actions; `notices`: logs and counts them
+//! - `throttle`, `request`: the limits on streaming and on transfers between regions
+//! - `meters`: size limits on the request path
+//! - [`hints`], [`repair`]: their reports, and an operator's requests
 //! - [`delegate`]: read repair and Paxos rounds for read-only clients
-//! - `sweep`: removal of expired values; `size_limit`: quotas and eviction
-//! - `deleted`: removal of deleted buckets; `cleanup`: the end of a bucket move, and erasures
 //! - `health`: write stalls and background errors of the store; [`space`]: compaction
-//! - `request`: transfers to other nodes; `safe_to_stop`: whether this node can be stopped
-//! - `prepare_stop`: orders simultaneous stops
+//! - `safe_to_stop`: whether this node can be stopped; `prepare_stop`: orders simultaneous stops
 
 mod actions;
 pub(crate) mod delegate;
@@ -25,7 +23,6 @@ pub(crate) mod repair;
 mod request;
 pub(crate) mod safe_to_stop;
 pub(crate) mod space;
-mod sweep;
 mod throttle;
 
 use crate::config::Limits;
@@ -44,7 +41,6 @@ use annulet_protocol::survey::NAMED_MAX;
 use annulet_protocol::view::MemberState;
 use annulet_replica::hints::store::{self, StoredHint, Tally};
 use annulet_replica::repair::anti_entropy::Timing;
-use annulet_replica::repair::budget::ReadBudget;
 use annulet_replica::rules::Mutation;
 use annulet_replica::size_limit::expiry::ROUTINE_PASS_MS;
 use annulet_replica::storage::{Store, StoreError};
@@ -52,9 +48,8 @@ use annulet_replica::workers::{self, Kind, Settings};
 use bytes::Bytes;
 use driver::task;
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
 use std::panic::{AssertUnwindSafe, resume_unwind};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
@@ -74,22 +69,12 @@ const FORWARDING_DIVISOR: u64 = 4;
 /// A longer forwarding lag is reported as a problem.
 const FORWARDING_LAG_MS: u64 = 10_000;
 
-type BackgroundTask = for<'a> fn(&'a Arc<State>) -> BoxFuture<'a, ()>;
-/// All tasks, with their names in the log.
-const TASKS: &[(&str, BackgroundTask)] = &[
-    ("health", |state| Box::pin(health::run(state))),
-    ("search", |state| Box::pin(sweep::run_search(state))),
-    ("expire", |state| Box::pin(sweep::run_under_pressure(state))),
-    ("reclaim", |state| Box::pin(space::run(state))),
-];
-
 /// The state that the background tasks share with the rest of the server.
 #[derive(Debug)]
 pub(crate) struct Background {
     settings: Settings,
     /// By kind of worker.
     wakes: [Notify; Kind::ALL.len()],
-    read_budget: Mutex<ReadBudget>,
     pub(crate) throttle: throttle::StreamThrottle,
     wan_limit: request::WanLimit,
     /// Limits the pages being written, which bounds the work ahead of a client write.
@@ -132,7 +117,6 @@ impl Background {
         Self {
             settings: settings(limits),
             wakes: Default::default(),
-            read_budget: Mutex::new(ReadBudget::new(limits.sweep_ms, 0)),
             throttle: throttle::StreamThrottle::new(limits),
             wan_limit: request::WanLimit::new(limits.wan_bytes_per_second),
             written: PageWrites::default(),
@@ -149,13 +133,6 @@ impl Background {
     pub(crate) fn wake(&self, kind: Kind) {
         self.wakes[kind as usize].notify_one();
     }
-
-    /// It affects only rates, so a poisoned lock is still usable.
-    fn read_budget(&self) -> MutexGuard<'_, ReadBudget> {
-        self.read_budget
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// Runs all tasks until one of them panics or returns, and gives its name. The server must then
@@ -170,14 +147,9 @@ pub(crate) async fn run(state: Arc<State>) -> &'static str {
     }
     // Separate tasks, so that a busy one does not starve the others.
     let mut tasks = JoinSet::new();
-    for &(name, task) in TASKS {
-        let state = Arc::clone(state);
-        tasks.spawn(async move {
-            drop(AssertUnwindSafe(task(&state)).catch_unwind().await);
-            name
-        });
-    }
     let all = [
+        ("health", health::run(Arc::clone(state)).boxed()),
+        ("reclaim", space::run(Arc::clone(state)).boxed()),
         task(state, workers::erasure::BucketRemoval::default()),
         task(state, workers::erasure::Erasure::default()),
         task(state, workers::hints::HintDelivery::default()),
@@ -193,6 +165,8 @@ pub(crate) async fn run(state: Arc<State>) -> &'static str {
         task(state, workers::anti_entropy::Checkpointer),
         task(state, workers::eviction::Limiter::default()),
         task(state, workers::sweep::Sweeper::default()),
+        task(state, workers::expiry::Expiry::default()),
+        task(state, workers::expiry::EarlyExpiry::default()),
     ];
     for (name, task) in all {
         tasks.spawn(AssertUnwindSafe(task).catch_unwind().map(move |_| name));

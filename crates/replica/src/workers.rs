@@ -16,6 +16,7 @@ pub mod corruption;
 pub mod drain;
 pub mod erasure;
 pub mod eviction;
+pub mod expiry;
 pub mod forwarding;
 pub mod hints;
 pub mod inheritance;

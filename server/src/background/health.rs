@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Samples the engine's health until the node stops.
-pub(super) async fn run(state: &Arc<State>) {
+pub(super) async fn run(state: Arc<State>) {
+    let state = &state;
     let mut last = Health::default();
     let mut waited = VecDeque::from([0.0; BOUND_SAMPLES]);
     while let Some(health) = in_store(state, |state| state.pipeline.engine().health()).await {

@@ -39,7 +39,6 @@ struct Meter {
     series: Series,
     /// The quota is full, and safe time delays the removal of expired values.
     is_expiry_delayed: AtomicBool,
-    is_nearly_full: AtomicBool,
     /// The bytes that writers may add until the next measurement.
     credit: AtomicU64,
     credited: Notify,
@@ -86,7 +85,6 @@ impl Meters {
             meter.series.set_usage(usage);
             meter.series.evicting.set(meter.limit.evict.into());
             meter.is_expiry_delayed.store(is_expiry_delayed, Relaxed);
-            meter.is_nearly_full.store(usage.is_nearly_full(), Relaxed);
             meter.credit.store(usage.headroom(), Relaxed);
             meter.credited.notify_waiters();
         }
@@ -104,13 +102,6 @@ impl Meters {
             let is_delayed = delays.iter().any(|delay| delay.bucket == *bucket);
             meter.series.purge_delayed.set(is_delayed.into());
         }
-    }
-
-    /// Whether a bucket has nearly reached its quota.
-    pub(crate) fn is_short(&self, bucket: u32) -> bool {
-        let is_short =
-            |meter: &Arc<Meter>| !meter.limit.evict && meter.is_nearly_full.load(Relaxed);
-        self.buckets.load().get(&bucket).is_some_and(is_short)
     }
 
     /// The full quotas whose expired values wait for safe time.
@@ -245,7 +236,6 @@ impl Meter {
             limit,
             series: metrics.series(name),
             is_expiry_delayed: AtomicBool::new(false),
-            is_nearly_full: AtomicBool::new(false),
             credit: AtomicU64::new(u64::MAX),
             credited: Notify::new(),
         }

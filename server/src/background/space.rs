@@ -12,7 +12,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Runs passes until the node stops.
-pub(super) async fn run(state: &Arc<State>) {
+pub(super) async fn run(state: Arc<State>) {
+    let state = &state;
     let mut ended = clock::now();
     let mut took = Duration::ZERO;
     let pause_min = Duration::from_millis(state.limits.reclaim_ms);

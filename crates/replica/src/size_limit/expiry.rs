@@ -69,16 +69,27 @@ impl ExpirySearch {
         self.search(local, is_short, cutoff, PASS_MS)
     }
 
-    /// Searches on in all buckets, for values that expired `kept_ms` ago. One search must use
-    /// either this method or [`Self::step`].
-    pub fn routine_step(&mut self, local: &Local<'_, impl Store>, kept_ms: u64) -> Option<Found> {
+    /// Searches on in all buckets, for values that expired `kept_ms` ago. Passes start
+    /// `pass_ms` apart. One search must use either this method or [`Self::step`].
+    pub fn routine_step(
+        &mut self,
+        local: &Local<'_, impl Store>,
+        kept_ms: u64,
+        pass_ms: u64,
+    ) -> Option<Found> {
         let cutoff = Cutoff {
             safe_ms: Some(local.context.safe_ms).filter(|ms| *ms > 0)?,
             kept_ms,
             strong_bytes_min: STRONG_BYTES_MIN,
         };
         let is_wanted = |bucket| local.fingerprints.may_have_expiring(bucket);
-        self.search(local, is_wanted, cutoff, ROUTINE_PASS_MS)
+        self.search(local, is_wanted, cutoff, pass_ms)
+    }
+
+    /// The ranges that the passes in progress have yet to search.
+    pub fn ranges_left(&self) -> u64 {
+        let left = self.passes.iter().map(|pass| pass.share.ranges.len());
+        left.sum::<usize>() as u64
     }
 
     fn search(

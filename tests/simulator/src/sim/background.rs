@@ -1,5 +1,4 @@
-//! The background tasks of simulated nodes, over a simulated peer network: hint replay, the sweep,
-//! and corruption repair.
+//! The background workers of simulated nodes: their start, their tick, and their requests to peers.
 
 use super::Fault;
 #[cfg(feature = "faults")]
@@ -146,6 +145,8 @@ impl World {
             driven(workers::anti_entropy::Checkpointer, settings),
             driven(workers::eviction::Limiter::default(), settings),
             driven(workers::sweep::Sweeper::default(), settings),
+            driven(workers::expiry::Expiry::default(), settings),
+            driven(workers::expiry::EarlyExpiry::default(), settings),
         ];
         if let Some(repair) = self.scenario.repair {
             settings.timing = repair.timing;

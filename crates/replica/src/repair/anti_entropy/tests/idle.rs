@@ -109,7 +109,7 @@ fn the_routine_search_reads_only_ranges_with_a_ttl_that_may_have_expired() {
     for expected in [vec![], vec![1], vec![]] {
         cluster.now_ms += KEPT_MS;
         let local = cluster.nodes[&1].local(&cluster.view, cluster.now_ms);
-        let steps = std::iter::from_fn(|| search.routine_step(&local, KEPT_MS));
+        let steps = std::iter::from_fn(|| search.routine_step(&local, KEPT_MS, KEPT_MS));
         let tasks = steps.map(|found| Vec::from_iter(found.tasks.into_iter().map(Mutation::Task)));
         let removed: Vec<_> = tasks.map(|tasks| cluster.decide(1, &tasks).len()).collect();
         assert_eq!(removed, expected);

@@ -1,0 +1,89 @@
+//! Runs the [search for expired values](crate::size_limit::expiry).
+
+use super::sweep::handle_findings;
+use super::{Kind, Node, Pace, Plan, Settings, Worker};
+use crate::repair::sweep::Found;
+use crate::size_limit::expiry::ExpirySearch;
+use crate::storage::{Store, StoreError};
+use annulet_protocol::message::DiskState;
+
+/// The interval between checks whether there is anything to search.
+const POLL_MS: u64 = 1_000;
+/// Until the disk is full, the early search rests this many times as long as it works.
+const REST_FACTOR: u64 = 10;
+
+/// Removes long-expired values.
+#[derive(Debug, Default)]
+pub struct Expiry {
+    search: ExpirySearch,
+}
+
+/// Removes expired values early while the disk or a quota is nearly full.
+#[derive(Debug, Default)]
+pub struct EarlyExpiry(ExpirySearch);
+
+impl Worker for Expiry {
+    type Job = ();
+
+    fn kind(&self) -> Kind {
+        Kind::Expiry
+    }
+
+    fn delay_ms(&self, settings: &Settings) -> u64 {
+        settings.sweep_ms
+    }
+
+    fn step(
+        &mut self,
+        node: &Node<'_, impl Store>,
+        plan: &mut Plan<()>,
+    ) -> Result<Pace, StoreError> {
+        let kept_ms = node.settings.expired_kept_ms;
+        let pass_ms = node.settings.search_ms;
+        let found = self.search.routine_step(&node.local, kept_ms, pass_ms);
+        node.shared.reads.lock().is_searching = found.is_some();
+        plan.set_backlog(self.search.ranges_left());
+        let Some(found) = found else {
+            return Ok(Pace::idle(POLL_MS));
+        };
+        let pause_ms = node.budget().search_ms(found.cost);
+        remove(node, found, plan);
+        Ok(Pace::after(pause_ms))
+    }
+}
+
+impl Worker for EarlyExpiry {
+    type Job = ();
+
+    fn kind(&self) -> Kind {
+        Kind::EarlyExpiry
+    }
+
+    fn step(
+        &mut self,
+        node: &Node<'_, impl Store>,
+        plan: &mut Plan<()>,
+    ) -> Result<Pace, StoreError> {
+        let short = node.shared.short.lock().clone();
+        let is_short = |bucket| node.disk != DiskState::Ok || short.contains(&bucket);
+        let kept_ms = node.settings.expired_kept_ms;
+        let found = self.0.step(&node.local, is_short, kept_ms);
+        plan.set_backlog(self.0.ranges_left());
+        let Some(found) = found else {
+            return Ok(Pace::idle(POLL_MS));
+        };
+        // A step that frees space does not rest, so the pace follows the backlog.
+        let rest = match node.disk {
+            _ if !found.tasks.is_empty() || !found.expired_strong.is_empty() => 0,
+            DiskState::Full => 1,
+            _ => REST_FACTOR,
+        };
+        remove(node, found, plan);
+        Ok(Pace::NOW.resting(rest))
+    }
+}
+
+fn remove<S>(node: &Node<'_, S>, found: Found, plan: &mut Plan<()>) {
+    plan.count((found.tasks.len() + found.expired_strong.len()) as u64);
+    handle_findings(node, found, plan);
+}
