@@ -16,7 +16,7 @@ pub(crate) mod delegate;
 mod driver;
 mod health;
 pub(crate) mod hints;
-mod meters;
+pub(crate) mod meters;
 mod notices;
 pub(crate) mod prepare_stop;
 pub(crate) mod repair;
@@ -163,6 +163,7 @@ pub(crate) async fn run(state: Arc<State>) -> &'static str {
         task(state, workers::corruption::Restorer::default()),
         task(state, workers::anti_entropy::Repairer::default()),
         task(state, workers::anti_entropy::Checkpointer),
+        task(state, workers::purge::Purger::default()),
         task(state, workers::eviction::Limiter::default()),
         task(state, workers::sweep::Sweeper::default()),
         task(state, workers::expiry::Expiry::default()),

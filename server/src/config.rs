@@ -197,7 +197,8 @@ pub struct Limits {
     /// peers lengthens it in proportion.
     pub repair_ms: u64,
     /// The time in which the search for expired values reads 1 MiB, in milliseconds. Together with
-    /// the sweep and purging, it reads at most twice as much.
+    /// the sweep and purging, it reads at most twice as much. 0 means 100, and more reads as far as
+    /// removal needs them to keep up with writes.
     pub sweep_ms: u64,
     /// The shortest pause between two searches for dead data to compact, in milliseconds. A full
     /// disk is searched every second.
@@ -239,7 +240,7 @@ impl Default for Limits {
             deliver_ms: 200,
             spread_after_ms: CLIENT_HAS_MS,
             repair_ms: anti_entropy::INTERVAL_MS,
-            sweep_ms: annulet_replica::repair::budget::SWEEP_MS,
+            sweep_ms: 0,
             reclaim_ms: 10_000,
             expired_kept_ms: EXPIRED_KEPT_MS,
             damage_wait_ms: CORRUPTION_WAIT_MS,
@@ -300,7 +301,7 @@ impl Limits {
             time("limits.deliver_ms", self.deliver_ms, 1),
             time("limits.repair_ms", self.repair_ms, 100),
             time("limits.reclaim_ms", self.reclaim_ms, 1_000),
-            time("limits.sweep_ms", self.sweep_ms, 1),
+            time("limits.sweep_ms", self.sweep_ms, 0),
         ]
         .into_iter()
         .chain(files)

@@ -377,7 +377,7 @@ impl Pipeline {
         done.await.map_err(|_| Failed)
     }
 
-    /// Does one step of maintenance between two batches of writes. At most three calls at a time.
+    /// Does one step of maintenance between two batches of writes. At most six calls at a time.
     ///
     /// # Errors
     /// If the store has failed.

@@ -8,11 +8,13 @@
 //! - [`maintenance`]: applies marks, and scans ranges to purge and index them
 //! - [`siblings`]: replicates the `siblings` writes that this node coordinated
 //! - [`corruption`]: restores corrupt records from the other replicas
-//! - [`sweep`]: finds long-expired values and corrupt records; [`budget`]: paces it and purging
+//! - [`sweep`]: finds long-expired values and corrupt records
+//! - [`budget`]: paces it and purging; `backlog`: speeds removal up as writes require
 //! - [`deleted`]: removes the records of deleted buckets
 //! - `unreadable`: reads past unreadable parts of the store
 
 pub mod anti_entropy;
+pub(crate) mod backlog;
 pub mod budget;
 pub mod corruption;
 pub mod deleted;

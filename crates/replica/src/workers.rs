@@ -21,6 +21,7 @@ pub mod forwarding;
 pub mod hints;
 pub mod inheritance;
 mod plan;
+pub mod purge;
 mod runner;
 mod shared;
 pub mod siblings;

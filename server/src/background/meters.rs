@@ -1,10 +1,10 @@
-//! The part of size limits that runs on the request path: it records reads, counts refusals, and
-//! slows writers that outrun eviction.
+//! The part of size limits and purging that runs on the request path: it records reads, counts
+//! refusals, and slows writers that outrun eviction or the purge.
 
 use crate::clock;
 use crate::metrics::buckets::{BucketMetrics, Series};
 use annulet_protocol::hash::KeyHash;
-use annulet_protocol::message::{Answer, Operation, RefusalKind};
+use annulet_protocol::message::{Answer, Operation, RefusalKind, Source};
 use annulet_protocol::record::{Kind, Record};
 use annulet_protocol::repair::status::{BucketShare, PurgeDelay, PurgeDelayCause};
 use annulet_protocol::size_limit::SizeLimit;
@@ -12,14 +12,14 @@ use annulet_protocol::view::View;
 use annulet_replica::size_limit::Usage;
 use annulet_replica::workers::Shared;
 use arc_swap::ArcSwap;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::timeout_at;
 
-/// The longest wait of a request for eviction. Clients take a node for down after twice as long.
+/// The longest wait of a request. Clients take a node for down after twice as long.
 const WAIT_MAX: Duration = Duration::from_millis(250);
 /// A request waits for at most this fraction of its time.
 const WAIT_DIVISOR: u32 = 4;
@@ -30,6 +30,9 @@ pub(crate) struct Meters {
     buckets: ArcSwap<BTreeMap<u32, Arc<Meter>>>,
     /// Wakes eviction after a change of the demand.
     pub(super) demanded: Notify,
+    /// The buckets whose writers outrun the purge.
+    growing: ArcSwap<BTreeSet<u32>>,
+    purged: Notify,
 }
 
 #[derive(Debug)]
@@ -153,10 +156,41 @@ impl Meters {
         (!demands.is_empty()).then_some(Metered(demands))
     }
 
-    /// Waits until eviction has made room for the request's puts. They proceed after a bounded
-    /// wait in any case.
-    pub(crate) async fn throttle(&self, workers: &Shared, metered: &Metered, budget: Duration) {
-        let deadline = clock::now() + WAIT_MAX.min(budget / WAIT_DIVISOR);
+    /// The time at which a request with this budget proceeds in any case.
+    pub(crate) fn deadline(budget: Duration) -> Instant {
+        clock::now() + WAIT_MAX.min(budget / WAIT_DIVISOR)
+    }
+
+    pub(super) fn set_growing(&self, buckets: BTreeSet<u32>) {
+        self.growing.store(Arc::new(buckets));
+        self.purged.notify_waiters();
+    }
+
+    /// Whether a client's request may add records to a bucket whose writers outrun the purge. The
+    /// later steps of a write are not held up.
+    pub(crate) fn outruns_purge(&self, operations: &[Operation]) -> bool {
+        let growing = self.growing.load();
+        let adds = |operation: &&Operation| match operation {
+            Operation::Write(write) => write.source == Source::FirstHand,
+            other => matches!(other, Operation::Prepare(_) | Operation::AssignDot(_)),
+        };
+        let mut buckets = operations.iter().filter(adds).filter_map(Operation::bucket);
+        !growing.is_empty() && buckets.any(|bucket| growing.contains(&bucket))
+    }
+
+    /// Waits until the purge has caught up with the request's buckets.
+    pub(crate) async fn await_purge(&self, operations: &[Operation], deadline: Instant) {
+        loop {
+            let purged = self.purged.notified();
+            if !self.outruns_purge(operations) || timeout_at(deadline.into(), purged).await.is_err()
+            {
+                return;
+            }
+        }
+    }
+
+    /// Waits until eviction has made room for the request's puts.
+    pub(crate) async fn throttle(&self, workers: &Shared, metered: &Metered, deadline: Instant) {
         for (bucket, demand) in metered.0.iter().filter(|(_, one)| one.put_bytes > 0) {
             let meter = &demand.meter;
             let spend = |credit: u64| (credit > 0).then(|| credit.saturating_sub(demand.put_bytes));

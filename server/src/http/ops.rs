@@ -4,6 +4,7 @@ use super::body::{self, Arriving, Timeout};
 use super::respond::{self, Refused, Response, Rest, held, overloaded, refusal};
 use super::screen;
 use crate::access::Scope;
+use crate::background::meters::{Metered, Meters};
 use crate::background::{self, delegate};
 use crate::clock;
 use crate::metadata::follow;
@@ -330,8 +331,10 @@ async fn work(
     } else {
         meters.begin(&state.view(), &request.operations)
     };
-    if let Some(metered) = &metered {
-        Box::pin(meters.throttle(state.workers(), metered, budget)).await;
+    let outruns_purge = !is_peer && meters.outruns_purge(&request.operations);
+    if metered.is_some() || outruns_purge {
+        let metered = metered.as_ref();
+        Box::pin(await_removal(state, metered, &request.operations, budget)).await;
     }
     let timed = (!is_peer).then(|| throttle.times(kind(&request.operations)));
     let waits_until = arrived + budget / PAGE_WAIT_DIVISOR;
@@ -377,6 +380,26 @@ async fn work(
         passed.had(background::page_bytes(&answered.answers));
     }
     Ok(answered)
+}
+
+/// Delays writers that outrun eviction or the purge, for a bounded time.
+async fn await_removal(
+    state: &State,
+    metered: Option<&Metered>,
+    operations: &[Operation],
+    budget: Duration,
+) {
+    let meters = &state.background.meters;
+    let deadline = Meters::deadline(budget);
+    if meters.outruns_purge(operations) {
+        let began = clock::now();
+        meters.await_purge(operations, deadline).await;
+        let seconds = clock::since(began).as_secs_f64();
+        state.metrics.repair.write_delay.inc_by(seconds);
+    }
+    if let Some(metered) = metered {
+        meters.throttle(state.workers(), metered, deadline).await;
+    }
 }
 
 #[cfg(test)]

@@ -4,12 +4,14 @@ use annulet_protocol::repair::status::RepairReport;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use std::sync::atomic::AtomicU64;
 
 #[derive(Debug, Default)]
 pub(crate) struct RepairMetrics {
     pub(crate) records: Counter,
     pub(crate) bytes: Counter,
     pub(crate) purged: Counter,
+    pub(crate) write_delay: Counter<f64, AtomicU64>,
     pub(crate) indexed: Counter,
     pub(crate) mismatches: Counter,
     lag_seconds: Gauge,
@@ -36,6 +38,8 @@ impl RepairMetrics {
         registry.register("recovering_ranges", help, self.recovering.clone());
         let help = "Tombstones and expired records that were purged";
         registry.register("purged_records", help, self.purged.clone());
+        let help = "Time for which write requests waited for purging";
+        registry.register("purge_write_delay_seconds", help, self.write_delay.clone());
         let help = "Ranges that were scanned because they had no fingerprints";
         registry.register("indexed_ranges", help, self.indexed.clone());
         let help = "Ranges whose fingerprints a scan found to differ from their records";

@@ -53,8 +53,8 @@ pub(super) enum Submitted {
 impl Shards {
     /// Also returns the queue that each shard's thread reads.
     pub(super) fn new(limits: &Limits) -> (Self, Vec<Arc<Jobs<Job>>>) {
-        // Extra slots for the next view and for the three tasks that maintain ranges.
-        let queues = (0..limits.write_shards).map(|_| Queue::new(limits.operations_queued + 4));
+        // Extra slots for the next view and for the six steps that may maintain ranges.
+        let queues = (0..limits.write_shards).map(|_| Queue::new(limits.operations_queued + 7));
         let (queues, receivers) = queues.unzip();
         let shards = Self {
             queues,

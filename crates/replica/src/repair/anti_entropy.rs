@@ -2,8 +2,8 @@
 //! pulls the records that it lacks.
 //!
 //! The same passes advance the [`proof`](super::proof) for purging, and recover ranges after a
-//! crash. Between passes, the node scans the ranges that have no fingerprints yet or have records
-//! to purge.
+//! crash. Between passes, the node scans the ranges that have no fingerprints yet, and lists those
+//! that have records to purge.
 //!
 //! The caller runs one loop for each [`Scope`], so that a slow link to another region does not
 //! delay this one. A loop carries out the [`Action`] of [`AntiEntropy::next`], and reports the
@@ -30,6 +30,7 @@ mod pull;
 #[cfg(test)]
 mod tests;
 
+use super::backlog;
 use super::budget::ReadBudget;
 use super::fingerprints::{Fingerprints, Totals};
 use super::maintenance::{Maintenance, Progress, is_unrecovered, range_state_in, ranges_of};
@@ -194,13 +195,35 @@ pub struct AntiEntropy {
     /// The epoch under which the ranges were last tidied.
     tidied_epoch: u64,
     scans: Scans,
+    due: Option<Due>,
     full: Option<Full>,
     /// The ranges whose next pass restores values that were dropped before they expired.
     dropped_early: BTreeSet<RangeId>,
     repaired: u64,
 }
 
-/// The ranges that wait to be scanned.
+/// The ranges that have records to purge.
+#[derive(Clone, Debug, Default)]
+pub struct Due {
+    /// The partition count that they refer to.
+    pub partitions: u32,
+    /// The most overdue first.
+    pub ranges: VecDeque<RangeId>,
+    /// An estimate of the dead records that are past their grace period, also in other ranges.
+    pub records: u64,
+}
+
+impl Due {
+    /// The work that purges all of them, for a caller that does not pace it.
+    pub fn scan(self) -> Maintenance {
+        Maintenance::Scan {
+            partitions: self.partitions,
+            ranges: self.ranges,
+        }
+    }
+}
+
+/// The ranges that wait to be indexed.
 #[derive(Debug, Default)]
 struct Scans {
     partitions: u32,
@@ -313,6 +336,17 @@ impl AntiEntropy {
         }
     }
 
+    /// The ranges that the caller must [scan](Maintenance::Scan), if they were listed again. The
+    /// list replaces earlier ones.
+    pub fn take_due(&mut self) -> Option<Due> {
+        self.due.take()
+    }
+
+    /// Has the next pass restore the values that those scans found to be dropped too early.
+    pub fn restore(&mut self, ranges: impl IntoIterator<Item = RangeId>) {
+        self.dropped_early.extend(ranges);
+    }
+
     /// The ranges that wait for a scan, or for their comparison in the current cycles.
     pub fn ranges_left(&self) -> u64 {
         let compared: usize = self.loops.iter().map(Cycles::ranges_left).sum();
@@ -407,7 +441,7 @@ impl AntiEntropy {
         self.loops[scope as usize].begin(scope, local, full.map(|full| full.report.number))
     }
 
-    /// Lists the ranges without fingerprints, those to recover first, and then those to purge.
+    /// Lists the ranges without fingerprints, those to recover first, and those to purge.
     fn list_scans(&mut self, local: &Local<'_, impl Store>) {
         let RequestContext { view, marks, .. } = local.context;
         if self.scans.partitions != local.partitions()
@@ -415,16 +449,30 @@ impl AntiEntropy {
         {
             full.scans = None;
         }
-        let urgency = |(range, floor)| match local.totals(range) {
-            None => Some((!is_unrecovered(view, marks, range), None, range)),
-            Some(totals) => (totals.due <= floor).then_some((true, Some(totals.due), range)),
-        };
+        let mut unindexed = Vec::new();
+        let mut due = Vec::new();
+        let mut records = 0;
         let idle = &self.loops[Scope::Region as usize].idle;
-        let ranges = local.current_ranges_in(|bucket| !idle.contains(local, bucket));
-        let mut ranges: Vec<_> = ranges.filter_map(urgency).collect();
-        ranges.sort_unstable();
+        for (range, floor) in local.current_ranges_in(|bucket| !idle.contains(local, bucket)) {
+            let Some(totals) = local.totals(range) else {
+                unindexed.push((!is_unrecovered(view, marks, range), range));
+                continue;
+            };
+            due.extend((totals.due <= floor).then_some((totals.due, range)));
+            let due_ms = totals.due.millis();
+            if due_ms.saturating_add(view.grace_ms(range.bucket)) <= local.context.now_ms {
+                records += backlog::estimate(&totals, local.fingerprints.added_to(range));
+            }
+        }
+        unindexed.sort_unstable();
+        due.sort_unstable();
         self.scans.partitions = local.partitions();
-        self.scans.ranges = ranges.into_iter().map(|(.., range)| range).collect();
+        self.scans.ranges = unindexed.into_iter().map(|(_, range)| range).collect();
+        self.due = Some(Due {
+            partitions: local.partitions(),
+            ranges: due.into_iter().map(|(_, range)| range).collect(),
+            records,
+        });
     }
 
     fn end_cycle(&mut self, scope: Scope, local: &Local<'_, impl Store>) {

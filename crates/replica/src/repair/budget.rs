@@ -4,13 +4,15 @@
 //! The sweep gets what it needs to find corruption within [`PASS_MS_MAX`]. The search gets half
 //! while it has ranges to read. Purging gets the rest, by spacing its rounds: slowing the scans
 //! instead would leave the replicas of a range different for longer.
+//!
+//! Unless an operator has set the budget, writes pay for further reads: see `backlog`.
 
 use super::fingerprints::Totals;
 use crate::storage::layout::INLINE_VALUE_BYTES_MAX;
 use std::collections::BTreeMap;
 
 /// The default time for [`STEP_BYTES`] of the search, in milliseconds.
-pub const SWEEP_MS: u64 = 100;
+const SWEEP_MS: u64 = 100;
 /// A pass of the sweep takes about this long at most, whatever the size of the store.
 pub const PASS_MS_MAX: u64 = 3 * 24 * 3_600_000;
 const STEP_BYTES: f64 = (1 << 20) as f64;
@@ -30,6 +32,9 @@ pub struct ReadBudget {
     sweep: f64,
     /// Whether the search for expired values is using its share.
     pub is_searching: bool,
+    /// Whether removal may exceed the budget to keep up with writes. In an evicting bucket it
+    /// always may.
+    pub follows_writes: bool,
 }
 
 /// A node's share of a bucket that has dead records.
@@ -54,20 +59,22 @@ pub(crate) fn scan_cost(range: &Totals) -> u64 {
 
 impl Default for ReadBudget {
     fn default() -> Self {
-        Self::new(SWEEP_MS, 0)
+        Self::new(0, 0)
     }
 }
 
 impl ReadBudget {
-    /// The budget for a node's setting, and the [`cost`] of all its records.
+    /// The budget for a node's setting, or 0 without one, and the [`cost`] of all its records.
     pub fn new(sweep_ms: u64, store_cost: u64) -> Self {
         let needed = store_cost as f64 / PASS_MS_MAX as f64;
-        let configured = STEP_BYTES / sweep_ms.max(1) as f64 / SEARCH_SHARE;
+        let step_ms = if sweep_ms == 0 { SWEEP_MS } else { sweep_ms };
+        let configured = STEP_BYTES / step_ms as f64 / SEARCH_SHARE;
         let total = configured.max(needed / SWEEP_SHARE_MAX);
         Self {
             total,
             sweep: needed.max(total * SWEEP_SHARE_MIN),
             is_searching: false,
+            follows_writes: sweep_ms == 0,
         }
     }
 
@@ -110,7 +117,7 @@ impl PurgeDemand {
     pub(crate) fn add(&mut self, range: Totals) {
         self.cost += scan_cost(&range);
         self.entries += range.entries;
-        self.maybe_dead += range.entries.saturating_sub(range.keys) + range.expiring;
+        self.maybe_dead += range.mortal();
     }
 }
 

@@ -94,8 +94,17 @@ struct Inner {
     /// The scans in progress that may have read a record before it became corrupt.
     outdated: BTreeSet<RangeId>,
     journal: Journal,
-    /// The number of changes to the summaries of each bucket.
-    versions: BTreeMap<u32, u64>,
+    /// By bucket.
+    counts: BTreeMap<u32, Counts>,
+    /// The mortal records that were added to all buckets.
+    added: u64,
+}
+
+/// The changes to the summaries of a bucket, and the mortal records that they added.
+#[derive(Clone, Copy, Debug, Default)]
+struct Counts {
+    version: u64,
+    added: u64,
 }
 
 impl Inner {
@@ -110,14 +119,15 @@ impl Inner {
             batch.extend((self.partitions > 0).then(layout::delete_all));
             *self = Self {
                 partitions,
-                versions: std::mem::take(&mut self.versions),
+                counts: std::mem::take(&mut self.counts),
+                added: self.added,
                 ..Self::default()
             };
         }
     }
 
     fn count_change(&mut self, bucket: u32) {
-        *self.versions.entry(bucket).or_default() += 1;
+        self.counts.entry(bucket).or_default().version += 1;
     }
 
     fn insert(&mut self, range: RangeId, mut summary: Summary, batch: &mut Batch) {
@@ -145,7 +155,12 @@ impl Inner {
         if let Some(summary) = self.ranges.get_mut(&delta.range(self.partitions)) {
             summary.apply(delta, self.partitions);
             self.journal.mark_dirty(summary);
-            self.count_change(delta.bucket);
+            let added = u64::from(delta.adds_mortal());
+            summary.added += added;
+            self.added += added;
+            let counts = self.counts.entry(delta.bucket).or_default();
+            counts.version += 1;
+            counts.added += added;
         }
     }
 
@@ -236,13 +251,28 @@ impl Fingerprints {
         let mut inner = self.lock();
         inner.set_partitions(view.table.partitions, batch);
         inner.retain(keeps, batch);
-        inner.versions.retain(|bucket, _| !view.had_bucket(*bucket));
+        inner.counts.retain(|bucket, _| !view.had_bucket(*bucket));
     }
 
     /// A number that rises with every change to a bucket's summaries, until the node restarts or
     /// the partition count changes.
     pub fn version(&self, bucket: u32) -> u64 {
-        self.lock().versions.get(&bucket).copied().unwrap_or(0)
+        self.lock().counts.get(&bucket).map_or(0, |one| one.version)
+    }
+
+    /// The [mortal](Totals::mortal) records that writes have added to a bucket since the start.
+    pub(crate) fn added(&self, bucket: u32) -> u64 {
+        self.lock().counts.get(&bucket).map_or(0, |one| one.added)
+    }
+
+    /// The same for all buckets.
+    pub(crate) fn added_anywhere(&self) -> u64 {
+        self.lock().added
+    }
+
+    /// The same for one range, since its last scan.
+    pub(crate) fn added_to(&self, range: RangeId) -> u64 {
+        self.lock().ranges.get(&range).map_or(0, |one| one.added)
     }
 
     /// Whether an indexed range of a bucket may have a value with a TTL.

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 
 /// The most records that one step reads. Starting on a range counts as [`SEEK`] records.
-const STEP: usize = 1_024;
+pub(crate) const STEP: usize = 1_024;
 const SEEK: usize = 8;
 /// The most bytes that one step reads from one range.
 pub const STEP_BYTES: usize = 256 << 10;
@@ -87,6 +87,8 @@ pub struct Progress {
     pub rest: Option<Maintenance>,
     /// The bytes read.
     pub bytes: usize,
+    /// The number of records read.
+    pub scanned: u64,
     /// The number of records purged.
     pub purged: u64,
     /// The number of ranges that had no fingerprints, and now have.
@@ -122,9 +124,6 @@ impl Maintenance {
     }
 
     /// The priority with which the next step yields to client requests. `None`: it does not.
-    ///
-    /// Scans yield, except in an evicting range with more headers than values: busy writers would
-    /// add headers faster than they are purged.
     pub fn priority(
         &self,
         view: &View,
@@ -137,10 +136,8 @@ impl Maintenance {
         let range = *ranges
             .front()
             .filter(|_| *partitions == view.table.partitions)?;
-        let evicts = view.size_limit(range.bucket).is_some_and(|one| one.evict);
         match fingerprints.totals(*partitions, range) {
             None if is_unrecovered(view, marks, range) => Some(Priority::Rebuild),
-            Some(totals) if evicts && totals.entries > 2 * totals.keys => None,
             _ => Some(Priority::Normal),
         }
     }
@@ -297,6 +294,7 @@ impl<S: Store> Step<'_, S> {
         match read(self.store, self.partitions(), range, after, self.left) {
             Ok(Slice { entries, cut }) => {
                 self.left = self.left.saturating_sub(entries.len() + SEEK);
+                self.done.progress.scanned += entries.len() as u64;
                 let bytes = entries.iter().map(|(key, entry)| key.len() + entry.len());
                 self.done.progress.bytes += bytes.sum::<usize>();
                 let reached = entries.last().filter(|_| cut).map(|(key, _)| key.clone());

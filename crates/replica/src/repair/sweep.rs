@@ -66,6 +66,8 @@ pub struct Found {
     pub over: bool,
     /// What the step takes from the [budget](super::budget).
     pub cost: u64,
+    /// The number of records that it has read.
+    pub records: u64,
 }
 
 impl Default for Sweep {
@@ -164,6 +166,7 @@ impl Found {
         key: Bytes,
         entry: Bytes,
     ) -> Option<u64> {
+        self.records += 1;
         self.cost += super::budget::cost(1, (key.len() + entry.len()) as u64);
         let Some((_, number, _)) = parse_storage_key(&key) else {
             self.corrupt.push(key);

@@ -9,8 +9,9 @@ use annulet_protocol::codec::request_bytes_max;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::PAGE_BYTES_MAX;
 use annulet_protocol::message::Operation;
-use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::repair::status::{FullRepair, RepairReport};
+use annulet_protocol::repair::{RangeId, RepairQuestion};
+use std::collections::BTreeSet;
 
 /// The time that a peer has to begin an answer from memory, and from disk under its throttle.
 const QUICK_ANSWER_MS: u64 = 5_000;
@@ -65,6 +66,8 @@ pub struct RepairControl {
     requested: u64,
     /// New ranges are to be indexed at once, because a size limit depends on their totals.
     pub(super) wants_index: bool,
+    /// The ranges in which the purge has found values that were dropped before they expired.
+    pub(super) dropped_early: BTreeSet<RangeId>,
 }
 
 /// Checkpoints the fingerprints, which bounds the journal that a restart has to read.
@@ -106,6 +109,10 @@ impl Worker for Repairer {
             if one.in_flight == 0 {
                 pause_ms = pause_ms.min(one.due_ms.saturating_sub(local.mono_ms));
             }
+        }
+        if let Some(due) = self.logic.take_due() {
+            *node.shared.due.lock() = Some(due);
+            plan.wakes.push(Kind::Purge);
         }
         if has_paused || local.mono_ms >= self.published_ms + PUBLISH_EVERY_MS {
             self.publish(node, local, plan);
@@ -155,6 +162,8 @@ impl Repairer {
         let mut control = node.shared.repair.lock();
         let requests = std::mem::take(&mut control.requests);
         let wants_index = std::mem::take(&mut control.wants_index);
+        self.logic
+            .restore(std::mem::take(&mut control.dropped_early));
         drop(control);
         if wants_index || !requests.is_empty() {
             self.loops.iter_mut().for_each(|one| one.due_ms = 0);

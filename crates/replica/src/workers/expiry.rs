@@ -2,6 +2,7 @@
 
 use super::sweep::handle_findings;
 use super::{Kind, Node, Pace, Plan, Settings, Worker};
+use crate::repair::backlog::Allowance;
 use crate::repair::sweep::Found;
 use crate::size_limit::expiry::ExpirySearch;
 use crate::storage::{Store, StoreError};
@@ -9,6 +10,9 @@ use annulet_protocol::message::DiskState;
 
 /// The interval between checks whether there is anything to search.
 const POLL_MS: u64 = 1_000;
+/// The routine search may read this many records beyond its budget for each mortal one that is
+/// written. A pass then takes at most this fraction of the time for which a key stays.
+const READS_PER_WRITE: u64 = 4;
 /// Until the disk is full, the early search rests this many times as long as it works.
 const REST_FACTOR: u64 = 10;
 
@@ -16,6 +20,7 @@ const REST_FACTOR: u64 = 10;
 #[derive(Debug, Default)]
 pub struct Expiry {
     search: ExpirySearch,
+    allowance: Allowance,
 }
 
 /// Removes expired values early while the disk or a quota is nearly full.
@@ -46,7 +51,16 @@ impl Worker for Expiry {
         let Some(found) = found else {
             return Ok(Pace::idle(POLL_MS));
         };
-        let pause_ms = node.budget().search_ms(found.cost);
+        let budget = node.budget();
+        let added = node.local.fingerprints.added_anywhere();
+        self.allowance.update(added, READS_PER_WRITE);
+        let is_paid = budget.follows_writes && self.allowance.is_left();
+        self.allowance.spend(found.records);
+        let pause_ms = if is_paid {
+            0
+        } else {
+            budget.search_ms(found.cost)
+        };
         remove(node, found, plan);
         Ok(Pace::after(pause_ms))
     }

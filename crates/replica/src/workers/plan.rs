@@ -11,6 +11,7 @@ use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation};
 use bytes::Bytes;
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 /// The size limit of a reply that has one short answer for each operation.
@@ -152,6 +153,8 @@ pub enum Notice {
     Usage(u32, Usage, bool),
     /// The quotas that are full.
     FullQuotas(Vec<FullQuota>),
+    /// The buckets whose writers must wait, because they outrun the purge.
+    Growing(BTreeSet<u32>),
     /// This many values of a bucket were evicted.
     Evicted(u32, u64),
 }

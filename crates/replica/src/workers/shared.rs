@@ -7,6 +7,7 @@ use crate::hints::replay::Replayer;
 use crate::rebalance::rate::RateMeter;
 use crate::rebalance::stream::Streamer;
 use crate::rebalance::throttle::Priority;
+use crate::repair::anti_entropy::Due;
 use crate::repair::siblings::confirmed::Confirmed;
 use crate::size_limit::recency::{Recency, SLOTS};
 use annulet_protocol::erasure::Cleanup;
@@ -46,6 +47,8 @@ pub struct Shared {
     pub(super) short: Locked<BTreeSet<u32>>,
     /// The storage keys of the corrupt records that were found since the last check.
     pub(super) corrupt: Locked<Vec<Bytes>>,
+    /// The ranges to purge, if anti-entropy has listed them again.
+    pub(super) due: Locked<Option<Due>>,
     pub(super) reads: Locked<Reads>,
     pub(super) activities: Locked<BTreeMap<Kind, Activity>>,
 }

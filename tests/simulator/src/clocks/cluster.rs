@@ -11,8 +11,9 @@ use annulet_protocol::time::node::NodeClock;
 use annulet_protocol::time::{Now, Sample};
 use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
-use annulet_replica::repair::anti_entropy::{Action, AntiEntropy, Local, Scope};
+use annulet_replica::repair::anti_entropy::{Action, AntiEntropy, Due, Local, Scope};
 use annulet_replica::repair::fingerprints::Fingerprints;
+use annulet_replica::repair::maintenance::{Maintenance, Progress};
 use annulet_replica::repair::marks::RangeMarks;
 use annulet_replica::repair::sweep::{Found, Sweep};
 use annulet_replica::rules::{Demand, Mutation, Replica, RequestContext, Task};
@@ -305,23 +306,35 @@ impl Cluster {
                     logic.handle_merged(Scope::Region, Some(&self.apply(node, tasks)));
                 }
                 Action::Maintain(work) => {
-                    let done = at
-                        .replica
-                        .maintain(&at.store, context, &at.fingerprints, work);
-                    let mut done = done.expect(IN_MEMORY);
-                    at.store.write(done.batch).expect(IN_MEMORY);
-                    if let Some(marks) = done.marks {
-                        self.nodes[node].marks = marks;
-                    }
-                    if self.fault == Some(Fault::DroppedValueIgnored) {
-                        done.progress.dropped_early.clear();
-                    }
-                    logic.handle_progress(Scope::Region, done.progress);
+                    logic.handle_progress(Scope::Region, self.maintain(node, work));
                 }
                 Action::Sleep(_) => break,
             }
         }
+        let mut scan = logic.take_due().map(Due::scan);
+        while let Some(work) = scan {
+            let progress = self.maintain(node, work);
+            logic.restore(progress.dropped_early);
+            scan = progress.rest;
+        }
         self.nodes[node].anti_entropy = logic;
+    }
+
+    fn maintain(&mut self, node: usize, work: Maintenance) -> Progress {
+        let at = &self.nodes[node];
+        let context = self.context(node);
+        let done = at
+            .replica
+            .maintain(&at.store, context, &at.fingerprints, work);
+        let mut done = done.expect(IN_MEMORY);
+        at.store.write(done.batch).expect(IN_MEMORY);
+        if let Some(marks) = done.marks {
+            self.nodes[node].marks = marks;
+        }
+        if self.fault == Some(Fault::DroppedValueIgnored) {
+            done.progress.dropped_early.clear();
+        }
+        done.progress
     }
 }
 

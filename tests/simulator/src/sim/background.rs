@@ -143,6 +143,7 @@ impl World {
             driven(workers::siblings::SiblingReplication::default(), settings),
             driven(workers::corruption::Restorer::default(), settings),
             driven(workers::anti_entropy::Checkpointer, settings),
+            driven(workers::purge::Purger::default(), settings),
             driven(workers::eviction::Limiter::default(), settings),
             driven(workers::sweep::Sweeper::default(), settings),
             driven(workers::expiry::Expiry::default(), settings),

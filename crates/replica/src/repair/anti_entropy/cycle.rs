@@ -162,6 +162,7 @@ impl Cycles {
                 timing,
                 peers: &self.peers,
                 spacing_ms: &cycle.spacing_ms,
+                follows_writes: shared.budget.follows_writes,
             };
             self.idle.handle_pass(local, pass);
             let changes = policy.conclude(local, pass, &mut cycle.findings);

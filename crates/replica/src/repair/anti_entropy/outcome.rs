@@ -5,8 +5,10 @@ use super::lag::Peers;
 use super::pass::{Compared, Pass};
 use super::{Findings, Local, STALL_MS, Timing};
 use crate::rebalance::stream::is_lost;
+use crate::repair::backlog;
 use crate::repair::budget::{PurgeDemand, ReadBudget};
 use crate::repair::digest::NEVER;
+use crate::repair::fingerprints::Totals;
 use crate::repair::maintenance::MarkChange;
 use crate::repair::marks::{Loss, Marks};
 use crate::repair::proof::{Closing, Report};
@@ -19,9 +21,6 @@ use annulet_protocol::repair::status::{PurgeDelay, PurgeDelayCause as Cause};
 use annulet_protocol::timestamp::Stamp;
 use std::collections::BTreeMap;
 
-/// The scans of an evicting bucket read at most this many live records per second on average. They
-/// are outside the budget, because eviction adds headers as fast as clients write.
-const EVICTING_SCANNED_PER_SECOND: u64 = 20_000;
 /// Within the budget, rounds are an eighth of the grace period apart, or this many milliseconds.
 const SPACING_MS_MAX: u64 = 3_600_000;
 /// A smaller lag of safe time is not reported, in milliseconds.
@@ -33,6 +32,8 @@ pub(super) struct Policy<'a> {
     pub(super) peers: &'a Peers,
     /// From [`spacing_ms`].
     pub(super) spacing_ms: &'a BTreeMap<u32, u64>,
+    /// See [`ReadBudget::follows_writes`].
+    pub(super) follows_writes: bool,
 }
 
 /// Each round ends with a scan of its range. This gives the time between two rounds that keeps the
@@ -43,31 +44,19 @@ pub(super) fn spacing_ms<S>(
     budget: ReadBudget,
 ) -> BTreeMap<u32, u64> {
     let mut demands = BTreeMap::<u32, PurgeDemand>::new();
-    let mut spacing_ms = BTreeMap::new();
     for ranges in ranges.chunk_by(|one, other| one.bucket == other.bucket) {
         let bucket = ranges[0].bucket;
         let totals: Vec<_> = ranges
             .iter()
             .filter_map(|range| local.totals(*range))
             .collect();
-        if local
-            .context
-            .view
-            .size_limit(bucket)
-            .is_some_and(|limit| limit.evict)
-        {
-            let keys: u64 = totals.iter().map(|range| range.keys).sum();
-            spacing_ms.insert(bucket, keys * 1_000 / EVICTING_SCANNED_PER_SECOND);
-        } else if totals
-            .iter()
-            .any(|range| range.due.millis() <= local.context.now_ms)
-        {
+        let is_due = |range: &Totals| range.due.millis() <= local.context.now_ms;
+        if totals.iter().any(is_due) {
             let demand = demands.entry(bucket).or_default();
             totals.into_iter().for_each(|range| demand.add(range));
         }
     }
-    spacing_ms.extend(budget.purge_spacing_ms(&demands));
-    spacing_ms
+    budget.purge_spacing_ms(&demands)
 }
 
 impl Policy<'_> {
@@ -144,7 +133,7 @@ impl Policy<'_> {
         let spacing_ms = (grace_ms / 8)
             .min(SPACING_MS_MAX)
             .max(self.timing.interval_ms)
-            .max(self.spacing_ms.get(&range.bucket).copied().unwrap_or(0));
+            .max(self.budgeted_ms(local, range));
         let is_spaced = own.closed.millis() + spacing_ms <= latest.millis();
         let closing = Closing {
             wanted: (is_due && is_spaced && !is_open && delay.is_none()).then_some(latest),
@@ -161,6 +150,18 @@ impl Policy<'_> {
         let wanted = (marks.closed, grace_ms);
         let closed = self.holders.limit(local, compared, wanted, findings);
         Marks { closed, ..marks }
+    }
+
+    /// The time between two rounds that the read budget asks for. A range that has grown pays for
+    /// its own scan.
+    fn budgeted_ms<S>(&self, local: &Local<'_, S>, range: RangeId) -> u64 {
+        let Some(&spacing_ms) = self.spacing_ms.get(&range.bucket) else {
+            return 0;
+        };
+        let has_grown = |totals| backlog::has_grown(&totals, local.fingerprints.added_to(range));
+        let is_paid = (self.follows_writes || local.context.view.evicts(range.bucket))
+            && local.totals(range).is_some_and(has_grown);
+        if is_paid { 0 } else { spacing_ms }
     }
 
     /// A peer that has long had no fingerprint for a range, so that no round can end.

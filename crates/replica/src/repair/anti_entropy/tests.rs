@@ -261,6 +261,12 @@ impl Cluster {
                 Action::Sleep(_) => break,
             }
         }
+        let mut scan = logic.take_due().map(Due::scan);
+        while let Some(work) = scan {
+            let progress = self.maintain(id, work);
+            logic.restore(progress.dropped_early);
+            scan = progress.rest;
+        }
         self.node(id).logic = logic;
     }
 

@@ -37,12 +37,21 @@ impl Default for Totals {
     }
 }
 
+impl Totals {
+    /// The records that have no value, or one with a TTL.
+    pub fn mortal(&self) -> u64 {
+        self.entries.saturating_sub(self.keys) + self.expiring
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Summary {
     pub(super) totals: Totals,
     pub(super) leaves: Leaves,
     /// It has changed since it was last stored.
     pub(super) is_dirty: bool,
+    /// The mortal records that were added since its last scan. It is not stored.
+    pub(super) added: u64,
 }
 
 impl Summary {
@@ -109,6 +118,12 @@ impl Delta {
             }
         }
         Some(delta)
+    }
+
+    /// Whether it adds a [mortal](Totals::mortal) record.
+    pub(super) fn adds_mortal(&self) -> bool {
+        let [entries, keys, expiring] = self.counts;
+        entries - keys + expiring > 0
     }
 
     pub(super) fn range(&self, partitions: u32) -> RangeId {

@@ -400,32 +400,6 @@ fn a_renewal_on_one_replica_restores_what_the_others_dropped() {
 }
 
 #[test]
-fn purging_is_not_throttled_while_headers_outnumber_values() {
-    let is_throttled = |cluster: &Cluster| {
-        let range = RangeId {
-            bucket: LWW,
-            partition: 0,
-        };
-        let scan = Maintenance::Scan {
-            partitions: 1,
-            ranges: [range].into(),
-        };
-        let node = &cluster.nodes[&1];
-        scan.priority(&cluster.view, &node.marks, &node.fingerprints)
-            .is_some()
-    };
-    let mut cluster = Cluster::limited(true);
-    cluster.fill(0..700, None);
-    cluster.evict(&Recency::new(1));
-    assert!(is_throttled(&cluster));
-    cluster.fill(700..1_200, None);
-    cluster.evict(&Recency::new(1));
-    assert!(!is_throttled(&cluster));
-    cluster.view.tip.features.set_size_limit(LWW, None);
-    assert!(is_throttled(&cluster));
-}
-
-#[test]
 fn a_node_with_few_partitions_of_a_moving_bucket_keeps_its_whole_share() {
     const PARTITIONS: u32 = 1_024;
     let limit_bytes = |view: &View| {
