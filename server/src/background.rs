@@ -149,7 +149,7 @@ pub(crate) async fn run(state: Arc<State>) -> &'static str {
     let mut tasks = JoinSet::new();
     let all = [
         ("health", health::run(Arc::clone(state)).boxed()),
-        ("reclaim", space::run(Arc::clone(state)).boxed()),
+        task(state, space::Compaction::new(state)),
         task(state, workers::erasure::BucketRemoval::default()),
         task(state, workers::erasure::Erasure::default()),
         task(state, workers::hints::HintDelivery::default()),

@@ -201,7 +201,7 @@ pub struct Limits {
     /// removal needs them to keep up with writes.
     pub sweep_ms: u64,
     /// The shortest pause between two searches for dead data to compact, in milliseconds. A full
-    /// disk is searched every second.
+    /// disk is searched every second. 0 means 10 seconds, or less as far as writes require.
     pub reclaim_ms: u64,
     /// How long the value of an expired record stays on disk, in milliseconds.
     pub expired_kept_ms: u64,
@@ -241,7 +241,7 @@ impl Default for Limits {
             spread_after_ms: CLIENT_HAS_MS,
             repair_ms: anti_entropy::INTERVAL_MS,
             sweep_ms: 0,
-            reclaim_ms: 10_000,
+            reclaim_ms: 0,
             expired_kept_ms: EXPIRED_KEPT_MS,
             damage_wait_ms: CORRUPTION_WAIT_MS,
         }
@@ -256,6 +256,8 @@ impl Limits {
         let files = files.map(|files| ("limits.open_files", files as usize, 64, 1 << 20));
         let wan = Some(self.wan_bytes_per_second as usize).filter(|rate| *rate > 0);
         let wan = wan.map(|rate| ("limits.wan_bytes_per_second", rate, 10_000, usize::MAX));
+        let reclaim = Some(self.reclaim_ms).filter(|ms| *ms > 0);
+        let reclaim = reclaim.map(|ms| time("limits.reclaim_ms", ms, 1_000));
         [
             ("limits.connections", self.connections, 1, 1 << 20),
             ("limits.streams", self.streams as usize, 1, 1 << 16),
@@ -300,12 +302,12 @@ impl Limits {
             ),
             time("limits.deliver_ms", self.deliver_ms, 1),
             time("limits.repair_ms", self.repair_ms, 100),
-            time("limits.reclaim_ms", self.reclaim_ms, 1_000),
             time("limits.sweep_ms", self.sweep_ms, 0),
         ]
         .into_iter()
         .chain(files)
         .chain(wan)
+        .chain(reclaim)
     }
 }
 

@@ -75,6 +75,11 @@ pub trait Engine: Store + Send + Sync {
         0
     }
 
+    /// Whether enough has been written since the last [`Engine::reclaim`] to pay for another.
+    fn has_grown(&self) -> bool {
+        false
+    }
+
     /// Returns the space of deleted and overwritten data to the disk, in steps that fit into the
     /// free space that `room` reports. It may take long; reads and writes continue meanwhile.
     ///
@@ -109,6 +114,8 @@ pub trait Engine: Store + Send + Sync {
 pub enum Urgency {
     /// Only parts of the store with much garbage are rewritten.
     Routine,
+    /// Like `Routine`, on a store that [has grown](Engine::has_grown) and so is busy.
+    Grown,
     /// A little garbage is enough.
     DiskFull,
     /// An operator asked for all of it.

@@ -6,46 +6,88 @@ use crate::state::State;
 use crate::storage::{Reclaimed, Urgency};
 use annulet_protocol::message::DiskState;
 use annulet_protocol::status::CompactReply;
-use annulet_replica::storage::StoreError;
+use annulet_replica::storage::{Store, StoreError};
+use annulet_replica::workers::{Kind, Node, Pace, Plan, Worker};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Runs passes until the node stops.
-pub(super) async fn run(state: Arc<State>) {
-    let state = &state;
-    let mut ended = clock::now();
-    let mut took = Duration::ZERO;
-    let pause_min = Duration::from_millis(state.limits.reclaim_ms);
-    let mut last = Ok(Reclaimed::Done);
-    loop {
-        tokio::time::sleep(POLL).await;
-        let Some(disk) = in_store(state, |state| state.pipeline.disk().state()).await else {
-            return;
-        };
-        let urgency = match disk {
-            DiskState::Full => Urgency::DiskFull,
-            DiskState::Ok | DiskState::Filling | DiskState::Other => Urgency::Routine,
-        };
-        let hurries = urgency == Urgency::DiskFull && last == Ok(Reclaimed::Done);
-        let pause = (took * PAUSE_FACTOR).min(PAUSE_MAX).max(pause_min);
-        if !hurries && clock::since(ended) < pause {
-            continue;
+/// Runs a pass after each pause, and sooner if writes have grown the store or the disk is full.
+pub(super) struct Compaction {
+    state: Arc<State>,
+    /// When the next routine pass is due.
+    due_ms: u64,
+    last: Result<Reclaimed, StoreError>,
+}
+
+impl Compaction {
+    pub(super) fn new(state: &Arc<State>) -> Self {
+        Self {
+            state: Arc::clone(state),
+            due_ms: clock::mono_ms() + pause_ms(state, 0),
+            last: Ok(Reclaimed::Done),
         }
-        let began = clock::now();
-        let Some(outcome) = in_store(state, move |state| pass(state, urgency)).await else {
-            return;
+    }
+
+    /// The kind of pass that is due, if any.
+    fn urgency(&self, disk: DiskState, now_ms: u64) -> Option<Urgency> {
+        let has_succeeded = self.last == Ok(Reclaimed::Done);
+        let is_due = self.due_ms <= now_ms;
+        let follows_writes = has_succeeded && self.state.limits.reclaim_ms == 0;
+        if disk == DiskState::Full {
+            (is_due || has_succeeded).then_some(Urgency::DiskFull)
+        } else if follows_writes && self.state.pipeline.engine().has_grown() {
+            Some(Urgency::Grown)
+        } else {
+            is_due.then_some(Urgency::Routine)
+        }
+    }
+}
+
+impl Worker for Compaction {
+    type Job = ();
+
+    fn kind(&self) -> Kind {
+        Kind::Compaction
+    }
+
+    fn step(
+        &mut self,
+        node: &Node<'_, impl Store>,
+        plan: &mut Plan<()>,
+    ) -> Result<Pace, StoreError> {
+        let began_ms = node.local.mono_ms;
+        let Some(urgency) = self.urgency(node.disk, began_ms) else {
+            return Ok(Pace::idle(POLL_MS));
         };
-        ended = clock::now();
-        took = clock::since(began);
-        match (&outcome, &last) {
+        let engine = self.state.pipeline.engine();
+        let before = engine.disk_bytes();
+        let outcome = pass(&self.state, urgency);
+        plan.count(before.saturating_sub(engine.disk_bytes()));
+        plan.set_backlog(engine.usage().pending_compaction);
+        let ended_ms = clock::mono_ms();
+        self.due_ms = ended_ms + pause_ms(&self.state, ended_ms - began_ms);
+        match (&outcome, &self.last) {
             (Ok(Reclaimed::NeedsRoom(_)), Ok(Reclaimed::NeedsRoom(_))) | (Err(_), Err(_)) => {}
             (Ok(Reclaimed::NeedsRoom(bytes)), _) => tracing::warn!("{}", needs_room(*bytes)),
-            (Err(error), _) => tracing::error!(%error, "failed to reclaim disk space"),
+            (Err(error), _) => plan.fail("failed to reclaim disk space", error),
             (Ok(Reclaimed::Done | Reclaimed::Cancelled), _) => {}
         }
-        last = outcome;
+        self.last = outcome;
+        Ok(match urgency {
+            Urgency::DiskFull => Pace::after(ended_ms - began_ms + FULL_PAUSE_MS),
+            _ => Pace::after(POLL_MS),
+        })
     }
+}
+
+/// The pause after a pass that took this long.
+fn pause_ms(state: &State, took_ms: u64) -> u64 {
+    let least_ms = match state.limits.reclaim_ms {
+        0 => PAUSE_MS_MIN,
+        ms => ms,
+    };
+    (took_ms * PAUSE_FACTOR).min(PAUSE_MS_MAX).max(least_ms)
 }
 
 /// Compacts the whole store now, after any pass that is running. The work continues if the caller
@@ -70,7 +112,7 @@ pub(crate) async fn compact(state: &Arc<State>) -> Result<CompactReply, String> 
     // An open request would delay the node's stop.
     let stopping = async {
         while !state.stopping.load(Ordering::Acquire) {
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(Duration::from_millis(POLL_MS)).await;
         }
     };
     let compacted = tokio::select! {
@@ -106,8 +148,11 @@ pub(super) fn needs_room(bytes: u64) -> String {
     )
 }
 
-/// The interval between checks for a full disk, and between passes while it is full.
-const POLL: Duration = Duration::from_secs(1);
-/// The pause after a pass is this many times its duration, up to the bound.
-const PAUSE_FACTOR: u32 = 10;
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The interval between checks whether a pass is due.
+const POLL_MS: u64 = 500;
+/// The pause between passes while the disk is full.
+const FULL_PAUSE_MS: u64 = 1_000;
+/// The pause after a routine pass is this many times its duration, within the bounds.
+const PAUSE_FACTOR: u64 = 10;
+const PAUSE_MS_MIN: u64 = 10_000;
+const PAUSE_MS_MAX: u64 = 30_000;

@@ -71,6 +71,8 @@ pub struct RocksStore {
     block_hits: hit_rate::HitRate,
     blob_compression: Compression,
     memtable_filter_bytes: u64,
+    /// The target size of a file of records.
+    file_bytes: u64,
     space: engine::Space,
     /// When an unreadable key was last logged.
     logged: Mutex<Option<Instant>>,
@@ -144,6 +146,7 @@ impl RocksStore {
             block_hits: Default::default(),
             blob_compression,
             memtable_filter_bytes: options::memtable_filter_bytes(sizes),
+            file_bytes: options::file_bytes(sizes),
             space: engine::Space::default(),
             logged: Mutex::default(),
         };

@@ -148,6 +148,10 @@ impl Engine for RocksStore {
         self.file_bytes("")
     }
 
+    fn has_grown(&self) -> bool {
+        self.space.has_grown(self.extent(), self.file_bytes)
+    }
+
     fn reclaim(&self, urgency: Urgency, room: &dyn Fn() -> u64) -> Result<Reclaimed, StoreError> {
         reclaim::run(self, urgency, room)
     }

@@ -30,9 +30,12 @@ const BYTES_PER_SYNC: u64 = 1 << 20;
 const POINTERS_BYTES: u64 = 2 << 20;
 /// The number of level 0 files that triggers a compaction.
 const NEWEST_FILES: i32 = 8;
+/// The numbers of level 0 files of pointers or notes that slow and stop writes. These files are
+/// tiny, and collect while another compaction runs.
+const TINY_FILES_MAX: (i32, i32) = (128, 192);
 /// RocksDB's defaults for the size, and the growth in percent, at which it starts a new manifest.
 pub(super) const MANIFEST_LIMITS: [&std::ffi::CStr; 2] = [c"1073741824", c"500"];
-const INFO_LOG_BYTES_MAX: usize = 256 << 10;
+const INFO_LOG_BYTES_MAX: usize = 1 << 20;
 const INFO_LOGS_MAX: usize = 4;
 /// Concurrent flushes and compactions. Each needs temporary disk space, so further threads split a
 /// compaction of level 0 instead.
@@ -44,7 +47,7 @@ pub(super) fn of(family: Family, sizes: Sizes, cache: &Cache) -> Options {
         Family::Records => records_options(sizes, cache),
         Family::Values => values_options(sizes, cache, 0),
         Family::Hints => values_options(sizes, cache, INLINE_VALUE_BYTES_MAX as u64),
-        Family::Notes => family_options(sizes, cache),
+        Family::Notes => tiny_files_options(sizes, cache),
     }
 }
 
@@ -150,7 +153,7 @@ fn family_options(sizes: Sizes, cache: &Cache) -> Options {
     options
 }
 
-fn file_bytes(sizes: Sizes) -> u64 {
+pub(super) fn file_bytes(sizes: Sizes) -> u64 {
     FILE_BYTES_MAX.min(sizes.write_buffer as u64)
 }
 
@@ -176,9 +179,16 @@ fn records_options(sizes: Sizes, cache: &Cache) -> Options {
     options
 }
 
+fn tiny_files_options(sizes: Sizes, cache: &Cache) -> Options {
+    let mut options = family_options(sizes, cache);
+    options.set_level_zero_slowdown_writes_trigger(TINY_FILES_MAX.0);
+    options.set_level_zero_stop_writes_trigger(TINY_FILES_MAX.1);
+    options
+}
+
 /// Values of at least `least` bytes are stored in blob files, which compaction does not rewrite.
 fn values_options(sizes: Sizes, cache: &Cache, least: u64) -> Options {
-    let mut options = family_options(sizes, cache);
+    let mut options = tiny_files_options(sizes, cache);
     options.set_enable_blob_files(true);
     options.set_min_blob_size(least);
     // Garbage is collected only in the steps of `engine::blobs`. The smallest one is one file.

@@ -2,15 +2,15 @@
 //!
 //! RocksDB deletes a blob file once nothing points into it, and can move live values only out of
 //! the oldest files. A file holds values from the whole key space, so a range of keys frees none.
-//! A step therefore takes as many of the oldest files as there is room for, and compacts all
-//! pointers, which are small.
+//! A step therefore takes a few of the oldest files, and compacts all pointers, which are small.
+//! Under load, steps follow the writes, and keep the garbage at a fixed share.
 //!
 //! A step never weakens the compression of a file, whatever the setting is now. The values could
 //! otherwise grow many times over, and overflow the disk.
 
 use super::files::{BlobFile, Tables};
 use super::garbage::{Limit, share};
-use super::reclaim::{FULL_PERCENT, GARBAGE_BYTES_MIN, Halt, Pass};
+use super::reclaim::{BUSY_PERCENT, FULL_PERCENT, GARBAGE_BYTES_MIN, Halt, Pass};
 use crate::config::Compression;
 use annulet_protocol::limits::VALUE_BYTES_MAX;
 use annulet_replica::storage::Family;
@@ -20,7 +20,10 @@ impl Pass<'_> {
     pub(super) fn reclaim_blobs(&self, family: Family, has_new_ranges: bool) -> Result<(), Halt> {
         let tables = self.store.tables(family);
         let files = self.store.blob_files(family);
-        let worth = |files: &[BlobFile]| last_to_rewrite(files, tables.bytes(), self.percent);
+        let worth = |files: &[BlobFile]| match self.percent {
+            BUSY_PERCENT => last_under_load(files, tables.bytes()),
+            percent => last_to_rewrite(files, tables.bytes(), percent),
+        };
         if !has_new_ranges
             && worth(&files).is_none()
             && !self.may_hide_garbage(family, &tables, &files)
@@ -162,6 +165,21 @@ fn last_to_rewrite(files: &[BlobFile], pointer_bytes: u64, percent: u64) -> Opti
     last
 }
 
+/// The newest file to rewrite on a busy node: the fewest of the oldest files that bring the garbage
+/// down to its share, and those that are nearly all garbage. Waiting lets more of the others die.
+fn last_under_load(files: &[BlobFile], pointer_bytes: u64) -> Option<u64> {
+    let live = pointer_bytes + files.iter().map(|file| file.live()).sum::<u64>();
+    let allowed = (live / BUSY_GARBAGE_DIVISOR).max(GARBAGE_BYTES_MIN);
+    let mut garbage: u64 = files.iter().map(|file| file.garbage).sum();
+    let needed = files.iter().take_while(|file| {
+        let is_needed = garbage > allowed;
+        garbage -= file.garbage;
+        is_needed
+    });
+    let needed = needed.last().map(|file| file.number);
+    needed.max(last_to_rewrite(files, pointer_bytes, CHEAP_PERCENT))
+}
+
 /// The newest file of a step that moves at most `budget` bytes, or else only the oldest file.
 fn last_of_step(files: &[BlobFile], budget: u64) -> u64 {
     let mut moved = 0;
@@ -189,9 +207,13 @@ const GROWTH_FRACTION: u64 = 128;
 const GC_ENABLED: &str = "enable_blob_garbage_collection";
 const GC_CUTOFF: &str = "blob_garbage_collection_age_cutoff";
 /// The most that a step moves in a store with few pointers. Other compactions may wait for it.
-const STEP_BYTES: u64 = 1 << 30;
+const STEP_BYTES: u64 = 128 << 20;
+/// A busy node keeps garbage up to this fraction of its live values.
+const BUSY_GARBAGE_DIVISOR: u64 = 2;
+/// A busy node rewrites files with this share of garbage at once.
+const CHEAP_PERCENT: u64 = 75;
 /// Compacting all pointers should concern at least this many times their size in values.
-const POINTERS_FACTOR: u64 = 4;
+pub(super) const POINTERS_FACTOR: u64 = 4;
 /// Few enough for one compaction job.
 const POINTER_FILES_AT_ONCE: usize = 4;
 /// An iterator reads the values too. Keys are hashed, so the first ones stand for all.
@@ -234,6 +256,22 @@ mod tests {
         check(&[80, 80, 10], 25, Some(2));
         check(&[0, 0, 90, 0], 25, Some(3));
         check(&[0, 0, 0, 90], 25, None);
+    }
+
+    #[test]
+    fn a_busy_node_rewrites_the_fewest_files_that_bound_the_garbage() {
+        let check = |garbage: &[u64], expected| {
+            assert_eq!(
+                last_under_load(&files(garbage), MIB),
+                expected,
+                "{garbage:?}"
+            );
+        };
+        check(&[50, 30, 10, 0], None);
+        check(&[70, 50, 30, 0], Some(1));
+        check(&[60, 60, 60, 60], Some(3));
+        // These cost little to rewrite, though the store is within its bound.
+        check(&[90, 90, 0, 0, 0, 0, 0, 0], Some(2));
     }
 
     #[test]

@@ -12,13 +12,14 @@
 //! do so again after every restart, so a marker file then suspends passes until a requested one
 //! succeeds.
 
+use super::blobs::POINTERS_FACTOR;
 use super::files::Tables;
 use super::garbage::{Region, Survey};
 use crate::storage::rocks::{RocksStore, failed};
 use crate::storage::{Engine, Reclaimed, Stall, Urgency};
 use annulet_replica::storage::{Batch, Change, Family, Store, StoreError};
 use rocksdb::properties::{
-    CUR_SIZE_ALL_MEM_TABLES, ESTIMATE_NUM_KEYS, NUM_DELETES_ACTIVE_MEM_TABLE,
+    CUR_SIZE_ALL_MEM_TABLES, ESTIMATE_NUM_KEYS, LIVE_SST_FILES_SIZE, NUM_DELETES_ACTIVE_MEM_TABLE,
     NUM_ENTRIES_ACTIVE_MEM_TABLE,
 };
 use rocksdb::{BottommostLevelCompaction, CompactOptions, ErrorKind, WriteBatch};
@@ -35,8 +36,18 @@ pub(in crate::storage::rocks) struct Space {
     /// Locked for the length of a pass.
     history: Mutex<History>,
     cancelled: AtomicBool,
+    /// The smallest sizes since the last pass.
+    settled: Mutex<Option<Extent>>,
     /// The ranges deleted in each family since the store was opened.
     range_deletions: [AtomicU64; Family::ALL.len()],
+}
+
+/// The bytes in the files of records, of blob pointers and of large values.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Extent {
+    records: u64,
+    pointers: u64,
+    blobs: u64,
 }
 
 /// What earlier passes saw, which spares later ones from looking again.
@@ -89,6 +100,21 @@ impl Space {
         }
     }
 
+    /// A pass may rewrite all records, but only the pointers and a few files of large values. Each
+    /// needs writes in proportion, and at least a file's worth.
+    pub(super) fn has_grown(&self, now: Extent, file_bytes: u64) -> bool {
+        let mut settled = self.settled();
+        let settled = settled.get_or_insert(now);
+        settled.records = settled.records.min(now.records);
+        settled.blobs = settled.blobs.min(now.blobs);
+        now.records - settled.records >= file_bytes.max(settled.records / GROWTH_DIVISOR)
+            || now.blobs - settled.blobs >= file_bytes.max(POINTERS_FACTOR * now.pointers)
+    }
+
+    fn settled(&self) -> MutexGuard<'_, Option<Extent>> {
+        self.settled.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Makes a running pass end after its current compaction, and later ones do nothing.
     pub(super) fn cancel(&self) {
         self.cancelled.store(true, Ordering::Relaxed);
@@ -124,7 +150,8 @@ pub(super) fn run(
         _ if health.reclaim_suspended => return Err(StoreError::Corrupt(SUSPENDED.into())),
         Urgency::DiskFull => FULL_PERCENT,
         // RocksDB's own compactions come first.
-        Urgency::Routine if health.stall != Stall::None => return Ok(Reclaimed::Done),
+        _ if health.stall != Stall::None => return Ok(Reclaimed::Done),
+        Urgency::Grown => BUSY_PERCENT,
         Urgency::Routine if writes > QUIET_WRITES_MAX => BUSY_PERCENT,
         Urgency::Routine => QUIET_PERCENT,
     };
@@ -135,7 +162,9 @@ pub(super) fn run(
         sequence,
         background_errors: health.background_errors,
     };
-    match pass.run(&mut history.families) {
+    let outcome = pass.run(&mut history.families);
+    *store.space.settled() = Some(store.extent());
+    match outcome {
         Ok(()) => {
             if health.reclaim_suspended {
                 let removed = std::fs::remove_file(marker(store));
@@ -175,6 +204,14 @@ pub(super) fn marker(store: &RocksStore) -> PathBuf {
 }
 
 impl RocksStore {
+    pub(super) fn extent(&self) -> Extent {
+        Extent {
+            records: self.number(Family::Records, LIVE_SST_FILES_SIZE),
+            pointers: self.number(Family::Values, LIVE_SST_FILES_SIZE),
+            blobs: self.number(Family::Values, super::LIVE_BLOB_FILE_SIZE),
+        }
+    }
+
     /// A write fails with the error of a compaction. Corruption is recorded for the next start.
     pub(super) fn write_failed(&self, error: rocksdb::Error) -> StoreError {
         if error.kind() == ErrorKind::Corruption
@@ -440,9 +477,11 @@ const OBSOLETE_SST_FILES_SIZE: &str = "rocksdb.obsolete-sst-files-size";
 const SUSPENDED: &str = "an earlier compaction met corrupt data; replace this node, or run \
                          `annulet node compact` once the data has been repaired";
 /// The share of garbage that is worth a compaction: under load, on a quiet node, on a full disk.
-const BUSY_PERCENT: u64 = 25;
+pub(super) const BUSY_PERCENT: u64 = 25;
 const QUIET_PERCENT: u64 = 10;
 pub(super) const FULL_PERCENT: u64 = 2;
+/// Records that have grown by this fraction pay for a pass.
+const GROWTH_DIVISOR: u64 = 2;
 /// A deleted range counts this many times: an operator waits for its space, and it is rare.
 const RANGE_WEIGHT: u64 = 10;
 /// The most writes between two passes of a quiet node.
