@@ -118,6 +118,8 @@ pub use annulet_protocol::top::{KeyUsage, TopKeys};
 #[doc(inline)]
 pub use annulet_protocol::view::{Member, MemberState, View};
 #[doc(inline)]
+pub use annulet_protocol::workers::{WorkerState, WorkerStatus};
+#[doc(inline)]
 pub use annulet_ring::placement::loss::BucketLoss;
 #[doc(inline)]
 pub use annulet_ring::rebalance::bucket_plan::{BucketMovePlan, RegionPlan};

@@ -370,6 +370,43 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: annulet_worker_backlog{job="annulet",instance="kv-1",worker="purge"}
+        values: 600000x60
+      - series: annulet_store_keys{job="annulet",instance="kv-1"}
+        values: 1000000x60
+      - series: annulet_worker_backlog{job="annulet",instance="kv-2",worker="purge"}
+        values: 200000x60
+      - series: annulet_store_keys{job="annulet",instance="kv-2"}
+        values: 1000000x60
+      - series: annulet_purge_write_delay_seconds_total{job="annulet",instance="kv-3"}
+        values: 0+60x60
+      - series: annulet_worker_failing{job="annulet",instance="kv-1",worker="drain"}
+        values: 1x60
+      - series: annulet_worker_failing{job="annulet",instance="kv-2",worker="drain"}
+        values: 1x5 0x54
+    alert_rule_test:
+      - { alertname: AnnuletPurgeBehind, eval_time: 29m, exp_alerts: [] }
+      - alertname: AnnuletPurgeBehind
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 does not remove dead keys as fast as they are written.
+              runbook: docs/operations/purging.md#purging-falls-behind
+          - exp_labels: { severity: warning, job: annulet, instance: kv-3 }
+            exp_annotations:
+              summary: kv-3 does not remove dead keys as fast as they are written.
+              runbook: docs/operations/purging.md#purging-falls-behind
+      - alertname: AnnuletWorkerFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-1, worker: drain }
+            exp_annotations:
+              summary: The drain worker of kv-1 keeps failing.
+              runbook: docs/operations/workers.md#a-worker-fails
+
+  - interval: 1m
+    input_series:
       - series: annulet_hints_aside{job="annulet",instance="kv-1"}
         values: 1x60
       - series: annulet_hints_aside{job="annulet",instance="kv-2"}

@@ -215,6 +215,30 @@ groups:
           summary: '{{ $labels.instance }} cannot purge deleted and expired keys.'
           runbook: docs/operations/purging.md#purging-is-delayed
 
+      # Delaying writes keeps the backlog small, so the delay counts too.
+      - alert: AnnuletPurgeBehind
+        expr: |
+          max by (job, instance) (
+            (
+              annulet_worker_backlog{worker="purge"} > 100000
+              and annulet_worker_backlog{worker="purge"} > on (job, instance) annulet_store_keys / 2
+            )
+            or rate(annulet_purge_write_delay_seconds_total[5m]) > 0.1
+          )
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} does not remove dead keys as fast as they are written.'
+          runbook: docs/operations/purging.md#purging-falls-behind
+
+      - alert: AnnuletWorkerFailing
+        expr: annulet_worker_failing == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The {{ $labels.worker }} worker of {{ $labels.instance }} keeps failing.'
+          runbook: docs/operations/workers.md#a-worker-fails
+
       - alert: AnnuletHintsQuarantined
         expr: annulet_hints_aside > 0
         for: 10m

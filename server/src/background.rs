@@ -6,7 +6,7 @@
 //! - `driver`: runs a worker; `actions`: carries out its actions; `notices`: logs and counts them
 //! - `throttle`, `request`: the limits on streaming and on transfers between regions
 //! - `meters`: size limits on the request path
-//! - [`hints`], [`repair`]: their reports, and an operator's requests
+//! - [`quarantine`], [`repair`]: their reports, and an operator's requests
 //! - [`delegate`]: read repair and Paxos rounds for read-only clients
 //! - `health`: write stalls and background errors of the store; [`space`]: compaction
 //! - `safe_to_stop`: whether this node can be stopped; `prepare_stop`: orders simultaneous stops
@@ -15,10 +15,10 @@ mod actions;
 pub(crate) mod delegate;
 mod driver;
 mod health;
-pub(crate) mod hints;
 pub(crate) mod meters;
 mod notices;
 pub(crate) mod prepare_stop;
+pub(crate) mod quarantine;
 pub(crate) mod repair;
 mod request;
 pub(crate) mod safe_to_stop;
@@ -36,7 +36,7 @@ use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::hints::{HintsReport, HintsWaiting, ListedHint, QUARANTINED_LISTED_MAX};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::BUDGET_MS_MAX;
-use annulet_protocol::status::{CORRUPT_MAX, NodeHealth, StatusReply, StatusReport};
+use annulet_protocol::status::{CORRUPT_MAX, NodeHealth, RegionBacklog, StatusReply, StatusReport};
 use annulet_protocol::survey::NAMED_MAX;
 use annulet_protocol::view::MemberState;
 use annulet_replica::hints::store::{self, StoredHint, Tally};
@@ -218,6 +218,31 @@ pub(crate) async fn in_store<T: Send + 'static>(
     }
 }
 
+/// Updates the gauges for a scrape.
+pub(crate) fn sample_metrics(state: &State) {
+    let metrics = &state.metrics;
+    let report = repair::published(state);
+    metrics.repair.update(&report);
+    state.background.meters.sample(&report.purge_delays);
+    let hint_bytes = state.pipeline.forwarder().bytes();
+    metrics
+        .forwarding
+        .update(hint_bytes, &forwarding_backlogs(state));
+    let workers = state.workers().statuses(crate::clock::mono_ms());
+    metrics.workers.update(workers);
+}
+
+/// What this node has yet to forward to each other region. Empty while that is unknown.
+fn forwarding_backlogs(state: &State) -> Vec<RegionBacklog> {
+    let now_ms = state.pipeline.clock().now_ms();
+    let view = state.view();
+    let backlogs = state
+        .pipeline
+        .forwarder()
+        .backlogs(&view, state.node, now_ms);
+    backlogs.unwrap_or_default()
+}
+
 /// This node's status report.
 ///
 /// # Errors
@@ -254,7 +279,7 @@ fn node_health(state: &State) -> NodeHealth {
     health.reclaim_suspended = store.reclaim_suspended;
     let slow_sync = state.pipeline.slow_sync();
     health.slow_sync_ms = slow_sync.map_or(0, |latency| latency.as_millis() as u64);
-    health.forwarding = hints::forward::backlogs(state);
+    health.forwarding = forwarding_backlogs(state);
     let lags_ms = health.forwarding.iter().map(|backlog| backlog.lag_ms);
     health.forwarding_lag_ms = lags_ms
         .filter(|ms| *ms > FORWARDING_LAG_MS)

@@ -61,7 +61,7 @@ pub(crate) mod top;
 mod unread;
 mod watch;
 
-use crate::background::{self, hints::forward};
+use crate::background;
 use crate::clock;
 use crate::metadata::follow;
 use crate::metrics::{self, Metrics};
@@ -343,10 +343,7 @@ async fn answer(
             let under_way = state.pipeline.under_way();
             let usage = state.pipeline.engine().usage();
             let slots = state.pipeline.disk().space().unwrap_or_default();
-            let report = background::repair::published(state);
-            state.metrics.repair.update(&report);
-            state.background.meters.sample(&report.purge_delays);
-            forward::sample_metrics(state);
+            background::sample_metrics(state);
             state.metrics.about.update(state.links.tls.expiry());
             let text = state.metrics.text(under_way, usage, slots);
             Ok(respond::of(

@@ -5,6 +5,7 @@ pub(crate) mod buckets;
 pub(crate) mod disk;
 mod forwarding;
 mod repair;
+mod workers;
 
 use crate::disk::Space;
 use crate::log;
@@ -83,6 +84,7 @@ pub(crate) struct Metrics {
     pub(crate) corrupt_waiting: Gauge,
     pub(crate) repair: repair::RepairMetrics,
     pub(crate) about: about::About,
+    pub(crate) workers: workers::WorkerMetrics,
     pub(crate) buckets: buckets::BucketMetrics,
     hints: Hints,
     pub(crate) forwarding: forwarding::Forwarding,
@@ -174,6 +176,7 @@ impl Metrics {
             corrupt_waiting: Gauge::default(),
             repair: repair::RepairMetrics::default(),
             about: about::About::default(),
+            workers: workers::WorkerMetrics::default(),
             buckets: buckets::BucketMetrics::default(),
             hints: Hints::default(),
             forwarding: forwarding::Forwarding::default(),
@@ -194,6 +197,7 @@ impl Metrics {
         metrics.forwarding.add_to(&mut metrics.registry);
         metrics.disk.add_to(&mut metrics.registry);
         metrics.about.add_to(&mut metrics.registry);
+        metrics.workers.add_to(&mut metrics.registry);
         metrics.buckets.add_to(&mut metrics.registry);
         metrics.register_health();
         metrics

@@ -11,6 +11,7 @@ mod set;
 pub(crate) mod status;
 mod trust_clocks;
 mod wait;
+pub(crate) mod workers;
 
 use crate::args::Common;
 use crate::connect;
@@ -36,6 +37,8 @@ pub(crate) enum ClusterCommand {
     /// Start a full repair on every node (requires an admin certificate)
     #[command(after_help = repair::HELP)]
     Repair(repair::RepairArgs),
+    /// Show the background workers, with their state, rate, backlog and last error
+    Workers(workers::WorkersArgs),
     /// Recover from the PERMANENT loss of a majority of the metadata voters or of a partition's
     /// replicas (requires an admin certificate)
     Recover(recover::RecoverArgs),
@@ -55,7 +58,7 @@ impl ClusterCommand {
             Self::Apply(_) | Self::Set(_) | Self::Repair(_) | Self::Recover(_) => true,
             Self::Hints(args) => args.has_action(),
             // `trust-clocks` prints only after its change is complete.
-            Self::Status(_) | Self::Plan(_) | Self::TrustClocks(_) => false,
+            Self::Status(_) | Self::Plan(_) | Self::Workers(_) | Self::TrustClocks(_) => false,
         }
     }
 }
@@ -78,6 +81,7 @@ pub(crate) async fn run(command: ClusterCommand, common: &Common) -> Result<Exit
         ClusterCommand::Set(args) => set::run(&client, &args, common.json).await,
         ClusterCommand::Hints(args) => hints::run(&client, &args, common.json).await,
         ClusterCommand::Repair(args) => repair::run(&client, &args, common.json).await,
+        ClusterCommand::Workers(args) => workers::run(&client, &args, common.json).await,
         ClusterCommand::Recover(args) => recover::run(&client, &args, common).await,
         ClusterCommand::TrustClocks(args) => trust_clocks::run(&client, &args, common.json).await,
     };

@@ -35,6 +35,7 @@ macro_rules! embed {
 const FILES: &[(&str, &str)] = embed![
     "api.js",
     "buckets.js",
+    "workers.js",
     "charts.js",
     "dom.js",
     "format.js",

@@ -4,6 +4,7 @@ use super::metrics::Metrics;
 use super::traffic::Traffic;
 use crate::commands::bucket;
 use crate::commands::cluster::status::{counted, problems, regions};
+use crate::commands::cluster::workers;
 use annulet::BucketPolicy;
 use annulet::admin::{
     BucketMoveStatus, MemberStatus, MoveProgress, NodeId, Progress, RepairStatus, View,
@@ -65,6 +66,7 @@ impl Timeline {
             "rings": rings(view, &poll.members),
             "rebalance": self.rebalance(view, progress),
             "bucket_moves": bucket_moves(view),
+            "workers": workers::totals(&poll.repairs.members),
             "history": self.traffic.history,
         });
         regions::add_json(&mut status, view, &regions::summary_of(&poll.members));

@@ -18,6 +18,7 @@ pub(crate) async fn report(state: &Arc<State>) -> Option<RepairReport> {
     in_store(state, |state| {
         let mut report = published(state);
         report.node = state.node;
+        report.workers = state.workers().statuses(clock::mono_ms());
         with_local(state, |local| {
             report.buckets = local.bucket_shares();
             report.recovering_ranges = local.recovering_ranges();

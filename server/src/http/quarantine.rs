@@ -2,7 +2,7 @@
 
 use super::body::{self, Arriving};
 use super::respond::{self, Refused, Response, overloaded, refusal};
-use crate::background::hints::quarantine;
+use crate::background::quarantine;
 use crate::state::State;
 use annulet_protocol::codec;
 use annulet_protocol::hints::quarantine::QuarantineRequest;

@@ -10,6 +10,7 @@ import { offerBuckets } from './keys.js'
 import { showNodes } from './nodes.js'
 import { health, showOverview } from './overview.js'
 import { showRing } from './ring.js'
+import { showWorkers } from './workers.js'
 
 async function navigate() {
   // A link that fails does no harm if this browser is already signed in.
@@ -32,7 +33,7 @@ async function refresh() {
     fetchedAtMs = Date.now() - 1000 * Number(response.headers.get('Age'))
     signInError = null
     showFreshness(null)
-    if (status && page !== 'cluster' && bucketsSequence !== status.sequence) {
+    if (status && ['buckets', 'keys'].includes(page) && bucketsSequence !== status.sequence) {
       /** @type {Bucket[]} */
       const buckets = await (await get('buckets')).json()
       bucketsSequence = status.sequence
@@ -57,6 +58,7 @@ function show(latest) {
   showOverview(latest)
   showRing(latest)
   showNodes(latest.nodes)
+  showWorkers(latest.workers)
   showCharts(latest.history)
 }
 
@@ -86,7 +88,7 @@ function applyTheme() {
   if (status) showCharts(status.history)
 }
 
-const PAGES = ['cluster', 'buckets', 'keys']
+const PAGES = ['cluster', 'buckets', 'keys', 'workers']
 const THEME = 'annulet.theme'
 const REFRESH_MS = 1000
 /** The time that a poll may take when nodes do not answer. */

@@ -14,7 +14,21 @@ export interface Status {
   rebalance: Rebalance | null
   bucket_moves: BucketMoves
   forwarding: Backlog[]
+  workers: Worker[]
   history: { time_ms: number; rates: Rates | null }[]
+}
+
+/** One kind of background worker, with the numbers of nodes in each state. */
+export interface Worker {
+  name: string
+  nodes: number
+  working: number
+  failing: number
+  per_second: number
+  unit: string
+  backlog: number | null
+  backlog_unit: string
+  last_error: { address: string; age_ms: number; message: string } | null
 }
 
 /** The writes that wait to be forwarded to a region. */

@@ -5,6 +5,7 @@ use crate::codec::{self, DecodeError};
 use crate::ids::{ClusterId, NodeId};
 use crate::limits::{BUCKETS_MAX, REQUEST_OVERHEAD_BYTES};
 use crate::names::named;
+use crate::workers::{WORKERS_MAX, WorkerStatus};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +34,13 @@ pub struct RepairReport {
     /// The progress of the latest full repair since the node started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub full_repair: Option<FullRepair>,
+    /// The node's background workers. Nodes before 0.6.0 report none.
+    #[serde(
+        default,
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<WORKERS_MAX, _, _>"
+    )]
+    pub workers: Vec<WorkerStatus>,
 }
 
 /// How far a node may be behind one peer.
@@ -190,6 +198,7 @@ impl RepairReport {
         let report: Self = decode(bytes)?;
         codec::no_more("lags", report.lags.len(), LISTED_MAX)?;
         codec::no_more("purge delays", report.purge_delays.len(), LISTED_MAX)?;
+        codec::no_more("workers", report.workers.len(), WORKERS_MAX)?;
         codec::no_more("buckets", report.buckets.len(), BUCKETS_MAX)?;
         Ok(report)
     }
