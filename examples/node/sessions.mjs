@@ -8,8 +8,8 @@
 //     npm install express express-session express-rate-limit keyv
 //     cp ANNULET/examples/node/sessions.mjs .
 //     annulet dev &                         # continue when it prints `ready`
-//     annulet bucket create cache --cache 1GiB
-//     annulet bucket create web --mode strong
+//     annulet bucket create cache --cache 1GiB --grace 30s
+//     annulet bucket create web --mode strong --grace 10m
 //     SECRET=$(openssl rand -hex 32) node sessions.mjs 8080 &
 //     curl -c jar -d name=Ada http://127.0.0.1:8080/login
 //     curl -b jar http://127.0.0.1:8080/

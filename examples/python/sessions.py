@@ -2,8 +2,8 @@
 
     pip install django limits gunicorn
     annulet dev &
-    annulet bucket create cache --cache 1GiB
-    annulet bucket create web --mode strong
+    annulet bucket create cache --cache 1GiB --grace 30s
+    annulet bucket create web --mode strong --grace 10m
     gunicorn --preload --workers 4 --pythonpath examples/python sessions:application
     curl -c jar -d name=Ada http://127.0.0.1:8000/login
     curl -b jar http://127.0.0.1:8000/

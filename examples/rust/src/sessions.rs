@@ -2,7 +2,7 @@
 //!
 //! ```sh
 //! annulet dev &
-//! annulet bucket create web --mode strong
+//! annulet bucket create web --mode strong --grace 10m
 //! cargo run -p annulet-examples -- 8080 web
 //! curl -c jar -d name=Ada http://127.0.0.1:8080/login
 //! curl -b jar http://127.0.0.1:8080/

@@ -3,6 +3,7 @@
 pub(super) mod auto_remove;
 mod blocked;
 pub(crate) mod bucket_moves;
+mod dead_keys;
 mod features;
 mod health;
 pub(crate) mod problems;
@@ -142,11 +143,13 @@ async fn show_all(client: &Client, json: bool) -> Result<Condition, Failure> {
     };
     let reported = regions::summary_of(&members);
     let bucket_moves = bucket_moves::ask(client, &view).await;
+    let dead_keys = dead_keys::of(&view, &repairs);
     if json {
         let mut json = to_json(&view, &members, &repairs, &progress, &lacking);
         json["unavailable"] = unavailable.to_json(&view);
         json["held_up"] = json!(blocked.as_ref().map(Blocked::to_json));
         json["purge_delays"] = repair::delays_json(&view, &repairs);
+        json["dead_keys"] = json!(dead_keys);
         json["features"] = features::to_json(&features);
         json["auto_remove"] = auto_remove::to_json(&view, &holds);
         json["bucket_moves"] = bucket_moves::to_json(&bucket_moves);
@@ -159,6 +162,7 @@ async fn show_all(client: &Client, json: bool) -> Result<Condition, Failure> {
     notes.extend(regions::lines(&view, &reported));
     notes.extend(features::holdouts(&features));
     notes.extend(repair::problems(&view, &repairs));
+    notes.extend(dead_keys::lines(&dead_keys));
     notes.extend(auto_remove::lines(&view, &holds));
     notes.extend(super::plan::unused_now(&view));
     notes.extend(bucket_moves::lines(&bucket_moves));
