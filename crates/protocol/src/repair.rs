@@ -284,6 +284,9 @@ pub struct Listed {
     /// The storage key at which the page ends. `None`: it extends to the last position.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reached: Option<Bytes>,
+    /// The bytes that the replica read for the page. Nodes before 0.6.0 do not report them.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub read_bytes: u32,
 }
 
 /// A key, and enough of its record to decide whether to fetch it.
@@ -334,6 +337,15 @@ pub struct Fetched {
 }
 
 impl RepairAnswer {
+    /// The bytes of records that were read for it.
+    pub fn read_bytes(&self) -> usize {
+        match self {
+            Self::Listed(listed) => listed.read_bytes as usize,
+            Self::Fetched(_) => self.bytes(),
+            _ => 0,
+        }
+    }
+
     /// The approximate encoded size, in bytes.
     pub fn bytes(&self) -> usize {
         const STATE_BYTES: usize = 24;
@@ -362,7 +374,7 @@ impl RepairQuestion {
         )
     }
 
-    /// The most bytes that answering it reads from disk, for throttling.
+    /// The bytes that answering it is expected to read from disk, for throttling.
     pub fn cost_bytes(&self) -> usize {
         const LIST_BYTES: usize = 16 << 10;
         match self {

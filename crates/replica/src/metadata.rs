@@ -533,6 +533,7 @@ impl MetadataLog {
             until: Some(layout::record_key(last.saturating_add(1))),
             entries_max: EPOCHS_MAX,
             bytes_max: SENT_BYTES_MAX,
+            is_short: false,
         };
         let slice = store.range(Family::Notes, &span)?;
         let entries = slice.entries.into_iter();

@@ -83,6 +83,8 @@ pub struct Span {
     pub entries_max: usize,
     /// Reading stops once this many bytes have been read.
     pub bytes_max: usize,
+    /// It probably holds too little for reading ahead, whatever its limits.
+    pub is_short: bool,
 }
 
 impl Span {
@@ -94,6 +96,7 @@ impl Span {
             until: after_prefix(prefix),
             entries_max,
             bytes_max,
+            is_short: false,
         }
     }
 
@@ -111,6 +114,7 @@ impl Span {
             until: end.map(|end| Bytes::copy_from_slice(&end)),
             entries_max,
             bytes_max,
+            is_short: false,
         }
     }
 
@@ -130,6 +134,14 @@ impl Span {
             from: self.from.max(from),
             ..self
         }
+    }
+}
+
+impl Slice {
+    /// The size of its keys and values.
+    pub fn bytes(&self) -> usize {
+        let entries = self.entries.iter();
+        entries.map(|(key, value)| key.len() + value.len()).sum()
     }
 }
 

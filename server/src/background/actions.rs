@@ -92,11 +92,12 @@ async fn send(state: &State, request: Request) -> Ended {
     Ok(Outcome::Answers(answers, took_ms))
 }
 
-/// What the stream throttle is charged for these answers.
+/// What the stream throttle is charged for these answers. The asker of a listing reads about as
+/// much as the replica that answers it.
 pub(crate) fn page_bytes(answers: &[Answer]) -> usize {
     let bytes = |answer: &Answer| match answer {
         Answer::Copied(page) => page.bytes(),
-        Answer::Repair(answer) => answer.bytes(),
+        Answer::Repair(answer) => answer.bytes().max(answer.read_bytes()),
         _ => 0,
     };
     answers.iter().map(bytes).sum()

@@ -17,6 +17,7 @@ pub(super) fn handle(state: &State, worker: Kind, view: &View, notice: Notice) {
         Notice::Restored(_, true) => drop(metrics.restored.inc()),
         Notice::CorruptWaiting(count) => drop(metrics.corrupt_waiting.set(count as i64)),
         Notice::Repaired(count) => drop(metrics.repair.records.inc_by(count)),
+        Notice::RepairRead(bytes) => drop(metrics.repair.read_bytes.inc_by(bytes)),
         Notice::Replicated(count) => drop(metrics.background_replications.inc_by(count)),
         Notice::Hints(tally) => metrics.record_hints(&tally),
         Notice::Delivered(delivered, corrupt) => {

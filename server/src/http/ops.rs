@@ -355,6 +355,12 @@ async fn work(
         let mut answered = answered.await?;
         if let [Answer::Repair(_), ..] = answered.answers[..] {
             let answers = &mut answered.answers;
+            for answer in answers.iter() {
+                if let Answer::Repair(answer) = answer {
+                    let bytes = answer.read_bytes() as u64;
+                    state.metrics.repair.read_bytes.inc_by(bytes);
+                }
+            }
             let now_ms = clock::mono_ms();
             pipeline
                 .forwarder()

@@ -10,6 +10,7 @@ use std::sync::atomic::AtomicU64;
 pub(crate) struct RepairMetrics {
     pub(crate) records: Counter,
     pub(crate) bytes: Counter,
+    pub(crate) read_bytes: Counter,
     pub(crate) purged: Counter,
     pub(crate) write_delay: Counter<f64, AtomicU64>,
     pub(crate) indexed: Counter,
@@ -26,6 +27,8 @@ impl RepairMetrics {
         registry.register("repair_records", help, self.records.clone());
         let help = "Bytes of the anti-entropy requests that this node sent, and of their replies";
         registry.register("repair_bytes", help, self.bytes.clone());
+        let help = "Bytes of records that anti-entropy read, for this node and for its peers";
+        registry.register("repair_read_bytes", help, self.read_bytes.clone());
         let help = "Time since this node last had every write that its peers held";
         registry.register("repair_lag_seconds", help, self.lag_seconds.clone());
         let help = "Pause between anti-entropy passes if many peers have lengthened it, else 0";

@@ -161,6 +161,7 @@ fn answers_never_change() {
         empty: true,
     };
     let listed = Listed {
+        read_bytes: 0,
         keys: vec![key],
         reached: Some("k".into()),
     };

@@ -208,6 +208,7 @@ fn read_records(
         until: after_prefix(&layout::record_key(u64::MAX)),
         entries_max: PAGE,
         bytes_max: PAGE_BYTES,
+        is_short: false,
     };
     loop {
         let slice = store.range(Family::Notes, &span)?;

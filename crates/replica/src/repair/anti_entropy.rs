@@ -347,6 +347,11 @@ impl AntiEntropy {
         self.dropped_early.extend(ranges);
     }
 
+    /// The bytes that this node has read for the listings of its own requests since the last call.
+    pub fn take_read_bytes(&mut self) -> u64 {
+        self.loops.iter_mut().map(Cycles::take_read_bytes).sum()
+    }
+
     /// The ranges that wait for a scan, or for their comparison in the current cycles.
     pub fn ranges_left(&self) -> u64 {
         let compared: usize = self.loops.iter().map(Cycles::ranges_left).sum();

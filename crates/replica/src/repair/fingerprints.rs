@@ -22,7 +22,7 @@ mod summary;
 mod tests;
 
 use super::digest::Digest;
-use crate::storage::{Batch, StoreError};
+use crate::storage::{Batch, Span, StoreError};
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::repair::{FANOUT, RangeId};
 use annulet_protocol::view::View;
@@ -35,6 +35,21 @@ use summary::{Delta, Summary, leaf_of};
 
 /// The leaves of a range: two levels of [`FANOUT`].
 pub const LEAVES: usize = FANOUT * FANOUT;
+
+/// The span that lists a token range of a bucket. Reading ahead for a single leaf would take more
+/// from each file than the leaf has in all of them.
+pub(crate) fn listing(
+    partitions: u32,
+    bucket: u32,
+    token_range: (KeyHash, KeyHash),
+    limits: (usize, usize),
+) -> Span {
+    let (from, until) = token_range;
+    Span {
+        is_short: leaf_of(from, partitions) == leaf_of(until, partitions),
+        ..Span::token_range(from, until, limits.0, limits.1).in_bucket(bucket)
+    }
+}
 
 /// A change of one stored record.
 #[derive(Clone, Debug, PartialEq)]
@@ -335,6 +350,19 @@ impl Fingerprints {
             parts[usize::from(leaf - first) * FANOUT / leaves] ^= fingerprint;
         }
         Some(parts)
+    }
+
+    /// The fingerprint of a run of whole leaves. `None`: the range has to be scanned first.
+    pub(crate) fn of_leaves(
+        &self,
+        partitions: u32,
+        range: RangeId,
+        token_range: (KeyHash, KeyHash),
+    ) -> Option<u64> {
+        let leaves = leaf_of(token_range.0, partitions)..=leaf_of(token_range.1, partitions);
+        let inner = self.lock();
+        let leaves = inner.summary(partitions, range)?.leaves.iter(leaves);
+        Some(leaves.fold(0, |all, (_, fingerprint)| all ^ fingerprint))
     }
 
     /// The storage key that the scan of a range has reached. Empty if none is in progress.

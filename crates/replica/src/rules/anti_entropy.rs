@@ -9,11 +9,11 @@ use super::{Admitted, KeyLocation, ReadAnswers, Replica, RequestContext, refusal
 use crate::rebalance::entry::StreamedEntry;
 use crate::rebalance::page::stored;
 use crate::repair::digest::{Digest, register_dead_at};
-use crate::repair::fingerprints::Fingerprints;
+use crate::repair::fingerprints::{Fingerprints, listing};
 use crate::repair::former;
 use crate::repair::maintenance::range_state_in;
 use crate::storage::layout::register;
-use crate::storage::{Family, Span, Store, StoreError};
+use crate::storage::{Family, Store, StoreError};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::limits::PAGE_BYTES_MAX;
@@ -168,14 +168,17 @@ impl Replica {
         asked: &List,
     ) -> Result<RepairAnswer, Refusal> {
         let place = self.place_range(context, epoch, asked.bucket, (asked.from, asked.until))?;
-        let span = Span::token_range(asked.from, asked.until, KEYS_MAX, PAGE_BYTES_MAX as usize);
-        let mut span = span.in_bucket(asked.bucket).after(&asked.after);
+        let partitions = context.view.table.partitions;
+        let limits = (KEYS_MAX, PAGE_BYTES_MAX as usize);
+        let span = listing(partitions, asked.bucket, (asked.from, asked.until), limits);
+        let mut span = span.after(&asked.after);
         let last = Some(asked.last.clone()).filter(|last| !last.is_empty());
         if let Some(last) = &last {
             let end = Bytes::from([last, &[0][..]].concat());
             span.until = Some(span.until.map_or(end.clone(), |until| until.min(end)));
         }
         let page = store.range(Family::Records, &span).map_err(refusal)?;
+        let read_bytes = u32::try_from(page.bytes()).unwrap_or(u32::MAX);
         let cut = page.entries.last().filter(|_| page.cut);
         let cut = cut
             .map(|(key, _)| key.clone())
@@ -198,6 +201,7 @@ impl Replica {
         Ok(RepairAnswer::Listed(Listed {
             keys: listed.collect(),
             reached: cut.or(last),
+            read_bytes,
         }))
     }
 

@@ -187,6 +187,7 @@ impl Repairer {
         let (job, action) = match self.logic.next(scope, local) {
             anti_entropy::Action::Ask(requests) => {
                 one.unsent = requests;
+                plan.notify(Notice::RepairRead(self.logic.take_read_bytes()));
                 return false;
             }
             anti_entropy::Action::Sleep(ms) => {

@@ -123,6 +123,8 @@ pub enum Notice {
     Recovering(u64),
     /// Anti-entropy has pulled this many records.
     Repaired(u64),
+    /// Anti-entropy has read this many bytes for its own requests.
+    RepairRead(u64),
     /// Background replication has sent this many records.
     Replicated(u64),
     /// Clients have confirmed that they replicated their own writes.

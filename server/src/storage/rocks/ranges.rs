@@ -49,7 +49,8 @@ impl RocksStore {
             store: self,
             family,
             fills_cache: count > UNCACHED_BUCKETS_MAX,
-            reads_ahead: span.entries_max >= count * READAHEAD_ENTRIES_MIN
+            reads_ahead: !span.is_short
+                && span.entries_max >= count * READAHEAD_ENTRIES_MIN
                 && span.bytes_max >= count * 4 * READAHEAD_BYTES,
         };
         let run = |(from, until)| Run {

@@ -7,7 +7,8 @@ use super::lag::Peers;
 use super::pass::Pass;
 use super::{Action, Local, Scope, Timing, outcome};
 use crate::repair::budget::ReadBudget;
-use crate::repair::maintenance::Maintenance;
+use crate::repair::maintenance::{Maintenance, is_unrecovered};
+use crate::rules::RequestContext;
 use crate::storage::Store;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::Answer;
@@ -46,6 +47,9 @@ struct Cycle {
     partitions: u32,
     stage: Stage,
     ranges: VecDeque<RangeId>,
+    /// How many of the first of them are recovering. Those get passes of their own, because marks
+    /// change only when a pass ends.
+    recovering: usize,
     /// The least time between two purge rounds, by bucket.
     spacing_ms: BTreeMap<u32, u64>,
     pass: Option<Pass>,
@@ -79,6 +83,8 @@ pub(super) struct Findings {
     pub(super) start_early: bool,
     /// Whether a pass may have left writes to forwarding.
     pub(super) is_partial: bool,
+    /// The bytes that listings have read on this node, and that were not reported yet.
+    pub(super) read_bytes: u64,
 }
 
 impl Cycles {
@@ -90,6 +96,11 @@ impl Cycles {
     pub(super) fn is_finished(&self) -> bool {
         let stage = self.cycle.as_ref().map(|cycle| cycle.stage);
         stage == Some(Stage::Finished)
+    }
+
+    pub(super) fn take_read_bytes(&mut self) -> u64 {
+        let taken = |cycle: &mut Cycle| std::mem::take(&mut cycle.findings.read_bytes);
+        self.cycle.as_mut().map_or(0, taken)
     }
 
     pub(super) fn ranges_left(&self) -> usize {
@@ -119,6 +130,7 @@ impl Cycles {
             partitions: local.partitions(),
             stage: Stage::PendingWrites,
             ranges: VecDeque::new(),
+            recovering: 0,
             spacing_ms: BTreeMap::new(),
             pass: None,
             full,
@@ -151,7 +163,11 @@ impl Cycles {
             let ranges = local.current_ranges_in(|bucket| !self.idle.contains(local, bucket));
             let ranges: Vec<_> = ranges.map(|(range, _)| range).collect();
             cycle.spacing_ms = outcome::spacing_ms(local, &ranges, shared.budget);
-            cycle.ranges = ranges.into();
+            let RequestContext { view, marks, .. } = local.context;
+            let is_recovering = |range: &RangeId| is_unrecovered(view, marks, *range);
+            let (recovering, others): (_, Vec<_>) = ranges.into_iter().partition(is_recovering);
+            cycle.recovering = recovering.len();
+            cycle.ranges = [recovering, others].concat().into();
             cycle.stage = Stage::Ranges;
         } else if let Some(pass) = &mut cycle.pass {
             if let Some(action) = pass.next(local, &mut cycle.findings, &self.peers) {
@@ -175,7 +191,10 @@ impl Cycles {
         } else if cycle.ranges.is_empty() {
             cycle.stage = Stage::Finished;
         } else {
-            let ranges = cycle.ranges.drain(..cycle.ranges.len().min(RANGES_MAX));
+            let left = Some(cycle.recovering).filter(|count| *count > 0);
+            let count = left.unwrap_or(cycle.ranges.len()).min(RANGES_MAX);
+            cycle.recovering = cycle.recovering.saturating_sub(count);
+            let ranges = cycle.ranges.drain(..count);
             let complete_ms = *self.complete_ms.get_or_insert(local.mono_ms);
             // A full repair postpones and skips nothing.
             let is_routine = cycle.full.is_none();

@@ -22,6 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const PARTS_MAX: usize = 256;
 const LISTS_MAX: usize = 16;
 const FETCHED_MAX: usize = 512;
+/// The most parts that get their second look in one request, and so may then wait to be listed.
+const SUSPECTS_MAX: u32 = 256;
 /// The most peers that are asked for keys or records at a time.
 const READERS_MAX: usize = 4;
 
@@ -84,6 +86,9 @@ struct Request {
     questions: Vec<(InFlight, RepairQuestion)>,
     parts: usize,
     lists: usize,
+    suspects: u32,
+    /// The bytes that this node has read for its listings.
+    read_bytes: u64,
     fetch: Vec<(usize, Wanted)>,
     /// Some of the keys to fetch belong to a recovering range.
     recovering: bool,
@@ -95,23 +100,39 @@ impl Request {
     }
 
     /// Adds as much of a pull as fits. Keys are fetched before more are listed.
-    fn add(&mut self, store: &impl Store, index: usize, pull: &mut Pull, may_read: bool) {
+    fn add(
+        &mut self,
+        local: &Local<'_, impl Store>,
+        index: usize,
+        pull: &mut Pull,
+        may_read: bool,
+    ) {
         if !pull.wanted.is_empty() {
             let room = (FETCHED_MAX - self.fetch.len()) * usize::from(may_read);
             self.recovering |= pull.recovering;
-            let keys = std::iter::from_fn(|| pull.next_wanted(store)).take(room);
+            let keys = std::iter::from_fn(|| pull.next_wanted(local.store)).take(room);
             return self.fetch.extend(keys.map(|key| (index, key)));
         }
         while let Some(mut probe) = pull.probes.pop() {
-            let (count, most) = match probe {
-                Probe::Parts { .. } => (&mut self.parts, PARTS_MAX),
-                Probe::List { .. } => (&mut self.lists, LISTS_MAX * usize::from(may_read)),
+            let may_list = may_read && self.lists < LISTS_MAX;
+            let fits = match probe {
+                Probe::Parts { suspects: None, .. } => self.parts < PARTS_MAX,
+                Probe::Parts { .. } => {
+                    may_list && self.parts < PARTS_MAX && self.suspects < SUSPECTS_MAX
+                }
+                Probe::List { .. } => may_list,
             };
-            if *count >= most {
+            if !fits {
                 return pull.probes.push(probe);
             }
-            *count += 1;
-            if let Some(question) = pull.question(store, &mut probe) {
+            if let Some(question) = pull.question(local, &mut self.read_bytes, &mut probe) {
+                match probe {
+                    Probe::Parts { suspects, .. } => {
+                        self.parts += 1;
+                        self.suspects += suspects.unwrap_or(0).count_ones();
+                    }
+                    Probe::List { .. } => self.lists += 1,
+                }
                 self.questions
                     .push((InFlight::Probe(index, probe), question));
             }
@@ -228,17 +249,13 @@ impl Pass {
                 };
                 let request = requests.entry(compared.peers[compared.at].0).or_default();
                 let was_reading = request.reads();
-                request.add(
-                    local.store,
-                    index,
-                    pull,
-                    was_reading || readers < READERS_MAX,
-                );
+                request.add(local, index, pull, was_reading || readers < READERS_MAX);
                 readers += usize::from(request.reads() && !was_reading);
             }
             if requests.is_empty() {
                 return None;
             }
+            findings.read_bytes += requests.values().map(|one| one.read_bytes).sum::<u64>();
             let requests = requests.into_iter();
             let questions = requests.map(|(peer, request)| (peer, request.finish()));
             if let Some(action) = self.ask(questions.collect()) {
@@ -516,6 +533,7 @@ impl Compared {
                     token_range,
                     after,
                     own,
+                    ..
                 },
                 RepairAnswer::Listed(listed),
             ) => {

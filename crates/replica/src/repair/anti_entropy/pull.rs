@@ -1,13 +1,14 @@
 //! Finds the records of one range in which another replica differs from this one.
 //!
 //! Differing fingerprints are narrowed down through the two levels of the tree. Under load, most
-//! differences are writes in flight, so a part is compared twice before its keys are listed.
+//! differences are writes in flight, so a part is compared twice before its keys are listed. The
+//! second look comes just before the listing, so that hints that arrive meanwhile spare the reads.
 
 use super::Local;
 use super::forwarded::Skipped;
 use crate::repair::digest::Digest;
-use crate::repair::fingerprints::LEAVES;
-use crate::storage::{Family, Span, Store};
+use crate::repair::fingerprints::{LEAVES, listing};
+use crate::storage::{Family, Store};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::repair::{FANOUT, List, Listed, Parts, RangeId, RepairQuestion};
 use bytes::Bytes;
@@ -36,16 +37,19 @@ pub(super) enum Probe {
         token_range: TokenRange,
         after: Bytes,
         own: BTreeMap<Bytes, Digest>,
+        /// The other replica's fingerprint of it, if that is known.
+        theirs: Option<u64>,
     },
 }
 
 impl Probe {
-    fn list(token_range: TokenRange, after: Bytes) -> Self {
+    fn list(token_range: TokenRange, after: Bytes, theirs: Option<u64>) -> Self {
         let own = BTreeMap::new();
         Self::List {
             token_range,
             after,
             own,
+            theirs,
         }
     }
 }
@@ -86,7 +90,7 @@ impl Pull {
     ) -> Self {
         let token_range = KeyHash::token_range(range.partition, partitions);
         let probe = if entries <= LISTED_ENTRIES || restores_at_ms.is_some() {
-            Probe::list(token_range, Bytes::new())
+            Probe::list(token_range, Bytes::new(), None)
         } else {
             Probe::Parts {
                 token_range,
@@ -129,13 +133,16 @@ impl Pull {
         self.wanted.clear();
     }
 
-    /// The question for a probe. `None`: this node cannot read its own records there.
+    /// The question for a probe. `None`: this node has come to equal the other replica there,
+    /// or cannot read its own records. `read_bytes` counts what it reads.
     pub(super) fn question(
         &mut self,
-        store: &impl Store,
+        local: &Local<'_, impl Store>,
+        read_bytes: &mut u64,
         probe: &mut Probe,
     ) -> Option<RepairQuestion> {
         let bucket = self.range.bucket;
+        let partitions = local.partitions();
         let ((from, until), after, own) = match probe {
             &mut Probe::Parts {
                 token_range: (from, until),
@@ -151,13 +158,26 @@ impl Pull {
                 token_range,
                 after,
                 own,
-            } => (*token_range, after.clone(), own),
+                theirs,
+            } => {
+                let is_equal = |theirs| {
+                    local
+                        .fingerprints
+                        .of_leaves(partitions, self.range, *token_range)
+                        == Some(theirs)
+                };
+                if theirs.is_some_and(is_equal) {
+                    return None;
+                }
+                (*token_range, after.clone(), own)
+            }
         };
-        let span = Span::token_range(from, until, PAGE.0, PAGE.1).in_bucket(bucket);
-        let Ok(page) = store.range(Family::Records, &span.after(&after)) else {
+        let span = listing(partitions, bucket, (from, until), PAGE).after(&after);
+        let Ok(page) = local.store.range(Family::Records, &span) else {
             self.failed = true;
             return None;
         };
+        *read_bytes += page.bytes() as u64;
         let last = page.entries.last().filter(|_| page.cut);
         let last = last.map(|(key, _)| key.clone()).unwrap_or_default();
         let digests = page.entries.into_iter();
@@ -205,7 +225,10 @@ impl Pull {
             });
         }
         if !divides && differing.count_ones() >= MOSTLY {
-            return self.probes.push(Probe::list(token_range, Bytes::new()));
+            let whole = theirs.iter().fold(0, |all, part| all ^ part);
+            return self
+                .probes
+                .push(Probe::list(token_range, Bytes::new(), Some(whole)));
         }
         let width = (token_range.1.0 - token_range.0.0) / FANOUT as u64;
         for part in (0..FANOUT as u64).filter(|part| differing >> part & 1 == 1) {
@@ -218,7 +241,7 @@ impl Pull {
                     suspects: None,
                 }
             } else {
-                Probe::list(token_range, Bytes::new())
+                Probe::list(token_range, Bytes::new(), Some(theirs[part as usize]))
             });
         }
     }
@@ -253,7 +276,7 @@ impl Pull {
         }
         match listed.reached {
             Some(reached) if reached > *after => {
-                self.probes.push(Probe::list(token_range, reached))
+                self.probes.push(Probe::list(token_range, reached, None))
             }
             Some(_) => self.abort(),
             None => {}

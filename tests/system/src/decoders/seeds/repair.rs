@@ -81,6 +81,7 @@ fn answers() -> [(&'static str, RepairAnswer); 6] {
         empty: true,
     };
     let listed = Listed {
+        read_bytes: 0,
         keys: vec![key],
         reached: Some(KEY),
     };

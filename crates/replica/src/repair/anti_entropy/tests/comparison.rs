@@ -240,3 +240,31 @@ fn a_full_repair_does_not_wait_for_a_long_interval_between_its_passes() {
     let full = cluster.report(1).full_repair.unwrap();
     assert_eq!((full.finished, full.failed), (true, 0));
 }
+
+#[test]
+fn a_leaf_that_a_hint_has_repaired_since_its_second_look_is_not_listed() {
+    let mut cluster = filled(200);
+    let write = cluster.put(&[1, 3], (LWW, "k"), Some("missed"), None);
+    cluster.now_ms += INTERVAL_MS;
+    cluster.questions.clear();
+    let mut logic = std::mem::take(&mut cluster.node(2).logic);
+    while let Action::Ask(requests) = logic.next(
+        Scope::Region,
+        &cluster.nodes[&2].local(&cluster.view, cluster.now_ms),
+    ) {
+        for (peer, operations) in requests {
+            let answers = cluster.ask(peer.0, operations);
+            let local = cluster.nodes[&2].local(&cluster.view, cluster.now_ms);
+            logic.handle_answers(Scope::Region, &local, peer, answers);
+        }
+        let is_look = |question: &&RepairQuestion| matches!(question, RepairQuestion::Parts(_));
+        if cluster.questions.iter().filter(is_look).count() == 2 {
+            cluster.send(2, from(Source::Handoff, &write));
+        }
+    }
+    assert_eq!(cluster.value(2, (LWW, "k")), Some(text("missed")));
+    let is_listing = |question| matches!(question, &RepairQuestion::List(_));
+    assert!(!cluster.questions.iter().any(is_listing));
+    let lags = logic.report(NodeId(2), cluster.now_ms).lags;
+    assert!(lags.iter().all(|lag| lag.lag_ms == 0), "{lags:?}");
+}

@@ -134,3 +134,29 @@ fn only_a_cache_recovers_without_a_silent_replica_that_is_being_decommissioned()
         assert_eq!(is_over, recovers, "{evicts} {state:?}");
     }
 }
+
+#[test]
+fn a_recovering_range_does_not_wait_for_the_repair_of_other_buckets() {
+    let mut cluster = Cluster::new();
+    cluster.run(5);
+    cluster.put(&[2, 3], KEY, Some("missed"), None);
+    cluster.restart(1, Some(Loss::Async));
+    let mut logic = AntiEntropy::default();
+    while !serves(&cluster, 1, ASYNC) {
+        let local = cluster.nodes[&1].local(&cluster.view, cluster.now_ms);
+        match logic.next(Scope::Region, &local) {
+            Action::Ask(requests) => {
+                for (peer, operations) in requests {
+                    let answers = cluster.ask(peer.0, operations);
+                    let local = cluster.nodes[&1].local(&cluster.view, cluster.now_ms);
+                    logic.handle_answers(Scope::Region, &local, peer, answers);
+                }
+            }
+            Action::Maintain(work) => {
+                logic.handle_progress(Scope::Region, cluster.maintain(1, work));
+            }
+            other => panic!("{other:?} came before the recovery"),
+        }
+    }
+    assert_eq!(cluster.value(1, KEY), None);
+}
