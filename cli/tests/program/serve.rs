@@ -150,3 +150,38 @@ fn node_compact_prints_the_space_that_it_freed() {
     );
     assert_ne!(dev.run(&["node", "compact", "nowhere:1"]).code, 0);
 }
+
+#[test]
+fn workers_show_their_work_and_the_status_names_the_cure_for_dead_keys() {
+    let dev = Dev::start_with(&["--nodes", "1", "--ephemeral"], Place::new());
+    let run = |line: &str| dev.run(&Vec::from_iter(line.split(' '))).expect(0);
+    run("bucket create web --mode lww");
+    run("bench --bucket web --workload get --keys 10000 --value-size 8 --warmup 0 --seconds 10ms");
+    run("clear --bucket web --yes");
+    let dead_keys = || run("cluster status --json").object()["dead_keys"].clone();
+    wait_until(|| dead_keys()[0]["dead_keys"] == 10_000);
+    let command = "annulet bucket set web --grace 10m";
+    assert_eq!(dead_keys()[0]["command"], command);
+    assert!(run("cluster status").text().contains(command));
+    run("bucket set web --grace 10m");
+    assert!(dead_keys()[0].is_null());
+
+    run("bucket delete web --yes");
+    let address = dev.servers[0].1.as_str();
+    wait_until(|| {
+        let report = run(&format!("cluster workers --node {address} --json")).object();
+        let mut workers = report["members"][0]["workers"].as_array().unwrap().iter();
+        workers.any(|worker| worker["name"] == "bucket_removal" && worker["total"] != 0)
+    });
+    let done = run("cluster workers");
+    let text = done.text();
+    assert!(text.starts_with("WORKER"), "{text}");
+    assert!(
+        text.lines().any(|line| line.starts_with("purge ")),
+        "{text}"
+    );
+    assert_ne!(
+        dev.run(&["cluster", "workers", "--node", "nowhere:1"]).code,
+        0
+    );
+}

@@ -27,6 +27,8 @@ mod shared;
 pub mod siblings;
 pub mod streaming;
 pub mod sweep;
+#[cfg(test)]
+pub(crate) mod tests;
 
 pub use activity::{Activity, Kind};
 pub use plan::{Action, Lane, Notice, Outcome, Plan, Request};

@@ -48,7 +48,7 @@ pub struct Shared {
     /// The storage keys of the corrupt records that were found since the last check.
     pub(super) corrupt: Locked<Vec<Bytes>>,
     /// The ranges to purge, if anti-entropy has listed them again.
-    pub(super) due: Locked<Option<Due>>,
+    pub(crate) due: Locked<Option<Due>>,
     pub(super) reads: Locked<Reads>,
     pub(super) activities: Locked<BTreeMap<Kind, Activity>>,
 }

@@ -1,5 +1,6 @@
 //! Tests of anti-entropy over direct calls. Nodes 1, 2 and 3 replicate one partition; 4 is spare.
 
+mod backlog;
 mod comparison;
 mod future;
 mod holders;
