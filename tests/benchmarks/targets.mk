@@ -102,19 +102,28 @@ bench-redis: ## The gateway's Redis protocol, beside Valkey and Kvrocks
 bench-memory: release-bindings ## Client memory over two million operations
 	@$(COMPARE).bindings memory
 
-# Storage and soak use the `quick` profile: it keeps the assertions, and the released version
-# that `bench-storage` compares with is built with it.
+# Storage uses the `quick` profile, because the released version that it compares with does.
 MEASURE := ANNULET_BIN=$(BUILT)/annulet PYTHONPATH=tests/support scripts/python.sh run python -u
-.PHONY: bench-storage bench-backup soak
+.PHONY: bench-storage bench-backup
 bench-storage: quick-python ## Disk space, small scans and repair traffic; CASES=buckets runs one
 	$(MEASURE) tests/benchmarks/storage.py $(CASES) $(addprefix --scale ,$(SCALE))
 bench-backup: quick-python dist-cli ## Time and memory of backup and restore; SIZES="100 1000" in MB
 	ANNULET_BIN=$(DIST_CLI) PYTHONPATH=tests/support scripts/python.sh run python -u \
 	    tests/benchmarks/backup.py $(SIZES)
-soak: quick-python ## A session store with restarts, for 20 minutes or MINUTES; plots disk use
+
+# RocksDB dominates these figures, so a `release` build is enough.
+.PHONY: bench-steady soak
+bench-steady: rocksdb setup-python $(if $(filter sessions,$(or $(CASES),sessions)),quick-python)
+bench-steady: ## Sustained loads beside Kvrocks, with plots; CASES=ttl NODES=1 MINUTES=4 runs one
+	cargo build --release -p annulet-cli
 	scripts/python.sh run pip install --quiet --disable-pip-version-check \
 	    --requirement tests/benchmarks/requirements.txt
-	$(MEASURE) tests/benchmarks/soak.py $(addprefix --minutes ,$(MINUTES)) $(addprefix --rate ,$(RATE))
+	ANNULET_BIN=$(or $(ANNULET_BIN),$(dir $(BUILT))release/annulet) \
+	    PYTHONPATH=tests/support:tests/benchmarks scripts/python.sh run python -u -m steady $(CASES) \
+	    $(addprefix --minutes ,$(MINUTES)) $(addprefix --rate ,$(RATE)) $(if $(NODES),--nodes $(NODES)) \
+	    $(if $(STORES),--stores $(STORES))
+soak:
+	$(MAKE) bench-steady CASES=sessions
 
 .PHONY: release-bindings
 release-bindings: setup dist-cli

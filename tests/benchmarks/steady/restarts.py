@@ -1,7 +1,6 @@
 """Runs a session store on three nodes, restarts one at intervals, and plots disk use and latency.
 
 Fails if an ended session returns, a live one is lost, or disk use grows in the second half.
-ANNULET_BIN names the binary. See tests/benchmarks/README.md.
 """
 
 from __future__ import annotations
@@ -13,27 +12,23 @@ import http.client
 import itertools
 import math
 import statistics
-import sys
 import time
 from contextlib import suppress
-from pathlib import Path
 
 import annulet
-import matplotlib
 from matplotlib.figure import Figure
 
-from harness import NODES, ROOT, Build
+from harness import NODES, Build
 from nodes import MIB, Nodes, cluster
-from sessions import Load
+from steady.plot import save
+from steady.series import GROWTH_MAX, growth
+from steady.sessions import Load
 
 RESTARTED = 3
 DOWN_SECONDS = 10
 SAMPLE_SECONDS = 5
 PERCENTILES = {"p50": 0.5, "p99": 0.99, "max": 1.0}
 METRICS = ("purged_records_total", "repair_records_total", "repair_lag_seconds", "store_keys")
-# Disk use is flat if its mean in the last quarter is at most this multiple of that in the third.
-# A peak would depend on whether a sample falls into a compaction.
-GROWTH_MAX = 1.1
 # A shorter run has too few compactions in a quarter to judge that.
 JUDGED_MINUTES = 20
 VIOLATIONS_SHOWN = 20
@@ -48,6 +43,7 @@ class Soak:
         self.nodes = nodes
         self.load = load
         self.options = options
+        self.minutes = options.minutes or JUDGED_MINUTES
         self.began = time.monotonic()
         self.samples: list[Sample] = []
         self.latencies: list[float] = []
@@ -57,7 +53,7 @@ class Soak:
     async def run(self) -> None:
         load = asyncio.create_task(self.load.run(self.options.rate))
         sampling = asyncio.create_task(self._sample())
-        seconds, interval = self.options.minutes * 60, self.options.restart_every
+        seconds, interval = self.minutes * 60, self.options.restart_every
         for number in range(1, math.ceil(seconds / interval)):
             await self._sleep_until(number * interval)
             await self.load.audit()
@@ -90,7 +86,7 @@ class Soak:
         columns = ["seconds", "operations", "errors", *(f"{name}_ms" for name in PERCENTILES)]
         names = ("file_bytes", "allocated_bytes", *METRICS)
         columns += [f"node{node}_{name}" for name in names for node in NODES]
-        with (self.options.out / "soak.csv").open("w", newline="", buffering=1) as file:
+        with (self.options.out / "sessions.csv").open("w", newline="", buffering=1) as file:
             writer = csv.DictWriter(file, columns)
             writer.writeheader()
             for number in itertools.count(1):
@@ -137,9 +133,7 @@ class Soak:
         disk.set(title=title, ylabel="data directory, MiB", ylim=(0, disk.get_ylim()[1] * 1.15))
         latency.set(xlabel="minutes", ylabel="latency, ms", yscale="log")
         latency.yaxis.set_major_formatter("{x:g}")
-        # Text as text keeps the file small.
-        with matplotlib.rc_context({"svg.fonttype": "none"}):
-            figure.savefig(self.options.out / "soak.svg", metadata={"Date": None})
+        save(figure, self.options.out / "sessions.svg")
 
     def report(self) -> bool:
         """Prints the results, and returns whether the run passed."""
@@ -155,13 +149,13 @@ class Soak:
         for node in NODES:
             sizes = [sample[f"node{node}_file_bytes"] / MIB for sample in self.samples]
             third, fourth = sizes[len(sizes) // 2 : -len(sizes) // 4], sizes[-len(sizes) // 4 :]
-            flat &= statistics.mean(fourth) <= GROWTH_MAX * statistics.mean(third)
+            flat &= growth(sizes) <= GROWTH_MAX
             print(
                 f"node {node}, third and last quarter: "
                 f"peak {max(third):.1f} and {max(fourth):.1f} MiB, "
                 f"mean {statistics.mean(third):.1f} and {statistics.mean(fourth):.1f} MiB"
             )
-        if self.options.minutes < JUDGED_MINUTES:
+        if self.minutes < JUDGED_MINUTES:
             print(f"Disk use is not judged in a run of less than {JUDGED_MINUTES} minutes.")
             return True
         print("Disk use is flat in the second half." if flat else "FAILED: disk use grows.")
@@ -176,30 +170,6 @@ def percentiles_ms(latencies: list[float]) -> Sample:
     }
 
 
-def parse() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter
-    )
-    parser.add_argument("--minutes", type=float, default=20, help="duration")
-    parser.add_argument("--rate", type=float, default=50, help="new sessions a second")
-    parser.add_argument("--ttl", type=int, default=30, help="a session's TTL, in seconds")
-    parser.add_argument("--grace", type=int, default=30, help="the grace period, in seconds")
-    parser.add_argument("--restart-every", type=int, default=120, help="in seconds")
-    parser.add_argument("--out", type=Path, default=ROOT / "target/soak", help="for the results")
-    options = parser.parse_args()
-    ranges = {
-        "minutes": (1, 1440),
-        "rate": (1, 5000),
-        "ttl": (10, 3600),
-        "grace": (10, 3600),
-        "restart_every": (2 * DOWN_SECONDS, 86_400),
-    }
-    for name, (least, most) in ranges.items():
-        if not least <= getattr(options, name) <= most:
-            parser.error(f"--{name.replace('_', '-')} must be between {least} and {most}")
-    return options
-
-
 async def run(nodes: Nodes, options: argparse.Namespace) -> Soak:
     async with annulet.connect(profile=nodes.profile) as client:
         soak = Soak(nodes, Load(client.bucket("sessions"), options.ttl), options)
@@ -207,9 +177,9 @@ async def run(nodes: Nodes, options: argparse.Namespace) -> Soak:
     return soak
 
 
-def main() -> None:
-    options = parse()
-    options.out.mkdir(parents=True, exist_ok=True)
+def measure(options: argparse.Namespace) -> bool:
+    """Returns whether the run passed."""
+    print(f"sessions, 3 nodes, with the grace period shortened to {options.grace} s")
     with cluster(Build.current()) as nodes:
         times = ("--ttl", f"{options.ttl}s", "--grace", f"{options.grace}s")
         nodes.cli("bucket", "create", "sessions", "--mode", "lww", *times)
@@ -218,9 +188,4 @@ def main() -> None:
             log = nodes.config(node).with_suffix(".err").read_bytes()
             (options.out / f"node-{node}.log").write_bytes(log)
     soak.plot()
-    print(f"The samples, the plot and the nodes' logs are in {options.out}.")
-    sys.exit(0 if soak.report() else 1)
-
-
-if __name__ == "__main__":
-    main()
+    return soak.report()

@@ -1,0 +1,1 @@
+"""Sustained loads: whether rate, disk use and memory stay level."""

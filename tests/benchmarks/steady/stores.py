@@ -1,0 +1,150 @@
+"""Runs a load on Annulet or on Kvrocks, and samples the store each second."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import time
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from subprocess import PIPE, Popen
+
+from cold.stores import workspace
+from compare.peers import HOST, Kvrocks, find_program, flags, make_certificates
+from compare.processes import COMMAND_SECONDS, BenchError, spawn, tail
+from compare.rows import DataSet
+from harness import Build
+from nodes import MIB, cluster
+from steady.loads import Load
+from steady.series import Run, Sample
+
+CACHE_MIB = 256
+BUCKET = "load"
+
+
+def annulet(build: Build, load: Load, nodes: int, seconds: int) -> Run:
+    with cluster(build, nodes, cache_bytes=CACHE_MIB * MIB) as running:
+        running.cli("bucket", "create", BUCKET, *load.bucket.split())
+        options: dict[str, object] = {
+            "workload": "put",
+            "bucket": BUCKET,
+            "warmup": 0,
+            "seconds": seconds,
+            "keys": load.keys,
+            "value-size": load.value_bytes,
+            "concurrency": load.callers,
+        }
+        command = build.command("bench", "--json", "--no-load", *flags(options))
+        data = [running.config(node).parent / "data" for node in running.all()]
+        with spawn(command, env=build.env(running.profile), stdout=PIPE, stderr=PIPE) as bench:
+            samples = sample(
+                seconds, lambda: running.total("received_bytes_total"), running.pids(), data
+            )
+            report = json.loads(finish(bench))
+        return Run(
+            samples,
+            puts=report["operations"],
+            errors=report["errors"],
+            stall_seconds=running.total("store_write_stall_seconds_total"),
+            delay_seconds=running.metrics(1).get("purge_write_delay_seconds_total"),
+        )
+
+
+class SteadyKvrocks(Kvrocks):
+    """Blob files spare compaction the values, and no log is kept beyond what replicas need."""
+
+    def __init__(self, load: Load, nodes: int, certs: Path, stack: ExitStack) -> None:
+        program, client = find_program("kvrocks"), find_program("valkey")
+        if not program or not client:
+            raise BenchError("Kvrocks or Valkey is missing: run `make bench-setup`")
+        self.nodes, self.is_synced = nodes, load.is_synced
+        self.benchmark = client.with_name("valkey-benchmark")
+        data = DataSet("steady", load.keys, load.value_bytes, nodes)
+        super().__init__(data, program, None, certs, stack)
+
+    def commands(self, stack: ExitStack) -> list[list[object]]:
+        options: dict[str, object] = {
+            "workers": self.WORKERS_MANY if self.is_synced else os.cpu_count(),
+            "rocksdb.write_options.sync": "yes" if self.is_synced else "no",
+            "rocksdb.block_cache_size": CACHE_MIB,
+            "rocksdb.compression": "no",
+            "rocksdb.enable_blob_files": "yes",
+            "rocksdb.wal_ttl_seconds": 0,
+            "rocksdb.wal_size_limit_mb": 0 if self.nodes == 1 else 256,
+        }
+        return [[*command, *flags(options)] for command in super().commands(stack)]
+
+    def puts(self) -> int:
+        counts = self.info(self.ports[0], "commandstats").get("cmdstat_set", "calls=0")
+        return int(re.findall(r"calls=(\d+)", counts)[0])
+
+
+def kvrocks(build: Build, load: Load, nodes: int, seconds: int) -> Run:
+    with workspace() as (disks, stack):
+        certs = make_certificates(build, disks.root)
+        store = SteadyKvrocks(load, nodes, certs, stack)
+        # A worker blocks while it syncs, so each one gets a connection.
+        connections = Kvrocks.WORKERS_MANY if load.is_synced else 8
+        command: list[object] = [store.benchmark, "--csv", "--tls", "--cacert", certs / "ca.pem"]
+        command += ["--cert", certs / "client.pem", "--key", certs / "client.key"]
+        command += ["-h", HOST, "-p", store.ports[0], "--duration", seconds]
+        command += ["-c", connections, "-P", load.callers // connections]
+        command += [
+            "-r",
+            load.keys,
+            "-d",
+            load.value_bytes,
+            "SET",
+            "bench-__rand_int__",
+            "__data__",
+        ]
+        command += ["EX", load.peer_ttl] if load.peer_ttl else []
+        data = [store.root / str(node) for node in range(nodes)]
+        with spawn(command, stdout=PIPE, stderr=PIPE) as bench:
+            samples = sample(seconds, store.puts, store.pids(), data)
+            finish(bench)
+        store.check()
+        return Run(samples, puts=store.puts(), errors=0)
+
+
+def sample(
+    seconds: int, progress: Callable[[], float], pids: Sequence[int], data: Sequence[Path]
+) -> list[Sample]:
+    began = time.monotonic()
+    samples = []
+    for second in range(seconds + 1):
+        time.sleep(max(began + second - time.monotonic(), 0))
+        samples.append(
+            Sample(
+                progress=progress(),
+                seconds=time.monotonic() - began,
+                disk=max(map(file_bytes, data)),
+                memory=max(process_field(pid, "status", "RssAnon") for pid in pids) << 10,
+                written=max(process_field(pid, "io", "wchar") for pid in pids),
+            )
+        )
+    return samples
+
+
+def finish(bench: Popen[str]) -> str:
+    out, err = bench.communicate(timeout=COMMAND_SECONDS)
+    if bench.returncode != 0:
+        raise BenchError(f"the load generator exited with {bench.returncode}: {tail(err or out)}")
+    return out
+
+
+def file_bytes(directory: Path) -> int:
+    total = 0
+    for parent, _, names in os.walk(directory):
+        for name in names:
+            # A compaction can delete a file at any time.
+            with suppress(FileNotFoundError):
+                total += Path(parent, name).stat().st_size
+    return total
+
+
+def process_field(pid: int, file: str, name: str) -> int:
+    text = Path(f"/proc/{pid}/{file}").read_text()
+    return int(re.findall(rf"(?m)^{name}:\s+(\d+)", text)[0])
