@@ -394,6 +394,20 @@ def test_a_thousand_nodes_can_be_filtered_sorted_and_paged(current, tmp_path, pa
     expect(page.locator("#health")).to_have_text("Stale")
 
 
+def test_workers_show_their_backlog_and_last_error(current, page, expect, tmp_path):
+    with cluster_in(current, tmp_path / "cluster", "abc") as cluster:
+        cluster.start(*NODES)
+        cluster.kill(3)
+        cluster.cli("put", "k", "v")
+        with dashboard(cluster) as (_, url):
+            page.goto(url)
+            page.get_by_role("link", name="Workers").click()
+            cells = page.locator("#workers tr", has_text=re.compile("^hints")).locator("td")
+            expect(cells.nth(3)).to_have_text(re.compile("^[1-9] records$"))
+            expect(cells.nth(4)).to_contain_text("a request to node")
+            screenshot(page, "workers")
+
+
 def test_buckets_show_their_limits_and_cache_statistics(current, page, expect, tmp_path):
     with cluster_in(current, tmp_path / "cluster", "abc") as cluster:
         cluster.start(*NODES)

@@ -13,8 +13,8 @@
 //! - `world`: virtual time and events; `queue`: their order
 //! - `network`: message loss, delay and duplication; `encoding`: encoding by two versions
 //! - `server`: a replica and its queue; `disk`: syncs and the replies that wait for them;
-//!   `background`: hinted handoff and repair; `rebalance`: streaming and draining; `carried`: the
-//!   data that a rebalance must not lose
+//!   `background`: the start and the requests of its workers; `workers`: their driver; `ghosts`:
+//!   stale records in gained ranges; `carried`: the data that a rebalance must not lose
 //! - `client`: a client core and its operations; `batch`: operations in batches; `calls`: requests;
 //!   `results`: checks of results; `workload`: the application; `deaths`: client crashes; `probe`:
 //!   requests that no correct client sends
@@ -23,8 +23,8 @@
 //!   `incarnation`: rolled-back disks; `following`: the controller; `finale`: the final quiet phase
 //! - `metadata`: the metadata log; `changes`: proposals; `voters`: changes of members and voters;
 //!   `recovery`: loss of a majority of the voters
-//! - `repair`: anti-entropy and the inheritance of marks; `repair_scenario`: their settings;
-//!   `purges`: their checks; `losses`: crashes that need a recovery; `wal`: torn logs; `resync`:
+//! - `repair`: marks and fingerprints; `repair_scenario`: the settings of anti-entropy;
+//!   `purges`: its checks; `losses`: crashes that need a recovery; `wal`: torn logs; `resync`:
 //!   recovery of the metadata log; `repair_faults`: deliberate faults; [`directed`]: scripts
 //! - `scans`, `sessions`, `siblings`, `strong`: the workloads and checks of these features;
 //!   `renewals`: touches of siblings; `size_limit`: eviction and quotas; `regions`: homed
