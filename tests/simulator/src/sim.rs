@@ -366,6 +366,10 @@ pub struct Violation {
     pub trace: Vec<String>,
 }
 
+/// Seeds that differ by a multiple of this have the same scenario and draw the same troubles, but
+/// differ in their operations and timing.
+pub const VARIANT: u64 = 1_000_000_000_000;
+
 /// Runs one seed.
 ///
 /// # Errors

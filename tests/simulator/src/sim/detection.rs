@@ -1,6 +1,6 @@
 //! Checks that the oracles detect deliberately injected bugs.
 
-use super::{Fault, Options, run};
+use super::{Fault, Options, VARIANT, run};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -9,6 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const SEEDS: u64 = 10_000;
 /// The same for runs with bucket moves, which take several times as long.
 const SLOW_SEEDS: u64 = 600;
+/// The variants of an outdated hint that are tried before other seeds. A scenario that has shown a
+/// rare fault is far likelier than another to show it again.
+const VARIANTS: u64 = 1_500;
 
 /// The oracles that detect data lost with a replica, or during a move.
 pub const LOST: &[&str] = &[
@@ -22,7 +25,7 @@ pub const LOST: &[&str] = &[
 
 /// Runs seeds until one violates one of these oracles, which are the ones that the fault is about:
 /// a detection by accident may not last. The search starts at `hint`, a seed that has detected the
-/// fault, and wraps around, so an outdated hint only costs time.
+/// fault, so an outdated hint only costs time.
 ///
 /// # Panics
 /// If no seed does.
@@ -87,10 +90,17 @@ pub fn assert_detected_with_moves(hint: u64, fault: Fault, oracles: &[&str]) {
     search(options, hint, SLOW_SEEDS, oracles);
 }
 
-/// Searches `seeds` seeds, starting at `hint` and wrapping around.
+/// The order of a search: `hint`, its variants, and then the first `seeds` seeds.
+pub fn candidates(hint: u64, seeds: u64) -> Vec<u64> {
+    let variants = (0..VARIANTS.min(seeds / 4)).map(|number| hint + number * VARIANT);
+    variants.chain(0..seeds).collect()
+}
+
 fn search(options: Options, hint: u64, seeds: u64, oracles: &[&str]) {
     let fault = options.fault;
-    let seed = |turn: u64| (hint + turn) % seeds;
+    let candidates = candidates(hint, seeds);
+    let seeds = candidates.len() as u64;
+    let seed = |turn: u64| candidates[turn as usize];
     let next = AtomicU64::new(0);
     let first = AtomicU64::new(u64::MAX);
     let threads = std::thread::available_parallelism().map_or(1, |n| n.get());

@@ -21,7 +21,7 @@ use super::siblings::Memory;
 use super::trace::Trace;
 use super::workers::WorkerStep;
 use super::workload::AppCall;
-use super::{Options, Report, Violation};
+use super::{Options, Report, VARIANT, Violation};
 use annulet_coordinator::client::IN_A_ROW;
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
 use annulet_protocol::features;
@@ -227,7 +227,7 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(seed: u64, options: Options) -> Self {
-        let (scenario, options) = super::features::draw(seed, options);
+        let (scenario, options) = super::features::draw(seed % VARIANT, options);
         let mut world = Self::of(seed, scenario, options);
         world.schedule(1_000, Event::Trouble);
         world.schedule(5_000, Event::Probes);
@@ -240,6 +240,7 @@ impl World {
 
     /// A running cluster with no faults scheduled yet.
     pub(crate) fn of(seed: u64, scenario: Scenario, options: Options) -> Self {
+        let of_troubles = stream(seed % VARIANT, 3);
         let stream = |number| stream(seed, number);
         let mut rng = stream(1);
         let view = Arc::new(first_view(&scenario, options, &mut rng));
@@ -262,7 +263,7 @@ impl World {
             servers: servers.collect(),
             network: Network::new(stream(2), scenario.network),
             clients: Vec::new(),
-            operator: Operator::new(stream(3), Arc::clone(&view)),
+            operator: Operator::new(of_troubles, Arc::clone(&view)),
             probes: Vec::new(),
             decided: Decided::default(),
             operations_left: scenario.operations,

@@ -36,6 +36,7 @@ fn write_may_follow_the_expiry_stamp_of_an_eviction_in_the_same_batch() {
 #[cfg(feature = "faults")]
 mod faults {
     use super::*;
+    use annulet_simulator::sim::detection::candidates;
     use annulet_simulator::sim::{Fault, RepairFault};
 
     const PINNED: u64 = 780;
@@ -47,7 +48,7 @@ mod faults {
             ..ALONE
         };
         // The search starts at a seed that has detected the fault. An outdated one only costs time.
-        let seed = (PINNED..SEEDS.count).chain(0..PINNED).find(|seed| {
+        let seed = candidates(PINNED, SEEDS.count).into_iter().find(|seed| {
             let violation = run(*seed, options).err();
             violation.is_some_and(|one| one.oracle == "lost" && one.detail.contains("shows Some"))
         });

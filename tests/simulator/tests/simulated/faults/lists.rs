@@ -20,22 +20,30 @@ fn serving_a_newer_epoch_from_a_stale_view_is_detected() {
 
 #[test]
 fn streaming_from_only_one_replica_is_detected() {
-    assert_detected(22, Fault::Copy(Copy::OneCopy), LOST);
+    assert_detected(3_000_000_000_022, Fault::Copy(Copy::OneCopy), LOST);
 }
 
 #[test]
 fn streaming_from_an_unfenced_replica_is_detected() {
-    assert_detected(6_173, Fault::Replica(Replica::CopiedUnfenced), LOST);
+    assert_detected(
+        3_000_000_006_173,
+        Fault::Replica(Replica::CopiedUnfenced),
+        LOST,
+    );
 }
 
 #[test]
 fn closing_a_move_before_all_replicas_finish_is_detected() {
-    assert_detected(190, Fault::Lists(ListsFault::ClosedEarly), LOST);
+    assert_detected(
+        29_000_000_000_190,
+        Fault::Lists(ListsFault::ClosedEarly),
+        LOST,
+    );
 }
 
 #[test]
 fn remaining_replica_that_skips_catch_up_is_detected() {
-    assert_detected(772, Fault::Copy(Copy::StayerSkips), LOST);
+    assert_detected(7_000_000_000_772, Fault::Copy(Copy::StayerSkips), LOST);
 }
 
 /// A view with one partition on nodes 1 to 3, in which node 4 is replacing node 1. Node 1 is the
@@ -100,7 +108,7 @@ fn finishes_without_the_only_replica(fault: Option<Copy>) -> bool {
 
 #[test]
 fn streaming_from_a_list_majority_instead_of_each_prefix_is_detected() {
-    assert_detected(1_101, Fault::Copy(Copy::ListMajority), LOST);
+    assert_detected(4_000_000_001_101, Fault::Copy(Copy::ListMajority), LOST);
 }
 
 /// Tests `ListMajority` without a cluster, because few runs keep a replica down for a whole move.
@@ -128,10 +136,18 @@ fn clearing_a_regained_range_before_its_drain_is_detected() {
 
 #[test]
 fn streaming_without_paxos_promises_is_detected() {
-    assert_detected(57, Fault::Replica(Replica::PromisesLeft), &["carried"]);
+    assert_detected(
+        2_000_000_000_057,
+        Fault::Replica(Replica::PromisesLeft),
+        &["carried"],
+    );
 }
 
 #[test]
 fn dropping_a_range_without_draining_it_is_detected() {
-    assert_detected(603, Fault::Lists(ListsFault::DroppedEarly), &["carried"]);
+    assert_detected(
+        8_000_000_000_603,
+        Fault::Lists(ListsFault::DroppedEarly),
+        &["carried"],
+    );
 }

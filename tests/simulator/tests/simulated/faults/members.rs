@@ -6,12 +6,16 @@ use annulet_simulator::sim::{Fault, ListsFault};
 
 #[test]
 fn joining_node_that_streams_from_one_replica_is_detected() {
-    assert_detected_with_members(1_533, Fault::Copy(Copy::OneCopy), LOST);
+    assert_detected_with_members(7_000_000_001_533, Fault::Copy(Copy::OneCopy), LOST);
 }
 
 #[test]
 fn empty_node_that_returns_under_its_old_id_is_detected() {
-    assert_detected_with_members(5, Fault::Lists(ListsFault::EmptyReturns), LOST);
+    assert_detected_with_members(
+        1_000_000_000_005,
+        Fault::Lists(ListsFault::EmptyReturns),
+        LOST,
+    );
 }
 
 #[test]
@@ -31,7 +35,11 @@ fn removing_a_node_before_it_has_drained_is_detected() {
 
 #[test]
 fn decommissioning_node_that_drops_undrained_data_is_detected() {
-    assert_detected_with_members(118, Fault::Lists(ListsFault::DroppedEarly), &["carried"]);
+    assert_detected_with_members(
+        3_000_000_000_118,
+        Fault::Lists(ListsFault::DroppedEarly),
+        &["carried"],
+    );
 }
 
 #[test]

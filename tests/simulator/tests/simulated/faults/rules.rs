@@ -44,7 +44,7 @@ fn overwriting_a_newer_record_is_detected() {
 #[test]
 fn serving_requests_from_a_stale_epoch_is_detected() {
     assert_detected(
-        0,
+        1_000_000_000_000,
         Fault::Replica(Replica::Unfenced),
         &["probe", "lost", "monotonic"],
     );
@@ -67,18 +67,30 @@ fn accepting_writes_on_a_full_disk_is_detected() {
 #[test]
 fn acknowledging_a_hint_without_storing_it_is_detected() {
     let oracles = ["handed-over"];
-    assert_detected(2_980, Fault::Replica(Replica::HintsForgotten), &oracles);
+    assert_detected(
+        13_000_000_002_980,
+        Fault::Replica(Replica::HintsForgotten),
+        &oracles,
+    );
 }
 
 #[test]
 fn touch_that_overrides_a_later_touch_is_detected() {
     let oracles = ["lost", "monotonic", "convergence"];
-    assert_detected(429, Fault::Replica(Replica::TouchRewinds), &oracles);
+    assert_detected(
+        20_000_000_000_429,
+        Fault::Replica(Replica::TouchRewinds),
+        &oracles,
+    );
 }
 
 #[test]
 fn restamping_a_put_above_its_own_delete_is_detected() {
-    assert_detected(1, Fault::Client(Client::RestampedBlindly), &["resurrected"]);
+    assert_detected(
+        6_000_000_000_001,
+        Fault::Client(Client::RestampedBlindly),
+        &["resurrected"],
+    );
 }
 
 #[test]
@@ -88,13 +100,21 @@ fn counting_hints_towards_a_strict_quorum_is_detected() {
 
 #[test]
 fn value_returned_with_another_records_header_is_detected() {
-    assert_detected(199, Fault::Client(Client::DigestTrusted), &["phantom"]);
+    assert_detected(
+        47_000_000_000_199,
+        Fault::Client(Client::DigestTrusted),
+        &["phantom"],
+    );
 }
 
 #[test]
 fn scanning_past_a_truncated_reply_is_detected() {
     let oracles = ["lost", "monotonic", "phantom"];
-    assert_detected(266, Fault::Client(Client::CutIgnored), &oracles);
+    assert_detected(
+        1_000_000_000_266,
+        Fault::Client(Client::CutIgnored),
+        &oracles,
+    );
 }
 
 #[test]
@@ -104,18 +124,18 @@ fn stale_read_in_a_session_is_detected() {
 
 #[test]
 fn scan_that_ignores_its_session_is_detected() {
-    assert_detected(7, Fault::ScanAlone, &["session"]);
+    assert_detected(2_000_000_000_007, Fault::ScanAlone, &["session"]);
 }
 
 #[test]
 fn reusing_an_actor_id_after_a_restart_is_detected() {
-    assert_detected(1_049, Fault::IncarnationKept, &["dropped"]);
+    assert_detected(1_000_000_001_049, Fault::IncarnationKept, &["dropped"]);
 }
 
 #[test]
 fn new_dot_for_a_late_retry_of_an_overwritten_put_is_detected() {
     assert_detected(
-        668,
+        10_000_000_000_668,
         Fault::Replica(Replica::LateDotAssigned),
         &["resurrected"],
     );
@@ -124,12 +144,20 @@ fn new_dot_for_a_late_retry_of_an_overwritten_put_is_detected() {
 #[test]
 fn merge_that_ignores_the_base_is_detected() {
     let oracles = ["resurrected", "convergence"];
-    assert_detected(830, Fault::Replica(Replica::BaseIgnored), &oracles);
+    assert_detected(
+        26_000_000_000_830,
+        Fault::Replica(Replica::BaseIgnored),
+        &oracles,
+    );
 }
 
 #[test]
 fn retrying_a_put_under_a_new_op_id_is_detected() {
-    assert_detected(6, Fault::Client(Client::OpIdForgotten), &["twice"]);
+    assert_detected(
+        1_000_000_000_006,
+        Fault::Client(Client::OpIdForgotten),
+        &["twice"],
+    );
 }
 
 #[test]
@@ -139,7 +167,11 @@ fn replicating_a_sibling_without_its_record_is_detected() {
 
 #[test]
 fn cancelling_background_replication_early_is_detected() {
-    assert_detected(469, Fault::Client(Client::ReplicatedEarly), &["spread"]);
+    assert_detected(
+        3_000_000_000_469,
+        Fault::Client(Client::ReplicatedEarly),
+        &["spread"],
+    );
 }
 
 #[test]
@@ -163,7 +195,7 @@ fn skipping_read_repair_is_detected() {
 #[test]
 fn read_repair_of_too_few_replicas_is_detected() {
     assert_detected(
-        4_081,
+        35_000_000_004_081,
         Fault::Client(Client::RepairOfWrites),
         &["monotonic", "resurrected"],
     );
@@ -172,7 +204,7 @@ fn read_repair_of_too_few_replicas_is_detected() {
 #[test]
 fn returning_before_read_repair_completes_is_detected() {
     assert_detected(
-        2,
+        3_000_000_000_002,
         Fault::Client(Client::RepairNotAwaited),
         &["monotonic", "resurrected"],
     );
@@ -200,13 +232,21 @@ fn quorum_that_mixes_two_epochs_is_detected() {
 #[test]
 fn joint_read_of_only_the_old_replicas_is_detected() {
     let oracles = ["monotonic", "resurrected", "dropped"];
-    assert_detected(9_708, Fault::Client(Client::CurrentListsRead), &oracles);
+    assert_detected(
+        9_000_000_009_708,
+        Fault::Client(Client::CurrentListsRead),
+        &oracles,
+    );
 }
 
 #[test]
 fn joint_read_of_only_the_new_replicas_is_detected() {
     let oracles = ["monotonic", "resurrected", "dropped", "newcomer"];
-    assert_detected(0, Fault::Client(Client::NextListsRead), &oracles);
+    assert_detected(
+        12_000_000_000_000,
+        Fault::Client(Client::NextListsRead),
+        &oracles,
+    );
 }
 
 #[test]
@@ -228,14 +268,18 @@ fn write_falsely_reported_as_not_applied_is_detected() {
 
 #[test]
 fn client_that_returns_corrupt_values_is_detected() {
-    assert_detected(2_827, Fault::Client(Client::ChecksumIgnored), &["phantom"]);
+    assert_detected(
+        8_000_000_002_827,
+        Fault::Client(Client::ChecksumIgnored),
+        &["phantom"],
+    );
 }
 
 #[test]
 fn losing_metadata_votes_in_a_crash_is_detected() {
     let oracles = ["promise", "agreement"];
     assert_detected(
-        381,
+        4_000_000_000_381,
         Fault::Metadata(MetadataFault::VotesForgotten),
         &oracles,
     );
@@ -262,17 +306,29 @@ fn applying_an_epoch_before_its_voters_hold_it_is_detected() {
 
 #[test]
 fn accepting_a_proposal_below_the_promised_ballot_is_detected() {
-    assert_detected(0, Fault::Replica(Replica::AcceptUnpromised), STRONG);
+    assert_detected(
+        2_000_000_000_000,
+        Fault::Replica(Replica::AcceptUnpromised),
+        STRONG,
+    );
 }
 
 #[test]
 fn losing_paxos_promises_in_a_crash_is_detected() {
-    assert_detected(958, Fault::Replica(Replica::PromisesForgotten), STRONG);
+    assert_detected(
+        3_000_000_000_958,
+        Fault::Replica(Replica::PromisesForgotten),
+        STRONG,
+    );
 }
 
 #[test]
 fn strong_read_that_ignores_a_round_in_progress_is_detected() {
-    assert_detected(570, Fault::Client(Client::PromisesIgnored), STRONG);
+    assert_detected(
+        5_000_000_000_570,
+        Fault::Client(Client::PromisesIgnored),
+        STRONG,
+    );
 }
 
 #[test]
@@ -282,7 +338,11 @@ fn mistaking_a_promise_for_a_reservation_is_detected() {
 
 #[test]
 fn using_a_reserved_ballot_too_early_is_detected() {
-    assert_detected(519, Fault::Client(Client::ReservedEarly), STRONG);
+    assert_detected(
+        19_000_000_000_519,
+        Fault::Client(Client::ReservedEarly),
+        STRONG,
+    );
 }
 
 #[test]
@@ -292,7 +352,11 @@ fn checking_the_condition_before_the_op_id_is_detected() {
 
 #[test]
 fn reporting_an_uncommitted_expiry_is_detected() {
-    assert_detected(21, Fault::Client(Client::ExpiryUnsettled), &["expired"]);
+    assert_detected(
+        1_000_000_000_021,
+        Fault::Client(Client::ExpiryUnsettled),
+        &["expired"],
+    );
 }
 
 #[test]
@@ -302,12 +366,16 @@ fn strong_read_of_uncommitted_state_is_detected() {
 
 #[test]
 fn committing_a_round_on_one_acceptance_is_detected() {
-    assert_detected(4, Fault::Client(Client::OneAccepts), STRONG);
+    assert_detected(2_000_000_000_004, Fault::Client(Client::OneAccepts), STRONG);
 }
 
 #[test]
 fn proposal_falsely_reported_as_not_applied_is_detected() {
-    assert_detected(226, Fault::Client(Client::ProposalForgotten), STRONG);
+    assert_detected(
+        29_000_000_000_226,
+        Fault::Client(Client::ProposalForgotten),
+        STRONG,
+    );
 }
 
 /// The oracles that detect faults in `strong` buckets.
@@ -321,5 +389,9 @@ fn batched_read_that_trusts_the_first_replica_is_detected() {
 
 #[test]
 fn sharing_one_reply_among_bundled_writes_is_detected() {
-    assert_detected_with_batches(91, Fault::Client(Client::BundleReplyShared), &["quorum"]);
+    assert_detected_with_batches(
+        4_000_000_000_091,
+        Fault::Client(Client::BundleReplyShared),
+        &["quorum"],
+    );
 }
