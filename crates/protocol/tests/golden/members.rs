@@ -134,6 +134,15 @@ fn rebalance_progress_encoding_is_stable() {
              6e636506",
         ),
         (
+            CopiesOver {
+                recovers: true,
+                ..over(0, false, false)
+            },
+            "83a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f646502a661\
+             6e7377657281a6636f7069656482a46f7665729182a9706172746974696f6e05a57369\
+             6e636506a87265636f76657273c3",
+        ),
+        (
             over(7, true, false),
             "83a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f646502a661\
              6e7377657281a6636f7069656484a46f7665729182a9706172746974696f6e05a57369\

@@ -12,6 +12,7 @@ use annulet_protocol::repair::{
     RangeId, RangeState, Ranges, RepairAnswer, RepairQuestion, States, Versions,
 };
 use annulet_protocol::timestamp::Stamp;
+use annulet_protocol::workers::{WorkerState, WorkerStatus};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
@@ -170,6 +171,15 @@ fn answers_never_change() {
         "81a66c697374656482a46b6579739184a36b6579c4016ba664696765737404a57374616d7005a565\
          6d707479c3a772656163686564c4016b",
     );
+    let measured = Listed {
+        keys: Vec::new(),
+        reached: None,
+        read_bytes: 7,
+    };
+    check(
+        RepairAnswer::Listed(measured),
+        "81a66c697374656482a46b65797390aa726561645f627974657307",
+    );
     let fetched = Fetched {
         count: 1,
         entries: Vec::new(),
@@ -213,4 +223,21 @@ fn the_status_never_changes() {
     assert_eq!("of tomorrow".parse(), Ok(PurgeDelayCause::Other));
     report.lags = vec![RepairLag::default(); LISTED_MAX + 1];
     assert!(RepairReport::decode(&encode(&report)).is_err());
+}
+
+#[test]
+fn the_status_of_a_worker_never_changes() {
+    let mut worker = WorkerStatus::default();
+    worker.name = "purge".into();
+    worker.state = WorkerState::Failing;
+    worker.backlog = Some(3);
+    worker.last_error = Some("e".into());
+    worker.last_error_age_ms = Some(4);
+    check(
+        worker,
+        "89a46e616d65a57075726765a57374617465a76661696c696e67a4756e6974a0a5746f74616c00aa\
+         7065725f7365636f6e6400a76261636b6c6f6703ac6261636b6c6f675f756e6974a0aa6c6173745f\
+         6572726f72a165b16c6173745f6572726f725f6167655f6d7304",
+    );
+    assert_eq!("of tomorrow".parse(), Ok(WorkerState::Other));
 }
