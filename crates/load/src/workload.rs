@@ -101,12 +101,15 @@ pub struct Keys {
 
 impl Keys {
     pub fn new(workload: Workload, loaded: u64, process: u64, processes: u64) -> Self {
+        let choice = workload.choice();
+        // Preparing the distribution takes half a minute for a billion keys.
+        let is_skewed = !matches!(choice, Choice::Uniform);
         Self {
             loaded,
             process,
             processes,
-            choice: workload.choice(),
-            zipfian: Zipfian::new(loaded),
+            choice,
+            zipfian: Zipfian::new(if is_skewed { loaded } else { 1 }),
             inserted: Arc::default(),
         }
     }
