@@ -91,7 +91,7 @@ pub fn assert_detected_with_moves(hint: u64, fault: Fault, oracles: &[&str]) {
 }
 
 /// The order of a search: `hint`, its variants, and then the first `seeds` seeds.
-pub fn candidates(hint: u64, seeds: u64) -> Vec<u64> {
+fn candidates(hint: u64, seeds: u64) -> Vec<u64> {
     let variants = (0..VARIANTS.min(seeds / 4)).map(|number| hint + number * VARIANT);
     variants.chain(0..seeds).collect()
 }

@@ -5,8 +5,9 @@
 //!
 //! # Layout
 //! - this file: the steps that scripts are made of
-//! - `purging`, `recovery`: the scripts
+//! - `eviction`, `purging`, `recovery`: the scripts
 
+pub mod eviction;
 pub mod purging;
 pub mod recovery;
 

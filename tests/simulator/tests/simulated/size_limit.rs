@@ -34,24 +34,14 @@ fn write_may_follow_the_expiry_stamp_of_an_eviction_in_the_same_batch() {
 }
 
 #[cfg(feature = "faults")]
-mod faults {
-    use super::*;
-    use annulet_simulator::sim::detection::candidates;
+#[test]
+fn dropping_the_record_exposes_an_older_version() {
+    use annulet_simulator::sim::directed::{self, eviction::an_evicted_value_has_an_older_copy};
     use annulet_simulator::sim::{Fault, RepairFault};
 
-    const PINNED: u64 = 780;
-
-    #[test]
-    fn dropping_the_record_exposes_an_older_version() {
-        let options = Options {
-            fault: Fault::Repair(RepairFault::EvictedLocally),
-            ..ALONE
-        };
-        // The search starts at a seed that has detected the fault. An outdated one only costs time.
-        let seed = candidates(PINNED, SEEDS.count).into_iter().find(|seed| {
-            let violation = run(*seed, options).err();
-            violation.is_some_and(|one| one.oracle == "lost" && one.detail.contains("shows Some"))
-        });
-        println!("detected at seed {}", seed.expect("a seed detects it"));
-    }
+    let violation = |fault| directed::run(an_evicted_value_has_an_older_copy, fault).err();
+    assert_eq!(violation(Fault::None).map(|one| one.detail), None);
+    let found = violation(Fault::Repair(RepairFault::EvictedLocally)).expect("it is detected");
+    assert_eq!(found.oracle, "lost", "{}", found.detail);
+    assert!(found.detail.contains("shows Some"), "{}", found.detail);
 }

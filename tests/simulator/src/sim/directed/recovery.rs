@@ -18,7 +18,7 @@ const RESTORE_MS: u64 = 3_500;
 
 impl Stage {
     /// Puts a value that the last replica misses, and that neither a hint nor anti-entropy repairs.
-    fn put_at_two(&mut self) -> Step {
+    pub(super) fn put_at_two(&mut self) -> Step {
         for at in &mut self.world.servers {
             at.replica.hint_bytes_max = 0;
         }

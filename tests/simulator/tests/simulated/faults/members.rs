@@ -20,12 +20,20 @@ fn empty_node_that_returns_under_its_old_id_is_detected() {
 
 #[test]
 fn serving_from_a_rolled_back_disk_is_detected() {
-    assert_detected_with_members(2_704, Fault::Lists(ListsFault::OldReturns), LOST);
+    assert_detected_with_members(
+        82_000_000_002_704,
+        Fault::Lists(ListsFault::OldReturns),
+        LOST,
+    );
 }
 
 #[test]
 fn closing_a_move_to_a_joining_node_early_is_detected() {
-    assert_detected_with_members(667, Fault::Lists(ListsFault::ClosedEarly), LOST);
+    assert_detected_with_members(
+        168_000_000_000_667,
+        Fault::Lists(ListsFault::ClosedEarly),
+        LOST,
+    );
 }
 
 #[test]
@@ -44,5 +52,9 @@ fn decommissioning_node_that_drops_undrained_data_is_detected() {
 
 #[test]
 fn losing_the_epoch_fence_in_a_crash_is_detected() {
-    assert_detected_with_members(4_243, Fault::Lists(ListsFault::FenceForgotten), LOST);
+    assert_detected_with_members(
+        667_000_000_004_243,
+        Fault::Lists(ListsFault::FenceForgotten),
+        LOST,
+    );
 }

@@ -4,7 +4,7 @@ use annulet_replica::metadata::Fault as MetadataFault;
 use annulet_replica::rules::Fault as Replica;
 use annulet_simulator::sim::detection::assert_detected_with_repair;
 use annulet_simulator::sim::directed::{self, Stage, Step, purging, recovery};
-use annulet_simulator::sim::{Fault, RepairFault as Repair};
+use annulet_simulator::sim::{Fault, ListsFault, RepairFault as Repair};
 
 fn assert_detected_in(script: fn(&mut Stage) -> Step, fault: Fault, oracle: &str) {
     if let Err(violation) = directed::run(script, Fault::None) {
@@ -150,6 +150,16 @@ fn purging_that_ignores_hints_is_detected() {
 fn purging_that_ignores_former_replicas_is_detected() {
     let fault = Fault::Replica(Replica::DrainsNotAwaited);
     assert_detected_in(purging::a_drain_outlasts_the_grace, fault, "carried");
+}
+
+#[test]
+fn clearing_a_regained_range_before_its_drain_is_detected() {
+    let fault = Fault::Lists(ListsFault::EmptiedEarly);
+    assert_detected_in(
+        purging::a_range_is_regained_before_its_drain,
+        fault,
+        "carried",
+    );
 }
 
 #[test]

@@ -18,7 +18,7 @@ fn acknowledging_before_the_sync_is_detected() {
 #[test]
 fn reading_unsynced_data_is_detected() {
     assert_detected(
-        3_285,
+        51_000_000_003_285,
         Fault::Replica(Replica::ReadsPassTheGate),
         &["monotonic", "resurrected"],
     );
@@ -258,7 +258,11 @@ fn single_replica_read_from_a_future_replica_is_detected() {
 #[test]
 fn joint_write_to_only_the_old_replicas_is_detected() {
     let oracles = ["monotonic", "resurrected", "lost", "linearizable"];
-    assert_detected(3_688, Fault::Client(Client::CurrentListsWritten), &oracles);
+    assert_detected(
+        171_000_000_003_688,
+        Fault::Client(Client::CurrentListsWritten),
+        &oracles,
+    );
 }
 
 #[test]
