@@ -219,10 +219,8 @@ groups:
       - alert: AnnuletPurgeBehind
         expr: |
           max by (job, instance) (
-            (
-              annulet_worker_backlog{worker="purge"} > 100000
-              and annulet_worker_backlog{worker="purge"} > on (job, instance) annulet_store_keys / 2
-            )
+            (annulet_worker_backlog{worker="purge"} > 100000)
+              > on (job, instance) annulet_store_keys / 2
             or rate(annulet_purge_write_delay_seconds_total[5m]) > 0.1
           )
         for: 30m

@@ -129,6 +129,9 @@ class Tour:
     def hints(self, field: str) -> bool:
         return any(member[field] for member in self.cli("cluster hints")["members"])
 
+    def has_worker_error(self) -> bool:
+        return any(worker["last_error"] for worker in self.cli("cluster workers")["workers"])
+
     def buckets(self) -> None:
         self.cli("bucket create strong --mode strong")
         self.cli("bucket create siblings --mode siblings")
@@ -284,6 +287,8 @@ class Tour:
             cluster.stop(3)
             self.cli("delete delayed")
             wait_for("a purge delay", lambda: self.cli("cluster status")["purge_delays"])
+            if self.client.is_current and self.server.is_current:
+                wait_for("a worker's error", self.has_worker_error)
 
     def quarantine(self) -> None:
         """The fixture has quarantined hints in bucket `late`, on nodes 1 and 2."""
