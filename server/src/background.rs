@@ -162,7 +162,7 @@ pub(crate) async fn run(state: Arc<State>) -> &'static str {
         task(state, workers::siblings::SiblingReplication::default()),
         task(state, workers::corruption::Restorer::default()),
         task(state, workers::anti_entropy::Repairer::default()),
-        task(state, workers::anti_entropy::Checkpointer),
+        task(state, workers::checkpoint::Checkpointer::default()),
         task(state, workers::purge::Purger::default()),
         task(state, workers::eviction::Limiter::default()),
         task(state, workers::sweep::Sweeper::default()),

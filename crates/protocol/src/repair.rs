@@ -210,6 +210,8 @@ pub struct RangeState {
     pub purging: bool,
     /// The replica may have lost acknowledged writes or marks, and has not yet recovered them.
     pub recovering: bool,
+    /// The range has 1,024 × 2^`depth` leaves. It is below 32, and 0 on nodes before 0.6.0.
+    pub depth: u8,
 }
 
 /// A state is sent for every shared range every few seconds, so it travels without field names.
@@ -217,6 +219,8 @@ pub struct RangeState {
 type PackedState = (Option<u64>, Stamp, u64, u64, u8);
 const PURGING: u8 = 1;
 const RECOVERING: u8 = 1 << 1;
+/// The depth is in the upper five bits of the flags, which older nodes ignore.
+const DEPTH_SHIFT: u8 = 3;
 
 impl From<PackedState> for RangeState {
     fn from(fields: PackedState) -> Self {
@@ -228,6 +232,7 @@ impl From<PackedState> for RangeState {
             floor: Stamp(closed.0.saturating_sub(floor)),
             purging: flags & PURGING != 0,
             recovering: flags & RECOVERING != 0,
+            depth: flags >> DEPTH_SHIFT,
         }
     }
 }
@@ -235,14 +240,18 @@ impl From<PackedState> for RangeState {
 impl From<RangeState> for PackedState {
     fn from(state: RangeState) -> Self {
         let below = |mark: Stamp| state.closed.0.saturating_sub(mark.0);
-        let flags = (u8::from(state.purging) * PURGING) | (u8::from(state.recovering) * RECOVERING);
+        let flags = (u8::from(state.purging) * PURGING)
+            | (u8::from(state.recovering) * RECOVERING)
+            | (state.depth << DEPTH_SHIFT);
         let merged = below(state.merged);
         let floor = below(state.floor);
         (state.fingerprint, state.closed, merged, floor, flags)
     }
 }
 
-/// Asks for the fingerprints of the [`FANOUT`] parts of a partition, or of one such part.
+/// Asks for the fingerprints of the [`FANOUT`] equal parts of a token range within a partition.
+/// Each part must be a run of whole leaves. Nodes before 0.6.0 divide only a partition, or one of
+/// its parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Parts {
     /// The bucket's number.

@@ -12,6 +12,7 @@
 
 mod activity;
 pub mod anti_entropy;
+pub mod checkpoint;
 pub mod corruption;
 pub mod drain;
 pub mod erasure;

@@ -138,7 +138,9 @@ fn answers_never_change() {
         floor: Stamp(5),
         purging: false,
         recovering: true,
+        depth: 0,
     };
+    check(RangeState { depth: 9, ..state }, "95071e0a194a");
     let states = States {
         forwarding: Vec::new(),
         time_ms: 40,

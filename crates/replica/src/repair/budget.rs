@@ -51,10 +51,15 @@ pub fn cost(records: u64, bytes: u64) -> u64 {
     bytes.max(records.saturating_mul(RECORD_BYTES_MIN))
 }
 
-/// The estimated [`cost`] of a range. A scan does not read separate values.
+/// The estimated [`cost`] of a range.
 pub(crate) fn scan_cost(range: &Totals) -> u64 {
+    cost(range.entries, inline_bytes(range))
+}
+
+/// The estimated bytes of keys and values in a scan, which does not read separate values.
+pub(crate) fn inline_bytes(range: &Totals) -> u64 {
     let is_inline = range.bytes <= range.keys * INLINE_VALUE_BYTES_MAX as u64;
-    cost(range.entries, if is_inline { range.bytes } else { 0 })
+    if is_inline { range.bytes } else { 0 }
 }
 
 impl Default for ReadBudget {

@@ -1,8 +1,8 @@
 //! The in-memory fingerprints of a node's ranges, which every write updates incrementally.
 //!
-//! A range is cut into 1,024 leaves by position. A leaf is the XOR of the fingerprints of its
-//! records, so a write removes the old record's fingerprint and adds the new one. Only leaves with
-//! records take memory, 8 to 16 bytes each, whatever the number of keys.
+//! A range is cut into 1,024 leaves by position, and a large range also into finer ones. A leaf is
+//! the XOR of the fingerprints of its records, so a write removes the old record's fingerprint and
+//! adds the new one. Only leaves with records take memory, 8 to 16 bytes each.
 //!
 //! A range without a summary is scanned to build one; see [`maintenance`](super::maintenance).
 //!
@@ -12,11 +12,14 @@
 //!
 //! # Layout
 //! - this file: the summaries of all ranges; `summary`, `leaves`: that of one range
+//! - `depth`: the number of leaves for a range's size; `scan`: builds a summary from the records
 //! - `journal`: makes them survive a crash; `layout`: their storage format
 
+mod depth;
 mod journal;
 mod layout;
 mod leaves;
+mod scan;
 mod summary;
 #[cfg(test)]
 mod tests;
@@ -27,13 +30,15 @@ use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::repair::{FANOUT, RangeId};
 use annulet_protocol::view::View;
 use bytes::Bytes;
+pub use depth::Sizing;
 use journal::Journal;
+pub(crate) use scan::Previous;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 pub use summary::Totals;
 use summary::{Delta, Summary, leaf_of};
 
-/// The leaves of a range: two levels of [`FANOUT`].
+/// The leaves of a range at depth 0: two levels of [`FANOUT`].
 pub const LEAVES: usize = FANOUT * FANOUT;
 
 /// The span that lists a token range of a bucket. Reading ahead for a single leaf would take more
@@ -49,6 +54,14 @@ pub(crate) fn listing(
         is_short: leaf_of(from, partitions) == leaf_of(until, partitions),
         ..Span::token_range(from, until, limits.0, limits.1).in_bucket(bucket)
     }
+}
+
+/// One of the [`FANOUT`] equal parts of a token range.
+pub(crate) fn part_of(token_range: (KeyHash, KeyHash), index: usize) -> (KeyHash, KeyHash) {
+    let (from, until) = token_range;
+    let last = (until.0 - from.0) / FANOUT as u64;
+    let first = from.0 + index as u64 * (last + 1);
+    (KeyHash(first), KeyHash(first + last))
 }
 
 /// A change of one stored record.
@@ -86,14 +99,6 @@ impl<'a> Difference<'a> {
     }
 }
 
-/// What a complete scan has shown about a range's previous summary.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Previous {
-    Missing,
-    Correct,
-    Wrong,
-}
-
 /// The fingerprints of a node's ranges. Only the threads that write to the store change them,
 /// except through [`Fingerprints::record_corrupt`].
 #[derive(Debug, Default)]
@@ -109,6 +114,9 @@ struct Inner {
     /// The scans in progress that may have read a record before it became corrupt.
     outdated: BTreeSet<RangeId>,
     journal: Journal,
+    sizing: Sizing,
+    /// The ranges that had too few or too many leaves when they were last loaded or stored.
+    resizes: BTreeSet<RangeId>,
     /// By bucket.
     counts: BTreeMap<u32, Counts>,
     /// The mortal records that were added to all buckets.
@@ -136,6 +144,7 @@ impl Inner {
                 partitions,
                 counts: std::mem::take(&mut self.counts),
                 added: self.added,
+                sizing: self.sizing,
                 ..Self::default()
             };
         }
@@ -145,14 +154,24 @@ impl Inner {
         self.counts.entry(bucket).or_default().version += 1;
     }
 
+    fn list_resizes(&mut self) {
+        let ranges = self.ranges.iter();
+        let due = ranges.filter(|(_, one)| self.sizing.needs_resize(self.partitions, &one.totals));
+        self.resizes = due.map(|(range, _)| *range).collect();
+    }
+
+    /// The stored pieces must be those of the summary.
     fn insert(&mut self, range: RangeId, mut summary: Summary, batch: &mut Batch) {
+        if self.sizing.needs_resize(self.partitions, &summary.totals) {
+            self.resizes.insert(range);
+        }
         batch.push(self.journal.store(&mut summary, range, self.partitions));
         self.ranges.insert(range, summary);
         self.count_change(range.bucket);
     }
 
     fn remove(&mut self, range: RangeId, batch: &mut Batch) {
-        batch.push(journal::delete(range));
+        self.journal.delete(range, batch);
         self.ranges.remove(&range);
         self.scans.remove(&range);
         self.count_change(range.bucket);
@@ -166,10 +185,14 @@ impl Inner {
         self.scans.retain(|range, _| keeps(*range));
     }
 
-    fn apply(&mut self, delta: &Delta) {
+    fn apply(&mut self, delta: &Delta, to_piece: bool) {
         if let Some(summary) = self.ranges.get_mut(&delta.range(self.partitions)) {
-            summary.apply(delta, self.partitions);
-            self.journal.mark_dirty(summary);
+            summary.apply_to_top(delta, self.partitions);
+            self.journal
+                .mark_dirty(&mut summary.is_dirty, &summary.leaves);
+            if to_piece && let Some(piece) = summary.apply_to_piece(delta, self.partitions) {
+                self.journal.mark_dirty(&mut piece.is_dirty, &piece.leaves);
+            }
             let added = u64::from(delta.adds_mortal());
             summary.added += added;
             self.added += added;
@@ -187,12 +210,12 @@ impl Inner {
             if let Some((_, summary)) = scan {
                 summary.apply(&difference.delta, self.partitions);
             }
-            self.apply(&difference.delta);
+            self.apply(&difference.delta, true);
         } else if scan.is_some() || self.ranges.contains_key(&range) {
             self.remove(range, batch);
         } else {
             // An earlier invalidation may not be stored yet.
-            batch.push(journal::delete(range));
+            self.journal.delete(range, batch);
         }
     }
 }
@@ -308,17 +331,18 @@ impl Fingerprints {
     pub fn mismatches(&self, records: &[(Bytes, Bytes)]) -> Vec<RangeId> {
         let inner = self.lock();
         let partitions = inner.partitions.max(1);
-        let mut scanned = BTreeMap::<RangeId, Summary>::new();
+        let summaries = inner.ranges.iter();
+        let empty = summaries.map(|(range, own)| (*range, Summary::new(own.totals.depth)));
+        let mut scanned: BTreeMap<_, _> = empty.collect();
         for (key, entry) in records {
-            if let Some(delta) = Delta::of(key, None, Some(&Digest::or_corrupt(key, entry))) {
-                let summary = scanned.entry(delta.range(partitions)).or_default();
+            if let Some(delta) = Delta::of(key, None, Some(&Digest::or_corrupt(key, entry)))
+                && let Some(summary) = scanned.get_mut(&delta.range(partitions))
+            {
                 summary.apply(&delta, partitions);
             }
         }
-        let summaries = inner.ranges.iter();
-        let wrong = summaries
-            .filter(|(range, own)| !own.agrees_with(&scanned.remove(range).unwrap_or_default()));
-        wrong.map(|(range, _)| *range).collect()
+        scanned.retain(|range, summary| !inner.ranges[range].agrees_with(summary));
+        scanned.into_keys().collect()
     }
 
     /// The totals of a range. `None`: it has to be scanned first.
@@ -327,8 +351,8 @@ impl Fingerprints {
         inner.summary(partitions, range).map(|s| s.totals)
     }
 
-    /// The fingerprints of the parts of a partition, or of one of its parts. `None`: the range has
-    /// to be scanned first, or the token range is neither.
+    /// The fingerprints of the equal parts of a token range within a partition. `None`: the range
+    /// has to be scanned first, or the parts are not runs of whole leaves.
     pub fn parts(
         &self,
         partitions: u32,
@@ -337,87 +361,31 @@ impl Fingerprints {
     ) -> Option<[u64; FANOUT]> {
         let (from, until) = token_range;
         let partition = from.partition(partitions);
-        let first = leaf_of(from, partitions);
-        let last = leaf_of(until, partitions);
-        let leaves = usize::from(last.checked_sub(first)?) + 1;
-        if leaves != LEAVES && leaves != FANOUT {
+        let length = until.0.checked_sub(from.0)?;
+        let is_divisible = length.wrapping_add(1).is_multiple_of(FANOUT as u64);
+        if !is_divisible || until.partition(partitions) != partition {
             return None;
         }
         let inner = self.lock();
         let summary = inner.summary(partitions, RangeId { bucket, partition })?;
         let mut parts = [0; FANOUT];
-        for (leaf, fingerprint) in summary.leaves.iter(first..=last) {
-            parts[usize::from(leaf - first) * FANOUT / leaves] ^= fingerprint;
+        for (index, part) in parts.iter_mut().enumerate() {
+            *part = summary.fold(part_of(token_range, index), partitions)?;
         }
         Some(parts)
     }
 
-    /// The fingerprint of a run of whole leaves. `None`: the range has to be scanned first.
+    /// The fingerprint of a run of whole leaves. `None`: it is none, or has to be scanned first.
     pub(crate) fn of_leaves(
         &self,
         partitions: u32,
         range: RangeId,
         token_range: (KeyHash, KeyHash),
     ) -> Option<u64> {
-        let leaves = leaf_of(token_range.0, partitions)..=leaf_of(token_range.1, partitions);
         let inner = self.lock();
-        let leaves = inner.summary(partitions, range)?.leaves.iter(leaves);
-        Some(leaves.fold(0, |all, (_, fingerprint)| all ^ fingerprint))
-    }
-
-    /// The storage key that the scan of a range has reached. Empty if none is in progress.
-    pub(crate) fn scanned_to(&self, partitions: u32, range: RangeId) -> Bytes {
-        let inner = self.lock();
-        let scan = inner.scans.get(&range);
-        let scan = scan.filter(|_| inner.partitions == partitions);
-        scan.map(|(reached, _)| reached.clone()).unwrap_or_default()
-    }
-
-    /// A copy that has only the positions of the scans in progress.
-    pub(crate) fn scan_positions(&self) -> Self {
-        let inner = self.lock();
-        let scans = inner.scans.iter();
-        let scans =
-            scans.map(|(range, (reached, _))| (*range, (reached.clone(), Summary::default())));
-        Self(Mutex::new(Inner {
-            partitions: inner.partitions,
-            scans: scans.collect(),
-            ..Inner::default()
-        }))
-    }
-
-    /// Adds the next records of a scan. Without `reached`, the scan is complete and its summary
-    /// replaces the range's previous one.
-    pub(crate) fn extend_scan(
-        &self,
-        partitions: u32,
-        range: RangeId,
-        records: &[(Bytes, Digest)],
-        reached: Option<Bytes>,
-        batch: &mut Batch,
-    ) -> Option<Previous> {
-        let mut inner = self.lock();
-        inner.set_partitions(partitions, batch);
-        let (_, mut summary) = inner.scans.remove(&range).unwrap_or_default();
-        for (key, digest) in records {
-            if let Some(delta) = Delta::of(key, None, Some(digest)) {
-                summary.apply(&delta, partitions);
-            }
-        }
-        if let Some(reached) = reached {
-            inner.scans.insert(range, (reached, summary));
-            return None;
-        }
-        if inner.outdated.remove(&range) {
-            return None;
-        }
-        let previous = match inner.ranges.get(&range) {
-            None => Previous::Missing,
-            Some(previous) if previous.agrees_with(&summary) => Previous::Correct,
-            Some(_) => Previous::Wrong,
-        };
-        inner.insert(range, summary, batch);
-        Some(previous)
+        inner
+            .summary(partitions, range)?
+            .fold(token_range, partitions)
     }
 
     /// A panic while the lock is held ends the process, so poisoning needs no handling.

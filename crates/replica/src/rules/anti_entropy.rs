@@ -135,6 +135,7 @@ impl Replica {
                 floor: marks.floor,
                 purging: totals.is_some_and(|totals| totals.due <= marks.floor),
                 recovering: range_state.has_lost_marks(),
+                depth: totals.map_or(0, |totals| totals.depth),
             })
         };
         Ok(RepairAnswer::States(States {

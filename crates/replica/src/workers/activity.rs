@@ -66,8 +66,8 @@ kinds! {
     Sweep = "sweep", "bytes", "bytes";
     /// Restores corrupt records from the other replicas.
     Corruption = "corruption", "records", "records";
-    /// Checkpoints the fingerprints.
-    Checkpoint = "checkpoint", "steps", "steps";
+    /// Checkpoints and resizes the fingerprints.
+    Checkpoint = "checkpoint", "steps", "ranges";
 }
 
 /// What one worker has done. Times are monotonic milliseconds.

@@ -1,9 +1,8 @@
-//! Runs both loops of [anti-entropy](crate::repair::anti_entropy), and the checkpoints of its
-//! fingerprints.
+//! Runs both loops of [anti-entropy](crate::repair::anti_entropy).
 
 use super::{Action, Kind, Lane, Node, Notice, Outcome, Pace, Plan, Request, Worker};
 use crate::repair::anti_entropy::{self, AntiEntropy, Local, Scope};
-use crate::repair::maintenance::{Maintenance, Progress};
+use crate::repair::maintenance::Progress;
 use crate::storage::{Store, StoreError};
 use annulet_protocol::codec::request_bytes_max;
 use annulet_protocol::ids::NodeId;
@@ -22,8 +21,6 @@ const ASKED_MAX: usize = 32;
 const PUBLISH_EVERY_MS: u64 = 200;
 /// More waiting requests for a full repair than this are combined into one for all buckets.
 const REQUESTS_MAX: usize = 1_024;
-/// The interval between checks whether a checkpoint is due.
-const CHECKPOINT_POLL_MS: u64 = 250;
 
 /// Compares ranges, proves their purges, and recovers them.
 #[derive(Debug, Default)]
@@ -66,13 +63,9 @@ pub struct RepairControl {
     requested: u64,
     /// New ranges are to be indexed at once, because a size limit depends on their totals.
     pub(super) wants_index: bool,
-    /// The ranges in which the purge has found values that were dropped before they expired.
-    pub(super) dropped_early: BTreeSet<RangeId>,
+    /// The ranges in which a scan has found values that were dropped before they expired.
+    dropped_early: BTreeSet<RangeId>,
 }
-
-/// Checkpoints the fingerprints, which bounds the journal that a restart has to read.
-#[derive(Debug, Default)]
-pub struct Checkpointer;
 
 impl Worker for Repairer {
     type Job = (Scope, Job);
@@ -250,28 +243,14 @@ impl RepairControl {
     }
 }
 
-impl Worker for Checkpointer {
-    type Job = ();
-
-    fn kind(&self) -> Kind {
-        Kind::Checkpoint
-    }
-
-    fn step(
-        &mut self,
-        node: &Node<'_, impl Store>,
-        plan: &mut Plan<()>,
-    ) -> Result<Pace, StoreError> {
-        if !node.local.fingerprints.needs_checkpoint() {
-            return Ok(Pace::idle(CHECKPOINT_POLL_MS));
-        }
-        plan.count(1);
-        plan.start((), Action::Maintain(Maintenance::Checkpoint, None));
-        Ok(Pace::NOW)
-    }
+/// Passes on the findings of another worker's scan.
+pub(super) fn report_scan<S, J>(node: &Node<'_, S>, progress: &Progress, plan: &mut Plan<J>) {
+    report_unreadable(progress, plan);
+    let mut control = node.shared.repair.lock();
+    control.dropped_early.extend(&progress.dropped_early);
 }
 
-pub(super) fn report_unreadable<J>(progress: &Progress, plan: &mut Plan<J>) {
+fn report_unreadable<J>(progress: &Progress, plan: &mut Plan<J>) {
     if let Some((range, error)) = progress.unreadable.first() {
         let what = format!(
             "cannot scan a range, so it is neither repaired nor purged; check this node's disk \

@@ -4,7 +4,7 @@
 //! One step at a time is paid for by its bucket's writes. Another yields to clients, so a large
 //! routine scan neither delays a busy bucket nor is starved by it. Buckets take turns in each.
 
-use super::anti_entropy::report_unreadable;
+use super::anti_entropy::report_scan;
 use super::{Action, Kind, Node, Notice, Outcome, Pace, Plan, Worker};
 use crate::rebalance::throttle::Priority;
 use crate::repair::anti_entropy::{Due, Local};
@@ -100,13 +100,7 @@ impl Worker for Purger {
         lane.is_busy = false;
         let progress = outcome.progress();
         plan.count(progress.purged);
-        report_unreadable(&progress, plan);
-        let dropped_early = progress.dropped_early;
-        node.shared
-            .repair
-            .lock()
-            .dropped_early
-            .extend(dropped_early);
+        report_scan(node, &progress, plan);
         if let Some(Maintenance::Scan { ranges, .. }) = progress.rest {
             job.ranges.truncate(job.ranges.len() - ranges.len());
         }

@@ -142,7 +142,7 @@ impl World {
             driven(workers::drain::Quarantine::default(), settings),
             driven(workers::siblings::SiblingReplication::default(), settings),
             driven(workers::corruption::Restorer::default(), settings),
-            driven(workers::anti_entropy::Checkpointer, settings),
+            driven(workers::checkpoint::Checkpointer::default(), settings),
             driven(workers::purge::Purger::default(), settings),
             driven(workers::eviction::Limiter::default(), settings),
             driven(workers::sweep::Sweeper::default(), settings),
@@ -212,6 +212,7 @@ impl World {
         epoch: u64,
         operations: Vec<Operation>,
     ) {
+        self.count_deep_listings(server, &operations);
         let at = &self.servers[server];
         let request = Request {
             cluster: at.view.cluster,

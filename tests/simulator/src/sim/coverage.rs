@@ -488,7 +488,7 @@ const REQUIRED_OF_REPAIR: &[(&str, &[&str])] = &[
         ],
     ),
     ("call", &["siblings_touch", "siblings_touch_closed"]),
-    ("features", &["level_rising"]),
+    ("features", &["level_rising", "deep_leaf_listed"]),
     ("members", &["decommission_cancelled"]),
 ];
 

@@ -142,6 +142,7 @@ impl World {
         let fault = self.options.fault;
         let mut born = Server::new(named, Arc::clone(&view), skew_ms, fault);
         born.store = self.scenario.empty_store();
+        born.fingerprints.set_sizing(self.scenario.sizing(id));
         if self.scenario.decides_views {
             let first = View::clone(&view);
             let written = born.store.write(earlier.unwrap_or_default());

@@ -3,9 +3,11 @@
 use super::server::Server;
 use super::world::World;
 use annulet_protocol::hash::parse_storage_key;
+use annulet_protocol::message::Operation;
+use annulet_protocol::repair::RepairQuestion;
 use annulet_replica::rebalance::ownership::OwnershipChange;
 use annulet_replica::repair::digest::Digest;
-use annulet_replica::repair::fingerprints::Fingerprints;
+use annulet_replica::repair::fingerprints::{Fingerprints, LEAVES};
 use annulet_replica::repair::inheritance::Inheritance;
 use annulet_replica::repair::maintenance::{Maintenance, Progress};
 use annulet_replica::repair::marks::{Loss, RangeMarks};
@@ -17,7 +19,9 @@ impl Server {
     pub(crate) fn open_ranges(&mut self, loss: Option<Loss>) {
         self.marks = RangeMarks::load(&self.store).expect("metadata is never corrupt here");
         let mut batch;
+        let sizing = self.fingerprints.sizing();
         (self.fingerprints, batch) = Fingerprints::load(&self.store);
+        self.fingerprints.set_sizing(sizing);
         batch.extend(loss.map(|loss| self.marks.begin_recovery(loss)));
         let written = self.store.write(batch).and_then(|()| self.store.sync());
         written.expect("a store in memory does not fail");
@@ -56,6 +60,18 @@ impl World {
         if !wrong.is_empty() {
             let why = format!("node {server} loads stale fingerprints of {wrong:?}");
             self.oracle.fail("fingerprints", why);
+        }
+    }
+
+    /// Counts the listings of less than a leaf of depth 0.
+    pub(crate) fn count_deep_listings(&mut self, server: usize, operations: &[Operation]) {
+        let leaves = u64::from(self.servers[server].view.table.partitions) * LEAVES as u64;
+        for operation in operations {
+            if let Operation::Repair(RepairQuestion::List(list)) = operation
+                && list.until.0 - list.from.0 < u64::MAX / leaves
+            {
+                self.coverage.hit("features", "deep_leaf_listed");
+            }
         }
     }
 

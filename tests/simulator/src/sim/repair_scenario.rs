@@ -5,8 +5,10 @@ use super::scenario::{Micros, Rates, Scenario};
 use super::wal::LoggedStore;
 use super::workload::Action;
 use super::world::{GROUP, HASTY, LAZY, SIBLINGS, World};
+use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use annulet_replica::repair::anti_entropy::Timing;
+use annulet_replica::repair::fingerprints::Sizing;
 use rand::Rng;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
@@ -81,6 +83,13 @@ impl Scenario {
     /// The store of a new node.
     pub(crate) fn empty_store(&self) -> LoggedStore {
         LoggedStore::new(self.repair.is_some_and(|repair| repair.tears > 0.0))
+    }
+
+    /// The size of a node's leaves. Nodes differ, as they do during an upgrade or a resize.
+    pub(crate) fn sizing(&self, node: NodeId) -> Sizing {
+        let piece_bytes = [None, Some(32), Some(64), Some(128)][node.0 as usize % 4];
+        let piece_bytes = piece_bytes.filter(|_| self.has_deep_ranges);
+        piece_bytes.map_or_else(Sizing::default, |piece_bytes| Sizing { piece_bytes })
     }
 
     /// Half of the runs use few keys over a slow network, so that messages outlive the grace.

@@ -40,6 +40,8 @@ pub(crate) struct Scenario {
     pub(crate) shrinks_buckets: bool,
     /// How far below the newest feature level a run with anti-entropy starts.
     pub(crate) levels_behind: u32,
+    /// A few keys make a range as deep as a large one is.
+    pub(crate) has_deep_ranges: bool,
     /// How often an operation resolves the unknown outcome of a write, if there is one.
     pub(crate) resolves: f64,
     /// How often a replica that accepts a value forwards it to another replica.

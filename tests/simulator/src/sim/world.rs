@@ -250,6 +250,7 @@ impl World {
             let named = (member.id, Incarnation(rng.random()));
             let mut server = Server::new(named, Arc::clone(&view), skew_ms, options.fault);
             server.store = scenario.empty_store();
+            server.fingerprints.set_sizing(scenario.sizing(member.id));
             if scenario.decides_views {
                 let file = View::clone(&view);
                 server.part = Some(Part::new(&server.store, member.id, file, options.fault));

@@ -168,12 +168,14 @@ fn idle_until<S>(
         floor: marks.floor,
         purging: false,
         recovering: false,
+        depth: 0,
     };
+    let is_equal = |state| settled == RangeState { depth: 0, ..state };
     let all_agree = compared
         .peers
         .iter()
         .all(|(peer, report)| match asked.get(peer) {
-            Some(true) => report.pulled && report.state == Some(settled),
+            Some(true) => report.pulled && report.state.is_some_and(is_equal),
             // Its next answer changes the versions.
             Some(false) => true,
             None => false,

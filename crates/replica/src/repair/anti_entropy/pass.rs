@@ -493,7 +493,7 @@ impl Compared {
                     Some((own, _)) => {
                         let restores_at_ms = self.restores.then_some(local.context.now_ms);
                         let mut pull =
-                            Pull::new(local.partitions(), self.range, own.entries, restores_at_ms);
+                            Pull::new(local, self.range, &own, state.depth, restores_at_ms);
                         pull.recovering = self.range_state.loss.is_some() || self.outrun.is_some();
                         let peer = *peer;
                         let forwarded = forwarded.filter(|_| !pull.recovering);
@@ -523,11 +523,11 @@ impl Compared {
             (
                 Probe::Parts {
                     token_range,
-                    leaves,
+                    bits,
                     suspects,
                 },
                 RepairAnswer::Fingerprints(theirs),
-            ) => pull.take_parts(local, token_range, leaves, suspects, &theirs),
+            ) => pull.take_parts(local, token_range, bits, suspects, &theirs),
             (
                 Probe::List {
                     token_range,

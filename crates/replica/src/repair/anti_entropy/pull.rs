@@ -1,23 +1,23 @@
 //! Finds the records of one range in which another replica differs from this one.
 //!
-//! Differing fingerprints are narrowed down through the two levels of the tree. Under load, most
+//! Differing fingerprints are narrowed down to the leaves that both replicas have. Under load, most
 //! differences are writes in flight, so a part is compared twice before its keys are listed. The
 //! second look comes just before the listing, so that hints that arrive meanwhile spare the reads.
 
 use super::Local;
 use super::forwarded::Skipped;
 use crate::repair::digest::Digest;
-use crate::repair::fingerprints::{LEAVES, listing};
+use crate::repair::fingerprints::{LEAVES, Totals, listing, part_of};
 use crate::storage::{Family, Store};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::repair::{FANOUT, List, Listed, Parts, RangeId, RepairQuestion};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
-/// A token range with about this many records is listed, and not divided further.
-const LISTED_ENTRIES: u64 = 32;
 /// The records of this node that one [`List`] covers, and their bytes.
 const PAGE: (usize, usize) = (256, 256 << 10);
+/// The position bits that select one of the parts.
+const PART_BITS: u32 = FANOUT.ilog2();
 /// If this many parts differ, their parent is listed as a whole.
 const MOSTLY: u32 = 24;
 
@@ -29,7 +29,8 @@ pub(super) enum Probe {
     /// Compare its parts. `suspects` has a bit for each part that differed at the first look.
     Parts {
         token_range: TokenRange,
-        leaves: usize,
+        /// It is one of 2^`bits` equal parts of the range.
+        bits: u32,
         suspects: Option<u32>,
     },
     /// List its keys after a storage key. `own` is filled in when the question is asked.
@@ -66,8 +67,11 @@ pub(super) struct Wanted {
 #[derive(Debug)]
 pub(super) struct Pull {
     range: RangeId,
-    /// The records of the range on this node, when the pull began.
-    entries: u64,
+    /// Both replicas have at least 2^`leaf_bits` leaves. If one of them gets fewer meanwhile, it
+    /// cannot give the finest parts, and the pull fails.
+    leaf_bits: u32,
+    /// One of 2^`listed_bits` parts of the range is not worth dividing further.
+    listed_bits: u32,
     /// The token ranges that are left, the next one last.
     pub(super) probes: Vec<Probe>,
     pub(super) wanted: VecDeque<Wanted>,
@@ -82,25 +86,28 @@ pub(super) struct Pull {
 }
 
 impl Pull {
-    pub(super) fn new(
-        partitions: u32,
+    pub(super) fn new<S>(
+        local: &Local<'_, S>,
         range: RangeId,
-        entries: u64,
+        own: &Totals,
+        peer_depth: u8,
         restores_at_ms: Option<u64>,
     ) -> Self {
-        let token_range = KeyHash::token_range(range.partition, partitions);
-        let probe = if entries <= LISTED_ENTRIES || restores_at_ms.is_some() {
+        let token_range = KeyHash::token_range(range.partition, local.partitions());
+        let listed_bits = local.fingerprints.sizing().listed_bits(own);
+        let probe = if listed_bits == 0 || restores_at_ms.is_some() {
             Probe::list(token_range, Bytes::new(), None)
         } else {
             Probe::Parts {
                 token_range,
-                leaves: LEAVES,
+                bits: 0,
                 suspects: None,
             }
         };
         Self {
             range,
-            entries,
+            leaf_bits: LEAVES.ilog2() + u32::from(own.depth.min(peer_depth)),
+            listed_bits,
             probes: vec![probe],
             wanted: VecDeque::new(),
             failed: false,
@@ -201,7 +208,7 @@ impl Pull {
         &mut self,
         local: &Local<'_, impl Store>,
         token_range: TokenRange,
-        leaves: usize,
+        bits: u32,
         suspects: Option<u32>,
         theirs: &[u64; FANOUT],
     ) {
@@ -213,36 +220,48 @@ impl Pull {
         let differing = (0..FANOUT).filter(|part| own[*part] != theirs[*part]);
         let differing = differing.fold(0, |mask, part| mask | 1 << part);
         let differing: u32 = differing & suspects.unwrap_or(u32::MAX);
-        let part_leaves = leaves / FANOUT;
-        let part_entries = self.entries * part_leaves as u64 / LEAVES as u64;
-        let divides = part_leaves > 1 && part_entries > LISTED_ENTRIES;
-        if !divides && suspects.is_none() && differing != 0 {
+        if bits + PART_BITS < self.leaf_bits.min(self.listed_bits) {
+            return self.divide(token_range, bits, differing);
+        }
+        if suspects.is_none() && differing != 0 {
             let suspects = Some(differing);
             return self.probes.push(Probe::Parts {
                 token_range,
-                leaves,
+                bits,
                 suspects,
             });
         }
-        if !divides && differing.count_ones() >= MOSTLY {
+        if differing.count_ones() >= MOSTLY {
             let whole = theirs.iter().fold(0, |all, part| all ^ part);
             return self
                 .probes
                 .push(Probe::list(token_range, Bytes::new(), Some(whole)));
         }
-        let width = (token_range.1.0 - token_range.0.0) / FANOUT as u64;
-        for part in (0..FANOUT as u64).filter(|part| differing >> part & 1 == 1) {
-            let from = token_range.0.0 + part * (width + 1);
-            let token_range = (KeyHash(from), KeyHash(from + width));
-            self.probes.push(if divides {
-                Probe::Parts {
-                    token_range,
-                    leaves: part_leaves,
+        for part in (0..FANOUT).filter(|part| differing >> part & 1 == 1) {
+            let theirs = Some(theirs[part]);
+            self.probes.push(Probe::list(
+                part_of(token_range, part),
+                Bytes::new(),
+                theirs,
+            ));
+        }
+    }
+
+    /// Compares the parts of each differing part. A question must cover [`FANOUT`] leaves, so parts
+    /// with fewer go together with their neighbours.
+    fn divide(&mut self, token_range: TokenRange, bits: u32, differing: u32) {
+        let next_bits = (bits + PART_BITS).min(self.leaf_bits - PART_BITS);
+        let count = FANOUT >> (next_bits - bits);
+        for first in (0..FANOUT).step_by(count) {
+            if (first..first + count).any(|part| differing >> part & 1 == 1) {
+                let (from, _) = part_of(token_range, first);
+                let (_, until) = part_of(token_range, first + count - 1);
+                self.probes.push(Probe::Parts {
+                    token_range: (from, until),
+                    bits: next_bits,
                     suspects: None,
-                }
-            } else {
-                Probe::list(token_range, Bytes::new(), Some(theirs[part as usize]))
-            });
+                });
+            }
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod backlog;
 mod comparison;
+mod depth;
 mod future;
 mod holders;
 mod idle;

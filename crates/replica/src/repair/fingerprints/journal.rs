@@ -6,10 +6,13 @@
 //! while no other batch is in progress, or it could include a delta that the crash loses.
 //!
 //! A checkpoint stores the summaries that have changed, and then deletes the journal before it. It
-//! starts when the journal is larger than those summaries, so its cost follows the writes.
+//! starts when the journal is larger than those summaries, so its cost follows the writes. It
+//! stores the pieces of a deep range one by one, so its steps stay short.
 
-use super::layout::{self, Entry};
-use super::summary::Summary;
+use super::depth::depth_max;
+use super::layout::{self, Entry, StoredPiece};
+use super::leaves::Leaves;
+use super::summary::{Delta, Piece, Summary};
 use super::{Fingerprints, Inner};
 use crate::storage::{Batch, Change, Family, Span, Store};
 use annulet_protocol::repair::RangeId;
@@ -37,6 +40,8 @@ pub(super) struct Journal {
     dirty_bytes: usize,
     /// The ranges whose stored summaries have yet to be deleted.
     pub(super) invalid: BTreeSet<RangeId>,
+    /// The ranges that have stored pieces.
+    deep: BTreeSet<RangeId>,
     checkpoint: Option<Checkpoint>,
 }
 
@@ -44,8 +49,8 @@ pub(super) struct Journal {
 struct Checkpoint {
     /// The first journal entry that stays.
     keeps: u64,
-    /// The next range to store.
-    from: RangeId,
+    /// The next range to store, and its next piece.
+    from: (RangeId, usize),
 }
 
 impl Journal {
@@ -55,10 +60,23 @@ impl Journal {
         Change::Put(Family::Notes, layout::journal_key(self.next - 1), deltas)
     }
 
-    pub(super) fn mark_dirty(&mut self, summary: &mut Summary) {
-        if !std::mem::replace(&mut summary.is_dirty, true) {
-            self.dirty_bytes += layout::summary_bytes(summary);
+    pub(super) fn mark_dirty(&mut self, is_dirty: &mut bool, leaves: &Leaves) {
+        if !std::mem::replace(is_dirty, true) {
+            self.dirty_bytes += layout::entry_bytes(leaves);
         }
+    }
+
+    /// Deletes a range's stored summary and pieces.
+    pub(super) fn delete(&mut self, range: RangeId, batch: &mut Batch) {
+        batch.push(Change::Delete(Family::Notes, layout::summary_key(range)));
+        self.delete_pieces(range, batch);
+    }
+
+    /// Replaces all stored pieces of a range, in one batch because their number may change.
+    pub(super) fn replace_pieces(&mut self, range: RangeId, new: &mut Summary, batch: &mut Batch) {
+        self.delete_pieces(range, batch);
+        self.deep.extend((!new.pieces.is_empty()).then_some(range));
+        batch.extend((0..new.pieces.len()).map(|index| self.store_piece(new, range, index)));
     }
 
     pub(super) fn store(
@@ -73,6 +91,19 @@ impl Journal {
         Change::Put(Family::Notes, layout::summary_key(range), value)
     }
 
+    fn store_piece(&self, summary: &mut Summary, range: RangeId, index: usize) -> Change {
+        let piece = &mut summary.pieces[index];
+        piece.is_dirty = false;
+        let value = layout::encode_piece(&piece.leaves, summary.totals.depth, self.next);
+        Change::Put(Family::Notes, layout::piece_key(range, index), value)
+    }
+
+    fn delete_pieces(&mut self, range: RangeId, batch: &mut Batch) {
+        if self.deep.remove(&range) {
+            batch.push(layout::delete_pieces(range));
+        }
+    }
+
     fn is_long(&self) -> bool {
         self.bytes > self.dirty_bytes.max(JOURNAL_BYTES_MIN)
     }
@@ -82,14 +113,9 @@ impl Journal {
         self.dirty_bytes = 0;
         self.checkpoint = Some(Checkpoint {
             keeps: self.next,
-            from: FIRST_RANGE,
+            from: (FIRST_RANGE, 0),
         });
     }
-}
-
-/// The change that deletes a range's stored summary.
-pub(super) fn delete(range: RangeId) -> Change {
-    Change::Delete(Family::Notes, layout::summary_key(range))
 }
 
 impl Fingerprints {
@@ -97,7 +123,7 @@ impl Fingerprints {
     /// returned batch must be written before any record changes.
     pub fn load(store: &impl Store) -> (Self, Batch) {
         let mut loader = Loader::default();
-        if loader.read(store).is_none() {
+        if loader.read(store).is_none() || !loader.has_all_pieces() {
             return Self::discard();
         }
         let mut batch = Batch::new();
@@ -105,6 +131,7 @@ impl Fingerprints {
             batch.push(layout::delete_all());
             loader.inner.journal.begin_checkpoint();
         }
+        loader.inner.list_resizes();
         (Self(Mutex::new(loader.inner)), batch)
     }
 
@@ -124,7 +151,9 @@ impl Fingerprints {
     pub fn checkpoint(&self, bytes_max: usize, batch: &mut Batch) {
         let inner = &mut *self.lock();
         let journal = &mut inner.journal;
-        batch.extend(std::mem::take(&mut journal.invalid).into_iter().map(delete));
+        for range in std::mem::take(&mut journal.invalid) {
+            journal.delete(range, batch);
+        }
         if journal.checkpoint.is_none() && journal.bytes > 0 {
             journal.begin_checkpoint();
         }
@@ -132,14 +161,34 @@ impl Fingerprints {
             return;
         };
         let mut bytes = 0;
-        let summaries = inner.ranges.range_mut(from..);
-        for (&range, summary) in summaries.filter(|(_, summary)| summary.is_dirty) {
-            if bytes >= bytes_max {
-                journal.checkpoint = Some(Checkpoint { keeps, from: range });
-                return;
+        for (&range, summary) in inner.ranges.range_mut(from.0..) {
+            let count = summary.pieces.len();
+            // A scan may have reduced the pieces since the last step. The summary comes last.
+            let first = if range == from.0 {
+                from.1.min(count)
+            } else {
+                0
+            };
+            for index in first..=count {
+                let piece = summary.pieces.get(index);
+                if !piece.map_or(summary.is_dirty, |piece| piece.is_dirty) {
+                    continue;
+                }
+                if bytes >= bytes_max {
+                    let from = (range, index);
+                    journal.checkpoint = Some(Checkpoint { keeps, from });
+                    return;
+                }
+                bytes += layout::entry_bytes(piece.map_or(&summary.leaves, |piece| &piece.leaves));
+                if index < count {
+                    batch.push(journal.store_piece(summary, range, index));
+                    continue;
+                }
+                batch.push(journal.store(summary, range, inner.partitions));
+                if inner.sizing.needs_resize(inner.partitions, &summary.totals) {
+                    inner.resizes.insert(range);
+                }
             }
-            bytes += layout::summary_bytes(summary);
-            batch.push(journal.store(summary, range, inner.partitions));
         }
         if keeps > 0 {
             let [from, until] = [0, keeps].map(layout::journal_key);
@@ -151,8 +200,8 @@ impl Fingerprints {
 #[derive(Default)]
 struct Loader {
     inner: Inner,
-    /// The first journal entry that each summary does not include.
-    sequences: BTreeMap<RangeId, u64>,
+    /// The first journal entry that each summary, and each of its pieces, does not include.
+    sequences: BTreeMap<RangeId, (u64, Vec<u64>)>,
     is_legacy: bool,
 }
 
@@ -190,21 +239,73 @@ impl Loader {
                 }
                 summary.is_dirty = self.is_legacy;
                 inner.journal.next = inner.journal.next.max(sequence.unwrap_or(0));
-                self.sequences.extend(sequence.map(|first| (range, first)));
+                self.sequences
+                    .extend(sequence.map(|first| (range, (first, Vec::new()))));
                 inner.ranges.insert(range, summary);
             }
-            Entry::Journal(..) if self.sequences.is_empty() => return None,
+            Entry::Piece(_) | Entry::Journal(..) if self.sequences.is_empty() => return None,
+            Entry::Piece(piece) => self.add_piece(piece)?,
             Entry::Journal(sequence, deltas) => {
                 inner.journal.next = inner.journal.next.max(sequence.checked_add(1)?);
                 inner.journal.bytes += ENTRY_BYTES + bytes;
                 for delta in deltas {
-                    let first = self.sequences.get(&delta.range(inner.partitions));
-                    if first.is_some_and(|first| *first <= sequence) {
-                        inner.apply(&delta);
-                    }
+                    self.replay(sequence, &delta);
                 }
             }
         }
         Some(())
+    }
+
+    fn add_piece(&mut self, stored: StoredPiece) -> Option<()> {
+        let StoredPiece { range, depth, .. } = stored;
+        let inner = &mut self.inner;
+        inner.journal.deep.insert(range);
+        let Some(summary) = inner.ranges.get_mut(&range) else {
+            // Two shards deleted the summary, and a crash lost the batch that deleted the pieces.
+            inner.journal.invalid.insert(range);
+            return Some(());
+        };
+        let is_valid = stored.index == summary.pieces.len()
+            && (stored.index == 0 || depth == summary.totals.depth)
+            && u32::from(depth) <= depth_max(inner.partitions);
+        let (_, sequences) = self.sequences.get_mut(&range).filter(|_| is_valid)?;
+        sequences.push(stored.sequence);
+        inner.journal.next = inner.journal.next.max(stored.sequence);
+        summary.totals.depth = depth;
+        summary.pieces.push(Piece {
+            leaves: stored.leaves,
+            is_dirty: false,
+        });
+        Some(())
+    }
+
+    fn has_all_pieces(&self) -> bool {
+        let mut summaries = self.inner.ranges.values();
+        summaries.all(|summary| summary.pieces.len() == summary.piece_count())
+    }
+
+    /// Applies a delta to those of its summary and its piece that were stored without it.
+    fn replay(&mut self, sequence: u64, delta: &Delta) {
+        let Inner {
+            partitions,
+            ranges,
+            journal,
+            ..
+        } = &mut self.inner;
+        let range = delta.range(*partitions);
+        let Some((summary, (first, of_pieces))) =
+            ranges.get_mut(&range).zip(self.sequences.get(&range))
+        else {
+            return;
+        };
+        let (index, _) = summary.locate(delta.hash, *partitions);
+        if of_pieces.get(index).is_some_and(|first| *first <= sequence)
+            && let Some(piece) = summary.apply_to_piece(delta, *partitions)
+        {
+            journal.mark_dirty(&mut piece.is_dirty, &piece.leaves);
+        }
+        if *first <= sequence {
+            self.inner.apply(delta, false);
+        }
     }
 }

@@ -3,21 +3,25 @@
 //! | entry | key | value, before a checksum (4 bytes) |
 //! |---|---|---|
 //! | summary | `Rfc`, bucket (4), partition (4) | header, totals, leaves |
+//! | piece | `Rfd`, bucket (4), partition (4), index (2) | depth (1), sequence (8), leaves |
 //! | journal | `Rfj`, sequence number (8) | the deltas of one batch |
 //! | summary before 0.5.0 | `Rf`, partition count, bucket, partition (4 each) | totals, leaves |
 //!
 //! The header is the partition count (4), the first sequence number that the summary does not
 //! include (8), and `expiring` (8). The totals are `entries`, `keys`, `bytes` and `due` (8 each). A
-//! leaf is its number (2) and fingerprint (8).
+//! leaf is its number (2) and fingerprint (8). A range of depth 1 or more also has all its pieces,
+//! each with a sequence number of its own.
 //!
 //! A delta is the bucket (4), the upper half of the position (4), the fingerprint (8) and a flags
 //! byte, whose lowest three pairs of bits are the counts plus one. `bytes` and `due` (8 each)
 //! follow if their flags are set.
 //!
 //! Releases before 0.5.0 write no journal. At startup they ignore keys under `Rf` that are shorter
-//! than their own, and delete all keys under `Rf`. A downgrade therefore leaves nothing stale.
+//! than their own, and delete all keys under `Rf`. So does 0.5.0 if it finds a piece. A downgrade
+//! therefore leaves nothing stale.
 
 use super::LEAVES;
+use super::leaves::Leaves;
 use super::summary::{Delta, Summary};
 use crate::repair::digest::NEVER;
 use crate::storage::layout::{seal, unseal};
@@ -30,6 +34,7 @@ use bytes::{Buf, BufMut, Bytes};
 
 pub(super) const TAG: &[u8] = b"Rf";
 const SUMMARY: u8 = b'c';
+const PIECE: u8 = b'd';
 const JOURNAL: u8 = b'j';
 const HAS_BYTES: u8 = 1 << 6;
 const HAS_DUE: u8 = 1 << 7;
@@ -37,7 +42,7 @@ const DELTA_BYTES_MAX: usize = 33;
 // Half of a position is enough to find its partition and leaf.
 const _: () = assert!(PARTITIONS_MAX as u64 * LEAVES as u64 <= 1 << 32);
 
-/// A decoded entry. In key order, all summaries precede the journal.
+/// A decoded entry. In key order, summaries come first, then pieces, and then the journal.
 pub(super) enum Entry {
     Summary {
         partitions: u32,
@@ -46,12 +51,37 @@ pub(super) enum Entry {
         sequence: Option<u64>,
         summary: Summary,
     },
+    Piece(StoredPiece),
     Journal(u64, Vec<Delta>),
 }
 
+pub(super) struct StoredPiece {
+    pub(super) range: RangeId,
+    pub(super) index: usize,
+    pub(super) depth: u8,
+    pub(super) sequence: u64,
+    pub(super) leaves: Leaves,
+}
+
 pub(super) fn summary_key(range: RangeId) -> Bytes {
+    range_key(SUMMARY, range, &[])
+}
+
+pub(super) fn piece_key(range: RangeId, index: usize) -> Bytes {
+    range_key(PIECE, range, &(index as u16).to_be_bytes())
+}
+
+pub(super) fn delete_pieces(range: RangeId) -> Change {
+    let prefix = range_key(PIECE, range, &[]);
+    let until = after_prefix(&prefix);
+    Change::DeleteRange(Family::Notes, prefix, until)
+}
+
+fn range_key(kind: u8, range: RangeId, suffix: &[u8]) -> Bytes {
     let numbers = [range.bucket, range.partition].map(u32::to_be_bytes);
-    [TAG, &[SUMMARY], numbers.as_flattened()].concat().into()
+    [TAG, &[kind], numbers.as_flattened(), suffix]
+        .concat()
+        .into()
 }
 
 pub(super) fn journal_key(sequence: u64) -> Bytes {
@@ -62,21 +92,32 @@ pub(super) fn delete_all() -> Change {
     Change::DeleteRange(Family::Notes, TAG.into(), after_prefix(TAG))
 }
 
-pub(super) fn summary_bytes(summary: &Summary) -> usize {
-    56 + 10 * summary.leaves.count()
+/// The size of a summary with these leaves, and about that of a piece.
+pub(super) fn entry_bytes(leaves: &Leaves) -> usize {
+    56 + 10 * leaves.count()
 }
 
 pub(super) fn encode_summary(summary: &Summary, partitions: u32, sequence: u64) -> Bytes {
     let totals = &summary.totals;
-    let mut value = Vec::with_capacity(summary_bytes(summary));
+    let mut value = Vec::with_capacity(entry_bytes(&summary.leaves));
     value.put_u32(partitions);
     value.put_u64(sequence);
     value.put_u64(totals.expiring);
     for number in [totals.entries, totals.keys, totals.bytes, totals.due.0] {
         value.put_u64(number);
     }
-    let leaves = summary.leaves.iter(0..=LEAVES as u16 - 1);
-    for (leaf, fingerprint) in leaves.take(summary.leaves.count()) {
+    seal_with_leaves(value, &summary.leaves)
+}
+
+pub(super) fn encode_piece(leaves: &Leaves, depth: u8, sequence: u64) -> Bytes {
+    let mut value = Vec::with_capacity(entry_bytes(leaves));
+    value.put_u8(depth);
+    value.put_u64(sequence);
+    seal_with_leaves(value, leaves)
+}
+
+fn seal_with_leaves(mut value: Vec<u8>, leaves: &Leaves) -> Bytes {
+    for (leaf, fingerprint) in leaves.iter(0..=LEAVES as u16 - 1).take(leaves.count()) {
         value.put_u16(leaf);
         value.put_u64(fingerprint);
     }
@@ -114,6 +155,16 @@ pub(super) fn decode(key: &[u8], mut value: Bytes) -> Option<Entry> {
                 decode_deltas(&value)?,
             ));
         }
+        (11, Some(&PIECE)) => {
+            key.advance(1);
+            return Some(Entry::Piece(StoredPiece {
+                range: (key.get_u32(), key.get_u32()).into(),
+                index: key.get_u16().into(),
+                depth: value.try_get_u8().ok()?,
+                sequence: value.try_get_u64().ok()?,
+                leaves: decode_leaves(&value)?.0,
+            }));
+        }
         (9, Some(&SUMMARY)) if value.len() >= 20 => {
             key.advance(1);
             (value.get_u32(), Some(value.get_u64()), value.get_u64())
@@ -140,12 +191,22 @@ fn decode_summary(mut value: &[u8]) -> Option<Summary> {
         *number = value.try_get_u64().ok()?;
     }
     totals.due = Stamp(value.try_get_u64().ok()?);
+    (summary.leaves, summary.totals.fingerprint) = decode_leaves(value)?;
+    Some(summary)
+}
+
+/// Also returns their XOR.
+fn decode_leaves(mut value: &[u8]) -> Option<(Leaves, u64)> {
+    let mut leaves = Leaves::default();
+    let mut all = 0;
     while value.has_remaining() {
         let leaf = value.try_get_u16().ok();
         let leaf = leaf.filter(|leaf| usize::from(*leaf) < LEAVES)?;
-        summary.toggle(leaf, value.try_get_u64().ok()?);
+        let fingerprint = value.try_get_u64().ok()?;
+        leaves.toggle(leaf, fingerprint);
+        all ^= fingerprint;
     }
-    Some(summary)
+    Some((leaves, all))
 }
 
 fn decode_deltas(mut value: &[u8]) -> Option<Vec<Delta>> {

@@ -1,4 +1,4 @@
-//! The leaves of one range, as a sparse array. Every write updates one at random, and this layout
+//! 1,024 leaves, as a sparse array. Every write updates one at random, and this layout
 //! reaches it with one or two misses of the CPU cache.
 
 use super::LEAVES;
@@ -30,6 +30,10 @@ impl Leaves {
         let index = self.index(leaf);
         if self.0[word] & bit == 0 {
             self.0[word] |= bit;
+            // Doubling the capacity once more would leave half of it unused.
+            if self.0.len() == LEAVES {
+                self.0.reserve_exact(WORDS);
+            }
             return self.0.insert(index, difference);
         }
         self.0[index] ^= difference;
@@ -50,6 +54,11 @@ impl Leaves {
             self.0.get(word).is_some_and(|word| word & bit != 0)
         };
         leaves.filter(is_set).zip(fingerprints.copied())
+    }
+
+    /// The XOR of these leaves.
+    pub(super) fn fold(&self, leaves: RangeInclusive<u16>) -> u64 {
+        self.iter(leaves).fold(0, |all, (_, one)| all ^ one)
     }
 
     /// Where a leaf's fingerprint is, or would be inserted.

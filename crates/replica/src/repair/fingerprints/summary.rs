@@ -6,6 +6,7 @@ use crate::repair::digest::{Digest, NEVER};
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::repair::RangeId;
 use annulet_protocol::timestamp::Stamp;
+use bytes::Bytes;
 
 /// The totals of one range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +23,8 @@ pub struct Totals {
     pub bytes: u64,
     /// No record changes in a purge with a lower floor. Overwrites can leave it too low.
     pub due: Stamp,
+    /// The range has [`LEAVES`] × 2^`depth` leaves.
+    pub depth: u8,
 }
 
 impl Default for Totals {
@@ -33,6 +36,7 @@ impl Default for Totals {
             expiring: 0,
             bytes: 0,
             due: NEVER,
+            depth: 0,
         }
     }
 }
@@ -47,15 +51,65 @@ impl Totals {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Summary {
     pub(super) totals: Totals,
+    /// The leaves at depth 0, which every range has.
     pub(super) leaves: Leaves,
-    /// It has changed since it was last stored.
+    /// The leaves at a greater depth, in order.
+    pub(super) pieces: Vec<Piece>,
+    /// It has changed since it was last stored. The pieces are stored separately.
     pub(super) is_dirty: bool,
     /// The mortal records that were added since its last scan. It is not stored.
     pub(super) added: u64,
 }
 
+/// [`LEAVES`] adjacent leaves of a deep range, which are stored together.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Piece {
+    pub(super) leaves: Leaves,
+    pub(super) is_dirty: bool,
+}
+
 impl Summary {
+    pub(super) fn new(depth: u8) -> Self {
+        let mut summary = Self::default();
+        summary.totals.depth = depth;
+        summary
+            .pieces
+            .resize_with(summary.piece_count(), Piece::default);
+        summary
+    }
+
+    /// The number of pieces at its depth.
+    pub(super) fn piece_count(&self) -> usize {
+        match self.totals.depth {
+            0 => 0,
+            depth => 1 << depth,
+        }
+    }
+
     pub(super) fn apply(&mut self, delta: &Delta, partitions: u32) {
+        self.apply_to_top(delta, partitions);
+        self.apply_to_piece(delta, partitions);
+    }
+
+    /// Adds the records that a scan has found.
+    pub(super) fn extend(&mut self, records: &[(Bytes, Digest)], partitions: u32) {
+        for (key, digest) in records {
+            if let Some(delta) = Delta::of(key, None, Some(digest)) {
+                self.apply(&delta, partitions);
+            }
+        }
+    }
+
+    /// Returns the piece that has changed, if the range is deep.
+    pub(super) fn apply_to_piece(&mut self, delta: &Delta, partitions: u32) -> Option<&mut Piece> {
+        let (index, leaf) = self.locate(delta.hash, partitions);
+        let piece = self.pieces.get_mut(index)?;
+        piece.leaves.toggle(leaf, delta.fingerprint);
+        Some(piece)
+    }
+
+    /// Changes everything but the pieces.
+    pub(super) fn apply_to_top(&mut self, delta: &Delta, partitions: u32) {
         let totals = &mut self.totals;
         let counts = [&mut totals.entries, &mut totals.keys, &mut totals.expiring];
         for (count, change) in counts.into_iter().zip(delta.counts) {
@@ -63,12 +117,37 @@ impl Summary {
         }
         totals.bytes = totals.bytes.saturating_add_signed(delta.bytes);
         totals.due = totals.due.min(delta.due);
-        self.toggle(leaf_of(delta.hash, partitions), delta.fingerprint);
+        totals.fingerprint ^= delta.fingerprint;
+        self.leaves
+            .toggle(leaf_of(delta.hash, partitions), delta.fingerprint);
     }
 
-    pub(super) fn toggle(&mut self, leaf: u16, difference: u64) {
-        self.totals.fingerprint ^= difference;
-        self.leaves.toggle(leaf, difference);
+    /// The piece of a position, and its leaf in that piece.
+    pub(super) fn locate(&self, hash: KeyHash, partitions: u32) -> (usize, u16) {
+        let bits = LEAVES.ilog2() + u32::from(self.totals.depth);
+        let leaf = (offset_of(hash, partitions) >> (64 - bits)) as usize;
+        (leaf / LEAVES, (leaf % LEAVES) as u16)
+    }
+
+    /// The fingerprint of a token range in it. `None`: that is not a run of whole leaves.
+    pub(super) fn fold(&self, token_range: (KeyHash, KeyHash), partitions: u32) -> Option<u64> {
+        let (from, until) = token_range;
+        let is_whole = |depth: u8| {
+            let within = u64::MAX >> (partitions.trailing_zeros() + LEAVES.ilog2()) >> depth;
+            from.0 & within == 0 && until.0 & within == within
+        };
+        if is_whole(0) {
+            let leaves = leaf_of(from, partitions)..=leaf_of(until, partitions);
+            return Some(self.leaves.fold(leaves));
+        }
+        let [first, last] = [from, until].map(|hash| self.locate(hash, partitions));
+        let of_piece = |index: usize| {
+            let (_, start) = first.max((index, 0));
+            let (_, end) = last.min((index, LEAVES as u16 - 1));
+            self.pieces[index].leaves.fold(start..=end)
+        };
+        is_whole(self.totals.depth)
+            .then(|| (first.0..=last.0).fold(0, |all, index| all ^ of_piece(index)))
     }
 
     /// Whether it is true of the records that a scan has found.
@@ -76,9 +155,14 @@ impl Summary {
         let bounded = Totals {
             expiring: self.totals.expiring.min(scanned.totals.expiring),
             due: self.totals.due.max(scanned.totals.due),
+            depth: scanned.totals.depth,
             ..self.totals
         };
-        bounded == scanned.totals && self.leaves == scanned.leaves
+        let mut pieces = self.pieces.iter().zip(&scanned.pieces);
+        let is_resized = self.totals.depth != scanned.totals.depth;
+        bounded == scanned.totals
+            && self.leaves == scanned.leaves
+            && (is_resized || pieces.all(|(own, other)| own.leaves == other.leaves))
     }
 }
 
@@ -131,6 +215,12 @@ impl Delta {
     }
 }
 
+/// The leaf of a position at depth 0.
 pub(super) fn leaf_of(hash: KeyHash, partitions: u32) -> u16 {
-    ((hash.0 << partitions.trailing_zeros()) >> (64 - LEAVES.trailing_zeros())) as u16
+    (offset_of(hash, partitions) >> (64 - LEAVES.ilog2())) as u16
+}
+
+/// A position within its partition, scaled to 64 bits.
+pub(super) fn offset_of(hash: KeyHash, partitions: u32) -> u64 {
+    hash.0 << partitions.trailing_zeros()
 }

@@ -21,7 +21,11 @@ struct Node {
 
 /// Key 0 is in partition 0, key 1 in partition 1, and so on.
 fn key(number: u64) -> Bytes {
-    storage_key(KeyHash(number << 62 | number << 50), BUCKET, b"key")
+    storage_key(
+        KeyHash(number << 62 | number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 2),
+        BUCKET,
+        b"key",
+    )
 }
 
 impl Node {
@@ -31,6 +35,19 @@ impl Node {
         (0..8).for_each(|number| node.write(number));
         node.store.sync().unwrap();
         node
+    }
+
+    fn deep() -> Self {
+        let node = Self::indexed();
+        node.fingerprints.set_sizing(Sizing { piece_bytes: 32 });
+        (0..PARTITIONS).for_each(|partition| node.scan(partition, PARTITIONS));
+        assert!(node.depths().iter().all(|depth| *depth > 1));
+        node
+    }
+
+    fn depths(&self) -> Vec<u8> {
+        let inner = self.fingerprints.lock();
+        inner.ranges.values().map(|one| one.totals.depth).collect()
     }
 
     /// The batch of a put, a put with a TTL, a delete or a purge, in turn.
@@ -96,7 +113,9 @@ impl Node {
     /// Checks the loaded summaries against a scan, and returns the partitions that have one.
     fn restart(&mut self) -> Vec<u32> {
         let batch;
+        let sizing = self.fingerprints.sizing();
         (self.fingerprints, batch) = Fingerprints::load(&self.store);
+        self.fingerprints.set_sizing(sizing);
         self.store.write(batch).unwrap();
         self.store.sync().unwrap();
         assert_eq!(
@@ -111,15 +130,20 @@ impl Node {
 
 #[test]
 fn summaries_match_a_scan_after_any_crash_of_two_shards() {
-    for seed in 0..100 {
+    for seed in 0..200 {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let invalidates = seed % 2 == 0;
         let mut node = Node::indexed();
         for _ in 0..200 {
             let number = random.random_range(0..24);
+            if seed >= 100 && random.random_bool(0.05) {
+                let piece_bytes = 64 << random.random_range(0..5);
+                node.fingerprints.set_sizing(Sizing { piece_bytes });
+            }
             match random.random_range(0..12) {
                 0 => node.scan(number as u32 % PARTITIONS, PARTITIONS),
-                1..=3 => node.checkpoint(1),
+                1..=2 => node.checkpoint(1),
+                3 => node.checkpoint(number as usize * 50),
                 4 if invalidates => node.fingerprints.record_corrupt(&key(number)),
                 5 => {
                     node.store
@@ -167,8 +191,8 @@ fn a_range_with_a_corrupt_record_has_no_summary_after_a_restart() {
 
 #[test]
 fn any_corrupt_entry_discards_all_summaries() {
-    for (key, _) in Node::indexed().store.entries(Family::Notes) {
-        let mut node = Node::indexed();
+    for (key, _) in Node::deep().store.entries(Family::Notes) {
+        let mut node = Node::deep();
         node.store
             .corrupt(Family::Notes, &key, |entry| entry[9] ^= 1);
         assert!(node.restart().is_empty());
@@ -219,5 +243,75 @@ fn summaries_of_an_older_release_are_used_once_and_converted() {
             node.checkpoint(1);
         }
         assert_eq!(node.restart().len(), if converts { 4 } else { 0 });
+    }
+}
+
+#[test]
+fn a_deep_range_keeps_its_depth_and_stores_only_the_pieces_that_changed() {
+    let mut node = Node::deep();
+    node.checkpoint(usize::MAX);
+    let depths = node.depths();
+    let before = node.store.entries(Family::Notes);
+    node.write(1);
+    node.scan(2, PARTITIONS);
+    node.checkpoint(usize::MAX);
+    let mut changed = node.store.entries(Family::Notes);
+    changed.retain(|entry| !before.contains(entry));
+    let kinds: Vec<_> = changed.iter().map(|(key, _)| &key[..3]).collect();
+    assert_eq!(kinds, [b"Rfc", b"Rfc", b"Rfd"]);
+    node.restart();
+    assert_eq!(node.depths(), depths);
+}
+
+#[test]
+fn a_missing_piece_discards_all_summaries() {
+    let keys = Node::deep().store.entries(Family::Notes).into_iter();
+    for (key, _) in keys.filter(|(key, _)| key.starts_with(b"Rfd")) {
+        let mut node = Node::deep();
+        node.store
+            .write(vec![Change::Delete(Family::Notes, key)])
+            .unwrap();
+        assert!(node.restart().is_empty());
+    }
+}
+
+#[test]
+fn pieces_do_not_outlive_their_summary() {
+    let mut node = Node::deep();
+    let orphaning = Change::Delete(Family::Notes, layout::summary_key((BUCKET, 0).into()));
+    node.store.write(vec![orphaning]).unwrap();
+    assert_eq!(node.restart(), [1, 2, 3]);
+    node.fingerprints.record_corrupt(&key(1));
+    node.checkpoint(usize::MAX);
+    let mut batch = Batch::new();
+    node.fingerprints.remove_bucket(BUCKET, &mut batch);
+    node.store.write(batch).unwrap();
+    assert_eq!(node.store.entries(Family::Notes), []);
+}
+
+#[test]
+fn any_run_of_whole_leaves_has_the_fingerprint_of_its_records() {
+    let mut node = Node::deep();
+    (0..2_000).for_each(|number| node.write(4 * number));
+    let records = node.store.entries(Family::Records);
+    let leaves = (LEAVES as u64) << node.depths()[0];
+    let width = (1 << 62) / leaves;
+    let of = |from, end: u64| {
+        let token_range = (KeyHash(from), KeyHash(end - 1));
+        node.fingerprints
+            .of_leaves(PARTITIONS, (BUCKET, 0).into(), token_range)
+    };
+    let mut random = ChaCha8Rng::seed_from_u64(0);
+    for _ in 0..200 {
+        let first = random.random_range(0..leaves);
+        let run = first * width..random.random_range(first + 1..=leaves) * width;
+        let expected = records
+            .iter()
+            .filter(|(key, _)| run.contains(&parse_storage_key(key).unwrap().0.0))
+            .fold(0, |all, (key, entry)| {
+                all ^ Digest::or_corrupt(key, entry).fingerprint
+            });
+        assert_eq!(of(run.start, run.end), Some(expected));
+        assert_eq!(of(run.start + width / 2, run.end), None);
     }
 }
