@@ -10,11 +10,13 @@
 //! # Layout
 //! - this file: a node's share of a bucket, and its usage
 //! - [`eviction`]: the choice of values to evict; [`recency`]: the times of recent reads
+//! - `residents`: finds the values among many headers
 //! - [`expiry`]: the search for expired values
 
 pub mod eviction;
 pub mod expiry;
 pub mod recency;
+pub(crate) mod residents;
 
 use crate::rebalance::stream::{current_replicas, is_next_replica};
 use crate::repair::anti_entropy::Local;

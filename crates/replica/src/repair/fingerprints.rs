@@ -25,6 +25,7 @@ mod summary;
 mod tests;
 
 use super::digest::Digest;
+use crate::size_limit::residents::Residents;
 use crate::storage::{Batch, Span, StoreError};
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::repair::{FANOUT, RangeId};
@@ -78,6 +79,7 @@ pub struct Replaced {
 /// A batch's change to one record.
 struct Difference<'a> {
     key: &'a Bytes,
+    entry: Option<&'a Bytes>,
     delta: Delta,
     /// The fingerprint of the previous record is unknown, so it cannot be taken out.
     was_corrupt: bool,
@@ -93,6 +95,7 @@ impl<'a> Difference<'a> {
         let after = last.after.as_ref().map(|e| Digest::or_corrupt(key, e));
         Some(Self {
             key,
+            entry: last.after.as_ref(),
             delta: Delta::of(key, before.flatten().as_ref(), after.as_ref())?,
             was_corrupt: before.is_none(),
         })
@@ -117,6 +120,8 @@ struct Inner {
     sizing: Sizing,
     /// The ranges that had too few or too many leaves when they were last loaded or stored.
     resizes: BTreeSet<RangeId>,
+    /// It shares the lock because it is checked against the totals.
+    residents: Residents,
     /// By bucket.
     counts: BTreeMap<u32, Counts>,
     /// The mortal records that were added to all buckets.
@@ -174,6 +179,7 @@ impl Inner {
         self.journal.delete(range, batch);
         self.ranges.remove(&range);
         self.scans.remove(&range);
+        self.residents.remove(range);
         self.count_change(range.bucket);
     }
 
@@ -204,6 +210,8 @@ impl Inner {
 
     fn replace(&mut self, difference: &Difference<'_>, batch: &mut Batch) {
         let range = difference.delta.range(self.partitions);
+        self.residents
+            .handle_write(range, difference.key, difference.entry);
         let scan = self.scans.get_mut(&range);
         let scan = scan.filter(|(reached, _)| difference.key <= reached);
         if !difference.was_corrupt {
@@ -288,6 +296,9 @@ impl Fingerprints {
     pub(crate) fn retain(&self, view: &View, keeps: impl Fn(RangeId) -> bool, batch: &mut Batch) {
         let mut inner = self.lock();
         inner.set_partitions(view.table.partitions, batch);
+        inner
+            .residents
+            .retain(|range| keeps(range) && view.evicts(range.bucket));
         inner.retain(keeps, batch);
         inner.counts.retain(|bucket, _| !view.had_bucket(*bucket));
     }
@@ -386,6 +397,18 @@ impl Fingerprints {
         inner
             .summary(partitions, range)?
             .fold(token_range, partitions)
+    }
+
+    /// Calls `work` with the index of values, if the range has totals.
+    pub(crate) fn with_residents<T>(
+        &self,
+        partitions: u32,
+        range: RangeId,
+        work: impl FnOnce(&mut Residents, &Totals) -> T,
+    ) -> Option<T> {
+        let mut inner = self.lock();
+        let totals = inner.summary(partitions, range)?.totals;
+        Some(work(&mut inner.residents, &totals))
     }
 
     /// A panic while the lock is held ends the process, so poisoning needs no handling.

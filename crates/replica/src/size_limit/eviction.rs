@@ -10,16 +10,16 @@
 
 use super::expiry::KEPT_MS;
 use super::recency::{AHEAD_MS_MAX, KEYS_MAX, Recency};
-use super::{SEEK, Share, Usage, scale};
+use super::residents::Resident;
+use super::{PAGE, SEEK, Share, Usage, scale};
 use crate::repair::anti_entropy::Local;
 use crate::rules::{RequestContext, Task};
-use crate::storage::layout::{self, StoredValue};
 use crate::storage::{Family, Store};
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Operation, Source, Write};
-use annulet_protocol::record::{Expiry, Head, Kind, Record};
+use annulet_protocol::record::{Expiry, Head, Record};
 use annulet_protocol::repair::RangeId;
 use annulet_protocol::timestamp::Stamp;
 use annulet_ring::placement::replicas::ReplicaSet;
@@ -85,8 +85,7 @@ pub struct Evictions {
 struct Candidate {
     key: Bytes,
     hash: KeyHash,
-    head: Head,
-    value_bytes: u64,
+    resident: Resident,
     /// The time of the last read, write or renewal. `None`: the value has expired.
     used_ms: Option<u64>,
     /// When it was sampled.
@@ -205,12 +204,14 @@ impl Evictor {
             if !page.cut {
                 self.search.ranges.pop_front();
             }
-            let values = page.entries.into_iter();
-            let values = values.filter_map(|(key, entry)| Candidate::of(local.context, key, entry));
-            for value in values {
+            let values = page.entries.into_iter().filter_map(|(key, entry)| {
+                let (resident, head) = Resident::of(entry)?;
+                Some((Candidate::of(local.context, key, resident)?, head))
+            });
+            for (value, head) in values {
                 if value.bytes() > usage.limit_bytes {
                     found += 1;
-                    done.add(local.context, bucket, value);
+                    done.add(local.context, bucket, value, head);
                 } else {
                     // Not the range's total, which may count a value that was evicted meanwhile.
                     *self.searched.entry(range).or_default() += value.bytes();
@@ -259,16 +260,14 @@ impl Evictor {
             }
             let range = self.share.ranges[0];
             if local.totals(range).is_none_or(|totals| totals.keys > 0) {
-                let page = self.share.page(local, range);
-                read += page.entries.len() + SEEK;
-                for (key, entry) in page.entries {
-                    if let Some(mut value) = Candidate::of(local.context, key, entry) {
+                for (key, resident) in self.next_values(local, range, &mut read) {
+                    if let Some(mut value) = Candidate::of(local.context, key, resident) {
                         value.record_read(value.local_read_ms(local.context, recency));
                         bytes += value.bytes();
                         self.sample.push(value);
                     }
                 }
-                if page.cut {
+                if !self.share.after.is_empty() {
                     continue;
                 }
             }
@@ -278,6 +277,34 @@ impl Evictor {
         }
         self.passed = 0;
         true
+    }
+
+    /// The next values of a range, from the index if it has them. `read` counts the records.
+    fn next_values(
+        &mut self,
+        local: &Local<'_, impl Store>,
+        range: RangeId,
+        read: &mut usize,
+    ) -> Vec<(Bytes, Resident)> {
+        let fingerprints = local.fingerprints;
+        let indexed = fingerprints.with_residents(local.partitions(), range, |index, totals| {
+            index.page(range, totals, &self.share.after)
+        });
+        if let Some(values) = indexed.flatten() {
+            let last = values.get(PAGE - 1);
+            self.share.after = last.map(|(key, _)| key.clone()).unwrap_or_default();
+            return values;
+        }
+        let entries = self.share.page(local, range).entries.into_iter();
+        *read += entries.len() + SEEK;
+        let values = entries.filter_map(|(key, entry)| Some((key, Resident::of(entry)?.0)));
+        let values: Vec<_> = values.collect();
+        fingerprints.with_residents(local.partitions(), range, |index, _| {
+            for (key, resident) in &values {
+                index.correct(range, key, None, Some(*resident));
+            }
+        });
+        values
     }
 
     /// Earlier victims are included, because they may have been read since.
@@ -327,9 +354,11 @@ impl Evictor {
             && chosen.len() < VICTIMS_MAX
             && let Some(victim) = self.victims.pop_front()
         {
-            if victim.is_current(local, recency) && chosen.insert(victim.key.clone()) {
+            if let Some(head) = victim.unused_head(local, recency, bucket)
+                && chosen.insert(victim.key.clone())
+            {
                 wanted = wanted.saturating_sub(victim.bytes());
-                done.add(local.context, bucket, victim);
+                done.add(local.context, bucket, victim, head);
             }
         }
         done.is_cut = wanted > 0 && !chosen.is_empty();
@@ -337,22 +366,14 @@ impl Evictor {
 }
 
 impl Candidate {
-    fn of(context: RequestContext<'_>, key: Bytes, entry: Bytes) -> Option<Self> {
-        let stored = layout::decode(entry).ok()?;
-        let head = stored.head;
-        if head.kind != Kind::Value || stored.value == StoredValue::Gone {
-            return None;
-        }
+    fn of(context: RequestContext<'_>, key: Bytes, resident: Resident) -> Option<Self> {
         let (hash, ..) = parse_storage_key(&key)?;
-        let written_ms = Some(head.newest().millis()).filter(|ms| is_plausible(context, *ms));
+        let written_ms = Some(resident.written.millis()).filter(|ms| is_plausible(context, *ms));
         Some(Self {
             key,
             hash,
-            head,
-            value_bytes: stored.value_bytes(),
-            used_ms: head
-                .is_live(context.now_ms)
-                .then(|| written_ms.unwrap_or(0)),
+            resident,
+            used_ms: (resident.expires_ms > context.now_ms).then(|| written_ms.unwrap_or(0)),
             sampled_ms: context.now_ms,
         })
     }
@@ -375,15 +396,28 @@ impl Candidate {
         })
     }
 
-    /// Whether the value has been neither used here nor removed since it was sampled.
-    fn is_current(&self, local: &Local<'_, impl Store>, recency: &Recency) -> bool {
+    /// The value's header, if it has been neither used here nor removed since it was sampled.
+    fn unused_head(
+        &self,
+        local: &Local<'_, impl Store>,
+        recency: &Recency,
+        bucket: &Bucket,
+    ) -> Option<Head> {
         let keys = std::slice::from_ref(&self.key);
-        let Some(Ok(Some(entry))) = local.store.read(Family::Records, keys).pop() else {
-            return false;
-        };
-        let stored = Self::of(local.context, self.key.clone(), entry);
-        stored.is_some_and(|stored| stored.head == self.head)
-            && !self.is_read_since(self.local_read_ms(local.context, recency))
+        let entry = local.store.read(Family::Records, keys).pop()?;
+        let (found, head) = entry.ok().flatten().and_then(Resident::of).unzip();
+        if found == Some(self.resident) {
+            return head
+                .filter(|_| !self.is_read_since(self.local_read_ms(local.context, recency)));
+        }
+        let partitions = local.partitions();
+        let range = (bucket.number, self.hash.partition(partitions)).into();
+        local
+            .fingerprints
+            .with_residents(partitions, range, |index, _| {
+                index.correct(range, &self.key, Some(self.resident), found);
+            });
+        None
     }
 
     fn name(&self) -> &[u8] {
@@ -391,7 +425,7 @@ impl Candidate {
     }
 
     fn bytes(&self) -> u64 {
-        self.name().len() as u64 + self.value_bytes
+        self.name().len() as u64 + self.resident.value_bytes
     }
 }
 
@@ -405,9 +439,14 @@ impl Evictions {
         self.writes.is_empty() && self.expired.is_empty()
     }
 
-    fn add(&mut self, context: RequestContext<'_>, bucket: &Bucket, victim: Candidate) {
+    fn add(
+        &mut self,
+        context: RequestContext<'_>,
+        bucket: &Bucket,
+        victim: Candidate,
+        mut head: Head,
+    ) {
         let number = bucket.number;
-        let mut head = victim.head;
         if head.is_expired(context.safe_ms.saturating_sub(KEPT_MS)) {
             let key = victim.key;
             return self.expired.push(Task::Expire { key, head });

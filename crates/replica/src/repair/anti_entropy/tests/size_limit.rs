@@ -6,6 +6,7 @@ use crate::size_limit::eviction::{Evictions, Evictor};
 use crate::size_limit::expiry::{ExpirySearch, KEPT_MS};
 use crate::size_limit::recency::{self, Recency};
 use crate::size_limit::{Share, Usage};
+use crate::storage::{Batch, Slice, Span, StoreError};
 use annulet_protocol::bucket_move::{BucketLayout, BucketMove};
 use annulet_protocol::message::{Hint, Refusal, Touch};
 use annulet_protocol::record::Expiry;
@@ -427,4 +428,60 @@ fn a_node_with_few_partitions_of_a_moving_bucket_keeps_its_whole_share() {
     leaving.members[0].state = MemberState::Leaving;
     (8..PARTITIONS).for_each(|partition| leaving.table.regions[0].set(partition, &[1, 2, 3]));
     assert_eq!(limit_bytes(&leaving), MAX_BYTES * 3 / 4);
+}
+
+/// A store that allows only point reads.
+struct Unscanned<'a>(&'a MemoryStore);
+
+impl Store for Unscanned<'_> {
+    fn read(&self, family: Family, keys: &[Bytes]) -> Vec<Result<Option<Bytes>, StoreError>> {
+        self.0.read(family, keys)
+    }
+
+    fn range(&self, _: Family, span: &Span) -> Result<Slice, StoreError> {
+        panic!("a scan of {span:?}")
+    }
+
+    fn write(&self, batch: Batch) -> Result<(), StoreError> {
+        self.0.write(batch)
+    }
+
+    fn sync(&self) -> Result<(), StoreError> {
+        self.0.sync()
+    }
+}
+
+#[test]
+fn eviction_does_not_read_the_headers_that_a_blocked_purge_leaves() {
+    let mut cluster = Cluster::limited(true);
+    let recency = Recency::new(1 << 16);
+    let mut evictor = Evictor::new(cluster.share().0, NodeId(1), 0);
+    let hot = cluster.view.hash(LWW, key(0).as_bytes());
+    for first in (0..5_000).step_by(50) {
+        cluster.fill(first..first + 50, None);
+        recency.record(hot, cluster.now_ms);
+        while cluster.share().1.bytes > MAX_BYTES {
+            let local = cluster.nodes[&1].local(&cluster.view, cluster.now_ms);
+            let unscanned = Local {
+                store: &Unscanned(local.store),
+                replica: local.replica,
+                context: local.context,
+                fingerprints: local.fingerprints,
+                takes_values: true,
+                mono_ms: local.mono_ms,
+            };
+            let evictions = if first < 3_000 {
+                evictor.step(&local, &recency, cluster.share().1)
+            } else {
+                evictor.step(&unscanned, &recency, cluster.share().1)
+            };
+            if !evictions.questions.is_empty() {
+                evictor.handle_reads([]);
+            }
+            cluster.apply(evictions);
+        }
+    }
+    let kept =
+        |numbers: std::ops::Range<u32>| numbers.filter(|n| cluster.has_value(1, &key(*n))).count();
+    assert_eq!([0..1, 1..4_000, 4_800..5_000].map(kept), [1, 0, 200]);
 }
