@@ -61,7 +61,7 @@ fn filled(count: usize) -> Cluster {
     cluster
 }
 
-/// The bytes that node 3 reads to find 50 writes that it has missed.
+/// The bytes that are listed to find 50 writes that node 3 has missed.
 fn catch_up(cluster: &mut Cluster) -> u64 {
     let value = format!("{:05}", cluster.sequence);
     for number in 0..50 {
@@ -74,7 +74,13 @@ fn catch_up(cluster: &mut Cluster) -> u64 {
             Some(text(&value))
         );
     }
-    cluster.node(3).logic.take_read_bytes()
+    let questions = std::mem::take(&mut cluster.questions).into_iter();
+    let answers = questions.map(|question| cluster.send(1, Operation::Repair(question)));
+    let read = answers.map(|answer| match answer {
+        Answer::Repair(RepairAnswer::Listed(listed)) => u64::from(listed.read_bytes),
+        _ => 0,
+    });
+    read.sum()
 }
 
 #[test]
