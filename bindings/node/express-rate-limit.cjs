@@ -4,7 +4,7 @@
 
 const { flag } = require('./given.cjs')
 const { Connection, OutageLog, asObject, refuseSiblings } = require('./store.cjs')
-const { prefixOf, storedKey } = require('./store.cjs')
+const { INCREMENT, prefixOf, storedKey } = require('./store.cjs')
 
 /** @import { AnnuletError, Bucket, Mode } from './index.js' */
 
@@ -37,12 +37,20 @@ class RateLimitStore {
   }
 
   /** @param {string} key */
-  async increment(key) {
+  increment(key) {
+    return this[INCREMENT](key, this.#windowMs)
+  }
+
+  /**
+   * @param {string} key
+   * @param {number} windowMs
+   */
+  async [INCREMENT](key, windowMs) {
     const { bucket, mode } = await this.#connection.open()
     const { value, expiresAtMs } =
       mode === 'strong'
-        ? await bucket.incrementDetailed(this.#key(key), 1, { ttlMs: this.#windowMs })
-        : await this.#addApproximately(bucket, key, 1)
+        ? await bucket.incrementDetailed(this.#key(key), 1, { ttlMs: windowMs })
+        : await this.#addApproximately(bucket, key, 1, windowMs)
     // A decrement that arrives after a reset can take the count below zero.
     return info(Math.max(1, Number(value)), expiresAtMs)
   }
@@ -86,10 +94,10 @@ class RateLimitStore {
    * @param {string} key
    * @param {number} by
    */
-  async #addApproximately(bucket, key, by) {
+  async #addApproximately(bucket, key, by, windowMs = this.#windowMs) {
     const entry = await bucket.get(this.#key(key))
     const value = Number(entry?.text() ?? 0) + by
-    const expiresAtMs = entry?.expiresAtMs ?? Date.now() + this.#windowMs
+    const expiresAtMs = entry?.expiresAtMs ?? Date.now() + windowMs
     if (value >= 0) await bucket.put(this.#key(key), String(value), { expiresAtMs })
     return { value, expiresAtMs }
   }

@@ -3,18 +3,15 @@
 // A store for express-session. express-session.d.ts documents it.
 
 const { json } = require('./given.cjs')
-const { AnnuletError } = require('./index.cjs')
-const { Connection, asObject, prefixOf, storedKey } = require('./store.cjs')
+const { caller, orderedCaller, replace, sessionSettings } = require('./sessions.cjs')
+const { storedKey } = require('./store.cjs')
 
-/** @import { Bucket, ExpiryOptions, Mode } from './index.js' */
-/** @typedef {{ cookie?: { expires?: Date | string | null }, save?: unknown }} Data */
-/** @typedef {{ id: string, version: string | undefined, user: string | undefined }} Stored */
+/** @import { Callback, Cookie, Settings } from './sessions.cjs' */
+/** @typedef {{ cookie?: Cookie, save?: unknown, encryptedSessionId?: unknown }} Data */
+/** @typedef {{ id: string, version?: string, expiresAtMs: number | null, user?: string }} Stored */
 /** @typedef {{ createSession(request: object, data: Data): Data }} Store */
-/** @typedef {(error: unknown, result?: unknown) => void} Callback */
 
-const DAY_MS = 86_400_000
-/** The first of these that a user has identifies it. Its others can change without a login. */
-const ID_FIELDS = ['id', '_id', 'sub', 'username', 'email']
+let hasWarnedOfFastify = false
 
 /**
  * The caller passes the module, because a package that is installed as a link cannot resolve the
@@ -27,24 +24,17 @@ function sessionStore(session, options = {}) {
   if (typeof session?.Store !== 'function') {
     throw new TypeError('the first argument must be the express-session module')
   }
-  const { namespace, ttlMs = DAY_MS, userOf = usualUser, ...rest } = asObject(options)
-  if (typeof userOf !== 'function') throw new TypeError('userOf must be a function')
-  if (typeof ttlMs !== 'number') throw new TypeError('ttlMs must be a number')
-  if (!(ttlMs >= 1)) throw new RangeError(`ttlMs must be at least 1, not ${ttlMs}`)
-  const prefix = prefixOf('session', namespace)
-  const [store, connection] = [new session.Store(), new Connection(rest)]
-  const methods = sessionMethods(store, connection, prefix, ttlMs, userOf)
-  return Object.assign(store, methods, namespaceMethods(connection, prefix))
+  const settings = sessionSettings('session', options, 0)
+  const store = new session.Store()
+  return Object.assign(store, sessionMethods(store, settings), namespaceMethods(settings))
 }
 
 /**
  * @param {Store} store
- * @param {InstanceType<typeof Connection>} connection
- * @param {string} prefix
- * @param {number} ttlMs
- * @param {(data: any) => unknown} userOf
+ * @param {Settings} settings
  */
-function sessionMethods(store, connection, prefix, ttlMs, userOf) {
+function sessionMethods(store, settings) {
+  const { connection, prefix, lifetime, userOf } = settings
   const [call, inTurn] = [caller(connection), orderedCaller(connection)]
   const { createSession } = store
   /**
@@ -58,9 +48,6 @@ function sessionMethods(store, connection, prefix, ttlMs, userOf) {
   const userIn = (value) => JSON.stringify(userOf(JSON.parse(String(value))))
   /** @param {string} id */
   const key = (id) => storedKey(prefix, id)
-  /** @param {Data} data */
-  const expiry = ({ cookie }) =>
-    cookie?.expires ? { expiresAtMs: new Date(cookie.expires) } : { ttlMs }
 
   return {
     /** @type {(id: string, callback?: Callback) => unknown} */
@@ -71,9 +58,11 @@ function sessionMethods(store, connection, prefix, ttlMs, userOf) {
         const data = /** @type {Data} */ (entry.json())
         // `touch` renews only the key. Saving the stored date again could expire the session.
         if (data.cookie?.expires && entry.expiresAtMs !== null) {
-          data.cookie.expires = new Date(entry.expiresAtMs).toISOString()
+          const endMs = entry.expiresAtMs - lifetime.intervalMs(data.cookie)
+          data.cookie.expires = new Date(endMs).toISOString()
         }
-        storedAs.set(data, { id, version: entry.version, user: JSON.stringify(userOf(data)) })
+        const { version, expiresAtMs } = entry
+        storedAs.set(data, { id, version, expiresAtMs, user: JSON.stringify(userOf(data)) })
         return data
       }),
 
@@ -87,7 +76,9 @@ function sessionMethods(store, connection, prefix, ttlMs, userOf) {
     /** @type {(id: string, data: Data, callback?: Callback) => unknown} */
     set: (id, data, callback) =>
       inTurn(id, callback, () => {
-        const [value, until] = [json(data), expiry(data)]
+        warnOfFastify(data)
+        const [value, until] = [json(data), lifetime.expiry(data.cookie)]
+        const expiresAtMs = lifetime.expiresAtMs(data.cookie)
         return async (bucket, mode) => {
           const stored = storedAs.get(data)
           /** @param {Buffer | null} old */
@@ -97,14 +88,12 @@ function sessionMethods(store, connection, prefix, ttlMs, userOf) {
             : bucket.put(key(id), value, until))
           // A request can save its new session again, after a logout.
           if (written !== null && (stored?.id === id || typeof data.save === 'function')) {
-            storedAs.set(data, { id, version: written.version, user: userIn(value) })
+            storedAs.set(data, { id, version: written.version, expiresAtMs, user: userIn(value) })
           }
         }
       }),
 
-    /** @type {(id: string, data: Data, callback?: Callback) => unknown} */
-    touch: (id, data, callback) =>
-      inTurn(id, callback, () => async (bucket) => void (await bucket.touch(key(id), expiry(data)))),
+    touch: toucher(settings, inTurn, storedAs),
 
     /** @type {(id: string, callback?: Callback) => unknown} */
     destroy: (id, callback) =>
@@ -113,10 +102,42 @@ function sessionMethods(store, connection, prefix, ttlMs, userOf) {
 }
 
 /**
- * @param {InstanceType<typeof Connection>} connection
- * @param {string} prefix
+ * @param {Settings} settings
+ * @param {ReturnType<typeof orderedCaller>} inTurn
+ * @param {WeakMap<Data, Stored | undefined>} storedAs
+ * @returns {(id: string, data: Data, callback?: Callback) => unknown}
  */
-function namespaceMethods(connection, prefix) {
+function toucher({ prefix, lifetime }, inTurn, storedAs) {
+  return (id, data, callback) =>
+    inTurn(id, callback, () => async (bucket) => {
+      const key = storedKey(prefix, id)
+      const stored = storedAs.get(data)
+      if (lifetime.isLazy && stored?.id === id) {
+        if (!lifetime.isDue(data.cookie, stored.expiresAtMs)) return
+        // Parallel requests all find it due, and the first has renewed it.
+        const entry = await bucket.get(key)
+        if (entry === null || !lifetime.isDue(data.cookie, entry.expiresAtMs)) return
+      }
+      await bucket.touch(key, lifetime.expiry(data.cookie))
+    })
+}
+
+/**
+ * Before 11.2, Fastify's plugin accepts this store, but hides which sessions it has loaded.
+ *
+ * @param {Data} data
+ */
+function warnOfFastify(data) {
+  if (hasWarnedOfFastify || data?.encryptedSessionId === undefined) return
+  hasWarnedOfFastify = true
+  process.emitWarning(
+    'with annulet/express-session in Fastify, a slow request can undo a logout: ' +
+      'use annulet/fastify-session',
+  )
+}
+
+/** @param {Settings} settings */
+function namespaceMethods({ connection, prefix }) {
   const call = caller(connection)
   return {
     /** @type {(callback?: Callback) => unknown} */
@@ -143,108 +164,6 @@ function namespaceMethods(connection, prefix) {
 
     close: () => connection.close(),
   }
-}
-
-/**
- * Who is logged in, by the fields of Passport and the usual others.
- *
- * @param {any} data
- */
-function usualUser(data) {
-  const users = [data?.passport?.user, data?.user, data?.userId, data?.user_id, data?.username]
-  return users.map((user) => {
-    // Every string has a method `sub`.
-    if (typeof user !== 'object' || user === null) return user
-    const field = ID_FIELDS.find((name) => (user[name] ?? '') !== '')
-    return field === undefined ? user : { [field]: user[field] }
-  })
-}
-
-/** Ends an update without a write. */
-class Superseded extends Error {}
-
-/**
- * Overwrites a session unless it is gone, or its user has changed. Only a strong bucket checks and
- * writes atomically.
- *
- * @param {string | Buffer} key
- * @param {ReturnType<typeof json>} value
- * @param {string | undefined} version While this is the session's version, no read is needed.
- * @param {(old: Buffer | null) => boolean} isOurs
- * @param {ExpiryOptions} expiry
- * @param {Bucket} bucket
- * @param {Mode} mode
- */
-async function replace(key, value, version, isOurs, expiry, bucket, mode) {
-  if (mode !== 'strong') {
-    const old = await bucket.get(key)
-    return isOurs(old?.value ?? null) ? bucket.put(key, value, expiry) : null
-  }
-  try {
-    if (version !== undefined) return await bucket.putIfVersion(key, value, version, expiry)
-  } catch (error) {
-    if (!(error instanceof AnnuletError && error.code === 'Conflict')) throw error
-  }
-  /** @param {Buffer | null} old */
-  const change = (old) => {
-    if (!isOurs(old)) throw new Superseded()
-    return value
-  }
-  return bucket.update(key, change, expiry).catch((error) => {
-    if (error instanceof Superseded) return null
-    throw error
-  })
-}
-
-/** @typedef {(bucket: Bucket, mode: Mode) => Promise<unknown>} Action */
-
-/** @param {InstanceType<typeof Connection>} connection */
-function caller(connection) {
-  /** @type {(callback: Callback | undefined, act: Action) => unknown} */
-  return (callback, act) =>
-    report(callback, connection.open().then(({ bucket, mode }) => act(bucket, mode)))
-}
-
-/**
- * Like `caller`, but the actions on one session run in the order of the calls.
- *
- * @param {InstanceType<typeof Connection>} connection
- */
-function orderedCaller(connection) {
-  /** @type {Map<string, Promise<unknown>>} */
-  const last = new Map()
-  /** @type {(id: string, callback: Callback | undefined, prepare: () => Action) => unknown} */
-  return (id, callback, prepare) => {
-    const previous = last.get(id)
-    const run = async () => {
-      const act = prepare()
-      await previous
-      const { bucket, mode } = await connection.open()
-      return act(bucket, mode)
-    }
-    const result = run()
-    const ended = Promise.allSettled([previous, result]).then(() => {
-      if (last.get(id) === ended) last.delete(id)
-    })
-    last.set(id, ended)
-    return report(callback, result)
-  }
-}
-
-/**
- * Passes a result to the callback. Without a callback, returns it.
- *
- * @param {Callback | undefined} callback
- * @param {Promise<unknown>} result
- */
-function report(callback, result) {
-  if (callback === undefined) return result
-  // Outside the promise, so that an exception in the callback is an ordinary uncaught one.
-  result.then(
-    (value) => process.nextTick(callback, null, value),
-    (error) => process.nextTick(callback, error),
-  )
-  return undefined
 }
 
 module.exports = { sessionStore }

@@ -6,6 +6,12 @@ export interface SessionStoreOptions extends StoreOptions {
   /** How long a session without a cookie expiry outlives its last request. The default is a day. */
   ttlMs?: number | undefined
   /**
+   * An unchanged session is renewed at most this often, and can outlive its lifetime by as much.
+   * A tenth of the lifetime applies if that is less. The default is a minute in Fastify, and 0 in
+   * Express, which writes on every request.
+   */
+  renewEveryMs?: number | undefined
+  /**
    * Returns who is logged in, as a JSON value. By default that is the fields `passport.user`,
    * `user`, `userId`, `user_id` and `username`. An object there is identified by the first of `id`,
    * `_id`, `sub`, `username` and `email` that it has, and otherwise by its whole value.

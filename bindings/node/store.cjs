@@ -17,6 +17,8 @@ const HASH_MARKER = 0xff
 /** The errors of a cluster that is down or busy, as opposed to misconfigured. */
 const OUTAGE_CODES = ['Unavailable', 'Timeout', 'Overloaded']
 const LOG_INTERVAL_MS = 10_000
+/** The method of `RateLimitStore` that takes the window with each call, as Fastify gives it. */
+const INCREMENT = Symbol('increment')
 
 /** A bucket that is opened at its first use, so an application can start before the servers. */
 class Connection {
@@ -177,4 +179,13 @@ function asObject(options) {
   throw new TypeError('options must be an object, such as `{ url }`')
 }
 
-module.exports = { Connection, OutageLog, asObject, isHashed, prefixOf, refuseSiblings, storedKey }
+module.exports = {
+  Connection,
+  INCREMENT,
+  OutageLog,
+  asObject,
+  isHashed,
+  prefixOf,
+  refuseSiblings,
+  storedKey,
+}

@@ -32,7 +32,11 @@ if (!SECRET) throw new Error('set SECRET to a random string, which signs the ses
 
 // The stores find the cluster by ANNULET_URL, ANNULET_PROFILE or `.annulet/profile.toml`.
 const counters = new RateLimitStore({ bucket: 'web' })
-const sessions = sessionStore(session, { bucket: 'web', ttlMs: HALF_AN_HOUR_MS })
+const sessions = sessionStore(session, {
+  bucket: 'web',
+  ttlMs: HALF_AN_HOUR_MS,
+  renewEveryMs: 60_000,
+})
 // A failed cache call is a miss.
 const pages = new KeyvStore({ bucket: 'cache', ignoreErrors: true })
 const cache = new Keyv(pages, { namespace: 'news' })

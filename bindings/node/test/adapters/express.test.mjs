@@ -246,9 +246,16 @@ test('the example caches its news in the evicting bucket', async (t) => {
 test("the manual's adapter examples run", async () => {
   const page = readFileSync(new URL('../../../../docs/node-frameworks.md', here), 'utf8')
   const examples = [...page.matchAll(/```js\n(.*?)```/gs)].map(([, block]) => block)
-  assert.equal(examples.length, 3)
+  assert.equal(examples.length, 4)
   for (const example of examples) {
-    const script = `
+    const inFastify = `
+      import Fastify from 'fastify'
+      const app = Fastify()
+      ${example}
+      app.get('/', async (request) => (request.session.seen = 'ok'))
+      console.log((await app.inject('/')).body)
+    `
+    const inExpress = `
       import express from 'express'
       const app = express()
       ${example}
@@ -261,7 +268,8 @@ test("the manual's adapter examples run", async () => {
         server.close().closeAllConnections()
       })
     `
-    const options = { cwd: here, env: { ...process.env, SECRET: 'secret' }, timeout: 60_000 }
+    const script = example.includes('fastify') ? inFastify : inExpress
+    const options = { cwd: here, env: { ...process.env, SECRET: 's'.repeat(32) }, timeout: 60_000 }
     const args = ['--input-type=module', '--eval', withFrameworks(script)]
     const printed = await promisify(execFile)(process.execPath, args, options)
     assert.deepEqual({ ...printed }, { stdout: 'ok\n', stderr: '' })

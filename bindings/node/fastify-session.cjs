@@ -1,0 +1,220 @@
+// @ts-check
+'use strict'
+// Sessions for @fastify/session. fastify-session.d.ts documents them.
+
+const { json } = require('./given.cjs')
+const { caller, orderedCaller, replace, sessionSettings } = require('./sessions.cjs')
+const { asObject, storedKey } = require('./store.cjs')
+
+/** @import { Bucket, Mode } from './index.js' */
+/** @import { Callback, Cookie, Settings } from './sessions.cjs' */
+/** @import { SessionStoreOptions } from './express-session.js' */
+/** @typedef {Record<string, any>} Session */
+/** @typedef {{ version?: string | undefined, expiresAtMs: number | null }} Result */
+/** @typedef {Result & { contents: string, user: string | undefined }} Seen */
+
+const RENEW_EVERY_MS = 60_000
+/**
+ * The plugin copies the enumerable fields of what the store has loaded, and nothing else links a
+ * save to that load. This field holds an empty object, which JSON omits.
+ */
+const LINK = '__annulet'
+const LINK_PROTOTYPE = { toJSON: () => undefined }
+
+/**
+ * What a request has last read or written, by its session or its link.
+ *
+ * @type {WeakMap<object, Seen>}
+ */
+const seenBy = new WeakMap()
+/**
+ * The date that a cookie had before it was extended.
+ *
+ * @type {WeakMap<object, Date>}
+ */
+const unextended = new WeakMap()
+
+/**
+ * After a save, @fastify/session always sets or clears the cookie, and either could replace the
+ * cookie of a newer login. So this plugin decides whether to save, and does it first.
+ *
+ * @param {Function} fastifySession
+ * @param {SessionStoreOptions} [options]
+ */
+function sessionPlugin(fastifySession, options = {}) {
+  if (typeof fastifySession !== 'function') {
+    throw new TypeError('the first argument must be the @fastify/session module')
+  }
+  asObject(options)
+  /** @type {(app: any, given: Record<string, any>) => Promise<void>} */
+  const annuletSession = async (app, { rolling = true, ...given }) => {
+    if (given.store) throw new TypeError('sessionPlugin has its own store: remove `store`')
+    const settings = settingsOf(rolling ? options : { ...options, renewEveryMs: 0 })
+    app.addHook('onClose', () => settings.connection.close())
+    app.addHook('onSend', async (/** @type {any} */ request) => {
+      if (!needsSave(request, rolling, settings)) return
+      try {
+        await request.session.save()
+      } catch (error) {
+        // The hooks run again for the error page, which must not repeat the save.
+        request.session = null
+        if (/** @type {{ code?: string }} */ (error).code !== 'ENOENT') throw error
+      }
+    })
+    const own = { store: storeOf(settings), rolling: false }
+    await app.register(fastifySession, { saveUninitialized: false, ...given, ...own })
+  }
+  return Object.assign(annuletSession, { [Symbol.for('skip-override')]: true })
+}
+
+/** @param {SessionStoreOptions} [options] */
+function sessionStore(options = {}) {
+  return storeOf(settingsOf(options))
+}
+
+/** @param {SessionStoreOptions} options */
+function settingsOf(options) {
+  return sessionSettings('fastify-session', options, RENEW_EVERY_MS)
+}
+
+/** @param {Settings} settings */
+function storeOf(settings) {
+  const { connection, prefix, userOf } = settings
+  const [call, inTurn] = [caller(connection), orderedCaller(connection)]
+  return {
+    /** @type {(id: string, callback?: Callback) => unknown} */
+    get: (id, callback) =>
+      call(callback, async (bucket) => {
+        const entry = await bucket.get(storedKey(prefix, id))
+        if (entry === null) return null
+        const data = /** @type {Session} */ (entry.json())
+        const link = Object.create(LINK_PROTOTYPE)
+        seenBy.set(link, describe(data, entry, userOf))
+        // A renewal changes only the key, and the plugin would go by the stored date.
+        if (data.cookie?.originalMaxAge && entry.expiresAtMs !== null) {
+          data.cookie.expires = new Date(entry.expiresAtMs).toISOString()
+        }
+        return Object.assign(data, { [LINK]: link })
+      }),
+
+    /** @type {(id: string, session: Session, callback?: Callback) => unknown} */
+    set: (id, session, callback) =>
+      inTurn(id, callback, () => {
+        if (session.encryptedSessionId && !session.isPersisted) {
+          throw new Error('annulet/fastify-session needs @fastify/session 11.2.2 or newer')
+        }
+        return saving(id, session, undefined, settings)
+      }),
+
+    /** @type {(id: string, generation: string, data: Session, callback?: Callback) => unknown} */
+    compareAndSet: (id, generation, session, callback) =>
+      inTurn(id, callback, () => saving(id, session, generation, settings)),
+
+    /** @type {(id: string, callback?: Callback) => unknown} */
+    destroy: (id, callback) =>
+      inTurn(id, callback, () => async (bucket) => {
+        await bucket.delete(storedKey(prefix, id))
+      }),
+
+    close: () => connection.close(),
+  }
+}
+
+/**
+ * Serializes a session, and returns the action that saves it.
+ *
+ * @param {string} id
+ * @param {Session} session
+ * @param {string | undefined} generation That of the stored session. A new one has none.
+ * @param {Settings} settings
+ * @returns {(bucket: Bucket, mode: Mode) => Promise<void>}
+ */
+function saving(id, session, generation, { prefix, lifetime, userOf }) {
+  const key = storedKey(prefix, id)
+  const value = json(session)
+  const data = JSON.parse(String(value))
+  const cookie = cookieOf(session)
+  const expiry = lifetime.expiry(cookie)
+  /** @param {Buffer | null} old */
+  const isOurs = (old) => {
+    if (old === null) return false
+    const stored = JSON.parse(String(old))
+    const seen = lastSeen(session)
+    const hasSameUser = seen === undefined || seen.user === JSON.stringify(userOf(stored))
+    return hasSameUser && (stored.__fastifySessionMetadata?.generation ?? id) === generation
+  }
+  /** @type {(bucket: Bucket, mode: Mode) => Promise<Partial<Result> | null>} */
+  const write = async (bucket, mode) => {
+    if (generation === undefined) return bucket.put(key, value, expiry)
+    const seen = lastSeen(session)
+    if (seen?.contents !== contentsOf(data)) {
+      return replace(key, value, seen?.version, isOurs, expiry, bucket, mode)
+    }
+    // Writing the old contents would undo another request's changes.
+    const entry = await bucket.get(key)
+    if (entry === null || !isOurs(entry.value)) return null
+    if (!lifetime.isDue(cookie, entry.expiresAtMs)) return entry
+    // Without the touched version, which may be another user's by now.
+    return (await bucket.touch(key, expiry)) && {}
+  }
+  return async (bucket, mode) => {
+    const result = await write(bucket, mode)
+    if (result === null) {
+      const error = new Error('the session has ended, or has another user')
+      throw Object.assign(error, { code: 'ENOENT' })
+    }
+    const { version, expiresAtMs = lifetime.expiresAtMs(cookie) } = result
+    seenBy.set(session, describe(data, { version, expiresAtMs }, userOf))
+    // The browser must keep the cookie until the next renewal sends it again.
+    if ('expiresAtMs' in expiry && cookie.expires instanceof Date) {
+      unextended.set(expiry.expiresAtMs, cookie.expires)
+      session.cookie.expires = expiry.expiresAtMs
+    }
+  }
+}
+
+/**
+ * Whether a stored session has changed, or is due for its renewal.
+ *
+ * @param {{ session: Session | null, protocol: string, url: string }} request
+ * @param {boolean | { excluded: string[] }} rolling
+ * @param {Settings} settings
+ */
+function needsSave({ session, protocol, url }, rolling, { lifetime }) {
+  if (!session?.isPersisted?.() || (session.cookie.secure === true && protocol !== 'https')) {
+    return false
+  }
+  const seen = lastSeen(session)
+  if (seen?.contents !== contentsOf(session)) return true
+  const path = url.replace(/\?.*/s, '')
+  const rolls = typeof rolling === 'object' ? !rolling.excluded.includes(path) : rolling
+  return rolls && lifetime.isDue(cookieOf(session), seen.expiresAtMs)
+}
+
+/** @param {Session} session */
+function lastSeen(session) {
+  return seenBy.get(session) ?? seenBy.get(session[LINK])
+}
+
+/** @type {(data: Session, result: Result, userOf: Settings['userOf']) => Seen} */
+function describe(data, { version, expiresAtMs }, userOf) {
+  return { version, expiresAtMs, contents: contentsOf(data), user: JSON.stringify(userOf(data)) }
+}
+
+/** @type {(session: Session) => Cookie} */
+function cookieOf({ cookie: { expires, originalMaxAge } = {} }) {
+  return { expires: unextended.get(expires) ?? expires, originalMaxAge }
+}
+
+/**
+ * A session as text, without the dates that move with every request.
+ *
+ * @param {Session} session
+ */
+function contentsOf({ cookie, ...fields }) {
+  const plain = cookie?.toJSON?.() ?? cookie
+  const expires = plain?.originalMaxAge ? undefined : plain?.expires
+  return JSON.stringify([{ ...plain, expires, originalExpires: undefined }, fields])
+}
+
+module.exports = { sessionPlugin, sessionStore }
