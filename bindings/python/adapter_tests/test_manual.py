@@ -33,6 +33,15 @@ CHECKS = {
         assert SessionStore(session.session_key)["name"] == "Ada"
         """,
     ),
+    "FastAPI": (
+        ["web"],
+        "starlette-session/",
+        """
+        from test_starlette import get
+        replies = [get(app, "/login", method="POST") for _ in range(11)]
+        assert [status for status, _, _ in replies] == [200] * 10 + [429]
+        """,
+    ),
     "flask_caching": (
         ["cache"],
         "cachelib/pages/",

@@ -7,9 +7,10 @@
     await client.close()
 
 `annulet.sync` has the same calls for programs without `asyncio`. `annulet.django`,
-`annulet.django_sessions`, `annulet.cachelib`, `annulet.flask_caching`, `annulet.flask_session` and
-`annulet.limits` are adapters for those frameworks. `annulet.tracing` records OpenTelemetry spans.
-`annulet.testing` starts a local cluster for tests. `annulet.__version__` is the package's version.
+`annulet.django_sessions`, `annulet.cachelib`, `annulet.flask_caching`, `annulet.flask_session`,
+`annulet.limits` and `annulet.starlette` are adapters for those frameworks. `annulet.tracing`
+records OpenTelemetry spans. `annulet.testing` starts a local cluster for tests.
+`annulet.__version__` is the package's version.
 
 PYTEST_DONT_REWRITE: without this word, pytest warns if the package is imported before it starts.
 """

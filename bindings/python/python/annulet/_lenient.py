@@ -16,10 +16,19 @@ LOG = logging.getLogger("annulet")
 
 # Other errors, such as a missing bucket, do not go away without a change to the application.
 _OUTAGE = (Overloaded, Timeout, Unavailable)
-# The shortest time between two warnings about one bucket, in seconds.
+# The shortest time between two warnings with one text, in seconds.
 _WARNING_INTERVAL = 10
-# By bucket name: the time from which the next error is a warning.
+# By text: the time from which the next error is a warning.
 _next_warning: dict[str, float] = {}
+
+
+def log_outage(text: str, error: Error) -> None:
+    """Logs a warning, or a debug record if the same text was a warning recently."""
+    now, level = time.monotonic(), logging.DEBUG
+    if now >= _next_warning.get(text, now):
+        _next_warning[text], level = now + _WARNING_INTERVAL, logging.WARNING
+    # Without the error's message, which could contain a key.
+    LOG.log(level, "%s: %s", text, error.kind)
 
 
 def lenient_if(ignore: bool, option: str, store: Store, is_session: Callable[[str], bool]) -> Store:
@@ -82,8 +91,4 @@ class _LenientStore(Store):
             return miss
 
     def _log(self, error: Error) -> None:
-        bucket, now, level = self._bucket().name, time.monotonic(), logging.DEBUG
-        if now >= _next_warning.get(bucket, now):
-            _next_warning[bucket], level = now + _WARNING_INTERVAL, logging.WARNING
-        # Without the error's message, which could contain a key.
-        LOG.log(level, "ignoring a failed cache call in bucket `%s`: %s", bucket, error.kind)
+        log_outage(f"ignoring a failed cache call in bucket `{self._bucket().name}`", error)

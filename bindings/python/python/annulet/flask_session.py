@@ -11,7 +11,7 @@ from __future__ import annotations
 from abc import ABC
 from contextlib import suppress
 from contextvars import ContextVar
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Any, NamedTuple, NoReturn
 
 import flask_session  # type: ignore[import-untyped]
@@ -20,6 +20,7 @@ from flask.sessions import SessionMixin
 from flask_session.cachelib import CacheLibSessionInterface  # type: ignore[import-untyped]
 
 from . import Entry, Error
+from ._lifetime import Lifetime, seconds
 from ._store import finish
 from ._turns import turn
 from ._users import USUAL_FIELDS, is_same_user, user_fields
@@ -46,15 +47,20 @@ class Session(flask_session.Session):  # type: ignore[misc]
             )
         super().init_app(app)
         fields = user_fields(app.config.get("SESSION_USER_FIELDS", _USER_FIELDS))
-        app.session_interface = _Interface(app.session_interface, fields)
+        renew_every = seconds("SESSION_RENEW_EVERY", app.config.get("SESSION_RENEW_EVERY", 0))
+        # Without this setting, requests do not extend a session, so its expiry stays exact.
+        if not app.config["SESSION_REFRESH_EACH_REQUEST"]:
+            renew_every = 0
+        app.session_interface = _Interface(app.session_interface, fields, renew_every)
 
 
 class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
     cache: AnnuletCache
 
-    def __init__(self, configured: object, fields: tuple[str, ...]) -> None:
+    def __init__(self, configured: object, fields: tuple[str, ...], renew_every: float) -> None:
         self.__dict__.update(vars(configured))
         self._user_fields = fields
+        self._renew_every = renew_every
 
     def open_session(self, app: Flask, request: Request) -> Any:
         try:
@@ -63,14 +69,24 @@ class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
             return _Unreadable(error)
         # Empty sessions are never stored, so an empty one is new.
         if session and (entry := _entry.get()):
-            session._loaded = _Loaded(session.sid, entry.value, entry.version, self._dumps(session))
+            session._loaded = _Loaded(
+                session.sid, entry.value, entry.version, self._dumps(session), entry
+            )
         return session
 
     def save_session(self, app: Flask, session: Any, response: Response) -> None:
-        # A deleted session sets no cookie, which could replace the cookie of a new login.
-        with suppress(_Deleted):
+        # A session that may be deleted sets no cookie, which could replace that of a new login.
+        with suppress(_NotSaved):
             if not isinstance(session, _Unreadable):
                 super().save_session(app, session, response)
+
+    def get_expiration_time(self, app: Flask, session: SessionMixin) -> datetime | None:
+        expires: datetime | None = super().get_expiration_time(app, session)
+        interval = self._lifetime(app.permanent_session_lifetime).interval
+        return expires and expires + timedelta(seconds=interval)
+
+    def _lifetime(self, configured: timedelta) -> Lifetime:
+        return Lifetime(self.cache._ttl(configured), self._renew_every)
 
     def _retrieve_session_data(self, store_id: str) -> Any:
         entry = finish(self.cache._strict.get(store_id))
@@ -82,9 +98,10 @@ class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
 
     def _upsert_session(self, session_lifetime: timedelta, session: Any, store_id: str) -> None:
         with turn(store_id):
-            self._write(session, store_id, self.cache._ttl(session_lifetime))
+            self._write(session, store_id, self._lifetime(session_lifetime))
 
-    def _write(self, session: Any, store_id: str, ttl: float) -> None:
+    def _write(self, session: Any, store_id: str, lifetime: Lifetime) -> None:
+        ttl = lifetime.stored_ttl
         store, value = self.cache._strict, self._dumps(session)
         loaded: _Loaded = getattr(session, "_loaded", _Loaded())
 
@@ -98,11 +115,12 @@ class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
             version = "" if finish(store.set(store_id, value, ttl)) else None
         elif value == loaded.unchanged:
             # Writing the old contents would undo another request's changes.
-            version = loaded.version if finish(store.touch(store_id, ttl)) else None
+            is_renewed = finish(lifetime.renew(store, store_id, loaded.entry))
+            version = loaded.version if is_renewed else None
         else:
             version = finish(store.replace(store_id, value, ttl, loaded.version, has_same_user))
         if version is None:
-            raise _Deleted
+            raise _NotSaved
         session._loaded = _Loaded(session.sid, value, version, value)
 
     def _dumps(self, session: Any) -> bytes:
@@ -120,10 +138,11 @@ class _Loaded(NamedTuple):
     version: str = ""
     # Serializing a session again can give other bytes than those that were read.
     unchanged: bytes = b""
+    entry: Entry | None = None
 
 
-class _Deleted(Exception):
-    """The session was deleted, or its user has changed, after this request loaded it."""
+class _NotSaved(Exception):
+    """The session needs no write, or was deleted or given another user after it was loaded."""
 
 
 class _Unreadable(SessionMixin):

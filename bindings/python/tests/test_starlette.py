@@ -1,0 +1,131 @@
+"""What is particular to FastAPI and Starlette. tests/sessions has the scenarios of all adapters."""
+
+import asyncio
+import copy
+import json
+import socket
+import uuid
+from collections.abc import Iterator
+from typing import Any
+
+import annulet.sync
+import pytest
+from annulet.starlette import RateLimit, SessionMiddleware
+from fastapi import Depends, FastAPI, Request, WebSocket
+from starlette.datastructures import Headers
+
+URL = "annulet:///strong?timeout_ms=30000"
+
+
+@pytest.fixture
+def unreachable() -> Iterator[str]:
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield f"annulet://127.0.0.1:{reserved.getsockname()[1]}/web?timeout_ms=20"
+
+
+async def call(app: FastAPI, path: str, cookie: str = "", **scope: Any) -> list[Any]:
+    """The messages that an application sends."""
+    sent: list[Any] = []
+    headers = [(b"cookie", cookie.partition(";")[0].encode())]
+    usual = {"type": "http", "method": "GET", "query_string": b"", "client": ("visitor", 1)}
+
+    async def receive() -> Any:
+        return {"type": "websocket.connect"}
+
+    async def send(message: Any) -> None:
+        sent.append(message)
+
+    await app({**usual, "path": path, "headers": headers, **scope}, receive, send)
+    return sent
+
+
+def get(app: FastAPI, path: str, cookie: str = "", **scope: Any) -> tuple[int, Headers, bytes]:
+    start, body = asyncio.run(call(app, path, cookie, **scope))
+    return start["status"], Headers(raw=start["headers"]), body["body"]
+
+
+def session_site(url: str = URL, **options: Any) -> FastAPI:
+    app = FastAPI()
+    app.add_middleware(SessionMiddleware, url=url, **options)
+
+    @app.get("/")
+    async def show(request: Request) -> Any:
+        return dict(request.session) and copy.deepcopy(request.session)
+
+    @app.get("/add/{field}")
+    def add(request: Request, field: str) -> None:
+        request.session.setdefault(field, []).append("é")
+
+    @app.websocket("/socket")
+    async def greet(connection: WebSocket) -> None:
+        await connection.accept()
+        await connection.send_json(connection.session)
+
+    return app
+
+
+@pytest.mark.parametrize("url", [URL, "annulet:///plain?timeout_ms=30000"])
+def test_a_nested_change_is_saved_and_a_websocket_reads_it(url: str) -> None:
+    app = session_site(url)
+    cookie = get(app, "/add/cart")[1]["set-cookie"]
+    get(app, "/add/cart", cookie)
+    _, headers, body = get(app, "/", cookie)
+    assert json.loads(body) == {"cart": ["é", "é"]}
+    assert (headers["vary"], headers.get("set-cookie")) == ("Cookie", None)
+    _, message = asyncio.run(call(app, "/socket", cookie, type="websocket"))
+    assert json.loads(message["text"]) == json.loads(body)
+
+
+def test_the_cookie_has_safe_attributes_and_is_not_stored() -> None:
+    prefix = uuid.uuid4().hex
+    app = session_site(key_prefix=prefix, ttl=100)
+    cookie, *attributes = get(app, "/add/cart", scheme="https")[1]["set-cookie"].split("; ")
+    assert attributes == ["HttpOnly", "Max-Age=110", "Path=/", "SameSite=lax", "Secure"]
+    with annulet.sync.connect(URL) as client:
+        (key,) = client.bucket("strong").scan(prefix=f"starlette-session/{prefix}/")
+    assert cookie.removeprefix("session=") not in key.decode()
+    assert "Max-Age" not in get(session_site(persistent=False), "/add/cart")[1]["set-cookie"]
+
+
+def test_a_change_of_a_listed_field_moves_the_session_to_a_new_id() -> None:
+    app = session_site(user_fields="account")
+    before = get(app, "/add/cart")[1]["set-cookie"]
+    after = get(app, "/add/account", before)[1]["set-cookie"]
+    assert list(json.loads(get(app, "/", after)[2])) == ["cart", "account"]
+    assert get(app, "/", before)[2] == b"{}"
+
+
+def test_a_failed_load_or_save_gives_503_and_no_cookie(unreachable: str) -> None:
+    app = session_site(unreachable)
+    for status, headers, _ in (get(app, "/add/cart"), get(app, "/", "session=" + "x" * 43)):
+        assert (status, headers.get("set-cookie")) == (503, None)
+
+
+@pytest.mark.parametrize("option", [{"ttl": 0}, {"ttl": "1h"}, {"renew_every": -1}, {"tll": 1}])
+def test_a_wrong_session_option_is_named(option: dict[str, Any]) -> None:
+    with pytest.raises((TypeError, ValueError), match=next(iter(option))):
+        SessionMiddleware(FastAPI(), URL, **option)
+
+
+def limited_site(url: str = URL, **options: Any) -> FastAPI:
+    limit = RateLimit(url, limit=10, window=3600, key_prefix=uuid.uuid4().hex, **options)
+    app = FastAPI(dependencies=[Depends(limit)])
+    app.get("/")(lambda: "ok")
+    return app
+
+
+def test_a_burst_gets_exactly_the_limit_and_is_told_when_to_retry() -> None:
+    app = limited_site()
+
+    async def burst() -> Any:
+        return await asyncio.gather(*(call(app, "/") for _ in range(40)))
+
+    assert sorted(sent[0]["status"] for sent in asyncio.run(burst())) == [200] * 10 + [429] * 30
+    assert 3000 < int(get(app, "/")[1]["retry-after"]) < 3610
+    assert get(app, "/", client=("x" * 5000, 1))[0] == 200
+
+
+def test_a_limit_refuses_in_an_outage_unless_told_otherwise(unreachable: str) -> None:
+    assert get(limited_site(unreachable), "/")[0] == 503
+    assert get(limited_site(unreachable, ignore_exceptions=True), "/")[0] == 200

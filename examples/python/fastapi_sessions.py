@@ -1,0 +1,53 @@
+"""A FastAPI site that keeps its logins and a rate limit in Annulet.
+
+    pip install fastapi uvicorn
+    annulet dev &
+    annulet bucket create web --mode strong --grace 10m
+    uvicorn --workers 4 --app-dir examples/python fastapi_sessions:app
+    curl -c jar --json '{"name": "Ada"}' http://127.0.0.1:8000/login
+    curl -b jar http://127.0.0.1:8000/
+    curl http://127.0.0.1:8000/search
+
+A real site would also check passwords, protect against CSRF and use HTTPS.
+"""
+
+import os
+from datetime import timedelta
+from typing import Annotated
+
+from annulet.starlette import RateLimit, SessionMiddleware
+from fastapi import Body, Depends, FastAPI, HTTPException, Request
+
+URL = "annulet:///web"
+HALF_AN_HOUR = timedelta(minutes=30)
+
+app = FastAPI()
+app.add_middleware(SessionMiddleware, url=URL, ttl=HALF_AN_HOUR)
+searches = RateLimit(
+    URL, limit=int(os.environ.get("LIMIT", "100")), window=HALF_AN_HOUR
+)
+
+
+@app.get("/")
+async def home(request: Request) -> dict[str, str]:
+    if "user" not in request.session:
+        raise HTTPException(401, "who are you?")
+    return {"hello": request.session["user"]}
+
+
+@app.post("/login")
+async def log_in(
+    request: Request, name: Annotated[str, Body(embed=True, max_length=100)]
+) -> None:
+    # A new user gives the session a new ID, which prevents session fixation.
+    request.session["user"] = name
+
+
+@app.post("/logout")
+async def log_out(request: Request) -> None:
+    request.session.clear()
+
+
+@app.get("/search", dependencies=[Depends(searches)])
+async def search() -> dict[str, list[str]]:
+    return {"results": []}
