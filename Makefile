@@ -65,7 +65,7 @@ SIMULATION := test-simulator
 PROCESSES := test-unit test-cluster test-python test-node test-compat test-openapi test-redis \
     test-regions
 PACKAGING := test-packages test-deploy test-swift test-adapters-python test-adapters-node test-doc \
-    test-semver test-bench lint-doc docs
+    test-sessions test-semver test-bench lint-doc docs
 .PHONY: test-long test-long-simulation test-long-processes test-long-packaging
 test-long: ## The three long commands in turn; resumes after a failure; FIRST_SEED=n sets the seed
 	@scripts/long.sh $(SIMULATION) $(PROCESSES) $(PACKAGING)
@@ -134,6 +134,10 @@ test-node: node-module ## The Node package, against real servers
 test-adapters-node: node-module ## The Keyv and Express stores, with frameworks installed from npm
 	$(STAGE) $@-types scripts/node.sh adapters tsc
 	$(STAGE) $@ $(FIXTURE) scripts/node.sh adapters npm test
+
+.PHONY: test-sessions
+test-sessions: python-module node-module ## One list of session scenarios, in every web framework
+	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest tests/sessions
 
 .PHONY: test-compat
 test-compat: python-module node-module ## Compatibility with released data, names and programs
