@@ -160,6 +160,17 @@ def lay_out_regions(build, root, regions):
     substitute(root / "profile.toml", r"\A", f'region = "{regions[0]}"\n')
 
 
+def await_safe_to_stop(cluster, build, node):
+    def is_safe():
+        ask = ["node", "safe-to-stop", cluster.addresses[node]]
+        answer = build.run(*ask, profile=cluster.profile, code=None)
+        # A failure then shows the reasons.
+        print(time.strftime("%X"), answer.stdout, answer.stderr)
+        return not answer.returncode
+
+    wait_for(f"node {node} to be safe to stop", is_safe)
+
+
 def move_a_bucket(cluster, current, released, load):
     """A released client keeps using a bucket while it moves."""
 
@@ -201,13 +212,7 @@ def test_rolling_upgrade_under_load(current, released, tmp_path, regions):
         load = Load({"old": released, "new": current}, cluster, tmp_path, stack)
         load.advance()
         for node in nodes:
-            ask = ["node", "safe-to-stop", cluster.addresses[node]]
-            wait_for(
-                f"node {node} to be safe to stop",
-                lambda ask=ask: (
-                    not released.run(*ask, profile=cluster.profile, code=None).returncode
-                ),
-            )
+            await_safe_to_stop(cluster, released, node)
             cluster.stop(node)
             load.advance()
             cluster.start(node, build=current)
