@@ -9,12 +9,14 @@ const AFTER_AN_OUTAGE: [u64; 2] = [837_389_063, 837_390_611];
 const ALMOST_REACHED: u64 = 325_504_956;
 /// As `ALMOST_REACHED`, but cluster time jumps ahead during the write.
 const JUMP_DURING_WRITE: u64 = 41_035_715;
+/// As `ALMOST_REACHED`, but the version is a tombstone, and one replica refuses the put.
+const DELETE_ALMOST_REACHED: u64 = 804_115_088;
 
 #[test]
 fn no_wrong_clock_loses_a_write_or_changes_a_ttl() {
     let failed = seeds(120, 2_000)
         .chain(AFTER_AN_OUTAGE)
-        .chain([ALMOST_REACHED, JUMP_DURING_WRITE])
+        .chain([ALMOST_REACHED, JUMP_DURING_WRITE, DELETE_ALMOST_REACHED])
         .filter_map(|seed| Some((seed, run(seed, None).err()?)));
     let failed: Vec<_> = failed.take(10).collect();
     assert!(failed.is_empty(), "replay one with SEED=n: {failed:#?}");

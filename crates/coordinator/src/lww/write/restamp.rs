@@ -7,6 +7,8 @@
 //! A recent tombstone may instead be a reaction to this very put, which a reader found on the first
 //! replica. A put therefore passes such a tombstone only if no node has stored the put. Replies do
 //! not say whether the higher version is a tombstone, so the put may have to read its header.
+//!
+//! A put that cannot pass a tombstone from the future fails, because that may be an old delete.
 
 use super::{Change, Fallbacks, WriteDone, WriteOperation};
 use crate::attempts::ReplicaState;
@@ -24,6 +26,9 @@ use annulet_ring::placement::replicas::Nodes;
 
 /// The most times that one write is stamped again. Each replica may have a different mark.
 const RESTAMPS_MAX: u8 = 4;
+const FROM_THE_FUTURE: &str = "the key has a timestamp in the future, left by clocks that were \
+                               ahead, and this write could not be ordered after it: retry the \
+                               write";
 
 /// How often a write has been stamped again, and what it knows about a higher version.
 #[derive(Clone, Debug, Default)]
@@ -129,22 +134,36 @@ impl WriteOperation {
             return true;
         };
         let is_in_time = now.mono_ms < lookup.until_ms;
-        if lookup.found.is_some() {
-            let mut lagging = self.replicas.outstanding();
-            let is_prompt = lagging.all(|(node, _)| !core.peers.is_down(node));
-            return is_in_time && is_prompt && self.may_be_unread();
-        }
-        if is_in_time && !lookup.unanswered.is_empty() {
+        let why = if lookup.found.is_some() {
+            let is_prompt = |(node, _)| !core.peers.is_down(node);
+            if is_in_time && self.replicas.outstanding().all(is_prompt) && self.may_be_unread() {
+                return true;
+            }
+            if !self.is_ahead(core, now, winner.stamp) {
+                return false;
+            }
+            FROM_THE_FUTURE
+        } else if is_in_time && !lookup.unanswered.is_empty() {
             return true;
-        }
+        } else {
+            "the key has a version with a higher timestamp, and no replica returned it, so this \
+             write could not be ordered: retry the write"
+        };
         // These levels promise no order, and must stay writable.
         if matches!(self.start.level, Level::One | Level::Available) {
             return false;
         }
-        let why = "the key has a version with a higher timestamp, and no replica returned it, so \
-                   this write could not be ordered: retry the write";
         self.fail(Error::new(ErrorKind::Unavailable, why), effects);
         true
+    }
+
+    /// Whether no client with the right time can have given this timestamp yet.
+    fn is_ahead(&self, core: &Core, now: Now, stamp: Stamp) -> bool {
+        let own_ms = self
+            .change
+            .head()
+            .map_or(0, |own| own.version.stamp.millis());
+        stamp.millis() > own_ms.max(self.start.steady_ms(core, now)) + CLOSE_MS
     }
 
     fn begin_lookup(&mut self, now: Now, version: Version, effects: &mut Effects<WriteDone>) {
@@ -210,9 +229,7 @@ impl WriteOperation {
         core.clock.observe(hash, above, now);
         // A client's writes of one key must keep the order of its calls.
         if self.restamps.count == RESTAMPS_MAX || core.clock.is_overtaken(hash, sequence) {
-            let why = "the key has a timestamp in the future, left by clocks that were ahead, and \
-                       this write could not be ordered after it: retry the write";
-            return self.fail(Error::new(ErrorKind::Unavailable, why), effects);
+            return self.fail(Error::new(ErrorKind::Unavailable, FROM_THE_FUTURE), effects);
         }
         self.restamps.count += 1;
         self.restamps.lookup = None;

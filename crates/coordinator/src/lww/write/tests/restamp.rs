@@ -79,6 +79,31 @@ fn a_put_does_not_pass_a_delete_because_its_clock_was_set_back() {
 }
 
 #[test]
+fn a_put_that_cannot_pass_a_delete_from_the_future_fails_and_its_retry_passes() {
+    for ahead_ms in [26, 626, 1_000] {
+        for third in [
+            Ok(WRITTEN),
+            Ok(refusal(RefusalKind::SkewedClock)),
+            Err(unanswered()),
+        ] {
+            let mut rig = put(Level::Quorum);
+            let head = Head {
+                kind: Kind::Tombstone,
+                ..record(ahead_ms, None).head
+            };
+            let superseded = Some(head.version);
+            (1..=2).for_each(|node| rig.answer(node, Answer::Written(Written { superseded })));
+            rig.answer(1, Answer::FoundHead(head));
+            answer_write(&mut rig, 3, third);
+            let unknown = (ErrorKind::Unavailable, Outcome::Unknown);
+            assert_eq!(failure(&rig), Some(unknown), "{ahead_ms} ms");
+            let retry = begin(&mut rig.core, Side::Write, Level::Quorum);
+            assert!(rig.core.next_stamp_after(&retry, None, NOW) > head.version.stamp);
+        }
+    }
+}
+
+#[test]
 fn a_put_that_no_replica_has_stored_passes_a_delete() {
     let mut rig = after_a_delete();
     answer_write(&mut rig, 3, Ok(delete().1));
