@@ -67,7 +67,9 @@ fn catch_up(cluster: &mut Cluster) -> u64 {
     for number in 0..50 {
         cluster.put(&[1, 2], (LWW, &number.to_string()), Some(&value), None);
     }
-    cluster.run(10);
+    // Alone, because its peers would list the same leaves if their turn came first.
+    cluster.now_ms += INTERVAL_MS;
+    cluster.work(3);
     for number in 0..50 {
         assert_eq!(
             cluster.value(3, (LWW, &number.to_string())),
@@ -91,7 +93,8 @@ fn a_missed_write_costs_the_same_reads_in_a_range_of_sixteen_times_the_size() {
     for id in REPLICAS {
         cluster.set_sizing(id, SMALL_LEAVES);
     }
-    assert!(catch_up(&mut cluster) < small * 3 / 2);
+    let large = catch_up(&mut cluster);
+    assert!(large < small * 3 / 2, "{large} against {small}");
 }
 
 #[test]
