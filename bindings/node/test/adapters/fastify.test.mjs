@@ -34,7 +34,7 @@ async function logIn(t, cookieOptions, settings = {}) {
   })
   app.get('/login', async (request) => (request.session.user = 'Ada'))
   app.get('/remember', async (request) => request.session.options({ maxAge: 9 * HOUR_MS }) ?? 'ok')
-  app.get('/*', async (request) => request.session.user ?? 'nobody')
+  app.get('/*', async (request) => request.session.user ?? 'anonymous')
   const cookies = { sessionId: (await app.inject('/login')).cookies[0].value }
   const { value: key } = await bucket.scan({ prefix: `fastify-session:${namespace}:` }).next()
   const leftMs = async () => (await bucket.get(key)).expiresAtMs - Date.now()
