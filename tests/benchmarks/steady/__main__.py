@@ -47,7 +47,7 @@ def measure(name: str, nodes: int, options: argparse.Namespace) -> bool:
         verdict = "level" if ratio <= GROWTH_MAX else "GROWING"
         is_judged = minutes >= MINUTES
         print(
-            f"  {what}: {ratio:.2f} of the third quarter ({verdict if is_judged else 'not judged'})"
+            f"  {what}: {ratio:.2f} of earlier quarters ({verdict if is_judged else 'not judged'})"
         )
         passed &= ratio <= GROWTH_MAX or not is_judged
     return passed

@@ -9,8 +9,9 @@ from statistics import mean
 from typing import TypeVar
 
 WINDOW_SECONDS = 5
-# A series is level if its mean in the last quarter is at most this multiple of that in the third.
-# A peak would depend on whether a sample falls into a compaction.
+# A series is level if its mean in the last quarter is at most this multiple of an earlier one.
+# A peak would depend on whether a sample falls into a compaction, and a single earlier quarter on
+# the phase of the purge, which makes disk use swing by a fifth every two minutes.
 GROWTH_MAX = 1.1
 
 T = TypeVar("T")
@@ -72,6 +73,7 @@ def last_third(values: Sequence[T]) -> Sequence[T]:
 
 
 def growth(values: Sequence[float]) -> float:
-    """The mean of the last quarter against that of the third."""
+    """The mean of the last quarter against the highest of the others."""
     quarter = max(len(values) // 4, 1)
-    return mean(values[-quarter:]) / mean(values[-2 * quarter : -quarter])
+    earlier = (values[-(back + 1) * quarter : -back * quarter] for back in (1, 2, 3))
+    return mean(values[-quarter:]) / max(mean(part) for part in earlier if part)
