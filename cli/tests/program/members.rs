@@ -144,7 +144,9 @@ fn node_join_waits_for_the_replacement_at_the_same_address() {
         addresses[2],
         &[&join[..], &["--replace", &gone]].concat(),
     );
-    let joined: Value = serde_json::from_str(&waits.line().unwrap()).unwrap();
+    // The rebalance takes about forty epochs.
+    let epoch = || place.run(&["cluster", "status", "--json"]).object()["epoch"].clone();
+    let joined: Value = serde_json::from_str(&waits.line_after(epoch)).unwrap();
     assert_eq!(joined["id"], *again.id);
 }
 

@@ -184,6 +184,17 @@ impl Running {
         }
     }
 
+    /// The next line, which may take for as long as `progress` keeps changing.
+    pub(crate) fn line_after<T: PartialEq>(&self, progress: impl Fn() -> T) -> String {
+        loop {
+            let before = progress();
+            match self.lines.recv_timeout(TIMEOUT) {
+                Err(mpsc::RecvTimeoutError::Timeout) if progress() != before => {}
+                line => return line.expect("no line and no progress"),
+            }
+        }
+    }
+
     pub(crate) fn pid(&self) -> u32 {
         self.child.id()
     }
