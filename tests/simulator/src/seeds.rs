@@ -13,6 +13,8 @@ use std::time::Instant;
 
 /// The number of failures after which a run stops.
 const FAILURES_MAX: usize = 10;
+/// A seed that takes this long is named.
+const SLOW_SECONDS: u64 = 30;
 /// The locks cannot be poisoned, because the panics of seeds are caught.
 const NO_PANIC: &str = "no thread panics while it holds the lock";
 
@@ -116,7 +118,12 @@ impl Seeds {
 
     /// Runs a seed; a panic anywhere in it is a failure like any other.
     fn attempt(&self, seed: u64) -> Result<Coverage, String> {
-        match catch_unwind(AssertUnwindSafe(|| run(seed, self.options))) {
+        let began = Instant::now();
+        let outcome = catch_unwind(AssertUnwindSafe(|| run(seed, self.options)));
+        if began.elapsed().as_secs() >= SLOW_SECONDS {
+            println!("seed {seed} took {:.0?}", began.elapsed());
+        }
+        match outcome {
             Ok(Ok(report)) => Ok(report.coverage),
             Ok(Err(violation)) => Err(format!("{}: {}", violation.oracle, violation.detail)),
             Err(_) => Err("the run panicked, see above".into()),

@@ -4,8 +4,7 @@ use super::{Fault, Options, VARIANT, run};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Seeds within which a fault must be detected: as many as are simulated without a fault. Most
-/// faults are detected within a few hundred.
+/// Seeds within which a fault must be detected. Most are within a few hundred.
 const SEEDS: u64 = 10_000;
 /// The same for runs with bucket moves, which take several times as long.
 const SLOW_SEEDS: u64 = 600;

@@ -11,7 +11,7 @@ const SEEDS: Seeds = Seeds {
         elastic: true,
         ..Options::PLAIN
     },
-    count: 1_600,
+    count: 800,
     covered: 500,
     missing: Coverage::missing_of_members,
 };

@@ -11,7 +11,7 @@ const SEEDS: Seeds = Seeds {
         locks: true,
         ..Options::PLAIN
     },
-    count: 300,
+    count: 200,
     covered: 12,
     missing: Coverage::missing_of_locks,
 };

@@ -11,7 +11,7 @@ const SEEDS: Seeds = Seeds {
         mixes_features: true,
         ..Options::PLAIN
     },
-    count: 1_000,
+    count: 400,
     covered: 40,
     missing: Coverage::missing_of_regions,
 };

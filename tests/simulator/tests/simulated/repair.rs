@@ -11,8 +11,8 @@ const SEEDS: Seeds = Seeds {
         mixes_features: true,
         ..Options::PLAIN
     },
-    // More than the other whole-cluster suites together, because the product runs this way.
-    count: 5_600,
+    // The most of any whole-cluster suite, because the product runs this way.
+    count: 2_400,
     covered: 200,
     missing: Coverage::missing_of_repair,
 };

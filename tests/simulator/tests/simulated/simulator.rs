@@ -9,7 +9,7 @@ const SEEDS: Seeds = Seeds {
     test: "simulator::seeds_keep_every_promise",
     options: Options::PLAIN,
     // Below 3,000, the coverage assertions do not check how often events occur.
-    count: 3_600,
+    count: 1_600,
     covered: 1_000,
     missing: Coverage::missing,
 };

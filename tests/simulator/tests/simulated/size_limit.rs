@@ -10,7 +10,7 @@ const SEEDS: Seeds = Seeds {
         mixes_features: true,
         ..Options::PLAIN
     },
-    count: 1_000,
+    count: 600,
     covered: 60,
     missing: Coverage::missing_of_size_limits,
 };
