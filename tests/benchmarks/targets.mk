@@ -21,6 +21,10 @@ BENCH_SECONDS = $(if $(filter file,$(origin SECONDS)),,$(addprefix --seconds ,$(
 # Make must not expand the `$` of a regular expression.
 override ROWS := $(value ROWS)
 export ROWS
+# CASES selects the cases of every benchmark. SUITES, SIZES and LANGUAGES are other names for it.
+export SUITES ?= $(CASES)
+export LANGUAGES ?= $(CASES)
+SIZES ?= $(CASES)
 BLOCKING := $(filter blocking,$(or $(SUITES),blocking))
 .PHONY: bench bench-report bench-programs bench-redis-py
 bench: $(if $(BLOCKING),bench-redis-py)
@@ -37,6 +41,13 @@ bench-redis-py:
 	scripts/python.sh run pip install --quiet --disable-pip-version-check --upgrade \
 	    --target target/python/bench --requirement bindings/python/bench/requirements-django.txt
 
+.PHONY: bench-maintenance
+bench-maintenance: quick-python ## Latency through a rebalance and beside neighbors; CASES=join runs one
+	$(if $(ANNULET_BIN),,cargo build --release -p annulet-cli)
+	ANNULET_BIN=$(or $(ANNULET_BIN),$(dir $(BUILT))release/annulet) \
+	    PYTHONPATH=tests/support:tests/benchmarks scripts/python.sh run \
+	    python -u -m maintenance $(CASES) $(addprefix --scale ,$(SCALE))
+
 .PHONY: bench-tails
 bench-tails: rocksdb dist-cli ## Tail latency with a slow or stopped node
 	cargo bench --profile dist -p annulet-tests --features cluster --bench tails
@@ -46,8 +57,8 @@ bench-overload: rocksdb dist-cli ## Useful throughput under overload
 	cargo bench --profile dist -p annulet-tests --features cluster --bench overload
 
 .PHONY: bench-moves
-bench-moves: rocksdb dist-cli ## The speed of a rebalance and its effect on clients
-	cargo bench --profile dist -p annulet-tests --features cluster --bench moves
+bench-moves: rocksdb dist-cli ## The rate of streaming and of a rebuild; CASES=rebuild runs one
+	cargo bench --profile dist -p annulet-tests --features cluster --bench moves -- $(CASES)
 
 .PHONY: bench-contended
 bench-contended: rocksdb dist-cli ## Contention on one key of a strong bucket
@@ -107,7 +118,7 @@ MEASURE := ANNULET_BIN=$(BUILT)/annulet PYTHONPATH=tests/support scripts/python.
 .PHONY: bench-storage bench-backup
 bench-storage: quick-python ## Disk space, small scans and repair traffic; CASES=buckets runs one
 	$(MEASURE) tests/benchmarks/storage.py $(CASES) $(addprefix --scale ,$(SCALE))
-bench-backup: quick-python dist-cli ## Time and memory of backup and restore; SIZES="100 1000" in MB
+bench-backup: quick-python dist-cli ## Time and memory of backup and restore; CASES="100 1000" in MB
 	ANNULET_BIN=$(DIST_CLI) PYTHONPATH=tests/support scripts/python.sh run python -u \
 	    tests/benchmarks/backup.py $(SIZES)
 

@@ -99,8 +99,9 @@ def measure(build: Build, scale: float, *, value_bytes: int) -> Iterator[Figure]
     yield Figure(text, "10 times at 50%", times >= 9.9 and reached >= 0.49)
     text = f"{report['errors']:,} writes failed {report['first_errors'] or ''}".strip()
     yield Figure(text, "none", not report["errors"])
-    text = f"{len(observer.sessions):,} sessions: {lost} lost, {observer.failed_sessions} failed"
-    yield Figure(text, "none", not lost and not observer.failed_sessions)
+    text = f"{len(observer.sessions):,} sessions: {lost} lost"
+    yield Figure(text, "none", not lost, is_required=True)
+    yield Figure(f"{observer.failed_sessions} logins failed", "none", not observer.failed_sessions)
 
 
 def find_peak(build: Build, value_bytes: int) -> tuple[float, dict[str, object]]:

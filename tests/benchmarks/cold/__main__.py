@@ -1,6 +1,6 @@
 """Measures data that is much larger than the cache against targets, partly beside Kvrocks.
 
-Fails if a target is missed. ANNULET_BIN names the binary. See tests/benchmarks/README.md.
+Fails only on a wrong result. ANNULET_BIN names the binary. See tests/benchmarks/README.md.
 """
 
 from __future__ import annotations

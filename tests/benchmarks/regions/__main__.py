@@ -1,6 +1,6 @@
 """Measures three regions of three nodes, with a delay between the regions, against targets.
 
-Fails if a target is missed. ANNULET_BIN names the binary. See tests/benchmarks/README.md.
+Fails only on a wrong result. ANNULET_BIN names the binary. See tests/benchmarks/README.md.
 """
 
 from __future__ import annotations
@@ -51,7 +51,12 @@ def rebuild(build: Build, scale: float) -> Iterator[Figure]:
             offers_loss |= "--accept-loss" in status
             time.sleep(1)
         text = f"A rebuild while another region is cut off: {time.monotonic() - start:.0f} s"
-    yield Figure(text, "it finishes, and the status never offers --accept-loss", not offers_loss)
+    yield Figure(
+        text,
+        "it finishes, and the status never offers --accept-loss",
+        not offers_loss,
+        is_required=True,
+    )
 
 
 def join(build: Build, scale: float) -> Iterator[Figure]:

@@ -1,20 +1,13 @@
-//! Rebalancing benchmarks: client latency while the ring changes, and the rate at which records
-//! reach a new replica. Run with `make bench-moves`.
+//! Rebalancing benchmarks: the rate at which records reach a new replica. Run with
+//! `make bench-moves`.
 //!
-//! 1. Nodes join a cluster of three and are decommissioned: first one, then three together. Quorum
-//!    puts and gets run at a fixed rate on the same keys, and are measured before, during and after
-//!    each change. The target is a p99 within three times the baseline. The measurement afterwards
-//!    shows the cost of more nodes on one machine. Measuring begins once the new nodes have
-//!    started. Their capacities are 1, 2 and 4 in turn. `MOVES_SERVERS=9,4` changes to nine nodes
-//!    and then four instead. `MOVES_KILL=1` kills and restarts a remaining node during each
-//!    rebalance. The argument `servers` measures only this.
-//! 2. A second node joins one that holds over 2 GB in records of 10 kB, and takes over half of
+//! 1. A second node joins one that holds over 2 GB in records of 10 kB, and takes over half of
 //!    them: idle, under client load, and under load with a minimum streaming rate of 100 MB/s. The
 //!    targets are that rate and a p99 within twice the baseline. Each record has one replica, so a
 //!    put costs the same on two nodes as on one, and only the rebalance differs. `MOVES_RECORDS=n`
 //!    uses fewer records, for a slow machine. The argument `copies` measures only this, and
 //!    `alone`, `beside` or `hurried` one part of it.
-//! 3. One of four nodes dies and is removed, and the others rebuild its replicas: once idle and
+//! 2. One of four nodes dies and is removed, and the others rebuild its replicas: once idle and
 //!    once under load. The targets are half the idle rate, and a p99 within three times that of the
 //!    surviving nodes without a rebuild. The argument `rebuild` measures only this.
 //!    `MOVES_RECORDS` applies too, and `MOVES_LIMITS` adds lines to the nodes' `[limits]`.
@@ -47,16 +40,8 @@ const STORED_AT_ONCE: usize = 200;
 const STORING: usize = 4;
 /// The size of the random pool that values are cut from, so that they are incompressible.
 const POOL_BYTES: usize = 16 << 20;
-/// The capacities of joining nodes, in turn.
-const CAPACITIES: [u32; 3] = [1, 2, 4];
-/// The time from the start of a rebalance until a node is killed.
-const KILLED_AFTER: Duration = Duration::from_secs(1);
-/// The default number of nodes after each change.
-const SERVERS: &str = "4,3,6,3";
 /// The duration of the baseline measurement.
 const BEFORE: Duration = Duration::from_secs(15);
-/// The duration of the measurement after each membership change.
-const AFTER: Duration = Duration::from_secs(5);
 /// The duration of each measurement interval during a rebalance.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The time limit for a rebalance, after which its partial progress is reported.
@@ -64,7 +49,6 @@ const MOVE_MAX: Duration = Duration::from_secs(120);
 /// The load as a share of peak throughput, low enough to avoid measuring queues. At the peak many
 /// operations share a request and a sync, but here few do. Two cores shared by all nodes and
 /// clients are nearly saturated at a fifth, and half idle at a sixteenth.
-const SHARE_JOINING: f64 = 0.2;
 const SHARE_COPYING: f64 = 1.0 / 16.0;
 /// The limit on in-flight operations, far above the expected number.
 const IN_FLIGHT_MAX: usize = 10_000;
@@ -75,13 +59,10 @@ fn main() {
         .build();
     let asked = |part: &str| std::env::args().any(|argument| argument == part);
     let copies = Copying::ALL.into_iter();
-    let parts = ["servers", "copies", "rebuild"];
+    let parts = ["copies", "rebuild"];
     let all = !(parts.into_iter().any(asked) || copies.clone().any(|one| asked(one.name())));
     let copies = copies.filter(|one| all || asked("copies") || asked(one.name()));
     runtime.unwrap().block_on(async {
-        if all || asked("servers") {
-            grow_and_shrink().await;
-        }
         let records = std::env::var("MOVES_RECORDS").ok();
         let records = records.map(|text| text.parse().unwrap());
         for copying in copies {
@@ -101,7 +82,7 @@ fn main() {
 enum Copying {
     /// Without client load.
     Alone,
-    /// Under client load, throttled to protect latency.
+    /// Under client load, to which it yields.
     Beside,
     /// Under client load, at a minimum rate regardless of latency.
     Hurried,
@@ -262,50 +243,6 @@ async fn moving(
         None => LoadFigures::default(),
     };
     (moves.await.unwrap(), met)
-}
-
-async fn grow_and_shrink() {
-    println!("Servers join three and leave again");
-    let mut cluster = Cluster::start(3).await;
-    let admin = cluster.admin().await;
-    let load = Load::prepare(cluster.client().await.bucket("default"), SHARE_JOINING).await;
-    let before = load.run(BEFORE).await;
-    before.print("before");
-    let course = std::env::var("MOVES_SERVERS").unwrap_or_else(|_| SERVERS.to_owned());
-    let kills = std::env::var_os("MOVES_KILL").is_some();
-    let mut running = vec![0, 1, 2];
-    for servers in course.split(',') {
-        let servers: usize = servers.parse().unwrap();
-        println!("  from {} servers to {servers}", running.len());
-        while running.len() < servers {
-            let capacity = CAPACITIES[running.len() % CAPACITIES.len()];
-            running.push(cluster.join(0, capacity).await);
-        }
-        let leaving = running.split_off(servers);
-        for node in &leaving {
-            decommission(&admin, &cluster.address(*node)).await;
-        }
-        let killed = async {
-            if kills {
-                tokio::time::sleep(KILLED_AFTER).await;
-                cluster.kill(1);
-                cluster.restart(1).await;
-            }
-        };
-        let moved = moving(&admin, servers, Some(&load));
-        let (((took, part), while_moving), ()) = tokio::join!(moved, killed);
-        leaving.into_iter().for_each(|node| cluster.kill(node));
-        while_moving.print("moving");
-        let after = load.run(AFTER).await;
-        after.print("after");
-        println!(
-            "  {:.0} % of what was to move had moved after {:.1} s",
-            100.0 * part,
-            took.as_secs_f64()
-        );
-        while_moving.print_ratios("before", &before, 3);
-        while_moving.print_ratios("after", &after, 3);
-    }
 }
 
 /// Decommissions the node at this address.
