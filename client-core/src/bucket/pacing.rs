@@ -55,6 +55,7 @@ impl Bucket {
         keys: usize,
     ) -> Result<Paced> {
         let load = Load {
+            bucket: start.bucket().number,
             keys: keys as u64,
             bytes: None,
         };
@@ -70,6 +71,7 @@ impl Bucket {
     ) -> Result<Paced> {
         let (keys, bytes) = load;
         let load = Load {
+            bucket: starts.first().map_or(0, |start| start.bucket().number),
             keys: keys as u64,
             bytes: Some(bytes as u64),
         };

@@ -154,6 +154,7 @@ mod tests {
     use futures_util::FutureExt;
 
     const WHOLE_WINDOW: Load = Load {
+        bucket: 1,
         keys: 1,
         bytes: Some(1 << 30),
     };

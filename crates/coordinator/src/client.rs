@@ -461,7 +461,9 @@ impl Core {
         let draw = mix(&start.op, 3 + attempt) % WHOLE;
         let timeout_ms = start.timeout_ms;
         let peers = &mut self.peers;
-        let busy = replicas.filter(|node| peers.is_busy(*node, class, timeout_ms, draw, now_ms));
+        let bucket = start.bucket().number;
+        let busy =
+            replicas.filter(|node| peers.is_busy(*node, class, bucket, timeout_ms, draw, now_ms));
         let busy: Nodes = busy.collect();
         if quorum.is_possible(|node| busy.contains(&node)) {
             Ok(())

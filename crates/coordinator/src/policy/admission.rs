@@ -1,7 +1,7 @@
 //! Admission control: an operation that would spend its timeout in a queue is rejected at once,
 //! before anything is sent.
 //!
-//! Messages to a node wait in a FIFO queue. If they arrive faster than they leave, every message
+//! Messages to a node wait in a queue. If they arrive faster than they leave, every message
 //! eventually completes just after its deadline, and all the work is wasted. The client therefore
 //! tracks the age of the oldest queued message for each node, as CoDel does (Nichols and Jacobson,
 //! 2012). While that age exceeds half of an operation's timeout, the operation does not count on
@@ -70,6 +70,24 @@ impl Class {
         } else {
             Self::Write
         }
+    }
+}
+
+/// The buckets that have caused an overload. Numbers that differ by a multiple of 64 count as one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Buckets(pub(super) u64);
+
+impl Buckets {
+    /// Whether a bucket's calls are shed. While no cause is known, all are.
+    pub(super) fn covers(self, bucket: u32) -> bool {
+        self.0 == 0 || self.0 & Self::from_iter([bucket]).0 != 0
+    }
+}
+
+impl FromIterator<u32> for Buckets {
+    fn from_iter<I: IntoIterator<Item = u32>>(buckets: I) -> Self {
+        let bits = buckets.into_iter().map(|bucket| 1 << (bucket % u64::BITS));
+        Self(bits.fold(0, |all, bit: u64| all | bit))
     }
 }
 

@@ -5,12 +5,17 @@
 //! flight when a call started, divided by the call's latency, is the throughput. The window follows
 //! the cost that this throughput clears in a quarter of the timeout. It starts small whenever the
 //! client has been idle, because the next burst may be of slower calls than the last.
+//!
+//! The bucket with the least in flight goes next, so that its calls do not wait for the burst of
+//! another.
 
 use std::collections::VecDeque;
 
 /// What a call transfers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Load {
+    /// The number of its bucket.
+    pub bucket: u32,
     /// The number of its keys.
     pub keys: u64,
     /// The bytes of the values that it writes. `None` for a read, which is charged by recent ones.
@@ -20,6 +25,7 @@ pub struct Load {
 /// A call's share of the window, to be [released](Window::release).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant {
+    bucket: u32,
     keys: u64,
     cost: u64,
     /// The cost in flight when it started, its own included.
@@ -33,10 +39,7 @@ pub struct Window<W> {
     timeout_ms: u64,
     limit: u64,
     in_flight: u64,
-    /// With the time at which each arrived.
-    waiting: VecDeque<(u64, Load, W)>,
-    /// The longest that the queue has been while it was not yet standing.
-    peak: usize,
+    lines: Vec<Line<W>>,
     /// The recent size of a value that was read.
     read_bytes: u64,
     /// The bytes of all long replies.
@@ -46,6 +49,17 @@ pub struct Window<W> {
     quick_ms: u64,
 }
 
+/// A bucket that has calls in flight or waiting.
+#[derive(Debug)]
+struct Line<W> {
+    bucket: u32,
+    in_flight: u64,
+    /// With the time at which each arrived.
+    waiting: VecDeque<(u64, Load, W)>,
+    /// The longest that the queue has been while it was not yet standing.
+    peak: usize,
+}
+
 impl<W> Window<W> {
     /// An empty window for calls with this timeout.
     pub fn new(timeout_ms: u64) -> Self {
@@ -53,8 +67,7 @@ impl<W> Window<W> {
             timeout_ms,
             limit: INITIAL,
             in_flight: 0,
-            waiting: VecDeque::new(),
-            peak: 0,
+            lines: Vec::new(),
             read_bytes: 0,
             bulk_bytes: 0,
             answered_ms: 0,
@@ -62,9 +75,11 @@ impl<W> Window<W> {
         }
     }
 
-    /// Starts a call at once, if there is room and no other call waits.
+    /// Starts a call at once, if there is room and no call waits that comes first.
     pub fn try_start(&mut self, load: Load, now_ms: u64) -> Option<Grant> {
-        (self.waiting.is_empty() && self.fits(load)).then(|| self.grant(load, now_ms))
+        let own = self.in_flight_of(load.bucket);
+        let comes_first = |line: &Line<W>| !line.waiting.is_empty() && line.in_flight <= own;
+        (!self.lines.iter().any(comes_first) && self.fits(load)).then(|| self.grant(load, now_ms))
     }
 
     /// Queues a call that cannot start, and returns whether the queue took it.
@@ -72,39 +87,44 @@ impl<W> Window<W> {
     /// A burst arrives quickly and then drains. A queue that is old and still growing is sustained
     /// overload, in which waiting only adds latency, so such a queue keeps its length.
     pub fn enqueue(&mut self, load: Load, waiter: W, now_ms: u64) -> bool {
-        let oldest_ms = self.waiting.front().map_or(now_ms, |(at_ms, ..)| *at_ms);
-        let is_standing = now_ms.saturating_sub(oldest_ms) > STANDING_TIMEOUTS * self.timeout_ms;
+        let standing_ms = STANDING_TIMEOUTS * self.timeout_ms;
+        let total: usize = self.lines.iter().map(|line| line.waiting.len()).sum();
+        let line = self.line(load.bucket);
+        let oldest_ms = line.waiting.front().map_or(now_ms, |(at_ms, ..)| *at_ms);
+        let is_standing = now_ms.saturating_sub(oldest_ms) > standing_ms;
         // Callers that wait for each result move from the window to the queue when it shrinks.
-        let most = if is_standing {
-            (self.peak + self.peak / 8 + (INITIAL / KEY_COST) as usize).min(WAITING_MAX)
-        } else {
-            WAITING_MAX
-        };
-        if self.waiting.len() >= most {
+        let most = line.peak + line.peak / 8 + (INITIAL / KEY_COST) as usize;
+        if total >= WAITING_MAX || is_standing && line.waiting.len() >= most {
             return false;
         }
-        self.waiting.push_back((now_ms, load, waiter));
+        line.waiting.push_back((now_ms, load, waiter));
         if !is_standing {
-            self.peak = self.peak.max(self.waiting.len());
+            line.peak = line.peak.max(line.waiting.len());
         }
         true
     }
 
     /// Starts the next waiting call if there is room. Drops the calls that satisfy `is_gone`.
     pub fn start_next(&mut self, now_ms: u64, is_gone: impl Fn(&W) -> bool) -> Option<(W, Grant)> {
-        while self.waiting.pop_front_if(|(.., w)| is_gone(w)).is_some() {}
-        let Some(&(_, load, _)) = self.waiting.front() else {
-            self.peak = 0;
-            if self.in_flight == 0 {
-                self.limit = self.limit.min(INITIAL);
-                self.waiting.shrink_to_fit();
+        self.lines.retain_mut(|line| {
+            while line.waiting.pop_front_if(|(.., w)| is_gone(w)).is_some() {}
+            if line.waiting.is_empty() {
+                line.peak = 0;
             }
-            return None;
-        };
+            line.in_flight > 0 || !line.waiting.is_empty()
+        });
+        if self.lines.is_empty() {
+            self.limit = self.limit.min(INITIAL);
+        }
+        let firsts = self.lines.iter().filter_map(|line| {
+            let (at_ms, load, _) = line.waiting.front()?;
+            Some(((line.in_flight, *at_ms), *load))
+        });
+        let (_, load) = firsts.min_by_key(|(order, _)| *order)?;
         if !self.fits(load) {
             return None;
         }
-        let (.., waiter) = self.waiting.pop_front()?;
+        let (.., waiter) = self.line(load.bucket).waiting.pop_front()?;
         Some((waiter, self.grant(load, now_ms)))
     }
 
@@ -132,6 +152,7 @@ impl<W> Window<W> {
     /// Frees the share of a call that has ended. Call [`Window::start_next`] afterwards.
     pub fn release(&mut self, grant: &Grant) {
         self.in_flight -= grant.cost;
+        self.line(grant.bucket).in_flight -= grant.cost;
     }
 
     /// When a call that has waited since `since_ms` gives up, unless another call is answered
@@ -170,19 +191,44 @@ impl<W> Window<W> {
         was_congested
     }
 
-    fn cost(&self, Load { keys, bytes }: Load) -> u64 {
+    fn cost(&self, Load { keys, bytes, .. }: Load) -> u64 {
         keys * KEY_COST + bytes.unwrap_or(keys * self.read_bytes)
     }
 
-    /// A call that is larger than the window runs alone.
+    /// A call that is larger than the window runs alone. A light bucket may exceed the window a
+    /// little, because the calls that fill it may be slow to end.
     fn fits(&self, load: Load) -> bool {
-        self.in_flight == 0 || self.in_flight + self.cost(load) <= self.limit
+        let cost = self.cost(load);
+        let is_light = || self.in_flight_of(load.bucket) + cost <= LIGHT;
+        let total = self.in_flight + cost;
+        self.in_flight == 0 || total <= self.limit || total <= self.limit + LIMIT_MIN && is_light()
+    }
+
+    fn in_flight_of(&self, bucket: u32) -> u64 {
+        let line = self.lines.iter().find(|line| line.bucket == bucket);
+        line.map_or(0, |line| line.in_flight)
+    }
+
+    fn line(&mut self, bucket: u32) -> &mut Line<W> {
+        let known = self.lines.iter().position(|line| line.bucket == bucket);
+        let at = known.unwrap_or_else(|| {
+            self.lines.push(Line {
+                bucket,
+                in_flight: 0,
+                waiting: VecDeque::new(),
+                peak: 0,
+            });
+            self.lines.len() - 1
+        });
+        &mut self.lines[at]
     }
 
     fn grant(&mut self, load: Load, now_ms: u64) -> Grant {
         let cost = self.cost(load);
         self.in_flight += cost;
+        self.line(load.bucket).in_flight += cost;
         Grant {
+            bucket: load.bucket,
             keys: load.keys,
             cost,
             in_flight: self.in_flight,
@@ -198,6 +244,8 @@ const KEY_COST: u64 = 4 << 10;
 /// The window of an idle client: about a thousand small calls.
 const INITIAL: u64 = 4 << 20;
 const LIMIT_MIN: u64 = 1 << 20;
+/// The most that a light bucket has in flight.
+const LIGHT: u64 = 256 << 10;
 /// So many small calls still fit in the queue for one node.
 const LIMIT_MAX: u64 = 48 << 20;
 /// Most calls that wait in one window.
@@ -213,6 +261,7 @@ mod tests {
 
     fn put(bytes: u64) -> Load {
         Load {
+            bucket: 1,
             keys: 1,
             bytes: Some(bytes),
         }
@@ -233,7 +282,7 @@ mod tests {
                 sent.push_back((free_us / 1_000 + 50, grant));
             }
             let Some((done_ms, grant)) = sent.pop_front() else {
-                assert!(window.waiting.is_empty() && window.limit <= INITIAL);
+                assert!(window.lines.is_empty() && window.limit <= INITIAL);
                 return (longest_ms, now_ms);
             };
             now_ms = done_ms;
@@ -268,6 +317,24 @@ mod tests {
     }
 
     #[test]
+    fn the_calls_of_a_bucket_do_not_wait_for_the_burst_of_another() {
+        let mut window = Window::new(TIMEOUT_MS);
+        let burst: Vec<_> = std::iter::from_fn(|| window.try_start(put(0), 0)).collect();
+        assert!((0..10_000).all(|_| window.enqueue(put(0), "burst", 0)));
+        let login = Load {
+            bucket: 2,
+            ..put(0)
+        };
+        assert_eq!(
+            std::iter::from_fn(|| window.try_start(login, 1)).count(),
+            64
+        );
+        assert!(window.enqueue(login, "login", 1));
+        burst[..65].iter().for_each(|grant| window.release(grant));
+        assert_eq!(window.start_next(2, |_| false).unwrap().0, "login");
+    }
+
+    #[test]
     fn one_fast_call_does_not_open_the_window() {
         let mut window = Window::<()>::new(TIMEOUT_MS);
         let fill = |window: &mut Window<()>| -> Vec<_> {
@@ -290,6 +357,7 @@ mod tests {
     fn reads_are_charged_by_the_size_of_recent_values() {
         let mut window = Window::<()>::new(TIMEOUT_MS);
         let get = Load {
+            bucket: 1,
             keys: 1,
             bytes: None,
         };

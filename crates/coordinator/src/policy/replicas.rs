@@ -10,7 +10,7 @@
 //! known. An operation that only needs a quorum to write asks the replicas with the fastest disks
 //! first.
 
-use super::admission::{Admission, Class};
+use super::admission::{Admission, Buckets, Class};
 use super::throttle::Throttle;
 use crate::ByNode;
 use crate::read::SLOW_MS;
@@ -64,6 +64,7 @@ struct Peer {
     waiting: Admission,
     /// One throttle per message class.
     throttles: [Throttle; Class::ALL.len()],
+    causes: [Causes; Class::ALL.len()],
     /// It failed, and has not answered since.
     failed: bool,
     /// The total wait of cancelled requests since its last reply.
@@ -74,6 +75,15 @@ struct Peer {
     full_until_ms: u64,
     /// The last bucket whose quota it has reached, and until when that is assumed.
     quota: (u32, u64),
+}
+
+/// The buckets that a long queue and a throttle apply to.
+#[derive(Clone, Copy, Debug, Default)]
+struct Causes {
+    waiting: Buckets,
+    refused: Buckets,
+    /// The next refusal after this time starts a new set.
+    refused_until_ms: u64,
 }
 
 /// The recent latency of one node.
@@ -175,24 +185,45 @@ impl Peers {
         }
     }
 
+    /// Notes the buckets that wait longest for a peer, and those that it has just refused.
+    pub fn record_causes(
+        &mut self,
+        node: NodeId,
+        class: Class,
+        waiting: Buckets,
+        refused: Buckets,
+        now_ms: u64,
+    ) {
+        let causes = &mut self.peers.entry(node).or_default().causes[class as usize];
+        causes.waiting = waiting;
+        if refused.0 != 0 && now_ms >= causes.refused_until_ms {
+            causes.refused = refused;
+            causes.refused_until_ms = now_ms + REPORT_MS;
+        }
+        causes.refused.0 |= refused.0;
+    }
+
     /// Whether any peer has recently refused work or had a long queue.
     pub fn is_strained(&self, now_ms: u64) -> bool {
         now_ms < self.strained_ms
     }
 
     /// Whether a peer's queue is too long for this timeout, or its throttle rejects this random
-    /// draw.
+    /// draw. Only the buckets that cause the load are affected.
     pub fn is_busy(
         &mut self,
         node: NodeId,
         class: Class,
+        bucket: u32,
         timeout_ms: u64,
         draw: u64,
         now_ms: u64,
     ) -> bool {
         self.peers.get_mut(&node).is_some_and(|peer| {
-            peer.waiting.is_too_long(class, timeout_ms, now_ms)
+            let causes = &peer.causes[class as usize];
+            peer.waiting.is_too_long(class, timeout_ms, now_ms) && causes.waiting.covers(bucket)
                 || peer.throttles[class as usize].holds(draw, now_ms)
+                    && causes.refused.covers(bucket)
         })
     }
 
@@ -341,6 +372,20 @@ mod tests {
     fn answered(peers: &mut Peers, node: u64, now_ms: u64, took_us: u64) {
         peers.record_answer(NodeId(node), now_ms, Load::default());
         peers.record_time(Side::Read, NodeId(node), now_ms, took_us);
+    }
+
+    #[test]
+    fn only_the_buckets_that_overload_a_node_are_shed() {
+        let node = NodeId(1);
+        let [waiting, refused] = [1, 2].map(|bucket| Buckets::from_iter([bucket]));
+        let mut peers = Peers::default();
+        for now_ms in (0..1_000).step_by(10) {
+            peers.record_taken(node, Class::Write, 0, 100, now_ms);
+            peers.record_waiting(node, Class::Write, 1_500, now_ms);
+            peers.record_causes(node, Class::Write, waiting, refused, now_ms);
+        }
+        let is_busy = |bucket| peers.is_busy(node, Class::Write, bucket, 2_000, 999, 1_000);
+        assert_eq!([1, 2, 3].map(is_busy), [true, true, false]);
     }
 
     #[test]
