@@ -108,7 +108,7 @@ pub(crate) enum Command {
     /// List, create, change and delete buckets
     #[command(subcommand)]
     Bucket(BucketCommand),
-    /// Show the hottest and the largest keys (role admin)
+    /// Show the busiest buckets, clients and keys (role admin)
     Top(TopArgs),
     /// Measure throughput and latency
     Bench(BenchArgs),

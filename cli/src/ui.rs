@@ -55,6 +55,7 @@ pub(crate) async fn run(args: UiArgs, common: &Common) -> Result<Exit, Failure> 
     let dashboard = Dashboard {
         session: Session::start(listener.address(), common.json)?,
         poller: Arc::clone(&poller),
+        client: client.clone(),
         keys: Keys::new(client.clone()),
     };
     let serve = async {

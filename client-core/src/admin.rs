@@ -114,7 +114,7 @@ pub use annulet_protocol::survey::{
     ClusterSummary, ControllerSummary, ForwardingSummary, NodeGroup, Problem, Silence, ZoneSummary,
 };
 #[doc(inline)]
-pub use annulet_protocol::top::{KeyUsage, TopKeys};
+pub use annulet_protocol::top::{KeyUsage, RequestLoad, TopKeys};
 #[doc(inline)]
 pub use annulet_protocol::view::{Member, MemberState, View};
 #[doc(inline)]

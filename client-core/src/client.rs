@@ -512,6 +512,13 @@ impl Client {
         self.view()
     }
 
+    /// Makes all later requests yield to those of applications. It is for the CLI, and unstable.
+    #[doc(hidden)]
+    pub fn mark_bulk(&self) {
+        use std::sync::atomic::Ordering::Relaxed;
+        self.shared().is_bulk.store(true, Relaxed);
+    }
+
     pub(crate) fn shared(&self) -> &Arc<Shared> {
         &self.inner.shared
     }

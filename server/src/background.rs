@@ -4,7 +4,7 @@
 //! # Layout
 //! - this file: starting the workers, access to the store, and the node's status
 //! - `driver`: runs a worker; `actions`: carries out its actions; `notices`: logs and counts them
-//! - `throttle`, `request`: the limits on streaming and on transfers between regions
+//! - `request`: requests to peers, and the limit on transfers between regions
 //! - `meters`: size limits on the request path
 //! - [`quarantine`], [`repair`]: their reports, and an operator's requests
 //! - [`delegate`]: read repair and Paxos rounds for read-only clients
@@ -23,7 +23,6 @@ pub(crate) mod repair;
 mod request;
 pub(crate) mod safe_to_stop;
 pub(crate) mod space;
-mod throttle;
 
 use crate::config::Limits;
 use crate::log;
@@ -31,7 +30,6 @@ use crate::metadata::reconcile;
 use crate::state::State;
 use crate::storage::Stall;
 use crate::storage::wrap::Plain;
-pub(crate) use actions::page_bytes;
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::hints::{HintsReport, HintsWaiting, ListedHint, QUARANTINED_LISTED_MAX};
 use annulet_protocol::ids::NodeId;
@@ -39,6 +37,7 @@ use annulet_protocol::limits::BUDGET_MS_MAX;
 use annulet_protocol::status::{CORRUPT_MAX, NodeHealth, RegionBacklog, StatusReply, StatusReport};
 use annulet_protocol::survey::NAMED_MAX;
 use annulet_protocol::view::MemberState;
+use annulet_replica::fair::Flow;
 use annulet_replica::hints::store::{self, StoredHint, Tally};
 use annulet_replica::repair::anti_entropy::Timing;
 use annulet_replica::rules::Mutation;
@@ -51,14 +50,12 @@ use futures_util::FutureExt;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
 
 /// The most streamed pages in the write stage. They share a sync, which takes as long for many as
 /// for one.
-const PAGES_WRITTEN_MAX: u32 = 8;
-/// The limit while clients are active: one page being written, and one queued.
-const PAGES_WITH_CLIENTS_MAX: u32 = 2;
+const PAGES_WRITTEN_MAX: usize = 8;
 /// The backoff after the write stage was full.
 const FULL_BACKOFF: Duration = Duration::from_secs(1);
 
@@ -75,10 +72,9 @@ pub(crate) struct Background {
     settings: Settings,
     /// By kind of worker.
     wakes: [Notify; Kind::ALL.len()],
-    pub(crate) throttle: throttle::StreamThrottle,
     wan_limit: request::WanLimit,
-    /// Limits the pages being written, which bounds the work ahead of a client write.
-    written: PageWrites,
+    /// Limits the pages being written, so that they do not fill the write stage.
+    written: Semaphore,
     /// Held while quarantined hints are read.
     listing: Arc<tokio::sync::Mutex<()>>,
     /// Held during a requested compaction, so that further requests take no thread.
@@ -90,36 +86,13 @@ pub(crate) struct Background {
     pub(crate) meters: meters::Meters,
 }
 
-/// Limits the pages that are written at a time.
-#[derive(Debug)]
-struct PageWrites(Semaphore);
-
-impl Default for PageWrites {
-    fn default() -> Self {
-        Self(Semaphore::new(PAGES_WRITTEN_MAX as usize))
-    }
-}
-
-impl PageWrites {
-    /// Waits for a permit to write one page. `None` if the semaphore is closed.
-    async fn turn(&self, has_clients: bool) -> Option<SemaphorePermit<'_>> {
-        let places = if has_clients {
-            PAGES_WRITTEN_MAX / PAGES_WITH_CLIENTS_MAX
-        } else {
-            1
-        };
-        self.0.acquire_many(places).await.ok()
-    }
-}
-
 impl Background {
     pub(crate) fn new(limits: &Limits) -> Self {
         Self {
             settings: settings(limits),
             wakes: Default::default(),
-            throttle: throttle::StreamThrottle::new(limits),
             wan_limit: request::WanLimit::new(limits.wan_bytes_per_second),
-            written: PageWrites::default(),
+            written: Semaphore::new(PAGES_WRITTEN_MAX),
             listing: Arc::default(),
             compacting: Arc::default(),
             delegate: delegate::Delegate::new(),
@@ -197,10 +170,14 @@ fn settings(limits: &Limits) -> Settings {
 /// Applies background writes, retrying while the write stage is full. A store failure is ignored
 /// here, because it stops the node.
 async fn apply_background(state: &State, mutations: Vec<Mutation>) {
-    if mutations.is_empty() {
+    let Some(flow) = mutations.first().map(Flow::of_write) else {
         return;
-    }
-    while let Ok(None) = state.pipeline.apply_background(mutations.clone()).await {
+    };
+    while let Ok(None) = state
+        .pipeline
+        .apply_background(flow, mutations.clone())
+        .await
+    {
         tokio::time::sleep(FULL_BACKOFF).await;
     }
 }

@@ -7,7 +7,7 @@ use crate::access::{IDENTITIES_MAX, Identity};
 use crate::disk::Bounds;
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::limits::{NAME_BYTES_MAX, VALUE_BYTES_MAX};
-use annulet_replica::rebalance::throttle::{BYTES_PER_SECOND_MIN, REBUILD_BYTES_PER_SECOND_MIN};
+use annulet_replica::fair::{BYTES_PER_SECOND_MIN, REBUILD_BYTES_PER_SECOND_MIN};
 use annulet_replica::repair::anti_entropy;
 use annulet_replica::repair::corruption::CORRUPTION_WAIT_MS;
 use annulet_replica::repair::siblings::CLIENT_HAS_MS;

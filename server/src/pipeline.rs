@@ -8,7 +8,8 @@
 //!
 //! Background writes also use the write stage. So does a new view, which takes effect between two
 //! batches of every shard: a write decided under the old view is written first. A read that has
-//! seen an unsynced write waits for its sync.
+//! seen an unsynced write waits for its sync. In every stage, buckets and maintenance
+//! [take turns](annulet_replica::fair).
 //!
 //! # Layout
 //! - `shards`: which shard takes a write; `writer`: a shard's thread; `commit`: the group commit
@@ -17,10 +18,10 @@
 //! - `prefetch`: the reads that writes need
 //! - `sync_waiters`: answers that wait for a sync; `split`: a request's operations by stage
 //! - `ranges`: purge marks and fingerprints; `watch_log`: change notices
-//! - `delay`: load shedding by latency; `warnings`: rate limit of per-bucket warnings
+//! - `admission`: load shedding; `warnings`: rate limit of per-bucket warnings
 
+mod admission;
 mod commit;
-mod delay;
 mod pool;
 mod prefetch;
 mod queue;
@@ -49,6 +50,7 @@ use annulet_protocol::bucket::Durability;
 use annulet_protocol::message::{Answer, Load, Operation, Refusal, RefusalKind};
 use annulet_protocol::siblings::message::Replicated;
 use annulet_protocol::timestamp::{HybridClock, Stamp};
+use annulet_replica::fair::{FairQueue, Flow, Pieces, Size, Turns};
 use annulet_replica::hints::forward::Forwarder;
 use annulet_replica::rebalance::ownership::OwnershipChange;
 use annulet_replica::repair::maintenance::{Maintenance, Progress};
@@ -57,10 +59,9 @@ use annulet_replica::rules::{Mutation, Replica, RequestContext};
 use annulet_replica::storage::{Batch, StoreError};
 use annulet_replica::workers;
 use commit::GroupCommit;
-use delay::Delay;
 use queue::{Jobs, Queue};
 use ranges::Ranges;
-use readers::Readers;
+use readers::{PageTurns, Readers};
 use shards::{Shards, Submitted, Writes};
 use split::{Split, is_repair_write};
 use std::mem::take;
@@ -73,7 +74,7 @@ use sync_waiters::{SyncWait, SyncWaiters};
 use tokio::sync::{oneshot, watch};
 use warnings::Warnings;
 use watch_log::Changes;
-use writer::{Alone, Install, Writer};
+use writer::{Alone, Install, Step, Writer};
 
 /// The dependencies of a pipeline.
 pub(crate) struct Parts {
@@ -92,7 +93,7 @@ pub(crate) struct Parts {
 struct Shared {
     parts: Parts,
     sync_waiters: SyncWaiters,
-    write_delay: Delay,
+    turns: Mutex<Turns>,
     commits: GroupCommit,
     changes: Changes,
     read_aheads: ReadAheads,
@@ -135,6 +136,7 @@ pub(crate) struct Pipeline {
     readers: Readers,
     /// The pool for scans, streaming, anti-entropy and background writes.
     pages: Readers,
+    page_turns: PageTurns,
     /// The pool for hints. It does not grow, because their size is unknown until they are read.
     hints: Readers,
     in_flight: Arc<Budget>,
@@ -167,7 +169,10 @@ impl Pipeline {
         let shared = Arc::new(Shared {
             parts,
             sync_waiters: SyncWaiters::default(),
-            write_delay: Delay::default(),
+            turns: Mutex::new(Turns::new(
+                limits.copy_bytes_per_second_min,
+                limits.rebuild_bytes_per_second_min,
+            )),
             commits: GroupCommit::default(),
             changes: Changes::new(crate::descriptors::connection_slots(limits)),
             read_aheads: ReadAheads::default(),
@@ -209,6 +214,7 @@ impl Pipeline {
             readers: Readers::start(for_keys("reader", limits.reader_threads_max), limits)?,
             hints: Readers::start(for_keys("hint-reader", limits.reader_threads), limits)?,
             pages: Readers::start(for_pages, limits)?,
+            page_turns: PageTurns::default(),
             shared,
             shards,
             in_flight: Budget::new(usize::MAX),
@@ -220,17 +226,24 @@ impl Pipeline {
     }
 
     /// Answers a request's operations, in order. Those not started by `deadline` are refused.
+    /// Without a `flow`, they take the turns of their buckets.
     ///
     /// # Errors
     /// [`Failed`]: the outcome is unknown, and the node is about to stop.
     pub(crate) async fn answer(
         &self,
         epoch: u64,
+        flow: Option<Flow>,
         operations: Vec<Operation>,
         arrived: Instant,
         deadline: Instant,
     ) -> Result<Answered, Failed> {
         let _in_flight = self.in_flight.take(operations.len());
+        // A request's reads stay together, in the flow of the first.
+        let first = operations.first().and_then(Operation::bucket);
+        let reading = flow
+            .or(first.map(Flow::Bucket))
+            .unwrap_or(Flow::Maintenance);
         let mut split = Split::of(operations);
         if split.mutations.iter().any(is_repair_write) && !self.disk().takes_repairs() {
             split.refuse_repairs();
@@ -239,28 +252,39 @@ impl Pipeline {
         let mutations = take(&mut split.mutations);
         let cold = self.cold_writes(&mutations);
         let writing = if !cold.is_empty()
-            && let Err(refusal) = Box::pin(self.prefetch(cold, deadline)).await?
+            && let Err(refusal) = Box::pin(self.prefetch(reading, cold, deadline)).await?
         {
             Submitted::Answered(refuse_all(mutations.len(), &refusal))
         } else {
             // The writers work while this task reads.
-            self.submit(Writes {
-                epoch,
-                mutations,
-                deadline,
-                is_exclusive: false,
-                read_ahead: None,
-            })
+            self.submit(
+                flow,
+                Writes {
+                    epoch,
+                    mutations,
+                    deadline,
+                    is_exclusive: false,
+                    read_ahead: None,
+                },
+            )
         };
-        let (read, share) = self.read(epoch, take(&mut split.reads), deadline).await?;
-        let (registers, register_share) = self
-            .read(epoch, take(&mut split.registers), deadline)
+        let (read, share) = self
+            .read(epoch, reading, take(&mut split.reads), deadline)
             .await?;
-        let (pages, page_share) = self.read(epoch, take(&mut split.scans), deadline).await?;
+        let (registers, register_share) = self
+            .read(epoch, reading, take(&mut split.registers), deadline)
+            .await?;
+        let (pages, page_share) = self
+            .read(epoch, reading, take(&mut split.scans), deadline)
+            .await?;
         // Streaming and anti-entropy do not count towards client latency.
         let is_page = !split.copies.is_empty() || !split.repairs.is_empty();
-        let (copies, copy_share) = self.read(epoch, take(&mut split.copies), deadline).await?;
-        let (repairs, repair_share) = self.read(epoch, take(&mut split.repairs), deadline).await?;
+        let (copies, copy_share) = self
+            .read(epoch, reading, take(&mut split.copies), deadline)
+            .await?;
+        let (repairs, repair_share) = self
+            .read(epoch, reading, take(&mut split.repairs), deadline)
+            .await?;
         let may_have_written = writing.is_queued();
         let written = writing.answers().await?;
         if self.shared.failed.load(Ordering::Acquire) {
@@ -287,12 +311,15 @@ impl Pipeline {
     pub(crate) async fn answer_peer(
         &self,
         epoch: u64,
+        flow: Option<Flow>,
         operations: Vec<Operation>,
         arrived: Instant,
         deadline: Instant,
     ) -> Result<Answered, Failed> {
         let waits = self.may_depend_on_unsynced(&operations);
-        let answered = self.answer(epoch, operations, arrived, deadline).await?;
+        let answered = self
+            .answer(epoch, flow, operations, arrived, deadline)
+            .await?;
         if waits {
             self.await_sync().await?;
         }
@@ -321,33 +348,46 @@ impl Pipeline {
         }
     }
 
-    /// Applies a background task's writes. Returns `None`, with nothing written, if the write stage
-    /// is full, too slow or stopping.
+    /// Applies a background task's writes. Returns `None` if the write stage is full, too slow or
+    /// stopping. Some of the [pieces](Pieces) may then have been written.
     ///
     /// # Errors
     /// If the store has failed.
     pub(crate) async fn apply_background(
         &self,
+        flow: Flow,
         mutations: Vec<Mutation>,
     ) -> Result<Option<Vec<Answer>>, Failed> {
-        self.apply_within(mutations, BACKGROUND_WRITE_TIMEOUT).await
+        let mut pieces = Pieces::new(mutations);
+        while let Some(piece) = pieces.next(self.shared.turn_of(flow)) {
+            let applied = self.apply_within(flow, piece, BACKGROUND_WRITE_TIMEOUT);
+            let Some(answers) = applied.await? else {
+                return Ok(None);
+            };
+            pieces.answers.extend(answers);
+        }
+        Ok(Some(pieces.answers))
     }
 
     /// The timeout starts after the reads, which a retry would only repeat.
     async fn apply_within(
         &self,
+        flow: Flow,
         mutations: Vec<Mutation>,
         timeout: Duration,
     ) -> Result<Option<Vec<Answer>>, Failed> {
         let epoch = self.shared.parts.current.load().view.ordinal();
-        let read_ahead = self.read_ahead_of_writes(&mutations).await?;
-        let writing = self.submit(Writes {
-            epoch,
-            mutations,
-            deadline: clock::now() + timeout,
-            is_exclusive: true,
-            read_ahead,
-        });
+        let read_ahead = self.read_ahead_of_writes(flow, &mutations).await?;
+        let writing = self.submit(
+            Some(flow),
+            Writes {
+                epoch,
+                mutations,
+                deadline: clock::now() + timeout,
+                is_exclusive: true,
+                read_ahead,
+            },
+        );
         let is_queued = writing.is_queued();
         let answers = writing.answers().await?;
         // Writes that come too late are refused as a whole.
@@ -356,7 +396,7 @@ impl Pipeline {
     }
 
     /// Makes a metadata batch durable, then installs `view`, if any. `gained` lists the newly
-    /// assigned ranges, which must be cleared. The queue has room for one such call at a time.
+    /// assigned ranges, which must be cleared.
     ///
     /// # Errors
     /// If the store has failed.
@@ -373,20 +413,39 @@ impl Pipeline {
             gained,
             reply,
         };
-        self.shards.send_alone(Alone::Install(install))?;
+        self.shards
+            .send_alone(Flow::Metadata, Alone::Install(install))?;
         done.await.map_err(|_| Failed)
     }
 
-    /// Does one step of maintenance between two batches of writes. At most six calls at a time.
+    /// Does one step of maintenance between two batches of writes.
     ///
     /// # Errors
     /// If the store has failed.
-    pub(crate) async fn maintain(&self, work: Maintenance) -> Result<Progress, Failed> {
+    pub(crate) async fn maintain(&self, flow: Flow, work: Maintenance) -> Result<Progress, Failed> {
         let (reply, done) = oneshot::channel();
-        let ahead = self.read_ahead_of_step(&work).await?;
-        self.shards
-            .send_alone(Alone::Maintain(work, ahead, reply))?;
+        let turn = self.shared.turn_of(flow);
+        let ahead = self.read_ahead_of_step(flow, &work, turn).await?;
+        let step = Step { work, turn, ahead };
+        self.shards.send_alone(flow, Alone::Maintain(step, reply))?;
         done.await.map_err(|_| Failed)
+    }
+
+    /// Takes the request of an application, for which other flows make room from now on.
+    pub(crate) fn record_client(&self, operations: &[Operation]) {
+        let now_ms = clock::mono_ms();
+        let ends = [operations.first(), operations.last()]
+            .into_iter()
+            .flatten();
+        let mut turns = lock(&self.shared.turns);
+        for bucket in ends.filter_map(Operation::bucket) {
+            turns.record_client(bucket, now_ms);
+        }
+    }
+
+    /// Whether an application has made a request recently.
+    pub(crate) fn has_clients(&self) -> bool {
+        self.shared.turns().has_clients(clock::mono_ms())
     }
 
     /// The state that requests share with the background workers.
@@ -447,11 +506,11 @@ impl Pipeline {
 
     /// Queue depths, for the metrics.
     pub(crate) fn under_way(&self) -> UnderWay {
-        let (writes_queued, write_bytes_queued) = self.shards.queued();
+        let writes = self.shards.admissions.queued();
         UnderWay {
             reads_queued: self.readers.queued() + self.pages.queued() + self.hints.queued(),
-            writes_queued,
-            write_bytes_queued,
+            writes_queued: writes.records,
+            write_bytes_queued: writes.bytes,
             message_bytes: self.shared.parts.memory.used(),
         }
     }
@@ -501,10 +560,13 @@ impl Pipeline {
         }
     }
 
-    fn submit(&self, writes: Writes) -> Submitted {
+    fn submit(&self, flow: Option<Flow>, writes: Writes) -> Submitted {
+        if writes.mutations.is_empty() {
+            return Submitted::Answered(Vec::new());
+        }
         let count = writes.mutations.len() as u64;
         self.shared.parts.metrics.writes.inc_by(count);
-        self.shards.submit(writes, &self.shared.write_delay)
+        self.shards.submit(flow, writes, &self.shared.turns())
     }
 
     /// Updates a moving average with weight 1/8. A race may lose a sample, which is harmless.
@@ -526,8 +588,6 @@ const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(10);
 const READING_BYTES_MAX: usize = 8 << 20;
 /// The page pool grows less, because its large reads would crowd out those of single keys.
 const READERS_PER_PAGE_THREAD: usize = 8;
-const RETRY_MS_MIN: u64 = 10;
-const RETRY_MS_MAX: u64 = 1_000;
 
 impl Drop for Pipeline {
     /// Joins the threads, which must exit before the store is closed.
@@ -537,6 +597,23 @@ impl Drop for Pipeline {
 }
 
 impl Shared {
+    fn turns(&self) -> Turns {
+        *lock(&self.turns)
+    }
+
+    /// The turns, once they know that this flow has work.
+    fn turns_with(&self, flow: Flow) -> Turns {
+        let mut turns = lock(&self.turns);
+        if flow == Flow::Rebuild {
+            turns.record_rebuild(clock::mono_ms());
+        }
+        *turns
+    }
+
+    fn turn_of(&self, flow: Flow) -> Size {
+        self.turns_with(flow).turn(flow, clock::mono_ms())
+    }
+
     fn snapshot(&self) -> Snapshot {
         Snapshot {
             served: self.parts.current.load(),
@@ -629,38 +706,13 @@ fn run_stage<J>(shared: &Shared, jobs: &Jobs<J>, work: impl FnOnce() -> Result<(
         Err(_) => "a pipeline thread panicked; this is a bug".into(),
     };
     shared.fail(why);
-    while let Ok(job) = jobs.take(None) {
+    while let Some(job) = jobs.take(None, FairQueue::pop) {
         drop(job);
     }
 }
 
 fn refuse_all(count: usize, refusal: &Refusal) -> Vec<Answer> {
     vec![Answer::Refused(refusal.clone()); count]
-}
-
-/// Asks the client to retry after half of the recent latency.
-fn overloaded(what: &str, delay: &Delay) -> Refusal {
-    let retry_ms = u64::try_from(delay.last().as_millis() / 2).unwrap_or(u64::MAX);
-    Refusal {
-        retry_after_ms: Some(retry_ms.clamp(RETRY_MS_MIN, RETRY_MS_MAX) as u32),
-        ..Refusal::new(
-            RefusalKind::Overloaded,
-            format!("too many {what} are queued"),
-        )
-    }
-}
-
-/// Refuses work whose timeout is too short for the recent latency, even if little is queued.
-fn too_slow(what: &str, delay: &Delay, left: Duration) -> Refusal {
-    let message = format!(
-        "recent {what} took {:.1?}, more than half of the {left:.1?} that this request has left: \
-         increase the timeout or reduce the load",
-        delay.last()
-    );
-    Refusal {
-        message,
-        ..overloaded(what, delay)
-    }
 }
 
 fn too_late() -> Refusal {

@@ -125,6 +125,7 @@ fn requests() -> impl Iterator<Item = Request> {
             cluster: testing::view(1).cluster,
             epoch: 1,
             budget_ms: 1_000,
+            bulk: false,
             operations,
         }
     })

@@ -408,6 +408,24 @@ def test_workers_show_their_backlog_and_last_error(current, page, expect, tmp_pa
             screenshot(page, "workers")
 
 
+def test_load_names_the_busy_bucket_and_its_certificate(current, page, expect, tmp_path):
+    with cluster_in(current, tmp_path / "cluster", "abc") as cluster:
+        cluster.start(*NODES)
+        cluster.cli("bucket", "create", "crawler", "--mode", "lww")
+        cluster.kill(3)
+        with dashboard(cluster) as (_, url):
+            page.goto(url)
+            page.get_by_role("link", name="Load").click()
+            expect(page.locator("#load-state")).to_contain_text("No requests on 2 of 3 nodes")
+            again = page.get_by_role("button", name="Sample again")
+            again.click()
+            while again.is_disabled():
+                cluster.cli("put", "k", "v", "--bucket", "crawler")
+            expect(page.locator("#load-buckets td").first).to_have_text("crawler")
+            expect(page.locator("#load-certificates td").first).to_have_text("admin")
+            screenshot(page, "load")
+
+
 def test_buckets_show_their_limits_and_cache_statistics(current, page, expect, tmp_path):
     with cluster_in(current, tmp_path / "cluster", "abc") as cluster:
         cluster.start(*NODES)

@@ -56,6 +56,7 @@ pub(crate) async fn clear(args: ClearArgs, common: &Common) -> Result<Exit, Fail
 
 async fn run(prefix: Option<&[u8]>, flags: &ClearArgs, common: &Common) -> Result<Exit, Failure> {
     let session = connect::session(common, &flags.target).await?;
+    session.client.mark_bulk();
     if flags.dry_run {
         let counted = count(prefix, &session).await;
         session.client.close().await;

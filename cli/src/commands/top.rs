@@ -1,4 +1,6 @@
-//! `annulet top`: the hottest and the largest keys.
+//! `annulet top`: the busiest buckets and certificates, and the hottest and largest keys.
+
+mod load;
 
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
@@ -15,7 +17,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 /// The most nodes that take their samples at a time.
-const CONCURRENT_MAX: usize = 128;
+pub(crate) const CONCURRENT_MAX: usize = 128;
 
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP)]
@@ -23,7 +25,7 @@ pub(crate) struct TopArgs {
     /// How long each node counts requests, at most 10s
     #[arg(long, default_value = "2s", value_parser = units::duration)]
     duration: Duration,
-    /// The number of keys in each list, at most 100
+    /// The number of rows in each list, at most 100
     #[arg(long, default_value_t = 10)]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=KEYS_MAX as i64))]
     limit: u8,
@@ -40,6 +42,17 @@ Examples:
 /// Keys, each with the node on which it ranks highest.
 type Ranking<'a> = Vec<(KeyUsage, &'a Member)>;
 
+/// The samples of several nodes together.
+pub(crate) struct Sample<'a> {
+    pub(crate) buckets: Vec<load::Row>,
+    pub(crate) certificates: Vec<load::Row>,
+    hottest: Ranking<'a>,
+    largest: Ranking<'a>,
+    is_complete: bool,
+    /// The addresses of the nodes without a sample.
+    pub(crate) errors: Vec<(&'a String, Error)>,
+}
+
 pub(crate) async fn run(args: TopArgs, common: &Common) -> Result<Exit, Failure> {
     let client = connect::client(common).await?;
     let result = show(&client, &args, common.json).await;
@@ -47,37 +60,70 @@ pub(crate) async fn run(args: TopArgs, common: &Common) -> Result<Exit, Failure>
     result
 }
 
-async fn show(client: &Client, args: &TopArgs, json: bool) -> Result<Exit, Failure> {
-    let view = client.view();
-    let nodes = select(&view, &args.node)?;
-    let sample = async |node: &Member| client.top_keys(node.id, args.duration).await;
-    let samples = stream::iter(&nodes).map(|node| async move { (*node, sample(node).await) });
+/// Fails only if no node takes a sample.
+pub(crate) async fn sample<'a>(
+    client: &Client,
+    nodes: &[&'a Member],
+    duration: Duration,
+    limit: u8,
+) -> Result<Sample<'a>, Error> {
+    let samples = stream::iter(0..nodes.len())
+        .map(|at| async move { (at, client.top_keys(nodes[at].id, duration).await) });
+    let mut buckets = load::Totals::default();
+    let mut certificates = load::Totals::default();
     let mut samples = samples.buffer_unordered(CONCURRENT_MAX);
     let mut hottest = Ranking::new();
     let mut largest = Ranking::new();
     let mut errors = Vec::new();
     let mut is_complete = true;
-    while let Some((node, top)) = samples.next().await {
+    while let Some((at, top)) = samples.next().await {
+        let node = nodes[at];
         match top {
             Ok(top) => {
+                buckets.add(&top.buckets);
+                certificates.add(&top.certificates);
                 hottest.extend(top.hottest.into_iter().map(|usage| (usage, node)));
                 largest.extend(top.largest.into_iter().map(|usage| (usage, node)));
-                rank(&mut hottest, args.limit, |key| {
+                rank(&mut hottest, limit, |key| {
                     key.reads.saturating_add(key.writes)
                 });
-                rank(&mut largest, args.limit, |key| key.bytes);
+                rank(&mut largest, limit, |key| key.bytes);
                 is_complete &= top.is_complete;
             }
-            Err(error) if errors.len() + 1 == nodes.len() => return Err(error.into()),
+            Err(error) if errors.len() + 1 == nodes.len() => return Err(error),
             Err(error) => errors.push((&node.address, error)),
         }
     }
+    let seconds = duration.as_secs_f64();
+    Ok(Sample {
+        buckets: buckets.busiest(limit, seconds),
+        certificates: certificates.busiest(limit, seconds),
+        hottest,
+        largest,
+        is_complete,
+        errors,
+    })
+}
+
+async fn show(client: &Client, args: &TopArgs, json: bool) -> Result<Exit, Failure> {
+    let view = client.view();
+    let nodes = select(&view, &args.node)?;
+    let Sample {
+        buckets,
+        certificates,
+        hottest,
+        largest,
+        is_complete,
+        errors,
+    } = sample(client, &nodes, args.duration, args.limit).await?;
     let seconds = args.duration.as_secs_f64();
     if json {
         let failed = errors
             .iter()
             .map(|(node, error)| json!({"node": node, "error": error.message()}));
         output::json(&json!({
+            "buckets": buckets,
+            "certificates": certificates,
             "hottest": to_json(&view, &hottest, seconds),
             "largest": to_json(&view, &largest, seconds),
             "complete": is_complete && errors.is_empty(),
@@ -85,6 +131,8 @@ async fn show(client: &Client, args: &TopArgs, json: bool) -> Result<Exit, Failu
         }))?;
         return Ok(Exit::Done);
     }
+    load::print("bucket", &buckets)?;
+    load::print("certificate", &certificates)?;
     print(
         "Hottest keys, on their busiest nodes",
         &view,

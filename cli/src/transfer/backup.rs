@@ -142,6 +142,7 @@ pub(crate) async fn run(args: BackupArgs, common: &Common) -> Result<Exit, Failu
             let mistake = subcommand_warning(&destination);
             confirm_intent(mistake.as_deref(), common.json)?;
             let client = connect::client(common).await?;
+            client.mark_bulk();
             let saving = save::run(&client, location, &transfer, requests, common.json);
             let saved = until_stopped(saving, Some(RESUME)).await;
             client.close().await;

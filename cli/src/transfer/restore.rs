@@ -82,6 +82,7 @@ pub(crate) async fn run(args: RestoreArgs, common: &Common) -> Result<Exit, Fail
     }
     args.keys.check(buckets.len())?;
     let client = connect::client(common).await?;
+    client.mark_bulk();
     let restore = Restore {
         client: &client,
         store: &store,

@@ -42,6 +42,7 @@ const FILES: &[(&str, &str)] = embed![
     "icon.svg",
     "index.html",
     "keys.js",
+    "load.js",
     "main.js",
     "nodes.js",
     "overview.js",

@@ -5,6 +5,8 @@ use super::keys::Keys;
 use super::poller::Poller;
 use super::session::Session;
 use crate::clock;
+use crate::commands::top;
+use annulet::Client;
 use annulet_gateway::connections::Handler;
 use annulet_gateway::query::Query;
 use annulet_gateway::reply::{self, JSON, Refusal, Response};
@@ -16,10 +18,15 @@ use hyper::body::Incoming;
 use rustls::ServerConfig;
 use serde_json::json;
 use std::sync::Arc;
+use std::time::Duration;
+
+const LOAD_SAMPLE: Duration = Duration::from_secs(2);
+const LOAD_ROWS: u8 = 100;
 
 pub(super) struct Dashboard {
     pub(super) session: Session,
     pub(super) poller: Arc<Poller>,
+    pub(super) client: Client,
     pub(super) keys: Keys,
 }
 
@@ -66,10 +73,26 @@ impl Dashboard {
                 Some(snapshot) => document(snapshot.buckets),
                 None => reply::empty(StatusCode::NO_CONTENT),
             }),
+            "/api/load" => self.load().await,
             "/api/keys" => Ok(document(self.keys.list(query).await?.to_string())),
             "/api/value" => Ok(document(self.keys.read(query).await?.to_string())),
             _ => Err(no_such_route()),
         }
+    }
+
+    /// Samples the load, on as many nodes as can take their samples at a time.
+    async fn load(&self) -> Result<Response, Refusal> {
+        let view = self.client.view();
+        let step = view.members.len().div_ceil(top::CONCURRENT_MAX).max(1);
+        let nodes: Vec<_> = view.members.iter().step_by(step).collect();
+        let sample = top::sample(&self.client, &nodes, LOAD_SAMPLE, LOAD_ROWS).await?;
+        let load = json!({
+            "buckets": sample.buckets,
+            "certificates": sample.certificates,
+            "sampled": nodes.len() - sample.errors.len(),
+            "nodes": view.members.len(),
+        });
+        Ok(document(load.to_string()))
     }
 
     /// The latest snapshot, unless the page already has it. `Age` tells the page if it is stale.

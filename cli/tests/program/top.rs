@@ -32,6 +32,14 @@ fn the_hottest_and_the_largest_keys_of_every_mode_are_listed() {
     };
     assert_eq!(hottest["key"], "hot");
     assert!(hottest["writes_per_second"].as_f64().unwrap() > 0.0);
+    for list in ["buckets", "certificates"] {
+        let [busiest] = &top[list].as_array().unwrap()[..] else {
+            panic!("{top}");
+        };
+        for figure in ["writes_per_second", "bytes_per_second", "mean_wait_us"] {
+            assert!(busiest[figure].as_f64().unwrap() > 0.0, "{top}");
+        }
+    }
     let largest = top["largest"].as_array().unwrap().iter();
     let sizes: Vec<_> = largest
         .map(|key| key["bytes"].as_u64().unwrap() / 1_000)
@@ -45,4 +53,24 @@ fn the_hottest_and_the_largest_keys_of_every_mode_are_listed() {
     for bad in ["--duration 11s", "--limit 0", "--limit 101", "--node none"] {
         run(&format!("top {bad}")).expect(2);
     }
+}
+
+#[test]
+fn a_bucket_whose_load_is_spread_over_new_keys_is_named() {
+    let dev = Dev::start();
+    let place = &dev.place;
+    let run = |line: &str| place.run(&line.split(' ').collect::<Vec<_>>());
+    run("bucket create crawler --mode lww").expect(0);
+    let table = std::thread::scope(|scope| {
+        let top = scope.spawn(|| run("top --limit 1 --duration 3s").expect(0));
+        for number in (0..).take_while(|_| !top.is_finished()) {
+            let value = "v".repeat(20_000);
+            run(&format!("put {number} {value} --bucket crawler")).expect(0);
+            run("put hot v").expect(0);
+        }
+        top.join().unwrap()
+    });
+    let text = table.text();
+    assert!(text.lines().nth(2).unwrap().contains("crawler"), "{text}");
+    assert!(text.contains("CERTIFICATE"), "{text}");
 }

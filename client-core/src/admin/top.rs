@@ -12,8 +12,8 @@ use std::time::Duration;
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
 impl Client {
-    /// Has a node count its requests by key for `duration`, from 1 ms to 10 s, and read the sizes
-    /// of a bounded sample of its records.
+    /// Has a node count its requests by key, bucket and certificate for `duration`, from 1 ms to
+    /// 10 s, and read the sizes of a bounded sample of its records.
     ///
     /// ```no_run
     /// # async fn example(client: annulet::Client) -> annulet::Result<()> {

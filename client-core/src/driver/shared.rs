@@ -33,7 +33,7 @@ use annulet_protocol::view::View;
 use arc_swap::ArcSwap;
 use smallvec::SmallVec;
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -61,6 +61,7 @@ pub(crate) struct Shared {
     view_cache: Option<ViewCache>,
     pub(crate) runtime: Handle,
     pub(crate) counters: Counters,
+    pub(crate) is_bulk: AtomicBool,
     pub(crate) pool: Pool,
     pub(crate) watches: WatchTasks,
     /// Set once a handle enables the circuit breaker.
@@ -158,6 +159,7 @@ impl Shared {
             view_cache: parts.view_cache,
             runtime: Handle::current(),
             counters: Counters::default(),
+            is_bulk: AtomicBool::new(false),
             pool: Pool::default(),
             watches: WatchTasks::default(),
             breaker: OnceLock::new(),
@@ -386,6 +388,10 @@ impl Shared {
 impl Host for Shared {
     fn config(&self) -> &Config {
         &self.config
+    }
+
+    fn is_bulk(&self) -> bool {
+        self.is_bulk.load(Ordering::Relaxed)
     }
 
     fn clock(&self) -> &Clock {

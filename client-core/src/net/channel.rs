@@ -17,7 +17,7 @@ use super::transport::Transport;
 use super::under_way::InFlightRequests;
 use crate::statistics::add;
 use annulet_coordinator::client::Heard;
-use annulet_coordinator::policy::admission::Class;
+use annulet_coordinator::policy::admission::{Buckets, Class};
 use annulet_coordinator::policy::throttle;
 use annulet_coordinator::{Attempt, Response, SendFailure};
 use annulet_coordinator::{Error, ErrorKind};
@@ -39,7 +39,7 @@ const QUICK_BATCH_MAX: usize = 512;
 const QUICK_US: u64 = 100;
 /// The target size of the reply to a batch of reads.
 const REPLY_BYTES_AIM: u64 = 1 << 20;
-/// The limit on a channel's ready messages, and separately on its held-back ones.
+/// The limit on a channel's ready messages of one bucket, and on its held-back ones.
 const QUEUE_MAX: usize = 16_384;
 /// The largest reply that counts as a sample of a node's latency.
 const COMPARED_BYTES_MAX: usize = 128 << 10;
@@ -191,18 +191,20 @@ impl NodeChannel {
 
     /// Sends batches until the queue is empty.
     async fn work(self: Arc<Self>, host: Arc<impl Host>) {
-        while let Some(Batch { messages, is_ahead }) = self.take(&host) {
+        let mut next = self.take(&host, None);
+        while let Some(mut batch) = next {
             let _busy = self.link.hold();
-            self.send(&host, messages).await;
-            if is_ahead {
-                self.lock().ahead_is_over();
-            }
+            self.send(&host, std::mem::take(&mut batch.messages)).await;
+            next = self.take(&host, Some(&batch));
         }
     }
 
     /// The next batch; `None` if this worker must exit.
-    fn take(self: &Arc<Self>, host: &Arc<impl Host>) -> Option<Batch> {
+    fn take(self: &Arc<Self>, host: &Arc<impl Host>, finished: Option<&Batch>) -> Option<Batch> {
         let mut queue = self.lock();
+        if let Some(batch) = finished {
+            queue.finish(batch);
+        }
         let batch = queue.take(host.clock().mono_ms(), self.batch_max());
         // Messages that were held back may now be enough for more workers.
         self.start_worker(host, queue);
@@ -288,15 +290,11 @@ impl NodeChannel {
                 // A node also refuses what does not fit in a large reply, which is not overload.
                 let is_long = bytes > LONG_REPLY_BYTES;
                 let refused = refused_of(&sent, &reply.results) * u64::from(!is_long);
-                let bucket = known_bucket(&sent, &reply.results);
+                let shed = refused_buckets(&sent, &reply.results, refused);
+                // Do this before taking the core's lock, which is contended.
+                let (waits_ms, waiting) = self.record_known(host, &sent, &reply);
                 let each = |(sent, answer): (Sent, Answer)| (sent, Some(epoch), Ok(answer));
                 let answers = sent.into_iter().zip(reply.results).map(each).collect();
-                // Do this before taking the core's lock, which is contended.
-                let waits_ms = {
-                    let mut queue = self.lock();
-                    queue.record_known(epoch, bucket);
-                    queue.waits_ms(host.clock().mono_ms())
-                };
                 host.deliver(answers, |core, now| {
                     core.peers.record_over(self.node, reads);
                     // A delay since the reply must not look like a node's clock that is behind.
@@ -305,10 +303,10 @@ impl NodeChannel {
                     core.record_read_only(&reply.read_only);
                     core.peers.record_epoch(self.node, epoch);
                     let taken = count as u64 - refused;
-                    core.peers
-                        .record_taken(self.node, self.class, taken, refused, now.mono_ms);
-                    core.peers
-                        .record_waiting(self.node, self.class, waits_ms, now.mono_ms);
+                    let peers = &mut core.peers;
+                    peers.record_taken(self.node, self.class, taken, refused, now.mono_ms);
+                    peers.record_waiting(self.node, self.class, waits_ms, now.mono_ms);
+                    peers.record_causes(self.node, self.class, waiting, shed, now.mono_ms);
                 });
                 host.hear_of(epoch, std::slice::from_ref(&self.link.address));
             }
@@ -321,6 +319,15 @@ impl NodeChannel {
                 core.peers.record_cancelled(self.node, waited_us);
             }
         }
+    }
+
+    /// Tells the queue what a reply shows. Returns its longest wait, and the buckets that wait so.
+    fn record_known(&self, host: &Arc<impl Host>, sent: &[Sent], reply: &Reply) -> (u64, Buckets) {
+        let bucket = known_bucket(sent, &reply.results);
+        let now_ms = host.clock().mono_ms();
+        let mut queue = self.lock();
+        queue.record_known(reply.epoch, bucket);
+        (queue.waits_ms(now_ms), queue.backlogged(now_ms))
     }
 
     /// A node holds such an answer back, so it says nothing about the node's speed or clock.
@@ -381,12 +388,17 @@ impl NodeChannel {
             }
             SendFailure::NotSent(_) | SendFailure::Unanswered(_) | SendFailure::Rejected(..) => 0,
         };
+        let shed = sent.iter().map(|sent| sent.bucket).collect();
         let each = |sent| (sent, None, Response::Err(failure.clone()));
         let answers = sent.into_iter().map(each).collect();
         host.deliver(answers, |core, now| {
             core.peers.record_over(self.node, reads);
             core.peers
                 .record_taken(self.node, self.class, 0, refused, now.mono_ms);
+            if refused > 0 {
+                core.peers
+                    .record_causes(self.node, self.class, shed, shed, now.mono_ms);
+            }
             if silent {
                 core.record_failure(self.node);
             }
@@ -499,6 +511,16 @@ fn refused_of(sent: &[Sent], results: &[Answer]) -> u64 {
         .sum()
 }
 
+/// The buckets of those messages, of which there are `count`.
+fn refused_buckets(sent: &[Sent], results: &[Answer], count: u64) -> Buckets {
+    let each = sent.iter().zip(results);
+    let refused = each.filter(|(sent, answer)| throttle::refused(answer, sent.count) > 0);
+    refused
+        .take(count as usize)
+        .map(|(sent, _)| sent.bucket)
+        .collect()
+}
+
 /// Encodes a request. Also returns the longest time budget of its messages, in milliseconds.
 fn request(host: &Arc<impl Host>, batch: &[Pending]) -> (Body, u32) {
     let operations: Vec<_> = batch
@@ -526,6 +548,7 @@ fn request(host: &Arc<impl Host>, batch: &[Pending]) -> (Body, u32) {
         epoch: epochs.max().unwrap_or(0),
         budget_ms,
         operations: &operations,
+        bulk: host.is_bulk(),
     };
     let value = match operations[..] {
         [Operation::Write(write)] => Some(&write.record.value),

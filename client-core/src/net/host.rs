@@ -28,6 +28,8 @@ pub(crate) trait Host: Send + Sync + 'static {
     fn view(&self) -> Arc<View>;
     fn core(&self) -> MutexGuard<'_, Core>;
     fn is_closed(&self) -> bool;
+    /// Whether its requests yield to those of applications.
+    fn is_bulk(&self) -> bool;
 
     /// Waits until another connection may be opened.
     fn connection_slot(self: &Arc<Self>) -> impl Future<Output = ConnectionSlot> + Send;

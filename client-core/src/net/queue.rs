@@ -4,21 +4,30 @@
 //! That is slow during a network partition, and must not block other messages. A message that may
 //! trigger such a fetch is *ahead* of the node. Such messages are batched separately, with at most
 //! one request in flight.
+//!
+//! Buckets take turns, and the limit on requests in flight applies to each. A bucket with a backlog
+//! therefore leaves the others requests of their own, while many light buckets still share theirs.
 
 use super::target::Pending;
 use annulet_coordinator::Outgoing;
 use annulet_coordinator::batch::read::KEYS_MAX;
+use annulet_coordinator::policy::admission::Buckets;
 use annulet_protocol::message::Operation;
+use smallvec::SmallVec;
 use std::collections::VecDeque;
 
 /// Most bytes of values in one request.
 const BATCH_BYTES_MAX: usize = 256 << 10;
+/// The requests that a channel may have in flight beyond the limit of one bucket.
+const EXTRA_REQUESTS: usize = 4;
 
 /// The messages that wait in one channel.
 #[derive(Default)]
 pub(super) struct Queue {
-    /// Messages that can be sent immediately.
-    ready: Line,
+    /// Messages that can be sent immediately, with the bucket whose turn it is in front.
+    ready: VecDeque<BucketLine>,
+    /// The limit on the requests in flight that carry messages of one bucket.
+    requests_max: Option<usize>,
     /// Messages that are ahead of the node.
     ahead: Line,
     is_ahead_under_way: bool,
@@ -29,6 +38,31 @@ pub(super) struct Queue {
 
 /// A message and when it was queued, in monotonic milliseconds.
 type Waiting = (u64, Pending);
+
+/// A bucket that has messages queued or in flight.
+#[derive(Default)]
+struct BucketLine {
+    bucket: u32,
+    line: Line,
+    requests: usize,
+}
+
+impl BucketLine {
+    fn is_idle(&self) -> bool {
+        self.requests == 0 && self.line.is_empty()
+    }
+
+    fn may_send(&self, requests_max: Option<usize>) -> bool {
+        requests_max.is_none_or(|most| self.requests < most)
+    }
+
+    /// Notifications wait deliberately, to share a request, and do not count.
+    fn waits_ms(&self, now_ms: u64) -> u64 {
+        let asks = |(_, next): &&Waiting| !is_notification(&next.send.operation);
+        let oldest = self.line.messages.iter().find(asks);
+        oldest.map_or(0, |(since_ms, _)| now_ms.saturating_sub(*since_ms))
+    }
+}
 
 /// Messages in FIFO order.
 #[derive(Default)]
@@ -83,45 +117,65 @@ impl Known {
 }
 
 /// Messages that share a request.
+#[derive(Default)]
 pub(super) struct Batch {
     pub(super) messages: Vec<Pending>,
-    /// Whether they are ahead of the node. If so, call [`Queue::ahead_is_over`] afterwards.
-    pub(super) is_ahead: bool,
+    /// Whether they are ahead of the node.
+    is_ahead: bool,
+    /// Otherwise, their buckets.
+    buckets: SmallVec<[u32; 4]>,
+    bytes: usize,
+    keys: usize,
 }
 
 impl Queue {
     /// The total weight of the queued messages.
     pub(super) fn count(&self) -> usize {
-        self.ready.weight + self.ahead.weight
+        let ready = self.ready.iter().map(|one| one.line.weight);
+        ready.sum::<usize>() + self.ahead.weight
     }
 
     /// How long the oldest ready message has waited.
     pub(super) fn waits_ms(&self, now_ms: u64) -> u64 {
-        // Notifications wait deliberately, to share a request.
-        let asks = |(_, next): &&Waiting| !is_notification(&next.send.operation);
-        let oldest = self.ready.messages.iter().find(asks);
-        oldest.map_or(0, |(since_ms, _)| now_ms.saturating_sub(*since_ms))
+        let waits_ms = self.ready.iter().map(|one| one.waits_ms(now_ms));
+        waits_ms.max().unwrap_or(0)
     }
 
-    /// Whether the queue is full for this message. The limit `most` applies separately to ready and
-    /// held-back messages, so that the latter cannot crowd out the former.
+    /// The buckets that have waited for over half as long.
+    pub(super) fn backlogged(&self, now_ms: u64) -> Buckets {
+        let half_ms = self.waits_ms(now_ms) / 2;
+        let lines = self
+            .ready
+            .iter()
+            .filter(|one| one.waits_ms(now_ms) > half_ms);
+        lines.map(|one| one.bucket).collect()
+    }
+
+    /// Whether the queue is full for this message. The limit `most` applies separately to each
+    /// bucket and to the held-back messages, so that none of them can crowd out the others.
     pub(super) fn is_full_for(&self, send: &Outgoing, most: usize) -> bool {
-        let waiting = if self.known.is_behind(send) {
-            &self.ahead
+        let weight = if self.known.is_behind(send) {
+            self.ahead.weight
         } else {
-            &self.ready
+            let own = self.ready.iter().find(|one| one.bucket == send.bucket);
+            own.map_or(0, |one| one.line.weight)
         };
-        // Released messages can push the ready queue over its limit, so bound the total too.
-        waiting.weight >= most || self.count() >= 2 * most
+        weight >= most || self.count() >= 2 * most
     }
 
     pub(super) fn push(&mut self, now_ms: u64, pending: Pending) {
-        let waiting = if self.known.is_behind(&pending.send) {
-            &mut self.ahead
-        } else {
-            &mut self.ready
-        };
-        waiting.push((now_ms, pending));
+        if self.known.is_behind(&pending.send) {
+            return self.ahead.push((now_ms, pending));
+        }
+        let bucket = pending.send.bucket;
+        let own = self.ready.iter().position(|one| one.bucket == bucket);
+        let at = own.or_else(|| self.ready.iter().position(BucketLine::is_idle));
+        let at = at.unwrap_or_else(|| {
+            self.ready.push_back(BucketLine::default());
+            self.ready.len() - 1
+        });
+        self.ready[at].bucket = bucket;
+        self.ready[at].line.push((now_ms, pending));
     }
 
     /// Records a response's epoch and the highest bucket number that it served (0 for none), and
@@ -137,92 +191,117 @@ impl Queue {
         if before.epoch > 0 && is_sorted {
             return;
         }
-        let lines = [&mut self.ahead, &mut self.ready].map(std::mem::take);
-        let mut all: Vec<_> = lines.into_iter().flat_map(|line| line.messages).collect();
+        let ready = self.ready.iter_mut().map(|one| &mut one.line);
+        let lines = std::iter::once(&mut self.ahead)
+            .chain(ready)
+            .map(std::mem::take);
+        let mut all: Vec<_> = lines.flat_map(|line| line.messages).collect();
         all.sort_by_key(|(since_ms, _)| *since_ms);
         for (since_ms, pending) in all {
             self.push(since_ms, pending);
         }
     }
 
-    /// Registers another worker and returns `true`, if there is work and fewer than `workers_max`.
+    /// Registers another worker and returns `true`, if a bucket has work and fewer than
+    /// `requests_max` requests in flight.
     ///
     /// Notifications do not start a worker while a request is in flight, because that request's
     /// worker will pick them up. A request that is ahead does not count, since it may be slow.
-    pub(super) fn adds_worker(&mut self, workers_max: usize) -> bool {
+    pub(super) fn adds_worker(&mut self, requests_max: usize) -> bool {
+        self.requests_max = Some(requests_max);
+        let others = self.ready.len().saturating_sub(1);
+        let workers_max = requests_max + (others * requests_max).min(EXTRA_REQUESTS);
         let may_go_ahead = !self.is_ahead_under_way && !self.ahead.is_empty();
         let is_idle = self.workers == usize::from(self.is_ahead_under_way);
         let goes = |(_, next): &Waiting| is_idle || !is_notification(&next.send.operation);
+        let has_work = |one: &BucketLine| {
+            one.may_send(self.requests_max) && one.line.messages.iter().any(goes)
+        };
         let adds_worker =
-            self.workers < workers_max && (may_go_ahead || self.ready.messages.iter().any(goes));
+            self.workers < workers_max && (may_go_ahead || self.ready.iter().any(has_work));
         self.workers += usize::from(adds_worker);
         adds_worker
     }
 
     /// Takes the next batch of about `most` messages. If there is none, the calling worker is
     /// deregistered in the same step, so that a later message starts a new one. Held-back messages
-    /// are left to the worker whose request is ahead.
+    /// are left to the worker whose request is ahead. [`Self::finish`] must follow.
     pub(super) fn take(&mut self, now_ms: u64, most: usize) -> Option<Batch> {
-        if !self.is_ahead_under_way {
-            let messages = gather(&mut self.ahead, now_ms, most);
-            if !messages.is_empty() {
-                self.is_ahead_under_way = true;
-                return Some(Batch {
-                    messages,
-                    is_ahead: true,
-                });
+        let mut batch = Batch::default();
+        if !self.is_ahead_under_way && batch.gather(&mut self.ahead, now_ms, most) {
+            self.is_ahead_under_way = true;
+            batch.is_ahead = true;
+            return Some(batch);
+        }
+        let mut served = 0;
+        for (at, one) in self.ready.iter_mut().enumerate() {
+            // A backlog would slow down the request of the lighter buckets.
+            let fits = batch.messages.is_empty() || batch.keys + one.line.weight <= most;
+            if one.may_send(self.requests_max) && !one.line.is_empty() {
+                let has_sent = fits && batch.gather(&mut one.line, now_ms, most);
+                if has_sent {
+                    one.requests += 1;
+                    batch.buckets.push(one.bucket);
+                    served = at + 1;
+                }
+                if !one.line.is_empty() {
+                    break;
+                }
             }
         }
-        let messages = gather(&mut self.ready, now_ms, most);
-        if messages.is_empty() {
+        self.ready.rotate_left(served);
+        if batch.messages.is_empty() {
             self.workers -= 1;
             return None;
         }
-        Some(Batch {
-            messages,
-            is_ahead: false,
-        })
+        Some(batch)
     }
 
-    /// Allows the next request that is ahead, after the previous one has finished.
-    pub(super) fn ahead_is_over(&mut self) {
-        self.is_ahead_under_way = false;
+    /// Takes the end of a batch's request.
+    pub(super) fn finish(&mut self, batch: &Batch) {
+        self.is_ahead_under_way &= !batch.is_ahead;
+        for one in &mut self.ready {
+            one.requests -= usize::from(batch.buckets.contains(&one.bucket));
+        }
+        // A lone line keeps its buffer.
+        if self.ready.len() > 1 {
+            self.ready.retain(|one| !one.is_idle());
+        }
     }
 }
 
-/// Takes a batch from the front, and drops messages that are no longer awaited. A multi-key message
-/// counts once per key, and may take the batch over `most`.
-fn gather(waiting: &mut Line, now_ms: u64, most: usize) -> Vec<Pending> {
-    let mut batch = Vec::with_capacity(waiting.messages.len().min(most));
-    let mut bytes = 0;
-    let mut count = 0;
-    while count < most {
-        let Some((_, next)) = waiting.messages.front() else {
-            break;
-        };
-        let Pending { send, target } = next;
-        if !target.is_waiting(now_ms, send.node, send.attempt) {
-            waiting.pop();
-            continue;
+impl Batch {
+    /// Takes messages from the front, and drops those that are no longer awaited. Returns whether
+    /// it took any. A multi-key message counts once per key, and may take the batch over `most`.
+    fn gather(&mut self, waiting: &mut Line, now_ms: u64, most: usize) -> bool {
+        let before = self.messages.len();
+        self.messages
+            .reserve_exact(waiting.messages.len().min(most));
+        while self.keys < most
+            && let Some((_, Pending { send, target })) = waiting.messages.front()
+        {
+            if !target.is_waiting(now_ms, send.node, send.attempt) {
+                waiting.pop();
+                continue;
+            }
+            self.bytes += size(&send.operation);
+            self.keys += send.operation.count();
+            let is_full = self.bytes > BATCH_BYTES_MAX || self.keys > most.max(KEYS_MAX);
+            let first = self.messages.first();
+            if first.is_some_and(|first| first.send.view != send.view || is_full) {
+                break;
+            }
+            self.messages
+                .extend(waiting.pop().map(|(since_ms, mut next)| {
+                    // Time in the queue counts against the budget.
+                    let waited_ms = now_ms.saturating_sub(since_ms);
+                    let waited_ms = u32::try_from(waited_ms).unwrap_or(u32::MAX);
+                    next.send.budget_ms = next.send.budget_ms.saturating_sub(waited_ms).max(1);
+                    next
+                }));
         }
-        bytes += size(&send.operation);
-        count += send.operation.count();
-        let is_full = bytes > BATCH_BYTES_MAX || count > most.max(KEYS_MAX);
-        let other = batch
-            .first()
-            .is_some_and(|first: &Pending| first.send.view != send.view || is_full);
-        if other {
-            break;
-        }
-        batch.extend(waiting.pop().map(|(since_ms, mut next)| {
-            // Time in the queue counts against the budget.
-            let waited_ms = now_ms.saturating_sub(since_ms);
-            let waited_ms = u32::try_from(waited_ms).unwrap_or(u32::MAX);
-            next.send.budget_ms = next.send.budget_ms.saturating_sub(waited_ms).max(1);
-            next
-        }));
+        self.messages.len() > before
     }
-    batch
 }
 
 /// Whether a message is a notification, whose response no operation waits for.

@@ -39,6 +39,9 @@ pub struct Request {
     /// At most [`OPERATIONS_MAX`], as [`Operation::count`] counts them.
     #[serde(deserialize_with = "bounded::list::<OPERATIONS_MAX, _, _>")]
     pub operations: Vec<Operation>,
+    /// Whether it yields to the calls of applications. Nodes before 0.6.0 ignore this.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub bulk: bool,
 }
 
 /// A [`Request`] that borrows its operations. Both have the same encoding.
@@ -52,6 +55,9 @@ pub struct RequestOf<'a> {
     pub budget_ms: u32,
     /// See [`Request::operations`].
     pub operations: &'a [&'a Operation],
+    /// See [`Request::bulk`].
+    #[serde(skip_serializing_if = "is_false")]
+    pub bulk: bool,
 }
 
 impl Request {
@@ -679,6 +685,7 @@ mod tests {
                 cluster: view.cluster,
                 epoch,
                 budget_ms: 0,
+                bulk: false,
                 operations: vec![Operation::Unknown, read(1), read(bucket)],
             };
             assert_eq!(request.is_ahead_of(&view), is_ahead, "{epoch}, {bucket}");

@@ -12,6 +12,7 @@
 //! - [`rebalance`]: streaming the token ranges that a node gains, and draining those that it loses
 //! - [`repair`]: background replication of siblings, corruption repair, and the sweep
 //! - [`workers`]: the background workers, which run hints, rebalance, repair and size limits
+//! - [`fair`]: the turns of buckets, bulk commands and maintenance
 //! - [`transfer`]: flow control between nodes
 //! - [`size_limit`]: usage against size limits, eviction, and early removal of expired values
 //! - [`metadata`]: a node's copy of the metadata log, and store incarnations
@@ -49,6 +50,7 @@ macro_rules! invariant {
 }
 
 pub mod acceptor;
+pub mod fair;
 #[cfg(feature = "faults")]
 mod faults;
 pub mod hints;

@@ -8,7 +8,7 @@
 //! - [`drain`]: hands a lost range over to its new replicas before it is dropped
 //! - [`cleanup`]: confirms that a bucket has drained after its move, and that it is erased
 //! - [`rebuild`]: finds the partitions that have lost a replica, which have priority
-//! - [`throttle`]: limits the streaming rate to protect clients; [`rate`]: measures it
+//! - [`rate`]: measures the streaming rate
 
 pub mod cleanup;
 pub mod drain;
@@ -18,4 +18,3 @@ pub mod page;
 pub mod rate;
 pub mod rebuild;
 pub mod stream;
-pub mod throttle;

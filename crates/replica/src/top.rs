@@ -1,7 +1,11 @@
-//! A bounded sample of a node's hottest and largest keys.
+//! A bounded sample of a node's load, and of its hottest and largest keys.
 //!
 //! Requests are counted with the Misra-Gries algorithm (1982): a count is too low by at most one in
 //! [`COUNTERS_MAX`] of all requests. Sizes come from the counted keys and a part of each bucket.
+
+mod load;
+
+pub use load::{Calls, Loads};
 
 use crate::storage::layout;
 use crate::storage::{Family, Span, Store, StoreError};
@@ -24,7 +28,11 @@ const BYTES_MAX: usize = 32 << 20;
 
 /// The request counts of one sample.
 #[derive(Debug, Default)]
-pub struct Sample(BTreeMap<KeyHash, Counter>);
+pub struct Sample {
+    keys: BTreeMap<KeyHash, Counter>,
+    /// The load by bucket and by certificate.
+    pub loads: Loads,
+}
 
 #[derive(Debug)]
 struct Counter {
@@ -50,13 +58,13 @@ impl Sample {
             return;
         }
         let hash = view.hash(bucket, key);
-        if self.0.len() >= COUNTERS_MAX && !self.0.contains_key(&hash) {
-            return self.0.retain(|_, counter| {
+        if self.keys.len() >= COUNTERS_MAX && !self.keys.contains_key(&hash) {
+            return self.keys.retain(|_, counter| {
                 counter.weight -= 1;
                 counter.weight > 0
             });
         }
-        let counter = self.0.entry(hash).or_insert_with(|| Counter {
+        let counter = self.keys.entry(hash).or_insert_with(|| Counter {
             weight: 0,
             usage: usage(bucket, key, 0),
         });
@@ -78,7 +86,9 @@ impl Sample {
         now_ms: u64,
     ) -> Result<TopKeys, StoreError> {
         let mut top = TopKeys::default();
-        for (hash, Counter { usage, .. }) in &self.0 {
+        top.buckets = self.loads.buckets.busiest();
+        top.certificates = self.loads.certificates.busiest();
+        for (hash, Counter { usage, .. }) in &self.keys {
             let Some(bucket) = view.bucket(usage.bucket) else {
                 continue;
             };
@@ -113,7 +123,7 @@ impl Sample {
                 for (key, entry) in slice.entries {
                     bytes = bytes.saturating_sub(key.len() + entry.len());
                     if let Some((hash, number, key)) = parse_storage_key(&key)
-                        && !self.0.contains_key(&hash)
+                        && !self.keys.contains_key(&hash)
                         && let Some(size) = size(bucket.mode, entry, now_ms)
                     {
                         keep_if_large(&mut top.largest, size, || usage(number, key, size));
@@ -180,7 +190,7 @@ mod tests {
                 n.to_string()
             };
             sample.count(&view, &Operation::Read(Read::new(1, key.into())));
-            assert!(sample.0.len() <= COUNTERS_MAX);
+            assert!(sample.keys.len() <= COUNTERS_MAX);
         }
         let top = sample
             .finish(&MemoryStore::default(), &view, KeyHash(0), 0)

@@ -10,6 +10,13 @@ const TARGET_MS: u64 = 2_000;
 const WINDOW_MIN: usize = 128 << 10;
 const WINDOW_MAX: usize = 16 << 20;
 const WINDOW_INITIAL: usize = 1 << 20;
+/// The same for a window that yields, and the size of its smallest requests. Every pair of nodes
+/// has one, and all of them share the link.
+const YIELDING_MIN: usize = 32 << 10;
+const YIELDING_INITIAL: usize = 128 << 10;
+const YIELDING_REQUEST_MIN: usize = 16 << 10;
+/// Its requests may take two round trips and this many milliseconds.
+const YIELDING_DELAY_MS: u64 = 150;
 /// The most requests in a window. Each has its own connection, which packet loss slows separately.
 pub const REQUESTS_MAX: usize = 16;
 /// A rate limit admits this many bytes at a time, so that transfers take turns.
@@ -19,44 +26,70 @@ const BURST_US: u64 = 100_000;
 
 /// The bytes that may be in flight to one destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Window(usize);
+pub struct Window {
+    bytes: usize,
+    /// Only if it yields: the shortest time of a request.
+    round_trip_ms: Option<u64>,
+}
 
 impl Default for Window {
     fn default() -> Self {
-        Self(WINDOW_INITIAL)
+        Self {
+            bytes: WINDOW_INITIAL,
+            round_trip_ms: None,
+        }
     }
 }
 
 impl Window {
+    /// A window that leaves room for calls. As in LEDBAT (RFC 6817), it shrinks as soon as its
+    /// requests queue on the link.
+    pub const YIELDING: Self = Self {
+        bytes: YIELDING_INITIAL,
+        round_trip_ms: Some(TARGET_MS / 2),
+    };
+
     /// Its size.
     pub fn bytes(self) -> usize {
-        self.0
+        self.bytes
     }
 
     /// The number of requests to divide it into.
     pub fn requests(self) -> usize {
-        (self.0 / WINDOW_MIN).clamp(2, REQUESTS_MAX)
+        let least = self
+            .round_trip_ms
+            .map_or(WINDOW_MIN, |_| YIELDING_REQUEST_MIN);
+        (self.bytes / least).clamp(2, REQUESTS_MAX)
     }
 
     /// The size of each.
     pub fn request_bytes(self) -> usize {
-        self.0 / self.requests()
+        self.bytes / self.requests()
     }
 
     /// Takes the acknowledgement of a request, which was one of `in_flight` bytes. A whole window
-    /// of them scales it towards [`TARGET_MS`], and at most doubles it.
+    /// of them scales it towards its target time, and at most doubles it.
     pub fn handle_ack(&mut self, bytes: usize, in_flight: usize, took_ms: u64) {
-        let bytes = bytes.min(self.0 / 2) as u64;
-        let scaled = (bytes * TARGET_MS / took_ms.max(1)).min(2 * bytes);
+        self.round_trip_ms = self.round_trip_ms.map(|ms| ms.min(took_ms));
+        let target_ms = self
+            .round_trip_ms
+            .map_or(TARGET_MS, |ms| 2 * ms + YIELDING_DELAY_MS);
+        let bytes = bytes.min(self.bytes / 2) as u64;
+        let scaled = (bytes * target_ms / took_ms.max(1)).min(2 * bytes);
         // A window that is not used has proved nothing about the link.
-        if scaled < bytes || 2 * in_flight >= self.0 {
-            self.0 = (self.0 + scaled as usize - bytes as usize).clamp(WINDOW_MIN, WINDOW_MAX);
+        if scaled < bytes || 2 * in_flight >= self.bytes {
+            self.resize(self.bytes + scaled as usize - bytes as usize);
         }
     }
 
     /// Takes a request that made no progress.
     pub fn handle_failure(&mut self) {
-        self.0 = (self.0 / 2).max(WINDOW_MIN);
+        self.resize(self.bytes / 2);
+    }
+
+    fn resize(&mut self, bytes: usize) {
+        let least = self.round_trip_ms.map_or(WINDOW_MIN, |_| YIELDING_MIN);
+        self.bytes = bytes.clamp(least, WINDOW_MAX);
     }
 }
 
@@ -108,6 +141,15 @@ mod tests {
         let thin = settled(fast, 400_000);
         assert!((700_000..900_000).contains(&thin.bytes()), "{thin:?}");
         assert_eq!(settled(thin, 1_000).bytes(), WINDOW_MIN);
+    }
+
+    #[test]
+    fn a_yielding_window_keeps_a_short_queue_and_still_fills_a_fast_link() {
+        let fast = settled(Window::YIELDING, 100_000_000);
+        assert_eq!(fast.bytes(), WINDOW_MAX);
+        // Nine pairs of nodes share 10 Mbit/s.
+        let rate = 1_250_000 / 9;
+        assert!(settled(fast, rate).bytes() < rate / 4);
     }
 
     #[test]

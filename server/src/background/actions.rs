@@ -1,7 +1,7 @@
-//! Carries out the workers' actions, under the node's throttles.
+//! Carries out the workers' actions.
 
 use super::delegate::settle;
-use super::request::{ask, ask_under, ask_urgently};
+use super::request::{ask_under, transfer};
 use super::space::{free_bytes, needs_room};
 use super::{apply_background, in_store};
 use crate::clock;
@@ -12,9 +12,8 @@ use crate::storage::ErasureStep;
 use annulet_protocol::codec;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::message::Answer;
-use annulet_replica::rebalance::throttle::Priority;
-use annulet_replica::repair::maintenance::{Maintenance, STEP_BYTES};
+use annulet_replica::fair::{Flow, Priority};
+use annulet_replica::repair::maintenance::Maintenance;
 use annulet_replica::rules::{Mutation, Task};
 use annulet_replica::size_limit::recency::{self, MESSAGE_BYTES_MAX};
 use annulet_replica::workers::{Action, Lane, Outcome, Request};
@@ -22,8 +21,6 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// An action proceeds without the throttle's permission after this long.
-const THROTTLED_MAX: Duration = Duration::from_secs(3_600);
 const READS_PATH: &str = "/v1/peer/reads";
 /// It exceeds the wait of eviction, so that connecting to a distant replica can finish.
 const READS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,7 +39,7 @@ pub(super) async fn carry_out(state: &Arc<State>, action: Action) -> Outcome {
             apply_background(state, mutations).await;
             Ok(Outcome::Done)
         }
-        Action::Merge(tasks) => merge(state, tasks).await,
+        Action::Merge(tasks, priority) => merge(state, tasks, priority).await,
         Action::Maintain(work, priority) => maintain(state, work, priority).await,
         Action::Read => Ok(Outcome::Done),
         Action::Settle(keys) => {
@@ -70,61 +67,32 @@ async fn send(state: &State, request: Request) -> Ended {
         reply_bytes_max,
         lane,
     } = request;
-    let mut passed = None;
-    if let Lane::Throttled(bytes, priority) = lane {
-        let deadline = clock::now() + THROTTLED_MAX;
-        let throttle = &state.background.throttle;
-        passed = throttle.pass(bytes, priority, deadline).await;
-    }
     let limits = (Duration::from_millis(timeout_ms), reply_bytes_max);
     let sent = clock::now();
     let answers = match lane {
-        Lane::Transfer | Lane::Throttled(..) => {
-            ask(state, peer, operations, limits.0, limits.1).await?
+        Lane::Transfer | Lane::Replication | Lane::Urgent => {
+            transfer(state, peer, operations, limits, lane).await?
         }
-        Lane::Urgent => ask_urgently(state, peer, operations, limits).await?,
         Lane::Prompt(epoch) => ask_under(state, peer, epoch, operations, limits).await?,
     };
-    if let Some(passed) = passed {
-        passed.had(page_bytes(&answers));
-    }
     let took_ms = clock::since(sent).as_millis() as u64;
     Ok(Outcome::Answers(answers, took_ms))
 }
 
-/// What the stream throttle is charged for these answers. The asker of a listing reads about as
-/// much as the replica that answers it.
-pub(crate) fn page_bytes(answers: &[Answer]) -> usize {
-    let bytes = |answer: &Answer| match answer {
-        Answer::Copied(page) => page.bytes(),
-        Answer::Repair(answer) => answer.bytes().max(answer.read_bytes()),
-        _ => 0,
-    };
-    answers.iter().map(bytes).sum()
-}
-
-async fn merge(state: &State, tasks: Vec<Task>) -> Ended {
+async fn merge(state: &State, tasks: Vec<Task>, priority: Priority) -> Ended {
     let mutations = tasks.into_iter().map(Mutation::Task).collect();
-    let has_clients = state.background.throttle.has_clients();
-    let _turn = state.background.written.turn(has_clients).await;
-    let answers = state.pipeline.apply_background(mutations).await;
+    let flow = priority.into();
+    let _permit = state.background.written.acquire().await;
+    let answers = state.pipeline.apply_background(flow, mutations).await;
     let answers = answers.map_err(|_| STOPPING)?;
     let answers = answers.ok_or("too many writes are queued")?;
     Ok(Outcome::Answers(answers, 0))
 }
 
 async fn maintain(state: &State, work: Maintenance, priority: Option<Priority>) -> Ended {
-    let mut passed = None;
-    if let Some(priority) = priority {
-        let deadline = clock::now() + THROTTLED_MAX;
-        let throttle = &state.background.throttle;
-        passed = throttle.pass(STEP_BYTES, priority, deadline).await;
-    }
-    let progress = state.pipeline.maintain(work).await;
+    let flow = Flow::of_step(&work, priority);
+    let progress = state.pipeline.maintain(flow, work).await;
     let progress = progress.map_err(|_| STOPPING)?;
-    if let Some(passed) = passed {
-        passed.had(progress.bytes);
-    }
     let metrics = &state.metrics.repair;
     metrics.purged.inc_by(progress.purged);
     metrics.indexed.inc_by(progress.indexed);

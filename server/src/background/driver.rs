@@ -117,7 +117,7 @@ fn turn<W: Worker>(
             settings: &state.background.settings,
             disk: disk.state(),
             takes_copies: disk.takes_copies(),
-            has_clients: state.background.throttle.has_clients(),
+            has_clients: state.pipeline.has_clients(),
             random: random::spread(),
         };
         let plan = runner.turn(&node, outcomes);

@@ -5,6 +5,7 @@ use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::hints::quarantine::{QuarantineReply, QuarantineRequest};
 use annulet_protocol::message::Answer;
+use annulet_replica::fair::Flow;
 use annulet_replica::hints::quarantine::operator;
 use annulet_replica::rules::Mutation;
 use annulet_replica::storage::StoreError;
@@ -26,7 +27,7 @@ pub(crate) async fn answer(
         let mutations = tasks.into_iter().map(Mutation::Task).collect();
         let answers = state
             .pipeline
-            .apply_background(mutations)
+            .apply_background(Flow::Maintenance, mutations)
             .await
             .ok()
             .flatten();

@@ -9,6 +9,7 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, Request};
 use annulet_protocol::view::View;
 use annulet_replica::transfer::{PIECE_BYTES, RateLimit};
+use annulet_replica::workers::Lane;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -27,55 +28,27 @@ pub(super) struct WanLimit(Option<Mutex<RateLimit>>);
 ///
 /// # Errors
 /// If the request fails, or the reply does not match it.
-pub(super) async fn ask(
-    state: &State,
-    replica: NodeId,
-    operations: Vec<Operation>,
-    stall: Duration,
-    answer_bytes_max: usize,
-) -> Result<Vec<Answer>, String> {
-    let limits = (stall, answer_bytes_max);
-    transfer(
-        state,
-        replica,
-        operations,
-        limits,
-        Some(&state.background.wan_limit),
-    )
-    .await
-}
-
-/// Like [`ask`], for a small question that clients are waiting on. It does not queue behind the
-/// other transfers for the WAN limit.
-pub(super) async fn ask_urgently(
+pub(super) async fn transfer(
     state: &State,
     replica: NodeId,
     operations: Vec<Operation>,
     limits: (Duration, usize),
-) -> Result<Vec<Answer>, String> {
-    transfer(state, replica, operations, limits, None).await
-}
-
-async fn transfer(
-    state: &State,
-    replica: NodeId,
-    operations: Vec<Operation>,
-    limits: (Duration, usize),
-    wan_limit: Option<&WanLimit>,
+    lane: Lane,
 ) -> Result<Vec<Answer>, String> {
     let (stall, answer_bytes_max) = limits;
     let view = &state.view();
     if operations.is_empty() || replica == state.node {
         return answer(state, view.ordinal(), operations, stall).await;
     }
-    let request = request(view, view.ordinal(), operations, stall);
+    let mut request = request(view, view.ordinal(), operations, stall);
+    request.bulk = lane == Lane::Transfer;
     let message = codec::encode(&request);
     let sent_bytes = message.len();
     let is_far = is_far(view, state.node, replica);
     let count = request.operations.len();
     let is_repair = matches!(request.operations[0], Operation::Repair(_));
     drop(request);
-    let limit = wan_limit.filter(|_| is_far);
+    let limit = (is_far && lane != Lane::Urgent).then_some(&state.background.wan_limit);
     if let Some(limit) = limit {
         limit.admit(sent_bytes).await;
     }
@@ -133,6 +106,7 @@ fn request(view: &View, epoch: u64, operations: Vec<Operation>, budget: Duration
         cluster: view.cluster,
         epoch,
         budget_ms: budget.as_millis() as u32,
+        bulk: false,
         operations,
     }
 }
@@ -163,7 +137,9 @@ async fn answer(
         return Ok(Vec::new());
     }
     let now = clock::now();
-    let answered = state.pipeline.answer(epoch, operations, now, now + time);
+    let answered = state
+        .pipeline
+        .answer(epoch, None, operations, now, now + time);
     match answered.await {
         Ok(answered) => Ok(answered.answers),
         Err(Failed) => Err("the store failed".into()),

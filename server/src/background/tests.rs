@@ -1,8 +1,7 @@
-//! The node's reports, and what the workers need of the real store and throttle.
+//! The node's reports, and what the workers need of the real store.
 
 use super::*;
 use crate::Server;
-use crate::clock;
 use crate::cluster_file::{ClusterFile, MemberEntry};
 use crate::support::{Authority, CLUSTER, alone};
 use annulet_protocol::hash::{KeyHash, storage_key};
@@ -12,13 +11,10 @@ use annulet_protocol::status::CopyState;
 use annulet_protocol::timestamp::Stamp;
 use annulet_replica::hints::store::HintRecord;
 use annulet_replica::rebalance::ownership::OwnershipChange;
-use annulet_replica::rebalance::stream::PAGE_BYTES;
 use annulet_replica::rebalance::stream::clear::RangeClearer;
-use annulet_replica::rebalance::throttle::Priority;
 use annulet_replica::rules::Task;
 use annulet_replica::storage::memory::MemoryStore;
 use annulet_replica::storage::{Batch, Change, Family, Slice, Span};
-use annulet_replica::workers::{Action, Lane, Request};
 
 /// A store that permits reads of only one key at a time.
 struct SingleKeyStore(MemoryStore);
@@ -137,47 +133,4 @@ async fn range_drained_key_by_key_is_cleared_when_it_is_regained() {
     let delete = |key| Change::Delete(Family::Records, key);
     store.write(keys.into_iter().map(delete).collect()).unwrap();
     assert!(is_removed());
-}
-
-#[tokio::test]
-async fn throttle_honors_the_configured_minimum_rate() {
-    let directory = tempfile::tempdir().unwrap();
-    let mut config = alone(directory.path(), &Authority::new());
-    config.limits.copy_bytes_per_second_min = 1 << 34;
-    let server = Server::bind(config).await.unwrap();
-    let gate = &server.state.background.throttle;
-    let _first = gate
-        .pass(
-            64 << 20,
-            Priority::Normal,
-            clock::now() + Duration::from_secs(30),
-        )
-        .await;
-    // At the default rate, those bytes would delay the next page by two seconds.
-    let soon = clock::now() + Duration::from_secs(1);
-    assert!(
-        gate.pass(PAGE_BYTES, Priority::Normal, soon)
-            .await
-            .is_some()
-    );
-}
-
-#[tokio::test]
-async fn page_requests_go_through_the_throttle() {
-    let directory = tempfile::tempdir().unwrap();
-    let config = alone(directory.path(), &Authority::new());
-    let server = Server::bind(config).await.unwrap();
-    let request = Request {
-        peer: server.state.node,
-        operations: Vec::new(),
-        timeout_ms: 1_000,
-        reply_bytes_max: 0,
-        lane: Lane::Throttled(PAGE_BYTES, Priority::Normal),
-    };
-    actions::carry_out(&server.state, Action::Ask(request)).await;
-    // The very first page waits until the baseline client latency is known. So this page passes
-    // at once only if the request went through the throttle.
-    let gate = &server.state.background.throttle;
-    let passed = gate.pass(PAGE_BYTES, Priority::Normal, clock::now()).await;
-    assert!(passed.is_some(), "the request bypassed the throttle");
 }

@@ -4,8 +4,9 @@ use super::body::{self, Arriving, Timeout};
 use super::respond::{self, Refused, Response, Rest, held, overloaded, refusal};
 use super::screen;
 use crate::access::Scope;
+use crate::background::delegate;
 use crate::background::meters::{Metered, Meters};
-use crate::background::{self, delegate};
+use crate::budget::Budget;
 use crate::clock;
 use crate::metadata::follow;
 use crate::metrics::Metrics;
@@ -14,13 +15,13 @@ use crate::state::State;
 use crate::tls::role::Caller;
 use annulet_protocol::batch;
 use annulet_protocol::codec::{self, Pieces};
-use annulet_protocol::limits::{BUDGET_MS_MAX, PAGE_BYTES_MAX};
+use annulet_protocol::limits::BUDGET_MS_MAX;
 use annulet_protocol::limits::{REQUEST_OVERHEAD_BYTES, VALUE_BYTES_MAX};
 use annulet_protocol::message::{
     self, Answer, FailureKind, Operation, Refusal, RefusalKind, Reply,
 };
 use annulet_protocol::register::message::Promise;
-use annulet_replica::rebalance::throttle::Kind;
+use annulet_replica::fair::Flow;
 use annulet_replica::storage::layout::INLINE_VALUE_BYTES_MAX;
 use bytes::Bytes;
 use http::{Request, StatusCode};
@@ -34,8 +35,6 @@ const REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX + 8 * REQUEST_OVERHEAD_BYTES;
 const REPLY_HEAD_BYTES: usize = 512;
 /// The retry delay for reads that did not fit in a reply.
 const RETRY_MS: u32 = 50;
-/// Pages wait for the throttle for at most this fraction of their time budget.
-const PAGE_WAIT_DIVISOR: u32 = 3;
 
 /// Whether a request streams or compares token ranges.
 fn is_between_nodes(operations: &[Operation]) -> bool {
@@ -57,16 +56,6 @@ fn refuse_pages(operations: &[Operation]) -> Result<(), Refused> {
     let status = StatusCode::FORBIDDEN;
     let kind = FailureKind::Unauthorized;
     Err(refusal(status, kind, why))
-}
-
-/// The most bytes that the requested pages can have.
-fn page_bytes(operations: &[Operation]) -> usize {
-    let pages = operations.iter().map(|operation| match operation {
-        Operation::StreamRange(asked) => asked.bytes_max.min(PAGE_BYTES_MAX) as usize,
-        Operation::Repair(question) => question.cost_bytes(),
-        _ => 0,
-    });
-    pages.sum()
 }
 
 /// The size of the accepted value in a Paxos promise.
@@ -129,19 +118,6 @@ fn shorten(answers: &mut [Answer]) -> usize {
     REPLY_HEAD_BYTES + bytes + refused
 }
 
-/// The request's latency class for the throttle.
-fn kind(operations: &[Operation]) -> Kind {
-    let reads = |operation: &Operation| {
-        use Operation::{Read, ReadRegister, Scan};
-        matches!(operation, Read(_) | ReadRegister(_) | Scan(_))
-    };
-    if operations.iter().all(reads) {
-        Kind::Read
-    } else {
-        Kind::Write
-    }
-}
-
 /// Records a request's latency when dropped. A cancelled request records a lower bound.
 struct Timed<'a> {
     metrics: &'a Metrics,
@@ -175,6 +151,7 @@ pub(super) async fn answer(
     // A peer's budget leaves out the time on the link.
     let arrived = if is_peer { clock::now() } else { arrived };
     let mut request = codec::sharing(&body, |body| codec::decode_request(body, value_bytes_max))?;
+    let received = body.len();
     // Free the body before the pipeline runs.
     drop(body);
     let folds = batch::unfold(&mut request.operations);
@@ -197,16 +174,13 @@ pub(super) async fn answer(
     }
     let read_only = |scope: &Scope| scope.read_only(&state.view(), &request.operations);
     let read_only = caller.scope().map(read_only).unwrap_or_default();
+    let sampled = state.sampler.begin(caller, &request.operations);
     let answered = if is_recovering {
         Ok(refuse_all(&request.operations))
     } else {
         run(state, request, arrived, budget, caller.scope(), is_peer).await
     };
-    let mut answered = answered.map_err(|Failed| {
-        let why = "the store failed, so the write outcome is unknown; this node is shutting down";
-        let status = StatusCode::INTERNAL_SERVER_ERROR;
-        refusal(status, FailureKind::Internal, why)
-    })?;
+    let mut answered = answered.map_err(store_failed)?;
     let about = shorten(&mut answered.answers);
     let reply = Reply {
         cluster: view.cluster,
@@ -221,8 +195,27 @@ pub(super) async fn answer(
     };
     let pieces = Pieces::encode(&reply, about, reply.results.iter().find_map(value_of));
     drop((reply, answered.shares));
+    if let Some(calls) = sampled {
+        let bytes = received + pieces.head.len() + pieces.value.len() + pieces.tail.len();
+        state.sampler.finish(&view, caller, calls, bytes, arrived);
+    }
+    response(state, &memory, pieces, answered.may_have_written)
+}
+
+fn store_failed(_: Failed) -> Refused {
+    let why = "the store failed, so the write outcome is unknown; this node is shutting down";
+    let status = StatusCode::INTERNAL_SERVER_ERROR;
+    refusal(status, FailureKind::Internal, why)
+}
+
+fn response(
+    state: &State,
+    memory: &Arc<Budget>,
+    pieces: Pieces,
+    may_have_written: bool,
+) -> Result<Response, Refused> {
     // After a write the reply must be sent, because a refusal means that nothing was done.
-    let share = if answered.may_have_written {
+    let share = if may_have_written {
         memory.take_anyway(pieces.capacity())
     } else {
         let share = memory.take(pieces.capacity());
@@ -315,8 +308,7 @@ async fn run(
     Ok(answered)
 }
 
-/// Runs the operations in the pipeline. Pages for peers first wait for the stream throttle, which
-/// adapts to the client latency measured here.
+/// Runs the operations in the pipeline.
 async fn work(
     state: &State,
     request: message::Request,
@@ -324,7 +316,16 @@ async fn work(
     budget: Duration,
     is_peer: bool,
 ) -> Result<Answered, Failed> {
-    let throttle = &state.background.throttle;
+    let pipeline = &state.pipeline;
+    // Peers before 0.6.0 do not mark their pages.
+    let flow = if is_peer && (request.bulk || is_between_nodes(&request.operations)) {
+        Some(state.workers().priority(&request.operations).into())
+    } else {
+        request.bulk.then_some(Flow::Bulk)
+    };
+    if !is_peer && !request.bulk {
+        pipeline.record_client(&request.operations);
+    }
     let meters = &state.background.meters;
     let metered = if is_peer {
         None
@@ -336,22 +337,11 @@ async fn work(
         let metered = metered.as_ref();
         Box::pin(await_removal(state, metered, &request.operations, budget)).await;
     }
-    let timed = (!is_peer).then(|| throttle.times(kind(&request.operations)));
-    let waits_until = arrived + budget / PAGE_WAIT_DIVISOR;
-    let priority = state.workers().priority(&request.operations);
-    let passed = throttle.pass(page_bytes(&request.operations), priority, waits_until);
-    let passed = passed.await;
-    // If the throttle timed out, the pipeline refuses with `TooLate`. The peer then retries, and
-    // does not consider this node down.
-    let deadline = match passed {
-        Some(_) => arrived + budget,
-        None => arrived,
-    };
-    let pipeline = &state.pipeline;
+    let deadline = arrived + budget;
     let epoch = request.epoch;
     let asked = request.operations;
     let answered = if is_peer {
-        let answered = pipeline.answer_peer(epoch, asked, arrived, deadline);
+        let answered = pipeline.answer_peer(epoch, flow, asked, arrived, deadline);
         let mut answered = answered.await?;
         if let [Answer::Repair(_), ..] = answered.answers[..] {
             let answers = &mut answered.answers;
@@ -368,7 +358,9 @@ async fn work(
         }
         answered
     } else {
-        pipeline.answer(epoch, asked, arrived, deadline).await?
+        pipeline
+            .answer(epoch, flow, asked, arrived, deadline)
+            .await?
     };
     if let Some(metered) = metered {
         meters.finish(
@@ -377,13 +369,6 @@ async fn work(
             &answered.answers,
             pipeline.clock().now_ms(),
         );
-    }
-    let is_refused = |answer: &Answer| matches!(answer, Answer::Refused(_));
-    if let Some(timed) = timed.filter(|_| answered.answers.iter().any(is_refused)) {
-        timed.forget();
-    }
-    if let Some(passed) = passed {
-        passed.had(background::page_bytes(&answered.answers));
     }
     Ok(answered)
 }

@@ -1,20 +1,21 @@
-//! The endpoint that samples the hottest and largest keys. Nothing is counted between samples.
+//! The endpoint that samples the load and the keys. Nothing is counted between samples.
 
 use super::respond::{self, Refused, Response, overloaded, refusal};
 use crate::background::in_store;
-use crate::random;
 use crate::state::State;
 use crate::storage::wrap::Plain;
+use crate::tls::role::Caller;
+use crate::{clock, random};
 use annulet_protocol::codec;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::message::{FailureKind, Operation};
 use annulet_protocol::top::SAMPLE_MS_MAX;
 use annulet_protocol::view::View;
-use annulet_replica::top::Sample;
+use annulet_replica::top::{Calls, Sample};
 use http::{StatusCode, Uri};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 #[derive(Debug, Default)]
 pub(crate) struct Sampler {
@@ -32,6 +33,30 @@ impl Sampler {
             for operation in operations {
                 sample.count(view, operation);
             }
+        }
+    }
+
+    /// Begins to count a client's request, if a sample is running.
+    pub(super) fn begin(&self, caller: &Caller, operations: &[Operation]) -> Option<Calls> {
+        let counts = self.is_running.load(Ordering::Relaxed) && !super::is_peer(caller);
+        counts.then(|| Calls::of(operations))
+    }
+
+    /// Takes the end of that request, and its size together with its reply.
+    pub(super) fn finish(
+        &self,
+        view: &View,
+        caller: &Caller,
+        calls: Calls,
+        bytes: usize,
+        arrived: Instant,
+    ) {
+        let took_us = clock::since(arrived).as_micros() as u64;
+        let mut sample = self.lock();
+        if let Caller::Known { name, .. } = caller
+            && self.is_running.load(Ordering::Relaxed)
+        {
+            sample.loads.add(view, name, calls, bytes as u64, took_us);
         }
     }
 

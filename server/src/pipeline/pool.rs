@@ -10,8 +10,8 @@ use super::{Failed, lock};
 use crate::clock;
 use crate::metrics::disk::DiskMetrics;
 use crate::scheduling::{measure, run_soon};
+use annulet_replica::fair::{FairQueue, Flow, Size};
 use smallvec::SmallVec;
-use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -44,8 +44,8 @@ pub(super) struct Pool {
 }
 
 struct State {
-    /// The chunks of each job, in order.
-    tasks: VecDeque<(Arc<dyn Job>, usize)>,
+    /// The chunks of each job.
+    tasks: FairQueue<(Arc<dyn Job>, usize)>,
     width: Width,
     threads: usize,
     /// The threads that stay until the pool stops.
@@ -83,7 +83,7 @@ impl Pool {
     pub(super) fn start(settings: Settings) -> std::io::Result<Arc<Self>> {
         let pool = Arc::new(Self {
             state: Mutex::new(State {
-                tasks: VecDeque::new(),
+                tasks: FairQueue::default(),
                 width: Width::new(settings.threads, settings.threads_max),
                 threads: 1,
                 permanent: 0,
@@ -111,6 +111,7 @@ impl Pool {
     /// If `work` panics.
     pub(super) async fn map<T, R>(
         self: &Arc<Self>,
+        flow: Flow,
         items: Vec<T>,
         work: impl Fn(&[T]) -> R + Send + Sync + 'static,
     ) -> Result<Option<Vec<R>>, Failed>
@@ -134,9 +135,9 @@ impl Pool {
                 results: Mutex::new(chunks.clone().map(|_| None).collect()),
                 reply: Some(reply),
             });
-            state
-                .tasks
-                .extend(std::iter::repeat_n(job, chunks.len()).zip(chunks));
+            for task in std::iter::repeat_n(job, chunks.len()).zip(chunks) {
+                state.tasks.push(flow, Size::default(), task);
+            }
             self.recruit(state);
             results
         };
@@ -198,7 +199,7 @@ impl Pool {
         });
         loop {
             while state.running() - state.waking <= state.width.threads()
-                && let Some((job, chunk)) = state.tasks.pop_front()
+                && let Some((job, chunk)) = state.tasks.pop()
             {
                 state = self.run(state, job, chunk);
             }

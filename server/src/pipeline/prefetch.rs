@@ -8,6 +8,7 @@ use crate::budget::{Budget, Reservation};
 use crate::storage::read_ahead::{ReadAhead, Recording};
 use crate::storage::wrap::{Counted, Tier};
 use annulet_protocol::message::Refusal;
+use annulet_replica::fair::{Flow, Size};
 use annulet_replica::repair::maintenance::Maintenance;
 use annulet_replica::rules::{Mutation, Prefetch};
 use annulet_replica::storage::Family;
@@ -32,7 +33,7 @@ impl Pipeline {
         let number = self.write_requests.fetch_add(1, Ordering::Relaxed);
         let checks_all = self.readers.pool.is_waiting() || number.is_multiple_of(CHECK_ONE_IN);
         // A single write to an idle node has nothing to overlap with.
-        if !checks_all && mutations.len() == 1 && self.shards.queued().0 == 0 {
+        if !checks_all && mutations.len() == 1 && self.shards.admissions.queued().records == 0 {
             return Vec::new();
         }
         let served = self.shared.parts.current.load();
@@ -51,10 +52,12 @@ impl Pipeline {
     /// Reads records into the cache. The inner error is the refusal of a pool that is too busy.
     pub(super) async fn prefetch(
         &self,
+        flow: Flow,
         reads: Vec<Prefetch>,
         deadline: Instant,
     ) -> Result<Result<(), Refusal>, Failed> {
-        let admission = match self.readers.admit(reads.len(), deadline) {
+        let turns = self.shared.turns();
+        let admission = match self.readers.admit(flow, reads.len(), deadline, &turns) {
             Ok(admission) => admission,
             // The shard would take far longer over them, and hold up the writes of cached keys.
             Err(refusal) if self.readers.pool.is_waiting() => return Ok(Err(refusal)),
@@ -66,12 +69,13 @@ impl Pipeline {
                 Prefetch::read_all(reads, &shared.store(Tier::Disk, &memory));
             }
         };
-        self.run_on(&self.readers, reads, read).await?;
+        self.run_on(&self.readers, flow, reads, read).await?;
         Ok(Ok(()))
     }
 
     pub(super) async fn read_ahead_of_writes(
         &self,
+        flow: Flow,
         mutations: &[Mutation],
     ) -> Result<Option<Arc<ReadAhead>>, Failed> {
         let served = self.shared.parts.current.load();
@@ -79,31 +83,32 @@ impl Pipeline {
             .iter()
             .filter_map(|mutation| Prefetch::of(mutation, &served.view));
         let reads = reads.collect();
-        self.read_ahead(reads, |_, store, reads| Prefetch::read_all(reads, store))
-            .await
+        self.read_ahead(flow, reads, |_, store, reads| {
+            Prefetch::read_all(reads, store)
+        })
+        .await
     }
 
     pub(super) async fn read_ahead_of_step(
         &self,
+        flow: Flow,
         work: &Maintenance,
+        turn: Size,
     ) -> Result<Option<Arc<ReadAhead>>, Failed> {
-        let steps = Vec::from_iter(work.reads_records().then(|| work.clone()));
-        self.read_ahead(steps, |shared, store, steps| {
+        let steps = Vec::from_iter(work.reads_records().then(|| (work.clone(), turn)));
+        self.read_ahead(flow, steps, |shared, store, steps| {
+            let (work, turn) = steps[0].clone();
             let at = shared.snapshot();
             let fingerprints = &shared.parts.ranges.fingerprints;
             let replica = &shared.parts.replica;
-            replica.prefetch_maintenance(
-                store,
-                shared.context(&at),
-                fingerprints,
-                steps[0].clone(),
-            );
+            replica.prefetch_maintenance(store, shared.context(&at), fingerprints, work, turn);
         })
         .await
     }
 
     async fn read_ahead<T: Send + Sync + 'static>(
         &self,
+        flow: Flow,
         items: Vec<T>,
         read: fn(&Shared, &Recording<'_, Counted<'_>>, &[T]),
     ) -> Result<Option<Arc<ReadAhead>>, Failed> {
@@ -117,7 +122,7 @@ impl Pipeline {
             let store = shared.store(Tier::DiskOnce, &memory);
             read(shared, &Recording(store, &filled), items);
         };
-        self.run_on(&self.pages, items, fill).await?;
+        self.run_on(&self.pages, flow, items, fill).await?;
         Ok(Some(ahead))
     }
 }

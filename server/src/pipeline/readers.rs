@@ -1,12 +1,9 @@
 //! Answers reads: from memory on the caller's task, and the misses in parallel on a pool.
 
-use super::delay::Delay;
+use super::admission::{Admission, Admissions, overloaded};
 use super::pool::{Pool, Settings};
-use super::{
-    Failed, Pipeline, Shared, Snapshot, SyncWait, overloaded, refuse_all, stopping, too_late,
-    too_slow,
-};
-use crate::budget::{Budget, Reservation, Share};
+use super::{Failed, Pipeline, Shared, Snapshot, SyncWait, lock, refuse_all, stopping, too_late};
+use crate::budget::{Reservation, Share};
 use crate::clock;
 use crate::config::Limits;
 use crate::storage::wrap::{Counted, Tier};
@@ -15,9 +12,11 @@ use annulet_protocol::rebalance::StreamRange;
 use annulet_protocol::register::message::ReadRegister;
 use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::scan::Scan;
+use annulet_replica::fair::{Flow, PAGES_MAX, Size, Turns};
 use annulet_replica::rules::{ReadAnswers, RequestContext};
 use std::sync::Arc;
 use std::time::Instant;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The most reads that the caller's task tries in memory. More would delay its other requests.
 const IN_MEMORY_MAX: usize = 512;
@@ -32,6 +31,11 @@ pub(super) trait Query: Send + Sync + Sized + 'static {
     fn reads_hint(&self) -> bool {
         false
     }
+
+    /// Whether it may read a whole page from the disk.
+    fn is_large(&self) -> bool {
+        Self::IS_PAGE
+    }
 }
 
 /// What reads are answered from.
@@ -45,17 +49,12 @@ pub(super) struct Context<'a> {
 /// A pool, and the limits on the requests that wait for it.
 pub(super) struct Readers {
     pub(super) pool: Arc<Pool>,
-    queued: Arc<Budget>,
-    delay: Arc<Delay>,
+    admissions: Admissions,
 }
 
-/// A request's place in a pool. Dropping it records the request's latency.
-pub(super) struct Admission {
-    _share: Share,
-    queued: Instant,
-    deadline: Instant,
-    delay: Arc<Delay>,
-}
+/// Limits the pages that bulk commands, maintenance and rebuilds each read at a time. They would
+/// otherwise fill the disk's queue, in which there are no turns.
+pub(super) struct PageTurns([Semaphore; 3]);
 
 impl Pipeline {
     /// Answers a request's reads of one kind, once the writes that they have seen are durable.
@@ -63,6 +62,7 @@ impl Pipeline {
     pub(super) async fn read<Q: Query>(
         &self,
         epoch: u64,
+        flow: Flow,
         mut queries: Vec<Q>,
         deadline: Instant,
     ) -> Result<(Vec<Answer>, Option<Share>), Failed> {
@@ -93,7 +93,7 @@ impl Pipeline {
             memory.take()
         } else {
             let memory = Arc::new(memory);
-            let reading = self.read_from_disk(epoch, queries, deadline, Arc::clone(&memory));
+            let reading = self.read_from_disk(epoch, flow, queries, deadline, Arc::clone(&memory));
             let chunks = Box::pin(reading).await?;
             let mut misses = read.answers.iter_mut().filter(|answer| is_miss(answer));
             for chunk in chunks {
@@ -108,7 +108,7 @@ impl Pipeline {
             SyncWait::Open => {}
             SyncWait::Until(synced) => synced.await.map_err(|_| Failed)?,
             SyncWait::Full => {
-                let refusal = overloaded("reads", &self.shared.write_delay);
+                let refusal = overloaded("reads", self.shared.commits.sync_latency());
                 return Ok((refuse_all(count, &refusal), None));
             }
         }
@@ -118,6 +118,7 @@ impl Pipeline {
     async fn read_from_disk<Q: Query>(
         &self,
         epoch: u64,
+        flow: Flow,
         queries: Vec<Q>,
         deadline: Instant,
         memory: Arc<Reservation>,
@@ -130,7 +131,8 @@ impl Pipeline {
         } else {
             (&self.readers, Tier::Disk)
         };
-        let admission = match readers.admit(count, deadline) {
+        let turns = self.shared.turns_with(flow);
+        let admission = match readers.admit(flow, count, deadline, &turns) {
             Ok(admission) => admission,
             Err(refusal) => return Ok(vec![refused(count, &refusal)]),
         };
@@ -140,7 +142,15 @@ impl Pipeline {
             }
             shared.answer(queries, epoch, tier, &memory)
         };
-        let chunks = self.run_on(readers, queries, read).await?;
+        let mut turn = None;
+        if queries.iter().any(Q::is_large) {
+            turn = self.page_turns.wait(flow, &turns).await;
+        }
+        let began = turn.as_ref().map(|_| clock::now());
+        let chunks = self.run_on(readers, flow, queries, read).await?;
+        if let Some(began) = began {
+            lock(&self.shared.turns).record_page(clock::since(began).as_micros() as u64);
+        }
         Ok(chunks.unwrap_or_else(|| vec![refused(count, &stopping())]))
     }
 
@@ -148,13 +158,14 @@ impl Pipeline {
     pub(super) async fn run_on<T: Send + Sync + 'static, R: Send + 'static>(
         &self,
         readers: &Readers,
+        flow: Flow,
         items: Vec<T>,
         work: impl Fn(&Shared, &[T]) -> R + Send + Sync + 'static,
     ) -> Result<Option<Vec<R>>, Failed> {
         let shared = Arc::clone(&self.shared);
         let results = readers
             .pool
-            .map(items, move |items| work(&shared, items))
+            .map(flow, items, move |items| work(&shared, items))
             .await;
         results.inspect_err(|Failed| self.give_up("a reader thread panicked; this is a bug".into()))
     }
@@ -203,42 +214,45 @@ impl Readers {
     pub(super) fn start(settings: Settings, limits: &Limits) -> std::io::Result<Self> {
         Ok(Self {
             pool: Pool::start(settings)?,
-            queued: Budget::new(limits.operations_queued),
-            delay: Arc::default(),
+            admissions: Admissions::new("reads", Size::new(limits.operations_queued, 0)),
         })
     }
 
     /// The operations that are queued or in progress.
     pub(super) fn queued(&self) -> usize {
-        self.queued.used()
+        self.admissions.queued().records
     }
 
     /// Refuses reads that exceed the limit or would finish too late.
-    pub(super) fn admit(&self, count: usize, deadline: Instant) -> Result<Admission, Refusal> {
-        let queued = clock::now();
-        let left = deadline.saturating_duration_since(queued);
-        if self.queued.used() > 0 && !self.delay.fits(left) {
-            return Err(too_slow("reads", &self.delay, left));
-        }
-        let share = self.queued.take(count);
-        Ok(Admission {
-            _share: share.ok_or_else(|| overloaded("reads", &self.delay))?,
-            queued,
-            deadline,
-            delay: Arc::clone(&self.delay),
-        })
+    pub(super) fn admit(
+        &self,
+        flow: Flow,
+        count: usize,
+        deadline: Instant,
+        turns: &Turns,
+    ) -> Result<Admission, Refusal> {
+        let is_contended = turns.is_contended(flow, clock::mono_ms());
+        let size = Size::new(count, 0);
+        self.admissions.admit(flow, size, deadline, is_contended)
     }
 }
 
-impl Admission {
-    pub(super) fn is_late(&self) -> bool {
-        clock::now() >= self.deadline
+impl Default for PageTurns {
+    fn default() -> Self {
+        Self([PAGES_MAX as usize; 3].map(Semaphore::new))
     }
 }
 
-impl Drop for Admission {
-    fn drop(&mut self) {
-        self.delay.record(self.queued);
+impl PageTurns {
+    async fn wait(&self, flow: Flow, turns: &Turns) -> Option<SemaphorePermit<'_>> {
+        let permits = match flow {
+            Flow::Bulk => &self.0[0],
+            Flow::Maintenance => &self.0[1],
+            Flow::Rebuild => &self.0[2],
+            Flow::Bucket(_) | Flow::Metadata => return None,
+        };
+        let pages = turns.pages(flow, clock::mono_ms());
+        permits.acquire_many(PAGES_MAX / pages).await.ok()
     }
 }
 
@@ -283,6 +297,10 @@ impl Query for StreamRange {
 }
 
 impl Query for RepairQuestion {
+    fn is_large(&self) -> bool {
+        self.cost_bytes() > 0
+    }
+
     fn answer(all: &[Self], at: Context<'_>) -> ReadAnswers {
         let all = all.iter().map(|question| (at.epoch, question));
         let parts = &at.shared.parts;

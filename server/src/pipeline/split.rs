@@ -2,13 +2,11 @@
 
 use annulet_protocol::message::{Answer, Operation, Read, Refusal, RefusalKind, Source, Written};
 use annulet_protocol::rebalance::StreamRange;
-use annulet_protocol::register::Log;
 use annulet_protocol::register::message::ReadRegister;
 use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::scan::Scan;
 use annulet_protocol::siblings::message::Replicated;
-use annulet_replica::rules::{Demand, Mutation, Task};
-use bytes::Bytes;
+use annulet_replica::rules::{Demand, Mutation};
 
 /// A request's operations by kind, with the indexes of their answers.
 #[derive(Default)]
@@ -152,29 +150,4 @@ pub(super) fn is_repair_write(mutation: &Mutation) -> bool {
         | Mutation::Learn(_)
         | Mutation::Task(_) => false,
     }
-}
-
-/// The bytes that a mutation counts against the queue limit.
-pub(super) fn size(mutation: &Mutation) -> usize {
-    match mutation {
-        Mutation::Write(write) => write.key.len() + write.record.value.len(),
-        Mutation::Hint(hint) => hint.key.len() + hint.record.value.len(),
-        Mutation::Touch(touch) => touch.key.len(),
-        Mutation::AssignDot(assign) => {
-            assign.key.len() + assign.context.len() + assign.write.value.len()
-        }
-        Mutation::Merge(merge) => merge.key.len() + merge.record.len(),
-        Mutation::Compare(compare) => compare.key.len(),
-        Mutation::Prepare(prepare) => prepare.key.len(),
-        Mutation::Accept(accept) => register_size(&accept.key, &accept.log, &accept.value),
-        Mutation::Learn(learn) => register_size(&learn.key, &learn.log, &learn.value),
-        Mutation::Task(Task::Copied { entry, .. } | Task::Repaired { entry, .. }) => entry.bytes(),
-        Mutation::Task(_) => TASK_BYTES,
-    }
-}
-
-/// The nominal size of a task: about one key.
-const TASK_BYTES: usize = 64;
-fn register_size(key: &Bytes, log: &Log, value: &Bytes) -> usize {
-    key.len() + value.len() + log.bytes().len()
 }

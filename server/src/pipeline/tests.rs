@@ -1,4 +1,5 @@
 mod cold;
+mod fair;
 mod shards;
 mod views;
 
@@ -228,7 +229,10 @@ impl Bench {
     ) -> Result<Vec<Answer>, Failed> {
         let arrived = clock::now();
         let deadline = arrived + budget;
-        let answered = self.pipeline.answer(1, operations, arrived, deadline).await;
+        let answered = self
+            .pipeline
+            .answer(1, None, operations, arrived, deadline)
+            .await;
         answered.map(|answered| answered.answers)
     }
 
@@ -239,7 +243,7 @@ impl Bench {
         tokio::spawn(async move {
             let arrived = clock::now();
             let answered = pipeline
-                .answer(1, operations, arrived, arrived + TIMEOUT)
+                .answer(1, None, operations, arrived, arrived + TIMEOUT)
                 .await;
             (answered.unwrap().answers, probe.syncs())
         })
@@ -397,7 +401,9 @@ async fn failed_sync_is_reported_and_fails_all_later_requests() {
     let arrived = clock::now();
     let write = vec![put(GROUP, "a", 1, "1".into())];
     let write = tokio::spawn(async move {
-        let answered = pipeline.answer(1, write, arrived, arrived + TIMEOUT).await;
+        let answered = pipeline
+            .answer(1, None, write, arrived, arrived + TIMEOUT)
+            .await;
         answered.map(|answered| answered.answers)
     });
     bench.probe.sync_begun(1).await;
@@ -460,7 +466,10 @@ async fn peer_reads_wait_for_durability_in_async_buckets_too() {
         let read = vec![get(ASYNC, "a")];
         let arrived = clock::now();
         let deadline = arrived + TIMEOUT;
-        let answered = bench.pipeline.answer_peer(1, read, arrived, deadline).await;
+        let answered = bench
+            .pipeline
+            .answer_peer(1, None, read, arrived, deadline)
+            .await;
         (kinds(&answered.unwrap().answers), bench.probe.syncs())
     };
     let release = async {
@@ -518,8 +527,8 @@ async fn a_refusal_for_a_short_timeout_names_the_timeout() {
     bench.probe.hold();
     let first = bench.spawn(vec![put(GROUP, "a", 1, "1".into())]);
     bench.probe.sync_begun(1).await;
-    let delay = &bench.pipeline.shared.write_delay;
-    delay.record(clock::now() - TIMEOUT);
+    let admissions = &bench.pipeline.shards.admissions;
+    admissions.record_latency(Flow::Bucket(GROUP), TIMEOUT);
     let second = vec![put(GROUP, "b", 1, "1".into())];
     let answers = bench.ask_within(second, TIMEOUT).await.unwrap();
     bench.probe.release();
@@ -584,7 +593,7 @@ async fn note_past_its_deadline_is_not_written() {
             rests_on: 0,
         };
         let pipeline = &bench.pipeline;
-        pipeline.apply_within(vec![Mutation::Task(note)], timeout)
+        pipeline.apply_within(Flow::Maintenance, vec![Mutation::Task(note)], timeout)
     };
     assert_eq!(note(Duration::ZERO).await, Ok(None));
     assert!(bench.probe.inner.entries(Family::Notes).is_empty());
@@ -668,7 +677,7 @@ async fn cold_reads_use_the_pool_and_count_against_the_memory_budget() {
     let reads = vec![get(GROUP, "a"), get(GROUP, "b"), get(GROUP, "c")];
     let answered = bench
         .pipeline
-        .answer(1, reads, arrived, arrived + TIMEOUT)
+        .answer(1, None, reads, arrived, arrived + TIMEOUT)
         .await
         .unwrap();
     assert_eq!(kinds(&answered.answers), ["found", "overloaded", "absent"]);

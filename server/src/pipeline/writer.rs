@@ -1,29 +1,25 @@
 //! The thread of one write shard. It decides a batch, commits it and answers it before it takes the
 //! next, so each batch sees what the previous one left.
 
+use super::admission::Admission;
 use super::shards::Writes;
-use super::{Jobs, Shared, refuse_all, reply, run_stage, too_late};
-use crate::budget::Share;
+use super::{Jobs, Shared, lock, refuse_all, reply, run_stage, too_late};
 use crate::clock;
 use crate::metadata::served::ServedView;
 use crate::storage::read_ahead::{Prefetched, ReadAhead};
 use annulet_protocol::limits::{SIBLINGS_MAX, SIBLINGS_WARNED};
 use annulet_protocol::message::{Answer, RefusalKind};
 use annulet_protocol::view::View;
+use annulet_replica::fair::{Flow, Size};
 use annulet_replica::rebalance::ownership::OwnershipChange;
 use annulet_replica::repair::maintenance::{Maintenance, Progress};
 use annulet_replica::rules::Mutation;
 use annulet_replica::storage::{Batch, StoreError};
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::RecvTimeoutError;
 use std::sync::{Arc, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The most writes in one batch. More would add latency without making the sync cheaper.
-const BATCH_OPERATIONS_MAX: usize = 1024;
-/// The most bytes of keys and values in one batch.
-const BATCH_BYTES_MAX: usize = 8 << 20;
 /// Longest time that a write of durability `async` stays unsynced.
 const ASYNC_SYNC: Duration = Duration::from_millis(10);
 
@@ -35,11 +31,14 @@ pub(super) enum Job {
 /// Work that runs between two batches.
 pub(super) enum Alone {
     Install(Install),
-    Maintain(
-        Maintenance,
-        Option<Arc<ReadAhead>>,
-        oneshot::Sender<Progress>,
-    ),
+    Maintain(Step, oneshot::Sender<Progress>),
+}
+
+/// A step of maintenance, and the reads that were made for it.
+pub(super) struct Step {
+    pub(super) work: Maintenance,
+    pub(super) turn: Size,
+    pub(super) ahead: Option<Arc<ReadAhead>>,
 }
 
 /// A metadata batch to make durable, and a view to install after it.
@@ -50,14 +49,14 @@ pub(super) struct Install {
     pub(super) reply: oneshot::Sender<()>,
 }
 
-/// A request's writes for one shard.
+/// A request's writes for one turn on one shard.
 pub(super) struct WriteJob {
     pub(super) writes: Writes,
-    pub(super) bytes: usize,
-    pub(super) queued: Instant,
+    pub(super) flow: Flow,
+    pub(super) size: Size,
     pub(super) reply: reply::Sender<Vec<Answer>>,
-    /// The request's shares of the queue limits, held until all of its shards have answered.
-    pub(super) shares: Arc<[Share; 2]>,
+    /// Held until all of the request's jobs are answered.
+    pub(super) admission: Arc<Admission>,
 }
 
 impl WriteJob {
@@ -65,7 +64,7 @@ impl WriteJob {
     fn answer(self, answers: &mut impl Iterator<Item = Answer>) {
         let answers = answers.take(self.writes.mutations.len()).collect();
         // Released before the reply, so that the caller's next request finds room.
-        drop((self.writes, self.shares));
+        drop((self.writes, self.admission));
         self.reply.send(answers);
     }
 }
@@ -103,7 +102,7 @@ impl Writer {
         });
     }
 
-    /// Takes the queued jobs, writes them as one batch, and answers them.
+    /// Takes a turn of each flow, writes them as one batch, and answers them.
     fn round(&mut self) -> Result<(), StoreError> {
         let mut jobs = Vec::new();
         let alone = self.gather(&mut jobs);
@@ -122,7 +121,13 @@ impl Writer {
     }
 
     fn work(&self, mut jobs: Vec<WriteJob>, alone: Option<Alone>) -> Result<(), StoreError> {
-        let oldest = jobs.first().map(|job| job.queued);
+        let mut of_buckets = Size::default();
+        for job in jobs
+            .iter()
+            .filter(|job| matches!(job.flow, Flow::Bucket(_)))
+        {
+            of_buckets += job.size;
+        }
         let now = clock::now();
         for job in jobs.extract_if(.., |job| now >= job.writes.deadline) {
             let refusals = refuse_all(job.writes.mutations.len(), &too_late());
@@ -134,14 +139,12 @@ impl Writer {
         match alone {
             Some(Alone::Install(install)) => self.install(install)?,
             // A caller that gave up waiting needs no answer.
-            Some(Alone::Maintain(work, ahead, reply)) => {
-                drop(reply.send(self.maintain(work, ahead)?))
-            }
+            Some(Alone::Maintain(step, reply)) => drop(reply.send(self.maintain(step)?)),
             None => {}
         }
-        if let Some(oldest) = oldest {
-            self.shared.write_delay.record(oldest);
-        }
+        let sync_us = self.shared.commits.sync_latency().as_micros() as u64;
+        let batch_us = clock::since(now).as_micros() as u64;
+        lock(&self.shared.turns).record_batch(of_buckets, batch_us, sync_us);
         let is_due = |since| self.stop || clock::since(since) >= ASYNC_SYNC;
         if self.shared.commits.unsynced().is_some_and(is_due) {
             self.sync()
@@ -151,31 +154,25 @@ impl Writer {
     }
 
     /// Waits for a job or until a sync is due, then fills the batch from the queue. It stops at a
-    /// job that runs alone, so that earlier jobs are written first.
+    /// job that runs alone, which follows the batch.
     fn gather(&mut self, jobs: &mut Vec<WriteJob>) -> Option<Alone> {
         let unsynced = self.shared.commits.unsynced();
-        let mut next = match self.jobs.take(unsynced.map(|since| since + ASYNC_SYNC)) {
-            Ok(job) => Some(job),
-            Err(RecvTimeoutError::Timeout) => None,
-            Err(RecvTimeoutError::Disconnected) => {
-                self.stop = true;
-                None
+        let mut alone = None;
+        let take = |job| {
+            match job {
+                Job::Write(job) => jobs.push(job),
+                Job::Alone(job) => alone = Some(job),
             }
+            alone.is_none()
         };
-        let mut operations = 0;
-        let mut bytes = 0;
-        while let Some(job) = next {
-            let job = match job {
-                Job::Write(job) => job,
-                Job::Alone(alone) => return Some(alone),
-            };
-            operations += job.writes.mutations.len();
-            bytes += job.bytes;
-            jobs.push(job);
-            let full = operations >= BATCH_OPERATIONS_MAX || bytes >= BATCH_BYTES_MAX;
-            next = if full { None } else { self.jobs.try_take() };
-        }
-        None
+        let sync_due = unsynced.map(|since| since + ASYNC_SYNC);
+        let taken = self.jobs.take(sync_due, |queue| {
+            let turns = self.shared.turns();
+            let now_ms = clock::mono_ms();
+            queue.round(|flow| turns.turn(flow, now_ms), take);
+        });
+        self.stop = taken.is_none();
+        alone
     }
 
     /// The view is durable before anything is answered under it.
@@ -208,19 +205,16 @@ impl Writer {
     }
 
     /// New marks are durable before they take effect or are reported.
-    fn maintain(
-        &self,
-        work: Maintenance,
-        ahead: Option<Arc<ReadAhead>>,
-    ) -> Result<Progress, StoreError> {
+    fn maintain(&self, Step { work, turn, ahead }: Step) -> Result<Progress, StoreError> {
         let shared = &*self.shared;
         let parts = &shared.parts;
         let at = shared.snapshot();
         let store = Prefetched::new(&*parts.engine, ahead.as_deref());
         let fingerprints = &parts.ranges.fingerprints;
-        let done = parts
-            .replica
-            .maintain(&store, shared.context(&at), fingerprints, work)?;
+        let done =
+            parts
+                .replica
+                .maintain_within(&store, shared.context(&at), fingerprints, work, turn)?;
         if !done.batch.is_empty() {
             // It is synced soon: a long unsynced tail could tear in the middle, which looks like
             // corruption.
@@ -236,7 +230,11 @@ impl Writer {
     /// A range that was just found to be corrupt must be scanned after the next start.
     fn store_invalidations(&self) -> Result<(), StoreError> {
         if self.shared.parts.ranges.fingerprints.needs_checkpoint() {
-            self.maintain(Maintenance::Checkpoint, None)?;
+            self.maintain(Step {
+                work: Maintenance::Checkpoint,
+                turn: Size::BATCH,
+                ahead: None,
+            })?;
         }
         self.sync()
     }

@@ -236,23 +236,6 @@ async fn range_streaming_requires_the_peer_role_and_an_active_move() {
     assert_eq!(refused, RefusalKind::StaleEpoch);
 }
 
-#[tokio::test]
-async fn streamed_page_is_served_only_once_the_throttle_admits_it() {
-    let mut cluster = Many::prepare(1, |config| config);
-    cluster.start_all().await;
-    let mut peer = cluster.caller(0, "peer").await;
-    // Before the first page, the node measures the baseline client latency. That takes longer than
-    // a page may wait, which is a third of this budget.
-    let refused = refusal_of_page(&mut peer, 300).await;
-    assert_eq!(refused, RefusalKind::TooLate);
-    let refused = refusal_of_page(&mut peer, 10_000).await;
-    assert_eq!(
-        refused,
-        RefusalKind::StaleEpoch,
-        "the page must pass the throttle"
-    );
-}
-
 fn recovery(cluster: ClusterId, proceed: bool) -> Vec<u8> {
     codec::encode(&RecoverRequest {
         cluster,

@@ -12,7 +12,7 @@
 //!   `before`: the initial history of some keys
 //! - `world`: virtual time and events; `queue`: their order
 //! - `network`: message loss, delay and duplication; `encoding`: encoding by two versions
-//! - `server`: a replica and its queue; `disk`: syncs and the replies that wait for them;
+//! - `server`, `requests`: a replica and its queue; `disk`: syncs and the replies that wait;
 //!   `background`: the start and the requests of its workers; `workers`: their driver; `ghosts`:
 //!   stale records in gained ranges; `carried`: the data that a rebalance must not lose
 //! - `client`: a client core and its operations; `batch`: operations in batches; `calls`: requests;
@@ -130,6 +130,7 @@ mod renewals;
 mod repair;
 mod repair_faults;
 mod repair_scenario;
+mod requests;
 mod results;
 mod resync;
 mod scans;

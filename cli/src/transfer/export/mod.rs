@@ -73,6 +73,7 @@ struct Done {
 pub(crate) async fn run(args: ExportArgs, common: &Common) -> Result<Exit, Failure> {
     let destination = destination(&args)?;
     let session = connect::session(common, &args.target).await?;
+    session.client.mark_bulk();
     let exported = export(&args, &destination, &session, common.json).await;
     session.client.close().await;
     match exported? {

@@ -101,6 +101,7 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
     let input_warning = args.directory_warning();
     confirm_intent(input_warning.as_deref(), common.json)?;
     let session = connect::session(common, &args.target).await?;
+    session.client.mark_bulk();
     session.check_bucket().await?;
     source.fit_to(&session)?;
     // Caught only now, so that Ctrl-C exits at once while no node answers.

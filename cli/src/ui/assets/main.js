@@ -7,6 +7,7 @@ import { showCharts } from './charts.js'
 import { byId, html, update, withCode } from './dom.js'
 import * as format from './format.js'
 import { offerBuckets } from './keys.js'
+import { sampleLoad } from './load.js'
 import { showNodes } from './nodes.js'
 import { health, showOverview } from './overview.js'
 import { showRing } from './ring.js'
@@ -21,6 +22,7 @@ async function navigate() {
     link.ariaCurrent = link.getAttribute('href') === `#${page}` ? 'page' : null
   }
   bucketsSequence = 0
+  if (page === 'load') void sampleLoad()
   await refresh()
 }
 
@@ -88,7 +90,7 @@ function applyTheme() {
   if (status) showCharts(status.history)
 }
 
-const PAGES = ['cluster', 'buckets', 'keys', 'workers']
+const PAGES = ['cluster', 'buckets', 'keys', 'load', 'workers']
 const THEME = 'annulet.theme'
 const REFRESH_MS = 1000
 /** The time that a poll may take when nodes do not answer. */

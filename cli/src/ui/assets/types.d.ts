@@ -138,3 +138,20 @@ export interface Entry {
   /** The size of each value, and its start in base64. */
   values: { bytes: number; start: string }[]
 }
+
+export interface LoadSample {
+  buckets: Load[]
+  certificates: Load[]
+  /** How many of the nodes took a sample. */
+  sampled: number
+  nodes: number
+}
+
+export interface Load {
+  name: string
+  reads_per_second: number
+  writes_per_second: number
+  bytes_per_second: number
+  mean_wait_us: number
+  longest_wait_us: number
+}

@@ -73,7 +73,9 @@ fn queue(epoch: u64, workers: usize) -> Queue {
 
 /// The attempt numbers of the next batch, and whether it is ahead of the node's view.
 fn next(queue: &mut Queue) -> Option<(Vec<u32>, bool)> {
-    let Batch { messages, is_ahead } = queue.take(0, BATCH_LIMIT)?;
+    let Batch {
+        messages, is_ahead, ..
+    } = queue.take(0, BATCH_LIMIT)?;
     let numbers = messages.iter().map(|next| next.send.attempt.number);
     Some((numbers.collect(), is_ahead))
 }
@@ -161,7 +163,7 @@ fn messages_ahead_of_the_node_are_sent_separately_and_serially() {
     assert_eq!(queue.waits_ms(100), 0, "held-back messages do not count");
     assert!(!queue.adds_worker(3), "there is nothing for another worker");
     assert_eq!(next(&mut queue), None);
-    queue.ahead_is_over();
+    queue.is_ahead_under_way = false;
     assert_eq!(next(&mut queue), Some((vec![4], true)));
 }
 
@@ -204,7 +206,7 @@ fn messages_are_held_back_only_while_the_node_is_known_to_lag() {
         "released messages should be available to other workers"
     );
     assert_eq!(next(&mut queue), Some((vec![2, 6], false)));
-    queue.ahead_is_over();
+    queue.is_ahead_under_way = false;
     assert_eq!(next(&mut queue), Some((vec![7], true)));
 }
 
@@ -213,7 +215,7 @@ fn message_for_a_bucket_the_node_may_not_know_is_ahead() {
     let is_ahead = |queue: &mut Queue, bucket| {
         queue.push(0, message(0, 1, bucket));
         let ahead = next(queue).expect("a message").1;
-        queue.ahead_is_over();
+        queue.is_ahead_under_way = false;
         ahead
     };
     let mut queue = queue(5, 1);
@@ -229,8 +231,7 @@ fn message_for_a_bucket_the_node_may_not_know_is_ahead() {
 #[derive(Default)]
 struct Work {
     queue: Queue,
-    /// For each request in flight, whether it is ahead of the node's view.
-    under_way: Vec<bool>,
+    under_way: Vec<Batch>,
     sent: Vec<u32>,
 }
 
@@ -242,10 +243,11 @@ impl Work {
     }
 
     fn go_on(&mut self) {
-        if let Some((numbers, is_ahead)) = next(&mut self.queue) {
-            assert!(!is_ahead || !self.under_way.contains(&true));
-            self.under_way.push(is_ahead);
+        if let Some(batch) = self.queue.take(0, BATCH_LIMIT) {
+            assert!(!batch.is_ahead || self.under_way.iter().all(|other| !other.is_ahead));
+            let numbers = batch.messages.iter().map(|next| next.send.attempt.number);
             self.sent.extend(numbers);
+            self.under_way.push(batch);
         }
     }
 
@@ -254,12 +256,27 @@ impl Work {
         if self.under_way.is_empty() {
             return;
         }
-        if self.under_way.remove(place % self.under_way.len()) {
-            self.queue.ahead_is_over();
-        }
+        let batch = self.under_way.remove(place % self.under_way.len());
+        self.queue.finish(&batch);
         self.go_on();
         self.start_worker();
     }
+}
+
+#[test]
+fn the_backlog_of_one_bucket_holds_up_no_other() {
+    let mut work = Work::default();
+    (0..100).for_each(|number| work.queue.push(0, message(number, 1, 1)));
+    work.start_worker();
+    assert_eq!(work.under_way.len(), 2);
+    let is_full = |bucket| work.queue.is_full_for(&message(0, 1, bucket).send, 90);
+    assert!(is_full(1) && !is_full(2));
+    work.queue.push(900, message(200, 1, 2));
+    work.queue.push(900, message(300, 1, 3));
+    assert_eq!(work.queue.backlogged(1_000), Buckets::from_iter([1]));
+    work.start_worker();
+    assert_eq!(work.sent[2 * BATCH_LIMIT..], [200, 300]);
+    assert_eq!(work.under_way.len(), 3, "light buckets share a request");
 }
 
 proptest! {

@@ -13,6 +13,7 @@ fn request(asked: StreamRange) -> Request {
         cluster: ClusterId([0xc1; 16]),
         epoch: 7,
         budget_ms: 5_000,
+        bulk: false,
         operations: vec![Operation::StreamRange(asked)],
     }
 }

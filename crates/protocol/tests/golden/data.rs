@@ -709,7 +709,7 @@ proptest! {
         let operations: Vec<_> = request.operations.iter().collect();
         let cluster = request.cluster;
         let operations = &operations[..];
-        let same = RequestOf { cluster, epoch, budget_ms, operations };
+        let same = RequestOf { cluster, epoch, budget_ms, operations, bulk: false };
         prop_assert_eq!(&bytes, &encode(&same));
         prop_assert_eq!(any_request(&bytes), Ok(request));
     }

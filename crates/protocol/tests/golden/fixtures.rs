@@ -39,6 +39,7 @@ pub(super) fn request(operations: Vec<Operation>) -> Request {
         cluster: CLUSTER,
         epoch: 7,
         budget_ms: 5_000,
+        bulk: false,
         operations,
     }
 }

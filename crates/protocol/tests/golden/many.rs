@@ -22,6 +22,7 @@ fn request(keys: &[&str], times: usize) -> Request {
         cluster: ClusterId([0xc1; 16]),
         epoch: 7,
         budget_ms: 5_000,
+        bulk: false,
         operations: vec![Operation::ReadMany(many); times],
     }
 }

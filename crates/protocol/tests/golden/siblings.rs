@@ -154,6 +154,7 @@ fn siblings_request_encoding_is_stable() {
         cluster: ClusterId([0xc1; 16]),
         epoch: 7,
         budget_ms: 5_000,
+        bulk: false,
         operations: vec![
             Operation::AssignDot(assign),
             Operation::AssignDot(kept),

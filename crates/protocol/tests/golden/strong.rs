@@ -52,6 +52,7 @@ fn check_request(operation: Operation, golden: &str) {
         cluster: ClusterId([0xc1; 16]),
         epoch: 7,
         budget_ms: 5_000,
+        bulk: false,
         operations: vec![operation],
     };
     let bytes = encode(&request);

@@ -6,7 +6,7 @@
 //! an unreachable one that no majority needs.
 
 use super::stream::{current_replicas, is_next_replica};
-use super::throttle::Priority;
+use crate::fair::Priority;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::view::View;

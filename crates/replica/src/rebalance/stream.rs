@@ -233,7 +233,7 @@ impl Streamer {
         self.lost.clear();
         for source in self.jobs.keys().map(|job| job.source) {
             if region(source) != region(own) {
-                self.far.entry(source).or_default();
+                self.far.entry(source).or_insert(Window::YIELDING);
             }
             if is_lost(view, source) {
                 self.lost.insert(source);
@@ -314,7 +314,10 @@ impl Streamer {
             let bytes = [job.from.0.to_be_bytes(), job.source.0.to_be_bytes()].concat();
             (
                 !progress.may_be_repaired(now_ms),
-                progress.failures,
+                progress.failures.min(self.failures_max),
+                // Sources that keep failing take turns, because one that refuses at once fails far
+                // more often than one that hangs.
+                (progress.failures >= self.failures_max).then_some(progress.due_ms),
                 self.majorities.contains_key(&job.from) && self.failing.contains(&job.source),
                 self.rebuilds.priority(job.from),
                 self.far.contains_key(&job.source),
@@ -434,7 +437,7 @@ impl Streamer {
         }
     }
 
-    /// Turns a page into tasks, to be applied as one batch and followed by
+    /// Turns a page into tasks, to be applied in order and followed by
     /// [`Streamer::handle_done`]. The last task records the progress. It depends on all the others,
     /// so that a partly applied page is not skipped.
     pub fn handle_answer(&self, request: &PageRequest, page: Copied) -> Vec<Task> {

@@ -6,11 +6,11 @@
 use super::digest::Digest;
 use super::fingerprints::{Fingerprints, Previous, Replaced};
 use super::marks::{LocalRangeState, Marks, RangeMarks};
-use crate::rebalance::throttle::Priority;
-use crate::rules::{Replica, RequestContext, Rescued, load_siblings};
+use crate::fair::{Priority, Size};
+use crate::rules::{Replica, RequestContext, Rescued, Task, load_siblings};
 use crate::storage::layout::{self, register, siblings};
 use crate::storage::{Batch, Change, Family, Slice, Span, Store, StoreError};
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::repair::RangeId;
 use annulet_protocol::timestamp::Stamp;
@@ -22,6 +22,8 @@ use std::collections::VecDeque;
 /// The most records that one step reads. Starting on a range counts as [`SEEK`] records.
 pub(crate) const STEP: usize = 1_024;
 const SEEK: usize = 8;
+/// The records that a step scans in the time of one write.
+const SCANNED_PER_WRITE: usize = 4;
 /// The most bytes that one step reads from one range.
 pub const STEP_BYTES: usize = 256 << 10;
 /// A step that discards records also reads their values, and ends after this many bytes.
@@ -207,6 +209,17 @@ pub(crate) fn ranges_of(
     ranges
 }
 
+/// The priority of records that anti-entropy has pulled.
+pub(crate) fn merge_priority(view: &View, marks: &RangeMarks, tasks: &[Task]) -> Priority {
+    let first = tasks.first().and_then(|task| parse_storage_key(task.key()));
+    let range = first.map(|(hash, bucket, _)| (bucket, hash.partition(view.table.partitions)));
+    if range.is_some_and(|range| is_unrecovered(view, marks, range.into())) {
+        Priority::Rebuild
+    } else {
+        Priority::Normal
+    }
+}
+
 impl Replica {
     /// Makes the reads of the next step and changes nothing, so that the step itself need not keep
     /// writes waiting for the disk. Any thread may call this.
@@ -216,9 +229,11 @@ impl Replica {
         context: RequestContext<'_>,
         fingerprints: &Fingerprints,
         work: Maintenance,
+        turn: Size,
     ) {
+        let positions = fingerprints.scan_positions();
         // The step itself reports any error.
-        drop(self.maintain(store, context, &fingerprints.scan_positions(), work));
+        drop(self.maintain_within(store, context, &positions, work, turn));
     }
 
     /// Does one step of maintenance. The caller must write the batch before it decides anything
@@ -233,12 +248,27 @@ impl Replica {
         fingerprints: &Fingerprints,
         work: Maintenance,
     ) -> Result<Maintained, StoreError> {
+        self.maintain_within(store, context, fingerprints, work, Size::BATCH)
+    }
+
+    /// Like [`Self::maintain`], with a step that takes about as long as the writes of a turn.
+    ///
+    /// # Errors
+    /// [`StoreError::Failed`].
+    pub fn maintain_within(
+        &self,
+        store: &impl Store,
+        context: RequestContext<'_>,
+        fingerprints: &Fingerprints,
+        work: Maintenance,
+        turn: Size,
+    ) -> Result<Maintained, StoreError> {
         let mut step = Step {
             replica: self,
             store,
             context,
             fingerprints,
-            left: STEP,
+            left: STEP.min(turn.records * SCANNED_PER_WRITE),
             rescued: Rescued::new(),
             done: Maintained::default(),
         };

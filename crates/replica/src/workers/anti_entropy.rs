@@ -2,7 +2,7 @@
 
 use super::{Action, Kind, Lane, Node, Notice, Outcome, Pace, Plan, Request, Worker};
 use crate::repair::anti_entropy::{self, AntiEntropy, Local, Scope};
-use crate::repair::maintenance::Progress;
+use crate::repair::maintenance::{Progress, merge_priority};
 use crate::storage::{Store, StoreError};
 use annulet_protocol::codec::request_bytes_max;
 use annulet_protocol::ids::NodeId;
@@ -12,7 +12,7 @@ use annulet_protocol::repair::status::{FullRepair, RepairReport};
 use annulet_protocol::repair::{RangeId, RepairQuestion};
 use std::collections::BTreeSet;
 
-/// The time that a peer has to begin an answer from memory, and from disk under its throttle.
+/// The time that a peer has to begin an answer from memory, and from disk.
 const QUICK_ANSWER_MS: u64 = 5_000;
 const SLOW_ANSWER_MS: u64 = 30_000;
 /// The most peers that one loop asks at a time.
@@ -187,7 +187,11 @@ impl Repairer {
                 one.due_ms = local.mono_ms + ms;
                 return true;
             }
-            anti_entropy::Action::Merge(tasks) => (Job::Merge, Action::Merge(tasks)),
+            anti_entropy::Action::Merge(tasks) => {
+                let context = local.context;
+                let priority = merge_priority(context.view, context.marks, &tasks);
+                (Job::Merge, Action::Merge(tasks, priority))
+            }
             anti_entropy::Action::Maintain(work) => {
                 let context = local.context;
                 let priority = work.priority(context.view, context.marks, local.fingerprints);
@@ -266,8 +270,7 @@ fn request<S>(node: &Node<'_, S>, peer: NodeId, operations: Vec<Operation>) -> R
         Operation::Repair(question) => Some(question),
         _ => None,
     });
-    let cost = questions.map(RepairQuestion::cost_bytes).sum();
-    let priority = node.shared.priority(&operations);
+    let cost: usize = questions.map(RepairQuestion::cost_bytes).sum();
     // A list of the longest keys is a page long, and a fetch ends with one record of any size.
     let record_bytes_max = request_bytes_max(node.view().value_bytes_max as usize);
     Request {
@@ -278,7 +281,7 @@ fn request<S>(node: &Node<'_, S>, peer: NodeId, operations: Vec<Operation>) -> R
             SLOW_ANSWER_MS
         },
         reply_bytes_max: record_bytes_max + 2 * operations.len().min(32) * PAGE_BYTES_MAX as usize,
-        lane: Lane::Throttled(cost, priority),
+        lane: Lane::Transfer,
         operations,
     }
 }

@@ -3,7 +3,7 @@
 
 use super::anti_entropy::report_scan;
 use super::{Action, Kind, Node, Outcome, Pace, Plan, Worker};
-use crate::rebalance::throttle::Priority;
+use crate::fair::Priority;
 use crate::repair::budget;
 use crate::repair::maintenance::{Maintenance, range_state_in};
 use crate::storage::{Store, StoreError};

@@ -1,6 +1,6 @@
 //! Delivers [forwarding hints](crate::hints::forward).
 
-use super::{Action, Kind, Node, Notice, Outcome, Pace, Plan, Request, Worker};
+use super::{Action, Kind, Lane, Node, Notice, Outcome, Pace, Plan, Request, Worker};
 use crate::hints::forward::{self, ForwardBatch, ForwardRequest, Turn, queue};
 use crate::repair::anti_entropy::Local;
 use crate::storage::{Store, StoreError};
@@ -105,7 +105,10 @@ fn send<S>(node: &Node<'_, S>, request: ForwardRequest, plan: &mut Plan<Job>) {
     let Some(target) = request.target else {
         return settle(node, request, &[], plan);
     };
-    let asked = Request::new(target, request.operations.clone(), TIMEOUT_MS);
+    let asked = Request {
+        lane: Lane::Replication,
+        ..Request::new(target, request.operations.clone(), TIMEOUT_MS)
+    };
     plan.ask(Job::Send(request), asked);
 }
 

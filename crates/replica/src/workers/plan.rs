@@ -1,8 +1,8 @@
 //! What a worker asks its driver to do, and what comes back.
 
 use super::Kind;
+use crate::fair::Priority;
 use crate::hints::store::Tally;
-use crate::rebalance::throttle::Priority;
 use crate::repair::maintenance::{Maintenance, Progress};
 use crate::rules::{FullQuota, Mutation, Task};
 use crate::size_limit::Usage;
@@ -37,13 +37,13 @@ pub struct Plan<J> {
 pub enum Action {
     /// Send a request. The outcome is [`Outcome::Answers`].
     Ask(Request),
-    /// Decide these mutations in one batch, and retry while the write stage is full.
+    /// Decide these mutations in turns, and retry while the write stage is full.
     Write(Vec<Mutation>),
-    /// Decide fetched records in one batch, once it is their turn. The outcome is
-    /// [`Outcome::Answers`], or a failure if the write stage is full.
-    Merge(Vec<Task>),
-    /// Do one step of maintenance. With a priority, it first waits for the stream throttle. The
-    /// outcome is [`Outcome::Maintained`].
+    /// Decide fetched records likewise. The outcome is [`Outcome::Answers`], or a failure if the
+    /// write stage is full.
+    Merge(Vec<Task>, Priority),
+    /// Do one step of maintenance, in its [flow](crate::fair::Flow::of_step). The outcome is
+    /// [`Outcome::Maintained`].
     Maintain(Maintenance, Option<Priority>),
     /// Pass the job to [`Worker::read`](super::Worker::read).
     Read,
@@ -76,10 +76,10 @@ pub struct Request {
 /// What a request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
-    /// The WAN limit.
+    /// The WAN limit, and the turns of maintenance on the replica.
     Transfer,
-    /// The stream throttle too, for pages of at most this many bytes.
-    Throttled(usize, Priority),
+    /// The WAN limit, and the turns of its bucket, whose writers it must keep up with.
+    Replication,
     /// Nothing, because clients are waiting.
     Urgent,
     /// Nothing, and the whole request must end within its timeout. Its replica was chosen in this

@@ -6,7 +6,7 @@
 
 use super::anti_entropy::report_scan;
 use super::{Action, Kind, Node, Notice, Outcome, Pace, Plan, Worker};
-use crate::rebalance::throttle::Priority;
+use crate::fair::Priority;
 use crate::repair::anti_entropy::{Due, Local};
 use crate::repair::backlog::Backlog;
 use crate::repair::maintenance::{Maintenance, STEP};

@@ -2,11 +2,11 @@
 
 use super::anti_entropy::RepairControl;
 use super::{Activity, Kind};
+use crate::fair::Priority;
 use crate::hints::forward::Forwarder;
 use crate::hints::replay::Replayer;
 use crate::rebalance::rate::RateMeter;
 use crate::rebalance::stream::Streamer;
-use crate::rebalance::throttle::Priority;
 use crate::repair::anti_entropy::Due;
 use crate::repair::siblings::confirmed::Confirmed;
 use crate::size_limit::recency::{Recency, SLOTS};

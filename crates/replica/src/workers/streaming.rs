@@ -1,7 +1,7 @@
 //! Clears each token range that this node gains, and [streams](crate::rebalance::stream) it from
 //! its current replicas.
 
-use super::{Action, Kind, Lane, Node, Notice, Outcome, Pace, Plan, Request, Worker};
+use super::{Action, Kind, Node, Notice, Outcome, Pace, Plan, Request, Worker};
 use crate::rebalance::rebuild::PROBE_EVERY_MS;
 use crate::rebalance::stream::PageRequest;
 use crate::rebalance::stream::clear::RangeClearer;
@@ -226,8 +226,10 @@ impl Streaming {
             return self.hold(node, request);
         }
         let bytes = page.bytes() as u64;
-        let tasks = node.shared.streamer.lock().handle_answer(&request, page);
-        let action = Action::Merge(tasks.clone());
+        let streamer = node.shared.streamer.lock();
+        let tasks = streamer.handle_answer(&request, page);
+        let priority = streamer.rebuilds.priority(request.asked.from);
+        let action = Action::Merge(tasks.clone(), priority);
         plan.start(Job::Merge(request, tasks, bytes), action);
     }
 
@@ -239,14 +241,10 @@ impl Streaming {
 }
 
 fn fetch<S>(node: &Node<'_, S>, request: PageRequest, plan: &mut Plan<Job>) {
-    let rebuilds = &node.shared.streamer.lock().rebuilds;
     let page_bytes = request.asked.bytes_max as usize;
-    // Retries of a dead source must not make a blocked rebuild slow down other pages.
-    let charged = page_bytes * usize::from(!rebuilds.is_dead(request.source));
     let operations = vec![Operation::StreamRange(request.asked.clone())];
     let asked = Request {
         reply_bytes_max: request_bytes_max(node.view().value_bytes_max as usize) + page_bytes,
-        lane: Lane::Throttled(charged, rebuilds.priority(request.asked.from)),
         ..Request::new(request.source, operations, TIMEOUT_MS)
     };
     plan.ask(Job::Fetch(request), asked);

@@ -1,8 +1,8 @@
 //! The runner's pacing, retries and status, and the workers' handling of a bad disk.
 
 use super::*;
+use crate::fair::Priority;
 use crate::rebalance::ownership::{OwnershipChange, RangeOwnership};
-use crate::rebalance::throttle::Priority;
 use crate::repair::fingerprints::Fingerprints;
 use crate::repair::marks::RangeMarks;
 use crate::rules::{Replica, RequestContext};
@@ -220,7 +220,7 @@ fn a_range_that_the_drain_cannot_read_is_retried_and_reported_once() {
 }
 
 #[test]
-fn pages_are_throttled_and_missing_entries_are_not_written_to_a_nearly_full_disk() {
+fn pages_take_turns_and_missing_entries_are_not_written_to_a_nearly_full_disk() {
     let lacking = CopiedEntry {
         key: Bytes::from_static(b"key"),
         entry: Bytes::new(),
@@ -236,11 +236,11 @@ fn pages_are_throttled_and_missing_entries_are_not_written_to_a_nearly_full_disk
         let Action::Ask(Request { lane, .. }) = action else {
             panic!("{action:?}");
         };
-        assert!(matches!(lane, Lane::Throttled(1.., Priority::Normal)));
+        assert!(matches!(lane, Lane::Transfer));
         let reached = None;
         let answers = vec![Answer::Copied(Copied { entries, reached })];
         let plan = bench.turn(0, vec![(job, Outcome::Answers(answers, 0))]);
-        let writes = matches!(plan.actions[..], [(_, Action::Merge(_))]);
+        let writes = matches!(plan.actions[..], [(_, Action::Merge(_, Priority::Normal))]);
         assert_eq!(writes, is_written);
     }
 }

@@ -208,14 +208,21 @@ async fn repairs_and_scans_prefetch_and_still_see_intervening_writes() {
     let repairing = async {
         eventually(|| pipeline.shards.jobs() == 2).await;
         pipeline
-            .apply_background(vec![repair(&view, "hot", 2), repair(&view, "0", 2)])
+            .apply_background(
+                Flow::Maintenance,
+                vec![repair(&view, "hot", 2), repair(&view, "0", 2)],
+            )
             .await
     };
     let releasing = async {
         eventually(|| pipeline.shards.jobs() == 3).await;
         bench.probe.release();
     };
-    let (scanned, repaired, ()) = tokio::join!(pipeline.maintain(scan), repairing, releasing);
+    let (scanned, repaired, ()) = tokio::join!(
+        pipeline.maintain(Flow::Maintenance, scan),
+        repairing,
+        releasing
+    );
     assert_eq!(scanned.unwrap().indexed, 2);
     assert_eq!(kinds(&repaired.unwrap().unwrap()), ["written"; 2]);
     assert_eq!(disk.by_shards.load(Ordering::SeqCst), 0);

@@ -31,7 +31,9 @@ async fn held_in_commit(
         let pipeline = bench.pipeline.clone();
         tokio::spawn(async move {
             let now = clock::now();
-            let answered = pipeline.answer(1, put_to(shard), now, now + TIMEOUT).await;
+            let answered = pipeline
+                .answer(1, None, put_to(shard), now, now + TIMEOUT)
+                .await;
             answered.map(|answered| answered.answers)
         })
     };

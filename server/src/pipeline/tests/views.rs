@@ -17,7 +17,7 @@ async fn page_read_is_refused_if_a_new_view_deletes_its_bucket() {
 }
 
 #[tokio::test]
-async fn new_view_takes_effect_after_previously_admitted_writes() {
+async fn new_view_takes_effect_between_two_batches() {
     let bench = Bench::new();
     let current = Arc::clone(&bench.pipeline.shared.parts.current);
     let mut next = View::clone(&current.load().view);
@@ -30,7 +30,6 @@ async fn new_view_takes_effect_after_previously_admitted_writes() {
     eventually(|| bench.pipeline.under_way().writes_queued == 2).await;
     let installing = bench.install(next);
     eventually(|| bench.pipeline.shards.jobs() == 2).await;
-    let after = bench.spawn(vec![put(GROUP, "after", 1, "1".into())]);
     assert_eq!(
         current.load().view.epoch,
         1,
@@ -43,6 +42,7 @@ async fn new_view_takes_effect_after_previously_admitted_writes() {
     assert_eq!(current.load().view.epoch, 2);
     let note = bench.probe.inner.read(Family::Notes, &["note".into()]);
     assert_eq!(note, [Ok(Some(Bytes::from("1")))]);
+    let after = bench.spawn(vec![put(GROUP, "after", 1, "1".into())]);
     assert_eq!(kinds(&after.await.unwrap().0), ["unknown_bucket"]);
 }
 

@@ -379,6 +379,7 @@ pub(crate) fn request(operations: Vec<Operation>) -> Request {
         cluster: CLUSTER,
         epoch: 1,
         budget_ms: 10_000,
+        bulk: false,
         operations,
     }
 }

@@ -170,6 +170,7 @@ const RUST_ONLY: [(&str, &[&str]); 4] = [
             "find_bucket",
             "hints",
             "is_node_ready",
+            "mark_bulk",
             "members",
             "newest_view",
             "node_metrics",

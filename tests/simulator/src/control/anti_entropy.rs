@@ -81,6 +81,7 @@ fn comparison_bytes(view: &View, count: usize) -> u64 {
         cluster,
         epoch: view.epoch,
         budget_ms: 5_000,
+        bulk: false,
         operations: vec![Operation::Repair(question)],
     };
     let answer = RepairAnswer::States(States {

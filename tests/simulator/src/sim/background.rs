@@ -218,6 +218,7 @@ impl World {
             cluster: at.view.cluster,
             epoch,
             budget_ms: 5_000,
+            bulk: false,
             operations,
         };
         let life = at.life;

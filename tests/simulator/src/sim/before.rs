@@ -98,6 +98,7 @@ impl World {
             cluster: view.cluster,
             epoch: view.epoch,
             budget_ms: 10_000,
+            bulk: false,
             operations: vec![Operation::Accept(Box::new(late))],
         };
         let read = AppCall {

@@ -78,16 +78,12 @@ impl World {
             cluster: self.clients[client].core.view().cluster,
             epoch: sends.iter().map(|(_, s)| s.epoch).max().unwrap_or(0),
             budget_ms,
+            bulk: false,
             operations: sends.into_iter().map(|(_, s)| s.operation).collect(),
         };
         let is_read = request.operations.iter().all(|operation| {
-            matches!(
-                operation,
-                Operation::Read(_)
-                    | Operation::ReadMany(_)
-                    | Operation::ReadRegister(_)
-                    | Operation::Scan(_)
-            )
+            use Operation::{Read, ReadMany, ReadRegister, Scan};
+            matches!(operation, Read(_) | ReadMany(_) | ReadRegister(_) | Scan(_))
         });
         let call = self.next_number();
         let life = self.clients[client].life;

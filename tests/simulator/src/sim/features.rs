@@ -51,6 +51,7 @@ pub(super) fn draw(seed: u64, mut options: Options) -> (Scenario, Options) {
     if options.mixes_features {
         scenario.add_operations(options, &mut of_features);
         scenario.has_deep_ranges = of_features.random_bool(0.15);
+        scenario.has_small_turns = of_features.random_bool(0.3);
     }
     if options.bucket_moves {
         scenario.add_bucket_moves(&mut of_moves);

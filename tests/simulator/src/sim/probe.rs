@@ -126,6 +126,7 @@ impl World {
             cluster: view.cluster,
             epoch,
             budget_ms: 10_000,
+            bulk: false,
             operations,
         };
         Some((codec::encode(&request).into(), Expected::Refusal(kind)))
@@ -154,6 +155,7 @@ impl World {
             cluster,
             epoch,
             budget_ms: 10_000,
+            bulk: false,
             operations: vec![Operation::Unknown; operations],
         };
         (codec::encode(&request).into(), Expected::Failure(kind))

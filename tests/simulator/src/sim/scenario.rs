@@ -42,6 +42,8 @@ pub(crate) struct Scenario {
     pub(crate) levels_behind: u32,
     /// A few keys make a range as deep as a large one is.
     pub(crate) has_deep_ranges: bool,
+    /// Flows take turns of a few records, as on a contended node.
+    pub(crate) has_small_turns: bool,
     /// How often an operation resolves the unknown outcome of a write, if there is one.
     pub(crate) resolves: f64,
     /// How often a replica that accepts a value forwards it to another replica.

@@ -6,6 +6,7 @@ use super::background::Background;
 use super::incarnation::Known;
 use super::metadata::Part;
 use super::network::Link;
+use super::requests::Queued;
 use super::scenario::Micros;
 use super::siblings::Kept;
 use super::wal::LoggedStore;
@@ -25,6 +26,7 @@ use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::scan::Scan;
 use annulet_protocol::timestamp::{HybridClock, Stamp};
 use annulet_protocol::view::View;
+use annulet_replica::fair::FairQueue;
 use annulet_replica::key_queue::KeyQueues;
 use annulet_replica::rebalance::ownership::OwnershipChange;
 use annulet_replica::repair::fingerprints::Fingerprints;
@@ -35,7 +37,6 @@ use annulet_replica::storage::layout;
 use annulet_replica::storage::{Family, Store};
 use bytes::Bytes;
 use rand::Rng;
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Interval between the syncs of writes that are acknowledged before they are durable.
@@ -91,10 +92,10 @@ pub(crate) struct Server {
     pub(crate) view_before: Arc<View>,
     pub(crate) queue_max: usize,
     pub(crate) stalled_until_us: Micros,
-    /// Until then its anti-entropy does nothing, as under the throttle.
+    /// Until then its anti-entropy does nothing, as on an overloaded node.
     pub(crate) throttled_until_us: Micros,
     pub(crate) slow_disk_until_us: Micros,
-    queue: VecDeque<Queued>,
+    queue: FairQueue<Queued>,
     pub(crate) turns: KeyQueues<Return>,
     pub(crate) parked: Vec<Parked>,
     pub(crate) last_point: SyncPoint,
@@ -121,13 +122,6 @@ enum Question<'a> {
     Scan(&'a Scan),
     Copy(&'a StreamRange),
     Repair(&'a RepairQuestion),
-}
-
-#[derive(Debug)]
-struct Queued {
-    from: Return,
-    request: Request,
-    arrived_us: Micros,
 }
 
 #[derive(Debug)]
@@ -185,7 +179,7 @@ impl Server {
             stalled_until_us: 0,
             throttled_until_us: 0,
             slow_disk_until_us: 0,
-            queue: VecDeque::new(),
+            queue: FairQueue::default(),
             turns: KeyQueues::default(),
             parked: Vec::new(),
             last_point: SyncPoint::NONE,
@@ -236,7 +230,7 @@ impl Server {
         self.life += 1;
         self.gate = DurabilityBarrier::default();
         self.clock = HybridClock::default();
-        self.queue.clear();
+        self.queue = FairQueue::default();
         self.turns = KeyQueues::default();
         self.parked.clear();
         self.last_point = SyncPoint::NONE;
@@ -270,18 +264,19 @@ impl World {
             }
             return self.refuse_all(server, from, &request, RefusalKind::Overloaded);
         }
-        at.queue.push_back(Queued {
+        let queued = Queued {
             from,
             request,
             arrived_us: self.now_us,
-        });
+        };
+        self.scenario.enqueue(&mut at.queue, queued);
         let service_us = self.rng.random_range(10..=self.scenario.service_us_max);
         let at_us = (self.now_us + service_us).max(self.servers[server].stalled_until_us);
         let life = self.servers[server].life;
         self.schedule_at(at_us, Event::ServerRuns { server, life });
     }
 
-    /// Processes the oldest requests as one batch.
+    /// Processes the next requests as one batch.
     pub(crate) fn server_runs(&mut self, server: usize, life: u32) {
         let at = &mut self.servers[server];
         if at.life != life {
@@ -291,8 +286,8 @@ impl World {
             let at_us = at.stalled_until_us;
             return self.schedule_at(at_us, Event::ServerRuns { server, life });
         }
-        let together = at.queue.len().min(self.rng.random_range(1..=BATCH_MAX));
-        let batch: Vec<_> = at.queue.drain(..together).collect();
+        let together = self.rng.random_range(1..=BATCH_MAX);
+        let batch = self.scenario.next_batch(&mut at.queue, together);
         let stopping = at.state == State::Stopping;
         let mut admitted = Vec::new();
         for queued in batch {

@@ -12,6 +12,7 @@ use super::wal::LoggedStore;
 use super::world::{Event, World};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, DiskState, Operation};
+use annulet_replica::fair::Pieces;
 use annulet_replica::repair::anti_entropy::Local;
 use annulet_replica::rules::{Mutation, Task};
 use annulet_replica::storage::Store;
@@ -290,7 +291,7 @@ impl World {
             Action::Ask(_) if self.options.fault.is(RepairFault::EvictedLocally) => Outcome::Done,
             Action::Ask(request) => return self.send_request(server, kind, job, request),
             Action::Write(mutations) => Outcome::Answers(self.write_for(server, mutations), 0),
-            Action::Merge(tasks) => {
+            Action::Merge(tasks, _) => {
                 let mutations = tasks.into_iter().map(Mutation::Task).collect();
                 Outcome::Answers(self.write_for(server, mutations), 0)
             }
@@ -321,7 +322,7 @@ impl World {
         self.end_job(server, kind, job, outcome);
     }
 
-    /// Decides a worker's mutations as one batch.
+    /// Decides a worker's mutations.
     pub(crate) fn write_for(&mut self, server: usize, mutations: Vec<Mutation>) -> Vec<Answer> {
         let mut is_durable = false;
         for mutation in &mutations {
@@ -338,15 +339,17 @@ impl World {
             }
         }
         let epoch = self.servers[server].view.ordinal();
-        let mutations: Vec<_> = mutations.into_iter().map(|one| (epoch, one)).collect();
-        let (answers, _) = self.decide_writes(server, &mutations);
-        if !mutations.is_empty() {
-            self.log(|| format!("s{server} applies {mutations:?}: {answers:?}"));
+        let mut pieces = Pieces::new(mutations);
+        while let Some(piece) = pieces.next(self.scenario.turn()) {
+            let piece: Vec<_> = piece.into_iter().map(|one| (epoch, one)).collect();
+            let (answers, _) = self.decide_writes(server, &piece);
+            self.log(|| format!("s{server} applies {piece:?}: {answers:?}"));
+            pieces.answers.extend(answers);
         }
         if is_durable {
             let synced = self.servers[server].store.sync();
             synced.expect("a store in memory does not fail");
         }
-        answers
+        pieces.answers
     }
 }

@@ -117,6 +117,7 @@ async fn send(at: (&Cluster, usize), name: &str, operations: Vec<Operation>) -> 
         cluster: CLUSTER.parse().unwrap(),
         epoch: 1,
         budget_ms: 20_000,
+        bulk: false,
         operations,
     };
     match call(at, Some(name), "POST", "/v1/ops", &codec::encode(&request)).await {

@@ -203,6 +203,7 @@ async fn long_tier_late_hint_is_quarantined_and_resurrects_no_deleted_value() {
         cluster: view.cluster,
         epoch: view.ordinal(),
         budget_ms: 5_000,
+        bulk: false,
         operations: vec![Operation::Hint(hint)],
     });
     let request = wire::http(

@@ -103,6 +103,7 @@ impl Fixture {
             cluster: view.cluster,
             epoch: view.epoch,
             budget_ms: 20_000,
+            bulk: false,
             operations,
         });
         let request = wire::http("POST", "/v1/ops", codec::CONTENT_TYPE, body.len(), &body);

@@ -38,6 +38,7 @@ fn read(key: &'static str) -> Vec<u8> {
         cluster: CLUSTER.parse().unwrap(),
         epoch: 1,
         budget_ms: 20_000,
+        bulk: false,
         operations: vec![Operation::Read(Read::new(1, key.into()))],
     })
 }

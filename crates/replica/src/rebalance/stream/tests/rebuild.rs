@@ -1,7 +1,7 @@
 //! Node 4 replaces the leaving node 3 in one of two partitions, and node 2 in the other.
 
 use super::*;
-use crate::rebalance::throttle::Priority;
+use crate::fair::Priority;
 
 const LEAVING: NodeId = NodeId(3);
 
@@ -103,4 +103,22 @@ fn a_hung_source_costs_one_timeout_and_is_read_again_when_it_returns() {
     streamer.rebuilds.handle_probe(HUNG, true);
     let (_, is_done) = stream(&mut streamer);
     assert!(!is_done, "a source that answers was skipped");
+}
+
+#[test]
+fn a_source_that_has_often_refused_is_not_starved_by_a_hung_one() {
+    let mut cluster = Cluster::new();
+    cluster.open(&[0, 1, 3]);
+    let mut streamer = Streamer::default();
+    streamer.follow(&cluster.view, NodeId(4));
+    for (job, progress) in &mut streamer.jobs {
+        progress.failures = if job.source == LEAVING { 10 } else { 1_000 };
+    }
+    let asked = (0..3).map(|timeouts| {
+        let now_ms = NOW_MS + 30_000 * timeouts;
+        let request = streamer.next(NodeId(4), &[], now_ms).unwrap();
+        streamer.handle_failure(&request);
+        request.source
+    });
+    assert_eq!(asked.collect::<BTreeSet<_>>().len(), 3);
 }

@@ -1,7 +1,7 @@
 //! Purging follows the writes, unless an operator has set the budget.
 
 use super::*;
-use crate::rebalance::throttle::Priority;
+use crate::fair::Priority;
 use crate::workers::purge::Purger;
 use crate::workers::tests::{node, settings};
 use crate::workers::{self, Notice, Outcome, Runner, Shared};

@@ -1,7 +1,7 @@
 //! Leaves grow in number with their range, so a repair reads the same at any size.
 
 use super::*;
-use crate::rebalance::throttle::Priority;
+use crate::fair::Priority;
 use crate::repair::fingerprints::Sizing;
 use crate::workers::checkpoint::Checkpointer;
 use crate::workers::tests::{node, settings};

@@ -94,7 +94,7 @@ fn a_replica_that_lost_merged_tombstones_does_not_resurrect_their_values() {
 
 #[test]
 fn the_scans_and_pulls_of_a_recovery_have_the_priority_of_a_rebuild() {
-    use crate::rebalance::throttle::Priority::{Normal, Rebuild};
+    use crate::fair::Priority::{Normal, Rebuild};
     for (loss, expected, questions) in [(None, Normal, 0), (Some(Loss::Async), Rebuild, 2)] {
         let mut cluster = Cluster::new();
         cluster.put(&[2, 3], (ASYNC, "k"), Some("v"), None);

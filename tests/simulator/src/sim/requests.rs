@@ -1,0 +1,49 @@
+//! A simulated node's request queue, which is the product's [`FairQueue`].
+
+use super::scenario::{Micros, Scenario};
+use super::server::Return;
+use annulet_protocol::message::{Operation, Request};
+use annulet_replica::fair::{FairQueue, Flow, Size};
+
+/// A request that waits.
+#[derive(Debug)]
+pub(super) struct Queued {
+    pub(super) from: Return,
+    pub(super) request: Request,
+    pub(super) arrived_us: Micros,
+}
+
+impl Scenario {
+    /// Every flow's turn. A run has too few keys to fill a real one.
+    pub(super) fn turn(&self) -> Size {
+        if self.has_small_turns {
+            Size::new(2, Size::BATCH.bytes)
+        } else {
+            Size::BATCH
+        }
+    }
+
+    /// Without small turns, all requests form one flow, as on nodes before 0.6.0.
+    pub(super) fn enqueue(&self, queue: &mut FairQueue<Queued>, queued: Queued) {
+        if !self.has_small_turns {
+            return queue.push(Flow::Maintenance, Size::default(), queued);
+        }
+        let operations = &queued.request.operations;
+        let flow = match (queued.from, operations.first().and_then(Operation::bucket)) {
+            (Return::Client(..), Some(bucket)) => Flow::Bucket(bucket),
+            _ => Flow::Maintenance,
+        };
+        queue.push(flow, Size::new(operations.len(), 0), queued);
+    }
+
+    /// Takes a round of at most `most` requests.
+    pub(super) fn next_batch(&self, queue: &mut FairQueue<Queued>, most: usize) -> Vec<Queued> {
+        let mut batch = Vec::new();
+        let take = |queued| {
+            batch.push(queued);
+            batch.len() < most
+        };
+        queue.round(|_| self.turn(), take);
+        batch
+    }
+}
