@@ -21,6 +21,7 @@ mod credentials;
 mod error;
 pub mod headers;
 mod metrics;
+mod permits;
 pub mod query;
 mod readiness;
 mod reads;

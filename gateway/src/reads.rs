@@ -4,16 +4,16 @@
 //! no reservation. If the replicas withhold the value, it reserves more memory and reads again.
 
 use crate::budget::{Budget, Reservation, UNCOUNTED_BYTES_MAX};
+use crate::permits::{Permit, Permits};
 use annulet::{Bucket, Client, Entry, Error, ErrorKind, ReadOptions, Result, Update};
 use annulet_protocol::codec::merged_bytes_max;
 use std::time::Duration;
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 pub(crate) struct Reads {
     client: Client,
     budget: Budget,
-    small: Semaphore,
-    listings: Semaphore,
+    small: Permits,
+    listings: Permits,
     wait: Duration,
 }
 
@@ -22,8 +22,8 @@ impl Reads {
         Self {
             client,
             budget,
-            small: Semaphore::new(SMALL_READS_MAX),
-            listings: Semaphore::new(LISTINGS_MAX),
+            small: Permits::new(SMALL_READS_MAX),
+            listings: Permits::new(LISTINGS_MAX),
             wait,
         }
     }
@@ -31,7 +31,7 @@ impl Reads {
     /// Admits as many small reads as pipelines can reserve memory for, which is half the budget.
     pub(crate) fn for_pipelines(self) -> Self {
         let reserved = self.budget.limit_bytes() / 2 / UNCOUNTED_BYTES_MAX;
-        let small = Semaphore::new(reserved.max(PIPELINED_READS_MIN));
+        let small = Permits::new(reserved.max(PIPELINED_READS_MIN));
         Self { small, ..self }
     }
 
@@ -67,13 +67,13 @@ impl Reads {
         key: &[u8],
         options: &ReadOptions,
     ) -> Result<Option<String>> {
-        let _admitted = self.admit(&self.small).await?;
+        let _admitted = self.admit(&self.small, bucket).await?;
         Ok(bucket.head(key, options).await?.map(|head| head.version))
     }
 
     /// A page's size is unknown until it is in memory, so the number of listings is limited.
-    pub(crate) async fn admit_listing(&self) -> Result<SemaphorePermit<'_>> {
-        self.admit(&self.listings).await
+    pub(crate) async fn admit_listing(&self, bucket: &Bucket) -> Result<Permit<'_>> {
+        self.admit(&self.listings, bucket).await
     }
 
     pub(crate) async fn reserve(&self, bytes: usize) -> Result<Reservation> {
@@ -89,7 +89,7 @@ impl Reads {
 
     async fn read(&self, mut source: Source<'_>) -> Result<Option<(Entry, Reservation)>> {
         let mut admitted = match source {
-            Source::Bucket(..) => Some(self.admit(&self.small).await?),
+            Source::Bucket(bucket, ..) => Some(self.admit(&self.small, bucket).await?),
             // Updates that queue for a hot key would hold all permits.
             Source::Update(_) => None,
         };
@@ -118,11 +118,12 @@ impl Reads {
         self.client.view().value_bytes_max as usize
     }
 
-    async fn admit<'a>(&self, permits: &'a Semaphore) -> Result<SemaphorePermit<'a>> {
-        if let Ok(permit) = permits.try_acquire() {
+    async fn admit<'a>(&self, permits: &'a Permits, bucket: &Bucket) -> Result<Permit<'a>> {
+        if let Some(permit) = permits.try_acquire(1) {
             return Ok(permit);
         }
-        let Ok(Ok(permit)) = tokio::time::timeout(self.wait, permits.acquire()).await else {
+        let waiting = Box::pin(permits.acquire(bucket.name(), 1));
+        let Ok(permit) = tokio::time::timeout(self.wait, waiting).await else {
             let why = "the gateway is busy with other reads: retry later";
             return Err(Error::new(ErrorKind::Overloaded, why));
         };

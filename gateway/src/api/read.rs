@@ -69,7 +69,7 @@ impl Api {
             level: query.parsed("level", str::parse)?,
             timeout: self.timeout,
         };
-        let _admitted = self.reads.admit_listing().await?;
+        let _admitted = self.reads.admit_listing(bucket).await?;
         let start = options.cursor.clone();
         let mut scan = bucket.scan(options)?;
         let page = tokio::time::timeout(self.request_timeout, scan.next_page()).await;

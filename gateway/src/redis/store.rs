@@ -21,6 +21,7 @@ use super::lua::Threads;
 use crate::budget::{Budget, Reservation, UNCOUNTED_BYTES_MAX};
 use crate::clock;
 use crate::metrics::RedisMetrics;
+use crate::permits::Permits;
 use crate::reads::Reads;
 use annulet::{Bucket, BucketOptions, Client, Entry, Error, ErrorKind, Mode};
 use annulet_protocol::limits::KEY_BYTES_MAX;
@@ -30,7 +31,6 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Once};
 use std::time::Duration;
-use tokio::sync::Semaphore;
 
 /// The bucket behind a database number.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,7 +86,7 @@ pub(super) struct Store {
     budget: Budget,
     reads: Reads,
     /// The keys that multi-key commands have in flight.
-    fan_out: Semaphore,
+    fan_out: Permits,
     queues: Queues,
     script_threads: Threads,
     metrics: Arc<RedisMetrics>,
@@ -143,7 +143,7 @@ impl Store {
             client,
             databases: opened,
             budget,
-            fan_out: Semaphore::new(FAN_OUT_MAX),
+            fan_out: Permits::new(FAN_OUT_MAX),
             queues: Queues::default(),
             script_threads: Threads::new(metrics.abandoned_scripts.clone()),
             metrics,

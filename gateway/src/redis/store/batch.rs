@@ -107,7 +107,7 @@ impl Target<'_> {
         let permits = self
             .store
             .fan_out
-            .acquire_many(width.saturating_sub(1) as u32);
+            .acquire(self.bucket.name(), width.saturating_sub(1) as u32);
         let _permits = self.store.admit(permits).await?;
         let run = |at: usize| async move { (at, self.run_key(&groups[at].0, &groups[at].1).await) };
         let mut running: FuturesUnordered<_> = (0..width).map(run).collect();

@@ -87,7 +87,7 @@ impl Target<'_> {
 
     async fn list(&self, listing: impl Future<Output = Result<Done>>) -> Result<Done> {
         let admitted = async {
-            let _admitted = self.store.reads.admit_listing().await?;
+            let _admitted = self.store.reads.admit_listing(self.bucket).await?;
             listing.await
         };
         self.departure.cancelling(admitted).await?
@@ -112,7 +112,7 @@ impl Target<'_> {
         if *last_completed > started_earlier {
             return Ok(0);
         }
-        let _admitted = self.store.reads.admit_listing().await?;
+        let _admitted = self.store.reads.admit_listing(bucket).await?;
         let number = flushes.started.fetch_add(1, SeqCst) + 1;
         let deleted = bucket.clear().await?;
         *last_completed = number;

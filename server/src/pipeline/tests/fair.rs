@@ -84,3 +84,17 @@ async fn a_bulk_command_reads_one_page_at_a_time_beside_clients() {
         assert_eq!(kinds(&page.unwrap().answers), ["page"]);
     }
 }
+
+#[tokio::test]
+async fn the_configured_minimum_rates_size_the_turns() {
+    let limits = Limits {
+        copy_bytes_per_second_min: 500_000_000,
+        rebuild_bytes_per_second_min: 900_000_000,
+        ..one_shard()
+    };
+    let mut turns = Bench::with(limits, 1 << 30).pipeline.shared.turns();
+    turns.record_client(STRONG, 0);
+    turns.record_batch(Default::default(), 2_000, 0);
+    assert_eq!(turns.turn(Flow::Maintenance, 0).bytes, 1_000_000);
+    assert_eq!(turns.turn(Flow::Rebuild, 0).bytes, 1_800_000);
+}
