@@ -59,7 +59,8 @@ pub(super) fn database(path: &Path, sizes: Sizes, create: bool) -> Result<Option
     let text = format!(
         "max_bgerror_resume_count=0;avoid_flush_during_recovery=true;strict_bytes_per_sync={};\
          allow_fallocate={}",
-        file_system.has_range_sync, !file_system.copies_on_write
+        file_system.has_range_sync,
+        file_system.preallocates()
     );
     let mut options = Options::default().get_options_from_string(text)?;
     options.create_if_missing(create);
@@ -96,17 +97,25 @@ pub(super) struct FileSystem {
     has_range_sync: bool,
     /// It never overwrites in place, so allocating or padding a file ahead only costs.
     pub(super) copies_on_write: bool,
+    /// Allocating a log file would stall its writer until every page is allocated.
+    is_in_memory: bool,
 }
 
 impl FileSystem {
+    fn preallocates(self) -> bool {
+        !self.copies_on_write && !self.is_in_memory
+    }
+
     #[cfg(target_os = "linux")]
     pub(super) fn of(path: &Path) -> Self {
         const ZFS: rustix::fs::FsWord = 0x2fc1_2fc1;
         const BTRFS: rustix::fs::FsWord = 0x9123_683e;
+        const TMPFS: rustix::fs::FsWord = 0x0102_1994;
         let kind = rustix::fs::statfs(path).ok().map(|found| found.f_type);
         Self {
             has_range_sync: kind.is_some_and(|kind| kind != ZFS),
             copies_on_write: matches!(kind, Some(ZFS | BTRFS)),
+            is_in_memory: kind == Some(TMPFS),
         }
     }
 
@@ -198,4 +207,15 @@ fn values_options(sizes: Sizes, cache: &Cache, least: u64) -> Options {
     options.set_max_bytes_for_level_base(BASE_LEVEL_FILES * POINTERS_BYTES);
     options.set_max_compaction_bytes(POINTER_JOB_FILES * POINTERS_BYTES);
     options
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_on_tmpfs_are_not_preallocated() {
+        assert!(!FileSystem::of(Path::new("/dev/shm")).preallocates());
+        assert!(FileSystem::default().preallocates());
+    }
 }
