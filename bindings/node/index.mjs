@@ -21,6 +21,5 @@ export const {
   counterAdd,
   counterTotal,
   setElements,
-  setLogger,
   setOf,
 } = require('./index.cjs')

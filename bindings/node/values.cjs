@@ -20,7 +20,6 @@ class AnnuletError extends Error {
     this.code = code
     this.outcome = outcome
     this.retryable = parcel.flag()
-    this.reason = parcel.maybe(text)
     this.opId = parcel.maybe(text)
   }
 
@@ -153,7 +152,6 @@ module.exports = {
     counts: list(count),
     entries: each(maybe(entry)),
     entry: maybe(entry),
-    filled: entry,
     flag,
     handle,
     list: list(bytes),

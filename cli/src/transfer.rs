@@ -9,6 +9,7 @@ pub(crate) mod state;
 
 use crate::commands::cluster::status::counted;
 use crate::failure::Failure;
+use crate::failure::QUOTA_REACHED;
 use crate::{confirm, output};
 use clap::ValueEnum;
 use std::io::IsTerminal;
@@ -61,9 +62,9 @@ fn confirm_intent(warning: Option<&str>, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether a bucket's quota refused a write.
+/// Whether a bucket's quota refused a write. Only the message distinguishes this from overload.
 fn is_over_quota(error: &annulet::Error) -> bool {
-    error.reason() == Some(annulet::Reason::Quota)
+    error.message().contains(QUOTA_REACHED)
 }
 
 /// The most problems that are reported individually. The rest are only counted.

@@ -5,7 +5,6 @@
 //! - `basic`: one key; `multi`: many keys; `scanning`: all keys
 //! - `route`: the path that every get, put and delete takes; `raw_entry`: the result of a get
 //! - `siblings`, `strong`, `update`, `increment`, `lock`: calls of one bucket mode
-//! - `fill`: gets that compute a missing value
 //! - `touch`: TTL renewal; `remove`: deletes that report what they removed
 //! - `text`, `json`: encodings of values; `reapply`: quarantined hints as new writes
 //! - `pacing`: bursts; `retry`: calls that failed because the client was out of date
@@ -15,7 +14,6 @@
 
 mod basic;
 mod breaker;
-pub(crate) mod fill;
 mod gateway;
 pub(crate) mod increment;
 #[cfg(feature = "json")]
@@ -58,7 +56,6 @@ use annulet_protocol::session::Known;
 use annulet_protocol::timestamp::Stamp;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
-pub use fill::FillOptions;
 pub use increment::IncrementOptions;
 pub use lock::{Lock, LockOptions};
 pub use raw_entry::RawEntry;
@@ -292,9 +289,7 @@ impl Bucket {
             Ok(Err(error)) => Err(error),
             Err(_) => {
                 let why = format!(
-                    "the cached view has no bucket `{}`, and the lookup timed out after \
-                     {limit_ms} ms",
-                    self.name
+                    "{unknown} in the cached view, and the lookup timed out after {limit_ms} ms"
                 );
                 Err(Error::new(ErrorKind::Timeout, why))
             }
@@ -507,10 +502,6 @@ impl Bucket {
         if has_context {
             start.expect(Mode::Siblings, "`context`").map_err(refused)?;
         }
-        if options.keep_ttl && value.is_some() && condition == Condition::Always {
-            let why = "`keep_ttl` requires `update` or a conditional put";
-            return Err(refused(Error::new(ErrorKind::InvalidInput, why)));
-        }
         let mode = start.bucket().mode;
         let is_strong = mode == Mode::Strong || condition != Condition::Always;
         // Before any wait, so that timestamps are in the order of the calls.
@@ -602,8 +593,6 @@ pub(crate) struct Read {
     pub(crate) value: Option<Bytes>,
     /// The value's metadata; `None` if the key is absent or expired.
     pub(crate) live: Option<Live>,
-    /// In an `lww` bucket, the newest timestamp, also of a tombstone or an expired value.
-    stamp: Option<Stamp>,
 }
 
 /// The metadata of an unexpired value.
@@ -617,8 +606,7 @@ fn found(ReadDone { head, value, live }: ReadDone) -> Read {
         version: head.version.to_string(),
         expires_at_ms: expires_at_ms(&head),
     });
-    let stamp = head.map(|head| head.version.stamp);
-    Read { value, live, stamp }
+    Read { value, live }
 }
 
 fn written(done: &WriteDone) -> Written {
@@ -642,7 +630,7 @@ fn read_operation(
     })
 }
 
-fn entry(Read { value, live, .. }: Read) -> Option<Entry> {
+fn entry(Read { value, live }: Read) -> Option<Entry> {
     Some(plain_entry(value?, live?))
 }
 

@@ -21,7 +21,6 @@ OPTIONS = {
     "BucketSpec",
     "Config",
     "ConnectOptions",
-    "FillOptions",
     "MemberChanges",
     "ReadOptions",
     "ScanOptions",

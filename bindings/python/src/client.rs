@@ -129,7 +129,6 @@ impl Client {
         evict: Option<bool>,
         cache: Option<f64>,
         regions: Option<Vec<String>>,
-        if_absent: bool,
     ) -> Operation {
         let options = BucketOptions {
             mode,
@@ -144,7 +143,6 @@ impl Client {
             evict,
             cache,
             regions,
-            if_absent,
         };
         Operation::new(self.client.create_bucket(name, options))
     }

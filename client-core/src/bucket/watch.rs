@@ -141,14 +141,7 @@ impl Bucket {
                 });
                 let state = State::of_strong(&done);
                 let value = done.value;
-                Ok((
-                    state,
-                    entry(Read {
-                        value,
-                        live,
-                        stamp: None,
-                    }),
-                ))
+                Ok((state, entry(Read { value, live })))
             }
         }
     }

@@ -7,7 +7,7 @@ use super::client::{Core, Now, OpContext};
 use super::policy::retry::{TRIES_MAX, backoff_ms};
 use super::read::SLOW_MS;
 use super::{Attempt, SendFailure};
-use crate::error::{Error, ErrorKind, Reason};
+use crate::error::{Error, ErrorKind};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Refusal, RefusalKind};
 use refusals::{REFUSED_WAIT_MS, Scope};
@@ -227,11 +227,13 @@ impl Replicas {
     pub fn failure(&mut self, what: &str) -> Error {
         match (self.quota.take(), self.error.take()) {
             // The missing quorum is only a symptom of the missing permission, or of the quota.
-            (_, Some(error)) if error.kind() == ErrorKind::Unauthorized => error.without_outcome(),
+            (_, Some(error)) if error.kind() == ErrorKind::Unauthorized => {
+                Error::new(error.kind(), error.message())
+            }
             (Some(quota), _) => *quota,
             (None, Some(error)) => {
                 let why = format!("{what}: {}{}", error.message(), self.recovery());
-                error.without_outcome().with_message(why)
+                Error::new(error.kind(), why)
             }
             (None, None) => match self.recovery() {
                 none if none.is_empty() => Error::new(
@@ -690,20 +692,10 @@ fn refusal_error(node: NodeId, refusal: &Refusal) -> Error {
         | RefusalKind::Unsupported
         | RefusalKind::Other => ErrorKind::Internal,
     };
-    let reason = match refusal.kind {
-        RefusalKind::Quota => Some(Reason::Quota),
-        RefusalKind::Full => Some(Reason::NodeFull),
-        RefusalKind::Forbidden => Some(Reason::OutOfScope),
-        RefusalKind::UnknownBucket => Some(Reason::NoBucket),
-        RefusalKind::WrongMode => Some(Reason::WrongMode),
-        _ => None,
-    };
-    let why = if kind == ErrorKind::Unauthorized {
-        format!("{}; refused by node {node}", refusal.message)
-    } else {
-        format!("node {node}: {}", refusal.message)
-    };
-    Error::new(kind, why).with_reason(reason)
+    if kind == ErrorKind::Unauthorized {
+        return Error::new(kind, format!("{}; refused by node {node}", refusal.message));
+    }
+    Error::new(kind, format!("node {node}: {}", refusal.message))
 }
 
 /// The public error that a failure becomes when it decides an operation.

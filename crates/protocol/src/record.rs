@@ -20,8 +20,7 @@ named! {
 }
 
 /// The version of an `lww` record, ordered by its fields in sequence. Different writes never
-/// compare equal, because a client uses each timestamp once. Two fills may share one, and then
-/// their checksums differ.
+/// compare equal, because a client uses each timestamp once.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct Version {
     /// The timestamp, from the writer's hybrid clock.
