@@ -131,21 +131,22 @@ fn node_join_waits_for_the_replacement_at_the_same_address() {
     let join = ["--join", &first.address];
     let _second = serve(&place, addresses[1], &join);
     let lost = serve(&place, addresses[2], &join);
-    let active = |member: &&Value| member["membership"] == "active";
-    wait_until(|| members(&place).iter().filter(active).count() == 3);
     let gone = lost.id.clone();
     let address = lost.address.clone();
+    let wait = || Running::start(place.command(&["node", "join", &address, "--json"]));
+    // A rebalance takes about forty epochs.
+    let epoch = || place.run(&["cluster", "status", "--json"]).object()["epoch"].clone();
+    // Until the first one ends, some partitions have two replicas, and cannot lose one.
+    wait().line_after(epoch);
     drop(lost);
     let data = format!("data-{}", addresses[2].port());
     std::fs::remove_dir_all(place.path(&data)).unwrap();
-    let waits = Running::start(place.command(&["node", "join", &address, "--json"]));
+    let waits = wait();
     let again = serve(
         &place,
         addresses[2],
         &[&join[..], &["--replace", &gone]].concat(),
     );
-    // The rebalance takes about forty epochs.
-    let epoch = || place.run(&["cluster", "status", "--json"]).object()["epoch"].clone();
     let joined: Value = serde_json::from_str(&waits.line_after(epoch)).unwrap();
     assert_eq!(joined["id"], *again.id);
 }
