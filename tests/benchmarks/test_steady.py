@@ -1,7 +1,11 @@
 """The figures of the sustained benchmark."""
 
+from functools import partial
+
 import pytest
 
+from compare.processes import BenchError
+from steady import stores
 from steady.loads import LOADS
 from steady.series import GROWTH_MAX, Run, Sample, growth
 
@@ -29,3 +33,25 @@ def test_a_fast_start_does_not_count_towards_the_rate() -> None:
 def test_a_sawtooth_is_level_and_steady_growth_is_not() -> None:
     assert growth([100 + 10 * (second % 10) for second in range(600)]) <= GROWTH_MAX
     assert growth(range(600)) > GROWTH_MAX
+
+
+class Clock:
+    now = 0.0
+
+    def monotonic(self) -> float:
+        return self.now
+
+    def sleep(self, seconds: float) -> float:
+        self.now += seconds
+        return self.now
+
+
+def test_a_slow_sampler_ends_with_the_load(monkeypatch, tmp_path) -> None:
+    clock = Clock()
+    monkeypatch.setattr(stores, "time", clock)
+    monkeypatch.setattr(stores, "process_field", lambda *_: 0)
+    for cost, count in [(0.1, 61), (1.5, 31)]:
+        samples = stores.sample(60, partial(clock.sleep, cost), [0], [tmp_path])
+        assert (len(samples), samples[-1].seconds) == (count, pytest.approx(60 + cost))
+    with pytest.raises(BenchError, match="too busy"):
+        stores.sample(60, partial(clock.sleep, 5), [0], [tmp_path])

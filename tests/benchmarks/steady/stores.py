@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import os
 import re
 import time
@@ -22,6 +23,8 @@ from steady.series import Run, Sample
 
 CACHE_MIB = 256
 BUCKET = "load"
+# The share of the seconds that must have a sample.
+SAMPLED_MIN = 0.5
 
 
 def annulet(build: Build, load: Load, nodes: int, seconds: int) -> Run:
@@ -43,6 +46,8 @@ def annulet(build: Build, load: Load, nodes: int, seconds: int) -> Run:
                 seconds, lambda: running.total("received_bytes_total"), running.pids(), data
             )
             report = json.loads(finish(bench))
+        for kind, count in report["errors_by_kind"].items():
+            print(f"  {count} calls failed with {kind}, first: {report['first_errors'][kind]}")
         return Run(
             samples,
             puts=report["operations"],
@@ -112,9 +117,10 @@ def kvrocks(build: Build, load: Load, nodes: int, seconds: int) -> Run:
 def sample(
     seconds: int, progress: Callable[[], float], pids: Sequence[int], data: Sequence[Path]
 ) -> list[Sample]:
+    """Samples each second until the load ends. A slow sample skips the seconds that it took."""
     began = time.monotonic()
-    samples = []
-    for second in range(seconds + 1):
+    samples: list[Sample] = []
+    while (second := math.ceil(time.monotonic() - began) if samples else 0) <= seconds:
         time.sleep(max(began + second - time.monotonic(), 0))
         samples.append(
             Sample(
@@ -125,6 +131,8 @@ def sample(
                 written=max(process_field(pid, "io", "wchar") for pid in pids),
             )
         )
+    if len(samples) < seconds * SAMPLED_MIN:
+        raise BenchError(f"only {len(samples)} samples in {seconds} s: the machine is too busy")
     return samples
 
 
