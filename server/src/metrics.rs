@@ -53,6 +53,7 @@ pub(crate) struct Metrics {
     pub(crate) sent_bytes: Counter,
     pub(crate) reads: Counter,
     pub(crate) writes: Counter,
+    pub(crate) bulk_operations: Counter,
     pub(crate) refusals: Family<RefusalLabels, Counter>,
     pub(crate) reads_from_memory: Counter,
     pub(crate) write_batch: Histogram,
@@ -145,6 +146,7 @@ impl Metrics {
             sent_bytes: Counter::default(),
             reads: Counter::default(),
             writes: Counter::default(),
+            bulk_operations: Counter::default(),
             refusals: Family::default(),
             reads_from_memory: Counter::default(),
             write_batch: Histogram::new(exponential_buckets(1.0, 2.0, 13)),
@@ -298,6 +300,8 @@ impl Metrics {
         );
         r.register("reads", "Read operations", self.reads.clone());
         r.register("writes", "Write operations", self.writes.clone());
+        let help = "Operations of bulk commands, which yield to applications";
+        r.register("bulk_operations", help, self.bulk_operations.clone());
         r.register("refusals", "Refusals, by kind", self.refusals.clone());
         let help = "Read operations served entirely from memory";
         r.register("reads_from_memory", help, self.reads_from_memory.clone());

@@ -1,6 +1,7 @@
 //! `annulet backup`, `backup verify` and `restore` with directories. `tests/deploy/test_backup.py`
 //! covers S3, interruptions and other cluster sizes.
 
+mod bulk;
 mod regions;
 mod s3;
 mod selection;

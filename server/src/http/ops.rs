@@ -323,7 +323,10 @@ async fn work(
     } else {
         request.bulk.then_some(Flow::Bulk)
     };
-    if !is_peer && !request.bulk {
+    if flow == Some(Flow::Bulk) {
+        let count = request.operations.len() as u64;
+        state.metrics.bulk_operations.inc_by(count);
+    } else if !is_peer {
         pipeline.record_client(&request.operations);
     }
     let meters = &state.background.meters;
