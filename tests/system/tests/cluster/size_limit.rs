@@ -77,7 +77,17 @@ async fn cache_accepts_ten_times_its_limit_and_keeps_hot_keys() {
     let cache = create(&admin, name, spec).await;
     let sessions = admin.bucket("default");
     sessions.put("session", PAGE).await.unwrap();
-    cache.put("hot", PAGE).await.unwrap();
+    // A read is a hit only on a node that has the key, and has begun to meter the bucket.
+    let everywhere = write_at(Level::All);
+    cache.put_with("hot", PAGE, &everywhere).await.unwrap();
+    until("every node meters the cache", async || {
+        let mut count = 0.0;
+        for node in 0..3 {
+            count += metric_of(&cluster, node, "annulet_bucket_evicting").await;
+        }
+        count == 3.0
+    })
+    .await;
     for number in 0..10 * PAGES {
         cache.put(format!("page{number}"), PAGE).await.unwrap();
         assert!(cache.exists("hot").await.unwrap(), "after {number} puts");
@@ -98,7 +108,8 @@ async fn cache_accepts_ten_times_its_limit_and_keeps_hot_keys() {
         hit_count += metric_of(&cluster, node, hits).await;
         miss_count += metric_of(&cluster, node, "annulet_bucket_misses_total").await;
     }
-    assert!(hit_count >= (2 * 10 * PAGES) as f64 && miss_count >= 2.0);
+    assert!(hit_count >= (2 * 10 * PAGES) as f64, "{hit_count}");
+    assert!(miss_count >= 2.0, "{miss_count}");
     admin.delete_bucket(name).await.unwrap();
     until("the series are removed", async || {
         metric_of(&cluster, 0, hits).await == 0.0
